@@ -24,6 +24,7 @@ __all__ = [
     "Backup",
     "Member",
     "Pgpool",
+    "Pooled",
     "Postgres",
     "Secrets",
     "Settings",
@@ -117,6 +118,15 @@ class Pgpool:
     health_check_max_retries: int
     health_check_retry_delay_s: int
     search_primary_timeout_s: int
+
+
+@dataclass(frozen=True)
+class Pooled:
+    """PgBouncer in each pool: its port, how many clients it holds, and its server sessions for each database."""
+
+    port: int
+    clients: int
+    sessions: int
 
 
 @dataclass(frozen=True)
@@ -312,6 +322,7 @@ class Settings:
     """/etc/hosts where it is the agent's to write (ha/dns.py), else None."""
 
     readers: int = 0
+    pooled: Pooled | None = None
 
     @cached_property
     def possible(self) -> tuple[Member, ...]:
@@ -416,6 +427,7 @@ class Settings:
             backup=_section(Backup, raw, "backup", source) if "backup" in raw else NO_BACKUPS,
             hosts_file=_path(raw, "hosts_file", source),
             readers=_get(raw, "readers", int, source) if "readers" in raw else 0,
+            pooled=_section(Pooled, raw, "pooled", source) if "pooled" in raw else None,
         )
         settings._check(source)
         return settings
