@@ -47,7 +47,7 @@ __all__ = [
 log = logging.getLogger("ha.alter_system")
 Values = Mapping[str, str]
 """Settings by name, as postgresql.auto.conf quotes them."""
-AGENTS_OWN = ("primary_conninfo", "primary_slot_name", "kube_flask.epoch")
+AGENTS_OWN = ("primary_conninfo", "primary_slot_name", "kube_flask.epoch", "kube_flask.open")
 LINE = re.compile(r"([\w.]+) = '(.*)'")
 MATCHED = {
     "max_connections": "max_connections",

@@ -197,7 +197,8 @@ def render_config(
         "agent": AGENT,
         "conninfo": conninfo(settings, settings.self_member, dbname="repmgr"),
     }
-    for name in ("kube-flask.conf", "pg_hba.conf", "pg_ident.conf", "repmgr.conf"):
+    # pg_hba.conf first: a reload between the two must not show kube_flask.open = 'on' while clients are rejected.
+    for name in ("pg_hba.conf", "kube-flask.conf", "pg_ident.conf", "repmgr.conf"):
         put(run / name, fill(name, **values))
     keep_passfile(settings)
 

@@ -87,6 +87,15 @@ def test_alter_system_adds_libraries_and_takes_none_away() -> None:
     assert preloaded(wanted) == "repmgr, pg_stat_statements, auto_explain"
 
 
+@pytest.mark.parametrize("name", ["kube_flask.epoch", "kube_flask.open"])
+def test_what_pools_ask_is_neither_declared_nor_passed_to_other_members(
+    settings: Settings, tmp_path: Path, name: str
+) -> None:
+    render_config(settings, declared={name: "1"})
+    assert f"{name} = '1'" not in (settings.run / "kube-flask.conf").read_text()
+    assert altered_settings(auto(tmp_path, f"{name} = '1'")) == {}
+
+
 def test_the_settings_have_their_own_part_without_what_is_fixed(settings: Settings) -> None:
     declared = {"work_mem": "16MB", "fsync": "off", "max_connections": "900", "primary_conninfo": "x"}
     render_config(settings, FLOOR, declared, declared)

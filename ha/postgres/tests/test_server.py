@@ -75,6 +75,25 @@ def test_the_epoch_is_told_to_whoever_asks(settings: Settings) -> None:
     assert "kube_flask.epoch = '7'\n" in (settings.run / "kube-flask.conf").read_text()
 
 
+def test_pools_read_that_clients_are_let_in_no_sooner_than_they_are(
+    settings: Settings, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    steps: list[str] = []
+    files: dict[str, str] = {}
+
+    def put(file: Path, text: str) -> None:
+        steps.append(file.name)
+        files[file.name] = text
+
+    monkeypatch.setattr(postgres, "put", put)
+    admission = Admission(settings, cast(Any, SimpleNamespace(reload=lambda: steps.append("reload"))))
+    for is_open, word in ((False, "off"), (True, "on"), (False, "off")):
+        steps.clear()
+        admission.say(Epoch(7), is_open=is_open)
+        assert f"kube_flask.open = '{word}'\n" in files["kube-flask.conf"]
+        assert steps.index("pg_hba.conf") < steps.index("kube-flask.conf") < steps.index("reload")
+
+
 def test_repmgr_decides_nothing_alone(settings: Settings) -> None:
     render_config(settings)
     text = (settings.run / "repmgr.conf").read_text()
