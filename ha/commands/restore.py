@@ -161,13 +161,28 @@ def _carry_out(settings: Settings, target: dict[str, str]) -> int:
 
 
 def done(settings: Settings) -> int:
-    """Remove the data from before the restore on every member; 0 when it is gone."""
+    """Remove the data from before the restore on every member, if the restore succeeded; return 0 when it is gone."""
     settings.secrets.require("peer_token")
-    instances = [settings.member(node["name"]) for node in _concerned(settings)]
+    nodes = _concerned(settings)
+    if why := _why_unfinished(nodes):
+        return _refused(
+            f"{why}, so the data from before the restore is kept: run this again when `ha status` says healthy"
+        )
+    instances = [settings.member(node["name"]) for node in nodes]
     if failures := _order(settings, instances, {"step": "done"}):
         return _refused("; ".join(failures))
     print("ha restore: the data from before the restore is gone")
     return 0
+
+
+def _why_unfinished(nodes: list[dict[str, Any]]) -> str | None:
+    """Return why the restored data is not yet on a primary and a standby, or None when it is."""
+    primary = primary_among(nodes)
+    if primary is None:
+        return "no primary leads the restored cluster"
+    if not any(node.get("streaming") and node.get("receiving_from") == primary for node in nodes):
+        return f"no standby streams from {primary} yet"
+    return None
 
 
 def _order(settings: Settings, members: Sequence[Member], order: dict[str, str]) -> list[str]:

@@ -13,7 +13,7 @@ import requests
 from ha.backup.catalog import Backup, Span, Stanza
 from ha.backup.recovery_point import RecoveryPoint
 from ha.commands import restore as tested
-from ha.commands.restore import restore, too_small
+from ha.commands.restore import done, restore, too_small
 from ha.commands.status import Report
 from ha.settings import Secrets, Settings
 from ha.tests.test_settings import backup_settings
@@ -227,6 +227,47 @@ def test_the_first_one_waits_where_another_kept_its_data(
     assert restore(cluster, "latest", "", ask=lambda _: "kube-flask") == 1
     assert ("begin", "postgres-0") not in members.told
     assert "run the same command again" in capsys.readouterr().err
+
+
+PRIMARY = {"role": "primary", "leads": 0}
+STANDBY = {"role": "standby", "streaming": True, "receiving_from": "postgres-0"}
+EMPTY = {"role": "empty", "leads": None}
+SILENT = {"error": "no answer in 2 s"}
+
+
+@pytest.mark.parametrize(
+    ("states", "says"),
+    [
+        ((EMPTY, EMPTY, EMPTY), "no primary leads"),
+        ((SILENT, STANDBY, STANDBY), "no primary leads"),
+        ((PRIMARY | {"leads": None}, STANDBY, EMPTY), "no primary leads"),
+        ((PRIMARY, EMPTY, SILENT), "no standby streams from postgres-0"),
+        ((PRIMARY, STANDBY | {"streaming": False}, EMPTY), "no standby streams from postgres-0"),
+        ((PRIMARY, STANDBY | {"receiving_from": "postgres-2"}, EMPTY), "no standby streams from postgres-0"),
+    ],
+)
+def test_the_former_data_stays_until_a_primary_and_a_standby_have_the_restored_data(
+    members: Members,
+    cluster: Settings,
+    capsys: pytest.CaptureFixture[str],
+    states: tuple[dict[str, Any], ...],
+    says: str,
+) -> None:
+    members.nodes = [node | state for node, state in zip(members.nodes, states, strict=True)]
+    assert done(cluster) == 1
+    assert members.told == []
+    [sentence] = capsys.readouterr().err.splitlines()
+    assert says in sentence
+    assert "`ha status`" in sentence
+
+
+@pytest.mark.parametrize("third", [STANDBY, EMPTY], ids=["healthy", "one still clones"])
+def test_the_former_data_goes_on_every_member_once_the_restore_succeeded(
+    members: Members, cluster: Settings, third: dict[str, Any]
+) -> None:
+    members.nodes = [n | state for n, state in zip(members.nodes, (PRIMARY, STANDBY, third), strict=True)]
+    assert done(cluster) == 0
+    assert sorted(members.told) == [("done", f"postgres-{i}") for i in range(3)]
 
 
 def test_each_member_needs_room_for_both() -> None:
