@@ -32,7 +32,8 @@ from ha.postgres.clone import Abandoned, run_copy
 from ha.postgres.data_directory import Volume
 from ha.postgres.disk_space import MB
 from ha.postgres.own_sessions import HOME, options
-from ha.postgres.server import BELOW_AGENT, point_at_config, render_config
+from ha.postgres.priorities import BELOW_AGENT
+from ha.postgres.server import point_at_config, render_config
 from ha.postgres.wal_names import ancestors, history_name, segment_of
 from ha.process import CommandFailed, ends, stop
 from ha.settings import Settings

@@ -1,17 +1,9 @@
-"""One PostgreSQL as the agent's child: its configuration files, its process, its status, its priority.
-
-Agent, PostgreSQL and clients' backends share one container, and with it one share of the machine. An agent of the same
-priority as 64 busy backends may answer after seconds, which is what a dead one looks like. A process may lower its
-priority without any privilege and never raise it again: so PostgreSQL is started below the agent, which then puts the
-backends that clients keep busy below the rest, so that walsenders and the agent's own questions get their turn.
-"""
+"""Run one PostgreSQL as the agent's child: write its configuration files, start and stop it, read its status."""
 
 from __future__ import annotations
 
 import logging
-import os
 import re
-import select
 import signal
 import threading
 import time
@@ -39,23 +31,21 @@ from ha.postgres.alter_system import (
 from ha.postgres.data_directory import Volume
 from ha.postgres.own_sessions import AGENT, HOME, options
 from ha.postgres.passfile import keep_passfile
+from ha.postgres.priorities import BELOW_AGENT, TITLE, put_clients_last, title_of
 from ha.postgres.sql import Silence, Talk
 from ha.postgres.status import NodeStatus, Replica
 from ha.postgres.wal_end import partial_record
 from ha.postgres.wal_names import parse_lsn
-from ha.process import IMMEDIATE_STOP_S, POLL_S, Child, all_pids, process, processes, send
+from ha.process import IMMEDIATE_STOP_S, POLL_S, Child, process, processes, send
 from ha.quorum.record import NEVER, Epoch
 from ha.settings import Member, Settings
 from ha.template import fill
 
 __all__ = [
-    "BELOW_AGENT",
     "Admission",
     "Server",
     "clear_stale_socket",
     "conninfo",
-    "is_for_clients",
-    "put_clients_last",
     "read_status",
     "render_config",
     "sends_changes",
@@ -103,28 +93,8 @@ REPLAYED_ALL = {"RecoveryWalStream", "RecoveryRetrieveRetryInterval"}
 """What the startup process waits for when it has replayed everything in pg_wal (PostgreSQL 17, xlogrecovery.c)."""
 PAUSED = "RecoveryPause"
 """What it waits for after pg_wal_replay_pause(), and when its primary has more connections than it has room for."""
-BELOW_AGENT = 5
-"""Each step is a tenth of the time that two busy processes share: one of 5 gets a third of what one of 0 gets."""
-BELOW_SERVER = 10
-"""Between the server's own processes and its clients' backends: one tenth."""
-PRIORITY_EVERY_S = 1.0
-TITLE = "postgres: "
-SERVER_PROCESSES = {
-    "startup",
-    "walreceiver",
-    "walsender",
-    "checkpointer",
-    "background",
-    "walwriter",
-    "archiver",
-    "slotsync",
-}
-"""How the titles of those of the server's own processes begin that others wait for (ps_status.c)."""
 CONSUMER = re.compile(r"walsender \S+ \S.* (\S+\(\d+\)|\[local\])( |$)")
 """In the title of a walsender that decodes changes: it alone names a database between the user and the address."""
-AGENT_ROLES = {"postgres", "repmgr", "monitor", AGENT}
-"""And those of sessions that ask how it is. `postgres` comes in over the socket only: this agent, and a person who
-looks what is wrong."""
 
 
 def conninfo(settings: Settings, member: Member, **extra: str) -> str:
@@ -253,7 +223,7 @@ class Server(Child):
         They come back to the next primary, and the slot knows where they were.
         """
         for pid, _, parent, _ in processes():
-            if parent in self.pids and sends_changes(_title(pid)):
+            if parent in self.pids and sends_changes(title_of(pid)):
                 send(pid, signal.SIGTERM)
 
     def _await_orphans(self) -> None:
@@ -477,59 +447,6 @@ class Admission:
         render_config(self._settings, self._floor, self._wanted, declared, epoch=epoch, is_open=is_open)
 
 
-def is_for_clients(title: str, cluster: str) -> bool | None:
-    """Whether a server process works for clients, by its title; None while it has none of its own yet."""
-    if not title.startswith(TITLE):
-        return None
-    kind = title.removeprefix(TITLE).removeprefix(f"{cluster}: ")
-    return kind.split(" ", 1)[0] not in SERVER_PROCESSES | AGENT_ROLES
-
-
 def sends_changes(title: str) -> bool:
     """Whether a server process sends decoded changes to a consumer, by its title."""
     return title.startswith(TITLE) and CONSUMER.search(title) is not None
-
-
-def _title(pid: int) -> str:
-    """Empty when the process has ended."""
-    try:
-        return Path(f"/proc/{pid}/cmdline").read_bytes().split(b"\0", 1)[0].decode(errors="replace")
-    except (FileNotFoundError, ProcessLookupError):
-        return ""
-
-
-def put_clients_last(postmaster: int, cluster: str) -> None:
-    """Lower the priority of clients' backends, in a thread that ends with their postmaster."""
-    try:
-        # Never by waitpid(2): how it ended is for the agent's loop to learn.
-        life = os.pidfd_open(postmaster)
-    except ProcessLookupError:
-        return
-    threading.Thread(
-        target=_keep_priorities, args=(postmaster, life, cluster), name="priority", daemon=True
-    ).start()
-
-
-def _keep_priorities(postmaster: int, life: int, cluster: str) -> None:
-    rank = os.getpriority(os.PRIO_PROCESS, 0) + BELOW_AGENT + BELOW_SERVER
-    known: set[int] = set()
-    end = select.poll()
-    end.register(life, select.POLLIN)
-    while not end.poll(PRIORITY_EVERY_S * 1000):
-        present = set(all_pids())
-        known &= present
-        for pid, _, parent, _ in filter(None, map(process, present - known)):
-            if parent != postmaster or _prioritised(pid, cluster, rank):
-                known.add(pid)
-    os.close(life)
-
-
-def _prioritised(pid: int, cluster: str, rank: int) -> bool:
-    """Put one process where it belongs; False when that cannot be told yet."""
-    try:
-        yields = is_for_clients(_title(pid), cluster)
-        if yields:
-            os.setpriority(os.PRIO_PROCESS, pid, rank)
-    except ProcessLookupError:
-        return True
-    return yields is not None

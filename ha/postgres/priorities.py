@@ -1,0 +1,93 @@
+"""Keep the agent ahead of PostgreSQL, and PostgreSQL's own processes ahead of clients' backends, on the CPU.
+
+Agent, PostgreSQL and clients' backends share one container, and with it one share of the machine. An agent of the same
+priority as 64 busy backends may answer after seconds, which is what a dead one looks like. A process may lower its
+priority without any privilege and never raise it again: so PostgreSQL is started below the agent, which then puts the
+backends that clients keep busy below the rest, so that walsenders and the agent's own queries get their turn.
+"""
+
+from __future__ import annotations
+
+import os
+import select
+import threading
+from pathlib import Path
+
+from ha.postgres.own_sessions import AGENT
+from ha.process import all_pids, process
+
+__all__ = ["BELOW_AGENT", "TITLE", "is_for_clients", "put_clients_last", "title_of"]
+
+BELOW_AGENT = 5
+"""Each step is a tenth of the time that two busy processes share: one of 5 gets a third of what one of 0 gets."""
+BELOW_SERVER = 10
+"""Between the server's own processes and its clients' backends: one tenth."""
+PRIORITY_EVERY_S = 1.0
+TITLE = "postgres: "
+SERVER_PROCESSES = {
+    "startup",
+    "walreceiver",
+    "walsender",
+    "checkpointer",
+    "background",
+    "walwriter",
+    "archiver",
+    "slotsync",
+}
+"""How the titles of those of the server's own processes begin that others wait for (ps_status.c)."""
+AGENT_ROLES = {"postgres", "repmgr", "monitor", AGENT}
+"""And those of sessions that ask how it is. `postgres` comes in over the socket only: this agent, and a person who
+looks what is wrong."""
+
+
+def is_for_clients(title: str, cluster: str) -> bool | None:
+    """Whether a server process works for clients, by its title; None while it has none of its own yet."""
+    if not title.startswith(TITLE):
+        return None
+    kind = title.removeprefix(TITLE).removeprefix(f"{cluster}: ")
+    return kind.split(" ", 1)[0] not in SERVER_PROCESSES | AGENT_ROLES
+
+
+def title_of(pid: int) -> str:
+    """Empty when the process has ended."""
+    try:
+        return Path(f"/proc/{pid}/cmdline").read_bytes().split(b"\0", 1)[0].decode(errors="replace")
+    except (FileNotFoundError, ProcessLookupError):
+        return ""
+
+
+def put_clients_last(postmaster: int, cluster: str) -> None:
+    """Lower the priority of clients' backends, in a thread that ends with their postmaster."""
+    try:
+        # Never by waitpid(2): how it ended is for the agent's loop to learn.
+        life = os.pidfd_open(postmaster)
+    except ProcessLookupError:
+        return
+    threading.Thread(
+        target=_keep_priorities, args=(postmaster, life, cluster), name="priority", daemon=True
+    ).start()
+
+
+def _keep_priorities(postmaster: int, life: int, cluster: str) -> None:
+    rank = os.getpriority(os.PRIO_PROCESS, 0) + BELOW_AGENT + BELOW_SERVER
+    known: set[int] = set()
+    end = select.poll()
+    end.register(life, select.POLLIN)
+    while not end.poll(PRIORITY_EVERY_S * 1000):
+        present = set(all_pids())
+        known &= present
+        for pid, _, parent, _ in filter(None, map(process, present - known)):
+            if parent != postmaster or _prioritised(pid, cluster, rank):
+                known.add(pid)
+    os.close(life)
+
+
+def _prioritised(pid: int, cluster: str, rank: int) -> bool:
+    """Put one process where it belongs; False when that cannot be told yet."""
+    try:
+        yields = is_for_clients(title_of(pid), cluster)
+        if yields:
+            os.setpriority(os.PRIO_PROCESS, pid, rank)
+    except ProcessLookupError:
+        return True
+    return yields is not None
