@@ -211,6 +211,7 @@ class Agent:
             return self._startup.tick()
         self._startup.runs()
         instance.campaign.close_unclaimed()
+        # That may have waited for the vote's lock: what `_follow_numbers` read before it is too old to decide by.
         answers = instance.peers.ask()
         return self._primary.tick(answers) if instance.actions.primary else self._standby.tick(answers)
 
