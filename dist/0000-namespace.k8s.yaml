@@ -11,7 +11,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.10.0
+    app.kubernetes.io/version: 0.11.0
   name: kube-flask
 ---
 apiVersion: admissionregistration.k8s.io/v1
@@ -23,7 +23,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.10.0
+    app.kubernetes.io/version: 0.11.0
   name: kube-flask-postgres-nodes
 spec:
   failurePolicy: Fail
@@ -64,7 +64,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.10.0
+    app.kubernetes.io/version: 0.11.0
   name: kube-flask-postgres-nodes
 spec:
   matchResources:
@@ -84,7 +84,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.10.0
+    app.kubernetes.io/version: 0.11.0
   name: kube-flask-postgres-scale
 spec:
   failurePolicy: Fail
@@ -115,7 +115,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.10.0
+    app.kubernetes.io/version: 0.11.0
   name: kube-flask-postgres-scale
 spec:
   matchResources:
@@ -135,7 +135,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.10.0
+    app.kubernetes.io/version: 0.11.0
   name: kube-flask-one-platform
 spec:
   failurePolicy: Fail
@@ -228,7 +228,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.10.0
+    app.kubernetes.io/version: 0.11.0
   name: kube-flask-one-platform
 spec:
   matchResources:
@@ -248,7 +248,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.10.0
+    app.kubernetes.io/version: 0.11.0
   name: kube-flask-keeps-data
 spec:
   failurePolicy: Fail
@@ -276,7 +276,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.10.0
+    app.kubernetes.io/version: 0.11.0
   name: kube-flask-keeps-data
 spec:
   matchResources:
@@ -298,7 +298,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: rollouts-wait
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.10.0
+    app.kubernetes.io/version: 0.11.0
   name: rollouts-wait
   namespace: kube-flask
 rules:
@@ -326,7 +326,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: rollouts-wait
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.10.0
+    app.kubernetes.io/version: 0.11.0
   name: rollouts-wait
   namespace: kube-flask
 roleRef:
@@ -347,7 +347,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.10.0
+    app.kubernetes.io/version: 0.11.0
   name: kube-flask-rollouts-wait
 spec:
   failurePolicy: Ignore
@@ -387,7 +387,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.10.0
+    app.kubernetes.io/version: 0.11.0
   name: kube-flask-rollouts-wait
 spec:
   matchResources:

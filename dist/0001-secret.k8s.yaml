@@ -9,7 +9,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: create-secret
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.10.0
+    app.kubernetes.io/version: 0.11.0
   name: create-secret
   namespace: kube-flask
 ---
@@ -24,7 +24,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: create-secret
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.10.0
+    app.kubernetes.io/version: 0.11.0
   name: create-secret
   namespace: kube-flask
 rules:
@@ -62,7 +62,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: create-secret
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.10.0
+    app.kubernetes.io/version: 0.11.0
   name: create-secret
   namespace: kube-flask
 roleRef:
@@ -85,7 +85,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: create-secret
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.10.0
+    app.kubernetes.io/version: 0.11.0
   name: create-secret
   namespace: kube-flask
 data:
@@ -279,8 +279,8 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: create-secret
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.10.0
-  name: create-secret-299774a5d7
+    app.kubernetes.io/version: 0.11.0
+  name: create-secret-d0055b4b47
   namespace: kube-flask
 spec:
   backoffLimit: 10
@@ -314,7 +314,7 @@ spec:
             - read-token
             - repmgr-password
             - todo-password
-          image: kube-flask/todo:0.10.0
+          image: kube-flask/todo:0.11.0
           imagePullPolicy: Never
           name: create-secret
           resources:

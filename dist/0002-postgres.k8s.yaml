@@ -9,7 +9,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: postgres
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.10.0
+    app.kubernetes.io/version: 0.11.0
   name: postgres
   namespace: kube-flask
 ---
@@ -24,7 +24,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: postgres
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.10.0
+    app.kubernetes.io/version: 0.11.0
   name: postgres
   namespace: kube-flask
 rules:
@@ -48,7 +48,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: postgres
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.10.0
+    app.kubernetes.io/version: 0.11.0
   name: postgres
   namespace: kube-flask
 roleRef:
@@ -71,7 +71,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.10.0
+    app.kubernetes.io/version: 0.11.0
     kube-flask/nodes: "3"
     kube-flask/resizable: "true"
   name: ha
@@ -136,6 +136,11 @@ data:
         "health_check_max_retries": 2,
         "health_check_retry_delay_s": 1,
         "search_primary_timeout_s": 30
+      },
+      "pooled": {
+        "port": 6432,
+        "clients": 5000,
+        "sessions": 20
       }
     }
   parameters.json: |
@@ -152,7 +157,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: postgres
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.10.0
+    app.kubernetes.io/version: 0.11.0
   name: postgres
   namespace: kube-flask
 spec:
@@ -180,7 +185,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: postgres
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.10.0
+    app.kubernetes.io/version: 0.11.0
   name: postgres
   namespace: kube-flask
 spec:
@@ -202,7 +207,7 @@ metadata:
     app.kubernetes.io/component: postgres
     app.kubernetes.io/instance: kube-flask
     app.kubernetes.io/managed-by: kube-flask
-    app.kubernetes.io/version: 0.10.0
+    app.kubernetes.io/version: 0.11.0
     kube-flask/nodes: "3"
     kube-flask/resizable: "true"
   name: postgres
@@ -246,7 +251,7 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.name
-          image: kube-flask/postgres:0.10.0
+          image: kube-flask/postgres:0.11.0
           imagePullPolicy: Never
           livenessProbe:
             failureThreshold: 6
@@ -325,7 +330,7 @@ spec:
             - cp
             - /etc/hosts
             - /hosts/hosts
-          image: kube-flask/postgres:0.10.0
+          image: kube-flask/postgres:0.11.0
           imagePullPolicy: Never
           name: hosts
           resources:

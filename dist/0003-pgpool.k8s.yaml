@@ -9,7 +9,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: pgpool
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.10.0
+    app.kubernetes.io/version: 0.11.0
   name: pgpool
   namespace: kube-flask
 ---
@@ -24,7 +24,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: pgpool
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.10.0
+    app.kubernetes.io/version: 0.11.0
   name: pgpool
   namespace: kube-flask
 rules:
@@ -48,7 +48,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: pgpool
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.10.0
+    app.kubernetes.io/version: 0.11.0
   name: pgpool
   namespace: kube-flask
 roleRef:
@@ -71,7 +71,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: pgpool
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.10.0
+    app.kubernetes.io/version: 0.11.0
   name: pgpool
   namespace: kube-flask
 spec:
@@ -86,6 +86,9 @@ spec:
     - name: read
       port: 5433
       targetPort: read
+    - name: pooled
+      port: 6432
+      targetPort: pooled
   publishNotReadyAddresses: true
   selector:
     app.kubernetes.io/name: pgpool
@@ -102,7 +105,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: pgpool
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.10.0
+    app.kubernetes.io/version: 0.11.0
   name: pgpool-ro
   namespace: kube-flask
 spec:
@@ -126,7 +129,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: pgpool
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.10.0
+    app.kubernetes.io/version: 0.11.0
   name: pgpool
   namespace: kube-flask
 spec:
@@ -148,7 +151,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: pgpool
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.10.0
+    app.kubernetes.io/version: 0.11.0
   name: pgpool
   namespace: kube-flask
 spec:
@@ -166,7 +169,7 @@ spec:
   template:
     metadata:
       annotations:
-        checksum/config: b3ad80727afda900
+        checksum/config: 055e393abbb877db
         kubectl.kubernetes.io/default-container: pgpool
       labels:
         app.kubernetes.io/component: pgpool
@@ -192,7 +195,7 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.name
-          image: kube-flask/pgpool:0.10.0
+          image: kube-flask/pgpool:0.11.0
           imagePullPolicy: Never
           livenessProbe:
             failureThreshold: 6
@@ -209,6 +212,8 @@ spec:
               name: agent
             - containerPort: 5433
               name: read
+            - containerPort: 6432
+              name: pooled
           readinessProbe:
             failureThreshold: 2
             httpGet:
@@ -271,7 +276,7 @@ spec:
             - cp
             - /etc/hosts
             - /hosts/hosts
-          image: kube-flask/pgpool:0.10.0
+          image: kube-flask/pgpool:0.11.0
           imagePullPolicy: Never
           name: hosts
           resources:

@@ -9,8 +9,8 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: migrate
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.10.0
-  name: migrate-ac9a31d025
+    app.kubernetes.io/version: 0.11.0
+  name: migrate-ecc72cbe5f
   namespace: kube-flask
 spec:
   backoffLimit: 60
@@ -35,7 +35,7 @@ spec:
               value: postgresql+psycopg2://todo@pgpool.kube-flask.svc.cluster.local:5432/todo?sslmode=disable
             - name: TODO_PASSWORD_FILE
               value: /etc/kube-flask/secrets/todo-password
-          image: kube-flask/todo:0.10.0
+          image: kube-flask/todo:0.11.0
           imagePullPolicy: Never
           name: migrate
           resources:

@@ -8,7 +8,7 @@ from typing import Any
 
 from synth import archive, derive, kube, parameters
 from synth.logins import declared
-from synth.ports import AGENT_PORT, PCP_PORT, PORT, READ_PORT
+from synth.ports import AGENT_PORT, PCP_PORT, POOLED_PORT, PORT, READ_PORT
 from synth.settings import Settings
 from synth.timing import Timing
 
@@ -49,6 +49,11 @@ def ha_json(settings: Settings) -> dict[str, Any]:
             **of_pgpool,
             "search_primary_timeout_s": max(30, 2 * timing.gap_bound_s + timing.election_rerun_s),
         },
+        "pooled": {
+            "port": POOLED_PORT,
+            "clients": settings.pgpool.pooled_clients,
+            "sessions": settings.pgpool.pooled_sessions,
+        },
         **archive.told(settings),
         **({"failpoints_enabled": True, "failpoints": failpoints} if failpoints else {}),
     }
@@ -67,7 +72,8 @@ def _split(timing: Timing) -> tuple[dict[str, Any], dict[str, Any]]:
 
 def read_at_start(settings: Settings, component: str) -> dict[str, str]:
     """The part of the ConfigMap whose change takes new pods of this component."""
-    followed = ("members", "sync_standbys", *(() if component == "pgpool" else ("readers",)))
+    # The numbers of `pooled` are the pools' alone: no server restarts for them.
+    followed = ("members", "sync_standbys", *(() if component == "pgpool" else ("readers", "pooled")))
     fixed = {key: value for key, value in ha_json(settings).items() if key not in followed}
     files = {"ha.json": json.dumps(fixed, indent=2) + "\n"}
     restarting = parameters.read_at_start(settings.postgres.parameters) if component == "postgres" else {}

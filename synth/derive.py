@@ -7,6 +7,9 @@ __all__ = [
     "max_connections",
     "num_init_children",
     "pgpool_memory_mb",
+    "pooled_clients",
+    "pooled_memory_mb",
+    "pooled_sessions",
     "postgres_memory_mb",
     "quorum",
     "sync_standbys",
@@ -33,6 +36,12 @@ CHILD_MB = 1
 """Memory of one pgpool child: 0.3 MB idle (measured, 200 children), the rest for the rows it passes on."""
 POOL_AGENT_MB = 96
 """Pool agent and pgpool's own main, health check and PCP processes."""
+PGBOUNCER_MB = 10
+"""PgBouncer without clients."""
+POOLED_CLIENT_KB = 31
+"""One client of PgBouncer that uses TLS, as most do unasked (measured)."""
+FEW_POOLED_CLIENTS = 100
+"""So many fit into every limit that holds pgpool: CHILD_MB and POOL_AGENT_MB have that much to spare."""
 
 
 def quorum(nodes: int) -> int:
@@ -55,7 +64,11 @@ def num_init_children(clients_per_s: int, gap_bound_s: int, pools: int) -> int:
 
 
 def max_connections(nodes: int, pools: int, children: int) -> int:
-    """What all pools can open, the extra one of a rollout included, and everything beside them."""
+    """What all pools can open, the extra one of a rollout included, and everything beside them.
+
+    PgBouncer's sessions have no share of their own: they come on demand, and take from that of the extra pool. One for
+    each database would restart the servers whenever a database is added.
+    """
     per_pool = (children + RESERVED) * MAX_POOL + PROBES_PER_POOL
     wanted = (pools + 1) * per_pool + REPMGR + 3 * AGENT_PER_NODE + RESERVE
     more = (nodes - 3) * AGENT_PER_NODE
@@ -76,3 +89,19 @@ def postgres_memory_mb(shared_buffers_mb: int, connections: int) -> int:
 def pgpool_memory_mb(children: int) -> int:
     """MiB that a pool needs when every child is in use."""
     return (children + RESERVED) * CHILD_MB + POOL_AGENT_MB
+
+
+def pooled_memory_mb(clients: int) -> int:
+    """MiB that a pool needs beside that for so many clients of its pooled port."""
+    return PGBOUNCER_MB + -(-clients * POOLED_CLIENT_KB // 1024)
+
+
+def pooled_clients(limit_mb: int, children: int) -> int:
+    """Clients of the pooled port for whom a pool's memory has room when every child is in use."""
+    left_mb = limit_mb - pgpool_memory_mb(children) - PGBOUNCER_MB
+    return max(FEW_POOLED_CLIENTS, left_mb * 1024 // POOLED_CLIENT_KB)
+
+
+def pooled_sessions(connections: int, nodes: int, pools: int) -> int:
+    """Sessions with a server that each pool can have at best: for one database, and with nobody at other ports."""
+    return (connections - REPMGR - nodes * AGENT_PER_NODE - RESERVE) // pools - PROBES_PER_POOL

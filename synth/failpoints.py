@@ -44,6 +44,10 @@ class Failpoints:
     """A new primary archives nothing that the last one left."""
     archive_holds_stop: Flag = False
     """A primary that stops waits for what it archives."""
+    hold_off: Flag = False
+    """A primary hands over without asking the pools to hold their transactions."""
+    pooled_reset_off: Flag = False
+    """What one client of the pooled port has set holds for the next."""
     reconciler_off: Flag = False
     """The pool agent looks and decides nothing."""
     reconciler_late: Annotated[int, Whole(0, 60, "seconds")] = 0

@@ -9,17 +9,18 @@ import sys
 import tomllib
 import typing
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import asdict, dataclass, fields, is_dataclass
+from dataclasses import asdict, dataclass, fields, is_dataclass, replace
 from functools import cache
 from pathlib import Path
 from typing import Any
 
 import yaml
 
+from synth import derive
 from synth.checks import MEANING
 from synth.presets import PRESETS
 from synth.quantity import MEMORY, memory_bytes
-from synth.settings import Settings, SettingsError
+from synth.settings import Pgpool, Settings, SettingsError
 from synth.timing import PROFILES
 
 __all__ = ["UsageError", "load", "meaning", "settings_of"]
@@ -30,6 +31,9 @@ PROFILE = "timing profile"
 """Source of the numbers that nobody gave but that follow from a profile's name."""
 ELSEWHERE = "another namespace"
 """Source of what follows from not being the first platform of a cluster."""
+ROOM = "the room in a pool"
+"""Source of a number that follows from its memory."""
+POOLED_CLIENTS = "pgpool.pooled_clients"
 RETIRED = {"timing.child_nodes_disconnect_s": "a primary that nobody hears stops by its agent's own times"}
 """Settings without an effect, and why; files of older releases that have them go on working."""
 
@@ -97,7 +101,7 @@ def load(
 ) -> Settings:
     """Build the settings; later sources win: release defaults, preset, files, `--set`. Raises UsageError.
 
-    preset: before one that a file names. `say` hears of what is accepted and has no effect.
+    preset: before one that a file names. `say` hears of what is accepted and has no effect, or a smaller one.
     """
     files = {str(one): _read(one) for one in ([file] if isinstance(file, Path) else file or ())}
     for source, raw in files.items():
@@ -122,7 +126,8 @@ def load(
         given = {"todo.node_port": Given(0, ELSEWHERE)} | given
     for name in RETIRED.keys() & given.keys():
         say(f"{given[name].source}: {name} has no effect any more, {RETIRED[name]}; leave it out")
-    return _built(_with_room(_for_readers(given)))
+    given = _with_room(_for_readers(given))
+    return _built(given) if POOLED_CLIENTS in given else _with_pooled_clients(given, say)
 
 
 def _preset(files: Mapping[str, Mapping[str, Any]]) -> str:
@@ -157,6 +162,20 @@ def _with_room(given: Mapping[str, Given]) -> dict[str, Given]:
     return found
 
 
+def _with_pooled_clients(given: Mapping[str, Given], say: Callable[[str], object]) -> Settings:
+    """The settings with the usual number of pooled clients, or as many as fit: nobody is refused for a default."""
+    few = _built({**given, POOLED_CLIENTS: Given(derive.FEW_POOLED_CLIENTS, ROOM)})
+    usual, limit = Pgpool.pooled_clients, few.pgpool.resources.memory_limit
+    clients = min(usual, few.room_for_pooled_clients)
+    if clients < usual:
+        need = derive.pgpool_memory_mb(few.num_init_children) + derive.pooled_memory_mb(usual)
+        say(
+            f"{_blamed('pgpool.resources.memory_limit', given)}: {POOLED_CLIENTS} is {clients}, as a pool of {limit} "
+            f"has no room for more; for {usual} raise pgpool.resources.memory_limit to {need}Mi"
+        )
+    return replace(few, pgpool=replace(few.pgpool, pooled_clients=clients))
+
+
 def _built(given: Mapping[str, Given]) -> Settings:
     """The release's settings with these values in their places."""
     tree = asdict(Settings())
@@ -184,7 +203,7 @@ def _blamed(setting: str, given: Mapping[str, Given]) -> str:
     group = [value for name, value in given.items() if name.split(".")[0] == setting.split(".")[0]]
     for candidates in (own, group, list(given.values())):
         sources = dict.fromkeys(
-            value.source for value in candidates if value.source not in (PROFILE, ELSEWHERE)
+            value.source for value in candidates if value.source not in (PROFILE, ELSEWHERE, ROOM)
         )
         if sources:
             return ", ".join(sources)
@@ -342,6 +361,8 @@ OTHER_WORDS = {
     "postgres.storage": "storage.size",
     "storage.storageClassName": "storage.class_name",
     "pgpool.num_init_children": "pgpool.clients_per_s",
+    **dict.fromkeys(("pgbouncer", "pooler", "pgpool.max_client_conn"), POOLED_CLIENTS),
+    "pgpool.default_pool_size": "pgpool.pooled_sessions",
 }
 """What others call it."""
 

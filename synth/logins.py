@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from synth.databases import Login
-from synth.ports import PORT
+from synth.ports import POOLED_PORT, PORT
 from synth.settings import Settings
 
 __all__ = ["declared", "secret_keys", "secret_name", "secrets"]
@@ -46,27 +46,30 @@ def declared(settings: Settings) -> dict[str, Any]:
 def secret_keys(settings: Settings, login: Login) -> dict[str, str]:
     """What the Secret of a role says, for `envFrom` and for single keys.
 
-    `{plain}` stands for the password, and `{password}` for the password as a part of a URL.
+    `{plain}` stands for the password, and `{password}` for the password as a part of a URL. The Job writes only
+    Secrets that are new; the primary's agent adds keys to those that exist (ha/databases/role_secrets.py).
     """
     database = login.databases[0] if login.databases else "postgres"
     who, credentials = f"{login.name}:{{password}}", f"user={login.name}&password={{password}}"
     each = ",".join(f"{member}:{PORT}" for member in settings.members)
     ways = {
-        "": (settings.host("pgpool"), "", ""),
-        "ro-": (settings.host("pgpool-ro"), "", ""),
+        "": (settings.host("pgpool"), PORT, "", ""),
+        "pooled-": (settings.host("pgpool"), POOLED_PORT, "", ""),
+        "ro-": (settings.host("pgpool-ro"), PORT, "", ""),
         "direct-": (
             ",".join(settings.members),
+            PORT,
             "?target_session_attrs=read-write",
             "targetServerType=primary&",
         ),
     }
     keys = {"user": login.name, "password": "{plain}", "dbname": database}
-    for way, (host, libpq, jdbc) in ways.items():
-        where = each if way == "direct-" else f"{host}:{PORT}"
+    for way, (host, port, libpq, jdbc) in ways.items():
+        where = each if way == "direct-" else f"{host}:{port}"
         uri = f"postgresql://{who}@{where}/{database}{libpq}"
         jdbc_uri = f"jdbc:postgresql://{where}/{database}?{jdbc}{credentials}"
         variable = way.removesuffix("-").upper()
-        keys |= {f"{way}host": host, f"{way}port": str(PORT), f"{way}uri": uri, f"{way}jdbc-uri": jdbc_uri}
+        keys |= {f"{way}host": host, f"{way}port": str(port), f"{way}uri": uri, f"{way}jdbc-uri": jdbc_uri}
         keys |= {
             "_".join(filter(None, (name, variable))): text
             for name, text in (("DATABASE_URL", uri), ("JDBC_URL", jdbc_uri))

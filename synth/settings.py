@@ -54,7 +54,7 @@ __all__ = [
     "Toleration",
 ]
 
-RELEASE = "0.10.0"
+RELEASE = "0.11.0"
 """Tag of the images that dist/ names; equal to the version in pyproject.toml (a test compares)."""
 TAG = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,127}(@sha256:[0-9a-f]{64})?")
 REGISTRY = re.compile(r"[a-z0-9]([-a-z0-9.]*[a-z0-9])?(:[0-9]+)?(/[a-z0-9]+([._-]+[a-z0-9]+)*)*")
@@ -240,6 +240,12 @@ class Pgpool:
     """Each must hold all clients that wait while one is lost: more pools are smaller ones."""
     clients_per_s: Annotated[int, Whole(1, 1000)] = 20
     """New clients a second that must find a place while they wait out a failover; connection limits follow."""
+    pooled_clients: Annotated[int, Whole(10, 50000)] = 5000
+    """Clients that each pool holds at port 6432; one takes 31 KB of its memory. Unless given, it is lowered to what
+    `resources.memory_limit` has room for."""
+    pooled_sessions: Annotated[int, Whole(1, 1000)] = 20
+    """Sessions with the primary that those clients share, for each database and pool: so many transactions run at
+    once, the others wait. They count against the servers' `max_connections`, which does not grow with them."""
     min_ready_s: Annotated[int, Whole(0, 600, "seconds")] = 35
     """A rollout ends an old pool this long after its successor is ready: nobody's name server may still
     answer with old addresses only. Longer than the TTL of the cluster's DNS (30 s) where answers are cached."""
@@ -333,6 +339,7 @@ class Settings:
         need = derive.pgpool_memory_mb(self.num_init_children)
         self._fits("pgpool", self.pgpool.resources, need, f"{self.num_init_children} clients")
         self._fits_parameters(self.postgres.parameters)
+        self._fits_pooled()
 
         need = self.todo.enabled and derive.app_connections(
             self.todo.replicas, self.todo.workers, self.todo.pool_size
@@ -366,6 +373,27 @@ class Settings:
             )
             fits = parameters.size(own, one) < memory_mb(self.storage.size)
             require(fits, f"postgres.parameters.{one}", why)
+
+    def _fits_pooled(self) -> None:
+        pool = self.pgpool
+        need = derive.pgpool_memory_mb(self.num_init_children) + derive.pooled_memory_mb(pool.pooled_clients)
+        require(
+            pool.pooled_clients <= self.room_for_pooled_clients,
+            "pgpool.pooled_clients",
+            f"is {pool.pooled_clients}, and a pool of {pool.resources.memory_limit} has room for "
+            f"{self.room_for_pooled_clients}: lower it, or raise pgpool.resources.memory_limit to {need}Mi",
+        )
+        connections = parameters.size(self.postgres.parameters, "max_connections", self.max_connections)
+        # The default is never refused: sessions are opened on demand, and many never use that port.
+        most = max(
+            Pgpool.pooled_sessions, derive.pooled_sessions(connections, self.postgres.nodes, pool.replicas)
+        )
+        require(
+            pool.pooled_sessions <= most,
+            "pgpool.pooled_sessions",
+            f"is {pool.pooled_sessions}, for each of {pool.replicas} pools, and a server takes {connections} "
+            f"connections in all: choose {most} or fewer, or raise postgres.parameters.max_connections",
+        )
 
     def _fits(self, part: str, given: Resources, need_mb: int, because: str) -> None:
         """Out of memory at the worst moment would be a fault of ours: the limit holds the full house."""
@@ -402,6 +430,11 @@ class Settings:
         return derive.num_init_children(
             self.pgpool.clients_per_s, self.timing.gap_bound_s, self.pgpool.replicas
         )
+
+    @property
+    def room_for_pooled_clients(self) -> int:
+        """Clients of the pooled port that fit into one pool's memory."""
+        return derive.pooled_clients(memory_mb(self.pgpool.resources.memory_limit), self.num_init_children)
 
     @property
     def max_connections(self) -> int:

@@ -40,7 +40,7 @@ VARIANTS: dict[str, dict[str, Any]] = {
 Doc = dict[str, Any]
 
 
-def ha_json(settings: Settings) -> str:
+def ha_json(settings: Settings) -> dict[str, Any]:
     """Return what the agents are told.
 
     What imports cdk8s starts a node. Tests import it where they use it: each process of a run imports all of them.

@@ -366,7 +366,12 @@ def test_the_address_for_reading_leads_to_pools_that_serve(platform: Platform) -
     told = json.loads(platform.one("ConfigMap", "ha")["data"]["ha.json"])
     container = {port["name"]: port["containerPort"] for port in platform.pod("pgpool").container["ports"]}
     every, serving = (platform.one("Service", name)["spec"] for name in ("pgpool", "pgpool-ro"))
-    assert container == {"postgres": told["port"], "agent": told["agent_port"], "read": told["read_port"]}
+    assert container == {
+        "postgres": told["port"],
+        "agent": told["agent_port"],
+        "read": told["read_port"],
+        "pooled": told["pooled"]["port"],
+    }
     assert {port["name"]: port["port"] for port in every["ports"]} == container
     assert every["publishNotReadyAddresses"] is True
     assert [(port["port"], port["targetPort"]) for port in serving["ports"]] == [(told["port"], "read")]

@@ -112,7 +112,7 @@ def test_the_agents_are_told_every_number_of_the_baseline() -> None:
     assert 0 < settings.timing.gap_bound_s < told.pgpool.search_primary_timeout_s
 
 
-@pytest.mark.parametrize("group", ["postgres", "timing", "pgpool", "backup"])
+@pytest.mark.parametrize("group", ["postgres", "timing", "pgpool", "pooled", "backup"])
 def test_the_agents_read_a_group_as_it_is_written(group: str) -> None:
     written = ha_json(load(sets=["backup.kind=volume"]))
     assert asdict(getattr(AgentSettings.parse(written, Secrets(), "postgres-0"), group)) == written[group]

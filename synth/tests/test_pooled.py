@@ -1,0 +1,159 @@
+"""The pooled port: how many it is given, what is refused, what restarts for it, and its keys in the roles' Secrets."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable
+
+import pytest
+
+from ha.databases.declared import Declared
+from ha.databases.role_secrets import RoleSecrets
+from ha.databases.tests.test_role_secrets import Server
+from ha.settings import Secrets
+from synth import create_secret, derive
+from synth.load import UsageError, load
+from synth.logins import secrets
+from synth.presets import PRESETS
+from synth.quantity import memory_mb
+from synth.tests.platform import Platform, ha_json
+
+LIMIT = "pgpool.resources.memory_limit"
+HOST = "pgpool.shop.svc.corp.internal"
+URI = f"postgresql://shop:a%2Fb@{HOST}:6432/shop"
+JDBC_URI = f"jdbc:postgresql://{HOST}:6432/shop?user=shop&password=a%2Fb"
+POOLED = {
+    "pooled-host": HOST,
+    "pooled-port": "6432",
+    "pooled-uri": URI,
+    "pooled-jdbc-uri": JDBC_URI,
+    "DATABASE_URL_POOLED": URI,
+    "JDBC_URL_POOLED": JDBC_URI,
+}
+"""Of the role shop in the variant elsewhere, with the password a/b."""
+
+
+@pytest.mark.parametrize("preset", [None, *PRESETS])
+def test_it_is_on_and_every_preset_has_room_for_all(preset: str | None) -> None:
+    said: list[str] = []
+    settings = load(preset, say=said.append)
+    assert (ha_json(settings)["pooled"], said) == ({"port": 6432, "clients": 5000, "sessions": 20}, [])
+    need = derive.pgpool_memory_mb(settings.num_init_children) + derive.pooled_memory_mb(5000)
+    assert need <= memory_mb(settings.pgpool.resources.memory_limit)
+
+
+@pytest.mark.parametrize(
+    ("sets", "clients", "enough"),
+    [
+        ([f"{LIMIT}=502Mi"], 4987, "503Mi"),
+        ([f"{LIMIT}=400Mi"], 1618, "503Mi"),
+        ([f"{LIMIT}=341Mi"], 100, "503Mi"),
+        (["pgpool.clients_per_s=30"], 1354, "623Mi"),
+    ],
+    ids=["nearly enough", "tight", "the least for pgpool alone", "more children"],
+)
+def test_a_number_that_nobody_gave_is_lowered_to_what_fits(
+    sets: list[str], clients: int, enough: str
+) -> None:
+    said: list[str] = []
+    assert ha_json(load(sets=sets, say=said.append))["pooled"]["clients"] == clients
+    [line] = said
+    assert line.startswith(f"--set: pgpool.pooled_clients is {clients}, as a pool of ")
+    assert line.endswith(f"for 5000 raise {LIMIT} to {enough}")
+    # Both ways to be rid of that line work.
+    assert load(sets=[*sets, f"{LIMIT}={enough}"], say=said.append).pgpool.pooled_clients == 5000
+    load(sets=[*sets, f"pgpool.pooled_clients={clients}"], say=said.append)
+    assert said == [line]
+
+
+@pytest.mark.parametrize(
+    "sets",
+    [
+        [f"databases.d{number}=" for number in range(100)],
+        ["pgpool.replicas=10", "pgpool.clients_per_s=1", "todo.enabled=false"],
+        ["databases.pgbouncer="],
+        ["pgpool.pooled_sessions=372"],
+        ["pgpool.pooled_sessions=400", "postgres.parameters.max_connections=900"],
+        ["pgpool.pooled_clients=20000", f"{LIMIT}=957Mi"],
+    ],
+    ids=[
+        "many databases",
+        "many small pools",
+        "its console's name",
+        "the edge",
+        "more connections",
+        "memory",
+    ],
+)
+def test_what_may_fit_is_taken_without_a_word(sets: list[str]) -> None:
+    said: list[str] = []
+    load(sets=sets, say=said.append)
+    assert said == []
+
+
+@pytest.mark.parametrize(
+    ("sets", "sentence"),
+    [
+        (
+            ["pgpool.pooled_clients=20000"],
+            f"pooled_clients is 20000, and a pool of 512Mi has room for 5318: lower it, or raise {LIMIT} to 957Mi",
+        ),
+        (
+            ["pgpool.pooled_clients=5000", f"{LIMIT}=400Mi"],
+            f"pooled_clients is 5000, and a pool of 400Mi has room for 1618: lower it, or raise {LIMIT} to 503Mi",
+        ),
+        (
+            ["pgpool.pooled_sessions=373"],
+            "pooled_sessions is 373, for each of 2 pools, and a server takes 790 connections in all: choose 372 or "
+            "fewer, or raise postgres.parameters.max_connections",
+        ),
+        (["pgpool.pooled_clients=0"], "pooled_clients is 0; choose 10 to 50000"),
+        (["pgpool.pooled_sessions=0"], "pooled_sessions is 0; choose 1 to 1000"),
+        (["pgpool.max_client_conn=9"], "max_client_conn is no setting; did you mean pgpool.pooled_clients?"),
+    ],
+)
+def test_what_cannot_fit_is_refused_with_a_sentence(sets: list[str], sentence: str) -> None:
+    with pytest.raises(UsageError) as refused:
+        load(sets=sets)
+    assert str(refused.value) == f"--set: pgpool.{sentence}"
+
+
+@pytest.mark.parametrize(
+    ("change", "restarted"),
+    [
+        ("pgpool.pooled_clients=1000", ["pgpool"]),
+        ("pgpool.pooled_sessions=50", ["pgpool"]),
+        ("databases.shop=", []),
+    ],
+)
+def test_no_server_restarts_for_its_numbers(change: str, restarted: list[str]) -> None:
+    # It starts a node, which whoever only collects this has no use for.
+    from synth.config import read_at_start
+
+    before, after = load(), load(sets=[change])
+    both = ("postgres", "pgpool")
+    assert [one for one in both if read_at_start(before, one) != read_at_start(after, one)] == restarted
+
+
+def test_a_new_secret_has_its_address(variant: Callable[[str], Platform]) -> None:
+    made = json.loads(variant("elsewhere").one("ConfigMap", "create-secret")["data"]["logins.json"])
+    assert all(POOLED.keys() <= made[name].keys() for name in ("db-shop", "db-blog", "db-report"))
+    values = create_secret.filled(made["db-shop"], "a/b")
+    assert {key: values[key] for key in POOLED} == POOLED
+    assert (values["port"], values["PGPORT"]) == ("5432", "5432")
+
+
+@pytest.mark.parametrize(("ours", "written"), [(True, {"db-shop": POOLED}), (False, {})])
+def test_the_primary_adds_it_to_a_secret_of_an_earlier_release(
+    variant: Callable[[str], Platform], ours: bool, written: dict[str, dict[str, str]]
+) -> None:
+    platform = variant("elsewhere")
+    earlier = {key: text for key, text in secrets(platform.settings)["db-shop"].items() if key not in POOLED}
+    values = {key: text.encode() for key, text in create_secret.filled(earlier, "a/b").items()}
+    server = Server(db_shop=(values, ours))
+    shop = Declared.parse(platform.one("ConfigMap", "ha")["data"]).roles["shop"]
+    RoleSecrets(server, Secrets()).look({"shop": shop}, mend=True)
+    assert server.written == written
+    [rule] = [rule for rule in platform.one("Role", "postgres")["rules"] if rule["resources"] == ["secrets"]]
+    assert "db-shop" in rule["resourceNames"]
+    assert "patch" in rule["verbs"]
