@@ -59,14 +59,14 @@ RUN apt-get source pgpool2 && mv pgpool2-*/ source && cd source && cat ../patche
  && make --silent -j"$(nproc)" -C src CFLAGS=-O2 && strip src/pgpool
 
 FROM base AS pgpool-packages
-RUN apt-get update && apt-get install -y --no-install-recommends pgpool2 && rm -rf /var/lib/apt/lists/* /var/cache/apt
+RUN apt-get update && apt-get install -y --no-install-recommends pgbouncer pgpool2 && rm -rf /var/lib/apt/lists/* /var/cache/apt
 COPY --from=pgpool-source /build/source/src/pgpool /usr/sbin/pgpool
 
 FROM pgpool-packages AS pgpool
 COPY --from=agent /opt/kube-flask/ /opt/kube-flask/
 COPY --from=agent /usr/local/bin/ha /usr/local/bin/ha
 USER 999:999
-EXPOSE 5432 8008
+EXPOSE 5432 6432 8008
 ENTRYPOINT ["ha", "pool"]
 
 FROM base AS postgres-packages

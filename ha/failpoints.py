@@ -55,6 +55,8 @@ FAILPOINTS: Mapping[str, Failpoint] = {
         Failpoint("archive-gate-open", "node: WAL is archived before any standby has confirmed it"),
         Failpoint("archive-refill-off", "node: a new primary archives nothing that the last one left"),
         Failpoint("archive-holds-stop", "node: PostgreSQL archives itself, and stops only when it is done"),
+        Failpoint("hold-off", "node: a primary hands over without asking the pools to hold"),
+        Failpoint("pooled-reset-off", "pool: what one client of the pooled port has set holds for the next"),
         Failpoint("reconciler-off", "pool: the agent looks and decides nothing; pgpool is on its own"),
         Failpoint("reconciler-late", "pool: the agent acts so many seconds later than it would", 60),
     )

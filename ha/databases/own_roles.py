@@ -19,6 +19,7 @@ import psycopg2.extensions
 from ha.databases.due_statements import BY_CODE_POINT
 from ha.databases.own_tables import TABLES
 from ha.databases.passwords import ROLES, set_roles
+from ha.databases.pool_login import keep_pool_login
 from ha.postgres.own_sessions import AGENT, HOME, PATIENT
 from ha.postgres.server import Server
 from ha.postgres.sql import prepared
@@ -272,6 +273,7 @@ def furnish(session: psycopg2.extensions.connection) -> None:
         cursor.execute(UNGUARDED)
         if guards := [statement for (statement,) in cursor.fetchall()]:
             cursor.execute("; ".join([GUARD, *guards]))
+        keep_pool_login(cursor)
         cursor.execute(prepared(session, REVOKED))
         for (statement,) in cursor.fetchall():
             log.info("for the pools' questions: %.200s", statement)

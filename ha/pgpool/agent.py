@@ -1,4 +1,4 @@
-"""The loop of the pool agent: keep pgpool running, look, decide, act."""
+"""The loop of the pool agent: keep pgpool and PgBouncer running, look, decide, act."""
 
 from __future__ import annotations
 
@@ -73,6 +73,10 @@ class Agent:
         logins = Every("logins", FOLLOW_S, self._follow)
         logins.start()
         Every("vanished", 10.0, vanished.look).start()
+        if pooled := pool.pooled:
+            Every("watch", 0.0, lambda: pool.woken.set() if pooled.watch() else None, again_s=1.0).start()
+            Every("peers", 5.0, pooled.find_peers).start()
+            Every("pooled_logins", 0.5, lambda: pooled.prove(self.logins.passwords)).start()
         self._learned.wait(LEARN_S)
         self._write(self._held)
         self._renewed.clear()
@@ -92,6 +96,8 @@ class Agent:
         self._rounds(drained)
         pool.observer.stop()
         pool.pgpool.stop()
+        if pooled:
+            pooled.stop()
 
     def _rounds(self, stop: threading.Event) -> None:
         while not stop.is_set():
@@ -115,7 +121,7 @@ class Agent:
         """One round."""
         pool = self.pool
         pool.heart.beat()
-        self._reaper.scan(pool.pgpool.pids)
+        self._reaper.scan(pool.pgpool.pids | (pool.pooled.pgbouncer.pids if pool.pooled else set()))
         if pool.pgpool.tend(now, self._states()):
             pool.observer.forget()
         if self._renewed.is_set():
@@ -125,6 +131,9 @@ class Agent:
         facts = pool.observer.facts(self._held, pool.pgpool.children, renewing)
         self._tell_change(facts)
         pool.facts = facts
+        # Before pgpool's action, which may take seconds.
+        if pool.pooled:
+            pool.pooled.follow(facts, now)
         now = time.monotonic()
         pool.agreed_at = now if facts.agrees else pool.agreed_at
         self._calm_at = self._calm_at if troubled(facts) else now

@@ -1,8 +1,9 @@
-"""What the pool agent answers over HTTP: probes for the kubelet, its status for people, metrics, and the wake-up."""
+"""What the pool agent answers over HTTP: probes for the kubelet, its status for people, metrics, wake-up and hold."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
+from itertools import chain
 from typing import Any
 
 from prometheus_client import Metric
@@ -11,7 +12,9 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily
 from ha.http import PREFIX, Answer, Route, metrics_text, registry
 from ha.pgpool.children import Usage
 from ha.pgpool.pool import Pool
+from ha.pgpool.pooled import PooledPort
 from ha.pgpool.status import PoolFacts, view_primary
+from ha.postgres.sql import Silence
 
 __all__ = ["families", "routes"]
 
@@ -23,7 +26,12 @@ POOL = f"{PREFIX}pool_"
 def routes(pool: Pool, token: str | Callable[[str], bool]) -> list[Route]:
     """The routes of one agent. token: the read token, the only one that pool pods are given."""
     probe = pool.observer.probe
-    shown = registry(lambda: families(pool.facts, pool.agreed_s, probe.ready, pool.taken, pool.usage))
+    shown = registry(
+        lambda: chain(
+            families(pool.facts, pool.agreed_s, probe.ready, pool.taken, pool.usage),
+            _pooled_families(pool.pooled) if pool.pooled else (),
+        )
+    )
 
     def live(_: Any) -> Answer:
         """Whether the loop moves; PostgreSQL and pgpool may be as dead as they like."""
@@ -45,7 +53,44 @@ def routes(pool: Pool, token: str | Callable[[str], bool]) -> list[Route]:
         Route("GET", "/status", lambda _: Answer(200, pool.status()), token),
         Route("GET", "/metrics", lambda _: metrics_text(shown), token),
         Route("POST", "/wake", wake, token),
+        *(_pooled_routes(pool, pool.pooled, token) if pool.pooled else ()),
     ]
+
+
+def _pooled_routes(pool: Pool, pooled: PooledPort, token: str | Callable[[str], bool]) -> list[Route]:
+    """Return what a primary asks before it hands over (ha/failover/pool_hold.py)."""
+
+    def busy(_: Any) -> Answer:
+        """Name the server processes that are in a pooled transaction."""
+        try:
+            return Answer(200, {"busy": [row["remote_pid"] for row in pooled.pgbouncer.busy()]})
+        except Silence as error:
+            return Answer(503, str(error))
+
+    def hold(_: Any) -> Answer:
+        """Do what the primary's agent wishes; the loop resumes, when it has seen that primary still there."""
+        try:
+            is_drained = pooled.hold()
+        except (OSError, ValueError) as error:
+            return Answer(503, str(error))
+        if not is_drained:
+            pool.woken.set()
+        return Answer(200, {"drained": is_drained})
+
+    return [Route("GET", "/pooled", busy, token), Route("POST", "/hold", hold, token)]
+
+
+def _pooled_families(pooled: PooledPort) -> Iterator[Metric]:
+    name = f"{POOL}pooled_"
+    yield GaugeMetricFamily(f"{name}held", "Whether transactions wait for a primary.", value=pooled.is_held)
+    yield CounterMetricFamily(f"{name}held_seconds", "For how long they did.", value=pooled.held_s)
+    yield CounterMetricFamily(f"{name}cut_off", "Clients ended with a lost primary.", value=pooled.cut_off)
+    try:
+        clients, waiting = pooled.count()
+    except Silence:
+        return
+    yield GaugeMetricFamily(f"{name}clients", "Clients of the pooled port.", value=clients)
+    yield GaugeMetricFamily(f"{name}waiting", "Those that wait for a server session.", value=waiting)
 
 
 def families(

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from ha.pgpool import children
+from ha.pgpool.pooled import PooledPort
 from ha.pgpool.process import Pgpool
 from ha.pgpool.servers import Observer
 from ha.pgpool.status import PoolFacts, view_primary
@@ -20,12 +21,13 @@ __all__ = ["Pool"]
 
 
 class Pool:
-    """pgpool, the observer of it and its servers, and the account of the last round."""
+    """pgpool, PgBouncer, the observer of pgpool and the servers, and the account of the last round."""
 
     def __init__(self, settings: Settings, run: Path) -> None:
         self.settings = settings
         self.heart = Heartbeat()
         self.pgpool = Pgpool(settings, run, self.heart)
+        self.pooled = settings.pooled and PooledPort(settings, settings.pooled, run, self.heart.beat)
         self.woken = threading.Event()
         self.observer = Observer(settings, self.woken.set)
         self.facts = PoolFacts(None, ())

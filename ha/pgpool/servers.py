@@ -10,7 +10,7 @@ import threading
 import time
 from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 from ha.dns import Hosts, Names
@@ -65,7 +65,8 @@ SELECT current_setting('cluster_name'), coalesce(current_setting('kube_flask.epo
              ORDER BY 1),
        (SELECT count(*) FROM pg_stat_get_backend_idset())
            >= current_setting('max_connections')::int - current_setting('superuser_reserved_connections')::int,
-       {LISTED}, coalesce((SELECT split_part(sender_host, '.', 1) FROM pg_stat_wal_receiver), '')
+       {LISTED}, coalesce((SELECT split_part(sender_host, '.', 1) FROM pg_stat_wal_receiver), ''),
+       current_setting('kube_flask.open', true) IS DISTINCT FROM 'off'
 """
 OPTIONS = options(UNMOVED)
 LAG_BYTES = 16 * 1024 * 1024
@@ -86,7 +87,7 @@ def read_node(member: str, row: Sequence[Any]) -> Node:
         timeline or 0,
         streaming,
         tuple(replicas),
-        **dict(zip(("full", "members", "upstream"), more, strict=False)),
+        **dict(zip(("full", "members", "upstream", "is_open"), more, strict=False)),
     )
 
 
@@ -193,7 +194,7 @@ class Servers:
         except Silence as error:
             refuses = TURNED_AWAY.search(str(error)) is not None
             return Node(member.name, error=str(error)[:200], gone=error.lost and not refuses, refuses=refuses)
-        return read_node(member.name, row)
+        return replace(read_node(member.name, row), address=known.address)
 
 
 class Probe:

@@ -23,7 +23,7 @@ class Node:
     replicas: application names that stream from it and keep up. gone: DNS says that there is no such pod,
     or its session has ended and no new one can be had: it is dead, and not slow. refuses: it lives, and this
     role lacks a right or the password. full: it has no room for another session, not even of this role. members: how
-    many its list of synchronous standbys has. upstream: from whom it streams.
+    many its list of synchronous standbys has. upstream: from whom it streams. is_open: it lets clients in.
     """
 
     name: str
@@ -38,6 +38,8 @@ class Node:
     full: bool = False
     members: int = 0
     upstream: str = ""
+    is_open: bool = True
+    address: str = ""
 
     @property
     def is_primary(self) -> bool:

@@ -12,7 +12,7 @@ from weakref import WeakKeyDictionary
 import psycopg2
 import psycopg2.extensions
 
-__all__ = ["FULL", "LISTED", "Silence", "Talk", "ask", "prepared"]
+__all__ = ["FULL", "LISTED", "Silence", "Talk", "ask", "prepared", "wait"]
 
 RENEW_S = 5.0
 """How long a session is asked again. A new one costs a server ten times what the question does, and only a new one
@@ -77,7 +77,11 @@ class Talk:
     @property
     def stirs(self) -> bool:
         """Whether something came that nobody asked for: nearly always the end of the session. Not while asking."""
-        return self._session is not None and any(select.select([self._session], [], [], 0))
+        return self.stirs_within(0)
+
+    def stirs_within(self, seconds: float) -> bool:
+        """Wait at most so long for that; False at once without a session."""
+        return self._session is not None and any(select.select([self._session], [], [], seconds))
 
     def ask(self, sql: str, *, within_s: float, **dsn: Any) -> tuple[Any, ...]:
         """Ask, and return the first row. Raises Silence, and then the session is over."""
@@ -122,7 +126,7 @@ class Talk:
         """Raises psycopg2.Error and Silence."""
         self._dsn, self._began = dsn, time.monotonic()
         self._session = psycopg2.connect(async_=True, **dsn)
-        _wait(self._session, deadline)
+        wait(self._session, deadline)
 
     def _row(self, sql: str, deadline: float, dsn: dict[str, Any]) -> tuple[Any, ...]:
         try:
@@ -131,7 +135,7 @@ class Talk:
             assert self._session is not None
             cursor = self._session.cursor()
             cursor.execute(prepared(self._session, sql) if self._renew_s else sql)
-            _wait(self._session, deadline)
+            wait(self._session, deadline)
             row: tuple[Any, ...] | None = cursor.fetchone()
         except psycopg2.Error as error:
             raise _silence(error) from error
@@ -145,7 +149,7 @@ def _silence(error: psycopg2.Error) -> Silence:
     return Silence(text, answered="FATAL:" in text or error.pgcode is not None, ended=True)
 
 
-def _wait(connection: psycopg2.extensions.connection, deadline: float) -> None:
+def wait(connection: psycopg2.extensions.connection, deadline: float) -> None:
     """Poll until the pending operation is done; raises Silence at the deadline.
 
     What has come by then is taken: whoever had to wait for a core must not call the other side silent.

@@ -48,7 +48,7 @@ def sessions(monkeypatch: pytest.MonkeyPatch) -> list[Session]:
             raise Silence("no answer in time")
 
     monkeypatch.setattr(psycopg2, "connect", connect)
-    monkeypatch.setattr(sql, "_wait", wait)
+    monkeypatch.setattr(sql, "wait", wait)
     return made
 
 
@@ -163,10 +163,10 @@ def test_an_answer_that_has_come_is_taken_however_late_this_process_looks() -> N
     passed = time.monotonic() - 5
     with closing(Connection()) as late, closing(Connection()) as silent:
         late.other.send(b"there")
-        sql._wait(cast(Any, late), passed)
+        sql.wait(cast(Any, late), passed)
         assert late.steps == 0
         with pytest.raises(Silence, match="in time"):
-            sql._wait(cast(Any, silent), passed)
+            sql.wait(cast(Any, silent), passed)
 
 
 def test_a_server_that_accepts_and_says_nothing_does_not_hold_us() -> None:

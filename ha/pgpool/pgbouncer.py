@@ -1,0 +1,213 @@
+"""The PgBouncer process of a pool, its files and its console. pooled.py decides what it is told."""
+
+from __future__ import annotations
+
+import ipaddress
+import logging
+import resource
+import signal
+import socket
+import threading
+import time
+from collections.abc import Callable, Sequence
+from contextlib import closing
+from pathlib import Path
+from typing import Any
+
+import psycopg2
+import psycopg2.extensions
+
+from ha.atomic_file import put
+from ha.certificate import ensure
+from ha.postgres.own_sessions import HOME
+from ha.postgres.sql import Silence, wait
+from ha.process import STABLE_S, Child, restart_in_s
+from ha.settings import Pooled, Settings
+from ha.template import fill
+
+__all__ = ["CONSOLE", "Pgbouncer", "peer_id"]
+
+log = logging.getLogger("ha.pooled")
+PGBOUNCER = "/usr/sbin/pgbouncer"
+INI, AUTH_FILE = "pgbouncer.ini", "pgbouncer.txt"
+CONSOLE = "pgbouncer"
+"""The console's database and its user."""
+CONSOLE_S = 1.0
+STOP_S = 2.0
+POLL_S = 0.005
+MOST_PEERS = 16383
+SPARE_FILES = 1000
+"""Descriptors beside those of clients: for server sessions, and for clients that are being refused."""
+
+
+def peer_id(address: str) -> int:
+    """Return the number of the pool at this address, which each pool can work out by itself."""
+    return int(ipaddress.ip_address(address)) % MOST_PEERS + 1
+
+
+def _own_address(toward: str) -> str:
+    """Ask the routing table; nothing is sent."""
+    with socket.socket(socket.AF_INET6 if ":" in toward else socket.AF_INET, socket.SOCK_DGRAM) as probe:
+        probe.connect((toward, 1))
+        return str(probe.getsockname()[0])
+
+
+class Pgbouncer(Child):
+    """One PgBouncer, whose log goes to this program's output. Its console raises Silence when it does not answer."""
+
+    def __init__(
+        self,
+        settings: Settings,
+        pooled: Pooled,
+        run: Path,
+        beat: Callable[[], None],
+        program: str = PGBOUNCER,
+    ) -> None:
+        super().__init__(beat)
+        self._settings, self._pooled, self._run, self._program = settings, pooled, run, program
+        self._console: psycopg2.extensions.connection | None = None
+        self._asking = threading.Lock()
+        self._loaded: tuple[str, Sequence[str], str] | None = None
+        self._started_at = self._not_before = float("-inf")
+        self._deaths = 0
+        self._most_files = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
+
+    def start(self, address: str, peers: Sequence[str], now: float) -> None:
+        """Start it for the server at this address, unless it keeps dying and its pause is not over."""
+        if self._child is not None:
+            self._deaths = 0 if now - self._started_at > STABLE_S else self._deaths + 1
+            self._not_before = now + restart_in_s(self._deaths)
+            log.error("PgBouncer ended by itself (%s)", self.forget())
+        if now < self._not_before:
+            return
+        self._write(address, peers)
+        self._loaded = address, peers, self._settings.secrets.monitor_password
+        (self._run / f".s.PGSQL.{self._pooled.port}").unlink(missing_ok=True)
+        child = self._spawn([self._program, str(self._run / INI)], process_group=0)
+        resource.prlimit(child.pid, resource.RLIMIT_NOFILE, (self._most_files, self._most_files))
+        self._started_at = now
+        log.info("PgBouncer started, pid %d, for %d clients", child.pid, self._clients)
+
+    def stop(self) -> None:
+        """End it at once. After SIGTERM or SIGINT it would wait for clients, and ignore RESUME meanwhile."""
+        self._end(signal.SIGQUIT, STOP_S)
+
+    @property
+    def _clients(self) -> int:
+        """Without a descriptor a client would hang instead of being refused."""
+        return max(1, min(self._pooled.clients, self._most_files - SPARE_FILES))
+
+    def point(self, address: str, peers: Sequence[str]) -> None:
+        """Have new server sessions go to this address, with the present password of `monitor`."""
+        wanted = address, peers, self._settings.secrets.monitor_password
+        if wanted == self._loaded:
+            return
+        self._write(address, peers)
+        self.ask("RELOAD")
+        # RELOAD says the same of a file that it could not use.
+        if [row["host"] for row in self.ask("SHOW DATABASES") if row["name"] == HOME] != [address]:
+            raise Silence(f"PgBouncer has not taken {INI}")
+        self._loaded = wanted
+
+    def _write(self, address: str, peers: Sequence[str]) -> None:
+        settings = self._settings
+        certificate, key = ensure(self._run, settings.pools)
+        password = settings.secrets.monitor_password.replace('"', '""')
+        put(self._run / AUTH_FILE, f'"monitor" "{password}"\n')
+        text = fill(
+            "pgbouncer.ini",
+            run=self._run,
+            home=HOME,
+            address=address,
+            server_port=settings.port,
+            pooled=self._pooled,
+            clients=self._clients,
+            peer_id=peer_id(_own_address(address)),
+            peers={peer_id(peer): peer for peer in peers},
+            auth_file=AUTH_FILE,
+            certificate=certificate,
+            key=key,
+            resets=not settings.failpoints.on("pooled-reset-off"),
+        )
+        put(self._run / INI, text)
+
+    @property
+    def is_paused(self) -> bool:
+        """Whether new transactions wait."""
+        return {"key": "paused", "value": "yes"} in self.ask("SHOW STATE")
+
+    def pause(self, logins_s: float) -> None:
+        """Have new transactions wait; those under way go on. Waits at most `logins_s` for server logins to end.
+
+        A PAUSE that cuts off a server login makes PgBouncer refuse clients after RESUME (pgbouncer#420). With a pool
+        size of 1 no further one begins.
+        """
+        if self.is_paused:
+            return
+        deadline = time.monotonic() + logins_s
+        self.ask("SET default_pool_size = 1")
+        while any(row["sv_login"] for row in self.ask("SHOW POOLS")) and time.monotonic() < deadline:
+            time.sleep(POLL_S)
+        deadline = time.monotonic() + CONSOLE_S
+        # PAUSE answers when the last transaction has ended, and outlives the session that asked for it.
+        try:
+            with closing(self._connect(deadline)) as session:
+                cursor = session.cursor()
+                cursor.execute("PAUSE")
+                while not self.is_paused:
+                    if time.monotonic() > deadline:
+                        raise Silence("PgBouncer does not pause")
+                    time.sleep(POLL_S)
+        except psycopg2.Error as error:
+            raise Silence(str(error).strip()) from error
+
+    def resume(self) -> None:
+        """Undo as much of `pause` as was done."""
+        self.ask(f"SET default_pool_size = {self._pooled.sessions}")
+        if self.is_paused:
+            self.ask("RESUME")
+
+    def busy(self) -> list[dict[str, Any]]:
+        """Return the server sessions that are in a client's transaction; one that replicates never ends."""
+        rows = self.ask("SHOW SERVERS")
+        return [row for row in rows if row["state"] == "active" and row["replication"] == "none"]
+
+    def cut_off(self) -> int:
+        """End all server sessions, and the clients that are in a transaction with one; returns how many those were."""
+        self.ask("RECONNECT")
+        stale = {row["link"] for row in self.ask("SHOW SERVERS") if row["close_needed"] and row["link"]}
+        clients = [row["id"] for row in self.ask("SHOW CLIENTS") if row["ptr"] in stale] if stale else []
+        for client in clients:
+            try:
+                self.ask(f"KILL_CLIENT {client}")
+            except Silence as silence:
+                # One that has left meanwhile is not found.
+                if not silence.answered:
+                    raise
+        return len(clients)
+
+    def ask(self, command: str) -> list[dict[str, Any]]:
+        """Return the rows with which the console answers."""
+        with self._asking:
+            deadline = time.monotonic() + CONSOLE_S
+            session, self._console = self._console, None
+            try:
+                session = session or self._connect(deadline)
+                cursor = session.cursor()
+                cursor.execute(command)
+                wait(session, deadline)
+            except (psycopg2.Error, Silence) as error:
+                if session is not None:
+                    session.close()
+                answered = getattr(error, "pgcode", None) is not None
+                raise Silence(f"{command}: {str(error).strip()}", answered=answered) from error
+            self._console = session
+            names = [column.name for column in cursor.description or ()]
+            return [dict(zip(names, row, strict=True)) for row in cursor] if names else []
+
+    def _connect(self, deadline: float) -> psycopg2.extensions.connection:
+        session = psycopg2.connect(
+            async_=True, host=str(self._run), port=self._pooled.port, dbname=CONSOLE, user=CONSOLE
+        )
+        wait(session, deadline)
+        return session
