@@ -12,8 +12,8 @@ from ha.settings import Settings
 
 __all__ = ["LIMIT_S", "switchover"]
 
-LIMIT_S = 60.0
-"""For a switchover or an unlock: beyond a checkpoint, a fast stop, an election under way, a vote and a promotion."""
+LIMIT_S = 75.0
+"""For a switchover or an unlock: beyond a checkpoint, the pools' hold, a fast stop, two elections and a promotion."""
 
 
 def switchover(settings: Settings, wanted: str | None) -> int:

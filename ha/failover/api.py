@@ -111,6 +111,7 @@ class Endpoints:
         more = {
             "wanted": {"members": len(wanted.members), "readers": wanted.readers},
             "resizing": self._instance.resizing.plan.why,
+            "hold_pools_s": self._instance.switchover.pools.within_s,
             "failpoints": self._instance.settings.failpoints.active,
             "undone": (*self._instance.databases.problems, *self._instance.actions.logical_slots.problems),
             **({"backup": backup} if (backup := self._instance.backups.told) else {}),

@@ -1,8 +1,9 @@
 """A primary hands over: a drain, a rollout, `ha switchover`, a full volume and another number of members.
 
-That is failover.md, rule 14: a calm moment, a checkpoint, a fast stop (everything is sent to the standbys), then the
-standby that holds the shutdown checkpoint is asked to take over. An ordinary election follows, in which this instance,
-stopped, is one of the voters. A request that comes late, or beside an unplanned failover, has no effect.
+That is failover.md, rule 14: a calm moment, a checkpoint, the pools' hold, a fast stop (everything is sent to the
+standbys), then the standby that holds the shutdown checkpoint is asked to take over. An ordinary election follows, in
+which this instance, stopped, is one of the voters. A request that comes late, or beside an unplanned failover, has no
+effect.
 
 A drain evicts everything on a node at once, so that its successors start elsewhere in the very seconds in which the
 primary would hand over, and every step waits for a core. Until a calm moment the primary serves as before.
@@ -24,6 +25,7 @@ from ha.failover.actions import Actions
 from ha.failover.election import ElectionResult
 from ha.failover.election_timing import is_election_under_way
 from ha.failover.peers import Peers
+from ha.failover.pool_hold import PoolHold
 from ha.postgres.cores import await_calm
 from ha.postgres.data_directory import Volume
 from ha.postgres.disk_space import MB, reliever
@@ -138,13 +140,14 @@ class Switchover:
         self._server = server
         self._volume = volume
         self._peers = peers
+        self.pools = PoolHold(settings, server, lambda: actions.primary)
 
     def run(
         self, wanted: str | None = None, *, hurry: bool = False, resize: Resize | None = None
     ) -> ElectionResult:
         """Hand over to `wanted`, or to the best one; the agent's loop goes on and starts this instance again.
 
-        hurry: without waiting for a calm moment. Raises CommandFailed when the stopped data cannot be read.
+        hurry: wait for no calm moment and no client. Raises CommandFailed when the stopped data cannot be read.
         """
         if wanted is not None and wanted not in {peer.name for peer in self._voter.peers}:
             names = ", ".join(peer.name for peer in self._voter.peers)
@@ -156,7 +159,8 @@ class Switchover:
         self._make_room()
         self._checkpoint()
         try:
-            with self._voter.alone():
+            # The hold comes before the lock: no vote waits for clients.
+            with self.pools.held(hurry=hurry), self._voter.alone():
                 epoch = self._voter.leads
                 if epoch is None or not self._actions.primary:
                     return ElectionResult(None, "this node is not primary any more")
@@ -174,7 +178,7 @@ class Switchover:
             self._voter.handing_over = False
 
     def _answers(self) -> Answers:
-        """Of the members: no other instance can take over."""
+        """Return what the members say: no other instance can take over."""
         answers = self._peers.ask()
         return {peer.name: answers.get(peer.name) for peer in self._voter.peers}
 
