@@ -1,1 +1,1 @@
-"""Who leads: the agent beside each PostgreSQL, its votes, and what it does when a primary is lost."""
+"""Decide which instance leads: the agent beside each PostgreSQL votes, and replaces a lost primary."""

@@ -1,4 +1,4 @@
-"""The only code that changes PostgreSQL, its data or its configuration: it carries out what was decided elsewhere."""
+"""Carry out the agent's decisions. No other code changes PostgreSQL, its data or its configuration."""
 
 from __future__ import annotations
 
@@ -41,11 +41,11 @@ __all__ = ["Actions"]
 
 log = logging.getLogger("ha.actions")
 REFUSED_S = 3.0
-"""A PostgreSQL that ends by itself so soon after its start does not like its settings, or its data."""
+"""If PostgreSQL exits this soon after its start, it has refused its settings or its data."""
 
 
 class Actions:
-    """The caller holds the vote's lock."""
+    """Starts, stops and promotes PostgreSQL. The caller holds the vote's lock."""
 
     def __init__(
         self,
@@ -83,9 +83,10 @@ class Actions:
         self.began = threading.Event()
         """Set when PostgreSQL has been started for the first time."""
         self.restoring: Restoring | None = None
-        """What makes the first data instead of initdb, where that is asked for."""
+        """Restores the first data from a backup instead of initdb, where that is asked for."""
         self.next_members = 0
-        """The number that the next epoch is likely to have, which a standby starts with; 0: as on record."""
+        """The number of members that the next epoch is likely to have. A standby starts with it; 0 means as on
+        record."""
         self._started_at, self._refused = float("-inf"), False
         self._as_primary = False
         self._resuming = False
@@ -103,13 +104,13 @@ class Actions:
 
     @property
     def resuming(self) -> bool:
-        """Whether it was started to go on as primary and is not promoted yet; a newer promise ends that."""
+        """Whether PostgreSQL was started to resume as primary and is not promoted yet; a newer promise ends that."""
         memory = self._voter.memory
         may_lead = isinstance(memory, Record) and memory.promise == memory.leading
         return self._resuming and self._server.running and may_lead
 
     def last_facts(self) -> Facts:
-        """What is known without a look at PostgreSQL: enough to be a candidate or to vote, not to tell a position."""
+        """Return the facts without querying PostgreSQL: enough to be a candidate or to vote, not to tell a position."""
         if not self._server.running:
             return Facts(whole=self._volume.whole, replayed=False)
         return Facts(
@@ -123,7 +124,7 @@ class Actions:
         )
 
     def facts(self) -> Facts:
-        """What the vote must know of this instance, looked at now and not a moment ago."""
+        """Query PostgreSQL now, and return what the vote must know of this instance."""
         last = self.last_facts()
         if not self._server.running:
             return last
@@ -137,11 +138,11 @@ class Actions:
         )
 
     def _is_unauthorised(self, seen: NodeStatus | None) -> bool:
-        """PostgreSQL takes writes here and no vote has made it primary: it was promoted by hand."""
+        """Return whether PostgreSQL was promoted by hand: it takes writes although no vote made it primary."""
         return seen is not None and seen.role == "primary" and not self._as_primary
 
     def stop_unauthorised(self) -> bool:
-        """Stop what was promoted without a vote. It may have written what no other has, so it is cloned."""
+        """Stop a PostgreSQL that was promoted without a vote. It may hold writes that no other has, so it is cloned."""
         if not self._server.running or not self._is_unauthorised(self.sampler.look()):
             return False
         why = "PostgreSQL was promoted here by hand, and nobody voted for it"
@@ -151,7 +152,7 @@ class Actions:
         return True
 
     def is_outgrown(self) -> bool:
-        """Whether its primary runs with more connections, locks or workers than this standby was started with.
+        """Return whether the primary runs with more connections, locks or workers than this standby was started with.
 
         PostgreSQL then pauses the replay for good (RecoveryRequiresIntParameter, xlogrecovery.c): the standby confirms,
         shows the past and cannot vote. A restart gives it what it needs.
@@ -159,7 +160,7 @@ class Actions:
         return self.standby and self.admission.lacks(standby_floor(self._volume.pgdata))
 
     def start(self, decision: Bootstrap | Resume | StartStandby) -> None:
-        """From stopped to running."""
+        """Record the decision, and start PostgreSQL as it says."""
         match decision:
             case Bootstrap():
                 members = self.next_members or len(self._settings.members)
@@ -176,7 +177,7 @@ class Actions:
                 self._start(as_primary=False)
 
     def _begin(self) -> None:
-        """The first data: empty, or another cluster's as it was."""
+        """Create the first data, by initdb or from a backup."""
         if self.restoring is not None and (target := self.restoring.target):
             self.sampler.idle("starting", f"restoring {target.lineage} as it was at {target.at}")
             return self.restoring.run(target)
@@ -185,7 +186,7 @@ class Actions:
         return self.altered.begin()
 
     def stop(self, note: str, *, immediate: bool = False) -> None:
-        """Stop PostgreSQL; clients of its next start wait until it is known whose history it has."""
+        """Stop PostgreSQL. After its next start clients wait until it is known whose history the data has."""
         if self.primary and not immediate:
             self._tell_settings()
         self.sampler.idle("stopped", note)
@@ -194,21 +195,24 @@ class Actions:
         self._refused = False
 
     def ended(self) -> None:
-        """PostgreSQL runs no more, by itself or by `stop`."""
+        """Note that PostgreSQL has exited, by itself or by `stop`."""
         self._refused = time.monotonic() - self._started_at < REFUSED_S
         self._as_primary = False
         self._voter.stopped()
         self._watcher.forget()
 
     def drop_partial_record(self, lsn: int, why: str) -> None:
-        """Stop a standby that has the beginning of a record after `lsn`, and remove that if the rest has not come."""
+        """Stop a standby that has part of a WAL record after `lsn`, and remove that part if the rest has not come."""
         log.warning("decision restart: %s", why)
         self.stop(why)
         for file in partial_record(self._volume.pgdata, lsn):
             end_at(file, lsn)
 
     def forget_unreached(self) -> str | None:
-        """Why a standby was stopped that knows a timeline which its data never reached; it starts without that."""
+        """Stop a standby that knows a timeline which its data never reached, and return why; else return None.
+
+        It restarts without that timeline.
+        """
         if not self.standby or not find_unreached(self._volume.pgdata):
             return None
         why = "it knows the timeline of a primary of which nothing has come"
@@ -217,11 +221,11 @@ class Actions:
         return why
 
     def detach(self) -> None:
-        """Stop receiving; `facts().receiving` says whether that is certain already."""
+        """Stop receiving WAL; `facts().receiving` says whether the walreceiver has gone yet."""
         self.upstream.detach(standby=self.standby)
 
     def promote(self, epoch: Epoch) -> None:
-        """`leading epoch` is on disk: become primary. Raises CommandFailed and psycopg2.Error.
+        """Promote PostgreSQL; `leading epoch` must be on disk. Raises CommandFailed and psycopg2.Error.
 
         Clients are let in at once, or when standbys have confirmed its data (ha/failover/primary.py).
         """
@@ -249,7 +253,7 @@ class Actions:
         self.finish_promotion()
 
     def _prepare(self, epoch: Epoch) -> None:
-        """Before the promotion: the old primary's last settings, and slots; what does not succeed is done after it."""
+        """Take over the old primary's last settings and create slots. What fails here is done after the promotion."""
         try:
             with closing(self._server.connect("repmgr")) as session:
                 if self.altered.follow(read_table(session)):
@@ -259,14 +263,14 @@ class Actions:
             log.warning("no settings or slots before the promotion: %s", str(error).strip())
 
     def _tell_settings(self) -> None:
-        """What was set a moment ago is to hold on the next primary, too."""
+        """Publish the latest ALTER SYSTEM settings, so that they hold on the next primary, too."""
         try:
             self.altered.tell()
         except psycopg2.Error as error:
             log.warning("the last settings are not told: %s", str(error).strip())
 
     def finish_promotion(self) -> None:
-        """A primary that runs read-write writes its epoch, and only then says that it leads. Raises psycopg2.Error."""
+        """Write the epoch on the promoted primary, and only then announce that it leads. Raises psycopg2.Error."""
         memory = self._voter.memory
         assert isinstance(memory, Record)
         epoch = memory.leading
@@ -286,11 +290,11 @@ class Actions:
         log.info("decision lead %s on timeline %d", epoch, now.timeline)
 
     def status(self) -> NodeStatus:
-        """The last sample of PostgreSQL."""
+        """Return the last sample of PostgreSQL."""
         return self.sampler.status
 
     def _prefer_settings(self) -> None:
-        """Before a start: what the platform's settings say of PostgreSQL's parameters wins."""
+        """Before a start, let the platform's `postgres.parameters` outrank ALTER SYSTEM."""
         before = self.parameters.now
         declared = self.parameters.settle(refused=self._refused)
         if declared != before:

@@ -1,4 +1,4 @@
-"""PID 1 of the postgres image. Its loop looks, asks the pure decisions, and has them carried out."""
+"""Run the agent, PID 1 of the postgres image. Its loop reads the state, asks pure functions to decide, and acts."""
 
 from __future__ import annotations
 
@@ -47,20 +47,22 @@ BUSY_RETRY_S = 1.0
 LEAVE_WITHIN_S = 20.0
 """How long an ending pod whose switchover failed still votes for a successor; the pod's grace period is longer."""
 STANDBY_WITHIN_S = 8.0
-"""How long it waits for a standby to hand over to. Their connections are cut after 2 s of silence, which full cores
-bring about, and are back seconds later; without a handover clients wait for an election among those who have heard."""
+"""How long an ending primary waits for a standby to hand over to. Under full CPU load standbys' connections are cut
+after 2 s of silence and return seconds later; without a handover clients wait for an election."""
 STAY_S = 45.0
-"""How long an ending member that the settings leave out waits for a primary without it; a grace period is longer."""
+"""How long an ending member that the settings leave out waits for a primary that does not need it. The pod's grace
+period is longer."""
 LINGER_S = 5.0
-"""Then it stays so long without PostgreSQL: the end of two pods takes the cores just when the pools restart."""
+"""How long that member then stays without PostgreSQL: two ending pods would take the CPU just when the pools
+restart."""
 STANDBY_AGAIN_S = 0.25
 SERVED_WITHIN_S = 2.0
-"""Then it waits for the new primary's first standby: what Kubernetes does when a pod ends would slow that down, and
-clients wait for it."""
+"""How long an ending primary waits for its successor's first standby. Clients wait for that standby, and Kubernetes'
+work on an ended pod would slow it down."""
 
 
 class Agent:
-    """The loop of one instance, and what runs beside it."""
+    """Runs the main loop of one instance, and the periodic tasks beside it."""
 
     def __init__(self, settings: Settings) -> None:
         self._settings = settings
@@ -80,10 +82,10 @@ class Agent:
         self._reaper = Reaper()
         self._stayed = False
         self._ours = threading.Event()
-        """Set when the volume is, and its record is read."""
+        """Set when this agent holds the volume's lock and has read the vote record."""
 
     def run(self) -> int:
-        """Serve until SIGTERM; returns the exit code."""
+        """Serve until SIGTERM, and return the exit code."""
         settings, instance = self._settings, self._instance
         for each in self._beside():
             each.start()
@@ -106,7 +108,10 @@ class Agent:
         return 0
 
     def _beside(self) -> list[Every]:
-        """All that goes on beside the loop, and every how many seconds; `Names` looks the members' names up besides."""
+        """Return every periodic task with its period in seconds.
+
+        Only `Names`, which resolves members, is not listed.
+        """
         instance, ours, began = self._instance, self._ours, self._instance.actions.began
         settings, voter, server, peers = self._settings, instance.voter, instance.server, instance.peers
         actions, databases, backups = instance.actions, instance.databases, instance.backups
@@ -166,7 +171,7 @@ class Agent:
         ]
 
     def end(self, received: signal.Signals) -> None:
-        """SIGTERM: leave the loop; a primary hands over first."""
+        """Handle SIGTERM: leave the loop; a primary hands over first."""
         log.info("signal %s: stopping", received.name)
         try:
             if FEWEST <= self._settings.self_member.ordinal < MOST_MEMBERS:
@@ -176,7 +181,7 @@ class Agent:
             self._instance.wake.set()
 
     def _stay(self) -> None:
-        """Kubernetes ends both pods at once when five become three: they serve until that is done (rule 21)."""
+        """Keep serving until five members have become three (rule 21); Kubernetes ends both pods at once."""
         instance, deadline = self._instance, time.monotonic() + STAY_S
         instance.declared.look()
         ordinal = self._settings.self_member.ordinal
@@ -188,7 +193,7 @@ class Agent:
         return None
 
     def _needed_by(self) -> Answers:
-        """The members for whom this one has to stay while they are away."""
+        """Return the answers of the members whose absence obliges this one to stay."""
         instance = self._instance
         return instance.of_members(instance.peers.ask()) if instance.voter.is_member else {}
 
@@ -216,7 +221,7 @@ class Agent:
         return self._primary.tick(answers) if instance.actions.primary else self._standby.tick(answers)
 
     def _follow_numbers(self) -> None:
-        """Settle whom to ask, and which list PostgreSQL is to start with."""
+        """Choose which instances to poll, and with how many members PostgreSQL is to start."""
         instance, me = self._instance, self._instance.status()
         instance.peers.extend(len(instance.wanted().members), me.memory, me.lsn)
         answers = instance.peers.ask()
@@ -228,7 +233,7 @@ class Agent:
                     self._compare_with(one)
 
     def _compare_with(self, primary: NodeStatus) -> None:
-        """Give up a record and data of another cluster than this primary's, or note that they are of this one."""
+        """Disown record and data if they are of another cluster than this primary's; else record its lineage."""
         instance, voter = self._instance, self._instance.voter
         with voter.alone():
             me = instance.status()
@@ -247,7 +252,7 @@ class Agent:
                 voter.keep(replace(me.memory, lineage=me.memory.lineage or primary.memory.lineage))
 
     def _leave(self) -> None:
-        """The end of the pod: a primary first hands over, and goes on voting until another member leads."""
+        """Stop PostgreSQL for the pod's end. A primary first hands over, and votes until another member leads."""
         actions = self._instance.actions
         self._maintenance.stop()
         if actions.primary:
@@ -265,7 +270,7 @@ class Agent:
             time.sleep(LINGER_S)
 
     def _hand_over(self) -> None:
-        """What could not begin leaves this instance primary, and is tried again."""
+        """Run a switchover, and repeat it for a while as long as this instance stays primary."""
         deadline, logged = time.monotonic() + STANDBY_WITHIN_S, ""
         while self._instance.actions.primary:
             try:
@@ -281,12 +286,12 @@ class Agent:
         return None
 
     def _is_led_elsewhere(self, *, confirmed: bool = False) -> bool:
-        """Whether a peer leads; confirmed: and has its standbys."""
+        """Return whether a peer leads; with `confirmed`, also whether its standbys confirm."""
         primary = leader_of(self._instance.peers.ask())
         return primary is not None and (not confirmed or is_confirmed(primary, self._settings.sync_standbys))
 
     def _to_watch(self) -> int:
-        """The postmaster that is to end should this agent hang."""
+        """Return the pid of the postmaster that the watchdog is to end should this agent hang."""
         instance = self._instance
         return next(iter(instance.server.pids), NO_PID) if instance.actions.primary else NO_PID
 
@@ -303,7 +308,7 @@ class Agent:
 
 
 def main(settings: Settings) -> int:
-    """PID 1: run the agent until SIGTERM. Raises SettingsError when a secret is missing."""
+    """Run the agent as PID 1 until SIGTERM. Raises SettingsError when a secret is missing."""
     names = (
         "postgres_password",
         "repmgr_password",

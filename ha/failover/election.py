@@ -1,4 +1,4 @@
-"""Both sides of an election: a candidate asks for votes, and a voter answers (failover.md, rules 2 and 4 to 9)."""
+"""Run both sides of an election: a candidate asks for votes, and a voter answers (failover.md, rules 2 and 4 to 9)."""
 
 from __future__ import annotations
 
@@ -40,33 +40,34 @@ __all__ = ["AGAIN_S", "Campaign", "ElectionResult", "VoteHandler", "VoteRequests
 
 log = logging.getLogger("ha.vote")
 ASK_S = 2.0
-"""One question. The voter stops receiving in 0.1 s, or waits 0.5 s for its lock; at three times a machine's load that
-takes up to 2.1 s. A vote that is not needed is not waited for, so a long limit costs nothing."""
+"""The timeout of one vote request. The voter stops receiving in 0.1 s, or waits 0.5 s for its lock; at three times a
+machine's load that takes up to 2.1 s. No candidate waits for a vote that it does not need, so a long timeout costs
+nothing."""
 UNCLAIMED_S = 10.0
 """How long a won epoch waits for repmgrd to claim it by its promote_command."""
 AGAIN_S = 0.05
-"""Between two questions to a member that answers "not yet", and so much longer after each: else it is kept busy with
-them, and with it the machine."""
+"""The pause before a member that answered "not yet" is asked again. It grows by this much each time, or the requests
+would keep that member and its machine busy."""
 UNHEARD_S = 0.25
-"""The longest time between two, and that to a member where nothing listens: its pod needs seconds to come back."""
+"""The longest such pause, and the pause for a member where nothing listens: its pod needs seconds to come back."""
 LOCK_S = 0.5
-"""A candidate waits 2 s for an answer; one that is silent is asked again."""
+"""How long a voter waits for its lock. The candidate waits 2 s for an answer, and asks a silent voter again."""
 STILL_S = 0.5
-"""For a candidate to say whether it still is one; a silent one is taken to be."""
+"""How long a voter waits for a candidate to say whether it still is one. A silent one counts as a candidate."""
 FRESH_S = 0.25
-"""So old may be what it said: a request that has waited for the lock may be of one that has given up meanwhile."""
+"""How old that answer may be: while a request waited for the lock, its candidate may have given up."""
 
 
 @dataclass(frozen=True)
 class ElectionResult:
-    """How it ended; `epoch` is what was won, None when nothing was."""
+    """The outcome of an election; `epoch` is the epoch won, or None."""
 
     epoch: Epoch | None
     why: str
 
 
 class Campaign:
-    """One candidacy after another, until one is led or this instance gives up. At most one at a time."""
+    """Runs this instance's candidacies, one at a time, until it leads or gives up."""
 
     def __init__(
         self, settings: Settings, voter: Voter, actions: Actions, peers: Peers, phases: Phases
@@ -113,7 +114,7 @@ class Campaign:
             self._one.release()
 
     def lead(self, epoch: Epoch, *, forced: bool = False) -> ElectionResult:
-        """Rule 8: under the lock look again, record that it leads, promote."""
+        """Check again under the lock, record that this instance leads, and promote (rule 8)."""
         with self._voter.alone():
             bound = lead(self._voter.memory, self._actions.facts(), epoch, forced=forced)
             if not isinstance(bound, Bound):
@@ -125,7 +126,7 @@ class Campaign:
             return ElectionResult(epoch, f"promoted as primary of {epoch}")
 
     def _renamed(self, record: Record) -> Record:
-        """What only missing members held may be in the archive, and does not go on here: this is another life."""
+        """Give the record a new lineage: the archive may hold WAL that only the missing members had."""
         if not self._settings.backup.on:
             return record
         return replace(record, lineage=mint(datetime.now(UTC), [record.lineage]))
@@ -140,7 +141,7 @@ class Campaign:
             self._one.release()
 
     def won(self) -> Epoch | None:
-        """The epoch that is won and not yet led."""
+        """Return the epoch that this instance has won and does not lead yet."""
         memory = self._voter.memory
         return (
             memory.asking
@@ -194,11 +195,14 @@ class Campaign:
             time.sleep(AGAIN_S)
 
     def _voters(self, record: Record) -> tuple[Member, ...]:
-        """The other members under the numbers that count; by an older LSN they are more, never fewer."""
+        """Return the other members under every cluster size that counts.
+
+        An older LSN gives more of them, never fewer.
+        """
         return self._settings.resized(max(counting(record, self._actions.status().lsn))).peers
 
     def _ask(self, asking: VoteRequests, voters: tuple[Member, ...], began: float) -> tuple[Next, Verdict]:
-        """Ask all others until it is clear; a vote that is not needed is not waited for."""
+        """Ask all voters until the outcome is clear, without waiting for votes that are not needed."""
         for peer in voters:
             self._send(asking, peer)
         verdict = Verdict(False, "nobody has answered yet", own=True)
@@ -215,7 +219,7 @@ class Campaign:
             self._ask_again(asking, voters)
 
     def _ask_again(self, asking: VoteRequests, voters: tuple[Member, ...]) -> None:
-        """One that answered "not yet" needs a moment; meanwhile another's answer may be enough."""
+        """Ask again the voters whose pause after "not yet" is over; meanwhile another's answer may be enough."""
         for peer in voters:
             if asking.due(peer, time.monotonic()):
                 self._send(asking, peer)
@@ -245,19 +249,19 @@ class Campaign:
 
 @dataclass
 class VoteRequests:
-    """The questions of one epoch that are under way, and what came back."""
+    """The pending vote requests of one epoch, and the answers so far."""
 
     request: Request
     forced: int | None = None
     futures: dict[Future[Any], Member] = field(default_factory=dict)
     answers: dict[int, Answer] = field(default_factory=dict)
     asked: dict[int, float] = field(default_factory=dict)
-    """When each was asked last, by ordinal, on the monotonic clock."""
+    """When each voter was asked last, by ordinal, on the monotonic clock."""
     put_off: Counter[int] = field(default_factory=Counter)
-    """How often each has answered "not yet"."""
+    """How often each voter has answered "not yet"."""
 
     def hear(self, done: Iterable[Future[Any]]) -> bool:
-        """Take the answers in; whether there was any that was not known already."""
+        """Store the answers of finished requests, and return whether any is new."""
         new = {self.futures.pop(future).ordinal: answer_from_json(future.result()) for future in done}
         known = {ordinal: self.answers.get(ordinal) for ordinal in new}
         self.answers.update(new)
@@ -268,7 +272,7 @@ class VoteRequests:
         )
 
     def due(self, peer: Member, now: float) -> bool:
-        """Whether this one, which has neither granted nor refused, is to be asked again."""
+        """Return whether to ask this voter again, which has neither granted nor refused."""
         answer = self.answers.get(peer.ordinal)
         if not isinstance(answer, Silent) or peer in self.futures.values():
             return False
@@ -277,7 +281,7 @@ class VoteRequests:
 
 
 class VoteHandler:
-    """A candidate asks for this vote: decide, record, stop receiving, answer. In the threads of the HTTP server."""
+    """Answers candidates in the HTTP server's threads: it decides, records, stops receiving WAL, and replies."""
 
     def __init__(self, settings: Settings, voter: Voter, actions: Actions, peers: Peers) -> None:
         self._settings = settings
@@ -287,7 +291,7 @@ class VoteHandler:
         self._voted, self._voted_at = NEVER, 0.0
 
     def vote(self, request: Request) -> Answer:
-        """One answer; Silent is asked again, and this instance stays bound meanwhile."""
+        """Answer one vote request. After Silent the candidate asks again, and this instance stays bound meanwhile."""
         # Before the lock, for which everything else here waits: whom this asks may be silent.
         statuses = {epoch: self._ask(epoch) for epoch in self._depends_on(request)}
         heard_at = time.monotonic()
@@ -304,7 +308,7 @@ class VoteHandler:
         return given
 
     def _vote(self, request: Request, statuses: Mapping[Epoch, NodeStatus | None]) -> Answer:
-        """statuses: what the candidates of these epochs have just reported."""
+        """Decide under the lock. statuses: what the candidates of these epochs have just reported."""
         voter, actions = self._voter, self._actions
         if not statuses.keys() >= self._depends_on(request):
             return Silent("this vote has begun to depend on another candidate")
@@ -325,7 +329,7 @@ class VoteHandler:
         return answer(voter.told, actions.facts(), request.epoch)
 
     def _depends_on(self, request: Request) -> set[Epoch]:
-        """Whose candidacies this vote depends on: the one that has it now, and one for which a primary would stop."""
+        """Return the epochs whose candidates to ask first: one that holds this vote, one that would stop a primary."""
         held, decided = self._held(request.epoch), self._consider(request, None)
         stops = isinstance(decided, Bound) and Act.STOP_PRIMARY in decided.acts
         return ({held} if held is not None else set()) | ({request.epoch} if stops else set())
@@ -335,11 +339,11 @@ class VoteHandler:
         return consider(self._voter.quorum, self._voter.memory, facts, request)
 
     def _held(self, asked: Epoch) -> Epoch | None:
-        """The epoch of another candidate that this instance has voted for a moment ago."""
+        """Return the epoch of another candidate that this instance voted for a moment ago."""
         held = rival(self._voter.memory, asked, largest(self._voter.memory) or len(self._settings.members))
         is_fresh = held == self._voted and time.monotonic() - self._voted_at < STICKY_S
         return held if is_fresh else None
 
     def _ask(self, epoch: Epoch) -> NodeStatus | None:
-        """What the candidate of an epoch says now: two may just have settled it between them, or one has withdrawn."""
+        """Ask the candidate of an epoch for its status: two may just have settled it, or one may have withdrawn."""
         return self._peers.now(self._voter.owner(epoch), STILL_S)

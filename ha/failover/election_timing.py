@@ -1,4 +1,4 @@
-"""When an instance starts an election, votes, waits and steps down: pure decisions and their times.
+"""Decide when an instance starts an election, votes, waits and steps down. These are pure functions and their times.
 
 Nothing here makes a promotion safe: the vote does that (docs/failover.md). These rules make a failover short. Two
 candidates at a time undo each other's votes, and a second winner deposes the first while clients wait. So eleven rules
@@ -60,36 +60,37 @@ __all__ = [
 ]
 
 RANK_S = 1.0
-"""Between two would-be candidates: longer than a candidacy takes to be asked for and granted (0.1 to 0.4 s)."""
+"""The delay between two would-be candidates: longer than it takes to ask for votes and get them (0.1 to 0.4 s)."""
 DOWN_S = 0.05
-"""The primary's own agent says that its PostgreSQL is down: there is nothing to wait for."""
+"""The wait when the primary's own agent says that its PostgreSQL is down: there is nothing to wait for."""
 GONE_S = 0.3
-"""The connection has ended and nothing listens where its agent was: the agent is the first process of PostgreSQL's
-container, so both have ended. One more look."""
+"""The wait, one more poll, when replication has ended and the primary's agent does not listen. The agent is the first
+process of PostgreSQL's container, so both have ended."""
 CUT_S = 1.0
-"""The connection has ended and its agent is silent: a few more looks, as a loaded machine does that too."""
+"""The wait, a few more polls, when replication has ended and the agent is silent: a loaded machine does that too."""
 LEAVING_S = 6.0
-"""Longer than one attempt of a switchover (a vote and a promotion): a second candidate would depose the first. When the
-attempt fails or the agent ends, that is another state."""
+"""The wait while the primary hands over. It outlasts one attempt (a vote and a promotion), as a second candidate would
+depose the first. A failed attempt or an ended agent is another state."""
 NOBODY_S = 1.5
-"""There was no primary when this instance began to look: a cold start, in which the others are a moment behind."""
+"""The wait when this instance has seen no primary yet: in a cold start the others are a moment behind."""
 CANDIDACY_S = 6.0
-"""A campaign (2 to 4 s), and a promotion."""
+"""How long a campaign (2 to 4 s) and a promotion may take."""
 PROMOTING_S = 20.0
-"""For a winner: how long a promotion may take under load. Another candidate would make it step down again."""
+"""How long a winner's promotion may take under load. Another candidate would make it step down again."""
 BACK_OFF_S = (0.3, 1.0)
-"""After a candidacy that failed, doubled by each further failure in a row."""
+"""The range of the pause after a failed candidacy, doubled by each further failure in a row."""
 MOST_DOUBLINGS = 4
 ELECTING_S = 2.0
-"""For a candidate of which it is not known yet whether it has won: a vote takes 0.1 to 2 s."""
+"""How long a voter keeps to a candidate that may or may not have won: a vote takes 0.1 to 2 s."""
 STICKY_S = PROMOTING_S
-"""For one that has won."""
+"""How long a voter keeps to a candidate that has won."""
 FENCE_AFTER_S = 2.0
-"""Added to what it takes to notice: 1 s until confirmations are old, 1 s until a silent peer has timed out."""
+"""How long an isolated primary runs on after it has noticed. Noticing takes 1 s until confirmations are old, and 1 s
+until a silent peer has timed out."""
 
 
 class PrimaryState(Enum):
-    """What a look at the followed primary showed."""
+    """The state of the followed primary, as one poll showed it."""
 
     WELL = "it leads and its standbys confirm"
     ALONE = "it leads, and too few standbys confirm"
@@ -102,7 +103,7 @@ class PrimaryState(Enum):
 
 @dataclass(frozen=True)
 class Sight:
-    """What was seen last, and for how long nothing better was: seconds of looking since the last WELL."""
+    """The primary's latest state, and the seconds of polling since it was last WELL."""
 
     state: PrimaryState
     unwell_s: float
@@ -123,7 +124,7 @@ def state_of(answer: NodeStatus | Gone | None, followed: Epoch, sync_standbys: i
 
 @dataclass(frozen=True)
 class DetectionTimes:
-    """What a timing profile changes, in seconds.
+    """The times that a timing profile sets, in seconds.
 
     silent_s: no answer over a connection that still looks whole, as when the primary's node is cut off.
     alone_s: the primary answers and no standby confirms to it: both may just have been restarted.
@@ -134,14 +135,14 @@ class DetectionTimes:
 
     @classmethod
     def of(cls, profile: str) -> DetectionTimes:
-        """The fast profile forgives the pauses of a machine under load, the safe one those of a cloud's network."""
+        """Return a profile's times: `fast` forgives a loaded machine's pauses, `safe` those of a cloud's network."""
         return cls(4.0, 10.0) if profile == "fast" else cls(6.0, 15.0)
 
 
 def candidacy_in_s(
     sight: Sight, *, streaming: bool, leaderless_s: float, rank: int, back_off_s: float, times: DetectionTimes
 ) -> float:
-    """Seconds until this standby starts an election: now when it is 0 or less, infinite while the primary is well.
+    """Return the seconds until this standby starts an election: 0 or less for now, infinity while the primary is well.
 
     Too early costs the primary one confirming standby for a moment, too late is the clients' gap.
 
@@ -171,7 +172,7 @@ def candidacy_in_s(
 
 
 def would_lose(quorum: Quorum, followed: Epoch | None, peers: Mapping[str, NodeStatus | None]) -> bool:
-    """Whether those that answer would not elect this instance: too few, or one is assured of this primary or a newer.
+    """Return whether this instance would lose: too few answer, or one is assured of this primary or a newer one.
 
     A candidacy would only end replication here, or disturb a primary that this instance has not heard of yet.
     """
@@ -181,7 +182,7 @@ def would_lose(quorum: Quorum, followed: Epoch | None, peers: Mapping[str, NodeS
 
 
 def is_repmgrd_mistaken(sight: Sight, followed: Epoch | None) -> bool:
-    """Whether repmgrd, which is quicker to give up, misses a primary that is there.
+    """Return whether repmgrd, which is quicker to give up, misses a primary that is there.
 
     It may still look at a former upstream; a candidacy would end replication from the new one, perhaps from its only
     standby. A primary that was just turned to is not seen at all yet.
@@ -191,7 +192,7 @@ def is_repmgrd_mistaken(sight: Sight, followed: Epoch | None) -> bool:
 
 
 def is_being_promoted(peer: NodeStatus | None) -> bool:
-    """Whether it has won, runs, and has promised nothing newer: it says that it leads any moment."""
+    """Return whether a peer has won, runs, and has promised nothing newer, so that it will lead any moment."""
     if peer is None or not isinstance(peer.memory, Record):
         return False
     runs = peer.role in ("standby", "primary")
@@ -199,9 +200,9 @@ def is_being_promoted(peer: NodeStatus | None) -> bool:
 
 
 def open_candidacies(memory: Memory, peers: Mapping[str, NodeStatus | None]) -> frozenset[Epoch]:
-    """The epochs of others that may be led any moment.
+    """Return the epochs that other members may lead any moment.
 
-    What this instance is bound to, the candidacies of peers, and what one of them has won, whoever voted for it.
+    They are those that this instance is bound to, the peers' candidacies, and what a peer has won with any votes.
     """
     if not isinstance(memory, Record):
         return frozenset()
@@ -213,14 +214,14 @@ def open_candidacies(memory: Memory, peers: Mapping[str, NodeStatus | None]) -> 
 
 
 class ElectionBackOff:
-    """When each open candidacy of others was first seen. One that dies costs no more than the time it is left."""
+    """Holds back an election while another candidacy is open. A candidate that dies delays it for a bounded time."""
 
     def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
         self._clock = clock
         self._since: dict[Epoch, float] = {}
 
     def left_s(self, memory: Memory, peers: Mapping[str, NodeStatus | None]) -> float:
-        """Seconds for which this instance should start no election."""
+        """Return for how many seconds this instance should start no election."""
         now = self._clock()
         self._since = {epoch: self._since.get(epoch, now) for epoch in open_candidacies(memory, peers)}
         won = {p.memory.leading for p in peers.values() if p is not None and isinstance(p.memory, Record)}
@@ -231,12 +232,12 @@ class ElectionBackOff:
 
 
 def pause_after_failure_s(failures: int) -> float:
-    """How long a candidate that lost waits; failures: those in a row before this one."""
+    """Return how long a candidate that lost waits. failures: how many it had in a row before this one."""
     return random.uniform(*BACK_OFF_S) * 2.0 ** min(failures, MOST_DOUBLINGS)
 
 
 def is_settling(led_for_s: float) -> bool:
-    """Whether it became primary so lately that its standbys may still be on their way."""
+    """Return whether this instance became primary so lately that its standbys may still be connecting."""
     return led_for_s < CANDIDACY_S
 
 
@@ -249,7 +250,7 @@ def rival(memory: Memory, asked: Epoch, members: int) -> Epoch | None:
 
 
 def sticks_to(held: Epoch, status: NodeStatus | None, voted_s: float) -> bool:
-    """Whether to keep to the candidate of `held`, by what it tells of itself now (None is silence).
+    """Return whether to keep to the candidate of `held`, given its present status (None is silence).
 
     One with a higher epoch could win as well, and would depose the first winner during its promotion. This refuses more
     than it must, for a bounded time. voted_s: since this instance voted for it.
@@ -261,7 +262,7 @@ def sticks_to(held: Epoch, status: NodeStatus | None, voted_s: float) -> bool:
 
 
 def has_withdrawn(candidate: NodeStatus | None, epoch: Epoch) -> bool:
-    """Whether a candidate says now that it has given the epoch up; silence does not say so.
+    """Return whether a candidate says now that it has given the epoch up; silence does not say so.
 
     It may have turned to this very primary while its request waited here.
     """
@@ -269,7 +270,7 @@ def has_withdrawn(candidate: NodeStatus | None, epoch: Epoch) -> bool:
 
 
 def is_election_under_way(answers: Iterable[NodeStatus | None], epoch: Epoch) -> bool:
-    """Whether a member is a candidate, or has won and is being promoted, although it did not answer in time."""
+    """Return whether a member is a candidate, or has won and is being promoted, although it did not answer in time."""
     return any(
         max(answer.memory.asking or NEVER, answer.memory.leading or NEVER) > epoch
         for answer in answers
@@ -278,7 +279,7 @@ def is_election_under_way(answers: Iterable[NodeStatus | None], epoch: Epoch) ->
 
 
 def is_isolated(quorum: Quorum, confirming: int, heard: int) -> bool:
-    """Fewer than k standbys confirm, and fewer agents answer than a majority: the others may have elected a primary.
+    """Return whether others may have elected a primary: fewer than k standbys confirm, and no majority answers.
 
     heard: other members whose agents answered this round. Standbys that only restart still have their agents.
     """
@@ -286,7 +287,7 @@ def is_isolated(quorum: Quorum, confirming: int, heard: int) -> bool:
 
 
 def should_fence(isolated_s: float) -> bool:
-    """Whether an isolated primary stops. It bounds how long it still answers reads, to 5 s after the cut.
+    """Return whether an isolated primary stops. This ends its reads at most 5 s after it was cut off.
 
     No acknowledged write depends on it. isolated_s: for how long without a break.
     """
@@ -296,7 +297,7 @@ def should_fence(isolated_s: float) -> bool:
 def next_step(
     quorum: Quorum, memory: Memory, facts: Facts, peers: list[Peer], *, election_due: bool = False
 ) -> NextAction:
-    """What to do next. election_due: whatever the followed primary's agent says, it is no reason to stay."""
+    """Return the next action. With `election_due` the followed primary's claim to lead is no reason to stay."""
     if election_due:
         peers = [replace(peer, leads=None) if peer.leads == facts.following else peer for peer in peers]
     return next_action(quorum, memory, facts, peers, election_due=election_due)

@@ -1,6 +1,6 @@
-"""The last failovers of the cluster and their phases, for people: GET /failovers.
+"""Keep the cluster's last failovers and their phases, which people read at GET /failovers.
 
-Every agent keeps its own and those that the others tell of, in memory: whoever led may be gone when somebody asks.
+Every agent keeps its own and those that the others report, in memory: the winner may be gone when somebody asks.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ TIMEOUT_S = 1.0
 
 @dataclass(frozen=True)
 class Failover:
-    """Who began to lead an epoch, when its first write was confirmed (Unix time), and the phases until then."""
+    """One failover: its epoch, its winner, when the first write was confirmed (Unix time), and its phases."""
 
     epoch: int
     leader: str
@@ -35,12 +35,12 @@ class Failover:
     seconds: Mapping[str, float]
 
     def to_json(self) -> dict[str, Any]:
-        """One element of the answer."""
+        """Return this failover as an element of GET /failovers."""
         return {**vars(self), "seconds": dict(self.seconds)}
 
     @classmethod
     def from_json(cls, raw: Any) -> Failover:
-        """Read another agent's; raises ValueError when it is none."""
+        """Parse a failover that another agent reports. Raises ValueError when it is none."""
         try:
             seconds = {str(phase): float(took) for phase, took in raw["seconds"].items()}
             failover = cls(int(raw["epoch"]), str(raw["leader"]), float(raw["at"]), seconds)
@@ -52,13 +52,13 @@ class Failover:
 
 
 def merged(known: Iterable[Failover], reported: Iterable[Failover]) -> tuple[Failover, ...]:
-    """The last ones of both, the newest first. What is known of an epoch stays."""
+    """Return the latest failovers of both lists, the newest first. For the same epoch the known one wins."""
     each = {one.epoch: one for one in (*reported, *known)}
     return tuple(each[epoch] for epoch in sorted(each, reverse=True)[:KEPT])
 
 
 class Failovers:
-    """What this agent knows; the loop adds to it, a thread asks the others, HTTP threads read it."""
+    """The failovers that this agent knows. The loop adds its own, a thread asks the peers, HTTP threads read them."""
 
     def __init__(self, settings: Settings) -> None:
         self._settings = settings
@@ -71,7 +71,10 @@ class Failovers:
         self._learn([Failover(int(epoch), self._settings.me, round(time.time(), 3), took)])
 
     def ask(self, peers: Iterable[Member]) -> None:
-        """Take in what the others know. One of an earlier release has no such path, and a silent one is asked again."""
+        """Fetch the peers' failovers.
+
+        An agent of an earlier release has no such path; a silent one is asked next time.
+        """
         for peer in peers:
             try:
                 with closing(Poller(self._settings, peer.host, TIMEOUT_S)) as poller:

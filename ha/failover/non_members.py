@@ -1,4 +1,4 @@
-"""Instances without a vote (failover.md, rule 20): readers, and those that are to become members or have been.
+"""Serve the instances without a vote (failover.md, rule 20): readers, future members and former members.
 
 The primary keeps replication slots for the wanted ones. One that comes with the volume of an earlier cluster is cloned.
 """
@@ -41,7 +41,7 @@ def why_foreign(member: Member, me: NodeStatus, primary: NodeStatus) -> str | No
 
 
 class NonMembers:
-    """Keeps the primary's slots and repmgr's rows in step with who is there."""
+    """Keeps the primary's replication slots and repmgr's rows in step with the instances that have no vote."""
 
     def __init__(
         self, wanted: Callable[[], Settings], status: Callable[[], NodeStatus], server: Server
@@ -50,7 +50,7 @@ class NonMembers:
         self._done: tuple[Epoch, list[Member]] | None = None
 
     def visit(self) -> None:
-        """Do it once for each epoch and each change of the settings. Raises psycopg2.Error."""
+        """Update slots and rows, once for each epoch and each change of the settings. Raises psycopg2.Error."""
         me, wanted = self._status(), self._wanted()
         if me.leads is None or not is_confirmed(me):
             self._done = None

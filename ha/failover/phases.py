@@ -1,4 +1,4 @@
-"""Where the time of a failover went: from noticing that the primary is lost to the first confirmed write."""
+"""Time the phases of a failover, from noticing that the primary is lost to the first confirmed write."""
 
 from __future__ import annotations
 
@@ -20,16 +20,16 @@ confirm, so that the first client is acknowledged."""
 
 
 def durations(stamps: Mapping[str, float]) -> dict[str, float]:
-    """Seconds from each phase to the next one that was stamped, and `total` from the first to the last."""
+    """Return the seconds from each stamped phase to the next, and as `total` those from the first to the last."""
     known = [(name, stamps[name]) for name in PHASES if name in stamps]
     steps = {name: at - before for (_, before), (name, at) in pairwise(known)}
     return {**steps, "total": known[-1][1] - known[0][1]} if steps else {}
 
 
 class Phases:
-    """Stamps of the failover that this instance is winning, and what the last one took.
+    """Holds the time stamps of the failover that this instance is winning, and the durations of the last one.
 
-    won: told of each that is complete.
+    won: called for each complete failover.
     """
 
     def __init__(
@@ -41,21 +41,21 @@ class Phases:
         self.epoch: Epoch | None = None
 
     def notice(self) -> None:
-        """A new failover begins, unless one is being gone through already."""
+        """Stamp the beginning of a failover, unless one is under way."""
         self._stamps.setdefault("noticed", time.monotonic())
 
     def stamp(self, phase: str) -> None:
-        """The phase begins; a campaign that failed is overwritten by the next. Raises KeyError for any other."""
+        """Stamp a phase, overwriting the stamp of a failed campaign. Raises KeyError for an unknown phase."""
         if phase not in PHASES:
             raise KeyError(phase)
         self._stamps[phase] = time.monotonic()
 
     def forget(self) -> None:
-        """Another member leads, or the primary was well after all."""
+        """Drop the stamps: another member leads, or the primary was well after all."""
         self._stamps = {}
 
     def complete(self, epoch: Epoch) -> None:
-        """k standbys confirm: write down where the time went, once for each epoch."""
+        """Log and report the durations when k standbys confirm, once for each epoch."""
         if "led" not in self._stamps or "confirmed" in self._stamps:
             return
         self.stamp("confirmed")

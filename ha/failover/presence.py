@@ -1,4 +1,4 @@
-"""A rollout takes no second member while one is away: each instance says on its own pod for whom it has to stay.
+"""Keep a rollout from taking a second member while one is away: each agent lists the absent ones on its own pod.
 
 Up to 1.36 Kubernetes deletes the next old pod of a Parallel StatefulSet whatever the others do, and every version takes
 a silent node for a well one for 50 s. With this note the API server keeps it from doing so (synth/rollout.py).
@@ -16,15 +16,15 @@ __all__ = ["AWAY", "Pods", "Presence", "away"]
 
 log = logging.getLogger("ha.presence")
 AWAY = "kube-flask/away"
-"""The annotation; empty when nobody is."""
+"""The annotation that names the absent members; empty when none is away."""
 SETTLED_S = 5.0
-"""For so long somebody must have been away: in a failover the API server's work would take cores from the vote."""
+"""How long a member must be away before it is noted: in a failover the API server would take CPU from the vote."""
 AGAIN_S = 10.0
-"""After the API server has not taken it."""
+"""The pause after the API server has refused the annotation."""
 
 
 def away(answers: Answers) -> str:
-    """The members that neither lead nor stream, by name."""
+    """Return the names of the members that neither lead nor stream."""
     return ", ".join(
         sorted(
             name
@@ -35,25 +35,25 @@ def away(answers: Answers) -> str:
 
 
 class Pods(KubernetesApi):
-    """What an agent may write to the members' pods: nothing but their status, whose path takes annotations, too."""
+    """Writes to the members' pods. An agent may only patch their status, a path that takes annotations, too."""
 
     def annotate(self, name: str, annotations: dict[str, str]) -> None:
-        """Add or change them. Raises ApiError."""
+        """Add or change annotations of a pod. Raises ApiError."""
         self._call("PATCH", f"pods/{name}/status", {"metadata": {"annotations": annotations}})
 
 
 class Presence:
-    """Keeps the note up to date. ask: what the other members said last."""
+    """Keeps this pod's annotation up to date. ask: returns the other members' latest answers."""
 
     def __init__(self, me: str, ask: Callable[[], Answers], pods: Pods) -> None:
         self._me, self._ask, self._pods = me, ask, pods
         self._noted: str | None = None
-        """None: a former process of this pod may have noted something."""
+        """None until the first write: a former process of this pod may have left an annotation."""
         self._refused = ""
         self._gone = Since()
 
     def note(self) -> float | None:
-        """Write what has changed; returns in how many seconds to try again what was refused."""
+        """Write the annotation if it has changed. After a refusal, return the seconds until the next attempt."""
         now = away(self._ask())
         gone_s = self._gone.update(now != "")
         if now == self._noted or (now and gone_s < SETTLED_S):

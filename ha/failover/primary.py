@@ -1,4 +1,4 @@
-"""A tick of a primary: it finishes its promotion, lets clients in, and stops PostgreSQL when it must."""
+"""Run a primary's tick: finish the promotion, let clients in, and stop PostgreSQL when it must step down."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ log = logging.getLogger("ha.node")
 
 
 class Primary:
-    """The state between ticks; all of it may be lost."""
+    """Runs the ticks of a primary. None of its state has to survive a restart."""
 
     def __init__(self, instance: Instance) -> None:
         self._instance = instance
@@ -27,7 +27,7 @@ class Primary:
         self._confirmed: Epoch | None = None
 
     def tick(self, answers: Answers) -> None:
-        """Do what is due. Raises what acts raise; the next tick tries again."""
+        """Do what is due. Errors of the actions pass through, and the next tick tries again."""
         instance, actions, voter = self._instance, self._instance.actions, self._instance.voter
         me, answers = instance.status(), instance.of_members(answers)
         heard = sum(answer is not None for answer in answers.values())
@@ -55,7 +55,7 @@ class Primary:
                 voter.keep(replace(voter.memory, forced=NEVER))
 
     def _may_be_alone(self) -> bool:
-        """`ha unlock` made it primary because the others are gone: it may be alone until standbys have confirmed."""
+        """Return whether this primary may be alone: `ha unlock` promoted it, and no standbys have confirmed yet."""
         memory, leads = self._instance.voter.memory, self._instance.voter.leads
         return isinstance(memory, Record) and memory.is_forced and self._confirmed != leads
 

@@ -1,4 +1,4 @@
-"""How an instance rejoins a new primary: it binds itself to its epoch, then streams, is rewound or is cloned.
+"""Rejoin a new primary: the instance binds itself to its epoch, then streams, is rewound or is cloned.
 
 That is failover.md, rules 11 and 12. A clone may take hours, and this instance's vote may be what an election lacks
 meanwhile. So it is made without the vote's lock; where the old data is still here and the primary is lost, the copy is
@@ -35,18 +35,20 @@ __all__ = ["NoRoom", "Plan", "Rejoin", "Resync", "Retries", "way_onto", "why_unw
 
 log = logging.getLogger("ha.node")
 ALONE_S = 2.0
-"""A primary whose standbys have not confirmed for so long is one that a candidate may be needed for."""
+"""After this long without confirming standbys, a primary may have to be replaced by a candidate."""
 UNLED_S = 10.0
-"""A copy ends by itself when its primary does; here there was no primary for longer than any look takes."""
+"""A clone is given up after this long without a primary, which is longer than any poll takes. Usually the copy ends by
+itself when its primary does."""
 PAUSE_S, PAUSE_MAX_S = 1.0, 600.0
 REST, QUICK_S = 10.0, 30.0
-"""A pause is at most so many times as long as the attempt, as only long copies burden a primary; or this."""
+"""A pause lasts at most REST times as long as the attempt, since only long copies burden a primary, or QUICK_S if that
+is longer."""
 SETTLE_S = 0.2
 
 
 @dataclass(frozen=True)
 class Plan:
-    """Whose data this instance is to have; it is bound to that epoch."""
+    """From which primary this instance is to get its data, and how. The instance is bound to that epoch."""
 
     primary: str
     epoch: Epoch
@@ -59,33 +61,34 @@ class NoRoom(RuntimeError):
 
 
 class Retries:
-    """When to try again after failures in a row: ever more rarely. Another primary is another matter."""
+    """Spaces out the attempts after failures in a row. A new primary resets the count."""
 
     def __init__(self) -> None:
         self._epoch: Epoch | None = None
         self._failures, self._next = 0, 0.0
 
     def is_due(self, epoch: Epoch, now: float) -> bool:
-        """Whether to try with the primary of this epoch at a monotonic second."""
+        """Return whether an attempt with the primary of this epoch is due at the monotonic second `now`."""
         return epoch != self._epoch or now >= self._next
 
     def failed(self, epoch: Epoch, now: float, took_s: float) -> float:
-        """Count a failure after so many seconds; returns those until the next attempt."""
+        """Count a failure that took `took_s`, and return the seconds until the next attempt."""
         self._failures = self._failures + 1 if epoch == self._epoch else 1
         pause = min(back_off_s(self._failures, PAUSE_S, PAUSE_MAX_S), max(QUICK_S, REST * took_s))
         self._epoch, self._next = epoch, now + pause
         return pause
 
     def succeeded(self) -> None:
-        """Forget them."""
+        """Forget the failures."""
         self._epoch, self._failures, self._next = None, 0, 0.0
 
 
 def way_onto(memory: Memory, facts: Facts, leader: NodeStatus, *, lacks_wal: bool = False) -> Way | None:
-    """How the data here gets onto the history of `leader`; None while that is not known yet.
+    """Return how the local data gets onto the history of `leader`, or None while that is not known.
 
-    Data of that very history may need its WAL to become consistent, as after a rewind, and is no other's however
-    much of it is replayed. lacks_wal: it waits for WAL and cannot be asked what it holds, so that it never will be.
+    Data of that same history streams however little is replayed: it may need the leader's WAL to become consistent, as
+    after a rewind. lacks_wal: PostgreSQL waits for WAL and cannot be asked what it holds, so it will never become
+    consistent.
     """
     if not isinstance(leader.memory, Record) or not isinstance(memory, Record):
         return None
@@ -99,7 +102,7 @@ def way_onto(memory: Memory, facts: Facts, leader: NodeStatus, *, lacks_wal: boo
 
 
 class Rejoin:
-    """Turns to a primary, or plans how. The caller holds the vote's lock."""
+    """Follows a primary, or plans the rewind or clone that this needs. The caller holds the vote's lock."""
 
     def __init__(self, settings: Settings, voter: Voter, actions: Actions, once: Once) -> None:
         self._settings = settings
@@ -108,11 +111,11 @@ class Rejoin:
         self._once = once
         self._retries = Retries()
         self.planned: Plan | None = None
-        """What the data is to become, once PostgreSQL is down and the lock is free."""
+        """The rewind or clone to run once PostgreSQL is down and the lock is free."""
         self._planned_at = 0.0
 
     def follow(self, ordinal: int, answers: Answers, facts: Facts, *, lacks_wal: bool = False) -> bool:
-        """Turn to that member, or plan how; False when it cannot be yet."""
+        """Follow that member, or plan a rewind or clone from it. Return False when neither is possible yet."""
         member = self._settings.member_at(ordinal)
         leader = answers[member.name]
         if leader is None or leader.leads is None or not isinstance(leader.memory, Record):
@@ -144,17 +147,17 @@ class Rejoin:
         return True
 
     def _knows(self, history: tuple[Term, ...]) -> bool:
-        """Whether every primary that was followed here is in that history, so that its timelines are, too."""
+        """Return whether that history has every primary that this instance followed, and so their timelines."""
         memory = self._voter.memory
         return isinstance(memory, Record) and went_on(memory.history, history)
 
     def _asks_too_much(self, fork: int) -> bool:
-        """Whether PostgreSQL would ask for the rest of a record, from the next segment on: no primary is there yet."""
+        """Return whether PostgreSQL would ask for the rest of a record from a next segment that no primary has yet."""
         pgdata = self._settings.volume / "pgdata"
         return any(goes_on(pgdata, file, fork) for file in partial_record(pgdata, fork))
 
     def is_due(self, leader: NodeStatus) -> bool:
-        """Whether a rewind or clone from there may be tried now: after failures it is, ever more rarely."""
+        """Return whether a rewind or clone from `leader` may be tried now; failures make the attempts ever rarer."""
         return leader.leads is not None and self._retries.is_due(leader.leads, time.monotonic())
 
     def plan(self, leader: NodeStatus, way: Way) -> None:
@@ -166,7 +169,10 @@ class Rejoin:
         self._planned_at = time.monotonic()
 
     def done(self, plan: Plan, error: Exception | None = None) -> None:
-        """The plan was carried out, or `error` says why not, which is told until it is."""
+        """Note that the plan succeeded, or failed with `error`.
+
+        The status shows a failure until a later attempt ends.
+        """
         self.planned = None
         self._actions.sampler.remark = ""
         if error is None:
@@ -183,11 +189,11 @@ class Rejoin:
 def why_unwanted(
     memory: Memory, epoch: Epoch, answers: Answers, unled_s: float, alone_s: float, *, can_vote: bool
 ) -> str | None:
-    """Why a copy from the primary of `epoch` is to end now; None while it is to go on.
+    """Return why a copy from the primary of `epoch` is to end now, or None while it is to go on.
 
-    unled_s: for how long no member has said that it leads that epoch; alone_s: nor that its standbys confirm, no reason
-    by itself, as this copy may be what it waits for. can_vote: whether the data that is here is whole; else
-    this instance has nothing better to do.
+    unled_s: for how long no member has claimed to lead that epoch. alone_s: for how long its standbys have not
+    confirmed; that alone is no reason, as the primary may wait for this very copy. can_vote: whether the local data is
+    whole; if not, this instance has nothing better to do.
     """
     newer = [
         status for status in answers.values() if status and status.leads is not None and status.leads > epoch
@@ -202,7 +208,7 @@ def why_unwanted(
 
 
 class Resync:
-    """Carries a plan out, while PostgreSQL is down; only the agent's loop calls it."""
+    """Rewinds or clones as planned, while PostgreSQL is down. Only the agent's loop calls it."""
 
     def __init__(
         self,
@@ -222,7 +228,10 @@ class Resync:
         self._ran_out = False
 
     def run(self, plan: Plan) -> None:
-        """Raises CommandFailed, psycopg2.Error, NoRoom, OSError, and Abandoned, which is no failure."""
+        """Carry the plan out.
+
+        Raises CommandFailed, psycopg2.Error, NoRoom, OSError, and Abandoned, which is no failure.
+        """
         self._actions.sampler.idle("starting", f"{plan.way.name.lower()} onto {plan.primary}")
         if plan.way is Way.REWIND and self._rewind(plan):
             return
@@ -248,7 +257,10 @@ class Resync:
             time.sleep(SETTLE_S)
 
     def _rewind(self, plan: Plan) -> bool:
-        """Under the lock: from its first byte on the data is of neither history, and has no vote to give."""
+        """Rewind, and return whether that succeeded.
+
+        It holds the lock: half-rewound data is of neither history and must not vote.
+        """
         with self._voter.alone():
             if why := why_not_follow(self._voter.memory, plan.epoch):
                 raise Abandoned(why)
@@ -265,7 +277,7 @@ class Resync:
             return True
 
     def _make_place(self, plan: Plan) -> None:
-        """See to it that there is room for a copy, if need be in place of data that has no further use."""
+        """Make room for a copy, if need be by removing old data that other standbys hold, too."""
         self._volume.clear_incoming(self._actions.beat)
         with closing(connect_to(self._settings, self._settings.member(plan.primary))) as source:
             needed, room = need(source), self._volume.room()

@@ -1,7 +1,7 @@
-"""`ha restore`: every member sets its data and its record aside, so that the cluster begins anew, from a backup.
+"""Carry out `ha restore` on one member: set its data and vote record aside, so that the cluster begins from a backup.
 
-In two steps, each of which an operator's command asks of all members: PostgreSQL stops everywhere, so that nobody can
-elect anybody, and only then is anything moved. A member that does not hear of the second step goes on with what it has.
+The command orders two steps of all members. First PostgreSQL stops everywhere, so that no election can happen, and only
+then is anything moved. A member that does not hear of the second step goes on with its data.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ HOLD_S = 90.0
 
 
 class Resetting:
-    """The state between the steps; it may be lost."""
+    """Carries out the two steps. The state between them need not survive a restart."""
 
     def __init__(self, voter: Voter, actions: Actions, volume: Volume, peers: Peers) -> None:
         self._voter = voter
@@ -38,18 +38,21 @@ class Resetting:
         return time.monotonic() < self._until
 
     def stop(self) -> None:
-        """The first step."""
+        """Stop PostgreSQL and keep it down for HOLD_S; this is the first step."""
         with self._voter.alone():
             self._until = time.monotonic() + HOLD_S
             log.warning("decision stop: an operator restores the cluster as it was")
             self._actions.stop("the cluster is to be restored")
 
     def release(self) -> None:
-        """The second step does not come: go on as before."""
+        """Let PostgreSQL start again, as the second step will not come."""
         self._until = 0.0
 
     def begin(self, target: RecoveryTarget) -> str | None:
-        """The second step; or why not. Safe to repeat. Raises OSError."""
+        """Set the data aside and record the recovery target, or return why not.
+
+        This second step is safe to repeat. Raises OSError.
+        """
         with self._voter.alone():
             if not self.holds:
                 return "PostgreSQL was not stopped for it, or too long ago"
@@ -63,5 +66,5 @@ class Resetting:
         return None
 
     def forget(self) -> None:
-        """The restored cluster is what was wanted: the former data has no further use. Raises OSError."""
+        """Remove the data from before the restore. Raises OSError."""
         self._volume.drop_before(self._actions.beat)

@@ -1,4 +1,4 @@
-"""The number of members follows the settings (failover.md, rule 21): a switchover whose candidate names another one.
+"""Change the number of members as the settings say (failover.md, rule 21), by a switchover that names the new one.
 
 `synchronous_standby_names` is on PostgreSQL's command line, where ALTER SYSTEM cannot touch it. So the primary
 announces the new number first, and its standbys restart with the new list while the others confirm. That only saves
@@ -24,18 +24,18 @@ __all__ = ["Plan", "Resizing", "is_needed", "is_restart_due", "plan"]
 
 log = logging.getLogger("ha.resizing")
 LAG_BYTES = 16 << 20
-"""One segment. A fast stop waits until every standby has all WAL, and writers wait with it."""
+"""A newcomer may lag by one segment: a fast stop waits until every standby has all WAL, and writers wait with it."""
 READY_S = 2.0
 """A plan must hold for so long: the pools see within a second that a standby is to give no more reads."""
 BOUND_S = 10.0
 """A newcomer's hold ends by itself within this time, unless the epoch's owner is gone."""
 AGAIN_S = 30.0
-"""After a handover that failed: each one stops PostgreSQL for a moment."""
+"""The pause after a failed handover: each one stops PostgreSQL for a moment."""
 
 
 @dataclass(frozen=True)
 class Plan:
-    """What a primary does about the wanted number.
+    """A primary's next step towards the wanted number of members.
 
     why: for `ha status`. announced: the number that standbys are to restart with. successor: the standby to hand over
     to once this plan has held for `after_s`, with the announced number if there is one.

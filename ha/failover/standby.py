@@ -1,4 +1,4 @@
-"""A tick of a standby: whom it follows, when it starts an election, when readers are let in, how missing WAL comes."""
+"""Run a standby's tick: choose whom to follow, start an election when due, let readers in, and get missing WAL."""
 
 from __future__ import annotations
 
@@ -33,26 +33,29 @@ __all__ = ["STUCK_S", "Standby", "oldest_segment"]
 
 log = logging.getLogger("ha.node")
 MISSING_WAL_S = 5.0
-"""A standby that cannot stream this long may need WAL that its primary has removed. Sooner than it would start an
-election because no standby confirms (`DetectionTimes.alone_s`), perhaps for want of this very standby."""
+"""A standby that cannot stream this long may need WAL that its primary has removed. It checks that before it would
+start an election because no standby confirms (`DetectionTimes.alone_s`), as it may be the missing standby itself."""
 IN_VAIN_S = 60.0
-"""For whatever else may keep WAL from coming although the primary takes sessions: the old data stays until the copy
-streams. A walreceiver tries ten times a second."""
+"""A standby is cloned when no WAL has come for this long, for whatever reason, although the primary takes sessions. A
+walreceiver tries ten times a second. The old data stays until the copy streams."""
 FULL_S = 1.0
 INCONSISTENT_S = 5.0
-"""Several wal_retrieve_retry_intervals in which a server that is not consistent yet got no WAL from anywhere."""
+"""A server that is not consistent yet lacks WAL when it got none for this long: several
+wal_retrieve_retry_intervals."""
 REREAD_BYTES = 1 << 20
-"""Read in a few milliseconds, ten times a second (wal_retrieve_retry_interval)."""
+"""A partial record up to this size does no harm: PostgreSQL rereads it in a few milliseconds, ten times a second
+(wal_retrieve_retry_interval)."""
 STUCK_S = 30.0
-"""Longer than the replay of any record should take; a query holds it up for a second."""
+"""Replay is stuck after this long. No record should take longer, and a query holds it up for a second."""
 OUTDATED_S = 2.0
-"""Before a restart for another number of members: by then the primary has told whether another standby is down."""
+"""The wait before a restart for another number of members: by then the primary has told whether another standby is
+down."""
 NOW_S = 0.3
-"""For one more answer of a peer that has just given one; it takes 5 ms, and a hundred under load."""
+"""The timeout for asking a peer again that has just answered; it takes 5 ms, and 100 ms under load."""
 
 
 class Standby:
-    """The state between ticks; all of it may be lost."""
+    """Runs the ticks of a standby. None of its state has to survive a restart."""
 
     def __init__(self, instance: Instance) -> None:
         self._instance = instance
@@ -65,7 +68,7 @@ class Standby:
         self._outdated = Since()
 
     def tick(self, answers: Answers) -> None:
-        """Do at most one thing. Raises what that raises; the next tick tries again."""
+        """Take at most one action. Its errors pass through, and the next tick tries again."""
         instance, voter, actions = self._instance, self._instance.voter, self._instance.actions
         me = instance.status()
         if me.role == "primary":
@@ -111,15 +114,16 @@ class Standby:
         return None
 
     def _rereads(self, me: NodeStatus) -> bool:
-        """Whether its primary died while it sent a long record, which PostgreSQL then reads again and again.
+        """Return whether the primary died while sending a long record, which PostgreSQL now reads again and again.
 
-        That keeps a core busy, and too busy to take in that it is to receive from nobody, without which it has no vote.
+        That keeps a core so busy that PostgreSQL does not notice the order to stop receiving, and until then it cannot
+        vote.
         """
         lost = self._instance.watcher.sight.state not in (PrimaryState.WELL, PrimaryState.ALONE)
         return lost and me.settled and not me.streaming and me.received - me.lsn > REREAD_BYTES
 
     def _is_stuck(self, me: NodeStatus) -> bool:
-        """Whether its replay has stood at the same LSN for long, though more was received and nothing more comes."""
+        """Return whether replay has long stood at one LSN, although more was received and nothing more comes."""
         waits = me.received > me.lsn and not (me.settled or me.streaming or me.paused)
         before, self._stuck_at = self._stuck_at, me.lsn
         return self._stuck.update(waits and me.lsn == before) > STUCK_S
@@ -137,7 +141,7 @@ class Standby:
                 self._instance.actions.stop(why)
 
     def _resume(self) -> None:
-        """It led and was never seen promoted: promote it, unless it promised a newer epoch (failover.md, rule 13)."""
+        """Promote a winner that was never seen promoted, unless it promised a newer epoch (failover.md, rule 13)."""
         voter, actions = self._instance.voter, self._instance.actions
         with voter.alone():
             memory = voter.memory
@@ -145,7 +149,7 @@ class Standby:
                 actions.promote(memory.leading)
 
     def _is_election_due(self, me: NodeStatus, answers: Answers, peers: list[Peer]) -> bool:
-        """Whether this standby is to start an election now; else the loop comes back when it is."""
+        """Return whether to start an election now; if not, have the loop wake when it is due."""
         instance, voter = self._instance, self._instance.voter
         memory = voter.memory
         if me.streaming and me.receiving_from is not None:
@@ -174,7 +178,7 @@ class Standby:
         return left <= 0
 
     def _behind_for_room(self, me: NodeStatus, answers: Answers) -> int:
-        """How many ranks it falls back because others have more room; a primary that is full hands over again."""
+        """Return how many ranks this standby loses as others have more disk space: a full primary hands over again."""
         rooms = {
             name: status.room
             for name, status in self._instance.of_members(answers).items()
@@ -183,7 +187,7 @@ class Standby:
         return len(rooms) if is_outroomed(me.room, rooms) else 0
 
     def _can_lead(self, me: NodeStatus) -> bool:
-        """Whether there is room for a promotion, with the first part of the reserve; the rest is for its votes."""
+        """Return whether there is room for a promotion, spending the reserve's first part; the rest is for votes."""
         if me.room is None or not me.room.is_full:
             return True
         volume = self._instance.volume
@@ -192,7 +196,10 @@ class Standby:
         return room is None or room.can_lead
 
     def _is_connected(self, me: NodeStatus, sight: Sight) -> bool:
-        """Whether the connection to the primary exists; the last sample is old when it matters."""
+        """Return whether the connection to the primary exists.
+
+        When the primary is lost, the last sample is too old to tell.
+        """
         is_there = sight.state not in (PrimaryState.GONE, PrimaryState.SILENT)
         return me.streaming and (is_there or bool(receivers()))
 
@@ -202,7 +209,10 @@ class Standby:
         return not is_open and would_lose(voter.quorum, voter.following, self._instance.of_members(answers))
 
     def _is_forestalled(self, answers: Answers) -> bool:
-        """Whether a peer is a candidate by now: under load its last answer is a second old, and two undo each other."""
+        """Ask the peers again, and return whether one is a candidate by now.
+
+        Under load their last answers are a second old, and two candidates undo each other.
+        """
         instance = self._instance
         peers = [instance.settings.member(name) for name, answer in answers.items() if answer is not None]
         now = {**answers, **{peer.name: instance.peers.now(peer, NOW_S) for peer in peers}}
@@ -222,7 +232,7 @@ class Standby:
         self._failures += 1
 
     def _let_clients_in(self, me: NodeStatus) -> None:
-        """A standby that streams from the newest primary shows nothing that may be lost."""
+        """Let clients in once this standby streams from the newest primary: then it shows nothing that may be lost."""
         voter, admission = self._instance.voter, self._instance.actions.admission
         epoch = voter.following
         if epoch is None or not me.streaming or admission.is_open:
@@ -233,7 +243,7 @@ class Standby:
                 admission.say(epoch, is_open=True)
 
     def _get_missing_wal(self, me: NodeStatus, answers: Answers) -> None:
-        """WAL that the primary has removed comes with a clone, and so does what streaming has not brought for long."""
+        """Plan a clone when the primary has removed the WAL that comes next, or streaming has long brought none."""
         instance, voter = self._instance, self._instance.voter
         epoch = voter.following
         missing_s = self._not_streaming.update(epoch is not None and not me.streaming)
@@ -263,7 +273,7 @@ class Standby:
 
 
 def oldest_segment(settings: Settings, primary: Member) -> int:
-    """The oldest segment that the primary still has. Raises psycopg2.Error, and ValueError when it has none."""
+    """Return the oldest segment that the primary still has. Raises psycopg2.Error, and ValueError when it has none."""
     with closing(connect_to(settings, primary)) as connection, connection.cursor() as cursor:
         cursor.execute("SELECT name FROM pg_ls_waldir()")
         return min(segments(name for (name,) in cursor.fetchall()))

@@ -1,4 +1,4 @@
-"""How PostgreSQL starts on the data there is: as a new cluster, as the primary it was, as a standby, or not yet."""
+"""Decide how PostgreSQL starts on its data: as a new cluster, as the primary it was, as a standby, or not yet."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ __all__ = ["Bootstrap", "Resume", "Start", "StartStandby", "Wait", "decide_start
 
 ELECTION_GRACE_S = 4.0
 """How long a primary whose PostgreSQL ended stays down while its peers can elect without it: three times what a vote
-and a promotion take. After it, going on in place is what is left."""
+and a promotion take. After that it resumes in place."""
 
 
 @dataclass(frozen=True)
@@ -26,7 +26,7 @@ class Wait:
 
 @dataclass(frozen=True)
 class Bootstrap:
-    """The very first start of the cluster: initdb here."""
+    """Start the cluster for the first time, with initdb on this instance."""
 
 
 @dataclass(frozen=True)
@@ -58,12 +58,12 @@ def decide_start(
     yielding: bool = False,
     missed: bool = False,
 ) -> Start:
-    """How PostgreSQL starts: never read-write on silence. Asked again every tick while it says Wait.
+    """Decide how PostgreSQL starts; never read-write on silence. After Wait the next tick asks again.
 
-    waited_s: since PostgreSQL was found not running; yielding: it hands over, and goes on only as a standby, when it is
-    needed or the switchover is over. A silent peer is None. What an empty or damaged volume, or one without its record,
-    is to be filled with is no start: `next_action` decides that. missed: the others lack its vote under another
-    number of members that counts.
+    A silent peer is None. waited_s: since PostgreSQL was found not running. yielding: this instance hands over, and
+    starts only as a standby, when it is needed or the switchover is over. missed: the others lack its vote under
+    another number of members that counts. How to fill an empty or damaged volume, or one without its record, is decided
+    by `next_action`.
     """
     answers = [answer for answer in peers.values() if answer is not None]
     if not local.present:
@@ -109,7 +109,7 @@ def _start_empty(quorum: Quorum, memory: Memory, peers: Mapping[str, NodeStatus 
 
 
 def _is_blank(peer: NodeStatus) -> bool:
-    """Whether it holds nothing and never held anything."""
+    """Return whether a peer has no data and never had any."""
     return peer.role == "empty" and isinstance(peer.memory, Lost) and peer.memory.blank
 
 

@@ -1,4 +1,4 @@
-"""A tick while PostgreSQL does not run: why it ended, with what its volume is filled, how it starts."""
+"""Run a tick while PostgreSQL is down: note why it exited, fill its volume if need be, and start it."""
 
 from __future__ import annotations
 
@@ -28,11 +28,11 @@ __all__ = ["Startup"]
 log = logging.getLogger("ha.node")
 RESTORE_AGAIN_S = 30.0
 HOPELESS = 4
-"""Starts in a row that ended at once, over some 4 s: whatever is wrong with the data, PostgreSQL refuses it."""
+"""After so many immediate exits in a row, over some 4 s, PostgreSQL is taken to refuse the data."""
 
 
 class Startup:
-    """The state between ticks; all of it may be lost."""
+    """Runs the ticks while PostgreSQL is down. None of its state has to survive a restart."""
 
     def __init__(self, instance: Instance) -> None:
         self._instance = instance
@@ -42,7 +42,7 @@ class Startup:
         self._restore_at = 0.0
 
     def tick(self) -> None:
-        """Start PostgreSQL, fill the volume, or wait. Raises what that raises; the next tick tries again."""
+        """Start PostgreSQL, fill the volume, or wait. Errors pass through, and the next tick tries again."""
         instance = self._instance
         self._on_exit()
         waited = self._down.update(True)
@@ -61,11 +61,11 @@ class Startup:
         self._fill()
 
     def runs(self) -> None:
-        """PostgreSQL runs: the time without it is over."""
+        """Note that PostgreSQL runs, which resets the time counted as down."""
         self._down.update(False)
 
     def _why_unwelcome(self) -> str | None:
-        """Why an instance without a record is not cloned from the primary that there is. Raises psycopg2.Error."""
+        """Return why an instance without a record must not clone from the present primary. Raises psycopg2.Error."""
         instance, wanted = self._instance, self._instance.wanted()
         answers = instance.peers.ask()
         primary, me = leader_of(answers), wanted.self_member
@@ -85,7 +85,7 @@ class Startup:
         return None
 
     def _on_exit(self) -> None:
-        """PostgreSQL ended by itself: say so, and start it ever more rarely while it keeps ending."""
+        """If PostgreSQL exited by itself, report that, and delay its start the longer the more often it exits."""
         instance = self._instance
         # Under the lock, which is held to stop PostgreSQL: else a switchover would be taken for a crash.
         with instance.voter.alone():
@@ -105,14 +105,15 @@ class Startup:
 
     @property
     def _is_hopeless(self) -> bool:
-        """Whether PostgreSQL refuses this data; once: if a clone does not start either, the data is not what is wrong.
+        """Whether PostgreSQL refuses this data, so that a clone is to replace it.
 
-        Nor is it where there is no room: then the clone would have none either.
+        Only once: if the clone does not start either, the data is not the cause. Nor is it on a full volume, where a
+        clone would have no room either.
         """
         return self._deaths >= HOPELESS and not self._replaced and not self._ran_out
 
     def _plans(self, answers: Answers) -> bool:
-        """An empty or unfinished volume, one that lost its record or is hopeless is filled from the newest primary."""
+        """Plan a clone if the volume is empty, unfinished, hopeless or lacks its record; return whether it did."""
         instance, facts = self._instance, Facts(whole=False)
         voter = instance.voter
         if instance.volume.whole and isinstance(voter.memory, Record) and not self._is_hopeless:
@@ -131,7 +132,7 @@ class Startup:
         return False
 
     def _fill(self) -> None:
-        """Without the lock, which is taken only where something is decided: it may take hours."""
+        """Run the planned rewind or clone. It may take hours, so it takes the lock only for its decisions."""
         rejoin, hopeless = self._instance.rejoin, self._is_hopeless
         plan = rejoin.planned
         if plan is None:
@@ -185,7 +186,10 @@ class Startup:
         return instance.actions.start(decision)
 
     def _restore(self, decision: Bootstrap) -> None:
-        """As any start, but a failure is a matter of the settings, or of a store: `ha status` tells it meanwhile."""
+        """Start from a backup.
+
+        A failure lies with the settings or the store, and `ha status` shows it until the retry.
+        """
         if time.monotonic() < self._restore_at:
             return
         try:
@@ -197,7 +201,7 @@ class Startup:
         self._instance.once.last, self._started = "", time.monotonic()
 
     def _note_room(self) -> None:
-        """PostgreSQL has ended: where there is no room, that is why, and the reserve is for its next start."""
+        """Note whether PostgreSQL exited for lack of disk space, and if so free the reserve for its next start."""
         volume = self._instance.volume
         self._ran_out = self._is_full()
         if self._ran_out and (freed := volume.reserve.spend() or volume.reserve.spend(last=True)):
@@ -212,6 +216,6 @@ class Startup:
         return room is None or room.can_lead
 
     def _can_elect(self, answers: Answers) -> bool:
-        """Whether the others are enough for a vote without this instance."""
+        """Return whether the others are enough for a vote without this instance."""
         voters = [a for a in answers.values() if a and a.role == "standby" and isinstance(a.memory, Record)]
         return len(voters) >= self._instance.voter.quorum.needed

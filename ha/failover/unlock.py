@@ -1,4 +1,4 @@
-"""Whether an operator may let one instance lead although too few members are left (failover.md, rule 16)."""
+"""Decide whether an operator may let one instance lead although too few members are left (failover.md, rule 16)."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ def decide_unlock(
     statuses: Mapping[str, NodeStatus | None],
     without: Collection[str] = (),
 ) -> Unlock | str:
-    """Whether `ha unlock` may promote this instance, by what all members say of themselves; a silent one is None.
+    """Decide by all members' statuses whether `ha unlock` may promote this instance; a silent member is None.
 
     without: the names of members that a person gives up although they answer.
     """

@@ -1,4 +1,4 @@
-"""A process beside the agent that ends a primary whose agent hangs.
+"""Stop a primary whose agent hangs, from a process beside the agent.
 
 A paused agent cannot fence. Its PostgreSQL acknowledges nothing once the others have elected a primary, but it goes on
 answering readers and clients that look for a server that takes writes, and nothing else could end it before the
@@ -27,9 +27,9 @@ MESSAGE = struct.Struct("=q")
 
 
 class MissedBeats:
-    """Counts the looks in a row without a beat, and says once whom to end.
+    """Counts the missed beats in a row, and names the postmaster to end, once.
 
-    Looks and not time: where the whole machine stood still, the agent has had no chance either.
+    It counts polls and not time: if the whole machine stood still, the agent had no chance to beat.
     """
 
     def __init__(self, timeout_s: float) -> None:
@@ -37,11 +37,11 @@ class MissedBeats:
         self._missed, self._postmaster = 0, NO_PID
 
     def beat(self, postmaster: int) -> None:
-        """The agent lives; `postmaster` is the pid of its postmaster while that is primary, else NO_PID."""
+        """Note a beat. postmaster: the pid of the agent's postmaster while that is primary, else NO_PID."""
         self._missed, self._postmaster = 0, postmaster
 
     def miss(self) -> int:
-        """Another look without a beat. Returns the pid to end, or NO_PID."""
+        """Count a missed beat, and return the pid to end, or NO_PID."""
         self._missed += 1
         if self._missed < self._most:
             return NO_PID
@@ -50,7 +50,7 @@ class MissedBeats:
 
 
 class Watchdog(Child):
-    """The agent's side: starts the process, and beats for as long as this one is not paused."""
+    """Starts the watchdog process from the agent, and sends it beats for as long as the agent is not paused."""
 
     def __init__(self, timeout_s: float, postmaster: Callable[[], int]) -> None:
         super().__init__(lambda: None)
@@ -81,7 +81,7 @@ class Watchdog(Child):
 
 
 def end(pid: int) -> None:
-    """Immediate shutdown of a postmaster, SIGKILL when that does not end it; harmless where it has ended."""
+    """Shut a postmaster down immediately, by SIGKILL if need be; do nothing if it has ended."""
     for sig, within_s in ((signal.SIGQUIT, IMMEDIATE_STOP_S), (signal.SIGKILL, 0.0)):
         if not _lives(pid):
             return
