@@ -1,1 +1,1 @@
-"""How one PostgreSQL server runs: its data, its configuration, replication, and what is looked after beside it."""
+"""Run one PostgreSQL server: its data, its configuration, its replication, and the upkeep beside it."""

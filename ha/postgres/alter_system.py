@@ -1,11 +1,11 @@
-"""PostgreSQL's settings: what ALTER SYSTEM may ask for, what a standby must match, what it may not change.
+"""Carry ALTER SYSTEM from member to member, and keep it from changing what safety depends on.
 
-What is set by ALTER SYSTEM on the primary also holds on the next one. The primary keeps what its postgresql.auto.conf
-says in a small table, and a standby that reads it there changes its own file by the difference. Both note inside the
-data what they know of the table, so that a clone takes file and note together.
+What ALTER SYSTEM sets on the primary also holds on the next one. The primary copies its postgresql.auto.conf into a
+small table, and a standby applies that table's changes to its own file. Both note inside the data what they know of the
+table, so that a clone takes file and note together.
 
-What `postgres.parameters` of the platform's settings says of the same one wins. It follows in a second line of that
-file: of two lines PostgreSQL takes the last, and the next ALTER SYSTEM of this parameter removes both.
+The platform's `postgres.parameters` wins over ALTER SYSTEM. Its value follows in a second line of that file: of two
+lines PostgreSQL takes the last, and the next ALTER SYSTEM of this parameter removes both.
 """
 
 from __future__ import annotations
@@ -56,8 +56,8 @@ MATCHED = {
     "max_prepared_transactions": "max_prepared_xacts",
     "max_locks_per_transaction": "max_locks_per_xact",
 }
-"""What a standby must have as much of as its primary (RecoveryRequiresIntParameter, xlogrecovery.c), and the word of
-pg_controldata for it."""
+"""The parameters that a standby must not have lower than its primary (RecoveryRequiresIntParameter, xlogrecovery.c),
+each with its name in pg_controldata."""
 PRELOADED = ("repmgr", "pg_stat_statements")
 FIXED = (
     *("listen_addresses", "port", "unix_socket_directories", "hba_file", "cluster_name"),
@@ -66,17 +66,17 @@ FIXED = (
     *("synchronous_commit", "synchronous_standby_names", "restart_after_crash"),
     *("pre_auth_delay", "post_auth_delay"),
 )
-"""On the command line, which outranks every file: no acknowledged write and no election hangs on what ALTER SYSTEM says
-of these. What it asks for in room and libraries is in the values already."""
+"""These go on the command line, which outranks every file, so that no acknowledged write and no election depends on
+ALTER SYSTEM. Their values already include the limits and libraries that ALTER SYSTEM asks for."""
 ARCHIVING = ("archive_mode", "archive_command", "archive_library", "archive_timeout")
-"""As those above, where the settings ask for backups: a gap in the archive would show only on the day of a restore."""
+"""Fixed, too, where backups are on: a gap in the archive would show only on the day of a restore."""
 COPYING_SLOTS = {"sync_replication_slots": "on", "hot_standby_feedback": "on"}
-"""As those above, where WAL is logical: without them consumers of changes find no slot after a failover."""
+"""Fixed, too, where WAL is logical: without them consumers of changes find no slot after a failover."""
 READ_AT_START = ("postmaster", "sighup")
-"""When PostgreSQL reads the settings that can keep it from starting."""
+"""The contexts of the parameters that can keep PostgreSQL from starting."""
 NOTE = "kube-flask.json"
 OLD_DEFAULTS = {"default_text_search_config": "pg_catalog.simple"}
-"""What holds in data without a note: the text search vectors in it were made by that."""
+"""The defaults for data without a note: its text search vectors were made with them."""
 TABLE = """
 CREATE SCHEMA IF NOT EXISTS kube_flask;
 CREATE TABLE IF NOT EXISTS kube_flask.parameters (name text PRIMARY KEY, setting text NOT NULL);
@@ -87,7 +87,7 @@ THERE = "SELECT to_regclass('kube_flask.parameters') IS NOT NULL"
 
 
 def command_line(settings: Settings) -> list[str]:
-    """Options of `postgres` for the settings that ALTER SYSTEM must not change: what kube-flask.conf says of them."""
+    """Return options of `postgres` that fix what ALTER SYSTEM must not change, as kube-flask.conf has it."""
     text = (settings.run / "kube-flask.conf").read_text()
     found = dict(re.findall(r"^(\w+) = (.*)$", text, re.MULTILINE))
     names = [*FIXED, *(name for name in ARCHIVING if name in found)]
@@ -97,7 +97,7 @@ def command_line(settings: Settings) -> list[str]:
 
 
 def altered_settings(pgdata: Path) -> dict[str, str]:
-    """What ALTER SYSTEM has set in this data, without what is the agents'."""
+    """Return what ALTER SYSTEM has set in this data, without the agents' own parameters."""
     found: dict[str, str] = {}
     for name, value in _auto_conf(pgdata):
         if name not in AGENTS_OWN:
@@ -107,9 +107,9 @@ def altered_settings(pgdata: Path) -> dict[str, str]:
 
 
 def set_altered(pgdata: Path, values: Values, declared: Values | None = None) -> None:
-    """Make this what ALTER SYSTEM has set. The caller holds the vote's lock, under which upstreams are set, too.
+    """Replace what ALTER SYSTEM has set. The caller holds the vote's lock, under which upstreams are set, too.
 
-    declared: what the platform's settings say, which wins.
+    declared: the platform's `postgres.parameters`, which win.
     """
     own = [(name, value) for name, value in _auto_conf(pgdata) if name in AGENTS_OWN]
     auto = pgdata / "postgresql.auto.conf"
@@ -118,7 +118,7 @@ def set_altered(pgdata: Path, values: Values, declared: Values | None = None) ->
 
 
 def _outranked(altered: Values, declared: Values) -> list[tuple[str, str]]:
-    """The lines of what ALTER SYSTEM has set, each with the one that wins below it."""
+    """Return the lines of ALTER SYSTEM, each followed by the declared value that outranks it."""
     wins = {name.lower(): value for name, value in declared.items()}
     lines = []
     for name, value in altered.items():
@@ -138,24 +138,27 @@ def merged(mine: Values, known: Values, incoming: Values) -> dict[str, str]:
 
 @cache
 def contexts() -> dict[str, str]:
-    """When PostgreSQL reads a setting: at its start (`postmaster`), at a reload (`sighup`). Raises CommandFailed."""
+    """Return each parameter's context: `postmaster` (read at a start), `sighup` (at a reload). Raises CommandFailed."""
     rows = (line.split("\t") for line in run(["postgres", "--describe-config"], timeout_s=10).splitlines())
     return {row[0].lower(): row[1] for row in rows if len(row) > 1}
 
 
 def read_at_start() -> set[str]:
-    """The settings that can keep PostgreSQL from starting; any other one is at worst ignored. Raises CommandFailed."""
+    """Return the parameters that can keep PostgreSQL from starting; others are at worst ignored.
+
+    Raises CommandFailed.
+    """
     return {name for name, context in contexts().items() if context in READ_AT_START}
 
 
 def standby_floor(pgdata: Path) -> dict[str, int]:
-    """The settings of the primary that wrote this data, below which it does not start as a standby."""
+    """Return the limits of the primary that wrote this data; with lower ones it does not start as a standby."""
     control = read_control(pgdata)
     return {name: int(control[f"{word} setting"]) for name, word in MATCHED.items()}
 
 
 def sizes(settings: Settings, floor: Mapping[str, int], wanted: Values) -> dict[str, int]:
-    """What PostgreSQL here makes room for: as much as any setting asks for, and no less than its data needs.
+    """Return the limits to start PostgreSQL with: the highest that any setting asks for or the data needs.
 
     floor: as `standby_floor` says. PostgreSQL refuses to start a standby with less than its primary ran with, so a
     lowered setting waits for a cluster that begins with it.
@@ -174,12 +177,12 @@ def sizes(settings: Settings, floor: Mapping[str, int], wanted: Values) -> dict[
 
 
 def wal_level(wanted: Values) -> str:
-    """With `logical` consumers can read the changes; standbys need at least `replica`."""
+    """Return `logical` where that is wanted, for consumers of changes; else `replica`, which standbys need."""
     return "logical" if wanted.get("wal_level", "").lower() == "logical" else "replica"
 
 
 def preloaded(wanted: Values) -> str:
-    """The libraries that the platform needs, and those that are added."""
+    """Return shared_preload_libraries: those that the platform needs, and those that are wanted besides."""
     more = _unquoted(wanted.get("shared_preload_libraries", "")).split(",")
     return ", ".join(dict.fromkeys([*PRELOADED, *(name.strip() for name in more if name.strip())]))
 
@@ -196,35 +199,35 @@ def _number(wanted: Values, name: str) -> int:
 
 
 def _unquoted(value: str) -> str:
-    """A value as a file has it, without the quotes and what they escape."""
+    """Return a value of a configuration file without its quotes and escapes."""
     return re.sub(r"\\(.)|''", lambda match: match[1] or "'", value.removeprefix("'").removesuffix("'"))
 
 
 @dataclass(frozen=True)
 class Note:
-    """known: what the table said, or was told, last. ran: with what PostgreSQL came up last."""
+    """known: the table as this member read or wrote it last. ran: the settings that PostgreSQL last came up with."""
 
     known: Values
     ran: Values
 
 
 class AlterSystem:
-    """The settings of one member's data. They are changed under the vote's lock."""
+    """Manages the ALTER SYSTEM settings of one member's data. Callers change them under the vote's lock."""
 
     def __init__(self, pgdata: Path, connect: Callable[[str], psycopg2.extensions.connection]) -> None:
         self._pgdata = pgdata
         self._connect = connect
         self._tried: Values | None = None
-        """With what PostgreSQL was started that has not been seen to answer yet."""
+        """The settings of the last start, until PostgreSQL has been seen to answer."""
         self._telling = threading.Lock()
         self._declared: Values = {}
 
     def begin(self) -> None:
-        """The data has just been made."""
+        """Write the first note into data that has just been created."""
         self._keep(Note({}, {}))
 
     def settle(self, *, refused: bool) -> Values:
-        """Before a start: return what is asked for, here or by the platform's settings. refused: the last start failed.
+        """Return the parameters for a start, ALTER SYSTEM's and the declared ones. refused: the last start failed.
 
         Then what has been set since PostgreSQL came up last is taken back: a library that is not there, or more memory
         than the pod has, would keep every member from starting, one after the other.
@@ -253,7 +256,7 @@ class AlterSystem:
         return [line for line in _auto_conf(self._pgdata) if line[0] not in AGENTS_OWN]
 
     def outrank(self, declared: Values) -> bool:
-        """Let these of the platform's settings win; True when PostgreSQL is to read it (a reload)."""
+        """Let the declared parameters outrank ALTER SYSTEM, and return whether PostgreSQL must reload."""
         self._declared = declared
         if self.is_outranked:
             return False
@@ -266,13 +269,13 @@ class AlterSystem:
         return True
 
     def came_up(self) -> None:
-        """PostgreSQL answers with what it was started with."""
+        """Note that PostgreSQL answers, which proves the settings that it was started with."""
         note, tried, self._tried = self._note, self._tried, None
         if note is not None and tried is not None and note.ran != tried:
             self._keep(replace(note, ran=tried))
 
     def tell(self) -> None:
-        """On the primary: write into the table what has changed here. Needs no lock. Raises psycopg2.Error."""
+        """Write the primary's changed settings into the table. Needs no lock. Raises psycopg2.Error."""
         with self._telling:
             note, now = self._note, altered_settings(self._pgdata)
             if note is None or now == note.known:
@@ -283,7 +286,7 @@ class AlterSystem:
             self._keep(replace(note, known=now))
 
     def follow(self, incoming: Values | None) -> bool:
-        """On a standby: take over what the primary has changed; True when PostgreSQL is to read it (a reload)."""
+        """Apply the primary's changes on a standby, and return whether PostgreSQL must reload."""
         note, now = self._note, altered_settings(self._pgdata)
         if incoming is None or note is None or incoming == note.known:
             return False
@@ -310,7 +313,7 @@ class AlterSystem:
 
 
 def read_table(session: psycopg2.extensions.connection) -> Values | None:
-    """What the primary has told, None when it never told anything. In the database repmgr. Raises psycopg2.Error."""
+    """Return the primary's settings from the database repmgr, or None if it wrote none. Raises psycopg2.Error."""
     with session.cursor() as cursor:
         cursor.execute(THERE)
         if cursor.fetchone() != (True,):

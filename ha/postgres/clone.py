@@ -1,4 +1,4 @@
-"""How data is made: the first initdb, a clone beside the old data, a rewind; each may be interrupted anywhere."""
+"""Create or repair the data: the first initdb, a clone beside the old data, a rewind. Each may be interrupted."""
 
 from __future__ import annotations
 
@@ -55,9 +55,10 @@ RECOVERY_S = 3600.0
 POLL_S = 0.1
 LOOK_S = 0.2
 RELEASED_S = 10.0
-"""A primary sees within a second that this instance has stopped."""
+"""How long to wait for the primary to release the slot; it sees within a second that this instance has stopped."""
 STALLED_S = 600.0
-"""In which it neither read nor wrote anything: beyond the checkpoint that a copy begins with, and any one fsync."""
+"""A copy has stalled when it neither read nor wrote for this long: more than its first checkpoint or any fsync
+takes."""
 NEED = """
 SELECT sum(pg_tablespace_size(oid)), pg_size_bytes(current_setting('max_wal_size')) FROM pg_tablespace
 """
@@ -85,7 +86,7 @@ def initialise(settings: Settings, volume: Volume, beat: Callable[[], None]) -> 
 
 @dataclass(frozen=True)
 class Need:
-    """What a copy of the primary takes up: its data with tablespaces, and the WAL that it comes to hold."""
+    """The bytes that a copy of the primary needs: for its data with tablespaces, and for the WAL it will hold."""
 
     data: int
     wal: int
@@ -109,7 +110,7 @@ def place(need: Need, free: int, old: int, *, cramped: bool = False) -> Place:
 
 
 def need(source: psycopg2.extensions.connection) -> Need:
-    """Ask a primary; nothing is known of one with too many files to add up in time. Raises psycopg2.Error."""
+    """Ask a primary how much room a copy needs; 0 if it has too many files to add up in time. Raises psycopg2.Error."""
     with source.cursor() as cursor:
         try:
             cursor.execute(NEED)
@@ -122,11 +123,11 @@ def need(source: psycopg2.extensions.connection) -> Need:
 def is_held_by_others(
     settings: Settings, source: psycopg2.extensions.connection, epoch: Epoch, beat: Callable[[], None]
 ) -> bool:
-    """Whether the data here has no further use: the primary of `epoch` and its quorum hold all that counts.
+    """Return whether the local data may go, because the primary of `epoch` and its quorum hold all that counts.
 
-    An elected primary holds every write that was acknowledged before, and what it holds by now is asked of the others:
-    so many as must confirm a write have flushed it. While they confirm to this primary no newer one was elected either.
-    Raises psycopg2.Error.
+    An elected primary holds every write that was acknowledged before. Its present WAL must be flushed on as many other
+    standbys as must confirm a write. While they confirm to this primary no newer one was elected either. Raises
+    psycopg2.Error.
     """
     settings = settings.resized(members_listed(source) or len(settings.members))
     others = [peer.name for peer in settings.peers]
@@ -185,7 +186,7 @@ def fetch(
 
 
 def _await_release(source: psycopg2.extensions.connection, slot: str, beat: Callable[[], None]) -> None:
-    """A copy that is being made moves the slot, too, and nobody could vote with it (logical_slots.py)."""
+    """Wait until no consumer relies on the slot: a copy moves it, and cannot vote (logical_slots.py)."""
     deadline = time.monotonic() + RELEASED_S
     while is_awaited(source, slot):
         if time.monotonic() > deadline:
@@ -195,13 +196,13 @@ def _await_release(source: psycopg2.extensions.connection, slot: str, beat: Call
 
 
 def adopt(volume: Volume) -> None:
-    """Swap the finished copy in. Marked as unfinished: whose history the data is now is the caller's to record."""
+    """Swap the finished copy in, marked as unfinished until the caller has recorded whose history it has."""
     volume.note(rewinding=True)
     volume.adopt_incoming()
 
 
 def _locations(source: psycopg2.extensions.connection) -> dict[str, int]:
-    """Tablespaces outside of the data's own folder, with their OIDs."""
+    """Return the locations of the tablespaces outside PGDATA, with their OIDs."""
     with source.cursor() as cursor:
         cursor.execute("SELECT pg_tablespace_location(oid), oid FROM pg_tablespace")
         return {location: oid for location, oid in cursor.fetchall() if location.startswith("/")}
@@ -260,24 +261,24 @@ def kept_wal(volume: Volume, fork: int | None) -> Iterator[None]:
 
 
 class Abandoned(RuntimeError):
-    """The copy is not wanted any more; the text says why. No failure: nothing is wrong with it."""
+    """The copy is not wanted any more, and the text says why. This is no failure."""
 
 
 class Progress:
-    """How long a count has stood still."""
+    """Measures how long a counter has stood still."""
 
     def __init__(self, now: float) -> None:
         self._count, self._since = -1, now
 
     def stalled_s(self, count: int, now: float) -> float:
-        """Take in the count of a monotonic second."""
+        """Take the counter's value at the monotonic second `now`, and return for how long it has not changed."""
         if count != self._count:
             self._count, self._since = count, now
         return now - self._since
 
 
 def switches(pid: int, proc: Path = Path("/proc")) -> int:
-    """How often a process has given up its core, as it does for whatever it reads, writes or syncs (proc(5))."""
+    """Return a process's context switches, which grow with whatever it reads, writes or syncs (proc(5))."""
     try:
         lines = (proc / str(pid) / "status").read_text().splitlines()
     except OSError:

@@ -1,4 +1,4 @@
-"""Whether the machine's cores are busy: what is not urgent waits for a calm moment."""
+"""Measure how busy the machine's cores are, so that work that is not urgent can wait for a calm moment."""
 
 from __future__ import annotations
 
@@ -12,11 +12,12 @@ __all__ = ["Cores", "await_calm", "busy_share", "cores", "is_calm"]
 CALM_WITHIN_S = 12.0
 """The longest wait. Evicted pods keep two slow cores busy for 6 to 10 s, and a switchover slow."""
 LOOK_EVERY_S = 0.3
-"""With 2 cores 60 of the kernel's ticks (10 ms each), so that one is less than 2 %."""
+"""With 2 cores this is 60 of the kernel's ticks (10 ms each), so that one tick is less than 2 %."""
 CALM_BELOW = 0.8
 """The share of all cores' time that leaves room for a switchover; the platform under load alone takes 0.5 to 0.65."""
 CALM_LOOKS = 5
-"""1.5 s. Kubernetes acts on a pod's end for a second: its container, its network, the Services on every node."""
+"""The machine must be calm for 1.5 s: Kubernetes works for a second on an ended pod's container, network and
+Services."""
 STAT = Path("/proc/stat")
 IDLE_FIELDS = slice(3, 5)
 """idle and iowait (proc(5)); guest times, fields 8 and 9, are part of user and nice already."""
@@ -25,14 +26,14 @@ ALL_FIELDS = slice(0, 8)
 
 @dataclass(frozen=True)
 class Cores:
-    """What all cores of this machine have done since it started, in ticks; containers see the machine's."""
+    """The ticks of all cores since the machine started; a container sees those of the whole machine."""
 
     idle: int
     total: int
 
 
 def cores(stat: str) -> Cores:
-    """From the text of /proc/stat, whose first line is the sum over all cores. Raises ValueError."""
+    """Parse the text of /proc/stat, whose first line is the sum over all cores. Raises ValueError."""
     name, *ticks = stat.split("\n", 1)[0].split() or [""]
     if name != "cpu" or len(ticks) < ALL_FIELDS.stop or not all(map(str.isdecimal, ticks)):
         raise ValueError(f"the first line of /proc/stat is not the ticks of all cores but {[name, *ticks]}")
@@ -41,13 +42,13 @@ def cores(stat: str) -> Cores:
 
 
 def busy_share(before: Cores, after: Cores) -> float:
-    """Which part of the time between two looks the cores were busy; 0 when no time has passed."""
+    """Return the share of the time between two samples in which the cores were busy; 0 when no time has passed."""
     passed = after.total - before.total
     return 1 - (after.idle - before.idle) / passed if passed > 0 else 0.0
 
 
 def is_calm(shares: list[float]) -> bool:
-    """So many looks in a row: one alone may fall between a pod's start and another's end."""
+    """Return whether the last samples were all calm: a single one may fall between a pod's start and another's end."""
     return len(shares) >= CALM_LOOKS and max(shares[-CALM_LOOKS:]) < CALM_BELOW
 
 

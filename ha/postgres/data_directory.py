@@ -1,4 +1,4 @@
-"""PGDATA and what lies beside it: the lock, the record of what was begun, copies, tablespaces."""
+"""Manage PGDATA and what lies beside it on the volume: the lock, the record of unfinished work, copies, tablespaces."""
 
 from __future__ import annotations
 
@@ -38,9 +38,9 @@ __all__ = [
 
 log = logging.getLogger("ha.volume")
 SPACE_FOLDER = "PG_*"
-"""PostgreSQL's folder in a tablespace's location, which is a person's."""
+"""PostgreSQL's own folder in a tablespace's location; the location itself belongs to the user."""
 OWN_SLOT = r"node_[0-9]+_epoch_[0-9]+(_aside)?"
-"""The name of a physical replication slot that the agents have made; all others are a person's."""
+"""The name of a physical replication slot that the agents have made; all others belong to users."""
 SLOT = struct.Struct("<80xIi")
 """How a replication slot's file begins (slot.c, ReplicationSlotOnDisk): its database, 0 for a physical slot, then 0 for
 one that outlives a restart."""
@@ -82,7 +82,7 @@ class Volume:
         self.incoming = root / "pgdata.incoming"
         self.aside = root / "pgdata.aside"
         self.before = root / "pgdata.before"
-        """What `ha restore` has replaced."""
+        """The data that `ha restore` has replaced."""
         self.spaces = root / "pgdata.spaces"
         self.reserve = Reserve(root / "reserve")
         self._record = root / "node.json"
@@ -124,7 +124,7 @@ class Volume:
         self._known = record
 
     def room(self) -> Room | None:
-        """How much there is; None when the volume does not say. Under the lock it also keeps up the reserve."""
+        """Return the disk space, or None when the volume does not say. Under the lock, also refill the reserve."""
         try:
             room = room_of(self.root)
             if self._lock is not None:
@@ -135,7 +135,7 @@ class Volume:
         return room
 
     def _write(self, write: Callable[[], None]) -> None:
-        """Whatever a start or a vote needs on the disk is worth the reserve. Raises OSError."""
+        """Run a write that a start or a vote needs; on a full disk give the reserve up for it. Raises OSError."""
         try:
             write()
         except OSError as error:
@@ -145,7 +145,7 @@ class Volume:
             write()
 
     def adopt_incoming(self) -> None:
-        """The finished copy becomes the data; what was there is kept aside until the copy streams."""
+        """Make the finished copy the data, and keep the old data aside until the copy streams."""
         if self.pgdata.exists():
             self.drop_aside()
             self.pgdata.rename(self.aside)
@@ -153,13 +153,13 @@ class Volume:
         sync_folder(self.root)
 
     def restore_aside(self) -> None:
-        """After a crash between the two renames of adopt_incoming: the old data is the data again."""
+        """Put the old data back after a crash between the two renames of `adopt_incoming`."""
         if self.aside.exists() and not self.pgdata.exists():
             self.aside.rename(self.pgdata)
             sync_folder(self.root)
 
     def drop_aside(self, beat: Callable[[], None] = lambda: None) -> None:
-        """The copy streams: the old data has no further use."""
+        """Remove the old data that a copy has replaced."""
         if self.aside.exists():
             discard_data(self.aside, beat, live=self.pgdata)
 
@@ -183,7 +183,7 @@ class Volume:
         sync_folder(self.root)
 
     def drop_before(self, beat: Callable[[], None] = lambda: None) -> None:
-        """The restored data is what was wanted."""
+        """Remove the data from before `ha restore`."""
         discard_data(self.before, beat, live=self.pgdata)
 
     def clear_incoming(self, beat: Callable[[], None] = lambda: None) -> None:
@@ -192,11 +192,11 @@ class Volume:
         sweep_spaces(self.spaces, [self.pgdata, self.aside], beat)
 
     def old_bytes(self, beat: Callable[[], None] = lambda: None) -> int:
-        """How much would be free without the data that is here."""
+        """Return how many bytes the present data and the data kept aside take."""
         return sum(bytes_in(data, beat) for data in (self.pgdata, self.aside))
 
     def remove_data(self, beat: Callable[[], None] = lambda: None) -> None:
-        """Make room for a copy. Raises VolumeBusy unless the volume is marked, so that a crash ends in a clone."""
+        """Remove the data for a copy. Raises VolumeBusy unless it is marked unfinished, so a crash ends in a clone."""
         if not self.record.rewinding:
             raise VolumeBusy("data is removed only when the volume is marked as unfinished")
         for data in (self.aside, self.pgdata):
@@ -218,7 +218,7 @@ class Volume:
         )
 
     def checkpoint(self) -> int:
-        """Where the latest checkpoint's record begins; after a fast stop it is the very last one."""
+        """Return the LSN of the latest checkpoint record; after a fast stop that is the very last record."""
         return parse_lsn(read_control(self.pgdata)["Latest checkpoint location"])
 
     @property
@@ -232,10 +232,10 @@ class Volume:
         return not self.empty and not self.record.rewinding
 
     def make_standby(self) -> None:
-        """From now on this data starts in recovery and without an upstream.
+        """Make this data start in recovery and without an upstream.
 
-        The agents' slots of its time as primary go too: with one of them a receiver of that epoch would find its way
-        back in. Others are a person's, and it may lead again (logical_slots.py).
+        The agents' slots from its time as primary go, too: through one of them a receiver of that epoch would find its
+        way back in. Users' slots stay, as this instance may lead again (logical_slots.py).
         """
         (self.pgdata / "standby.signal").touch()
         self.set_upstream({})
@@ -262,19 +262,19 @@ class Volume:
         (self.pgdata / "standby.signal").unlink(missing_ok=True)
 
     def clear_stale_pid(self) -> None:
-        """Only under the lock: a postmaster.pid left by a killed container names a pid of another namespace."""
+        """Remove postmaster.pid, only under the lock: a killed container leaves a pid of another namespace in it."""
         if self._lock is None:
             raise VolumeBusy("postmaster.pid is removed only under the volume's lock")
         (self.pgdata / "postmaster.pid").unlink(missing_ok=True)
 
 
 def logical_slots(pgdata: Path) -> list[str]:
-    """The logical replication slots in this data that PostgreSQL finds at its next start."""
+    """Return the logical replication slots in this data that PostgreSQL finds at its next start."""
     return [name for name, database in _slots(pgdata).items() if database]
 
 
 def _slots(pgdata: Path) -> dict[str, int]:
-    """The replication slots that outlive a restart, each with its database; that of a physical one is 0."""
+    """Return the replication slots that outlive a restart, each with its database; that of a physical one is 0."""
     found = {}
     for state in sorted((pgdata / "pg_replslot").glob("*/state")):
         begin = state.read_bytes()[: SLOT.size]
@@ -286,31 +286,31 @@ def _slots(pgdata: Path) -> dict[str, int]:
 
 
 def read_control(pgdata: Path) -> dict[str, str]:
-    """pg_controldata's lines as a dict. Raises CommandFailed and OSError."""
+    """Return pg_controldata's lines as a dict. Raises CommandFailed and OSError."""
     return _control(pgdata, (pgdata / "global" / "pg_control").read_bytes())
 
 
 @functools.lru_cache(maxsize=1)
 def _control(pgdata: Path, content: bytes) -> dict[str, str]:
-    """Asked once for each content: a stopped node looks several times a second."""
+    """Run pg_controldata once for each content of pg_control: a stopped node asks several times a second."""
     output = run(["pg_controldata", str(pgdata)], timeout_s=10, env={"LC_ALL": "C"})
     return dict(re.findall(r"^([^:]+):\s+(.*)$", output, re.MULTILINE))
 
 
 def newest_timeline(pgdata: Path) -> int:
-    """The highest timeline of any WAL segment: a standby may have received past its last restartpoint."""
+    """Return the highest timeline of any WAL segment: a standby may have received past its last restartpoint."""
     names = (p.name for p in (pgdata / "pg_wal").iterdir())
     return max((int(n[:8], 16) for n in names if re.fullmatch(r"[0-9A-F]{24}(\.partial)?", n)), default=0)
 
 
 def spaces_of(data: Path) -> list[Path]:
-    """Where this data's tablespaces are."""
+    """Return the locations of this data's tablespaces."""
     links = (data / "pg_tblspc").glob("*")
     return [Path(os.readlink(link)) for link in links if link.is_symlink()]
 
 
 def bytes_in(data: Path, beat: Callable[[], None] = lambda: None) -> int:
-    """What would be free without this data. Files may come and go meanwhile."""
+    """Return how many bytes this data takes with its tablespaces. Files may come and go meanwhile."""
     total = 0
     for folder in (data, *spaces_of(data)):
         for at, _, names in os.walk(folder):
@@ -324,7 +324,7 @@ def bytes_in(data: Path, beat: Callable[[], None] = lambda: None) -> int:
 
 
 def fresh_spaces(root: Path, locations: Mapping[str, int]) -> dict[str, Path]:
-    """Where a copy puts the tablespaces of its source, by their locations there: those here may be in use.
+    """Map the source's tablespace locations to new folders for a copy, as the same locations here may be in use.
 
     locations: each with its OID.
     """

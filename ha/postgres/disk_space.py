@@ -1,4 +1,4 @@
-"""Room on an instance's volume: how much there is, when it is short, who has more; a reserve for the worst moment."""
+"""Judge the free space on a volume, find the member that has more, and keep a reserve for when it runs out."""
 
 from __future__ import annotations
 
@@ -12,12 +12,13 @@ __all__ = ["Reserve", "Room", "has_no_room", "is_outroomed", "reliever", "room_o
 
 MB = 1 << 20
 FULL_BYTES = 64 * MB
-"""Four segments of WAL: whatever ends PostgreSQL with less, it is for want of room."""
+"""Four WAL segments. If PostgreSQL exits with less free, lack of space is taken for the cause."""
 LEAD_BYTES = 20 * MB
 """A promotion writes a new segment, and a few small files."""
 SHORT_BYTES = (128 * MB, 2048 * MB)
 SHORT_PART = 20
-"""A handover takes 1 to 20 s, in which clients go on writing, and a checkpoint."""
+"""A volume is short below this part of its size: a handover takes 1 to 20 s, in which clients go on writing, and a
+checkpoint."""
 RESERVE_BYTES = (48 * MB, 64 * MB)
 RESERVE_PART = 64
 LAST_BYTES = 16 * MB
@@ -33,7 +34,7 @@ class Room:
 
     @property
     def bound(self) -> int:
-        """Below it a primary hands over, if another instance has more."""
+        """The free bytes below which a primary hands over, if another instance has more."""
         return min(max(self.size // SHORT_PART, SHORT_BYTES[0]), SHORT_BYTES[1])
 
     @property
@@ -43,32 +44,32 @@ class Room:
 
     @property
     def can_lead(self) -> bool:
-        """Whether a primary could begin here: it serves readers, and who drops tables, where all are full."""
+        """Whether a primary could start here. Where all are full it serves readers, and lets users drop tables."""
         return self.free >= LEAD_BYTES
 
     @property
     def is_short(self) -> bool:
-        """Whether a primary should be elsewhere."""
+        """Whether a primary here should hand over."""
         return self.free < self.bound
 
     @property
     def is_ample(self) -> bool:
-        """Whether a primary that comes here stays: twice the bound, or two would hand over to one another."""
+        """Whether a new primary could stay here. That takes twice the bound, or two would hand over to one another."""
         return self.free >= 2 * self.bound
 
     @property
     def is_ending(self) -> bool:
-        """Whether a person should hear of it: before anything happens by itself."""
+        """Whether to warn the operator, which comes before any automatic handover."""
         return self.free < 3 * self.bound
 
     @property
     def reserve(self) -> int:
-        """How large a reserve it can bear."""
+        """The size of the reserve for this volume, in bytes."""
         return min(max(self.size // RESERVE_PART, RESERVE_BYTES[0]), RESERVE_BYTES[1])
 
 
 def room_of(folder: Path) -> Room:
-    """Raises OSError."""
+    """Return the free space and size of a folder's file system. Raises OSError."""
     stat = os.statvfs(folder)
     return Room(stat.f_bavail * stat.f_frsize, stat.f_blocks * stat.f_frsize)
 
@@ -82,17 +83,17 @@ def reliever(mine: Room | None, others: Mapping[str, Room | None]) -> str | None
 
 
 def is_outroomed(mine: Room | None, others: Mapping[str, Room | None]) -> bool:
-    """Whether this member is short of room and another one is not, which should then be the candidate."""
+    """Return whether this member is short of room and another one is not, which should then be the candidate."""
     return mine is not None and mine.is_short and any(room and not room.is_short for room in others.values())
 
 
 def has_no_room(error: OSError) -> bool:
-    """Whether it failed only because the disk, or a quota on it, is full."""
+    """Return whether it failed only because the disk, or a quota on it, is full."""
     return error.errno in (errno.ENOSPC, errno.EDQUOT)
 
 
 class Reserve:
-    """A file that only takes room, given up in two steps when PostgreSQL has none left.
+    """A file that only takes up space, and is given up in two steps when PostgreSQL has none left.
 
     The first step is for going on: a checkpoint after a crash often frees more, as old WAL goes. The second one is for
     a standby, which needs a file or two to start and to vote.
@@ -103,11 +104,11 @@ class Reserve:
 
     @property
     def size(self) -> int:
-        """How much it holds now."""
+        """The bytes that the reserve holds now."""
         return self._path.stat().st_size if self._path.exists() else 0
 
     def keep(self, room: Room) -> None:
-        """Have it whole again once there is room for it above the bound. Raises OSError."""
+        """Refill the reserve once there is room for it above the bound. Raises OSError."""
         missing = room.reserve - self.size
         if missing <= 0 or room.free < room.bound + missing:
             return

@@ -1,4 +1,4 @@
-"""What PostgreSQL says of itself, and whether its standbys still confirm.
+"""Poll PostgreSQL for its status, and probe whether its standbys still confirm.
 
 Asked in threads of their own, so that a hanging PostgreSQL hangs nothing else.
 """
@@ -29,17 +29,20 @@ log = logging.getLogger("ha.sampler")
 STALE_S = 2.0
 """A status older than this says nothing about the present: PostgreSQL hangs or is paused."""
 REPLAY_S = 1.0
-"""For what a stopped primary has sent before it ended: its last records."""
+"""How long a standby gets to replay the last records that a stopped primary has sent."""
 POLL_S = 0.02
 FORGIVING_S = 3.0
-"""A primary that grants a vote stops at once. A standby that has heard of no primary yet asks too, and
-under load the last confirmation may be older than usual. Refusing is always safe."""
+"""How long a confirmation lets the primary refuse votes. A primary that grants a vote stops at once; a standby that has
+heard of no primary yet asks too; and under load the last confirmation may be older than usual. Refusing is always
+safe."""
 PAUSED_S = 2.5
-"""Seen stopped at every look for so long. Not: not seen running for so long, as a loaded machine does that too."""
+"""A postmaster is paused when every poll for this long saw it stopped. It is not enough that none saw it running: a
+loaded machine does that too."""
 NO_LOGIN_S = 20.0
 """Ten attempts of 2 s: a machine at fifty times its load has let a session in by then, and not yet after 4 s."""
 LOGGED_IN_S = 3.0
-"""Each login costs a new process. NO_LOGIN_S counts from the last good one, so this rest delays no notice."""
+"""The pause after a good login, as each costs a new process. NO_LOGIN_S counts from the last good one, so the pause
+delays no notice."""
 RUN_AHEAD_AT = (4, 5)
 """Unconfirmed probes in a row after which the failpoint long-branch begins a new segment: no slip of a loaded machine,
 well before the fence, and more than all that others write in an experiment."""
@@ -49,7 +52,7 @@ SWITCH = "SELECT pg_switch_wal()"
 
 
 class Sampler:
-    """Asks PostgreSQL here again and again, over one kept session."""
+    """Polls the local PostgreSQL over one kept session."""
 
     def __init__(self, server: Server, name: str) -> None:
         self._server = server
@@ -59,22 +62,22 @@ class Sampler:
         self._sampling, self._looking = Talk(renew_s=math.inf), Talk()
         self._one = threading.Lock()
         self.measure: Callable[[], Room | None] = lambda: None
-        """Looks at the volume; set by its owner."""
+        """Measures the volume's free space; the sampler's owner sets it."""
         self._room: Room | None = None
         self.without_session: Callable[[], NodeStatus | None] = lambda: None
-        """Looks at a PostgreSQL that has refused a session; set by its owner."""
+        """Reads the status of a PostgreSQL that has refused a session; the sampler's owner sets it."""
         self.remark = ""
-        """What a person should know of this instance whatever it does just now."""
+        """A note for the operator that is shown in every state of this instance."""
         self.unmet = ""
-        """What of the platform's settings does not hold here."""
+        """Which of the platform's `postgres.parameters` are not in effect here."""
 
     def idle(self, role: str, note: str, upstream: str | None = None) -> None:
-        """What to say while PostgreSQL does not run or does not answer, and why."""
+        """Set the role and the note to report while PostgreSQL does not run or does not answer."""
         self._idle = NodeStatus(name=self._idle.name, role=role, note=note, receiving_from=upstream)
 
     @property
     def status(self) -> NodeStatus:
-        """The freshest truth, with the room on the volume as of the last second."""
+        """The latest status, with the volume's free space as of the last second."""
         seen, room = self._seen, self._room
         note = "; ".join(part for part in (seen.note, self.remark, self.unmet) if part)
         if room is None:
@@ -92,9 +95,10 @@ class Sampler:
         return self._idle
 
     def look(self) -> NodeStatus | None:
-        """A look of its own, now; None when PostgreSQL does not answer within 2 s.
+        """Query PostgreSQL now, and return its status, or None when it does not answer within 2 s.
 
-        In a session of the last seconds, so that a failover, which looks again and again, forks no process for it.
+        A session of the last seconds is reused, so that a failover, which asks again and again, forks no process for
+        it.
         """
         try:
             with self._one:
@@ -107,7 +111,7 @@ class Sampler:
         return now
 
     def _ask(self, talk: Talk) -> NodeStatus:
-        """Raises Silence where PostgreSQL says nothing, and its files do not tell either."""
+        """Return the status from SQL, else from PostgreSQL's files. Raises Silence where neither tells."""
         try:
             return self._server.status(talk)
         except Silence as silence:
@@ -134,25 +138,25 @@ class Sampler:
         return self.status
 
     def move(self, upstream: str | None) -> None:
-        """It receives from another one or from none from now on; what else was seen holds until the next look.
+        """Note the new upstream (None for none), and keep the rest of the last sample until the next one.
 
-        Were it "starting", it would be no voter for a while, and a primary that handed over would start again beside
-        the promotion.
+        If the instance said "starting" instead, it could not vote for a while, and a primary that handed over would
+        start again beside the promotion.
         """
         self._latest = replace(self._latest, streaming=False, receiving_from=upstream)
         self._changed = time.monotonic()
 
     def _take(self, seen: NodeStatus, begun: float) -> None:
-        """What was asked for before the last change may tell of the time before it."""
+        """Keep a sample, unless it was begun before the last change and may describe the time before it."""
         if begun >= self._changed:
             self._latest, self._taken = seen, begun
 
     def gauge(self) -> None:
-        """Look at the room now."""
+        """Measure the volume's free space now."""
         self._room = self.measure()
 
     def sample(self) -> None:
-        """Ask PostgreSQL where it runs."""
+        """Poll PostgreSQL, if it runs."""
         begun = time.monotonic()
         if not self._server.running:
             return
@@ -163,7 +167,7 @@ class Sampler:
 
 
 class Confirmations:
-    """Which standbys have flushed which probe; times are monotonic seconds.
+    """Tracks which standbys have flushed which probe; times are monotonic seconds.
 
     That a standby is connected says nothing: a hung disk on either side keeps the connection and confirms nothing. So
     each probe writes a record and flushes it, and a standby counts while the newest probe that it has flushed is at
@@ -176,23 +180,23 @@ class Confirmations:
         self._latest: dict[str, float] = {}
 
     def probed(self, lsn: int, at: float) -> None:
-        """A probe that was sent at `at` ends at `lsn`."""
+        """Note that a probe was sent at `at` and ends at `lsn`."""
         self._probes.append((lsn, at))
 
     def flushed(self, by: Mapping[str, int]) -> None:
-        """How far each connected standby has flushed; one that is not named is not connected."""
+        """Note how far each connected standby has flushed; one that is not named is not connected."""
         self._latest = {
             name: max((at for lsn, at in self._probes if lsn <= by[name]), default=float("-inf"))
             for name in self.members & by.keys()
         }
 
     def count(self, now: float, within_s: float = CONFIRMED_FOR_S) -> int:
-        """Standbys with news of the last `within_s` seconds."""
+        """Return how many standbys have flushed a probe of the last `within_s` seconds."""
         return sum(now - at <= within_s for at in self._latest.values())
 
 
 class Prober:
-    """Probes and logs in while this instance is primary."""
+    """Checks on a primary that its standbys confirm and that it accepts logins."""
 
     def __init__(
         self,
@@ -216,7 +220,7 @@ class Prober:
         self._try(self._probe)
 
     def log_in(self) -> float | None:
-        """See whether PostgreSQL lets anybody in; returns a longer rest when it does."""
+        """Try a login, and return a longer pause when it succeeds."""
         before = self._logged_in
         self._try(self._log_in)
         return LOGGED_IN_S if self._logged_in > before else None
@@ -228,11 +232,11 @@ class Prober:
 
     @property
     def confirmed_lately(self) -> int:
-        """As `confirming`, of the last FORGIVING_S: enough for the primary to refuse a vote."""
+        """The standbys that confirmed within FORGIVING_S, which is enough for the primary to refuse a vote."""
         return self._confirmations.count(time.monotonic(), FORGIVING_S) if self._is_primary() else 0
 
     def hangs(self) -> str | None:
-        """Whether PostgreSQL lets no client in any more, and why; a paused postmaster still serves its old sessions."""
+        """Return why PostgreSQL lets no client in any more, or None. A paused postmaster's old sessions still work."""
         is_primary = self._is_primary()
         paused_s = self._paused.update(is_primary and self._server.paused)
         no_login_s = time.monotonic() - self._logged_in
@@ -268,7 +272,10 @@ class Prober:
                 self._run_ahead(cursor, confirmations.count(time.monotonic()))
 
     def _run_ahead(self, cursor: psycopg2.extensions.cursor, confirming: int) -> None:
-        """Only after a standby confirmed: a new primary's first standbys must not get the long branch too."""
+        """Switch WAL segments for the failpoint long-branch, but only after a standby has confirmed.
+
+        A new primary's first standbys must not get the long branch, too.
+        """
         if confirming:
             self._unconfirmed = 0
         elif self._unconfirmed is not None:

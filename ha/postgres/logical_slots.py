@@ -1,4 +1,4 @@
-"""Logical replication slots with `failover`: after a failover their consumers go on, and miss nothing.
+"""Let consumers of logical replication slots with `failover` go on after a failover, and miss nothing.
 
 Each standby's PostgreSQL copies these slots from its primary (sync_replication_slots). What is left to the agents:
 
@@ -56,20 +56,20 @@ AWAITED = "SELECT %s = ANY (string_to_array(current_setting('synchronized_standb
 
 
 def awaited(streaming: Iterable[str], needed: int) -> str:
-    """The value of synchronized_standby_slots. streaming: the slots of standbys that stream; needed: k."""
+    """Return the value of synchronized_standby_slots. streaming: the slots of standbys that stream; needed: k."""
     slots = sorted(streaming)
     return ", ".join(slots) if len(slots) >= needed else NOBODY
 
 
 def is_awaited(primary: psycopg2.extensions.connection, slot: str) -> bool:
-    """Whether consumers on this primary may take what that slot has flushed for safe. Raises psycopg2.Error."""
+    """Return whether this primary hands consumers the changes that this slot has flushed. Raises psycopg2.Error."""
     with primary.cursor() as cursor:
         cursor.execute(AWAITED, (slot,))
         return cursor.fetchone() == (True,)
 
 
 def keep_wal_level(wanted: Values, slots: Collection[str]) -> Values:
-    """What PostgreSQL is to start with: where there are logical slots it ends at once with a lower wal_level."""
+    """Keep wal_level logical while there are logical slots: with a lower one PostgreSQL exits at once."""
     if not slots or wal_level(wanted) == "logical":
         return wanted
     log.warning("wal_level stays logical until these replication slots are dropped: %s", ", ".join(slots))
@@ -78,7 +78,7 @@ def keep_wal_level(wanted: Values, slots: Collection[str]) -> Values:
 
 @cache
 def decoders(folder: Path = LIBRARIES) -> str:
-    """The line of configuration that lets consumers use what the image has to decode changes; empty before 17.11.
+    """Return the configuration line that allows the image's output plugins; it is empty before PostgreSQL 17.11.
 
     From then on PostgreSQL takes only those that are named. Who builds a package into the image trusts it.
     """
@@ -89,7 +89,7 @@ def decoders(folder: Path = LIBRARIES) -> str:
 
 
 class LogicalSlots:
-    """Looks at what the sampler knows, and more rarely at the slots themselves."""
+    """Keeps synchronized_standby_slots in step with the sampler, and more rarely looks after the slots themselves."""
 
     def __init__(self, settings: Settings, voter: Voter, server: Server, sampler: Sampler) -> None:
         self._settings = settings
@@ -101,7 +101,7 @@ class LogicalSlots:
         self._told = NOBODY
 
     def begin(self) -> None:
-        """Before PostgreSQL starts: nobody streams. A promotion then needs no reload for that.
+        """Before a start, make consumers wait, as no standby streams yet. A promotion then needs no reload for that.
 
         Raises OSError and CommandFailed.
         """
@@ -110,7 +110,7 @@ class LogicalSlots:
 
     @property
     def problems(self) -> tuple[str, ...]:
-        """What a person should know of the slots here, one sentence each."""
+        """Warnings about the slots here, one sentence each."""
         lacking = self._copies.lacking if self._sampler.status.role == "standby" else ()
         copies = (
             f"{self._settings.me} has no copy yet of the replication slot {name}, and makes one while it is read"
@@ -123,13 +123,13 @@ class LogicalSlots:
         return LOGICAL in (self._settings.run / "kube-flask.conf").read_text()
 
     def visit(self) -> None:
-        """On a primary: say for whom consumers wait. Raises OSError."""
+        """On a primary, name the standbys that consumers wait for. Raises OSError."""
         leads, status = self._voter.leads, self._sampler.status
         if leads is not None and status.role == "primary" and self._is_logical:
             self._tell(leads, status)
 
     def keep(self) -> None:
-        """Look at the slots themselves, which may take a minute. Raises psycopg2.Error and OSError."""
+        """Look after the slots themselves, which may take a minute. Raises psycopg2.Error and OSError."""
         following, status = self._voter.following, self._sampler.status
         if status.role not in ("primary", "standby"):
             return

@@ -1,4 +1,4 @@
-"""What a standby holds whose PostgreSQL lets nobody in, read from its files and processes.
+"""Read the status of a standby that refuses all sessions from its files and processes.
 
 A standby that starts while a transaction with more than 64 subtransactions is open lets nobody in until it has replayed
 that transaction's end (procarray.c, ProcArrayApplyRecoveryInfo). Where its primary died in it, that end never comes.
@@ -34,7 +34,7 @@ __all__ = [
 
 log = logging.getLogger("ha.sampler")
 STEADY_S = 1.0
-"""For how long it must be seen at its end: a primary that lives writes every 250 ms."""
+"""How long the standby must be seen at the end of its WAL: a living primary writes every 250 ms."""
 STREAMS = re.compile(r"walreceiver streaming ([0-9A-F]+/[0-9A-F]+)")
 REPLAYS = re.compile(r"startup (?:recovering|waiting for) ([0-9A-F]{24})")
 UPSTREAM = re.compile(r"^primary_conninfo = '(.*)'$", re.MULTILINE)
@@ -43,9 +43,10 @@ LACKS = "it lacks WAL, without which its data is not consistent"
 
 @dataclass(frozen=True)
 class Wal:
-    """end: of the last whole record here. received: up to where there is more, of a record that has not come whole.
+    """The extent of the local WAL.
 
-    consistent: whether replaying up to the end makes the data consistent.
+    end: where the last whole record ends. received: how far an incomplete record after it goes. consistent: whether
+    replaying up to the end makes the data consistent.
     """
 
     timeline: int
@@ -55,7 +56,7 @@ class Wal:
 
 
 def is_consistent(control: Mapping[str, str], end: int) -> bool:
-    """Whether PostgreSQL could end its recovery at that LSN (CheckRecoveryConsistency, xlogrecovery.c)."""
+    """Return whether PostgreSQL could end its recovery at that LSN (CheckRecoveryConsistency, xlogrecovery.c)."""
     in_backup = (
         parse_lsn(control["Backup start location"]) or control["End-of-backup record required"] != "no"
     )
@@ -63,7 +64,7 @@ def is_consistent(control: Mapping[str, str], end: int) -> bool:
 
 
 def described(name: str, wal: Wal, *, streams: bool, upstream: str | None) -> NodeStatus:
-    """What is known of a standby that replays nothing more; one that lacks WAL can neither vote nor lead."""
+    """Return the status of a standby that replays nothing more; one that lacks WAL can neither vote nor lead."""
     status = NodeStatus(
         name, "standby", wal.timeline, wal.end, received=wal.received, receiving_from=upstream, note=CLOSED
     )
@@ -73,7 +74,7 @@ def described(name: str, wal: Wal, *, streams: bool, upstream: str | None) -> No
 
 
 def replayed_segment(proc: Path = Path("/proc")) -> int | None:
-    """The segment that the startup process is in, or waits for, by its title."""
+    """Return the segment that the startup process is in, or waits for, by its title."""
     pid = startup_process(proc)
     match = REPLAYS.search(title(proc, pid)) if pid is not None else None
     segment = segment_named(match[1]) if match else None
@@ -81,12 +82,12 @@ def replayed_segment(proc: Path = Path("/proc")) -> int | None:
 
 
 def awaited_segment(proc: Path = Path("/proc")) -> int | None:
-    """The segment in which the startup process waits for more WAL; None while it replays."""
+    """Return the segment in which the startup process waits for more WAL; None while it replays."""
     return replayed_segment(proc) if awaits_wal(proc) else None
 
 
 def is_at_end(end: int, proc: Path = Path("/proc")) -> bool:
-    """Whether nothing is left to replay but perhaps the last segment.
+    """Return whether nothing is left to replay but perhaps the last segment.
 
     It need not sleep: the beginning of a long record that never came whole is read again and again.
     """
@@ -94,7 +95,7 @@ def is_at_end(end: int, proc: Path = Path("/proc")) -> bool:
 
 
 class NoSession:
-    """Looks at the PostgreSQL of this volume where that has refused a session."""
+    """Reads the status of this volume's PostgreSQL after it has refused a session."""
 
     def __init__(self, name: str, pgdata: Path, proc: Path = Path("/proc")) -> None:
         self._name = name
@@ -103,10 +104,10 @@ class NoSession:
         self._ends = Since()
         self._read: tuple[int, Wal] | None = None
         self._end = sys.maxsize
-        """Of the WAL, as of the last look at which the startup process waited."""
+        """The end of the WAL, as of the last time that the startup process waited."""
 
     def look(self) -> NodeStatus | None:
-        """None while it replays, and of a server that is no standby."""
+        """Return the standby's status, or None while it replays and when the server is no standby."""
         try:
             if received := self._received():
                 wal = Wal(newest_timeline(self._pgdata), received, received)
@@ -126,7 +127,7 @@ class NoSession:
             return None
 
     def _received(self) -> int:
-        """How far a walreceiver has come that streams; 0 where there is none."""
+        """Return the LSN that a streaming walreceiver has reached, or 0 where there is none."""
         titles = [title(self._proc, pid) for pid in receivers(self._proc)]
         return max((parse_lsn(match[1]) for each in titles if (match := STREAMS.search(each))), default=0)
 
@@ -135,7 +136,7 @@ class NoSession:
         return upstream_name(match[1]) if match else None
 
     def _wal(self) -> Wal:
-        """Read once for each change: without a primary it is asked several times a second."""
+        """Return the WAL's extent, read once per change: without a primary it is asked several times a second."""
         files = [self._pgdata / "global" / "pg_control", *(self._pgdata / "pg_wal").iterdir()]
         changed = max(file.stat().st_mtime_ns for file in files)
         if self._read is None or self._read[0] != changed:

@@ -1,4 +1,4 @@
-"""How the platform's own sessions begin, whatever somebody has set for everybody.
+"""Pin the parameters of the platform's own sessions, whatever users have set for all sessions.
 
 A time-out, a schema, a trigger or a library that is meant for applications must not stop those who look after them.
 What a session asks for when it begins outranks the files, ALTER SYSTEM, ALTER DATABASE and ALTER ROLE (guc.h,
@@ -14,7 +14,7 @@ from functools import cache
 __all__ = ["AGENT", "HOME", "LET_IN", "PATIENT", "TURNED_AWAY", "UNMOVED", "options"]
 
 HOME = "repmgr"
-"""The platform's own database. `postgres` is people's: it may be closed, renamed or dropped."""
+"""The platform's own database. `postgres` belongs to the users, who may close, rename or drop it."""
 AGENT = "kube_flask.agent"
 """A superuser for the day on which `postgres` may not log in. No role of the settings can have this name."""
 PATIENT = {
@@ -27,7 +27,7 @@ PATIENT = {
     "default_transaction_isolation": "read committed",
     "default_transaction_deferrable": "off",
 }
-"""What ends a session that waits, or keeps it from writing. A standby answers no serializable one."""
+"""Turns off what ends a waiting session or keeps it from writing. A standby runs no serializable transaction."""
 UNMOVED = PATIENT | {
     # What names mean: a table or function of somebody's schema never stands for one of PostgreSQL's.
     "search_path": "pg_catalog, pg_temp",
@@ -47,7 +47,7 @@ UNMOVED = PATIENT | {
     # Off in the sessions that load a dump (ha/databases/own_roles.py, GUARD).
     "check_function_bodies": "on",
 }
-"""What any role may ask for."""
+"""The pinned parameters that any role may set."""
 ALONE = UNMOVED | {
     # What else runs in it.
     "event_triggers": "off",
@@ -62,24 +62,24 @@ ALONE = UNMOVED | {
     "log_min_error_statement": "panic",
     "log_duration": "off",
 }
-"""What a superuser may."""
+"""The pinned parameters for a superuser's session."""
 LET_IN = re.compile(
     r'too many connections for (?:role|database) |permission denied for database|database ".*" does not exist'
     r'|database ".*" is not currently accepting connections'
 )
-"""What a server says to a right password when it does not want the session all the same (postinit.c)."""
+"""The errors of a server that has accepted the password and refuses the session all the same (postinit.c)."""
 TURNED_AWAY = re.compile(
     rf'{LET_IN.pattern}|password authentication failed|role ".*" is not permitted to log in|permission denied for'
 )
-"""What one says that lives and answers, to a role that lacks something just now."""
+"""The errors of a server that is alive and refuses a role for the moment."""
 
 
 def options(names: Mapping[str, str] = ALONE, **more: str) -> str:
-    """For libpq's parameter of that name; `more` outranks the rest."""
+    """Return libpq's `options` for these parameters; `more` outranks the rest."""
     return " ".join(f"-c {name}={_escaped(value)}" for name, value in {**names, **more}.items())
 
 
 @cache
 def _escaped(value: str) -> str:
-    """As pg_split_opts takes it apart (postinit.c)."""
+    """Escape a value for pg_split_opts (postinit.c)."""
     return re.sub(r"([\\\s])", r"\\\1", value)

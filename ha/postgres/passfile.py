@@ -1,4 +1,4 @@
-"""The file `pgpass`, with which this instance's programs log in to the members as repmgr."""
+"""Write the file `pgpass`, with which this instance's programs log in to the members as repmgr."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ PASSFILE = "pgpass"
 
 
 def passfile_line(password: str) -> str:
-    """The file's only line; the password ends at the first ':' that has no backslash (libpq-pgpass)."""
+    """Return the file's only line; the password ends at the first ':' that has no backslash (libpq-pgpass)."""
     escaped = password.replace("\\", "\\\\").replace(":", "\\:")
     return f"*:*:*:repmgr:{escaped}\n"
 

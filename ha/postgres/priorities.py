@@ -19,9 +19,10 @@ from ha.process import all_pids, process
 __all__ = ["BELOW_AGENT", "TITLE", "is_for_clients", "put_clients_last", "title_of"]
 
 BELOW_AGENT = 5
-"""Each step is a tenth of the time that two busy processes share: one of 5 gets a third of what one of 0 gets."""
+"""How much nicer PostgreSQL is than the agent. Each step shifts a tenth of the time that two busy processes share: a
+process of 5 gets a third of what one of 0 gets."""
 BELOW_SERVER = 10
-"""Between the server's own processes and its clients' backends: one tenth."""
+"""How much nicer clients' backends are than the server's own processes: they get one tenth of the time."""
 PRIORITY_EVERY_S = 1.0
 TITLE = "postgres: "
 SERVER_PROCESSES = {
@@ -34,14 +35,14 @@ SERVER_PROCESSES = {
     "archiver",
     "slotsync",
 }
-"""How the titles of those of the server's own processes begin that others wait for (ps_status.c)."""
+"""The first words in the titles of the server's own processes that others wait for (ps_status.c)."""
 AGENT_ROLES = {"postgres", "repmgr", "monitor", AGENT}
-"""And those of sessions that ask how it is. `postgres` comes in over the socket only: this agent, and a person who
-looks what is wrong."""
+"""The roles of sessions that check the server's health. `postgres` comes in over the socket only: it is this agent, or
+an operator."""
 
 
 def is_for_clients(title: str, cluster: str) -> bool | None:
-    """Whether a server process works for clients, by its title; None while it has none of its own yet."""
+    """Return whether a server process works for clients, by its title; None while it has none of its own yet."""
     if not title.startswith(TITLE):
         return None
     kind = title.removeprefix(TITLE).removeprefix(f"{cluster}: ")
@@ -49,7 +50,7 @@ def is_for_clients(title: str, cluster: str) -> bool | None:
 
 
 def title_of(pid: int) -> str:
-    """Empty when the process has ended."""
+    """Return a process's title, or an empty text when it has ended."""
     try:
         return Path(f"/proc/{pid}/cmdline").read_bytes().split(b"\0", 1)[0].decode(errors="replace")
     except (FileNotFoundError, ProcessLookupError):
@@ -83,7 +84,7 @@ def _keep_priorities(postmaster: int, life: int, cluster: str) -> None:
 
 
 def _prioritised(pid: int, cluster: str, rank: int) -> bool:
-    """Put one process where it belongs; False when that cannot be told yet."""
+    """Lower a process's priority if it works for clients; return False while its title does not tell yet."""
     try:
         yields = is_for_clients(title_of(pid), cluster)
         if yields:

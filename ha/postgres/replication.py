@@ -1,4 +1,4 @@
-"""From whom this instance receives, how it stops receiving for certain, and what replication needs in the databases."""
+"""Set this instance's upstream, make certain that it stops receiving WAL, and keep slots and epoch rows."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ __all__ = [
 ]
 
 DETACH_S = 0.45
-"""Less than a candidate waits for one answer."""
+"""How long to wait for the walreceiver to go: less than a candidate waits for one answer."""
 POLL_S = 0.01
 SIGHUP_BIT = 1 << (signal.SIGHUP - 1)
 REFUSED = "authentication failed"
@@ -47,7 +47,7 @@ REFUSED = "authentication failed"
 
 
 class Upstream:
-    """From whom this instance receives, and whether it is certain that it receives from none. Under the vote's lock."""
+    """Connects to an upstream or detaches from it, and knows when that is certain. Callers hold the vote's lock."""
 
     def __init__(
         self,
@@ -66,16 +66,16 @@ class Upstream:
         self._sampler = sampler
         self._admission = admission
         self._changed = changed
-        """Told when what the upstream has said until now is about another one."""
+        """Called when the upstream changes, so that what was seen of the former one is forgotten."""
         self._detached = True
 
     @property
     def receiving(self) -> bool:
-        """Whether anything can arrive, unless it is certain that nothing can."""
+        """Whether WAL may still arrive; False only when it certainly cannot."""
         return self._voter.following is not None or not self._detached or bool(receivers())
 
     def reset(self) -> None:
-        """PostgreSQL is about to start without an upstream."""
+        """Note that PostgreSQL is about to start without an upstream."""
         self._detached = True
 
     def detach(self, *, standby: bool) -> None:
@@ -104,17 +104,17 @@ class Upstream:
 
 
 def receivers(proc: Path = Path("/proc")) -> list[int]:
-    """Pids of walreceivers, connecting ones included."""
+    """Return the pids of the walreceivers, connecting ones included."""
     return _titled(proc, "walreceiver")
 
 
 def startup_process(proc: Path = Path("/proc")) -> int | None:
-    """Pid of the process that replays WAL; there is one exactly while PostgreSQL is in recovery."""
+    """Return the pid of the process that replays WAL; there is one exactly while PostgreSQL is in recovery."""
     return next(iter(_titled(proc, "startup")), None)
 
 
 def awaits_wal(proc: Path = Path("/proc")) -> bool:
-    """Whether the startup process sleeps: seen at every look, it waits for WAL; known before it lets a session in.
+    """Return whether the startup process sleeps: if it does at every poll, it waits for WAL. This needs no session.
 
     While it replays it runs, or is in uninterruptible sleep for its disk (proc(5): state D). Its title tells only of a
     segment that is missing, not of one that ends too soon.
@@ -130,7 +130,7 @@ def stop_receiving(
     proc: Path = Path("/proc"),
     kill: Callable[[int, int], None] = send,
 ) -> bool:
-    """After primary_conninfo was emptied on disk: whether nothing can arrive any more, at most `within_s` later.
+    """Apply the emptied primary_conninfo, and return whether it is certain within `within_s` that no WAL can arrive.
 
     A vote needs that before it is told (failover.md, rule 5). pg_stat_wal_receiver hides a receiver that is still
     connecting, and a changed primary_conninfo counts only when the startup process has reread it: before that it may
@@ -162,7 +162,7 @@ def _until(true: Callable[[], bool], deadline: float) -> bool:
 
 
 def title(proc: Path, pid: int) -> str:
-    """What PostgreSQL has written over a process's command line (ps_status.c); empty when that has ended."""
+    """Return the title that PostgreSQL gave a process (ps_status.c), or an empty text when it has ended."""
     try:
         return (proc / str(pid) / "cmdline").read_bytes().replace(b"\0", b" ").decode(errors="replace")
     except OSError:
@@ -170,14 +170,14 @@ def title(proc: Path, pid: int) -> str:
 
 
 def _titled(proc: Path, kind: str) -> list[int]:
-    """Those named "postgres: [cluster_name: ]KIND ..."."""
+    """Return the pids of the processes titled "postgres: [cluster_name: ]KIND ..."."""
     named = re.compile(rf"postgres: (\S+: )?{kind}\b")
     pids = (int(entry.name) for entry in proc.iterdir() if entry.name.isdigit())
     return [pid for pid in pids if named.match(title(proc, pid))]
 
 
 def _status(proc: Path, pid: int) -> dict[str, str]:
-    """proc(5); empty when the process has ended, which ends the wait for it."""
+    """Return a process's status (proc(5)); it is empty when the process has ended, which ends the wait for it."""
     try:
         lines = (proc / str(pid) / "status").read_text().splitlines()
     except OSError:
@@ -198,7 +198,7 @@ def _sleeps(proc: Path, pid: int) -> int:
 def connect_to(
     settings: Settings, member: Member, timeout_s: float = 10.0, dbname: str = "repmgr"
 ) -> psycopg2.extensions.connection:
-    """A session of the role repmgr on another member that never waits for a standby. Raises psycopg2.Error.
+    """Open a session as repmgr on another member; it never waits for a standby. Raises psycopg2.Error.
 
     After a change of the Secret the member may know the former password only. The one it takes is in `pgpass` then.
     """
@@ -237,7 +237,7 @@ def ensure_slot(connection: psycopg2.extensions.connection, slot: str) -> None:
 
 
 def ensure_slots(connection: psycopg2.extensions.connection, settings: Settings, epoch: Epoch) -> None:
-    """A slot for every peer in this epoch, and none of another one. Those that people have made are theirs."""
+    """Create this epoch's slot for every peer, and drop the agents' other slots. Users' slots stay."""
     wanted = [slot_name(peer, epoch) for peer in settings.peers]
     for slot in wanted:
         ensure_slot(connection, slot)
@@ -269,7 +269,7 @@ def members_listed(connection: psycopg2.extensions.connection) -> int:
 
 
 def write_epoch(connection: psycopg2.extensions.connection, settings: Settings, epoch: Epoch) -> None:
-    """The first row of an epoch: its WAL says who wrote it (failover.md, rule 3). In the database repmgr.
+    """Write an epoch's first row into the database repmgr, so that the WAL says who wrote it (failover.md, rule 3).
 
     Raises psycopg2.Error.
     """

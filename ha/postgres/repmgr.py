@@ -1,4 +1,4 @@
-"""repmgr: its metadata, its promote command, and its daemon as the fallback detector."""
+"""Drive repmgr: keep its metadata, promote with it, and run repmgrd as the fallback failure detector."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ BIN = "/usr/lib/postgresql/17/bin"
 COMMAND_LIMIT_S = 40.0
 """Longer than repmgr's own promote_check_timeout (30 s)."""
 PROMOTED_S = 30.0
-"""As repmgr gives it, where PostgreSQL is told without repmgr."""
+"""How long a promotion without repmgr may take: as long as repmgr allows."""
 ASK_S = 1.0
 RESTART_EVERY_S = 3.0
 """repmgrd ends by itself while its upstream is missing; then it is tried again this often."""
@@ -117,7 +117,7 @@ def unregister(session: psycopg2.extensions.connection, primary: Member, gone: S
 
 
 def is_registered(server: Server, settings: Settings, status: NodeStatus) -> bool:
-    """Whether the local copy of repmgr.nodes already says it. Raises psycopg2.Error."""
+    """Return whether the local copy of repmgr.nodes has this instance's role and upstream. Raises psycopg2.Error."""
     upstream = settings.member(status.receiving_from).node_id if status.receiving_from else None
     rows = server.poll(
         "SELECT 1 FROM repmgr.nodes WHERE node_id = %s AND type = %s AND active"
@@ -128,7 +128,7 @@ def is_registered(server: Server, settings: Settings, status: NodeStatus) -> boo
 
 
 class Repmgrd(Child):
-    """The daemon as the agent's child. PostgreSQL's life never depends on it."""
+    """Runs repmgrd as the agent's child. PostgreSQL's life never depends on it."""
 
     def __init__(self, settings: Settings) -> None:
         super().__init__(lambda: None)

@@ -1,4 +1,4 @@
-"""repmgrd's commands (validate, promote, follow) as calls to the agent beside it; stdlib only, to start fast."""
+"""Pass repmgrd's commands (validate, promote, follow) to the local agent. It uses only the stdlib, to start fast."""
 
 from __future__ import annotations
 

@@ -75,7 +75,7 @@ SELECT pg_is_in_recovery(), pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn(),
 """
 OPTIONS = options()
 LOOK_S = 2.0
-"""For one look, a new session included."""
+"""The timeout of one status query, a new session included."""
 DOORS = (
     ("postgres", HOME),
     ("postgres", "postgres"),
@@ -83,22 +83,22 @@ DOORS = (
     (AGENT, "postgres"),
     ("postgres", "template1"),
 )
-"""Superuser and database, the next where the former one is shut. Nobody stays in template1: no database could be made
-from it meanwhile."""
+"""The superusers and databases to log in with; the next is tried where one is refused. No session stays in template1:
+no database could be created from it meanwhile."""
 SHUT_ROLE = re.compile(r'role ".*" (?:does not exist|is not permitted to log in)|authentication failed')
 SHUT_DATABASE = re.compile(r'database ".*" (?:does not exist|is not currently accepting connections)')
 DOOR_S = 10.0
-"""Then the first one is tried again: the primary opens it (ha/databases/own_roles.py)."""
+"""After this long the first login is tried again: the primary repairs it (ha/databases/own_roles.py)."""
 REPLAYED_ALL = {"RecoveryWalStream", "RecoveryRetrieveRetryInterval"}
 """What the startup process waits for when it has replayed everything in pg_wal (PostgreSQL 17, xlogrecovery.c)."""
 PAUSED = "RecoveryPause"
 """What it waits for after pg_wal_replay_pause(), and when its primary has more connections than it has room for."""
 CONSUMER = re.compile(r"walsender \S+ \S.* (\S+\(\d+\)|\[local\])( |$)")
-"""In the title of a walsender that decodes changes: it alone names a database between the user and the address."""
+"""Matches the title of a walsender that decodes changes: it alone names a database between user and address."""
 
 
 def conninfo(settings: Settings, member: Member, **extra: str) -> str:
-    """How a member is reached by repmgr and by walreceivers.
+    """Return the connection string with which repmgr and walreceivers reach a member.
 
     The keepalives and tcp_user_timeout end a connection to a vanished node within 5 s.
     """
@@ -122,7 +122,7 @@ def conninfo(settings: Settings, member: Member, **extra: str) -> str:
 
 
 def upstream_settings(settings: Settings, primary: Member, epoch: Epoch) -> dict[str, str]:
-    """The two settings that make this instance receive from `primary`, and only while that leads `epoch`."""
+    """Return the two settings that make this instance receive from `primary`, and only while that leads `epoch`."""
     return {
         # The database is for the copies of logical slots; a walreceiver leaves it out.
         "primary_conninfo": conninfo(settings, primary, dbname="repmgr", application_name=settings.me),
@@ -131,7 +131,7 @@ def upstream_settings(settings: Settings, primary: Member, epoch: Epoch) -> dict
 
 
 def slot_name(member: Member, epoch: Epoch) -> str:
-    """A slot is of one epoch: a receiver that comes back by itself does not find it at a newer primary."""
+    """Return a member's slot name for one epoch: a receiver that reconnects by itself finds none at a newer primary."""
     return f"node_{member.node_id}_epoch_{epoch}"
 
 
@@ -174,7 +174,7 @@ def render_config(
 
 
 def point_at_config(pgdata: Path, run: Path) -> None:
-    """postgresql.conf stays inside the data as a thin include: pg_rewind's single-user step reads it there."""
+    """Write a postgresql.conf that only includes ours. It stays in the data, where pg_rewind's recovery reads it."""
     (pgdata / "postgresql.conf").write_text(INCLUDE.format(run=run))
 
 
@@ -189,7 +189,7 @@ class Server(Child):
         self._kept: psycopg2.extensions.connection | None = None
         self._keeping = threading.Lock()
         self.refusal = ""
-        """Why the last look got no answer, in PostgreSQL's own words."""
+        """Why the last status query got no answer, in PostgreSQL's own words."""
 
     def start(self) -> None:
         """Spawn the postmaster on the data as it stands, once nothing of an old one lives."""
@@ -204,7 +204,7 @@ class Server(Child):
         log.info("postgres started, pid %d", child.pid)
 
     def stop(self, *, immediate: bool = False) -> None:
-        """Fast stop (everything written is sent to the standbys) or immediate stop (a deposed primary)."""
+        """Stop PostgreSQL: fast, which sends all WAL to the standbys, or immediately, as a deposed primary must."""
         if self._child is None:
             return
         log.info("stopping postgres (%s)", "immediate" if immediate else "fast")
@@ -218,16 +218,17 @@ class Server(Child):
             self._end(signal.SIGINT, FAST_STOP_S)
 
     def _end_consumers(self) -> None:
-        """PostgreSQL would wait until each consumer of changes has confirmed all of them, which many do once a minute.
+        """End the walsenders of consumers of changes, which would hold up a fast stop.
 
-        They come back to the next primary, and the slot knows where they were.
+        PostgreSQL waits until each consumer has confirmed all changes, which many do once a minute. They come back to
+        the next primary, and the slot knows where they were.
         """
         for pid, _, parent, _ in processes():
             if parent in self.pids and sends_changes(title_of(pid)):
                 send(pid, signal.SIGTERM)
 
     def _await_orphans(self) -> None:
-        """What outlives its postmaster is paused or hangs, and must not touch the data beside a new one."""
+        """Wait for the last postmaster's backends, and kill those that hang: they must not run beside a new one."""
         deadline = time.monotonic() + ORPHANS_S
         while left := orphans():
             self._beat()
@@ -245,7 +246,7 @@ class Server(Child):
 
     @property
     def address(self) -> dict[str, Any]:
-        """Where a superuser is let in, for a Talk."""
+        """The connection parameters with which a superuser gets in, for a Talk."""
         if time.monotonic() > self._again_at:
             self._door = 0
         user, dbname = DOORS[self._door]
@@ -253,7 +254,7 @@ class Server(Child):
         return {"host": str(self._settings.run), "port": self._settings.port, **name, "options": OPTIONS}
 
     def connect(self, dbname: str = "") -> psycopg2.extensions.connection:
-        """A superuser session over the socket that never waits for a standby. Raises psycopg2.Error.
+        """Open a superuser session over the socket; it never waits for a standby. Raises psycopg2.Error.
 
         dbname: else the platform's own database, or where that is missing any other one.
         """
@@ -268,7 +269,7 @@ class Server(Child):
         return connection
 
     def _let_in(self, log_in: Callable[[dict[str, Any]], T], *, anywhere: bool = True) -> T:
-        """Log in by the first door that is open. anywhere: whether another database does, too."""
+        """Log in with the first of DOORS that is not refused. anywhere: whether another database will do, too."""
         for _ in DOORS:
             address, door = self.address, self._door
             try:
@@ -287,7 +288,7 @@ class Server(Child):
             return _rows(connection, sql, values)
 
     def poll(self, sql: str, values: tuple[Any, ...] = ()) -> list[tuple[Any, ...]]:
-        """As `query`, in the session of `visit`."""
+        """Run one statement in the kept session of `visit`, and return its rows."""
         return self.visit(lambda session: _rows(session, sql, values))
 
     def visit(self, work: Callable[[psycopg2.extensions.connection], T]) -> T:
@@ -311,7 +312,7 @@ class Server(Child):
             self._child.send_signal(signal.SIGHUP)
 
     def status(self, talk: Talk) -> NodeStatus:
-        """One look at the running server. Raises Silence after LOOK_S at the latest."""
+        """Query the running server's status. Raises Silence after LOOK_S at the latest."""
         try:
             row = self._let_in(lambda address: talk.ask(STATUS, within_s=LOOK_S, **address))
         except Silence as silence:
@@ -344,7 +345,7 @@ def clear_stale_socket(run: Path, port: int) -> None:
 
 
 def orphans() -> list[int]:
-    """Pids of all living PostgreSQL processes in this container; orphans when there is no postmaster."""
+    """Return the pids of this container's living PostgreSQL processes; without a postmaster they are orphans."""
     return [pid for pid, state, _, name in processes() if name == "postgres" and state != "Z"]
 
 
@@ -375,15 +376,15 @@ def read_status(name: str, row: tuple[Any, ...]) -> NodeStatus:
 
 
 def upstream_name(conninfo: str) -> str | None:
-    """The member's name in a primary_conninfo, None when there is no upstream."""
+    """Return the member's name in a primary_conninfo, None when there is no upstream."""
     hosts = [part.removeprefix("host=") for part in conninfo.split() if part.startswith("host=")]
     return hosts[0].split(".", 1)[0] if hosts else None
 
 
 class Admission:
-    """What the configuration files say of the epoch, and whether clients are let in.
+    """Writes the epoch, and whether clients are let in, into the configuration files.
 
-    Written anew only when it changes: every reload makes each backend read its configuration again.
+    It writes only on a change: every reload makes each backend read its configuration again.
     """
 
     def __init__(self, settings: Settings, server: Server) -> None:
@@ -400,21 +401,24 @@ class Admission:
         return self._said[1]
 
     def prefer(self, declared: Values) -> None:
-        """Before `reset`: what the platform's settings say of PostgreSQL's parameters."""
+        """Set the platform's `postgres.parameters` for the next `reset`."""
         self._declared = declared
 
     def resize(self, members: int) -> None:
-        """Before `reset`: how many members the list of synchronous standbys has."""
+        """Set how many members the list of synchronous standbys has after the next `reset`."""
         self._settings = self._settings.resized(members)
 
     def reset(self, floor: Mapping[str, int], wanted: Values | None = None) -> None:
-        """Before PostgreSQL starts: of no epoch, closed. Takes what `render_config` takes. Raises CommandFailed."""
+        """Write the files for a start: no epoch, clients rejected.
+
+        Arguments as `render_config`. Raises CommandFailed.
+        """
         self._floor, self._wanted, self._said = floor, wanted or {}, (NEVER, False)
         certificate.ensure(self._settings.run, self._settings.self_member.host)
         render_config(self._settings, floor, self._wanted, self._declared)
 
     def take(self, declared: Values) -> bool:
-        """Have the platform's settings say this from now on; True when that was new: PostgreSQL is to read it."""
+        """Write the platform's `postgres.parameters` if they changed, and return whether PostgreSQL must reload."""
         if declared == self._declared:
             return False
         self._write(self._said, declared)
@@ -423,17 +427,17 @@ class Admission:
 
     @property
     def limits(self) -> tuple[int, ...]:
-        """With how much PostgreSQL was started of each that a standby must have as much of as its primary."""
+        """The values that PostgreSQL was started with of the limits that a standby must not have below its primary."""
         has = sizes(self._settings, self._floor, self._wanted)
         return tuple(has[name] for name in MATCHED)
 
     def lacks(self, floor: Mapping[str, int]) -> bool:
-        """Whether PostgreSQL was started with less than its data needs by now."""
+        """Return whether PostgreSQL was started with less than its data needs by now."""
         has = sizes(self._settings, self._floor, self._wanted)
         return any(need > has[name] for name, need in floor.items())
 
     def say(self, epoch: Epoch, *, is_open: bool | None = None) -> bool:
-        """Say this from now on (None: open or not as before); True when that was new and PostgreSQL reads it."""
+        """Write epoch and openness (None: as before) and reload if they have changed; return whether they had."""
         is_open = self.is_open if is_open is None else is_open
         if (epoch, is_open) == self._said:
             return False
@@ -448,5 +452,5 @@ class Admission:
 
 
 def sends_changes(title: str) -> bool:
-    """Whether a server process sends decoded changes to a consumer, by its title."""
+    """Return whether a server process sends decoded changes to a consumer, by its title."""
     return title.startswith(TITLE) and CONSUMER.search(title) is not None

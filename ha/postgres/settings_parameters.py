@@ -1,4 +1,4 @@
-"""`postgres.parameters` of the platform's settings: what of it PostgreSQL is given on this member, and when.
+"""Decide which of the platform's `postgres.parameters` this member's PostgreSQL is given, and when.
 
 A running agent follows the settings. What PostgreSQL reads only at its start stays as it was when the agent started:
 the StatefulSet brings a new pod for it. Where PostgreSQL does not take a value, or does not start with it, what it ran
@@ -31,7 +31,7 @@ ATTEMPTS = 3
 whole container is killed, agent and all."""
 LIBRARIES = Path("/usr/lib/postgresql/17/lib")
 PRELOADING = ("shared_preload_libraries", "session_preload_libraries")
-"""A missing one keeps the server from starting, or everybody out of it."""
+"""A missing library in one of these keeps the server from starting, or every session out of it."""
 COMPLAINT = re.compile(r"LOG:  (.*\bparameter (?:name )?\"([^\"]+)\".*)")
 UNSTARTABLE = "PostgreSQL did not start with it"
 
@@ -39,10 +39,10 @@ UNSTARTABLE = "PostgreSQL did not start with it"
 def given(
     declared: Values, ran: Values, refused: Collection[str], at_start: Values, fixed: Collection[str]
 ) -> Values:
-    """What PostgreSQL is given of what the settings tell.
+    """Return the parameters to give PostgreSQL, out of those that the settings declare.
 
-    ran: with what it came up last, for what is `refused`. at_start: what it was started with of those that are `fixed`
-    until its pod is replaced.
+    ran: the values it came up with last, which stand in for the `refused` ones. at_start: the values it was started
+    with, which the `fixed` ones keep until the pod is replaced.
     """
     now = {name: value for name, value in declared.items() if name not in refused}
     now |= {name: value for name, value in ran.items() if name in refused}
@@ -50,12 +50,12 @@ def given(
 
 
 def quoted(values: Values) -> dict[str, str]:
-    """As PostgreSQL's files quote them."""
+    """Return the values escaped for PostgreSQL's configuration files."""
     return {name: value.replace("\\", "\\\\").replace("'", "''") for name, value in values.items()}
 
 
 def problems(values: Values, folder: Path) -> dict[str, str]:
-    """Why PostgreSQL would not take some of these, by their names: one bad line makes it refuse a whole file."""
+    """Return by name why PostgreSQL would refuse some of these values: one bad line makes it refuse a whole file."""
     found = {
         name: f"the image has no library {library}"
         for name in PRELOADING
@@ -93,7 +93,7 @@ def _library(name: str) -> Path:
 
 @dataclass(frozen=True)
 class Memory:
-    """ran: with what PostgreSQL came up last. tried: with what it was started so many `times` since."""
+    """ran: the parameters that PostgreSQL last came up with. tried: those it was started with so many `times` since."""
 
     ran: Values
     tried: Values
@@ -101,7 +101,7 @@ class Memory:
 
 
 class Parameters:
-    """What this member's PostgreSQL is given; `declared` returns the parameters of the settings."""
+    """Chooses the parameters for this member's PostgreSQL; `declared` returns those of the settings."""
 
     def __init__(self, declared: Callable[[], Values], volume: Path, folder: Path) -> None:
         self._read_declared = declared
@@ -111,19 +111,19 @@ class Parameters:
         self._seen: Values | None = None
         self._problems: Mapping[str, str] = {}
         self._given_up: dict[str, str | None] = {}
-        """What this agent's PostgreSQL did not start with, None for one that was left out."""
+        """The values that this agent's PostgreSQL did not start with; None for a parameter that was left out."""
         self._at_start: Values | None = None
         self._now: Values = {}
         self._known: Memory | None = None
 
     @property
     def now(self) -> dict[str, str]:
-        """What PostgreSQL is given, quoted."""
+        """The parameters that PostgreSQL is given, quoted."""
         return quoted(self._now)
 
     @property
     def unmet(self) -> str:
-        """What of the settings does not hold here, and why; for people."""
+        """A sentence for the operator on which declared parameters are not in effect here, and why."""
         why = {name: why for name, why in self._problems.items() if name not in self._fixed}
         why |= dict.fromkeys(self._still_refused, UNSTARTABLE)
         why |= {name: self._problems[name] for name in self._still_refused if name in self._problems}
@@ -145,12 +145,12 @@ class Parameters:
 
     @property
     def _fixed(self) -> list[str]:
-        """Those of all that concern us which take a restart."""
+        """The names of those parameters in play that take a restart."""
         names = {*self._wish, *self._given_up, *(self._at_start or {}), *self._now}
         return [name for name in names if contexts().get(name.lower()) == "postmaster"] if names else []
 
     def look(self) -> bool:
-        """Ask what the settings say; True when PostgreSQL is given something else from now on. Raises OSError."""
+        """Read the declared parameters, and return whether PostgreSQL is now given other ones. Raises OSError."""
         declared = dict(self._read_declared())
         if declared == self._seen:
             return False
@@ -161,14 +161,14 @@ class Parameters:
             return before != self._now
 
     def prepare(self) -> None:
-        """Look before the first start, which then need not."""
+        """Read the declared parameters ahead of the first start, which then need not."""
         try:
             self.look()
         except (CommandFailed, OSError) as error:
             log.warning("postgres.parameters are looked at again: %s", error)
 
     def settle(self, *, refused: bool) -> dict[str, str]:
-        """Before a start: what PostgreSQL is given, quoted. refused: the last one ended at once, by itself."""
+        """Return the quoted parameters for a start. refused: after the last start PostgreSQL exited at once."""
         memory = self._memory
         if self._at_start is None:
             self.look()
@@ -180,17 +180,17 @@ class Parameters:
         return self.now
 
     def came_up(self) -> None:
-        """PostgreSQL answers, and runs with this."""
+        """Note that PostgreSQL answers, which proves the present parameters."""
         if not self.is_proven:
             self._keep(Memory(self._now, {}))
 
     @property
     def is_proven(self) -> bool:
-        """Whether it is known that PostgreSQL runs with this."""
+        """Whether PostgreSQL is known to run with the present parameters."""
         return self._memory == Memory(self._now, {})
 
     def _begin(self, memory: Memory) -> None:
-        """The agent's first start: what is fixed for the life of its pod."""
+        """At the agent's first start, fix the parameters that take a restart for the life of its pod."""
         with self._lock:
             self._given_up = {name: self._wish[name] for name in self._problems if name in self._fixed}
             self._at_start = {name: value for name, value in self._now.items() if name in self._fixed}
@@ -200,7 +200,7 @@ class Parameters:
             log.error("%s", self.unmet)
 
     def _give_up(self, memory: Memory) -> None:
-        """Go back to what ran last, with everything that may have been the cause."""
+        """Go back to the values that ran last, for every parameter that may have kept PostgreSQL from starting."""
         changed = {name for name in {*self._now, *memory.ran} if self._now.get(name) != memory.ran.get(name)}
         # One that PostgreSQL does not list may be a library's.
         names = [name for name in changed if contexts().get(name.lower(), "postmaster") in READ_AT_START]
@@ -235,7 +235,7 @@ class Parameters:
 
 
 class FollowSettings:
-    """Has a running PostgreSQL take what the settings say; no start and no failover waits for it."""
+    """Applies changed `postgres.parameters` to a running PostgreSQL; no start and no failover waits for it."""
 
     def __init__(
         self,

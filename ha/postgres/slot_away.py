@@ -1,4 +1,4 @@
-"""A standby that is away finds its WAL when it returns, and keeps nobody's dead rows until then.
+"""Keep the WAL for a standby that is away, without keeping dead rows for it.
 
 With hot_standby_feedback its slot says from which transaction on the primary must keep them. It goes on saying so while
 the standby is away, for days if need be, and no statement of PostgreSQL takes it back. So the slot is made anew,
@@ -33,7 +33,7 @@ WHERE NOT pg_is_in_recovery() AND slot.slot_name ~ %s AND slot.slot_name !~ '_as
 AND slot.wal_status IS DISTINCT FROM 'lost' AND NOT slot.active AND slot.inactive_since < now() - interval '10 min'
 AND (slot.xmin IS NOT NULL OR aside.slot_name IS NOT NULL)
 """
-"""Also what an agent has begun that did not live to end it."""
+"""Finds the slots of absent standbys, and also those that an agent began to make anew and did not finish."""
 COPY = """
 SELECT pg_copy_physical_replication_slot(%s, %s)
 WHERE NOT EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = %s)
@@ -48,12 +48,12 @@ SELECT pg_drop_replication_slot(aside.slot_name) FROM pg_replication_slots AS as
 JOIN pg_replication_slots AS slot ON aside.slot_name = slot.slot_name || '_aside'
 WHERE slot.restart_lsn IS NOT NULL AND NOT aside.active AND slot.slot_name ~ %s
 """
-"""At the next look: the slot itself holds the WAL again, or its standby is back."""
+"""Drops the copy at the next visit, when the slot itself holds the WAL again or its standby is back."""
 Query = Callable[[str, tuple[object, ...]], Sequence[tuple[str, ...]]]
 
 
 def forget_dead_rows(settings: Settings, server: Server) -> None:
-    """On a primary: for each member that has been away for a while. Raises psycopg2.Error and TimeoutError."""
+    """On a primary, make anew the slots of members that have long been away. Raises psycopg2.Error and TimeoutError."""
 
     def receive() -> PhysicalReplicationConnection:
         dsn = conninfo(settings, settings.self_member)

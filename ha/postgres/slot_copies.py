@@ -1,4 +1,4 @@
-"""On a standby: what keeps PostgreSQL from copying the slots of consumers is put right, and what is missing is told.
+"""On a standby, remove what keeps PostgreSQL from copying consumers' slots, and report the copies that are missing.
 
 PostgreSQL copies one slot after the other, and ends at the first that it cannot copy (slotsync.c): one consumer that is
 away would keep this standby from having the slots of all. There are two such obstacles.
@@ -29,7 +29,7 @@ __all__ = ["Due", "Slot", "SlotCopies", "due"]
 
 log = logging.getLogger("ha.logical_slots")
 ADVANCE_S = 60.0
-"""A slot goes forward at the speed at which WAL is read, from the oldest transaction on that was open then."""
+"""The timeout for advancing a slot, which reads all WAL from the oldest transaction that was open then."""
 LOOK = """
 SELECT slot_name::text, confirmed_flush_lsn::text, active_pid, failover, synced,
        NOT temporary AND invalidation_reason IS NULL FROM pg_replication_slots
@@ -43,7 +43,7 @@ ADVANCE = "SELECT pg_replication_slot_advance(%s, %s)"
 
 @dataclass(frozen=True)
 class Slot:
-    """One as a server shows it. confirmed: up to where its consumer has all. reader: the pid of who reads from it now.
+    """A slot as a server shows it. confirmed: how far its consumer has all changes. reader: the pid that reads it.
 
     failover: standbys are to have copies. is_copy: it is one. is_good: it is complete and still has its WAL.
     """
@@ -58,7 +58,7 @@ class Slot:
 
 @dataclass(frozen=True)
 class Due:
-    """What a standby has to do. forward: slots of the primary, and where each of them belongs. lacking: names."""
+    """What a standby has to do. forward: the primary's slots to advance, with their LSNs. lacking: missing copies."""
 
     dropped: tuple[Slot, ...]
     forward: dict[str, int]
@@ -87,7 +87,7 @@ def due(mine: Iterable[Slot], theirs: Iterable[Slot]) -> Due:
 
 
 class SlotCopies:
-    """Of one standby."""
+    """Looks after one standby's copies of the logical slots."""
 
     def __init__(self, settings: Settings, server: Server) -> None:
         self._settings = settings
@@ -96,7 +96,7 @@ class SlotCopies:
         """The slots whose consumers would find none here."""
 
     def look_after(self, primary: Member) -> None:
-        """Look at both, and do what is due. Raises psycopg2.Error."""
+        """Compare the slots here with the primary's, and drop or advance what is due. Raises psycopg2.Error."""
         with closing(connect_to(self._settings, primary, ADVANCE_S)) as session, session.cursor() as cursor:
             cursor.execute(LOOK)
             todo = due(_slots(self._server.query(LOOK)), _slots(cursor.fetchall()))

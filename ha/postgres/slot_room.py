@@ -1,4 +1,4 @@
-"""How much WAL replication slots may hold back: a consumer, or a standby, may be away for as long as there is room.
+"""Limit the WAL that replication slots hold back, so that a consumer or standby may be away while there is room.
 
 Where there are backups a primary fills a segment a minute although nobody writes (archive_timeout), so that a fixed
 limit would be one of time. Half of what the volume has room for is the slots'; the rest is for data, and for a clone.
@@ -25,7 +25,7 @@ GB = 1 << 30
 LEAST = GB
 """With less a standby that is replaced on a busy day would be cloned."""
 MUCH = GB
-"""Held back for nobody, of which a person should know."""
+"""The operator is warned of a slot that holds back this much WAL while nobody reads it."""
 IDLE = """
 SELECT slot_name::text, wal_status = 'lost', pg_size_bytes(current_setting('max_slot_wal_keep_size')),
        pg_wal_lsn_diff(CASE WHEN pg_is_in_recovery() THEN pg_last_wal_receive_lsn() ELSE pg_current_wal_lsn() END,
@@ -33,11 +33,11 @@ SELECT slot_name::text, wal_status = 'lost', pg_size_bytes(current_setting('max_
 FROM pg_replication_slots
 WHERE NOT active AND NOT temporary AND NOT (synced AND pg_is_in_recovery()) AND slot_name !~ %s
 """
-"""A standby's copies follow those of its primary."""
+"""Finds the slots that nobody reads, but for a standby's copies, which follow those of its primary."""
 
 
 def allowed(room: int, now: int) -> int:
-    """How many bytes slots may hold back. room: what is free, and what WAL takes up; now: what they may.
+    """Return how many bytes slots may hold back. room: the free bytes plus those of WAL; now: the present limit.
 
     A change makes all processes read their configuration again: it is a power of two, and stays while it nearly fits.
     """
@@ -48,7 +48,7 @@ def allowed(room: int, now: int) -> int:
 
 
 def idle_slots(member: str, rows: Iterable[tuple[str, bool, int, int | None]]) -> Iterator[str]:
-    """A sentence for each slot that nobody reads from and that is lost, or holds much. rows: as IDLE gives them."""
+    """Yield a warning for each unread slot that is lost or holds much WAL. rows: as IDLE gives them."""
     for name, is_lost, most, held in rows:
         if is_lost:
             yield f"the replication slot {name} on {member} has lost its WAL: drop it, and begin anew with another one"
@@ -61,29 +61,29 @@ def idle_slots(member: str, rows: Iterable[tuple[str, bool, int, int | None]]) -
 
 
 class SlotRoom:
-    """Of one member."""
+    """Keeps one member's max_slot_wal_keep_size in step with its free space."""
 
     def __init__(self, settings: Settings, server: Server) -> None:
         self._settings = settings
         self._server = server
         self._allowed = 0
         self.idle: tuple[str, ...] = ()
-        """As `idle_slots` says."""
+        """The latest warnings of `idle_slots`."""
 
     def begin(self) -> None:
-        """Before PostgreSQL starts, which then need not read its configuration again."""
+        """Write the limit before PostgreSQL starts, which then need not reload for it."""
         self._allowed = 0
         with suppress(OSError):
             self._tell()
 
     def visit(self) -> None:
-        """Look at a server that answers. Raises psycopg2.Error and OSError."""
+        """Update the limit and the warnings of a server that answers. Raises psycopg2.Error and OSError."""
         if self._tell():
             self._server.reload()
         self.idle = tuple(idle_slots(self._settings.me, self._server.poll(IDLE, (f"^{OWN_SLOT}$",))))
 
     def _tell(self) -> bool:
-        """Write down how much it is; whether that is new."""
+        """Write the limit if it has changed, and return whether it had."""
         volume = self._settings.volume
         held = sum(1 for _ in os.scandir(volume / "pgdata" / "pg_wal")) * SEGMENT_BYTES
         most = allowed(room_of(volume).free + held, self._allowed)

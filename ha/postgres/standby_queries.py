@@ -1,4 +1,4 @@
-"""Long queries on a standby: what is kept out of their way, and when they end.
+"""Protect long queries on a standby from VACUUM, and end those that hold up a vote or run for too long.
 
 **A dump ends, whatever is vacuumed meanwhile.** VACUUM gives the empty end of a table back, and locks the table for
 that moment, on each standby as well. The replay has to wait there for whoever reads the table, or to cancel them, and
@@ -44,13 +44,15 @@ LOOK_S = 2.0
 PATIENCE_S = 35.0
 """Beyond what max_standby_streaming_delay may be in the settings: until then PostgreSQL itself cancels the query."""
 BEHIND_BYTES = 64 << 20
-"""Replayed in a second or two, which an election can bear."""
+"""A standby that is this far behind has no patience with queries. Less is replayed in a second or two, which an
+election can bear."""
 AWAITED_S = 60.0
-"""After somebody waited for a table: the next change of a migration comes soon."""
+"""How long a database is left alone after somebody waited for a table: a migration's next change comes soon."""
 RENEW_S = 60.0
-"""So long tables stay read on the primary that nobody reads here any more, while others are."""
+"""How long a table stays locked on the primary after its last reader here has gone, while others are still read."""
 TABLES = 500
-"""Of one database; those that change most. Each takes a place in the primary's table of locks."""
+"""The most tables to lock per database; those that change most come first. Each takes a place in the primary's lock
+table."""
 LOOK = """
 SELECT (SELECT wait_event_type FROM pg_stat_activity WHERE backend_type = 'startup'
         AND (wait_event_type IN ('Lock', 'BufferPin') OR wait_event LIKE 'RecoveryConflict%')),
@@ -84,7 +86,7 @@ BEGIN = """
 SET search_path = pg_catalog; SET lock_timeout = '100ms'; SET idle_in_transaction_session_timeout = 0;
 BEGIN ISOLATION LEVEL READ COMMITTED READ ONLY
 """
-"""It needs no snapshot between two statements, and so keeps no dead row."""
+"""This transaction needs no snapshot between two statements, and so keeps no dead row."""
 READ = """
 DO $$
 DECLARE name regclass;
@@ -102,11 +104,12 @@ SELECT EXISTS (SELECT FROM pg_locks WHERE pid <> pg_backend_pid() AND (
   OR locktype = 'object' AND classid = 'pg_database'::regclass AND mode <> 'RowExclusiveLock'
      AND objid = (SELECT oid FROM pg_database WHERE datname = current_database())))
 """
-"""Who drops a database locks it, and then waits for its sessions without a lock that tells of that."""
+"""Whether a session waits for this one. DROP DATABASE locks the database, and then waits for its sessions without a
+lock that shows it."""
 
 
 def patience_s(*, receives: bool, behind: int) -> float:
-    """For how long a query may hold up the replay of a standby that has so many bytes to replay."""
+    """Return for how long a query may hold up a standby that has `behind` bytes to replay."""
     return PATIENCE_S if receives and behind < BEHIND_BYTES else 0.0
 
 
@@ -126,14 +129,14 @@ class Reading:
 
     @property
     def is_awaited(self) -> bool:
-        """Whether anybody on the primary waits for its end. Raises psycopg2.Error."""
+        """Whether anybody on the primary waits for this session to end. Raises psycopg2.Error."""
         self._cursor.execute(AWAITED)
         return self._cursor.fetchone() == (True,)
 
 
 @dataclass
 class StandbyQueries:
-    """It does nothing on a primary."""
+    """Looks after the long queries of a standby; it does nothing on a primary."""
 
     settings: Settings
     voter: Voter
@@ -148,7 +151,7 @@ class StandbyQueries:
     _old_at: float = 0.0
 
     def look(self) -> None:
-        """Visit; what fails lets go of everything."""
+        """Run `visit`, and on an error close all sessions on the primary."""
         try:
             self.visit()
         except (psycopg2.Error, OSError, CommandFailed) as error:
@@ -179,13 +182,13 @@ class StandbyQueries:
                 log.warning("ended %d transactions for which the primary kept dead rows too long", len(ended))
 
     def _give_way(self, now: float) -> None:
-        """Let go of what anybody on the primary waits for."""
+        """Close the sessions on the primary that somebody waits for."""
         for dbname in [name for name, reading in self._readings.items() if reading.is_awaited]:
             self._not_before[dbname] = now + AWAITED_S
             self._let_go(dbname)
 
     def _resume(self) -> None:
-        """End somebody's pause. One of PostgreSQL's own, for want of connections, would end the server with it."""
+        """Resume a replay that a user paused. Resuming PostgreSQL's own pause, for too low limits, would end it."""
         floor = standby_floor(self.settings.volume / "pgdata")
         if all(has >= floor[name] for name, has in self.server.query(HAS, (list(floor),))):
             log.warning("resumed the replay, which was paused: an election may need this standby")

@@ -1,4 +1,4 @@
-"""After a handover the new primary has counted no rows: ANALYZE has it look, in quiet moments.
+"""Run ANALYZE on a new primary in quiet moments, as it starts without counts of changed rows.
 
 Standbys replay the planner's statistics, but not the counts of changed and dead rows by which autovacuum decides
 (https://www.postgresql.org/docs/17/monitoring-stats.html). Without a look a large table would be left alone until as
@@ -27,17 +27,17 @@ __all__ = ["Plan", "Statistics"]
 
 log = logging.getLogger("ha.statistics")
 FIRST_S = 60.0
-"""After a promotion, when its clients are back and the standbys have caught up."""
+"""The wait after a promotion, until clients are back and the standbys have caught up."""
 CALM_WITHIN_S = 600.0
-"""Where the machine is never calm, autovacuum is needed the most."""
+"""The longest wait for a calm moment: where the machine is never calm, autovacuum is needed the most."""
 AGAIN_S = 900.0
-"""For tables that were in use."""
+"""The pause before another round, for tables that were in use."""
 ROUNDS = 4
-"""Then autovacuum finds the rest, as their rows change."""
+"""After so many rounds autovacuum finds the remaining tables as their rows change."""
 LOWEST = 19
-"""Of nice(1)."""
+"""The lowest priority of nice(1)."""
 GIVE_WAY_S = 0.5
-"""How long somebody waits for a table that is being looked at."""
+"""How long a session may have to wait for a table that is being analyzed."""
 GENTLE = """
 SET lock_timeout = '200ms'; SET statement_timeout = '10min'; SET vacuum_cost_delay = '10ms'; SET vacuum_cost_limit = 200
 """
@@ -47,36 +47,36 @@ SELECT format('%I.%I', schemaname, s.relname) FROM pg_stat_user_tables s JOIN pg
 WHERE last_analyze IS NULL AND last_autoanalyze IS NULL AND relkind IN ('r', 'm') AND relpersistence <> 't'
 AND reltuples <> 0 ORDER BY relpages DESC
 """
-"""What nobody has looked at since this server began to count, the largest first. One that never had a row may wait."""
+"""The tables not analyzed since this server began to count, the largest first. One that never had a row may wait."""
 AWAITED = "SELECT count(*) FROM pg_stat_activity WHERE wait_event_type = 'Lock' AND %s = ANY (pg_blocking_pids(pid))"
 
 
 @dataclass
 class Plan:
-    """When the next round is due: some for each start of a primary, and none when no table was left over."""
+    """Schedules the rounds of ANALYZE: a few after each start of a primary, until no table is left over."""
 
     term: object = None
     rounds: int = 0
     due_at: float = 0.0
 
     def is_due(self, term: object, now: float) -> bool:
-        """term: which primary, and since which start of its server; None: this instance is none."""
+        """Return whether a round is due. term: identifies this primary and its server's start; None on a standby."""
         if term != self.term:
             self.term, self.rounds, self.due_at = term, 0, now + FIRST_S
         return term is not None and self.rounds < ROUNDS and now >= self.due_at
 
     def is_patient(self, now: float) -> bool:
-        """Whether a round that is due may wait for a calm moment."""
+        """Return whether a round that is due may wait for a calm moment."""
         return now < self.due_at + CALM_WITHIN_S
 
     def done(self, now: float, *, left: bool) -> None:
-        """After a round; left: there are tables that it did not come to."""
+        """Note the end of a round. left: it did not get to all tables."""
         self.rounds = self.rounds + 1 if left else ROUNDS
         self.due_at = now + AGAIN_S
 
 
 class Statistics:
-    """It may wait long, and nobody waits for it."""
+    """Analyzes a new primary's tables. It may wait long, and nothing waits for it."""
 
     def __init__(self, server: Server, status: Callable[[], NodeStatus]) -> None:
         self._server = server
@@ -84,13 +84,13 @@ class Statistics:
         self._plan = Plan()
 
     def visit(self) -> None:
-        """On a primary: look whether a round is due."""
+        """On a primary, run a round if one is due."""
         term, now = self._term(), time.monotonic()
         if self._plan.is_due(term, now) and (not self._plan.is_patient(now) or _is_calm()):
             self._plan.done(time.monotonic(), left=self._round(term))
 
     def _round(self, term: object) -> bool:
-        """Whether tables are left."""
+        """Run a round, and return whether tables are left."""
         try:
             return self.count(lambda: self._term() == term)
         except (psycopg2.Error, OSError) as error:
@@ -103,7 +103,7 @@ class Statistics:
         return (me.leads, *self._server.pids) if leads else None
 
     def count(self, leads: Callable[[], bool]) -> bool:
-        """Look at every table that was not looked at yet; True when some are left. Raises psycopg2.Error."""
+        """Analyze every table that is not analyzed yet, and return whether some are left. Raises psycopg2.Error."""
         begun, done, left = time.monotonic(), 0, 0
         with closing(self._server.connect()) as watch:
             for (database,) in _rows(watch, DATABASES):

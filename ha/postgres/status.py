@@ -1,4 +1,4 @@
-"""What an instance says of itself and hears from the others, and for how long something has held."""
+"""Define the status that instances report to each other, and measure for how long a condition has held."""
 
 from __future__ import annotations
 
@@ -38,12 +38,12 @@ __all__ = [
 
 log = logging.getLogger("ha.node")
 CLOSED = "PostgreSQL lets nobody in until it has replayed the end of a transaction with many savepoints"
-"""What a standby says of itself that may confirm, vote and lead all the same (ha/postgres/no_session.py)."""
+"""The note of a standby that refuses sessions, and may confirm, vote and lead all the same (no_session.py)."""
 ROLES = ("empty", "starting", "stopped", "standby", "primary")
 
 
 class Position(NamedTuple):
-    """How far an instance is in PostgreSQL's own words, for people and logs; the vote compares epochs instead."""
+    """An instance's timeline and LSN, for people and logs; the vote compares epochs instead."""
 
     timeline: int
     lsn: int
@@ -67,7 +67,7 @@ UNREAD = Lost("the agent has just started")
 
 @dataclass(frozen=True)
 class NodeStatus:
-    """One instance's own account of itself.
+    """The status that one instance reports of itself.
 
     role: `empty` (no data), `starting` (data, PostgreSQL not answering yet), `stopped`, `standby`, `primary`.
     settled: all local WAL is replayed and no clone or rewind is unfinished, so `lsn` may be compared. received: up to
@@ -129,7 +129,7 @@ class NodeStatus:
         return self.role == "standby"
 
     def to_json(self) -> dict[str, Any]:
-        """The body of GET /status."""
+        """Return the body of GET /status."""
         # Four times a second for every peer: asdict would copy each value deeply first.
         raw = {name: getattr(self, name) for name in self.__dataclass_fields__}
         raw["replicas"] = [vars(replica) for replica in self.replicas]
@@ -155,7 +155,7 @@ class NodeStatus:
 
 
 def as_peer(status: NodeStatus, ordinal: int) -> Peer:
-    """What the vote wants to know of another member that has just described itself."""
+    """Convert another member's status into what the vote needs to know of it."""
     memory, where = status.memory, VotePosition(NEVER, 0)
     replayed = status.role == "standby" and status.settled
     if replayed and isinstance(memory, Record):
@@ -179,17 +179,17 @@ class Gone:
 
 
 Answers = Mapping[str, NodeStatus | None]
-"""One round: every other member by name, None for silence."""
+"""The latest status of every other member by name; None for silence."""
 CONFIRMED_FOR_S = 1.0
-"""How long a standby's confirmation is news: three probes may be late before the primary stops counting it."""
+"""How long a standby's confirmation counts: three probes may be late before the primary stops counting it."""
 LONGEST_LOOK_S = 1.5
-"""More than a question that is not answered takes, and its pause."""
+"""The most that counts between two polls: more than an unanswered request and its pause take."""
 
 
 class Since:
-    """How long a condition has held without a break, in seconds: as far as this process looked.
+    """Measures for how many seconds a condition has held without a break, as far as this process watched it.
 
-    Between two looks at most LONGEST_LOOK_S count: where this process did not run, the others were not silent.
+    Between two polls at most LONGEST_LOOK_S count: while this process did not run, the others were not silent.
     """
 
     def __init__(self) -> None:
@@ -197,7 +197,7 @@ class Since:
         self._held = 0.0
 
     def update(self, holds: bool) -> float:
-        """Tell whether it holds now; returns the seconds since it began."""
+        """Note whether the condition holds now, and return the seconds since it began."""
         now = time.monotonic()
         self._held = self._held + looked_s(self._looked, now) if holds and self._looked is not None else 0.0
         self._looked = now if holds else None
@@ -205,12 +205,12 @@ class Since:
 
 
 def looked_s(since: float, now: float) -> float:
-    """How much of the time from one look to the next was spent looking."""
+    """Return how much of the time between two polls counts as watched."""
     return min(now - since, LONGEST_LOOK_S)
 
 
 class Once:
-    """Says a thing once, as long as it stays the same."""
+    """Logs a message once, as long as it stays the same."""
 
     def __init__(self) -> None:
         self.last = ""
@@ -223,7 +223,7 @@ class Once:
 
 
 def peers_of(settings: Settings, answers: Answers) -> list[Peer]:
-    """The members that answered, as the vote sees them."""
+    """Return the members that answered, as the vote sees them."""
     return [as_peer(answer, settings.member(name).ordinal) for name, answer in answers.items() if answer]
 
 
@@ -239,12 +239,12 @@ def is_confirmed(primary: NodeStatus, sync_standbys: int = 1) -> bool:
 
 
 def epochs_seen(answers: Answers) -> tuple[Epoch, ...]:
-    """The highest epoch that each member knows of: a candidate takes one above all (failover.md, rule 2)."""
+    """Return the highest epoch that each member knows of: a candidate takes one above all (failover.md, rule 2)."""
     return tuple(a.memory.highest for a in answers.values() if a and isinstance(a.memory, Record))
 
 
 def brief(answers: Answers) -> str:
-    """For the log."""
+    """Return the answers as one line for the log."""
     return ", ".join(f"{name}={_one(answer)}" for name, answer in answers.items())
 
 

@@ -1,4 +1,4 @@
-"""History files of timelines that the data here never reached.
+"""Find and remove the history files of timelines that the local data never reached.
 
 A walreceiver fetches its primary's history file as soon as it connects (walreceiver.c), and PostgreSQL never fetches it
 again. If that primary is lost before its first byte has come, PostgreSQL goes on to believe in its timeline: it would
@@ -22,13 +22,13 @@ CONTROL = ("Latest checkpoint's TimeLineID", "Min recovery ending loc's timeline
 
 
 def unreached(names: list[str], known: int) -> list[str]:
-    """The history files of timelines that are newer than all of which there is WAL. known: the data's newest one."""
+    """Return the history files of timelines newer than any that has WAL. known: the data's newest timeline."""
     newest = max([known, *(int(match[1], 16) for name in names if (match := WAL.fullmatch(name)))])
     return [name for name in names if (match := HISTORY.fullmatch(name)) and int(match[1], 16) > newest]
 
 
 def drop_unreached(pgdata: Path) -> None:
-    """Remove them while PostgreSQL is down. Raises CommandFailed and OSError."""
+    """Remove the unreached history files while PostgreSQL is down. Raises CommandFailed and OSError."""
     for name in find_unreached(pgdata):
         log.warning("removed %s: the data here never reached that timeline", name)
         (pgdata / "pg_wal" / name).unlink()
@@ -36,7 +36,10 @@ def drop_unreached(pgdata: Path) -> None:
 
 
 def find_unreached(pgdata: Path) -> list[str]:
-    """Those in this data, PostgreSQL running or not; mostly told by the names alone. Raises CommandFailed, OSError."""
+    """Return this data's unreached history files; PostgreSQL may be running.
+
+    Mostly the names alone tell. Raises CommandFailed and OSError.
+    """
     names = [file.name for file in (pgdata / "pg_wal").glob("*")]
     if not unreached(names, 0):
         return []

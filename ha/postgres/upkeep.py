@@ -1,4 +1,4 @@
-"""What a running PostgreSQL is given anew: the settings of ALTER SYSTEM, its certificate, locales."""
+"""Keep a running PostgreSQL's ALTER SYSTEM settings, certificate and locales up to date."""
 
 from __future__ import annotations
 
@@ -15,7 +15,8 @@ __all__ = ["Upkeep", "widen_locales"]
 
 log = logging.getLogger("ha.maintenance")
 STANDBY_S = 5.0
-"""A primary looks into two small files; a standby asks PostgreSQL, and once more when it is promoted."""
+"""The pause on a standby, which has to query PostgreSQL and does so again when promoted. A primary only reads two small
+files."""
 LOCALE = "en_US.UTF-8"
 DATABASES = """
 SELECT datname FROM pg_database WHERE (datallowconn OR datname = 'template0')
@@ -24,7 +25,7 @@ SELECT datname FROM pg_database WHERE (datallowconn OR datname = 'template0')
 ALLOW = "ALTER DATABASE template0 ALLOW_CONNECTIONS %s"
 IMPORT = "SELECT pg_import_system_collations('pg_catalog')"
 PRISTINE = "SELECT NOT EXISTS (SELECT FROM pg_class WHERE oid >= 16384)"
-"""No object of a user's (FirstNormalObjectId, transam.h), whose index would be in another order."""
+"""Whether no user's object exists (FirstNormalObjectId, transam.h), whose index would be in another order."""
 ADOPT = """
 UPDATE pg_database SET datlocprovider = 'c', datlocale = NULL, datcollate = %s, datctype = %s,
  datcollversion = (SELECT collversion FROM pg_collation WHERE collname = 'en_US.utf8' AND datname = 'template1')
@@ -34,7 +35,7 @@ WHERE datname = ANY (%s)
 
 
 class Upkeep:
-    """Settings, certificate, locales. It holds the vote's lock only while it writes a file."""
+    """Updates settings, certificate and locales. It holds the vote's lock only while it writes a file."""
 
     def __init__(
         self, settings: Settings, voter: Voter, server: Server, sampler: Sampler, altered: AlterSystem
@@ -70,7 +71,7 @@ class Upkeep:
         return STANDBY_S
 
     def _prepare(self) -> None:
-        """What is done once for the data, and found done from then on."""
+        """Widen the locales, once per agent; on data that has them already this changes nothing."""
         if not self._prepared:
             widen_locales(self._server)
             self._prepared = True

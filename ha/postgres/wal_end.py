@@ -1,4 +1,4 @@
-"""WAL as files: which segments there are, and whether the record at the end is whole.
+"""Read the WAL files to find which segments there are, and whether the last record is whole.
 
 A primary sends what is flushed, up to the middle of a record. When it dies then, its standbys hold the beginning of a
 record that never came whole. They replay what is before it, and the rest will never come.
@@ -32,22 +32,22 @@ PAGE_HEADER = struct.Struct("<HHIQI")
 CONTINUES = 1
 """XLP_FIRST_IS_CONTRECORD"""
 HEADER_BYTES, FIRST_HEADER_BYTES = 24, 40
-"""Of a page, and of the first one of a segment."""
+"""The size of a page's header, and of the first page's in a segment."""
 RECORD = struct.Struct("<IIQ")
 """How a record begins (XLogRecord): its length, a transaction, and where the one before it begins."""
 ALIGNED = 8
 READ = re.compile(r"WAL statistics between \S+ and ([0-9A-F]+)/([0-9A-F]+):")
-"""In what pg_waldump says of the records that it found."""
+"""Matches the range of records that pg_waldump has found."""
 READ_S = 10.0
 
 
 def segments(names: Iterable[str]) -> list[int]:
-    """Segment numbers in file names; other files are left out."""
+    """Return the segment numbers in these file names; other files are left out."""
     return [segment.number for name in names if (segment := segment_named(name))]
 
 
 def end_of_wal(pgdata: Path, known: int) -> tuple[int, int]:
-    """The newest timeline of the WAL here, and the LSN at which its last whole record ends.
+    """Return the newest timeline of the WAL here, and the LSN at which its last whole record ends.
 
     Up to there PostgreSQL replays when nothing more comes: pg_waldump reads WAL with the same code. known: where a
     record begins that is here for certain. Raises CommandFailed where none is found.
@@ -74,7 +74,7 @@ def end_of_wal(pgdata: Path, known: int) -> tuple[int, int]:
 
 
 def received_after(pgdata: Path, lsn: int) -> int:
-    """Up to where pages have come behind the last whole record, of one that has not ended; they come in their order."""
+    """Return how far the pages of an incomplete record after `lsn` have arrived; they arrive in order."""
     files = [number for file in (pgdata / "pg_wal").glob("*") if (number := segments([file.name]))]
     end = (max(number for [number] in files) + 1) * SEGMENT_BYTES if files else lsn
     pages = range(lsn + PAGE_BYTES - lsn % PAGE_BYTES, end, PAGE_BYTES)
@@ -83,7 +83,7 @@ def received_after(pgdata: Path, lsn: int) -> int:
 
 
 def partial_record(pgdata: Path, lsn: int) -> list[Path]:
-    """The files in which a record begins after `lsn`, where another one ends, and of which the end is not here.
+    """Return the files in which a record begins after `lsn`, the end of another one, and has not arrived whole.
 
     Then nothing more can be replayed. Pages count on any timeline, and one that does not continue the record shows that
     its primary went on without it: where anything may follow, there is no partial record.
@@ -93,13 +93,13 @@ def partial_record(pgdata: Path, lsn: int) -> list[Path]:
 
 
 def goes_on(pgdata: Path, file: Path, lsn: int) -> bool:
-    """Whether the record that begins there after `lsn` ends in a later segment."""
+    """Return whether the record that begins there after `lsn` ends in a later segment."""
     pages = _continued(_begin(lsn), _length_after(pgdata, file, lsn))
     return bool(pages) and segment_of(pages[-1][0]) > segment_of(lsn)
 
 
 def end_at(file: Path, lsn: int) -> None:
-    """Let a segment have no record after `lsn`, while PostgreSQL is down."""
+    """Zero a segment after `lsn`, while PostgreSQL is down."""
     offset = lsn % SEGMENT_BYTES
     with file.open("r+b") as segment:
         segment.seek(offset)
@@ -109,20 +109,20 @@ def end_at(file: Path, lsn: int) -> None:
 
 
 def _files(pgdata: Path, lsn: int) -> Iterator[Path]:
-    """What each timeline has of the segment."""
+    """Return each timeline's file of the segment that holds `lsn`."""
     log, segment = divmod(segment_of(lsn), SEGMENTS_PER_LOG)
     return (pgdata / "pg_wal").glob(f"{'[0-9A-F]' * 8}{log:08X}{segment:08X}")
 
 
 def _begin(lsn: int) -> int:
-    """Where the record after `lsn` begins: behind the header of its page."""
+    """Return where the record after `lsn` begins: behind the header of its page."""
     if lsn % PAGE_BYTES:
         return lsn
     return lsn + (HEADER_BYTES if lsn % SEGMENT_BYTES else FIRST_HEADER_BYTES)
 
 
 def _length_after(pgdata: Path, file: Path, lsn: int) -> int:
-    """How long the record after `lsn` is; 0 when none begins there.
+    """Return how long the record after `lsn` is; 0 when none begins there.
 
     Behind what has come there may be old content of a file that is used again: only a record knows where the one before
     it begins.
@@ -138,7 +138,7 @@ def _length_after(pgdata: Path, file: Path, lsn: int) -> int:
 
 
 def _continued(begin: int, length: int) -> list[tuple[int, int]]:
-    """The further pages of a record, and how much of it is left where each begins."""
+    """Return the further pages of a record, and how much of it is left where each begins."""
     pages, at, left = [], begin, length
     while left > (room := PAGE_BYTES - at % PAGE_BYTES):
         left -= room
@@ -148,14 +148,14 @@ def _continued(begin: int, length: int) -> list[tuple[int, int]]:
 
 
 def _end(begin: int, length: int) -> int:
-    """Where the next record may begin, the headers of this one's pages counted."""
+    """Return where the next record may begin, the headers of this one's pages counted."""
     pages = _continued(begin, length)
     end = _begin(pages[-1][0]) + pages[-1][1] if pages else begin + length
     return -(-end // ALIGNED) * ALIGNED
 
 
 def _is_partial(pgdata: Path, lsn: int, length: int) -> bool:
-    """Whether the last page that has come continues this record, and is not its last one; they come in their order."""
+    """Return whether the last page that arrived continues this record and does not end it; pages arrive in order."""
     pages = _continued(_begin(lsn), length)
     come = bisect(pages, False, key=lambda page: not _headers(pgdata, page[0]))
     if come in (0, len(pages)):
@@ -174,7 +174,7 @@ def _record(file: Path, begin: int) -> tuple[int, int, int]:
 
 
 def _page(file: Path, lsn: int) -> tuple[int, int] | None:
-    """The flags of the page that begins there, and what is left of a record; None when it has not come."""
+    """Return the flags of the page that begins there, and what is left of a record; None when it has not come."""
     found = _read(file, lsn, PAGE_HEADER.size)
     if len(found) < PAGE_HEADER.size:
         return None
@@ -183,7 +183,7 @@ def _page(file: Path, lsn: int) -> tuple[int, int] | None:
 
 
 def _read(file: Path, lsn: int, size: int) -> bytes:
-    """Nothing where the file is gone: PostgreSQL removes and renames them."""
+    """Read bytes at `lsn`; return none where the file is gone, as PostgreSQL removes and renames segments."""
     try:
         with file.open("rb") as segment:
             segment.seek(lsn % SEGMENT_BYTES)

@@ -1,4 +1,4 @@
-"""How PostgreSQL names places in the WAL, its segments and timelines, and what a timeline's history file says."""
+"""Parse and format PostgreSQL's names for LSNs, WAL segments and timelines, and read timeline history files."""
 
 from __future__ import annotations
 
@@ -40,17 +40,17 @@ class Segment(NamedTuple):
 
     @property
     def name(self) -> str:
-        """Of the file."""
+        """The segment's file name."""
         return f"{self.timeline:08X}{self.place}"
 
 
 def segment_of(lsn: int) -> int:
-    """The number of the segment that the next byte after `lsn` belongs to, over all timelines."""
+    """Return the number of the segment that the next byte after `lsn` belongs to, over all timelines."""
     return lsn // SEGMENT_BYTES
 
 
 def segment_named(name: str) -> Segment | None:
-    """The segment of a file name; None for every other file, one that is partial included."""
+    """Return the segment of a file name; None for every other file, one that is partial included."""
     match = NAME.fullmatch(name)
     if match is None:
         return None
@@ -59,7 +59,7 @@ def segment_named(name: str) -> Segment | None:
 
 
 def history_name(timeline: int) -> str:
-    """The file that says from where a timeline went on; the first one has none."""
+    """Return the name of the file that says where a timeline branched off; the first timeline has none."""
     return f"{timeline:08X}.history"
 
 
@@ -74,7 +74,7 @@ class Ancestor(NamedTuple):
 
 
 def ancestors(history: str) -> tuple[Ancestor, ...]:
-    """From the text of a timeline's history file, the oldest first.
+    """Parse the text of a timeline's history file into its ancestors, the oldest first.
 
     PostgreSQL names as parent the timeline that a standby was told to follow, even if the data had not come to where
     that one began (xlog.c, StartupXLOG). Nothing of a timeline is in this history beyond where a later one has left it.
@@ -87,7 +87,7 @@ def ancestors(history: str) -> tuple[Ancestor, ...]:
 
 
 def has_left(before: Iterable[Ancestor], timeline: int, of: int, lsn: int) -> bool:
-    """Whether what was written up to `lsn` on the timeline `of` is no part of the history of `timeline`.
+    """Return whether what was written up to `lsn` on the timeline `of` is no part of the history of `timeline`.
 
     before: its ancestors. What is later than that history nobody can tell from it.
     """
@@ -96,7 +96,7 @@ def has_left(before: Iterable[Ancestor], timeline: int, of: int, lsn: int) -> bo
 
 
 def parse_lsn(text: str | None) -> int:
-    """PostgreSQL's X/Y notation as bytes; None (nothing received yet) is 0."""
+    """Parse PostgreSQL's X/Y notation into bytes; None (nothing received yet) is 0."""
     if not text:
         return 0
     high, low = text.split("/")
@@ -104,5 +104,5 @@ def parse_lsn(text: str | None) -> int:
 
 
 def show_lsn(lsn: int) -> str:
-    """Bytes as PostgreSQL's X/Y notation."""
+    """Format bytes in PostgreSQL's X/Y notation."""
     return f"{lsn >> 32:X}/{lsn & 0xFFFFFFFF:X}"

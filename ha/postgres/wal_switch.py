@@ -1,4 +1,4 @@
-"""Where there are backups: ends the segment of WAL that is being written, so that it can be archived.
+"""Switch to a new WAL segment where backups are on, so that the present one can be archived.
 
 PostgreSQL does that by itself (archive_timeout), and the records by which agents know their standbys are reason enough
 for it. Where nobody else writes it would fill 16 MB a minute, on each member and for each consumer that is away. This
@@ -26,18 +26,18 @@ __all__ = ["RAREST_S", "WalSwitch", "Writes", "is_own"]
 log = logging.getLogger("ha.wal_switch")
 LOOK_S = 2.0
 RAREST_S = 600.0
-"""As archive_timeout in kube-flask.conf, for an agent that does not get to it."""
+"""The longest interval. It equals archive_timeout in kube-flask.conf, which steps in when the agent does not."""
 LOOK = """
 SELECT pg_current_snapshot()::text, (SELECT xmin::text::bigint FROM kube_flask.heartbeat),
        pg_walfile_name(pg_current_wal_lsn())
 """
 SWITCH = "SELECT pg_switch_wal()"
 NOBODY_WRITES = re.compile(r"(\d+):\1:")
-"""A snapshot without any transaction that is under way: the next number, twice."""
+"""Matches a snapshot without running transactions: the next transaction id, twice."""
 
 
 def is_own(before: str, after: str, beat: int) -> bool:
-    """Whether between two snapshots there was at most the agent's heartbeat, which has the number `beat`."""
+    """Return whether the only transaction between two snapshots, if any, was the heartbeat with the id `beat`."""
     old, new = NOBODY_WRITES.fullmatch(before), NOBODY_WRITES.fullmatch(after)
     if before == after or old is None or new is None:
         return before == after
@@ -47,7 +47,7 @@ def is_own(before: str, after: str, beat: int) -> bool:
 
 @dataclass
 class Writes:
-    """What a primary was seen to write; times are monotonic seconds."""
+    """Tracks when a primary last wrote, and when its segment began; times are monotonic seconds."""
 
     at: float
     begun: float
@@ -55,7 +55,7 @@ class Writes:
     file: str = ""
 
     def seen(self, snapshot: str, beat: int, file: str, now: float) -> None:
-        """Take in a look. file: the segment that is being written."""
+        """Take in one poll. file: the segment that is being written."""
         if not is_own(self.snapshot, snapshot, beat):
             self.at = now
         if file != self.file:
@@ -63,7 +63,7 @@ class Writes:
         self.snapshot, self.file = snapshot, file
 
     def is_due(self, at_most_s: float, now: float) -> bool:
-        """Whether to begin a new segment.
+        """Return whether to begin a new segment.
 
         Each one that nobody writes to is twice as long, so that a moment after a write can soon be restored.
         """
@@ -71,7 +71,7 @@ class Writes:
 
 
 class WalSwitch:
-    """It does nothing on a standby."""
+    """Switches a primary's WAL segment when that is due; it does nothing on a standby."""
 
     def __init__(self, settings: Settings, voter: Voter, server: Server, sampler: Sampler) -> None:
         self._settings = settings
