@@ -1,4 +1,4 @@
-"""The primary's agent archives the WAL, and every member keeps what is not archived yet (ha/backup).
+"""Archive the WAL from the primary's agent, and keep on every member what is not archived yet (ha/backup).
 
 PostgreSQL's own archiver would hold up each planned stop: with `archive_mode` on a primary fills its last segment, and
 waits until the standbys have all 16 MB of it (rule B3).
@@ -48,13 +48,13 @@ __all__ = ["ArchiveTerm", "Archiving"]
 log = logging.getLogger("ha.archive")
 LOOK_S = 2.0
 CALM_S = 10.0
-"""After a failover pgBackRest would take the processors from clients that come back. The WAL does not run away."""
+"""The pause after a failover, when pgBackRest would take CPU from returning clients. The WAL is kept meanwhile."""
 PATIENCE_S = 20.0
 AGAIN_S, MOST_S = 5.0, 60.0
-"""After a failure: a store that is away is asked ever more rarely."""
+"""The first and the longest pause after a failure: a store that is away is asked ever more rarely."""
 BEAT_AFTER = 8
-"""Segments without a heartbeat, at the most: an import in one transaction fills hundreds in a minute, and which
-moments are in them is told by the transactions that end there."""
+"""The most segments between two heartbeats. An import in one transaction fills hundreds in a minute, and only
+transactions that end in them tell which moments they hold."""
 LEAST_ROOM = 10
 """Percent of the volume. With less, WAL for a store that is away is given up, so that the database lives."""
 FILE = "wal-kept.conf"
@@ -83,7 +83,7 @@ class ArchiveTerm:
 
 @dataclass(frozen=True)
 class Look:
-    """What PostgreSQL says of itself and its standbys; flushed: by each, up to which LSN."""
+    """One poll of PostgreSQL. flushed: the LSN that each standby has flushed."""
 
     epoch: int | None
     lsn: int
@@ -92,7 +92,7 @@ class Look:
 
 
 class Archiving:
-    """Its state dies with the process. Where to go on says the archive itself."""
+    """Pushes WAL into the archive. It keeps no state on disk: the archive itself says where to go on."""
 
     def __init__(
         self,
@@ -112,7 +112,7 @@ class Archiving:
         self._talk = Talk(renew_s=math.inf)
         self.term: ArchiveTerm | None = None
         self.lineage = ""
-        """The stanza that is there and written to; empty until then."""
+        """The stanza that is written to; empty until it exists."""
         self.is_open = False
         """Whether anything of this epoch may leave the cluster."""
         self.found: Stanza | None = None
@@ -134,7 +134,7 @@ class Archiving:
         self._beaten, self._beaten_in = float("-inf"), 0
 
     def prepare(self) -> None:
-        """Before PostgreSQL starts: forget what a former agent has kept."""
+        """Remove the wal_keep_size that a former agent has set, before PostgreSQL starts."""
         (self._settings.run / FILE).unlink(missing_ok=True)
 
     @property
@@ -148,20 +148,20 @@ class Archiving:
         return self._is_lost and (self.archived is None or self._backed_up <= self.archived.number + 1)
 
     def backing_up(self) -> None:
-        """One begins, and needs all WAL from now on."""
+        """Note that a backup begins, which needs all WAL from now on."""
         self._backing_up = self._present
 
     def backed_up(self, begun: int) -> bool:
-        """One is complete, which begins in that segment; whether all WAL since then was kept for it."""
+        """Note a complete backup that begins in segment `begun`, and return whether all WAL since then was kept."""
         self._backed_up = begun
         return not self._is_lost or self._backing_up > 0
 
     def has(self, backup: Backup) -> bool:
-        """Whether a backup can be restored: all WAL up to its end is archived, and so confirmed by standbys, too."""
+        """Return whether a backup can be restored: all WAL to its end is archived, and so confirmed by standbys."""
         return self.archived is not None and backup.last <= self.archived.number
 
     def tick(self) -> None:
-        """Have PostgreSQL keep its WAL, and visit; after a failure ever more rarely."""
+        """Have PostgreSQL keep its WAL, and archive what is due; back off after a failure."""
         self._keep_wal()
         if time.monotonic() < self._not_before:
             return
@@ -183,7 +183,7 @@ class Archiving:
         self.error = why
 
     def visit(self) -> None:
-        """Look once, and do what is due. Raises CommandFailed, psycopg2.Error, SettingsError, OSError, ValueError."""
+        """Archive what is due. Raises CommandFailed, psycopg2.Error, SettingsError, OSError and ValueError."""
         epoch, listed = self._voter.leads, self._voter.started_with
         if epoch is None:
             self.term, self.lineage, self.is_open, self._is_lost = None, "", False, False
@@ -209,7 +209,7 @@ class Archiving:
             self._beat()
 
     def _listen(self) -> None:
-        """A standby remembers how far its primary has come."""
+        """On a standby, remember how far the primary has archived."""
         primary = leader_of(self._answers())
         if primary is not None and (segment := segment_named(primary.archived)):
             self.archived = segment
@@ -226,7 +226,7 @@ class Archiving:
         return ArchiveTerm(epoch, look.timeline, before, look.lsn)
 
     def _stanza(self, term: ArchiveTerm) -> str:
-        """Find or make the place of this life of the cluster, and look where to go on in it."""
+        """Find or create the stanza of this lineage, and find out where its archive ends."""
         self._server.query(ARCHIVE, dbname="repmgr")
         known = [name for (name,) in self._server.query(KNOWN, dbname="repmgr")]
         memory = self._voter.memory
@@ -257,7 +257,7 @@ class Archiving:
         self._backed_up = stanza.newest.first if stanza.newest else 0
 
     def _note(self, epoch: Epoch, lineage: str, known: list[str]) -> None:
-        """In the record, and in the database for the day on which an older agent drops it from the record."""
+        """Write the lineage into the vote record, and into the database in case an older agent drops it there."""
         with self._voter.alone():
             memory = self._voter.memory
             if self._voter.leads == epoch and isinstance(memory, Record) and memory.lineage != lineage:
@@ -291,14 +291,14 @@ class Archiving:
                 self._beat()
 
     def _push(self, segment: Segment) -> bool:
-        """Archive it; whether it was there all the while, as PostgreSQL uses old files again."""
+        """Archive a segment, and return whether its file was there all the while: PostgreSQL recycles old ones."""
         file = self._wal / segment.name
         if file.exists():
             self.tool.push(self.lineage, file)
         return file.exists()
 
     def _beat(self) -> None:
-        """So that each moment can be restored and told from the next, although nobody writes, or one import does."""
+        """Commit a heartbeat when due, so that any moment can be a recovery target, also when idle or in an import."""
         now, present = time.monotonic(), self._present
         is_due = now - self._beaten >= self._settings.backup.lose_at_most_s
         if is_due or present - self._beaten_in >= BEAT_AFTER:
@@ -348,7 +348,10 @@ class Archiving:
             self._kept = wanted
 
     def _give_up(self) -> None:
-        """A store that is away must not fill the volume. Whoever leads needs a new backup then."""
+        """Stop keeping WAL, so that a store that is away cannot fill the volume.
+
+        The primary then needs a new backup.
+        """
         if self.term and not self._is_lost:
             log.error("WAL that waits for the archive is given up: less than %d %% is free", LEAST_ROOM)
         self._is_lost, self._backing_up = self.term is not None, 0

@@ -1,4 +1,4 @@
-"""The primary's agent starts backups, and tells how old the last one is; no other member does."""
+"""Start backups from the primary's agent, and report how old the last one is; no other member does."""
 
 from __future__ import annotations
 
@@ -28,18 +28,18 @@ __all__ = ["KINDS", "Backups"]
 
 log = logging.getLogger("ha.backup")
 KINDS = ("full", "incr")
-"""As pgBackRest calls them."""
+"""The types of backup, as pgBackRest calls them."""
 AGAIN_S, MOST_S = 60.0, 3600.0
-"""After a failure."""
+"""The first and the longest pause after a failure."""
 READ_EVERY_S = 3600.0
-"""The list of backups, which nobody else changes while this member leads."""
+"""How often the list of backups is read again; nobody else changes it while this member leads."""
 NO_ROOM = "the last one is of no use, as the volume had no room for the WAL written meanwhile"
 LAST = "SELECT extract(epoch FROM max(at))::bigint FROM kube_flask.restore_tests"
 PROVE = "INSERT INTO kube_flask.restore_tests (lineage, behind_s, took_s) VALUES (%s, %s, %s)"
 
 
 class Backups:
-    """Its state dies with the process; what there is tells the archive itself."""
+    """Makes the backups that are due. It keeps no state on disk: the archive itself says which ones exist."""
 
     def __init__(
         self,
@@ -59,13 +59,13 @@ class Backups:
         self._read_at = 0.0
         self._proven: int | None = None
         self._asked, self._hurries = "", False
-        """The type that somebody wants beside the schedule, until it is made, and whether that was said just now."""
+        """The type of backup asked for outside the schedule, until it is made, and whether the request is new."""
         self._running = ""
         self._error = ""
         self._failures, self._not_before = 0, 0.0
 
     def want(self, kind: str) -> str | None:
-        """Make one now, beside the schedule; or why that cannot be."""
+        """Request a backup outside the schedule; return why that is not possible, or None."""
         if not self._settings.backup.on:
             return "the settings say `backup: {kind: none}`"
         if self.archiving.term is None:
@@ -76,14 +76,14 @@ class Backups:
         return None
 
     def prove(self, lineage: str, behind_s: int, took_s: int) -> None:
-        """A restore was tried, and what came of it was whole. Raises psycopg2.Error."""
+        """Record that a test restore has succeeded. Raises psycopg2.Error."""
         self._server.query(PROVEN, dbname="repmgr")
         self._server.query(PROVE, (lineage, behind_s, took_s), dbname="repmgr")
         self._proven = int(time.time())
 
     @property
     def told(self) -> dict[str, Any] | None:
-        """For /status: what the primary knows, with moments in Unix seconds; None of every other member."""
+        """The state of the backups for /status, with times in Unix seconds; None on all but the primary."""
         archiving, stanza = self.archiving, self._complete
         if archiving.term is None:
             return None
@@ -106,7 +106,7 @@ class Backups:
 
     @property
     def _complete(self) -> Stanza | None:
-        """What there is and can be restored: the end of a new backup may still be lost with this primary."""
+        """The stanza with only its restorable backups: the end of a new one may still be lost with this primary."""
         stanza = self._stanza
         return stanza and replace(stanza, backups=tuple(filter(self.archiving.has, stanza.backups)))
 
@@ -117,14 +117,14 @@ class Backups:
         return next((KINDS[not each.full] for each in made if not self.archiving.has(each)), "")
 
     def tick(self) -> None:
-        """Visit; after a failure ever more rarely."""
+        """Make a backup if one is due; back off after a failure."""
         try:
             self.visit()
         except (CommandFailed, psycopg2.Error, SettingsError, OSError, ValueError) as error:
             self._complain(failed(error))
 
     def visit(self) -> None:
-        """Look whether one is due, and make it. Raises CommandFailed, psycopg2.Error, OSError and ValueError."""
+        """Make a backup if one is due. Raises CommandFailed, psycopg2.Error, OSError and ValueError."""
         archiving = self.archiving
         term = archiving.term
         if term is None or not archiving.is_open:
@@ -150,7 +150,7 @@ class Backups:
             self._failures, self._error = 0, ""
 
     def _read(self, term: ArchiveTerm, found: Stanza | None = None) -> None:
-        """found: what has been read already."""
+        """Read the stanza and the last test restore. found: the stanza, if it has been read already."""
         tool = self.archiving.tool
         stanza = found or sound(tool.stanza(self.archiving.lineage), term.before, term.timeline)
         self._first = tool.unbroken_since(stanza)

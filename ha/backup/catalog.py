@@ -1,4 +1,4 @@
-"""What there is in the archive, and from which backup a moment is restored."""
+"""Describe what the archive holds, and choose the backup from which a recovery target is reached."""
 
 from __future__ import annotations
 
@@ -30,10 +30,10 @@ __all__ = [
 ]
 
 COMMIT = re.compile(r"\b(?:COMMIT|ABORT)\b\D*(\d{4}-\d\d-\d\d \d\d:\d\d:\d\d(?:\.\d+)?) UTC")
-"""In a line of pg_waldump whose time zone is UTC."""
+"""Matches the end of a transaction in a line of pg_waldump whose time zone is UTC."""
 HISTORY = re.compile(r"([0-9A-F]{8})\.history")
 LOOK_BACK = 16
-"""Segments, of which every one is looked into: more than are between two heartbeats (ha.backup.archiving)."""
+"""So many of the last segments are all searched: more than lie between two heartbeats (ha.backup.archiving)."""
 
 
 @dataclass(frozen=True)
@@ -59,7 +59,7 @@ class Backup:
 
 @dataclass(frozen=True)
 class Stanza:
-    """What is kept of one life of a cluster. archive: where its WAL is, such as 17-1, with the last segment."""
+    """The backups and WAL of one lineage. archive: the WAL's folder, such as 17-1. last: its last segment."""
 
     lineage: str
     backups: tuple[Backup, ...] = ()
@@ -75,14 +75,14 @@ class Stanza:
 
     @property
     def newest_full(self) -> Backup | None:
-        """The latest one that needs no other."""
+        """The latest full backup."""
         return max(
             (backup for backup in self.backups if backup.full), key=lambda backup: backup.ended, default=None
         )
 
 
 def stanzas(info: str) -> list[Stanza]:
-    """From what `pgbackrest info --output=json` prints, the oldest life first. Raises ValueError."""
+    """Parse the output of `pgbackrest info --output=json`, the oldest lineage first. Raises ValueError."""
     try:
         # It quotes what it cannot read, byte for byte.
         return sorted(
@@ -119,13 +119,13 @@ def _made(raw: dict[str, Any]) -> Backup:
 
 
 def _reason(raw: dict[str, Any]) -> str:
-    """What the store said, in one line."""
+    """Return the store's error in one line."""
     messages = [str(each["status"]["message"]) for each in raw.get("repo", ()) if each["status"]["code"]]
     return failed(OSError(messages[0])) if messages else ""
 
 
 def sound(stanza: Stanza, before: Sequence[Ancestor], timeline: int) -> Stanza:
-    """Without the backups that end on a branch which the history of `timeline` has left; before: its ancestors.
+    """Return the stanza without backups that end on a branch which `timeline` has left; before: its ancestors.
 
     A primary that is cut off may end a backup, although nothing of what it writes then will last.
     """
@@ -153,12 +153,12 @@ class Span:
 
     @property
     def has_moments(self) -> bool:
-        """Right after a backup there may be nothing later than it."""
+        """Whether a transaction ended after the first backup; right after a backup there may be none."""
         return self.ends is not None and self.ends > self.begins
 
 
 def spans(stanza: Stanza, archived: Collection[Segment]) -> list[Span]:
-    """What can be restored with these segments, the oldest first.
+    """Return the spans that can be restored with these segments, the oldest first.
 
     WAL is lost when a store is away for so long that the volume has no room for more.
     """
@@ -171,7 +171,7 @@ def spans(stanza: Stanza, archived: Collection[Segment]) -> list[Span]:
 
 
 def unbroken_since(stanza: Stanza, archived: Collection[Segment]) -> int | None:
-    """When the first backup ended that has no hole behind it; the segments of the newest one may still come."""
+    """Return when the first backup ended that has no hole after it; the newest one's segments may still come."""
     if stanza.newest is None:
         return None
     runs = _runs(archived)
@@ -181,7 +181,7 @@ def unbroken_since(stanza: Stanza, archived: Collection[Segment]) -> int | None:
 
 
 def _runs(archived: Collection[Segment]) -> list[list[Segment]]:
-    """One after the other, as long as none is missing; of two with one number the later timeline's has both."""
+    """Group segments into runs without a gap; of two with one number the later timeline's holds both."""
     newest = {each.number: each for each in sorted(archived, key=lambda each: each.timeline)}
     runs: list[list[Segment]] = []
     for number in sorted(newest):
@@ -192,7 +192,7 @@ def _runs(archived: Collection[Segment]) -> list[list[Segment]]:
 
 
 def reachable(of: Sequence[Span]) -> str:
-    """What can be restored, for people."""
+    """Return a phrase for people that says which moments can be restored."""
     parts = [
         f"from {shown(span.begins)} to {shown(span.ends)}" for span in of if span.ends and span.has_moments
     ]
@@ -203,13 +203,13 @@ def reachable(of: Sequence[Span]) -> str:
 
 
 def committed(dump: str) -> datetime | None:
-    """When the last transaction ended that a segment of WAL tells of; None when it tells of none."""
+    """Return when the last transaction in a segment's pg_waldump output ended, or None without one."""
     times = COMMIT.findall(dump)
     return datetime.fromisoformat(times[-1]).replace(tzinfo=UTC) if times else None
 
 
 def looks(count: int) -> Iterator[int]:
-    """Which of so many segments are looked into for a transaction, by their distance from the end.
+    """Yield which of so many segments to search for a transaction, by their distance from the end.
 
     Each of the last ones, and ever fewer before: an import in one transaction may have filled thousands.
     """
@@ -220,12 +220,12 @@ def looks(count: int) -> Iterator[int]:
 
 
 def newest_history(names: Iterable[str]) -> int:
-    """The timeline of the newest history file among these names; 0 without one."""
+    """Return the timeline of the newest history file among these names; 0 without one."""
     return max((int(match[1], 16) for name in names if (match := HISTORY.fullmatch(name))), default=0)
 
 
 def target_timeline(names: Iterable[str]) -> str:
-    """PostgreSQL's recovery_target_timeline: the newest one, by the names of the history files in the archive.
+    """Return recovery_target_timeline: the newest timeline, by the names of the history files in the archive.
 
     With `latest` PostgreSQL would look for the next number until one is missing. One is, wherever a primary was never
     confirmed. That with which a life began has no history there, and cannot be asked for by its number.
@@ -234,7 +234,7 @@ def target_timeline(names: Iterable[str]) -> str:
 
 
 def choose(stanza: Stanza, wanted: RecoveryPoint, of: Sequence[Span]) -> list[Backup] | str:
-    """The backups to begin with, the best first; or a sentence about what can be restored instead.
+    """Return the backups to start from, the best first, or a sentence about what can be restored instead.
 
     The others are for the case that the first one is worth nothing. And only the WAL knows when a name was given.
     """

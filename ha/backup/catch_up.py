@@ -1,4 +1,4 @@
-"""A living primary archives what it has written up to now, so that a moment of the last minute can be restored, too."""
+"""Have a living primary archive all it has written, so that a moment of the last minute can be restored, too."""
 
 from __future__ import annotations
 
@@ -21,16 +21,16 @@ from ha.settings import Settings
 __all__ = ["STALLED_S", "catch_up", "waiting"]
 
 STALLED_S = 75.0
-"""Without a segment archived: a store that was away is asked again within a minute."""
+"""How long to wait without a segment being archived: a store that was away is asked again within a minute."""
 EXPLAINED_S = 15.0
-"""The same where the primary says what is wrong: there is nothing to wait for, but its next attempt."""
+"""The same where the primary reports an error: only its next attempt is worth waiting for."""
 LOOK_EVERY_S, SAY_EVERY_S = 0.5, 10.0
 LIMIT_S = 2.0
 SWITCH = "SELECT pg_switch_wal()::text"
 
 
 def waiting(primary: Mapping[str, Any], last: int) -> int | str:
-    """How many segments up to number `last` are not archived yet, by its status; or why they will not be."""
+    """Return by the primary's status how many segments up to `last` are not archived yet, or why they will not be."""
     backup = primary.get("backup")
     if backup is None or primary.get("leads") is None:
         return f"{primary['name']} is not primary any more"
@@ -46,7 +46,7 @@ def catch_up(
     stalled_s: float = STALLED_S,
     say: Callable[[str], None] = lambda text: None,
 ) -> str:
-    """Wait until all that is written now is archived, as long as there is any progress; why it is not, else empty."""
+    """Wait, while there is progress, until all WAL up to now is archived. Return why it is not, or an empty text."""
     if primary is None:
         return "no node says that it is primary"
     try:

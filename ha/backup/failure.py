@@ -1,4 +1,4 @@
-"""What went wrong with a backup, in one line: pgBackRest tells of what it did, and its causes come after that."""
+"""Reduce a backup's failure to one line: pgBackRest first tells what it did, and only then the cause."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from ha.process import CommandFailed
 __all__ = ["STORE_FULL", "failed"]
 
 STORE_FULL = "StorageFull"
-"""Our own store's word for it (store.py)."""
+"""The error code of our own store for a full volume (store.py)."""
 CAUSES = (
     (
         re.compile(rf"\b({STORE_FULL}|QuotaExceeded|Insufficient Storage)\b"),
@@ -26,13 +26,13 @@ CAUSES = (
         "what is in the store was encrypted with another passphrase, or is damaged",
     ),
 )
-"""What a person can see to, before the words of the program."""
+"""The causes that an operator can mend; they are reported instead of the program's own words."""
 ASIDE = ("***", "HINT")
-"""How lines begin that say no more of the cause."""
+"""The beginnings of lines that add nothing to the cause."""
 
 
 def failed(error: Exception) -> str:
-    """One line, without the hints that PostgreSQL and pgBackRest give after it."""
+    """Return the error in one line, without the hints that PostgreSQL and pgBackRest give after it."""
     text = error.output if isinstance(error, CommandFailed) else str(error)
     for pattern, cause in CAUSES:
         if pattern.search(text):

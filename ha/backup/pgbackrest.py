@@ -1,4 +1,4 @@
-"""pgBackRest: all calls of it, and the configuration that they read.
+"""Call pgBackRest, and write the configuration that it reads.
 
 Its commands are as of 2.55 (https://pgbackrest.org/command.html).
 """
@@ -60,20 +60,20 @@ FOLDER = "pgbackrest"
 SILENT_S = 20
 """How long pgBackRest gives a store to answer; each command asks up to four times."""
 SECONDS = 120
-"""For every command but backups and restores, which ends by itself before."""
+"""The timeout of every command but backups and restores; pgBackRest gives up by itself before that."""
 COPIES = 8
-"""Processes of a restore, while this member serves nobody yet."""
+"""The processes of a restore, during which this member serves nobody yet."""
 AWAY = "[invalid]"
 """What pgBackRest calls the stanza that it could not ask for."""
 NEXT = 3
-"""Segments after a moment that are looked into first: there is a heartbeat in them, or anybody's transaction."""
+"""So many segments after a moment are searched first: they hold a heartbeat or another transaction."""
 SESSION = {"PGOPTIONS": options()}
-"""For programs that wait for a checkpoint, or read every table."""
+"""The environment of programs that wait for a checkpoint or read every table."""
 READERS = 4
-"""Of WAL at the same time: most of it is waiting for the store."""
+"""The threads that read WAL at the same time; they mostly wait for the store."""
 SAY_EVERY_S = 5.0
 POINT = re.compile(r"\bRESTORE_POINT (.*)")
-"""In a line of pg_waldump."""
+"""Matches a restore point in a line of pg_waldump."""
 
 
 class Stored(NamedTuple):
@@ -84,14 +84,14 @@ class Stored(NamedTuple):
 
 
 def store_keys(passphrase: str) -> Keys:
-    """Who may use the store of kind `volume`: whoever has the passphrase, which never is sent."""
+    """Derive the keys of the store of kind `volume` from the passphrase, which itself is never sent."""
     return Keys(
         "kube-flask", hmac.new(passphrase.encode(), b"the keys of the store", hashlib.sha256).hexdigest()
     )
 
 
 def passphrase(mounted: Path = MOUNTED) -> str:
-    """What all backups are encrypted with. Raises SettingsError."""
+    """Return the passphrase that all backups are encrypted with. Raises SettingsError."""
     if not (text := _value(mounted, PASSPHRASE)).strip():
         raise SettingsError(
             f"there is no passphrase for backups: the Secret that is mounted at {mounted} needs the key {PASSPHRASE}; "
@@ -108,7 +108,7 @@ def _value(mounted: Path, name: str) -> str:
 
 
 def configuration(settings: Settings, lineage: str, mounted: Path = MOUNTED) -> str:
-    """The text of pgbackrest.conf; every life of a cluster is a stanza of its own. Raises SettingsError."""
+    """Return the text of pgbackrest.conf; every lineage is a stanza of its own. Raises SettingsError."""
     secret = passphrase(mounted)
     everywhere = {
         "repo1-path": f"/{settings.cluster}",
@@ -193,7 +193,7 @@ def _needed(mounted: Path, name: str) -> str:
 
 
 class Tool:
-    """Its commands, with the configuration of this member. They raise CommandFailed, OSError and SettingsError.
+    """Runs pgBackRest with this member's configuration. Methods raise CommandFailed, OSError and SettingsError.
 
     beat: called while they run; a store that does not answer takes a minute.
     """
@@ -208,7 +208,7 @@ class Tool:
         self._config = self.folder / "pgbackrest.conf"
 
     def configure_reader(self) -> None:
-        """For who only reads: as `configure`, in a file of its own."""
+        """Write a configuration for reading only, into a file of its own."""
         self._config = self.folder / "reader.conf"
         self.configure("")
 
@@ -221,7 +221,7 @@ class Tool:
         put(self._config, text)
 
     def command(self, *words: str, lineage: str = "") -> list[str]:
-        """The command line of one command."""
+        """Return the command line of a pgBackRest command."""
         of = [f"--stanza={lineage}"] if lineage else []
         return ["pgbackrest", f"--config={self._config}", *of, *words]
 
@@ -229,11 +229,11 @@ class Tool:
         return run(self.command(*words, lineage=lineage), timeout_s=SECONDS, beat=self._beat, env=SESSION)
 
     def create(self, lineage: str) -> None:
-        """Make the stanza; one that is there already is looked at. Needs the primary."""
+        """Create the stanza, or check it where it exists. Needs the primary."""
         self._run("stanza-create", lineage=lineage)
 
     def backup(self, lineage: str, kind: str, *, now: bool) -> list[str]:
-        """The command that makes a backup, `full` or `incr`, in one process of the lowest priority, to run in SESSION.
+        """Return the command for a `full` or `incr` backup: one process of the lowest priority, to run in SESSION.
 
         now: with a checkpoint of its own, which the disk feels; else it waits for the next one, up to 5 minutes.
         """
@@ -249,7 +249,7 @@ class Tool:
         run(command, timeout_s=SECONDS, beat=self._beat)
 
     def restore(self, lineage: str, label: str, data: Path) -> list[str]:
-        """The command that copies a backup into an empty folder.
+        """Return the command that copies a backup into an empty folder.
 
         Of all its types only `none` leaves what ALTER SYSTEM has set as it was: `preserve` drops the whole file.
         """
@@ -257,29 +257,29 @@ class Tool:
         return self.command(*words, lineage=lineage)
 
     def fetch(self, lineage: str, data: Path) -> str:
-        """PostgreSQL's restore_command while it replays the archive."""
+        """Return PostgreSQL's restore_command for replaying the archive."""
         return " ".join(self.command(f"--pg1-path={data}", "archive-get", "%f", '"%p"', lineage=lineage))
 
     def stanzas(self) -> list[Stanza]:
-        """What there is of all lives."""
+        """Return the stanzas of all lineages."""
         found = stanzas(self._run("--output=json", "info"))
         if away := next((each for each in found if each.lineage == AWAY), None):
             raise OSError(away.why)
         return found
 
     def stanza(self, lineage: str) -> Stanza:
-        """What there is of this one; an empty one where there is nothing."""
+        """Return the stanza of this lineage, or an empty one where there is none."""
         return next((each for each in self.stanzas() if each.lineage == lineage), Stanza(lineage))
 
     def timeline(self, stanza: Stanza) -> str:
-        """On which timeline a replay of it ends, as PostgreSQL is told."""
+        """Return the recovery_target_timeline for a replay of this stanza."""
         return target_timeline(self._names(stanza))
 
     def spans(self, stanza: Stanza, wanted: RecoveryPoint | None = None) -> list[Span]:
-        """What can be restored of it, the oldest first.
+        """Return the spans of this stanza that can be restored, the oldest first.
 
-        wanted: for whom they are asked. Their ends, for which WAL is read, need then be known only as far as that; and
-        `latest` and names must not fail for a segment they do not need.
+        wanted: the recovery target. The spans' ends, for which WAL is read, then need to be known only up to it; and
+        `latest` and restore points must not fail for a segment that they do not need.
         """
         if stanza.why or not stanza.backups:
             return []
@@ -292,7 +292,7 @@ class Tool:
         return [replace(span, ends=self._some_commit(files, span, at)) for span in found]
 
     def unbroken_since(self, stanza: Stanza) -> int | None:
-        """From when on every moment can be restored, in Unix seconds; None without a backup."""
+        """Return from when on every moment can be restored, in Unix seconds; None without a backup."""
         if not stanza.backups:
             return None
         return unbroken_since(stanza, _segments(stanza, self._names(stanza, "--recurse")))
@@ -300,7 +300,7 @@ class Tool:
     def has_point(
         self, stanza: Stanza, of: Sequence[Span], name: str, say: Callable[[str], None] = lambda text: None
     ) -> bool:
-        """Whether a restore point of that name can be reached; all WAL is read for one that is not there."""
+        """Return whether a restore point of that name can be reached; all WAL is read for one that is not there."""
         files = _segments(stanza, self._names(stanza, "--recurse"))
         places = [
             files[segment]
@@ -323,14 +323,14 @@ class Tool:
             threads.shutdown(cancel_futures=True)
 
     def _sound(self, stanza: Stanza, timeline: int) -> Stanza:
-        """Without the backups that end on a lost branch; timeline: of the newest history in the archive, or 0."""
+        """Leave out the backups that end on a lost branch. timeline: that of the newest history file, or 0."""
         if not timeline:
             return stanza
         history = self._run("repo-get", f"{_archive(stanza)}/{history_name(timeline)}")
         return sound(stanza, ancestors(history), timeline)
 
     def _names(self, stanza: Stanza, *options: str) -> dict[str, dict[str, float]]:
-        """What its archive holds, by paths within it."""
+        """List the stanza's archive, by paths within it."""
         listed: dict[str, dict[str, float]] = json.loads(
             self._run("--output=json", *options, "repo-ls", _archive(stanza))
         )
@@ -339,7 +339,7 @@ class Tool:
     def _some_commit(
         self, files: Mapping[Segment, Stored], span: Span, after: datetime | None
     ) -> datetime | None:
-        """When a transaction ended that was later than that; else, as far as can be found, when the last one did."""
+        """Return the end of some transaction later than `after`; else that of the last one that can be found."""
         if after is not None:
             later = [segment for segment in span.wal if files[segment].at >= after.timestamp()]
             for at in self._commits(files, later[:NEXT]):
@@ -348,12 +348,12 @@ class Tool:
         return next(self._commits(files, [span.wal[-back] for back in looks(len(span.wal))]), None)
 
     def _commits(self, files: Mapping[Segment, Stored], of: Sequence[Segment]) -> Iterator[datetime]:
-        """When the last transaction of each segment ended, without those that tell of none."""
+        """Yield when the last transaction of each segment ended, skipping segments without one."""
         found = (committed(self._dump(files[segment].path, "Transaction")) for segment in of)
         return (at for at in found if at)
 
     def _dump(self, path: str, kind: str) -> str:
-        """What pg_waldump says of the records of one kind in a segment."""
+        """Return pg_waldump's output for the records of one kind in a segment."""
         with TemporaryDirectory() as place:
             file = Path(place) / _file(path)
             # Decrypted by pgBackRest, which leaves it compressed. pg_waldump ends with an error where the WAL does.
@@ -377,7 +377,7 @@ def _archive(stanza: Stanza) -> str:
 
 
 def _segments(stanza: Stanza, listed: Mapping[str, Mapping[str, float]]) -> dict[Segment, Stored]:
-    """Where its segments are in the store, by what its archive holds."""
+    """Return where the stanza's segments are in the store, from the listing of its archive."""
     found = ((segment_named(_file(path)), path, about) for path, about in listed.items())
     return {
         segment: Stored(f"{_archive(stanza)}/{path}", float(about.get("time", 0)))
@@ -387,5 +387,5 @@ def _segments(stanza: Stanza, listed: Mapping[str, Mapping[str, float]]) -> dict
 
 
 def _file(path: str) -> str:
-    """The name under which PostgreSQL knows what is stored there; its checksum follows."""
+    """Return PostgreSQL's name for a stored file, without the checksum that follows it."""
     return path.rpartition("/")[2].partition("-")[0]

@@ -1,4 +1,4 @@
-"""Up to when somebody wants a restore: a time as people type it, a named restore point, or all there is."""
+"""Parse a recovery target: a time as people type it, a named restore point, or `latest`."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ __all__ = ["EXAMPLE", "RecoveryPoint", "parse_point", "shown"]
 
 EXAMPLE = "2026-12-20 14:02:59 UTC"
 DATE = re.compile(r"\d{4}-\d\d-\d\d(?!\d)")
-"""Whatever begins so is a time, or nothing."""
+"""A text that begins like this is a time or an error, never a restore point."""
 ZONE = re.compile(
     r"(?P<before>.*\d:\d\d.*?) ?(?P<zone>\b(?:UTC|GMT)|(?<=\d)Z|[+-]\d\d(?::?\d\d)?)(?P<after>(?: \d{4})?)",
     re.I,
@@ -29,16 +29,16 @@ BESIDE = {
     *("t", "z", "utc", "gmt", "am", "pm", "at", "a", "an", "the", "last", "st", "nd", "rd", "th", "s", "sec"),
     *("second", "m", "min", "minute", "h", "hour", "d", "day", "week"),
 }
-"""What people write beside these, in the singular."""
+"""The other words that people write in times, in the singular."""
 MOST_BYTES = 63
-"""Of a restore point's name (MAXFNAMELEN, xlog_internal.h)."""
+"""The longest name of a restore point (MAXFNAMELEN, xlog_internal.h)."""
 
 
 @dataclass(frozen=True)
 class RecoveryPoint:
-    """Up to where a restore goes: all there is, a time, or a named restore point.
+    """A recovery target: the end of the archive, a time, or a named restore point.
 
-    note: for who has typed it, how it was understood where it left something open.
+    note: tells the user how the text was understood where it left something open.
     """
 
     at: datetime | None = None
@@ -46,12 +46,12 @@ class RecoveryPoint:
     note: str = field(default="", compare=False)
 
     def __str__(self) -> str:
-        """As agents of every release read it."""
+        """Return the form that agents of every release can read."""
         return self.at.isoformat() if self.at else self.name or "latest"
 
     @property
     def spoken(self) -> str:
-        """For people, with all its digits."""
+        """The target for people, with all its digits."""
         if self.at is None:
             return str(self)
         fraction = f".{self.at.microsecond:06}".rstrip("0") if self.at.microsecond else ""
@@ -59,12 +59,12 @@ class RecoveryPoint:
 
 
 def shown(at: datetime) -> str:
-    """For people: in UTC, to the second."""
+    """Format a time for people: in UTC, to the second."""
     return f"{at.astimezone(UTC):%Y-%m-%d %H:%M:%S} UTC"
 
 
 def parse_point(text: str, now: datetime | None = None) -> RecoveryPoint:
-    """Read it. Raises ValueError with a sentence for what is like a time and cannot be understood.
+    """Parse a recovery target. Raises ValueError with a sentence for what looks like a time and is none.
 
     Without a zone it is UTC, in which all of the platform tells times; without a day the last one that had this time.
     """
@@ -98,7 +98,10 @@ def _offset(zone: str) -> timezone:
 
 
 def _time(plain: str, zone: timezone, now: datetime) -> datetime | None:
-    """In UTC; plain: without its zone. Raises ValueError and OverflowError for a time that there is not."""
+    """Parse a time into UTC; plain: its text without the zone.
+
+    Raises ValueError and OverflowError for an impossible one.
+    """
     if DATE.match(plain):
         at = datetime.fromisoformat(plain)
         # A day alone is many moments, and so is a time of two zones.
@@ -119,7 +122,7 @@ def _time(plain: str, zone: timezone, now: datetime) -> datetime | None:
 
 
 def _is_like_a_time(text: str) -> bool:
-    """Whether it is written with nothing but what times are written with: no name of a restore point, by mistake."""
+    """Return whether a text has only the words of times, so that it is not mistaken for a restore point's name."""
     if DATE.match(text):
         return True
     # CET and the like are the zones that more than one part of the world has.

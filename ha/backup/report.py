@@ -1,4 +1,4 @@
-"""How backups stand, for `ha status` and for Prometheus, from what the primary tells of them."""
+"""Report the state of the backups to `ha status` and Prometheus, from what the primary tells."""
 
 from __future__ import annotations
 
@@ -16,16 +16,17 @@ __all__ = ["age", "backup_status", "families", "line", "warnings"]
 BackupStatus = Mapping[str, Any]
 HOUR_S, DAY_S = 3600, 86400
 BACKLOG = 16
-"""Files: 256 MB of WAL. A store that is as quick as the database has none, or one."""
+"""The operator is warned when so many segments wait: 256 MB of WAL. A store as quick as the database leaves at most
+one."""
 
 
 def backup_status(nodes: Iterable[Mapping[str, Any]]) -> BackupStatus | None:
-    """Of all members the primary knows; None without backups, or without a primary."""
+    """Return the primary's state of the backups; None without backups, or without a primary."""
     return next((node["backup"] for node in nodes if node.get("backup")), None)
 
 
 def age(seconds: float) -> str:
-    """For people: in the largest unit of which there are two."""
+    """Format an age in the largest unit of which it has at least two."""
     for unit, length in (("d", DAY_S), ("h", HOUR_S), ("min", 60)):
         if seconds >= 2 * length:
             return f"{seconds / length:.0f} {unit}"
@@ -33,7 +34,7 @@ def age(seconds: float) -> str:
 
 
 def line(nodes: Iterable[Mapping[str, Any]], now: float) -> str | None:
-    """One line below the table."""
+    """Return the line about backups below the table of `ha status`."""
     status = backup_status(nodes)
     if status is None:
         return None
@@ -48,7 +49,7 @@ def line(nodes: Iterable[Mapping[str, Any]], now: float) -> str | None:
 
 
 def warnings(nodes: Iterable[Mapping[str, Any]], settings: Backup, now: float) -> list[str]:
-    """What a person should see to, one sentence each."""
+    """Return the warnings about backups, one sentence each."""
     status = backup_status(nodes)
     if status is None:
         return []
@@ -80,7 +81,7 @@ def warnings(nodes: Iterable[Mapping[str, Any]], settings: Backup, now: float) -
 
 
 def families(status: BackupStatus | None, now: float) -> Iterator[Metric]:
-    """Of the primary; others have none, so that an alert must also ask whether there is any."""
+    """Yield the primary's metrics. Other members have none, so an alert must also check that there are any."""
     if status is None:
         return
     yield _one("archive_backlog", "Segments of WAL that wait for the archive.", status["backlog"])

@@ -1,7 +1,7 @@
-"""A new cluster begins as another one was at some moment (the setting `restore`), instead of with initdb.
+"""Create a cluster's first data from a backup (the setting `restore`) instead of with initdb.
 
-All of it happens beside the place for the data, which is taken in the last step: interrupted anywhere, it begins again.
-What cannot be reached is refused before anything is copied.
+All of it happens beside PGDATA, which is replaced in the last step: interrupted anywhere, it begins again. A target
+that cannot be reached is refused before anything is copied.
 """
 
 from __future__ import annotations
@@ -52,7 +52,7 @@ log = logging.getLogger("ha.restore")
 LOOK_S = 0.5
 SAY_EVERY_S = 30.0
 STOP_S = 600.0
-"""For the checkpoint at the end."""
+"""The timeout of the stop after the replay, which writes a checkpoint."""
 TOO_EARLY = "recovery ended before configured recovery target was reached"
 USELESS = (
     "WAL ends before end of online backup",
@@ -74,7 +74,7 @@ DELETE FROM repmgr.nodes;
 INSERT INTO kube_flask.lineages (lineage, origin) VALUES (%s, %s);
 SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots
 """
-"""The epochs and members are those of the cluster that the data comes from."""
+"""Makes the data this cluster's own: the epochs and members in it are those of the cluster it comes from."""
 KNOWN = "SELECT lineage FROM kube_flask.lineages"
 
 
@@ -84,14 +84,17 @@ Connect = Callable[[str], psycopg2.extensions.connection]
 
 @dataclass(frozen=True)
 class RecoveryTarget:
-    """Whose life is restored, and as it was when."""
+    """The lineage to restore, and the moment to restore it to."""
 
     lineage: str
     at: str
 
 
 def keep_target(volume: Volume, target: RecoveryTarget) -> None:
-    """What an operator asks for outlives a restart of the agent, and outranks the settings. Raises OSError."""
+    """Store an operator's target, so that it outlives a restart of the agent and outranks the settings.
+
+    Raises OSError.
+    """
     (volume.root / TARGET).write_text(json.dumps(asdict(target)))
 
 
@@ -100,9 +103,10 @@ class Unreachable(RuntimeError):
 
 
 def recovery_options(fetch: str, wanted: RecoveryPoint, timeline: str) -> dict[str, str]:
-    """PostgreSQL's settings for the replay.
+    """Return PostgreSQL's settings for the replay.
 
-    With any code up to 125 it would take the archive for ended: a store that does not answer must not look so.
+    PostgreSQL takes any exit code of restore_command up to 125 for the end of the archive: a store that does not answer
+    must not look like that.
     """
     target = {}
     if wanted.at is not None:
@@ -118,12 +122,12 @@ def recovery_options(fetch: str, wanted: RecoveryPoint, timeline: str) -> dict[s
 
 
 def widest(one: Mapping[str, int], other: Mapping[str, int]) -> dict[str, int]:
-    """The larger number of each setting."""
+    """Return the larger number of each setting."""
     return {name: max(one.get(name, 0), value) for name, value in other.items()}
 
 
 def is_for_an_older_one(output: str, wanted: RecoveryPoint) -> bool:
-    """Whether a replay that failed with these words may succeed from the backup before."""
+    """Return whether a replay that failed with these words may succeed from the backup before."""
     return any(words in output for words in USELESS) or (bool(wanted.name) and TOO_EARLY in output)
 
 
@@ -201,7 +205,7 @@ class Restoring:
         )
 
     def _replay(self, stanza: Stanza, wanted: RecoveryPoint, timeline: str) -> None:
-        """Run PostgreSQL on the copy, alone, until it has got there; then make the data this cluster's own."""
+        """Run PostgreSQL alone on the copy until it reaches the target; then make the data this cluster's own."""
         data = self._volume.incoming
         # As the source left them; what the platform wants of them is on the command line.
         for name in ("standby.signal", "recovery.signal", "postmaster.pid"):
@@ -221,7 +225,7 @@ class Restoring:
             room = wider
 
     def _finish(self, stanza: Stanza, wanted: RecoveryPoint, timeline: str) -> None:
-        """Once, with the room that there is now."""
+        """Attempt the replay once, with the limits that are configured now."""
         data = self._volume.incoming
         fetch = self.tool.fetch(stanza.lineage, data)
         with self._server(recovery_options(fetch, wanted, timeline)) as (folder, connect):
@@ -244,7 +248,7 @@ class Restoring:
             )
 
     def _ends_early(self, stanza: Stanza, connect: Connect) -> bool:
-        """Whether the replay has ended before the last segment: PostgreSQL takes a missing one for the end."""
+        """Return whether the replay has ended before the last segment: PostgreSQL takes a missing one for the end."""
         with closing(connect(HOME)) as session, session.cursor() as cursor:
             cursor.execute("SELECT substr(pg_walfile_name(pg_current_wal_lsn()), 1, 8)")
             [(timeline,)] = cursor.fetchall()
@@ -254,7 +258,7 @@ class Restoring:
 
     @contextmanager
     def _server(self, target: dict[str, str]) -> Iterator[tuple[Path, Connect]]:
-        """PostgreSQL on the copy, which nobody else finds, from the end of its recovery to a clean stop."""
+        """Run a private PostgreSQL on the copy, yield when its recovery has ended, and stop it cleanly."""
         with TemporaryDirectory(prefix="restore-") as folder:
             yield from self._alone(Path(folder), target)
 
@@ -313,7 +317,7 @@ class Restoring:
 
 
 def _is_ready(data: Path) -> bool:
-    """Whether the postmaster says so in its own file (miscadmin.h, LOCK_FILE_LINE_PM_STATUS)."""
+    """Return whether postmaster.pid says `ready` (miscadmin.h, LOCK_FILE_LINE_PM_STATUS)."""
     try:
         return (data / "postmaster.pid").read_text().splitlines()[STATUS_LINE].strip() == "ready"
     except (FileNotFoundError, IndexError):
@@ -321,6 +325,6 @@ def _is_ready(data: Path) -> bool:
 
 
 def _important(text: str) -> str:
-    """What PostgreSQL gives as the reason, before what it says of its end."""
+    """Return the lines of PostgreSQL's log that give the cause, rather than those about its shutdown."""
     fatal = [line for line in text.splitlines() if re.search(r"\b(FATAL|PANIC|ERROR):", line)]
     return "\n".join((fatal or text.splitlines())[-LAST_LINES:])

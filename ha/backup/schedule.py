@@ -1,4 +1,4 @@
-"""Which backup is due."""
+"""Decide which backup is due."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ HOUR_S, DAY_S = 3600, 86400
 
 
 def due(settings: Backup, stanza: Stanza, now: float, *, broken: bool = False) -> str | None:
-    """The type of the backup to be made now, in pgBackRest's words; None when it is too early.
+    """Return the type of the backup to be made now, in pgBackRest's words; None when it is too early.
 
     broken: the WAL since the last backup has a hole, so that nothing later can be restored before the next one.
     """

@@ -1,4 +1,4 @@
-"""PID 1 of the pod that keeps backups on a volume."""
+"""Run as PID 1 of the pod that keeps backups on a volume."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""AWS Signature Version 4, as a server checks it: who asks, and that nothing of the request was changed.
+"""Check AWS Signature Version 4 as a server does: who sent a request, and that nothing of it was changed.
 
 https://docs.aws.amazon.com/IAM/latest/UserGuide/reference_sigv-create-signed-request.html
 """
@@ -25,7 +25,7 @@ SKEW_S = 900
 
 @dataclass(frozen=True)
 class Keys:
-    """Who may ask."""
+    """The access key and its secret."""
 
     name: str
     secret: str
@@ -34,7 +34,7 @@ class Keys:
 def is_signed(
     keys: Keys, method: str, target: str, headers: Mapping[str, str], now: datetime | None = None
 ) -> bool:
-    """Whether the request was signed with these keys within SKEW_S. headers: by their names in lower case."""
+    """Return whether the request was signed with these keys within SKEW_S. headers: by their names in lower case."""
     match = AUTHORIZATION.fullmatch(headers.get("authorization", ""))
     if match is None or not hmac.compare_digest(match[1].encode(), keys.name.encode()):
         return False
@@ -51,7 +51,7 @@ def is_signed(
 
 
 def signature(keys: Keys, method: str, target: str, signed: Mapping[str, str], scope: str) -> str:
-    """The signature of a request with these headers; target: the path and the query as they are sent."""
+    """Return the signature of a request with these headers; target: the path and the query as they are sent."""
     path, _, query = target.partition("?")
     parts = sorted(part if "=" in part else f"{part}=" for part in query.split("&") if part)
     names = sorted(signed)

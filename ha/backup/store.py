@@ -42,11 +42,11 @@ __all__ = ["Folder", "Server"]
 log = logging.getLogger("ha.store")
 BLOCK = 1 << 20
 MOST_XML = 16 << 20
-"""The parts of an upload, or a thousand names to delete."""
+"""The largest XML body: enough for the parts of an upload, or a thousand names to delete."""
 IDLE_S = 120
 """pgBackRest keeps its connections while it reads the database."""
 PARTS = ".parts"
-"""Beside the buckets: what is being uploaded. No bucket's name begins with a dot."""
+"""The folder beside the buckets for uploads in progress. No bucket's name begins with a dot."""
 LENGTH = re.compile(r"[0-9]{1,18}")
 UPLOAD = re.compile(r"[0-9a-f]{32}")
 RANGE = re.compile(r"bytes=(\d+)-(\d*)")
@@ -80,7 +80,7 @@ class Folder:
         self._parts.mkdir(parents=True)
 
     def path(self, bucket: str, key: str) -> Path:
-        """Where an object is. Raises S3Error for a name that would be elsewhere."""
+        """Return an object's file. Raises S3Error for a name that would lead outside its bucket."""
         parts = [bucket, *key.split("/")]
         if bucket.startswith(".") or any(part in ("", ".", "..") or "\0" in part for part in parts):
             raise S3Error(400, "InvalidArgument")
@@ -88,7 +88,7 @@ class Folder:
 
     @contextlib.contextmanager
     def draft(self) -> Iterator[IO[bytes]]:
-        """A file that is nowhere yet; removed unless it was moved away."""
+        """Yield a temporary file, and remove it unless it was moved away."""
         with tempfile.NamedTemporaryFile(dir=self._parts, delete=False) as file:
             try:
                 yield file
@@ -96,7 +96,7 @@ class Folder:
                 Path(file.name).unlink(missing_ok=True)
 
     def keep(self, file: IO[bytes], path: Path) -> None:
-        """Return only when the draft is on disk under this name."""
+        """Move a draft to `path`, and return only when it is on disk there."""
         file.flush()
         os.fsync(file.fileno())
         made = [folder for folder in path.parents if not folder.exists()]
@@ -114,7 +114,7 @@ class Folder:
                 return
 
     def entries(self, bucket: str, prefix: str, *, deep: bool) -> list[Entry]:
-        """What begins with `prefix`, by key; where not `deep`, what is in a folder below it is one entry."""
+        """List the objects that begin with `prefix`, by key; unless `deep`, a folder below it is one entry."""
         above, _, begin = prefix.rpartition("/")
         folder = self.path(bucket, above) if above else self.path(bucket, "x").parent
         return sorted(
@@ -139,13 +139,13 @@ class Folder:
                     yield Entry(key, each.stat().st_size, each.stat().st_mtime)
 
     def begin(self) -> str:
-        """An upload in parts; returns its name."""
+        """Begin a multipart upload, and return its id."""
         name = uuid.uuid4().hex
         (self._parts / name).mkdir()
         return name
 
     def part(self, upload: str, number: str) -> Path:
-        """Where one part of an upload is. Raises S3Error when there is no such upload."""
+        """Return the file of one part of an upload. Raises S3Error when there is no such upload."""
         if not UPLOAD.fullmatch(upload) or not number.isdecimal() or not (self._parts / upload).is_dir():
             raise S3Error(404, "NoSuchUpload")
         return self._parts / upload / f"{int(number):06}"
@@ -181,7 +181,7 @@ class Handler(BaseHTTPRequestHandler):
     keys: Keys
 
     def setup(self) -> None:
-        """In the connection's own thread: whoever never ends his handshake holds up nobody else."""
+        """Do the TLS handshake in the connection's own thread, so that a stalled client holds up no other."""
         if isinstance(self.request, ssl.SSLSocket):
             self.request.settimeout(IDLE_S)
             self.request.do_handshake()
@@ -244,7 +244,7 @@ class Handler(BaseHTTPRequestHandler):
                 raise S3Error(405, "MethodNotAllowed")
 
     def _list(self, bucket: str, query: dict[str, str]) -> None:
-        """All at once: S3 would end after a thousand, and say how to go on."""
+        """List all objects in one answer; S3 would stop after a thousand, and say how to go on."""
         entries = self.folder.entries(bucket, query.get("prefix", ""), deep="delimiter" not in query)
         lines = [
             f"<CommonPrefixes>{_xml_text('Prefix', each.key)}</CommonPrefixes>"
@@ -292,7 +292,7 @@ class Handler(BaseHTTPRequestHandler):
         self._say(200, tag=f'"{digest.hexdigest()}"')
 
     def _read(self, most: int) -> bytes:
-        """What is left of the body, at most so much of it. Raises ConnectionError when it ends too soon."""
+        """Read at most so many bytes of the rest of the body. Raises ConnectionError when it ends too soon."""
         block = self.rfile.read(min(most, self._left))
         if self._left and not block:
             raise ConnectionResetError("the request ended within its body")
@@ -300,7 +300,7 @@ class Handler(BaseHTTPRequestHandler):
         return block
 
     def _texts(self, tag: str) -> list[str]:
-        """The texts of these elements of the body, in their order."""
+        """Return the texts of these elements of the body, in their order."""
         if self._left > MOST_XML:
             raise S3Error(400, "EntityTooLarge")
         body = b"".join(iter(lambda: self._read(BLOCK), b""))
@@ -329,7 +329,7 @@ class Handler(BaseHTTPRequestHandler):
             self.wfile.write(body)
 
     def log_message(self, format: str, *args: Any) -> None:
-        """A line for each segment of WAL would say nothing."""
+        """Log nothing: a line for each WAL segment would be noise."""
 
 
 def _copy(source: IO[bytes], target: BufferedIOBase, count: int) -> None:
@@ -368,12 +368,12 @@ class Server(ThreadingHTTPServer):
         self.socket = context.wrap_socket(self.socket, server_side=True, do_handshake_on_connect=False)
 
     def server_bind(self) -> None:
-        """IPv4 by the same socket."""
+        """Bind the socket, for IPv4 too where it is IPv6."""
         if self.address_family == socket.AF_INET6:
             self.socket.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)
         super().server_bind()
 
     def handle_error(self, request: Any, client_address: Any) -> None:
-        """A client that has gone is no error of ours; anything else is."""
+        """Report any error but that of a client that has gone."""
         if not isinstance(sys.exception(), ConnectionError | TimeoutError | ssl.SSLError):
             super().handle_error(request, client_address)

@@ -1,1 +1,1 @@
-"""What people type: one file for each command, which asks the agents."""
+"""Implement the commands that people type, one file for each; they ask the agents."""

@@ -1,4 +1,4 @@
-"""What people type about backups: `ha backup` and `ha backups`."""
+"""Implement `ha backup` and `ha backups`."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ __all__ = ["backup", "backups", "forget", "reach", "reader"]
 
 LIMIT_S = 5.0
 PATIENCE_S = 5.0
-"""For the archive, before what there is is shown."""
+"""How long to wait for a stalled archive before the backups are listed."""
 MB = 1 << 20
 
 
@@ -70,7 +70,7 @@ def backups(settings: Settings) -> int:
 
 
 def reader(settings: Settings) -> Tool:
-    """pgBackRest, to look into the archive from any member. Raises SettingsError."""
+    """Return pgBackRest, configured to read the archive from any member. Raises SettingsError."""
     if not settings.backup.on:
         raise SettingsError("there are no backups: the settings say `backup: {kind: none}`")
     tool = Tool(settings)
@@ -79,7 +79,7 @@ def reader(settings: Settings) -> Tool:
 
 
 def reach(settings: Settings) -> str | None:
-    """Up to when the newest life can be restored, in a sentence; None when that cannot be said."""
+    """Return a sentence on up to when the newest lineage can be restored, or None when that is not known."""
     try:
         tool = reader(settings)
         stanza = max(
@@ -110,7 +110,7 @@ def _table(stanza: Stanza, of: list[Span]) -> Table:
 
 
 def forget(settings: Settings, lineage: str, ask: Callable[[str], str] = input) -> int:
-    """Remove all that is kept of one life, after its name was typed; never of the present one."""
+    """Remove the stanza of a former lineage after its name was typed; refuse the present one."""
     settings.secrets.require("read_token")
     status = backup_status(collect(settings).nodes)
     if status is None or status["lineage"] in ("", lineage):

@@ -1,4 +1,4 @@
-"""A person confirms what cannot be undone."""
+"""Have a person confirm what cannot be undone."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ __all__ = ["disagrees"]
 
 
 def disagrees(name: str, ask: Callable[[str], str], or_else: str = "") -> str | None:
-    """Have somebody type a name before what cannot be undone; why nothing is done, None when it was typed.
+    """Ask for a name to be typed; return None when it was, else why nothing is done.
 
     or_else: how to do it without a person.
     """

@@ -35,7 +35,7 @@ HEARTBEAT = "SELECT extract(epoch FROM at) FROM kube_flask.heartbeat"
 
 
 class Proof:
-    """What was seen in the restored databases."""
+    """Checks the restored databases, and notes how far they are behind."""
 
     def __init__(self, settings: Settings) -> None:
         self._settings = settings
@@ -59,7 +59,7 @@ class Proof:
 
 
 def main(settings: Settings) -> int:
-    """0 when all was there. Raises SettingsError without the tokens or the passphrase."""
+    """Restore, check and report; return 0 when all was there. Raises SettingsError without tokens or passphrase."""
     settings.secrets.require("read_token", "peer_token")
     nodes = [dict(node) for node in collect(settings).nodes]
     primary = primary_among(nodes)

@@ -85,13 +85,13 @@ def _agree(settings: Settings, at: str, lineage: str, ask: Callable[[str], str])
 
 
 def _concerned(settings: Settings) -> list[dict[str, Any]]:
-    """Every member, and the readers that answer: another one is cloned when it returns."""
+    """Return the status of every member, and of the readers that answer; a silent reader is cloned when it returns."""
     nodes = collect(settings).nodes
     return [dict(one) for one in nodes if "error" not in one or not settings.member(one["name"]).is_reader]
 
 
 def _find(tool: Tool, lineage: str, wanted: RecoveryPoint, archive_all: Callable[[], str]) -> list[Backup]:
-    """The backups to begin with. archive_all: what the primary has written of this life; returns why not.
+    """Return the backups to start from. archive_all: archives the primary's latest WAL, and returns why it cannot.
 
     Raises as `_agree`.
     """
@@ -121,7 +121,7 @@ def _look(tool: Tool, lineage: str, wanted: RecoveryPoint) -> list[Backup] | str
 
 
 def _announced(cluster: str, lineage: str, wanted: RecoveryPoint) -> str:
-    """What a person must know before."""
+    """Return the warning that a person must read before the restore."""
     # Where the note has just told the time.
     when = "then" if wanted.spoken in wanted.note else f"at {wanted.spoken}"
     note = f"{wanted.note}\n" if wanted.note else ""
@@ -133,7 +133,7 @@ def _announced(cluster: str, lineage: str, wanted: RecoveryPoint) -> str:
 
 
 def too_small(backup: Backup, nodes: Sequence[Mapping[str, Any]]) -> str | None:
-    """Why a member has no room for the restored data beside its own; None when all have."""
+    """Return why a member has no room for the restored data beside its own; None when all have."""
     short = [
         f"{node['name']} has {node['free_bytes'] // MB} MB"
         for node in nodes
@@ -186,7 +186,7 @@ def _why_unfinished(nodes: list[dict[str, Any]]) -> str | None:
 
 
 def _order(settings: Settings, members: Sequence[Member], order: dict[str, str]) -> list[str]:
-    """Tell all at the same time; returns what those said that did not do it."""
+    """Send an order to all members at once, and return the errors of those that did not carry it out."""
 
     def tell(member: Member) -> str:
         try:

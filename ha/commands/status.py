@@ -46,7 +46,7 @@ ENLARGE = "enlarge its volume (kubectl edit pvc data-{name}) or delete data"
 
 @dataclass(frozen=True)
 class Report:
-    """What everybody answered, and one sentence for each thing that is wrong (none: healthy).
+    """All agents' answers, and one sentence for each thing that is wrong (none: healthy).
 
     Warnings are about what will be.
     """
@@ -64,17 +64,17 @@ class Report:
 
     @property
     def healthy(self) -> bool:
-        """N nodes on one timeline, and the pools agree."""
+        """Whether N nodes are on one timeline, and the pools agree."""
         return not self.why
 
     def to_json(self) -> dict[str, Any]:
-        """For `--json`."""
+        """Return the document of `--json`."""
         document = {"nodes": self.nodes, "pools": self.pools, "healthy": self.healthy, "why": self.why}
         return {**document, "warnings": self.warnings}
 
 
 def judge(nodes: Sequence[Account], pools: Sequence[Account]) -> list[str]:
-    """Why this is not a healthy cluster, one sentence each."""
+    """Return why this is not a healthy cluster, one sentence each."""
     primaries = [node for node in nodes if node.get("role") == "primary"]
     names = [str(node["name"]) for node in primaries]
     why = []
@@ -97,7 +97,7 @@ def judge(nodes: Sequence[Account], pools: Sequence[Account]) -> list[str]:
 
 
 def _served(nodes: Sequence[Account]) -> list[Account]:
-    """Those that pools use: not the instances that are still to become members."""
+    """Return the nodes that pools use, without the instances that are still to become members."""
     members = max((node.get("started_with", 0) for node in nodes if node.get("role") == "primary"), default=0)
     return [node for node in nodes if not 0 < members <= Member(node["name"]).ordinal < MOST_MEMBERS]
 
@@ -122,7 +122,7 @@ def _node(node: Account, primaries: Sequence[str]) -> list[str]:
 
 
 def is_closed(node: Account) -> bool:
-    """Whether a standby streams and lets nobody in, which is why pools leave it out."""
+    """Return whether a standby streams and lets nobody in, which is why pools leave it out."""
     return bool(node.get("streaming")) and CLOSED in str(node.get("note"))
 
 
@@ -157,19 +157,19 @@ def _short(host: str) -> str:
 
 
 def _room(account: Mapping[str, Any]) -> Room | None:
-    """None of an agent that does not tell: one of an earlier release, or one that could not be asked."""
+    """Return a node's disk space, or None where its agent is of an earlier release or could not be asked."""
     free, size = account.get("free_bytes"), account.get("size_bytes")
     return Room(free, size) if isinstance(free, int) and isinstance(size, int) and size > 0 else None
 
 
 def _free(account: Mapping[str, Any]) -> str:
-    """For the table."""
+    """Format a node's free space for the table."""
     room = _room(account)
     return "" if room is None else f"{_size(room.free)} of {_size(room.size)}"
 
 
 def room_warnings(nodes: Sequence[Mapping[str, Any]]) -> list[str]:
-    """One sentence for each member whose volume fills up; `all_full` tells of more."""
+    """Return a warning for each member whose volume fills up, unless `all_full` has one for all."""
     if all_full(nodes):
         return []
     rooms = {str(node["name"]): _room(node) for node in nodes}
@@ -181,7 +181,7 @@ def room_warnings(nodes: Sequence[Mapping[str, Any]]) -> list[str]:
 
 
 def all_full(nodes: Sequence[Mapping[str, Any]]) -> list[str]:
-    """What to do when no member is left that could take writes."""
+    """Return what to do when no member is left that could take writes."""
     rooms = [_room(node) for node in nodes]
     if not rooms or not all(room is not None and room.is_full for room in rooms):
         return []
@@ -236,7 +236,7 @@ def _ask(settings: Settings, name: str, host: str) -> Account:
 
 
 def _reason(error: Exception) -> str:
-    """A few words: requests' own texts are three lines of nested exceptions."""
+    """Return the cause in a few words: requests' own texts are three lines of nested exceptions."""
     if isinstance(error, requests.HTTPError):
         return f"HTTP {error.response.status_code}"
     if isinstance(error, requests.Timeout):
@@ -317,6 +317,6 @@ def status(settings: Settings, as_json: bool = False) -> int:
 
 
 def primary_among(nodes: list[dict[str, object]]) -> str | None:
-    """The name of the node that leads the highest epoch; None when nobody does."""
+    """Return the name of the node that leads the highest epoch; None when nobody does."""
     led = [(epoch, str(node["name"])) for node in nodes if isinstance(epoch := node.get("leads"), int)]
     return max(led)[1] if led else None

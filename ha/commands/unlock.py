@@ -26,7 +26,7 @@ __all__ = ["read_records", "render_records", "unlock"]
 
 
 def read_records(accounts: Mapping[str, Account]) -> dict[str, NodeStatus | None]:
-    """The members' accounts by name; what cannot be understood is silence."""
+    """Parse the members' statuses by name; one that cannot be parsed counts as silence."""
     statuses: dict[str, NodeStatus | None] = {}
     for name, account in accounts.items():
         try:
@@ -56,7 +56,7 @@ def render_records(
 
 
 def risk(settings: Settings, by: Unlock) -> list[str]:
-    """What a person must know before, one sentence each."""
+    """Return the warnings that a person must read first, one sentence each."""
     names = {ordinal: settings.member_at(ordinal).name for ordinal in (*by.voters, *by.absent)}
     absent = " and ".join(names[ordinal] for ordinal in by.absent)
     return [
@@ -72,7 +72,7 @@ def risk(settings: Settings, by: Unlock) -> list[str]:
 def unlock(
     settings: Settings, *, yes: bool, ask: Callable[[str], str] = input, without: Sequence[str] = ()
 ) -> int:
-    """Show, warn, ask, and do it: 0 when this node leads. Raises SettingsError without the tokens."""
+    """Show the records, warn, ask, and promote; return 0 when this node leads. Raises SettingsError without tokens."""
     settings.secrets.require("read_token", "peer_token")
     accounts = {str(node["name"]): node for node in collect(settings).nodes}
     statuses = read_records(accounts)

@@ -1,1 +1,1 @@
-"""What the settings say of databases, roles and passwords, and the platform's own among them."""
+"""Keep databases, roles and passwords as the settings declare them, the platform's own included."""

@@ -1,4 +1,4 @@
-"""The primary brings databases, roles and their passwords to what the settings say, and tells what it could not do."""
+"""Bring the primary's databases, roles and passwords to what the settings say, and report what could not be done."""
 
 from __future__ import annotations
 
@@ -39,9 +39,10 @@ __all__ = ["Databases"]
 log = logging.getLogger("ha.databases")
 VISIT_EVERY_S = 5.0
 ROUNDS = 5
-"""Roles, then what needs them, then what needs that; and one more to see that nothing is left."""
+"""The rounds of one visit: roles, then what needs them, then what needs that; and one more to see that nothing is
+left."""
 RESTORED_S = 60.0
-"""`pg_restore --clean --create` drops a database and creates it a moment later."""
+"""How long a dropped role or database is left alone: `pg_restore --clean --create` creates it again a moment later."""
 AGAIN_S, RARELY_S = 5.0, 300.0
 LIMITS = "SET statement_timeout = '60s'; SET lock_timeout = '5s'"
 """Some extensions are large, and nobody who waits for a lock may hold up those behind."""
@@ -75,7 +76,7 @@ Session = psycopg2.extensions.connection
 
 @dataclass(frozen=True)
 class Failure:
-    """Of one item: why, how often in a row, and when it is tried again."""
+    """The failure of one item: why, how often in a row, and when it is tried again."""
 
     why: str
     times: int
@@ -83,9 +84,10 @@ class Failure:
 
 
 class Databases:
-    """Asking the API server may take long, and holds the statements of `follow` up in no way.
+    """Applies the declared databases and roles on the primary; no promotion waits for it.
 
-    No promotion waits for any of it. connect: opens a session of a superuser here, in the database of that name.
+    `ask` may wait long for the API server, and never holds up the statements of `follow`. connect: opens a local
+    superuser session in the database of that name.
     """
 
     def __init__(
@@ -119,12 +121,12 @@ class Databases:
         return (*filter(None, [self.own_trouble]), *self._secrets.problems.lines, *self._problems.lines)
 
     def take_back(self, roles: Collection[str]) -> None:
-        """A dump of another server has brought these: what settings and Secrets say of them is to hold again, now."""
+        """Apply the settings and Secrets to these roles again at once: a dump of another server has changed them."""
         self._dumped |= set(roles)
         self._due_at = 0.0
 
     def ask(self) -> None:
-        """Ask the API server what the settings say, which has what was applied a moment ago."""
+        """Read the settings from the API server, which has them right after an apply; on a primary the Secrets, too."""
         declared = self._source.look()
         leads = self._leads
         if leads != self._asked_in:
@@ -185,7 +187,7 @@ class Databases:
         return {item for item, since in self._lost.items() if now - since < RESTORED_S}
 
     def _is_done(self, session: Session, step: Change, seen: Catalog) -> bool:
-        """Do it, unless it has just failed or clients need time; True when it is done."""
+        """Apply a change, unless it has just failed or clients need time; return whether it is done."""
         failed = self._failed.get(step.item)
         if (failed and time.monotonic() < failed.again_at) or self._is_spared(session, step, seen):
             return False
@@ -200,7 +202,7 @@ class Databases:
         return True
 
     def _is_spared(self, session: Session, step: Change, seen: Catalog) -> bool:
-        """Clients that are logged in have a minute to learn a new password, as in ha/databases/passwords.py."""
+        """Return whether a new password must wait: logged-in clients have a minute to learn it, as in passwords.py."""
         name, password = step.item.name, step.password
         if not password or seen.roles[name].verifier is None:
             return False
@@ -245,7 +247,7 @@ class Databases:
 
 
 def look(session: Session) -> Catalog:
-    """One question; the table is made where it is missing. Raises psycopg2.Error."""
+    """Read the catalogue in one query, creating kube_flask.applied where it is missing. Raises psycopg2.Error."""
     with session.cursor() as cursor:
         try:
             cursor.execute(LOOK)

@@ -1,4 +1,4 @@
-"""What the settings say of databases, roles, parameters and instances. The agents follow it without a restart."""
+"""Read what the settings declare of databases, roles, parameters and instances. Agents follow it without a restart."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ CONFIG_MAP = "ha"
 
 @dataclass(frozen=True)
 class Database:
-    """One that is created and altered, never dropped."""
+    """A declared database; it is created and altered, never dropped."""
 
     owner: str
     extensions: tuple[str, ...] = ()
@@ -30,7 +30,7 @@ class Database:
 
 @dataclass(frozen=True)
 class Role:
-    """One that logs in.
+    """A declared role that logs in.
 
     secret: where its password is, as the key `password`; empty = `NAME-password` among the mounted ones.
     keys: what that Secret says beside it, with {password} for its place in a URL and {plain} for itself.
@@ -46,7 +46,7 @@ class Role:
 
 @dataclass(frozen=True)
 class Declared:
-    """Everything, by name. instances: how many members and readers are wanted, where it says so."""
+    """All that the settings declare, by name. instances: the wanted numbers of members and readers, if given."""
 
     databases: Mapping[str, Database]
     roles: Mapping[str, Role]
@@ -55,7 +55,7 @@ class Declared:
 
     @classmethod
     def parse(cls, files: Mapping[str, str]) -> Declared:
-        """Of the ConfigMap's data; what a newer release adds is left alone. Raises ValueError."""
+        """Parse the ConfigMap's data, ignoring what a newer release adds. Raises ValueError."""
         try:
             raw = json.loads(files["databases.json"]) if "databases.json" in files else None
             return cls(
@@ -74,7 +74,7 @@ def _instances(raw: Mapping[str, Any]) -> tuple[int, int] | None:
 
 
 def _texts(raw: Mapping[str, Any]) -> dict[str, str]:
-    """Whatever a person wrote into the ConfigMap by hand."""
+    """Convert all values to text: a person may have edited the ConfigMap by hand."""
     return {name: str(value) for name, value in raw.items()}
 
 
@@ -109,7 +109,7 @@ def _parsed(files: tuple[tuple[str, str], ...]) -> Declared:
 
 
 class DeclaredSource:
-    """The API server's answer, which is there a moment after `kubectl apply`, or the mounted files.
+    """Reads the settings from the API server, which has them right after `kubectl apply`, or from mounted files.
 
     Those follow within 90 s, and are there without an API server.
     """
@@ -122,11 +122,11 @@ class DeclaredSource:
 
     @property
     def now(self) -> Declared:
-        """What was said last."""
+        """The settings as they were read last."""
         return self._now
 
     def look(self) -> Declared:
-        """Ask; what cannot be read changes nothing."""
+        """Read the settings again; where they cannot be read, the last ones stay."""
         former, self._read = self._read, self._mounted()
         try:
             self._now = _parsed(tuple(self.api.config_map(CONFIG_MAP).items()))

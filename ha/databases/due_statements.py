@@ -1,4 +1,4 @@
-"""Which statements bring the databases and roles to what the settings say of them.
+"""Work out the statements that bring the databases and roles to what the settings say.
 
 Only what has changed in the settings since it was applied is altered: what a person has changed by SQL stays. Nothing
 is dropped, and what the settings do not name (any more) is left alone.
@@ -28,21 +28,21 @@ __all__ = [
 ]
 
 LOCALE = "en_US.UTF-8"
-"""Of a database for which the settings name none."""
+"""The locale of a database for which the settings name none."""
 CREATE_DATABASE = "CREATE DATABASE {} OWNER {} TEMPLATE template0 "
 WITH_LOCALE = CREATE_DATABASE + "LOCALE_PROVIDER libc LOCALE {}"
 BY_CODE_POINT = CREATE_DATABASE + "LOCALE_PROVIDER builtin BUILTIN_LOCALE 'C.UTF-8'"
 """As the first databases of a cluster sort (ha/postgres/clone.py): no upgrade of the C library changes that."""
 IMPORT = "SELECT pg_import_system_collations('pg_catalog')"
-"""The templates may not have them yet (ha/postgres/upkeep.py)."""
+"""Imports the system's collations, which the templates may not have yet (ha/postgres/upkeep.py)."""
 CLOSE = "REVOKE CONNECT ON DATABASE {} FROM PUBLIC"
 TODO = "todo"
 fits = lru_cache(maxsize=1024)(fits_verifier)
-"""The same few are asked about every few seconds, and each answer takes milliseconds."""
+"""Cached, as the same few passwords are checked every few seconds, and each check takes milliseconds."""
 
 
 class Item(NamedTuple):
-    """Something that is applied, and noted then.
+    """One thing that is applied, and then noted in kube_flask.applied.
 
     Of a role: kind `role`, `password`, or `member` of the group `part`. Of a database: `database`, `closed` to others,
     `user` with the role `part`, or `extension` with its name.
@@ -54,7 +54,7 @@ class Item(NamedTuple):
 
     @property
     def is_of_role(self) -> bool:
-        """Else it is of a database."""
+        """Whether the item belongs to a role; else it belongs to a database."""
         return self.kind in ("role", "password", "member")
 
     def __str__(self) -> str:
@@ -93,12 +93,12 @@ class Catalog:
     applied: Mapping[Item, tuple[int, Said]] = field(default_factory=dict)
 
     def oid(self, item: Item) -> int | None:
-        """Of the role or database that an item is of."""
+        """Return the OID of the role or database that an item belongs to."""
         there = self.roles.get(item.name) if item.is_of_role else self.databases.get(item.name)
         return there.oid if there else None
 
     def before(self, item: Item) -> Said | None:
-        """What the settings said when it was applied; None where it was not, or to an object that is gone."""
+        """Return what the settings said when the item was applied; None if it never was, or its object is gone."""
         oid, spec = self.applied.get(item, (None, None))
         return spec if oid == self.oid(item) else None
 
@@ -115,7 +115,7 @@ class Statement:
 
 @dataclass(frozen=True)
 class Change:
-    """What brings one item to what the settings say, and what is noted then; None: that it is no more.
+    """The statements that bring one item to what the settings say. said: what to note then; None forgets it.
 
     password: given to the role, and its verifier is noted.
     """
@@ -127,7 +127,7 @@ class Change:
 
 
 def lost(seen: Catalog) -> set[Item]:
-    """The roles and databases that were there, and are missing or others now: someone may be restoring them."""
+    """Return the applied roles and databases that are missing or replaced: somebody may be restoring them."""
     return {
         item
         for item, (oid, _) in seen.applied.items()
@@ -138,7 +138,7 @@ def lost(seen: Catalog) -> set[Item]:
 def due(
     declared: Declared, passwords: Mapping[str, str], seen: Catalog, restoring: Collection[Item] = ()
 ) -> list[Change]:
-    """What can be done now; when it is done, more may be due. restoring: what is left alone for a while."""
+    """Return the changes possible now; after them more may be due. restoring: the items to leave alone for now."""
     steps: list[Change] = []
     for name, role in declared.roles.items():
         if Item("role", name) not in restoring:
@@ -155,7 +155,7 @@ def due(
 
 
 def refused(declared: Declared, seen: Catalog) -> dict[str, str]:
-    """What the settings ask for and PostgreSQL cannot do, by what it is about."""
+    """Return what the settings ask for and PostgreSQL cannot do, keyed by subject."""
     return {
         f"locale of {name}": f"database {name}: its locale stays {seen.databases[name].locale}, which PostgreSQL "
         f"cannot change to {database.locale}; make another database and copy the data"
@@ -186,7 +186,7 @@ def _role(name: str, role: Role, seen: Catalog) -> Iterator[Change]:
 
 
 def _password(name: str, password: str, seen: Catalog) -> Iterator[Change]:
-    """A changed Secret is followed; what a person has set by SQL stays until then."""
+    """Yield a change when the Secret has changed; a password that a person set by SQL stays until then."""
     item, there = Item("password", name), seen.roles.get(name)
     if not password or there is None:
         return
@@ -201,7 +201,7 @@ def _password(name: str, password: str, seen: Catalog) -> Iterator[Change]:
 
 
 def _memberships(name: str, role: Role, declared: Declared, seen: Catalog) -> Iterator[Change]:
-    """Those that a person has given are not taken back."""
+    """Yield the grants and revokes of memberships; those that a person granted are not revoked."""
     there = seen.roles.get(name)
     if there is None:
         return
@@ -222,7 +222,7 @@ def _memberships(name: str, role: Role, declared: Declared, seen: Catalog) -> It
 
 
 def _database(name: str, database: Database, users: Collection[str], seen: Catalog) -> Iterator[Change]:
-    """`todo` of an earlier release keeps its owner."""
+    """Yield the creation of a database, or its change of owner. `todo` of an earlier release keeps its owner."""
     item, there = Item("database", name), seen.databases.get(name)
     before, spec = seen.before(item), {"owner": database.owner}
     if there is None:
@@ -244,7 +244,7 @@ def _creation(name: str, database: Database) -> tuple[Statement, ...]:
 
 
 def _users(name: str, users: Collection[str], seen: Catalog) -> Iterator[Change]:
-    """Nobody but them may connect. `todo` of an earlier release lets in whom it did."""
+    """Yield the changes that let only these users connect. `todo` of an earlier release lets in whom it did."""
     if name not in seen.databases:
         return
     for user in users:
@@ -273,5 +273,5 @@ def _extensions(name: str, database: Database, seen: Catalog) -> Iterator[Change
 
 
 def _left(kind: str, name: str, present: Collection[str], seen: Catalog) -> list[Item]:
-    """What was applied and has left the settings."""
+    """Return the items that were applied and have left the settings."""
     return [item for item in seen.applied if item[:2] == (kind, name) and item.part not in present]

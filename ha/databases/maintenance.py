@@ -1,4 +1,4 @@
-"""What is looked after beside a running PostgreSQL; no failover waits for it."""
+"""Run the upkeep of roles, databases and repmgr beside a running PostgreSQL; no failover waits for it."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ __all__ = ["Maintenance"]
 
 
 class Maintenance:
-    """Passwords, databases and roles; repmgr's metadata, repmgrd.
+    """Keeps passwords, databases and roles, repmgr's metadata and repmgrd.
 
     Without the vote's lock: it changes nothing a vote looks at, and may wait for dead members.
     """
@@ -58,12 +58,12 @@ class Maintenance:
         return self._repmgrd.pids
 
     def stop(self) -> None:
-        """Look after nothing any more, and end repmgrd: it would take the end of the pod for a failure."""
+        """Stop the upkeep, and end repmgrd: it would take the end of the pod for a failure."""
         self._ending.set()
         self._repmgrd.stop()
 
     def keep_databases(self) -> None:
-        """Passwords first, then what the settings say of databases and roles. Raises psycopg2.Error and OSError."""
+        """Apply the passwords, then the declared databases and roles. Raises psycopg2.Error and OSError."""
         if self._ending.is_set():
             return
         try:
@@ -76,7 +76,7 @@ class Maintenance:
         self._databases.follow(self._status())
 
     def keep_repmgr(self) -> None:
-        """Its metadata and its daemon, and the password by which it logs in.
+        """Keep repmgr's metadata, its daemon, and the password with which it logs in.
 
         Raises CommandFailed, psycopg2.Error and OSError.
         """

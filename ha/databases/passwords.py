@@ -1,4 +1,4 @@
-"""Passwords of the Secret: the roles that have them, and what happens when the Secret changes.
+"""Give the platform's roles the passwords of the Secret, and follow the Secret when it changes.
 
 PostgreSQL keeps SCRAM verifiers instead of passwords (RFC 5802, RFC 7677).
 """
@@ -35,11 +35,12 @@ __all__ = [
 
 log = logging.getLogger("ha.roles")
 CLIENTS_S = 60.0
-"""A kubelet looks at each pod's files every 60 to 90 s, and this one's has just done so."""
+"""How long clients get to learn a new password: a kubelet updates each pod's files every 60 to 90 s, and this pod's has
+just done so."""
 
 
 class Passwords:
-    """A changed Secret is followed: the primary gives the roles their new passwords, every member logs in with them.
+    """Follows a changed Secret: the primary gives the roles their new passwords, and every member logs in with them.
 
     The files change at each pod at a time of its own, and a pod that has just started knows only the new ones. So for
     a minute some know the new password and some the former, and PostgreSQL one of the two. Members do not wait: theirs
@@ -93,12 +94,13 @@ ROLES = {
     "repmgr": ("SUPERUSER", "REPLICATION", *OPEN),
     "monitor": OPEN,
 }
-"""Those of the platform itself, and what each must be; applications' are declared (ha/databases/apply.py). What
-`pg_dumpall` says of another server's roles may be of the same names."""
+"""The platform's own roles and the attributes that each must have; applications' roles are declared (apply.py). A
+`pg_dumpall` of another server may hold roles of the same names."""
 CLIENTS = ["monitor"]
-"""Those that log in from pods of others."""
+"""The roles that log in from other pods than the members'."""
 QUICK = ("repmgr", "monitor")
-"""Whose programs log in several times a second. `postgres` is for people, with whatever driver their tools have."""
+"""The roles whose programs log in several times a second. `postgres` is for people, with whatever driver their tools
+have."""
 KNOWN = """
 SELECT rolname, rolpassword, array_remove(ARRAY[CASE WHEN rolsuper THEN 'SUPERUSER' END,
        CASE WHEN rolreplication THEN 'REPLICATION' END, CASE WHEN rolcanlogin THEN 'LOGIN' END,
@@ -116,9 +118,9 @@ LATELY_S = 15.0
 def set_roles(
     connection: psycopg2.extensions.connection, secrets: Secrets, *, spare_clients: bool = False
 ) -> bool:
-    """Create or change what is not as it should be. Raises psycopg2.Error.
+    """Create the platform's roles, or repair their attributes and passwords. Raises psycopg2.Error.
 
-    spare_clients: theirs keep a former password as long as any of them is logged in. Returns False when one does.
+    spare_clients: a role of CLIENTS keeps its former password while it is logged in; then False is returned.
     """
     done = True
     with connection.cursor() as cursor:
@@ -151,20 +153,20 @@ def set_roles(
 
 
 def _is_used(connection: psycopg2.extensions.connection, role: str) -> bool:
-    """Whether somebody still logs in with the password that it has; one that a dump has brought nobody knows."""
+    """Return whether a client still logs in with the role's present password; none knows one that a dump brought."""
     with connection.cursor() as cursor:
         cursor.execute(USED, (role, LATELY_S))
         return cursor.rowcount > 0
 
 
 QUICK_ITERATIONS = 1
-"""Of QUICK. Each login would cost them some 10 to 30 ms of processor time; iterations protect what people choose, and
-these are 48 random characters."""
+"""The iterations for the roles of QUICK. More would cost each login some 10 to 30 ms of CPU; iterations protect
+passwords that people choose, and these are 48 random characters."""
 VERIFIER = re.compile(r"SCRAM-SHA-256\$(\d+):([^$]+)\$.+")
 
 
 def fits_verifier(password: str, verifier: str | None, least: int = 1) -> bool:
-    """Whether this is a verifier of the password. least: the iterations that it must have."""
+    """Return whether this is a verifier of the password. least: the iterations that it must have."""
     match = VERIFIER.fullmatch(verifier or "")
     if match is None or int(match[1]) < least:
         return False
@@ -182,7 +184,7 @@ def _is_right(name: str, password: str, verifier: str | None) -> bool:
 def new_verifier(
     connection: psycopg2.extensions.connection, user: str, password: str, *, quick: bool = False
 ) -> str:
-    """A new verifier, so that the password itself is in no statement and no log. Raises psycopg2.Error."""
+    """Return a new verifier, so that the password itself is in no statement and no log. Raises psycopg2.Error."""
     least, most = (QUICK_ITERATIONS, QUICK_ITERATIONS) if quick else (ITERATIONS, None)
     with connection.cursor() as cursor:
         # libpq goes by what the server says of this session; the settings may ask for more than the least.

@@ -1,4 +1,4 @@
-"""Passwords as PostgreSQL and its clients hash them: after SASLprep (RFC 4013), which pgpool does not do."""
+"""Normalise passwords by SASLprep (RFC 4013), as PostgreSQL and its clients do before hashing and pgpool does not."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ PROHIBITED = (
 
 
 def prepare(password: str) -> str:
-    """The password in the form that is hashed; one that SASLprep does not allow stays as it is (saslprep.c)."""
+    """Return the password in the form that is hashed; one that SASLprep does not allow stays as it is (saslprep.c)."""
     if password.isascii():
         return password
     spaced = "".join(" " if stringprep.in_table_c12(c) else c for c in password)
@@ -34,7 +34,7 @@ def prepare(password: str) -> str:
 
 
 def _mixes_directions(text: str) -> bool:
-    """Whether right-to-left letters come with others, or not at both ends."""
+    """Return whether right-to-left letters come with others, or not at both ends."""
     if not any(stringprep.in_table_d1(c) for c in text):
         return False
     ends = stringprep.in_table_d1(text[0]) and stringprep.in_table_d1(text[-1])

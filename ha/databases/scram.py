@@ -1,4 +1,4 @@
-"""What a server keeps of a password, and what it says of that to whoever begins to log in (RFC 5802, RFC 7677)."""
+"""Compute SCRAM verifiers, and read the challenge that a server sends at a login (RFC 5802, RFC 7677)."""
 
 from __future__ import annotations
 
@@ -20,11 +20,11 @@ ITERATIONS = 4096
 MECHANISM = b"SCRAM-SHA-256\0"
 CHALLENGE = re.compile(rb"r=[^,]+,s=([^,]+),i=(\d+)")
 ASKS_FOR_SASL, GOES_ON = 10, 11
-"""Of the messages of PostgreSQL that ask a client for its password."""
+"""The codes of PostgreSQL's messages that ask a client for its password."""
 
 
 def verifier_of(password: str, salt: bytes, iterations: int) -> str:
-    """As in `pg_authid.rolpassword`."""
+    """Return a password's verifier as `pg_authid.rolpassword` has it."""
     salted = hashlib.pbkdf2_hmac("sha256", prepare(password).encode(), salt, iterations)
     stored = hashlib.sha256(hmac.digest(salted, b"Client Key", "sha256")).digest()
     server = hmac.digest(salted, b"Server Key", "sha256")
@@ -33,7 +33,7 @@ def verifier_of(password: str, salt: bytes, iterations: int) -> str:
 
 
 def challenge(host: str, port: int, user: str, within_s: float) -> tuple[bytes, int]:
-    """The salt and the iterations of what this server keeps for the role. Raises OSError."""
+    """Begin a login, and return the salt and the iterations that the server keeps for the role. Raises OSError."""
     first = f"n,,n=,r={secrets.token_urlsafe(18)}".encode()
     start = struct.pack("!i", 3 << 16) + f"user\0{user}\0database\0postgres\0\0".encode()
     response = MECHANISM + struct.pack("!i", len(first)) + first
