@@ -1,4 +1,4 @@
-"""Small files that are replaced as a whole, so that whoever reads them meanwhile sees the old text or the new one."""
+"""Replace small files as a whole, so that a concurrent reader sees either the old text or the new one."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def put(file: Path, text: str | bytes) -> None:
 
 
 def sync_folder(folder: Path) -> None:
-    """Make renames in it durable."""
+    """Make the renames in a folder durable."""
     file = os.open(folder, os.O_RDONLY)
     try:
         os.fsync(file)
@@ -56,7 +56,7 @@ class AtomicFile:
         self.prepare()
 
     def prepare(self) -> None:
-        """Have the blocks for the next content, twice as long as the present one, where there is room for them."""
+        """Reserve blocks for the next content, twice the size of the present one, where there is room for them."""
         self._claim()
         with contextlib.suppress(OSError):
             wanted = max(LEAST_BYTES, 2 * self._used())
@@ -64,9 +64,9 @@ class AtomicFile:
                 _fill(self._next, b"", wanted)
 
     def _claim(self) -> None:
-        """After a crash the spare file may have either name.
+        """Put the spare file back under its own name: after a crash it may have either.
 
-        One with two names is the present content, never to be written over.
+        A file with two names is the present content, and must never be written over.
         """
         for spare in (self._former, self._next):
             if spare.exists() and spare.stat().st_nlink > 1:

@@ -1,4 +1,4 @@
-"""The certificate that PostgreSQL and pgpool show to clients who ask for TLS: the user's own, else one made here."""
+"""Provide the TLS certificate that PostgreSQL and pgpool show to clients: the user's own, else a self-signed one."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def ensure(run: Path, name: str) -> tuple[Path, Path]:
 
 
 def renew(run: Path) -> bool:
-    """Copy the mounted certificate when it is another one by now; True when the server is to read it (a reload)."""
+    """Copy the mounted certificate if it has changed, and return whether the server must reload."""
     pair = _read(MOUNTED)
     if pair is None or pair == _read(run) or not _usable(run, pair):
         return False
@@ -58,7 +58,7 @@ def _write(folder: Path, pair: Pair) -> None:
 
 @lru_cache(maxsize=1)
 def _usable(run: Path, pair: Pair) -> bool:
-    """Whether a server could start with it; asked, and complained of, once for each pair."""
+    """Return whether a server could start with this pair; each pair is checked, and warned of, once."""
     with TemporaryDirectory(dir=run) as name:
         folder = Path(name)
         _write(folder, pair)
@@ -75,7 +75,7 @@ def _usable(run: Path, pair: Pair) -> bool:
 
 
 def _generated(run: Path, name: str) -> Pair:
-    """Self-signed; an elliptic key takes milliseconds."""
+    """Create a self-signed pair; an elliptic key takes milliseconds."""
     common = name if len(name) <= COMMON_NAME_MAX else name.split(".", 1)[0]
     command = [
         "openssl",

@@ -1,4 +1,4 @@
-"""What a process does beside its main loop: visits, each in a thread of its own, again and again."""
+"""Run periodic tasks beside a process's main loop, each in a thread of its own."""
 
 from __future__ import annotations
 
@@ -37,16 +37,16 @@ class Every:
         self.log = logging.getLogger(f"ha.{name}")
 
     def start(self) -> None:
-        """Begin."""
+        """Start the thread."""
         threading.Thread(target=self._loop, name=self._name, daemon=True).start()
 
     def stop(self) -> None:
-        """No visit begins any more."""
+        """Let no further visit begin."""
         self._stopped = True
         self._sooner.set()
 
     def once(self) -> float:
-        """One visit; returns how long to rest after it."""
+        """Run one visit, and return how long to rest after it."""
         try:
             rest_s = self._visit()
         except (CommandFailed, psycopg2.Error, OSError) as error:

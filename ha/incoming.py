@@ -1,4 +1,4 @@
-"""What a peer sends to our HTTP server: so many bytes, in so many seconds, whatever its headers say."""
+"""Limit the size and the duration of requests to our HTTP server, whatever their headers say."""
 
 from __future__ import annotations
 
@@ -15,11 +15,11 @@ __all__ = ["MAX_BODY", "Incoming", "RequestRefused", "body_length"]
 
 MAX_BODY = 64 * 1024
 MAX_HEAD = 2 * MAX_BODY
-"""The request line alone may have half of it."""
+"""The most bytes of request line and headers; the request line alone may take half of them."""
 REQUEST_S = 5.0
 """From a request's first byte to its last one; and how long a connection may wait for the next request."""
 LEAST_S = 0.001
-"""What has arrived by then is still read: this process may have been stopped meanwhile."""
+"""The shortest timeout, so that bytes that have arrived are still read: this process may have been paused."""
 PARTING_S = 1.0
 
 
@@ -59,7 +59,7 @@ class Incoming(io.RawIOBase):
         self._until: float | None = None
 
     def expect_request(self) -> None:
-        """Wait for the next one."""
+        """Reset the limits for the next request."""
         self._left, self._until = MAX_HEAD, None
 
     def expect_body(self) -> None:
@@ -67,11 +67,11 @@ class Incoming(io.RawIOBase):
         self._left = MAX_BODY
 
     def readable(self) -> bool:
-        """Needed by io.BufferedReader."""
+        """Return True, as io.BufferedReader requires."""
         return True
 
     def readinto(self, buffer: memoryview) -> int:  # type: ignore[override]
-        """Receive what there is."""
+        """Receive the bytes that have arrived, within the request's limits."""
         if not self._left:
             raise HTTPException("the request is too long")
         wait_s = REQUEST_S if self._until is None else self._until - time.monotonic()

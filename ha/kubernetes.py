@@ -1,4 +1,4 @@
-"""The API server, as far as the agents' rights go: one ConfigMap, and the Secrets of roles. No failover asks it."""
+"""Call the API server, as far as the agents' rights go: one ConfigMap, and roles' Secrets. No failover asks it."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ class ApiError(OSError):
 
 
 class KubernetesApi:
-    """Questions over one connection, one at a time; any thread may ask. Every call raises ApiError."""
+    """Sends requests over one connection, one at a time, for any thread. Every call raises ApiError."""
 
     def __init__(self, account: Path = ACCOUNT) -> None:
         self._account = account
@@ -38,11 +38,11 @@ class KubernetesApi:
         self._lock = threading.Lock()
 
     def config_map(self, name: str) -> dict[str, str]:
-        """The data of a ConfigMap of this namespace."""
+        """Return the data of a ConfigMap of this namespace."""
         return self._call("GET", f"configmaps/{name}").get("data") or {}
 
     def secret(self, name: str) -> tuple[dict[str, bytes], bool]:
-        """The values of a Secret of this namespace, and whether the platform made it."""
+        """Return the values of a Secret of this namespace, and whether the platform made it."""
         reply = self._call("GET", f"secrets/{name}")
         values = {key: base64.b64decode(value) for key, value in (reply.get("data") or {}).items()}
         labels = reply["metadata"].get("labels") or {}

@@ -1,4 +1,4 @@
-"""The configuration files of PostgreSQL, repmgr and pgpool, filled in from ha/templates."""
+"""Fill in the configuration files of PostgreSQL, repmgr and pgpool from ha/templates."""
 
 from __future__ import annotations
 

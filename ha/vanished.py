@@ -1,4 +1,4 @@
-"""Clients whose machine went without a word while an answer was on its way: their locks would stay for 15 minutes.
+"""End the sessions of clients whose machine vanished during an answer: their locks would stay for 15 minutes.
 
 A kernel asks after a client that is silent (keepalive), but not while it has something to send to it: that it repeats,
 ever more rarely. TCP_USER_TIMEOUT would end it sooner, and with it everybody who reads a long answer slowly.
@@ -17,13 +17,14 @@ __all__ = ["Vanished", "unheard"]
 log = logging.getLogger("ha.clients")
 PROC = Path("/proc")
 REPEATED = 9
-"""After 0.2, 0.6, 1.4 s and so on: some 100 s without any sign, if the way there and back takes less than that."""
+"""The retransmissions after which a client has vanished. They come after 0.2, 0.6, 1.4 s and so on: some 100 s without
+any sign, if a round trip takes less than that."""
 RETRANSMITS = "01"
-"""The timer that runs (proc(5)). That of a client that is there and reads slowly is another."""
+"""The code of the retransmission timer (proc(5)). A client that is there and reads slowly has another one."""
 
 
 def unheard(table: str, ports: Collection[int]) -> Iterator[int]:
-    """Inodes of the connections to these ports of ours whose other side takes nothing; table: /proc/net/tcp."""
+    """Yield the inodes of connections to these ports whose peer acknowledges nothing. table: /proc/net/tcp."""
     for row in (line.split() for line in table.splitlines()[1:]):
         timer, repeated, inode = row[5][:2], int(row[6], 16), int(row[9])
         if timer == RETRANSMITS and repeated >= REPEATED and int(row[1].rpartition(":")[2], 16) in ports:
@@ -31,13 +32,13 @@ def unheard(table: str, ports: Collection[int]) -> Iterator[int]:
 
 
 class Vanished:
-    """Ends their sessions. end: told the process that serves one."""
+    """Ends the sessions of vanished clients. end: called with the pid that serves one."""
 
     def __init__(self, ports: Collection[int], end: Callable[[int], None], proc: Path = PROC) -> None:
         self._ports, self._end, self._proc = ports, end, proc
 
     def look(self) -> None:
-        """End what is there now. Raises OSError."""
+        """End the sessions whose clients have vanished by now. Raises OSError."""
         tables = [self._proc / "net" / name for name in ("tcp", "tcp6")]
         gone = {inode for one in tables if one.exists() for inode in unheard(one.read_text(), self._ports)}
         if not gone:

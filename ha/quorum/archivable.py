@@ -1,4 +1,4 @@
-"""Which WAL may leave the cluster (rule B1): what enough standbys have flushed in this epoch.
+"""Decide which WAL may leave the cluster (rule B1): what enough standbys have flushed in this epoch.
 
 That is when a commit at its end would have been acknowledged. What has left is part of every later primary's history.
 """
@@ -11,9 +11,10 @@ __all__ = ["may_leave", "released"]
 
 
 def released(flushed: Iterable[int], sync_standbys: int, own: int) -> int:
-    """Up to which LSN the WAL is on as many members as a commit is; flushed: by the standbys of this epoch.
+    """Return the LSN up to which the WAL is on as many members as a commit needs.
 
-    own: by the primary, which counts only where no commit waits for anybody.
+    flushed: the LSNs of this epoch's standbys. own: the primary's, which counts only where no commit waits for a
+    standby.
     """
     if not sync_standbys:
         return own
@@ -22,5 +23,8 @@ def released(flushed: Iterable[int], sync_standbys: int, own: int) -> int:
 
 
 def may_leave(end: int, released: int) -> bool:
-    """Whether a file may, whose last byte is before the LSN `end`; of a history the first one after it."""
+    """Return whether a file that ends before the LSN `end` may be archived.
+
+    For a history file `end` is the first LSN after it.
+    """
     return end <= released

@@ -1,4 +1,4 @@
-"""An instance is a candidate: it asks, counts, and leads or gives up (failover.md, rules 2, 7 to 9 and 19).
+"""Decide as a candidate: ask for votes, count them, and lead or give up (failover.md, rules 2, 7 to 9 and 19).
 
 One candidacy is one epoch, which ends as led or as closed for good.
 """
@@ -86,7 +86,7 @@ class Verdict:
 def count(
     quorum: Quorum, memory: Memory, facts: Facts, answers: Mapping[int, Answer], forced: int | None = None
 ) -> Verdict:
-    """Rules 7 and 19 over the other members' answers to this instance's candidacy, keyed by ordinal.
+    """Count the other members' answers to this instance's candidacy, keyed by ordinal (rules 7 and 19).
 
     A voter that is ahead does not count, and does no harm where the others are enough: the argument needs N-k voters
     that the winner is not behind. So a primary that was cut off, and holds what nobody confirmed, prevents no election.
@@ -116,7 +116,7 @@ def count(
 
 
 def _count_under(quorum: Quorum, own: Granted, answers: Mapping[int, Answer], forced: int | None) -> Verdict:
-    """Rule 7 under one number of members: an instance outside has no vote."""
+    """Count the votes under one number of members (rule 7); an instance outside has no vote."""
     epoch, answers = own.epoch, {o: a for o, a in answers.items() if o < quorum.members}
     given = [a for a in answers.values() if isinstance(a, Granted) and a.epoch == epoch]
     ahead = [a.position for a in given if a.position > own.position]
@@ -141,7 +141,7 @@ class Next(Enum):
 
 
 def next_try(verdict: Verdict, answers: Mapping[int, Answer], candidate_s: float) -> Next:
-    """`candidate_s`: since this instance became a candidate, over all epochs of the attempt."""
+    """Decide a candidate's next step. candidate_s: the seconds since it became one, over all epochs of the attempt."""
     if verdict.allowed:
         return Next.LEAD
     if not verdict.lost:
@@ -155,7 +155,7 @@ def next_try(verdict: Verdict, answers: Mapping[int, Answer], candidate_s: float
 
 
 def promised_since(memory: Memory, epoch: Epoch) -> str | None:
-    """Why a candidate whose `epoch` was closed does not try again: it has voted for another one meanwhile.
+    """Return why a candidate whose `epoch` was closed does not try again: it has voted for another one meanwhile.
 
     That one may win any moment, and a higher epoch would depose it.
     """
@@ -202,7 +202,7 @@ class EpochState(Enum):
 
 
 def says(memory: Memory, epoch: Epoch) -> EpochState:
-    """Rule 9's answer about one of this instance's own epochs; only CLOSED lets a hold end."""
+    """Return the state of one of this instance's own epochs (rule 9); only CLOSED lets a hold end."""
     if isinstance(memory, Lost):
         return EpochState.UNKNOWN
     if epoch <= memory.leading:

@@ -1,4 +1,4 @@
-"""What an instance does next of its own accord, and whom it may follow (failover.md, rules 10, 11, 15 and 20).
+"""Decide what an instance does next by itself, and whom it may follow (failover.md, rules 10, 11, 15 and 20).
 
 `next_action` is asked at every tick; the agent carries out what it says.
 """
@@ -82,7 +82,10 @@ NextAction = Stay | StepDown | Release | Follow | StartElection | Reclone
 def next_action(
     quorum: Quorum, memory: Memory, facts: Facts, peers: Sequence[Peer], *, election_due: bool
 ) -> NextAction:
-    """One tick. election_due: this instance has followed no primary for longer than its (random) back-off."""
+    """Decide one tick's action.
+
+    election_due: this instance has followed no primary for longer than its random back-off.
+    """
     known = largest_known(quorum, memory, {peer.ordinal: peer.memory for peer in peers})
     leader = max((p for p in peers if p.leads is not None and p.ordinal < known), key=_led, default=None)
     if isinstance(memory, Lost):
@@ -107,7 +110,7 @@ def next_action(
 
 
 def _why_not_yet(quorum: Quorum, leader: Peer) -> str | None:
-    """An instance outside follows last (rule 20): else it could be the only one with this primary's first record."""
+    """Return why a non-member waits: it follows last (rule 20), or it alone could hold this primary's first record."""
     theirs = quorum.resized(newest(leader.memory) or quorum.members)
     if quorum.ordinal < theirs.members or leader.confirming >= theirs.sync_standbys:
         return None
@@ -132,7 +135,7 @@ def _primary(quorum: Quorum, record: Record, facts: Facts, peers: Sequence[Peer]
 
 
 def _closed(quorum: Quorum, record: Record, peers: Sequence[Peer]) -> tuple[tuple[Epoch, EpochState], ...]:
-    """The holds whose owners call them closed (rule 10), read from their records as polled."""
+    """Return the holds whose owners call them closed (rule 10), read from their records as polled."""
     owners = {peer.ordinal: peer.memory for peer in peers}
     members = largest(record) or quorum.members
     told = [
@@ -155,7 +158,7 @@ def _reclone(quorum: Quorum, memory: Lost, peers: Sequence[Peer], leader: Peer |
 
 
 def rank(quorum: Quorum, position: Position, peers: Sequence[Peer]) -> int:
-    """How many members should be candidates before this one: those ahead, and equals of a lower ordinal.
+    """Return how many members should be candidates before this one: those ahead, and equals of a lower ordinal.
 
     For the back-off only, so that the likely winner asks first; safety never depends on it. One that was receiving
     when it told its position may hold as much as this instance by now, or two would both take themselves for the first.
@@ -173,7 +176,7 @@ def _may_stand(quorum: Quorum, peer: Peer) -> bool:
 
 
 def may_take_over(memory: Memory, handoff: Epoch) -> bool:
-    """Whether to take over from the stopped primary of `handoff` (rule 14): only if it was the last one followed.
+    """Return whether to take over from the stopped primary of `handoff` (rule 14): only if it was followed last.
 
     The candidacy itself is an ordinary one; this only keeps a late request from disturbing a newer primary.
     """
@@ -187,7 +190,7 @@ def release(record: Record, states: Mapping[Epoch, EpochState]) -> Record:
 
 
 def why_not_follow(memory: Memory, epoch: Epoch) -> str | None:
-    """Rule 11: what forbids to receive from the primary of `epoch`; None when nothing does."""
+    """Return what forbids receiving from the primary of `epoch` (rule 11), or None."""
     if isinstance(memory, Lost):
         return memory.why
     if epoch < memory.floor:
@@ -222,5 +225,5 @@ def follow(memory: Memory, epoch: Epoch, history: tuple[Term, ...] | None, sizes
 
 
 def adopt(record: Record, history: tuple[Term, ...]) -> Record:
-    """The data is now the beginning of this history: nothing of another one is left in it."""
+    """Record that the data is now the beginning of this history, with nothing of another one left in it."""
     return replace(record, history=history)

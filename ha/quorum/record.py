@@ -1,4 +1,4 @@
-"""What an instance must never forget, in one file beside its data (failover.md, rules 1 to 3).
+"""Keep what an instance must never forget in one file beside its data (failover.md, rules 1 to 3).
 
 Epochs and positions, which votes compare; the record of an instance's own promises; and the file that holds it.
 """
@@ -62,12 +62,12 @@ class Epoch(int):
     __slots__ = ()
 
     def owner(self, members: int) -> int:
-        """Ordinal of the one instance that may be candidate or primary with it."""
+        """Return the ordinal of the one instance that may be candidate or primary with this epoch."""
         return self % members
 
     @classmethod
     def above(cls, known: Iterable[int], quorum: Quorum) -> Epoch:
-        """The lowest epoch of this instance that is higher than all the known ones."""
+        """Return the lowest epoch of this instance that is higher than all the known ones."""
         highest = max(known, default=-1)
         counter = (highest - quorum.ordinal) // STRIDE + 1
         return cls(max(counter, 0) * STRIDE + quorum.ordinal)
@@ -162,13 +162,13 @@ class Record:
         return self.forced != NEVER and self.forced == self.leading
 
     def without_candidacy(self) -> Record:
-        """Its own open epoch, if any, is given up for good (rule 9)."""
+        """Return the record with its own open epoch, if any, given up for good (rule 9)."""
         if self.asking is None:
             return self
         return replace(self, asking=None, closed=self.asking, holds=self.holds - {self.asking})
 
     def to_json(self) -> dict[str, Any]:
-        """For the file and for the peers, who read holds and candidacies of one another."""
+        """Return the record as JSON, for the file and for the peers, who read each other's holds and candidacies."""
         return {
             "promise": self.promise,
             "floor": self.floor,
@@ -184,7 +184,7 @@ class Record:
 
     @classmethod
     def from_json(cls, raw: Any) -> Record:
-        """Raises ValueError when it is not a record, or one that cannot be."""
+        """Parse a record. Raises ValueError when it is none, or an impossible one."""
         try:
             return cls(
                 promise=_epoch(raw, "promise"),
@@ -224,12 +224,12 @@ Memory = Record | Lost
 
 
 def memory_to_json(memory: Memory) -> dict[str, Any]:
-    """For the peers, who must tell a lost record from one."""
+    """Return a record, or its loss, as JSON: the peers must tell the two apart."""
     return memory.to_json() if isinstance(memory, Record) else {"lost": memory.why, "blank": memory.blank}
 
 
 def memory_from_json(raw: Any) -> Memory:
-    """Raises ValueError when it is neither."""
+    """Parse a record, or its loss. Raises ValueError when it is neither."""
     if isinstance(raw, dict) and "lost" in raw:
         return Lost(str(raw["lost"]), raw.get("blank") is True)
     return Record.from_json(raw)
@@ -247,7 +247,7 @@ class Store:
         self._quorum = quorum
 
     def read(self) -> Memory:
-        """The record, or why this instance has lost it. Raises OSError only when the volume itself fails.
+        """Return the record, or why it is lost. Raises OSError only when the volume itself fails.
 
         Also sees to it that the next one can be written when the disk is full.
         """
@@ -279,7 +279,7 @@ class Store:
         self._file.write(f"{body}\n{_sum(body)}\n")
 
     def _seat(self, record: Record) -> Quorum:
-        """While two numbers count it says 0 members, so that an older agent takes the record for lost.
+        """Return the quorum to store. While two numbers count it has 0 members, so an older agent sees a lost record.
 
         That agent would drop the sizes with its next write, and then elect under one number alone.
         """

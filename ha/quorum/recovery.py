@@ -1,4 +1,4 @@
-"""What is left after a loss: of the process, of the record of the vote, of too many members.
+"""Recover from the loss of the process, of the vote record, or of too many members.
 
 Failover.md, rules 13, 1 and 16.
 """
@@ -30,7 +30,7 @@ def restart(memory: Memory) -> Bound | Lost:
 
 
 def without_promises(record: Record) -> Record:
-    """What a crash would leave of a record whose promises are not durable: a rule that exists to be weakened."""
+    """Return what a crash would leave of a record whose promises are not durable; it serves to weaken that rule."""
     kept = record.without_candidacy()
     return replace(kept, promise=max(kept.floor, kept.leading, kept.closed), holds=frozenset())
 
@@ -38,7 +38,7 @@ def without_promises(record: Record) -> Record:
 def rebuilt_record(
     quorum: Quorum, peers: Mapping[int, Memory], lsns: Mapping[int, int] | None = None
 ) -> Record | str:
-    """The record of an instance that lost its own, to be written before its clone begins; or why not yet.
+    """Return the record for an instance that lost its own, to be written before its clone begins; or why not yet.
 
     What it had granted it does not know, but each candidate that asked for it does: so every other member must answer,
     and all their holds and candidacies become holds here. A member with neither record nor data counts as having
@@ -91,7 +91,7 @@ class Unlock:
 def may_unlock(
     quorum: Quorum, me: Peer, peers: Sequence[Peer], without: frozenset[int] = frozenset()
 ) -> Unlock | str:
-    """Rule 16: whether to promote this instance with too few votes; else one sentence. peers: those that answered.
+    """Decide whether to promote this instance with too few votes (rule 16), or say why not. peers: those that answered.
 
     An ordinary winner has so many votes that some voter holds every acknowledged write. With fewer, what only the
     others hold is lost, and only a person can know that they will not come back. Everything else is as in any vote:
@@ -176,6 +176,6 @@ def _proposed_by(quorum: Quorum, peer: Peer, sizes: Sizes) -> int | None:
 
 
 def all_back(quorum: Quorum, peers: Sequence[Peer]) -> bool:
-    """Whether every other member has a record again: from now on none comes in without asking the rest."""
+    """Return whether every other member has a record again: from now on none comes in without asking the rest."""
     members = [peer for peer in peers if peer.ordinal < quorum.members]
     return sum(isinstance(peer.memory, Record) for peer in members) == quorum.members - 1

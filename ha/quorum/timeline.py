@@ -1,4 +1,4 @@
-"""Whose history an instance's data is, and how it gets onto a primary's (failover.md, rules 3 and 12).
+"""Tell whose history an instance's data is, and how it gets onto a primary's (failover.md, rules 3 and 12).
 
 Where an epoch begins is recorded before its first byte can arrive (`follow`, `lead`), so that the epoch of every
 flushed record is known even when the primary died before its epoch's row was in the WAL.
@@ -39,24 +39,24 @@ class Way(Enum):
 
 
 def written(history: Sequence[Term], lsn: int) -> tuple[Term, ...]:
-    """Those that wrote some of the data up to `lsn`: an instance may have followed one and received nothing of it."""
+    """Return the terms that wrote data up to `lsn`: an instance may have followed a primary and received nothing."""
     return tuple(term for term in history if term.after < lsn)
 
 
 def position(record: Record, lsn: int) -> Position:
-    """Where an instance stands that has flushed up to `lsn`."""
+    """Return the position of an instance that has flushed up to `lsn`."""
     own = written(record.history, lsn)
     return Position(own[-1].epoch if own else NEVER, lsn)
 
 
 def noted_timeline(record: Record, timeline: int) -> Record:
-    """After the promotion: the number PostgreSQL gave to this instance's own timeline."""
+    """Return the record with the timeline that PostgreSQL chose at this instance's promotion."""
     *older, last = record.history
     return replace(record, history=(*older, Term(last.epoch, last.after, timeline)))
 
 
 def is_own_end(record: Record, quorum: Quorum) -> bool:
-    """Whether a new primary wrote the end of its data itself, when it was primary before.
+    """Return whether a new primary wrote the end of its data itself, when it was primary before.
 
     Then no other instance need have that end. What a standby received is on the primary that wrote it, too.
     """
@@ -67,7 +67,7 @@ def is_own_end(record: Record, quorum: Quorum) -> bool:
 
 
 def opens_at_once(record: Record, quorum: Quorum, *, resuming: bool) -> bool:
-    """Whether a new primary lets clients in before its standbys have confirmed.
+    """Return whether a new primary lets clients in before its standbys have confirmed.
 
     Not to what it wrote itself in an earlier epoch: after its restart all of that can be read, and only standbys that
     confirm show that it stays (I6). An operator who made it lead has been told so.
@@ -76,7 +76,7 @@ def opens_at_once(record: Record, quorum: Quorum, *, resuming: bool) -> bool:
 
 
 def fork_point(mine: Sequence[Term], theirs: Sequence[Term]) -> int | None:
-    """The LSN up to which both histories are one; None when neither has left the other."""
+    """Return the LSN up to which both histories are one; None when neither has left the other."""
     for own, other in zip(mine, theirs, strict=False):
         if (own.epoch, own.after) != (other.epoch, other.after):
             return min(own.after, other.after)
@@ -86,13 +86,13 @@ def fork_point(mine: Sequence[Term], theirs: Sequence[Term]) -> int | None:
 
 
 def went_on(mine: Sequence[Term], theirs: Sequence[Term]) -> bool:
-    """Whether `theirs` is `mine`, or began with it, up to the last term of which nothing is written yet."""
+    """Return whether `theirs` is `mine`, or began with it, up to the last term of which nothing is written yet."""
     begun = theirs[: len(mine)]
     return [(term.epoch, term.after) for term in mine] == [(term.epoch, term.after) for term in begun]
 
 
 def way_back(mine: Sequence[Term], lsn: int, theirs: Sequence[Term]) -> Way:
-    """From data flushed up to `lsn` to the primary whose history is `theirs`."""
+    """Return how data flushed up to `lsn` gets onto the primary's history `theirs`."""
     fork = fork_point(mine, theirs)
     if mine and (fork is None or lsn <= fork):
         return Way.STREAM

@@ -1,4 +1,4 @@
-"""A candidate asks an instance for its vote (failover.md, rules 4 to 6, 18 and 20).
+"""Decide as a voter how to answer a candidate (failover.md, rules 4 to 6, 18 and 20).
 
 `consider` decides and binds, `answer` tells the position. Requests and answers travel as JSON.
 """
@@ -141,7 +141,7 @@ class Granted:
 
 @dataclass(frozen=True)
 class Refused:
-    """No; `seen` is the highest epoch this instance knows, for the candidate's next one.
+    """A refusal; `seen` is the highest epoch this instance knows, for the candidate's next one.
 
     taken: another instance leads or is about to, so that a new candidacy would only be in its way.
     sizes: the voter's, where the candidate lacks one of them.
@@ -168,7 +168,7 @@ Answer = Granted | Refused | Silent
 
 
 def consider(quorum: Quorum, memory: Memory, facts: Facts, request: Request) -> Bound | Refused | Silent:
-    """Whether to vote for the epoch, under the lock that also serves promotions.
+    """Decide whether to vote for the epoch, under the lock that also serves promotions.
 
     Bound's acts end with TELL, which is `answer`. Asked again for what it granted, it binds itself again.
     """
@@ -206,7 +206,7 @@ def _sizes_to_record(record: Record, lsn: int, request: Request) -> Sizes | Refu
 
 
 def _working(quorum: Quorum, facts: Facts, request: Request) -> str | None:
-    """Why no election is needed (rule 6); a primary that has stopped for a switchover may ask for one all the same."""
+    """Return why no election is needed (rule 6); a primary that stopped for a switchover may still ask for one."""
     if facts.primary and facts.confirming >= quorum.sync_standbys:
         return f"this node is primary with {facts.confirming} standbys confirming"
     if facts.primary and facts.settling:
@@ -221,7 +221,7 @@ def _working(quorum: Quorum, facts: Facts, request: Request) -> str | None:
 
 
 def answer(memory: Memory, facts: Facts, epoch: Epoch) -> Answer:
-    """What to tell a candidate that this instance is bound to; asked again while it is Silent."""
+    """Return the answer to a candidate that this instance is bound to; after Silent it asks again."""
     if isinstance(memory, Lost):
         return Silent(memory.why)
     if memory.promise != epoch or epoch not in memory.holds:
@@ -234,12 +234,12 @@ def answer(memory: Memory, facts: Facts, epoch: Epoch) -> Answer:
 
 
 def request_to_json(request: Request) -> dict[str, Any]:
-    """The body of POST /vote."""
+    """Return the body of POST /vote."""
     return {"epoch": request.epoch, "handoff": request.handoff, **sizes_to_json(request.sizes)}
 
 
 def request_from_json(raw: Any) -> Request:
-    """Raises ValueError when it is not a request."""
+    """Parse a vote request. Raises ValueError when it is none."""
     try:
         handoff = raw["handoff"]
         return Request(
@@ -250,7 +250,7 @@ def request_from_json(raw: Any) -> Request:
 
 
 def answer_to_json(answer: Answer) -> dict[str, Any]:
-    """What POST /vote returns."""
+    """Return what POST /vote returns."""
     match answer:
         case Granted(epoch, position, size):
             return {"granted": epoch, "position": list(position), **({"size": size} if size else {})}
@@ -261,7 +261,7 @@ def answer_to_json(answer: Answer) -> dict[str, Any]:
 
 
 def answer_from_json(raw: Any) -> Answer:
-    """What cannot be understood is silence."""
+    """Parse a voter's answer; what cannot be parsed counts as silence."""
     try:
         if "granted" in raw:
             epoch, lsn = raw["position"]

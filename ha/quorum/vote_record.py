@@ -1,4 +1,4 @@
-"""An instance's record of the vote, the lock that every decision holds, and what is forgotten with the process."""
+"""Hold an instance's vote record, the lock that every decision takes, and the facts that end with the process."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ class Busy(RuntimeError):
 
 
 def quorum_of(settings: Settings) -> Quorum:
-    """N, k and the ordinal, from the settings: they hold until there is a record."""
+    """Return N, k and the ordinal from the settings; they hold until there is a record."""
     return Quorum(settings.self_member.ordinal, len(settings.members), settings.sync_standbys)
 
 
@@ -100,5 +100,5 @@ class Voter:
             self.memory = record
 
     def stopped(self) -> None:
-        """PostgreSQL does not run (any more): it is no primary, and starts again without an upstream."""
+        """Note that PostgreSQL does not run: it is no primary, and starts again without an upstream."""
         self.leads, self.following = None, None
