@@ -14,12 +14,13 @@ from chaos.clients.postgres import Endpoint, parameters
 from chaos.deadlines import DEADLINES
 from chaos.kube import COMPONENT
 from chaos.targets.health import STATUS, Server
-from chaos.targets.kind import KindTarget
+from chaos.targets.kind import KindTarget, pooled_port
 from e2e.kubectl import Kubectl
 from e2e.waiting import eventually
 
 __all__ = [
     "crashes",
+    "each_pooled",
     "leads_again",
     "log_in",
     "nobody_leads",
@@ -29,6 +30,7 @@ __all__ = [
     "query",
     "status",
     "successor",
+    "switch_over",
     "wait_healthy",
 ]
 
@@ -92,6 +94,19 @@ def each_pgpool(target: KindTarget) -> list[Endpoint]:
     return [Endpoint(service.host, port) for port in target.access.pool_ports().values()]
 
 
+def each_pooled(target: KindTarget) -> dict[str, Endpoint]:
+    """The address of PgBouncer in each pool, by the pod's name."""
+    host = target.access.clients.addresses.pool.host
+    return {pod: Endpoint(host, pooled_port(port)) for pod, port in target.access.pool_ports().items()}
+
+
+def switch_over(target: KindTarget, kubectl: Kubectl, *heir: str) -> Server:
+    """Have the primary hand over, to this member if one is named, and return the new one. Raises Refused."""
+    old = primary(target)
+    kubectl("exec", old.name, "--container=postgres", "--", "ha", "switchover", *heir)
+    return successor(target, old)
+
+
 def log_in(
     target: KindTarget, endpoint: Endpoint, application_name: str, **changed: object
 ) -> psycopg2.extensions.connection:
@@ -99,8 +114,10 @@ def log_in(
 
     changed: other keywords of libpq than theirs.
     """
-    keywords = {**parameters([endpoint], target.access.clients.login(application_name)), **changed}
-    conn: psycopg2.extensions.connection = psycopg2.connect(**keywords, connect_timeout=CONNECT_S)
+    usual = parameters([endpoint], target.access.clients.login(application_name))
+    conn: psycopg2.extensions.connection = psycopg2.connect(
+        **{**usual, "connect_timeout": CONNECT_S, **changed}
+    )
     conn.autocommit = True
     return conn
 

@@ -320,6 +320,11 @@ def member_port(member: str) -> int:
     return MEMBER_PORT + int(member.rsplit("-", 1)[1])
 
 
+def pooled_port(pool_port: int) -> int:
+    """Return the port that leads to PgBouncer in the pod to whose pgpool `pool_port` leads."""
+    return pool_port + POOLS_MAX
+
+
 def addresses(host: str, members: Sequence[str]) -> Addresses:
     """Return the platform's services behind the ports of a node."""
     direct = {member: Endpoint(host, member_port(member)) for member in members}
@@ -367,5 +372,5 @@ class NodePorts:
             return dict(self.pools)
 
     def _lead(self, name: str, port: int, selector: Mapping[str, str] | None = None, ip: str = "") -> None:
-        values = {"name": name, "port": port, "selector": selector, "ip": ip}
+        values = {"name": name, "port": port, "pooled": pooled_port(port), "selector": selector, "ip": ip}
         self._kube.apply(*load_all_yaml(PORT.read_text(), values | {"labels": LABELS, "manager": MANAGER}))

@@ -1,9 +1,10 @@
 from typing import cast
 
+from lightkube.resources.core_v1 import Service
 from lightkube.resources.discovery_v1 import EndpointSlice
 
 from chaos.kube import Kube, PodInfo
-from chaos.targets.kind import POOL_PORT, POOLS_MAX, NodePorts, member_port
+from chaos.targets.kind import POOL_PORT, POOLS_MAX, NodePorts, member_port, pooled_port
 
 
 def test_every_member_has_its_own_door() -> None:
@@ -16,6 +17,7 @@ class Cluster:
     def __init__(self) -> None:
         self.doors: dict[str, list[str]] = {}
         self.addresses: dict[str, str] = {}
+        self.ports: list[tuple[int | None, int]] = []
 
     def pods(self, component: str) -> list[PodInfo]:
         return [
@@ -27,6 +29,8 @@ class Cluster:
         for one in objects:
             if isinstance(one, EndpointSlice) and one.metadata and one.metadata.name and one.endpoints:
                 self.doors[one.metadata.name] = one.endpoints[0].addresses
+            if isinstance(one, Service) and one.spec:
+                self.ports += [(port.nodePort, port.port) for port in one.spec.ports or []]
 
 
 class Doors(NodePorts):
@@ -65,3 +69,12 @@ def test_a_door_follows_its_pod_to_another_address() -> None:
     doors = Doors()
     assert doors.to("a") == doors.to("a", ip="10.0.0.9")
     assert doors.cluster.doors == {"chaos-pool-0": ["10.0.0.9"]}
+
+
+def test_every_pool_has_a_second_door_to_its_pooled_port() -> None:
+    doors = Doors()
+    doors.cluster.addresses = {f"p{i}": "10.0.0.1" for i in range(POOLS_MAX)}
+    doors.open()
+    leads = dict(doors.cluster.ports)
+    assert len(leads) == len(doors.cluster.ports)
+    assert {port for port in leads if leads[port] == 6432} == set(map(pooled_port, doors.pools.values()))
