@@ -1,0 +1,290 @@
+"""What a session at pgpool:6432 keeps and what it does not, who gets in there, and that a cancel finds its way."""
+
+import json
+import select
+import socket
+import struct
+import uuid
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, closing, suppress
+from functools import partial
+from typing import Any
+
+import psycopg2
+import pytest
+from psycopg2 import errors
+from psycopg2.extensions import connection
+
+from chaos.clients.postgres import Endpoint
+from chaos.targets.kind import KindTarget
+from cluster.settings import Settings
+from e2e.clients.declared import Declared, declared
+from e2e.kubectl import Kubectl
+from e2e.platform import CONNECT_S, each_pgpool, each_pooled, log_in, primary, psql, query, switch_over
+from e2e.test_documented_clients import APPLY, SYNTH
+from e2e.waiting import eventually
+
+NAME = "pooled"
+SERVER_SESSIONS = 20
+PID = "SELECT pg_backend_pid()"
+WHO = "SELECT current_user, pg_is_in_recovery()"
+REFUSED = "authentication failed"
+ROLE, PASSWORD, OTHER = "walter o'pooled", " :\\'\"%@/ż", "another one"
+CANCEL = struct.pack("!ii", 16, 80877102)
+KEY = b"K" + struct.pack("!i", 12)
+"""How a CancelRequest begins, and the BackendKeyData whose eight bytes it repeats."""
+SLEEP_S = 10
+FOLLOWED_S = 240
+"""While somebody is logged in, a changed Secret holds after up to three minutes."""
+GONE = {
+    "SET": ("SET search_path = nowhere", "current_setting('search_path') = 'nowhere'"),
+    "SET of a custom name": (
+        "SET app.tenant = '7'",
+        "current_setting('app.tenant', true) IS NOT DISTINCT FROM '7'",
+    ),
+    "SET ROLE": ("SET ROLE todo", "current_setting('role') <> 'none'"),
+    "temporary table": ("CREATE TEMP TABLE mine ()", "to_regclass('pg_temp.mine') IS NOT NULL"),
+    "advisory lock": (
+        "SELECT pg_advisory_lock(6432)",
+        "EXISTS (SELECT FROM pg_locks WHERE locktype = 'advisory' AND pid = pg_backend_pid())",
+    ),
+    "LISTEN": ("LISTEN news", "EXISTS (SELECT FROM pg_listening_channels())"),
+    "cursor WITH HOLD": (
+        "DECLARE mine CURSOR WITH HOLD FOR SELECT 1",
+        "EXISTS (SELECT FROM pg_cursors WHERE name = 'mine')",
+    ),
+}
+"""What a session would keep, and how its server session shows that it has."""
+KEPT = {
+    "timezone": ("Asia/Tokyo", "America/Lima"),
+    "client_encoding": ("LATIN1", "LATIN2"),
+    "datestyle": ("ISO, DMY", "ISO, YMD"),
+    "application_name": ("billing", "shipping"),
+}
+Client = Callable[..., connection]
+
+
+def ask(session: connection, statement: str) -> list[tuple[Any, ...]]:
+    with session.cursor() as cursor:
+        cursor.execute(statement)
+        return cursor.fetchall() if cursor.description else []
+
+
+@pytest.fixture
+def client(target: KindTarget) -> Iterator[Client]:
+    """Opens a session, by default always at the same pool; all are closed in the end."""
+    first, *_ = each_pooled(target).values()
+    with ExitStack() as stack:
+        yield lambda door=first, **changed: stack.enter_context(
+            closing(log_in(target, door, NAME, **changed))
+        )
+
+
+def successor_in(client: Client, pid: int) -> connection:
+    """Return another client whose open transaction is in this server session: only there could anything be left."""
+    others = []
+    for _ in range(SERVER_SESSIONS):
+        other = client()
+        # Each keeps the server session that it gets, so that the next one gets another.
+        if ask(other, f"BEGIN; {PID}") == [(pid,)]:
+            for one in others:
+                ask(one, "COMMIT")
+            return other
+        others.append(other)
+    raise AssertionError(f"nobody gets the server session {pid} again")
+
+
+@pytest.mark.parametrize("what", GONE)
+def test_nobody_finds_it_after_its_transaction(target: KindTarget, client: Client, what: str) -> None:
+    statement, is_there = GONE[what]
+    # A session of one's own keeps it, and the question shows that.
+    with closing(client(target.access.clients.addresses.pool)) as plain:
+        ask(plain, statement)
+        assert ask(plain, f"SELECT {is_there}") == [(True,)]
+        ask(plain, "DISCARD ALL")
+    mine = client()
+    [(pid,)] = ask(mine, f"{statement}; {PID}")
+    assert ask(successor_in(client, pid), f"SELECT {is_there}") == [(False,)]
+    assert ask(mine, f"SELECT {is_there}") == [(False,)]
+
+
+def test_currval_is_nobodys_after_its_transaction(client: Client) -> None:
+    mine = client()
+    ask(mine, "CREATE SEQUENCE IF NOT EXISTS pooled_numbers")
+    try:
+        [(pid, drawn)] = ask(mine, f"BEGIN; {PID}, nextval('pooled_numbers')")
+        assert ask(mine, "SELECT currval('pooled_numbers')") == [(drawn,)]
+        ask(mine, "COMMIT")
+        with closing(successor_in(client, pid)) as other, pytest.raises(errors.ObjectNotInPrerequisiteState):
+            ask(other, "SELECT currval('pooled_numbers')")
+    finally:
+        mine.close()
+        ask(client(), "DROP SEQUENCE pooled_numbers")
+
+
+def test_what_sql_has_prepared_is_missing_in_another_server_session(client: Client) -> None:
+    mine, name = client(), f"p{uuid.uuid4().hex}"
+    [(pid,)] = ask(mine, f"PREPARE {name} AS SELECT 1; {PID}")
+    successor_in(client, pid)
+    with pytest.raises(errors.InvalidSqlStatementName):
+        ask(mine, f"EXECUTE {name}")
+
+
+def test_what_belongs_to_a_transaction_works(client: Client) -> None:
+    mine, other = client(), client()
+    locked = "SELECT NOT pg_try_advisory_xact_lock(6432)"
+    ask(mine, "BEGIN")
+    ask(mine, "SET LOCAL work_mem = '17MB'")
+    ask(mine, "CREATE TEMP TABLE mine ON COMMIT DROP AS SELECT generate_series(1, 3) AS n")
+    ask(mine, "DECLARE numbers CURSOR FOR SELECT n FROM mine ORDER BY n")
+    ask(mine, "SELECT pg_advisory_xact_lock(6432)")
+    assert ask(other, locked) == [(True,)]
+    assert ask(mine, "SHOW work_mem") == [("17MB",)]
+    assert [ask(mine, "FETCH numbers") for _ in range(3)] == [[(1,)], [(2,)], [(3,)]]
+    ask(mine, "COMMIT")
+    assert ask(other, locked) == [(False,)]
+
+
+def test_statements_that_a_driver_has_prepared_work(target: KindTarget, kubectl: Kubectl) -> None:
+    """psycopg2 prepares nothing, pgbench does: each of its clients once, under the same name."""
+    login = "PGPASSWORD=$(cat /etc/kube-flask/secrets/todo-password)"
+    where = "--host=pgpool --port=6432 --username=todo todo"
+    bench = (
+        f"pgbench --no-vacuum --protocol=prepared --client={2 * SERVER_SESSIONS} --transactions=5 --file=-"
+    )
+    pod, script = target.facts().members[0], f"echo 'SELECT :client_id::int' | {login} {bench} {where}"
+    said = kubectl("exec", pod, "--container=postgres", "--", "sh", "-c", script)
+    assert f"actually processed: {10 * SERVER_SESSIONS}/{10 * SERVER_SESSIONS}" in said
+
+
+@pytest.mark.parametrize("name", KEPT)
+def test_each_client_keeps_its_own(client: Client, name: str) -> None:
+    clients = {value: client() for value in KEPT[name]}
+    for value, session in clients.items():
+        ask(session, f"SET {name} = '{value}'")
+    for value, session in [*clients.items()] * 3:
+        assert ask(session, f"SHOW {name}") == [(value,)]
+    assert ask(client(), f"SHOW {name}")[0][0] not in clients
+
+
+def test_options_that_would_not_be_kept_are_refused_by_name(client: Client) -> None:
+    assert ask(client(options="-c timezone=Asia/Tokyo"), "SHOW timezone") == [("Asia/Tokyo",)]
+    for name, value in (("statement_timeout", "5s"), ("search_path", "public")):
+        with pytest.raises(psycopg2.OperationalError, match=f"unsupported startup parameter.*{name}"):
+            client(options=f"-c {name}={value}")
+
+
+def test_a_superuser_is_refused_and_the_monitor_is_not(target: KindTarget, client: Client) -> None:
+    secrets = target.access.kube.secret("kube-flask")
+    superuser, replication, monitor = (
+        {"user": user, "password": secrets[f"{user}-password"], "dbname": "postgres"}
+        for user in ("postgres", "repmgr", "monitor")
+    )
+    # The password is right: the refusal below has no other reason.
+    assert ask(client(target.access.clients.addresses.pool, **superuser), WHO) == [("postgres", False)]
+    for door in each_pooled(target).values():
+        for login in (superuser, replication):
+            with pytest.raises(psycopg2.OperationalError, match=f"no such user|{REFUSED}"):
+                client(door, **login)
+        assert ask(client(door, **monitor), WHO) == [("monitor", False)]
+
+
+@pytest.fixture
+def walter(target: KindTarget, kubectl: Kubectl) -> Iterator[Callable[[str], object]]:
+    """A role that the settings do not name; gives what alters it."""
+    run, name, quoted = partial(psql, kubectl, primary(target).name), f'"{ROLE}"', PASSWORD.replace("'", "''")
+    run(f"CREATE ROLE {name} LOGIN PASSWORD '{quoted}'", f"GRANT CONNECT ON DATABASE todo TO {name}")
+    yield lambda how: run(f"ALTER ROLE {name} {how}")
+    # The pools keep its server sessions, which would outlive it.
+    ends = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = $$" + ROLE + "$$"
+    run(ends, f"REVOKE CONNECT ON DATABASE todo FROM {name}", f"DROP ROLE {name}")
+
+
+def test_a_role_made_with_sql_gets_in_and_may_change_its_password(
+    target: KindTarget, walter: Callable[[str], object], client: Client
+) -> None:
+    doors = each_pooled(target).values()
+    walter("SET search_path = mine")
+    sessions = [client(door, user=ROLE, password=PASSWORD, sslmode="require") for door in doors]
+    for session in sessions:
+        # Twice: what ALTER ROLE has set outlasts the reset.
+        assert [ask(session, "SHOW search_path") for _ in range(2)] == [[("mine",)]] * 2
+    walter(f"PASSWORD '{OTHER}'")
+    for door, session in zip(doors, sessions, strict=True):
+        with pytest.raises(psycopg2.OperationalError, match=REFUSED):
+            client(door, user=ROLE, password=PASSWORD)
+        assert ask(client(door, user=ROLE, password=OTHER), WHO) == [(ROLE, False)]
+        assert ask(session, WHO) == [(ROLE, False)]
+
+
+def relay(listener: socket.socket, door: Endpoint, heard: bytearray) -> None:
+    """Pass one connection on until it ends, and keep what the pool says: psycopg2 does not tell a session's key."""
+    with listener.accept()[0] as near, socket.create_connection((door.host, door.port), CONNECT_S) as far:
+        while readable := select.select([near, far], [], [], 2 * SLEEP_S)[0]:
+            if not (data := readable[0].recv(4096)):
+                return
+            if readable[0] is far:
+                heard += data
+            (near if readable[0] is far else far).sendall(data)
+
+
+def test_a_cancel_that_is_sent_to_the_other_pool_finds_its_statement(target: KindTarget) -> None:
+    one, other, *_ = each_pooled(target).values()
+    heard, sleeps = bytearray(), f"SELECT pg_sleep({SLEEP_S})"
+    runs = "SELECT pid FROM pg_stat_activity WHERE query = %s AND state = 'active'"
+    with socket.create_server(("127.0.0.1", 0)) as listener, ThreadPoolExecutor() as threads:
+        listener.settimeout(CONNECT_S)
+        threads.submit(relay, listener, one, heard)
+        with closing(log_in(target, Endpoint(*listener.getsockname()), NAME)) as session:
+            sleeping = threads.submit(ask, session, sleeps)
+            eventually(lambda: query(target, one, NAME, runs, sleeps), bool, within=SLEEP_S)
+            with socket.create_connection((other.host, other.port), SLEEP_S) as line:
+                line.sendall(CANCEL + heard.partition(KEY)[2][:8])
+                # As libpq does: a request whose sender has left is not passed on.
+                with suppress(ConnectionResetError):
+                    line.recv(1)
+            with pytest.raises(errors.QueryCanceled):
+                sleeping.result()
+            assert ask(session, WHO) == [("todo", False)]
+
+
+@pytest.fixture(scope="module")
+def own(target: KindTarget, kubectl: Kubectl, settings: Settings) -> Iterator[Declared]:
+    with declared(target, kubectl, settings, {"databases": {"shop": {}}}, [SYNTH, APPLY]) as found:
+        yield found
+
+
+@pytest.mark.full
+@pytest.mark.only_on("kind")
+def test_the_secret_leads_to_the_pooled_port(own: Declared, kubectl: Kubectl) -> None:
+    secret, host = own.secret("shop"), f"pgpool.{own.namespace}.svc.cluster.local"
+    assert (secret["pooled-host"], secret["pooled-port"]) == (host, "6432")
+    assert secret["JDBC_URL_POOLED"] == secret["pooled-jdbc-uri"]
+    assert secret["JDBC_URL_POOLED"].startswith(f"jdbc:postgresql://{host}:6432/shop")
+    assert secret["DATABASE_URL_POOLED"] == secret["pooled-uri"]
+    # In a pod, where the name leads somewhere.
+    asks = "psql", secret["DATABASE_URL_POOLED"], "-qAt", "-c", WHO, "-c", r"\echo :PORT"
+    said = kubectl("exec", own.target.facts().members[0], "--container=postgres", "--", *asks)
+    assert said.split() == ["shop|f", "6432"]
+
+
+@pytest.mark.full
+@pytest.mark.only_on("kind")
+def test_open_sessions_outlive_a_changed_secret_and_their_server_sessions(
+    own: Declared, target: KindTarget, kubectl: Kubectl, client: Client
+) -> None:
+    shop, doors = partial(client, user="shop", dbname="shop"), each_pooled(target).values()
+    before = own.secret("shop")["password"]
+    sessions = [shop(door, password=before) for door in doors]
+    assert [ask(session, WHO) for session in sessions] == [[("shop", False)]] * len(doors)
+    kubectl("patch", "secret", "db-shop", "--patch", json.dumps({"stringData": {"password": OTHER}}))
+    # Not at the pooled port: a login there would tell PgBouncer what its agent has to.
+    for pool in each_pgpool(target):
+        eventually(partial(shop, pool, password=OTHER), bool, within=FOLLOWED_S)
+    switch_over(target, kubectl)
+    assert [ask(session, WHO) for session in sessions] == [[("shop", False)]] * len(doors)
+    for door in doors:
+        assert ask(shop(door, password=OTHER), WHO) == [("shop", False)]
+        with pytest.raises(psycopg2.OperationalError, match=REFUSED):
+            shop(door, password=before)
