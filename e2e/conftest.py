@@ -28,7 +28,7 @@ BUILD = ROOT / "build"
 LOGS = BUILD / "e2e-logs"
 KEPT = "gap", "rto", "redundancy", "lateness", "steal", "acknowledged"
 """Figures of a verdict that are worth a line in a test's report, by what their names contain."""
-LATE = "versions", "recorded", "held"
+LATE = "versions", "recorded", "writers", "held"
 """Fixtures of tests that come late: last of all what replaces the platform, before it what breaks something, and before
 that what fills a pool, which then has a hundred children for two minutes."""
 ANOTHER_NODE = pytest.mark.only_on("kind")

@@ -1,0 +1,96 @@
+"""The clients of docs/connect.md as open sessions at the pooled port, without whatever would hide an ended one."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+from collections.abc import Mapping, Sequence
+from functools import partial
+from urllib.parse import quote
+
+from chaos.clients.postgres import Endpoint, Login
+from e2e.clients.programs import PROGRAMS
+from e2e.writers import EVERY_S, INSERT, Writers
+
+__all__ = ["missing", "start"]
+
+STARTS = {
+    "Django": "sessions.py",
+    "SQLAlchemy": "sessions.py",
+    "Spring, and JDBC": "Sessions",
+    "Node": "sessions.mjs",
+}
+"""What is started instead of the example's own program, by the headings of the page."""
+DONE = "done\n"
+
+
+def missing() -> list[str]:
+    """Return the tools that this machine lacks."""
+    psql = [] if shutil.which("psql") else ["psql"]
+    return psql + [tool for heading in STARTS for tool in PROGRAMS[heading].missing]
+
+
+def start(writers: Writers, doors: Sequence[Endpoint], login: Login, sessions: int) -> None:
+    """Install the clients, and have so many sessions write: as many of each client, and as many at each door."""
+    many = sessions // (len(doors) * (len(STARTS) + 1))
+    ready = {heading: PROGRAMS[heading].ready() for heading in STARTS}
+    for number, door in enumerate(doors):
+        variables = {**os.environ, **_variables(door, login)}
+        psqls = [partial(_typed, _psql(writers, variables)) for _ in range(many)]
+        writers.start(f"psql-{number}", psqls, EVERY_S)
+        for heading, (folder, command) in ready.items():
+            name = f"{folder.name}-{number}"
+            told = {"NAME": name, "SESSIONS": str(many), "EVERY_S": str(EVERY_S), "INSERT": INSERT}
+            program = subprocess.Popen(
+                [*command[:-1], STARTS[heading]],
+                cwd=folder,
+                env={**variables, **PROGRAMS[heading].environment, **told},
+                stdin=subprocess.DEVNULL,
+                stdout=subprocess.PIPE,
+                stderr=subprocess.STDOUT,
+                text=True,
+            )
+            writers.follow(name, many, program)
+
+
+def _variables(door: Endpoint, login: Login) -> dict[str, str]:
+    """Return what a role's Secret has; every address leads to this door, whichever an example reads."""
+    password, place = quote(login.password, safe=""), f"{door.host}:{door.port}/{login.database}"
+    return {
+        "PGHOST": door.host,
+        "PGPORT": str(door.port),
+        "PGDATABASE": login.database,
+        "PGUSER": login.user,
+        "PGPASSWORD": login.password,
+        "JDBC_URL_POOLED": f"jdbc:postgresql://{place}?user={login.user}&password={password}",
+        **{
+            f"DATABASE_URL{way}": f"postgresql://{login.user}:{password}@{place}"
+            for way in ("", "_RO", "_POOLED")
+        },
+    }
+
+
+def _psql(writers: Writers, variables: Mapping[str, str]) -> subprocess.Popen[str]:
+    """Start one. Without a terminal it ends with its session, where it would else connect again."""
+    psql = subprocess.Popen(
+        ["psql", "--no-psqlrc", "--quiet", "--set=ON_ERROR_STOP=1"],
+        env=variables,
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        text=True,
+    )
+    writers.callback(psql.communicate)
+    writers.callback(psql.kill)
+    return psql
+
+
+def _typed(psql: subprocess.Popen[str], row: str) -> None:
+    """Have it write a row. Raises OSError with what it says instead."""
+    assert psql.stdin
+    assert psql.stdout
+    insert = INSERT % f"'{row}'"
+    print(f"BEGIN;\n{insert};\nCOMMIT;\n\\echo {DONE}", file=psql.stdin, flush=True)
+    if (said := psql.stdout.readline()) != DONE:
+        raise OSError(said or "psql has ended")

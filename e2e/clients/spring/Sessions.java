@@ -1,0 +1,45 @@
+import java.sql.Connection;
+import java.sql.DriverManager;
+import java.sql.PreparedStatement;
+import java.sql.SQLException;
+
+/** Keeps sessions open that write a row now and then, and prints one line for each; an error ends its session. */
+public class Sessions {
+    private static final String OPTIONS = "&connectTimeout=5&socketTimeout=60&tcpKeepAlive=true";
+    private static final int MANY = Integer.parseInt(System.getenv("SESSIONS"));
+    private static final long EVERY_MS = Math.round(1000 * Double.parseDouble(System.getenv("EVERY_S")));
+
+    public static void main(String[] arguments) throws SQLException {
+        for (int number = 0; number < MANY; number++) {
+            int session = number;
+            // Without Spring's pool: it would replace a session that has ended, and say nothing.
+            Connection connection = DriverManager.getConnection(System.getenv("JDBC_URL_POOLED") + OPTIONS);
+            connection.setAutoCommit(false);
+            new Thread(() -> work(session, connection)).start();
+        }
+    }
+
+    /** From its fifth time on, the driver has the statement prepared. */
+    private static void work(int session, Connection connection) {
+        long first = now() + EVERY_MS * session / MANY;
+        String said = "";
+        for (int number = 0; said.isEmpty(); number++) {
+            String row = System.getenv("NAME") + "/" + session + "/" + number;
+            long began = now();
+            try (PreparedStatement insert = connection.prepareStatement(System.getenv("INSERT").replace("%s", "?"))) {
+                Thread.sleep(EVERY_MS - Math.floorMod(now() - first, EVERY_MS));
+                began = now();
+                insert.setString(1, row);
+                insert.executeUpdate();
+                connection.commit();
+            } catch (SQLException | InterruptedException error) {
+                said = error.toString().replace('\n', ' ');
+            }
+            System.out.println("row=" + row + " " + (now() - began) / 1000.0 + " " + said);
+        }
+    }
+
+    private static long now() {
+        return System.nanoTime() / 1_000_000;
+    }
+}

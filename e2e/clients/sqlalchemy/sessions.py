@@ -1,0 +1,35 @@
+"""Keeps sessions open that write a row now and then, and prints one line for each; an error ends its session."""
+
+import os
+import threading
+import time
+from itertools import count
+
+from database import OPTIONS, everything
+from sqlalchemy import NullPool, create_engine
+from sqlalchemy.exc import SQLAlchemyError
+
+NAME, MANY, EVERY_S = os.environ["NAME"], int(os.environ["SESSIONS"]), float(os.environ["EVERY_S"])
+# Not the page's own engine: its pool_pre_ping would replace a session that has ended, and say nothing.
+engine = create_engine(everything.url, connect_args=OPTIONS, poolclass=NullPool)
+
+
+def work(session: int) -> None:
+    """From its sixth time on, psycopg has the statement prepared."""
+    first = time.monotonic() + EVERY_S * session / MANY
+    with engine.connect() as connection:
+        for number in count():
+            time.sleep((first - time.monotonic()) % EVERY_S)
+            row, began, said = f"{NAME}/{session}/{number}", time.monotonic(), ""
+            try:
+                with connection.begin():
+                    connection.exec_driver_sql(os.environ["INSERT"], (row,))
+            except SQLAlchemyError as error:
+                said = repr(error)
+            os.write(1, f"row={row} {time.monotonic() - began} {said}\n".encode())
+            if said:
+                return
+
+
+for one in range(MANY):
+    threading.Thread(target=work, args=(one,)).start()
