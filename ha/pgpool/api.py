@@ -15,6 +15,7 @@ from ha.pgpool.pool import Pool
 from ha.pgpool.pooled import PooledPort
 from ha.pgpool.status import PoolFacts, view_primary
 from ha.postgres.sql import Silence
+from ha.process import CommandFailed
 
 __all__ = ["families", "routes"]
 
@@ -53,11 +54,11 @@ def routes(pool: Pool, token: str | Callable[[str], bool]) -> list[Route]:
         Route("GET", "/status", lambda _: Answer(200, pool.status()), token),
         Route("GET", "/metrics", lambda _: metrics_text(shown), token),
         Route("POST", "/wake", wake, token),
-        *(_pooled_routes(pool, pool.pooled, token) if pool.pooled else ()),
+        *(_pooled_routes(pool.pooled, token) if pool.pooled else ()),
     ]
 
 
-def _pooled_routes(pool: Pool, pooled: PooledPort, token: str | Callable[[str], bool]) -> list[Route]:
+def _pooled_routes(pooled: PooledPort, token: str | Callable[[str], bool]) -> list[Route]:
     """Return what a primary asks before it hands over (ha/failover/pool_hold.py)."""
 
     def busy(_: Any) -> Answer:
@@ -68,14 +69,11 @@ def _pooled_routes(pool: Pool, pooled: PooledPort, token: str | Callable[[str], 
             return Answer(503, str(error))
 
     def hold(_: Any) -> Answer:
-        """Do what the primary's agent wishes; the loop resumes, when it has seen that primary still there."""
+        """Do what the primary's agent wishes."""
         try:
-            is_drained = pooled.hold()
-        except (OSError, ValueError) as error:
+            return Answer(200, {"drained": pooled.hold()})
+        except (OSError, ValueError, CommandFailed) as error:
             return Answer(503, str(error))
-        if not is_drained:
-            pool.woken.set()
-        return Answer(200, {"drained": is_drained})
 
     return [Route("GET", "/pooled", busy, token), Route("POST", "/hold", hold, token)]
 

@@ -196,20 +196,22 @@ class PooledPort:
         """Hold or release, as the primary's agent wishes now; returns whether it holds and no transaction is left.
 
         The wish is fetched, not sent: the read token alone stops nobody, and a late request does no harm.
-        Raises OSError and ValueError.
+        Raises OSError, ValueError and CommandFailed.
         """
         with self._wishes:
             upstream = self.upstream
             if upstream is None:
                 return False
             with closing(Poller(self._settings, upstream.address, WISH_S)) as primary:
-                within_s = primary.get("status").get("hold_pools_s")
-            began = time.monotonic()
+                told = primary.get("status")
+            within_s, began = told.get("hold_pools_s"), time.monotonic()
             with self._lock:
                 if upstream != self.upstream:
                     return False
                 if not within_s:
                     self._lease_until = -math.inf
+                    if told.get("leads") == upstream.epoch:
+                        self._serve(upstream)
                     return False
                 self._lease_until = began + within_s + LEASE_S
                 self._pause(within_s / 2, f"{upstream.name} hands over")

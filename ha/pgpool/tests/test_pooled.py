@@ -96,9 +96,12 @@ class Pool:
 
     def __init__(self, run: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         self.wish: float | None = None
+        self.leads: int | None = 3
         self.later_s, clock = 0.0, time.monotonic
         monkeypatch.setattr(time, "monotonic", lambda: clock() + self.later_s)
-        status = Route("GET", "/status", lambda _: Answer(200, {"hold_pools_s": self.wish}))
+        status = Route(
+            "GET", "/status", lambda _: Answer(200, {"hold_pools_s": self.wish, "leads": self.leads})
+        )
         self.primary = serve(0, [status], HERE)
         settings = replace(SETTINGS, agent_port=self.primary.server_port)
         self.port, self.console = PooledPort(settings, Pooled(6432, 50, 5), run, lambda: None), Console()
@@ -138,7 +141,15 @@ def test_an_open_transaction_is_told_and_a_release_cuts_nothing_off(pool: Pool) 
     assert not pool.port.hold()
     pool.wish = None
     pool.port.hold()
-    assert pool.sees("P1@3 S1@3 S1@3") == ["pause", "resume"]
+    assert pool.console.done == ["pause", "resume"]
+
+
+def test_a_late_request_sends_nobody_to_a_primary_that_has_stopped(pool: Pool) -> None:
+    pool.wish = 0.05
+    pool.port.hold()
+    pool.wish = pool.leads = None
+    pool.port.hold()
+    assert pool.console.done == ["pause"]
 
 
 def test_a_hold_that_nobody_ends_runs_out(pool: Pool) -> None:
