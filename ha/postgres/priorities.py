@@ -4,6 +4,8 @@ Agent, PostgreSQL and clients' backends share one container, and with it one sha
 priority as 64 busy backends may answer after seconds, which is what a dead one looks like. A process may lower its
 priority without any privilege and never raise it again: so PostgreSQL is started below the agent, which then puts the
 backends that clients keep busy below the rest, so that walsenders and the agent's own queries get their turn.
+
+An idle backend keeps its priority: a fast stop waits for the end of each, which at the lowest one takes seconds.
 """
 
 from __future__ import annotations
@@ -16,7 +18,7 @@ from pathlib import Path
 from ha.postgres.own_sessions import AGENT
 from ha.process import all_pids, process
 
-__all__ = ["BELOW_AGENT", "TITLE", "is_for_clients", "put_clients_last", "title_of"]
+__all__ = ["BELOW_AGENT", "TITLE", "is_for_clients", "is_idle", "put_clients_last", "title_of"]
 
 BELOW_AGENT = 5
 """How much nicer PostgreSQL is than the agent. Each step shifts a tenth of the time that two busy processes share: a
@@ -77,16 +79,24 @@ def _keep_priorities(postmaster: int, life: int, cluster: str) -> None:
     while not end.poll(PRIORITY_EVERY_S * 1000):
         present = set(all_pids())
         known &= present
-        for pid, _, parent, _ in filter(None, map(process, present - known)):
-            if parent != postmaster or _prioritised(pid, cluster, rank):
+        for pid, state, parent, _ in filter(None, map(process, present - known)):
+            if parent != postmaster or _prioritised(pid, state, cluster, rank):
                 known.add(pid)
     os.close(life)
 
 
-def _prioritised(pid: int, cluster: str, rank: int) -> bool:
-    """Lower a process's priority if it works for clients; return False while its title does not tell yet."""
+def is_idle(title: str, state: str) -> bool:
+    """Return whether a backend sleeps between two transactions; one that waits for a core has the state R."""
+    return state == "S" and title.rstrip().endswith(" idle")
+
+
+def _prioritised(pid: int, state: str, cluster: str, rank: int) -> bool:
+    """Lower a process's priority if it works for clients; return False if it is to be looked at again."""
+    title = title_of(pid)
+    yields = is_for_clients(title, cluster)
+    if yields and is_idle(title, state):
+        return False
     try:
-        yields = is_for_clients(title_of(pid), cluster)
         if yields:
             os.setpriority(os.PRIO_PROCESS, pid, rank)
     except ProcessLookupError:
