@@ -48,8 +48,12 @@ def busy_share(before: Cores, after: Cores) -> float:
 
 
 def is_calm(shares: list[float]) -> bool:
-    """Return whether the last samples were all calm: a single one may fall between a pod's start and another's end."""
-    return len(shares) >= CALM_LOOKS and max(shares[-CALM_LOOKS:]) < CALM_BELOW
+    """Return whether the machine has been calm for as long as it was busy, and for CALM_LOOKS samples at least.
+
+    A drain's work comes in waves: evicted pods end 5 to 10 s after their successors have started.
+    """
+    needed = max(CALM_LOOKS, sum(share >= CALM_BELOW for share in shares))
+    return len(shares) >= needed and max(shares[-needed:]) < CALM_BELOW
 
 
 def await_calm(

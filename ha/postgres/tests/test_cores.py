@@ -42,9 +42,12 @@ def test_busy_is_what_was_not_idle_between_two_looks() -> None:
         ([0.9, 0.1, 0.2, 0.1, 0.2], False),
         ([0.9, 0.1, 0.2, 0.1, 0.2, 0.1], True),
         ([0.1, 0.2, 0.1, 0.2, 0.1, 0.9], False),
+        ([0.9] * 12 + [0.5] * 11, False),
+        ([0.9] * 12 + [0.5] * 12, True),
+        ([0.9] * 12 + [0.5] * 6 + [0.9] * 3 + [0.5] * 14, False),
     ],
 )
-def test_calm_is_five_looks_in_a_row(shares: list[float], calm: bool) -> None:
+def test_calm_lasts_for_five_looks_and_as_long_as_it_was_busy(shares: list[float], calm: bool) -> None:
     assert is_calm(shares) is calm
 
 

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from ha.postgres import priorities
-from ha.postgres.priorities import BELOW_AGENT, BELOW_SERVER, is_for_clients, put_clients_last
+from ha.postgres.priorities import BELOW_AGENT, BELOW_SERVER, is_for_clients, is_idle, put_clients_last
 from ha.process import Child, processes
 
 CLIENT = "postgres: postgres-0: todo todo 10.244.1.7(40210) SELECT"
@@ -44,6 +44,19 @@ time.sleep(60)
 )
 def test_what_works_for_clients_gives_way(title: str, yields: bool | None) -> None:
     assert is_for_clients(title, "postgres-0") is yields
+
+
+@pytest.mark.parametrize(
+    ("doing", "state", "idle"),
+    [
+        ("idle", "S", True),
+        ("idle", "R", False),
+        ("idle in transaction", "S", False),
+        ("UPDATE waiting", "S", False),
+    ],
+)
+def test_who_sleeps_between_transactions_keeps_its_rank(doing: str, state: str, idle: bool) -> None:
+    assert is_idle(CLIENT.replace("SELECT", doing), state) is idle
 
 
 def ranks(parent: int) -> dict[str, int]:
