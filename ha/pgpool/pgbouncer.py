@@ -186,6 +186,22 @@ class Pgbouncer(Child):
                     raise
         return len(clients)
 
+    def cut_off_logins(self) -> bool:
+        """End the logins that still ask a former server for their verifier; returns whether none is left.
+
+        KILL_CLIENT does not find them. KILL ends all that wait for a verifier, so it is said when no other does.
+        """
+        if not any(row["name"] == HOME and row["paused"] for row in self.ask("SHOW DATABASES")):
+            stale = [row["close_needed"] for row in self.busy() if row["database"] == HOME]
+            if not any(stale):
+                return True
+            waiting = any(row["cl_waiting"] for row in self.ask("SHOW POOLS") if row["database"] == HOME)
+            if waiting or not all(stale):
+                return False
+            self.ask(f"KILL {HOME}")
+        self.ask(f"RESUME {HOME}")
+        return True
+
     def ask(self, command: str) -> list[dict[str, Any]]:
         """Return the rows with which the console answers."""
         with self._asking:

@@ -88,6 +88,7 @@ class PooledPort:
         self._held_at: float | None = None
         self._held_s = 0.0
         self._obeyed_at = 0.0
+        self._has_stale_logins = False
         self._proved: dict[str, str] = {}
 
     @property
@@ -139,11 +140,14 @@ class PooledPort:
         if wanted != self.upstream:
             ended = self.pgbouncer.cut_off()
             self.cut_off += ended
+            self._has_stale_logins = True
             self.upstream, self._lease_until = wanted, -math.inf
             log.info("pooled transactions go to %s; %d with the former one are ended", wanted.name, ended)
         if self.is_held or self.pgbouncer.is_paused:
             self.pgbouncer.resume()
             self._note_resumed()
+        if self._has_stale_logins:
+            self._has_stale_logins = not self.pgbouncer.cut_off_logins()
 
     def _note_resumed(self) -> None:
         if self._held_at is not None:

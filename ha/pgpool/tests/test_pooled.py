@@ -63,6 +63,7 @@ class Console:
         self.running = self.is_paused = self.is_silent = False
         self.transactions: list[object] = []
         self.done: list[str] = []
+        self.looks_for_logins = 0
 
     def start(self, address: str, peers: Sequence[str], now: float) -> None:
         self.running, self.is_paused = True, False
@@ -89,6 +90,11 @@ class Console:
     def cut_off(self) -> int:
         self.done.append("cut off")
         return len(self.transactions)
+
+    def cut_off_logins(self) -> bool:
+        assert not self.is_paused, "PgBouncer refuses KILL then"
+        self.looks_for_logins += 1
+        return self.looks_for_logins > 1
 
 
 class Pool:
@@ -162,6 +168,13 @@ def test_a_hold_that_nobody_ends_runs_out(pool: Pool) -> None:
 def test_a_successor_that_came_between_two_rounds_ends_who_waits(pool: Pool) -> None:
     pool.console.transactions = ["one", "two"]
     assert (pool.sees("? P2@4 S2@4"), pool.port.cut_off) == (["cut off"], 2)
+
+
+def test_logins_at_a_former_primary_are_looked_for_until_none_is_left(pool: Pool) -> None:
+    pool.sees("! s1@3 s1@3")
+    for _ in range(4):
+        pool.sees("? P2@4 S2@4")
+    assert pool.console.looks_for_logins == 2
 
 
 def test_an_ended_session_holds_at_once_and_older_facts_do_not_resume(
