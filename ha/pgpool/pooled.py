@@ -17,8 +17,8 @@ from pathlib import Path
 from ha.dns import addresses
 from ha.http import Poller
 from ha.pgpool.pgbouncer import CONSOLE, Pgbouncer
+from ha.pgpool.servers import as_pool_agent
 from ha.pgpool.status import PoolFacts
-from ha.postgres.own_sessions import HOME, UNMOVED, options
 from ha.postgres.sql import FULL, Silence, Talk, ask
 from ha.process import CommandFailed
 from ha.settings import Pooled, Settings
@@ -182,18 +182,7 @@ class PooledPort:
     def _begin_watch(self, upstream: Upstream) -> None:
         self._watched = None
         self._watch.close()
-        self._watch.ask(
-            "SELECT 1",
-            within_s=LOGIN_S,
-            host=upstream.address,
-            port=self._settings.port,
-            dbname=HOME,
-            user="monitor",
-            password=self._settings.secrets.monitor_password,
-            application_name="pool-agent",
-            options=options(UNMOVED),
-            sslmode="disable",
-        )
+        self._watch.ask("SELECT 1", within_s=LOGIN_S, host=upstream.address, **as_pool_agent(self._settings))
         self._watched = upstream
 
     def hold(self) -> bool:

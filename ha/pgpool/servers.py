@@ -22,7 +22,7 @@ from ha.postgres.own_sessions import HOME, LET_IN, TURNED_AWAY, UNMOVED, options
 from ha.postgres.sql import LISTED, Silence, Talk, ask
 from ha.settings import MOST_MEMBERS, Member, Settings
 
-__all__ = ["Memory", "Observer", "Probe", "Servers", "read_node", "recall"]
+__all__ = ["Memory", "Observer", "Probe", "Servers", "as_pool_agent", "read_node", "recall"]
 
 log = logging.getLogger("ha.pool")
 View = tuple[Backend, ...] | None
@@ -72,6 +72,19 @@ OPTIONS = options(UNMOVED)
 LAG_BYTES = 16 * 1024 * 1024
 """One WAL segment: a standby that is further behind does not count as streaming (bulk loads aside, replay of
 that much takes well under a second)."""
+
+
+def as_pool_agent(settings: Settings) -> dict[str, Any]:
+    """Return how this agent logs in to a server. A primary finds the pools by this name (failover/pool_hold.py)."""
+    return {
+        "port": settings.port,
+        "dbname": HOME,
+        "user": "monitor",
+        "password": settings.secrets.monitor_password,
+        "application_name": "pool-agent",
+        "options": OPTIONS,
+        "sslmode": "disable",
+    }
 
 
 def read_node(member: str, row: Sequence[Any]) -> Node:
@@ -183,13 +196,7 @@ class Servers:
                 within_s=NODE_S,
                 host=member.host,
                 hostaddr=known.address,
-                port=self._settings.port,
-                dbname=HOME,
-                user="monitor",
-                password=self._settings.secrets.monitor_password,
-                application_name="pool-agent",
-                options=OPTIONS,
-                sslmode="disable",
+                **as_pool_agent(self._settings),
             )
         except Silence as error:
             refuses = TURNED_AWAY.search(str(error)) is not None
