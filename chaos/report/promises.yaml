@@ -39,6 +39,26 @@
   tests: [e2e/test_routing.py]
 - promise: Three members become five, and three again, by an apply. No acknowledged write is lost, also when the primary is killed meanwhile.
   tests: [e2e/test_scaling.py -m 'full or not full']
+- promise: Writers wait for one handover when three members become five, or five three.
+  tests: [e2e/test_scaling.py -m full -k ten_changes]
+  release: 0.11.0
+  measured: "Ten changes each way, nothing lost. Longest pause, median / max: 1.6 / 2.8 s growing, 1.8 / 2.6 s shrinking; no other pause above 0.7 s. A change takes 28 and 19 s"
+- promise: Open sessions at `pgpool:6432` get no error in a switchover, a rollout of the servers or a changed parameter.
+  tests: [e2e/test_planned_handover.py -m 'full or not full' -k "nobody_notices or outlasts"]
+  release: 0.11.0
+  measured: "One run each, 200 sessions and a login a second: 0 errors in 3,689 transactions, longest wait 0.8 s. Beside a transaction that is cut off in the end, 2.8 s"
+- promise: When the primary is lost, nobody at `pgpool:6432` waits behind connections to it.
+  tests: [e2e/test_planned_handover.py -m 'full or not full' -k "lost_primary or node_that_is_cut_off"]
+  release: 0.11.0
+  measured: "One run each, 40 transactions a second. Its pod lost: 3 errors, longest wait 0.7 s. Its node cut off: 16 errors, 3.1 s"
+- promise: Two pools hold 5,000 open clients at `pgpool:6432` while 50 work.
+  tests: [e2e/test_many_clients.py -m full]
+  release: 0.11.0
+  measured: "Each PgBouncer has 13 MB instead of 10. A write at 100 a second, median / p95: direct 1.5 / 4.5 ms, at 5432 2.1 / 6.8 ms, at 6432 2.2 / 6.6 ms. The pools' pods take 0.08, 0.10 and 0.12 of a core"
+- promise: A pool whose node is drained ends its sessions at `pgpool:6432` between two transactions.
+  tests: [e2e/test_planned_handover.py -m full -k pool_that_is_drained]
+  release: 0.11.0
+  measured: "One run: each of 10 plain sessions got one error, SQLAlchemy with `pool_pre_ping` none and waited up to 5.1 s, the other pool's 100 sessions none"
 - promise: Applying the manifests twice changes nothing.
   tests: [e2e/test_deploy.py]
 - promise: No HTTP request fails when the primary's pod, its postmaster, a standby or a pgpool is lost, its node is drained, or everything is rolled out.
