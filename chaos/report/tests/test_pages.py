@@ -25,7 +25,7 @@ AGAIN = "`kube-flask chaos report --publish` writes it"
 
 def row(*results: Result) -> list[str]:
     text = page(measured(*results), [POD], EXPERIMENTS)
-    table = text[text.index("| promise") : text.index("## Requests")]
+    table = text[text.index("| promise") : text.index("## Sessions")]
     return [cell.strip() for cell in table.splitlines()[2].strip("|").split("|")]
 
 
