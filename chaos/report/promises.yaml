@@ -43,6 +43,10 @@
   tests: [e2e/test_scaling.py -m full -k ten_changes]
   release: 0.11.0
   measured: "Ten changes each way, nothing lost. Longest pause, median / max: 1.6 / 2.8 s growing, 1.8 / 2.6 s shrinking; no other pause above 0.7 s. A change takes 28 and 19 s"
+- promise: Open sessions at `pgpool:6432` get no error when the primary's node is drained, unless their own pool is on it.
+  tests: [e2e/test_planned_handover.py -m full -k documented_clients]
+  release: 0.11.0
+  measured: "20 drains of a node without a pool, 200 sessions of psql, Django, SQLAlchemy, JDBC and Node: 0 errors in 21,948 transactions. Longest wait in a drain, median / p95: 0.6 / 1.0 s"
 - promise: Open sessions at `pgpool:6432` get no error in a switchover, a rollout of the servers or a changed parameter.
   tests: [e2e/test_planned_handover.py -m 'full or not full' -k "nobody_notices or outlasts"]
   release: 0.11.0
