@@ -53,13 +53,16 @@ class Login:
 
 
 def parameters(endpoints: Sequence[Endpoint], login: Login) -> dict[str, Any]:
-    """Return the keywords for libpq: of several endpoints it tries each, in this order, until one is writable."""
+    """Return the keywords for libpq: of several endpoints it tries each, in this order, until one is writable.
+
+    The login's own `target_session_attrs` goes before that.
+    """
     return {
+        "target_session_attrs": "read-write" if len(endpoints) > 1 else "any",
         **login.options,
         "host": ",".join(end.name or end.host for end in endpoints),
         "hostaddr": ",".join("" if end.host.startswith("/") else end.host for end in endpoints),
         "port": ",".join(str(end.port) for end in endpoints),
-        "target_session_attrs": "read-write" if len(endpoints) > 1 else "any",
         "user": login.user,
         "password": login.password,
         "dbname": login.database,

@@ -8,7 +8,7 @@ from __future__ import annotations
 import os
 import socket
 import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from pathlib import Path
@@ -30,11 +30,15 @@ PROBE = "probe"
 POSTS = {"todos": Todos, "todos-form": TodoForms, "todos-keyed": KeyedTodos}
 HTTP = (*POSTS, "todos-read")
 """What the application serves."""
+POOLED = ("pooled", "pooled-session")
+"""What PgBouncer serves."""
 SUMMARIES = {
     "pgpool": "inserts through pgpool, a fresh connection each",
     "pgpool-session": "inserts through pgpool on connections opened before",
     "pgpool-read": "reads through pgpool, spread over the standbys; what they show may be a moment old",
     "pgpool-own-read": "reads through pgpool as the writer's; they must show what was acknowledged",
+    "pooled": "inserts through PgBouncer, a fresh connection each",
+    "pooled-session": "inserts through PgBouncer on connections opened before",
     "direct": "inserts without pgpool; the client looks for the primary itself",
     "direct-session": "inserts without pgpool on connections opened before",
     "todos": "todos over HTTP",
@@ -45,6 +49,8 @@ SUMMARIES = {
 }
 PLAIN = {"sslmode": "disable", "gssencmode": "disable"}
 """As the application does. Most clients log in for each operation, and TLS would make each login dearer."""
+ANY_POOL = {**PLAIN, "target_session_attrs": "any"}
+"""Whether it is writable PgBouncer answers from what it remembers of a server, which may be a former primary."""
 POLL_S = 0.5
 UNKNOWN = ("does not exist", "password authentication failed")
 """What a server says to a name or a password that is wrong, or was applied a moment ago."""
@@ -102,6 +108,8 @@ class Clients:
     role: Role = field(default=TODO, repr=False)
     todo_password: str = field(default="", repr=False)
     """Of the application's own login; empty: the platform runs without the application."""
+    pooled: Sequence[Endpoint] = ()
+    """PgBouncer in each pool, in the order in which they are tried."""
     _made: dict[str, Workload] = field(default_factory=dict, init=False)
 
     def login(self, application_name: str = NAME) -> Login:
@@ -149,6 +157,11 @@ class Clients:
                 return Ledger(kind, rate, to, writer)
             case "pgpool-session" | "direct-session":
                 return Ledger(kind, rate, to, writer, sessions=None)
+            case "pooled" | "pooled-session" if self.pooled:
+                login = replace(writer, options=ANY_POOL)
+                return Ledger(kind, rate, self.pooled, login, sessions=0 if kind == "pooled" else None)
+            case "pooled" | "pooled-session":
+                raise TargetError(f"{kind} needs a pool's port 6432, and no pool has an address here.")
             case "pgpool-read":
                 return LedgerReads(kind, rate, to, self.login("todo-ro"), self._of(kind, "pgpool", Ledger))
             case "pgpool-own-read":

@@ -32,7 +32,7 @@ from chaos.observers.on_node import Place, shifted
 from chaos.settings import SettingsError
 from chaos.targets import health
 from chaos.targets.base import MARK, Load, TargetError, TargetFacts
-from chaos.targets.clients import PORT, TODO, Role, role_of
+from chaos.targets.clients import POOLED, PORT, TODO, Role, role_of
 from chaos.targets.gke_clients import RemoteLoad, clock_of, inside
 from chaos.targets.gke_nodes import CALL_S, JOB, KINDS, RUNNER, SHELLS, GkeNodes, Programs, into_pod, kubectl
 from chaos.targets.kubernetes import LABELS, KubernetesTarget, counted, explained, facts_of, password_of
@@ -154,6 +154,10 @@ class GkeTarget(KubernetesTarget):
     def _facts(self) -> TargetFacts:
         with explained(f"The platform cannot be reached: {{}}. {self._settings.again('up')}"):
             return facts_of(self._kube.config_map("ha"))
+
+    def workload_kinds(self) -> Mapping[str, str]:
+        """Return all but PgBouncer's: the clients' pod is told no address of it."""
+        return {kind: summary for kind, summary in super().workload_kinds().items() if kind not in POOLED}
 
     def plan(self, run: str, rates: Mapping[str, float] | None = None) -> Plan:
         """Return what the clients of a run are given. Raises TargetError."""

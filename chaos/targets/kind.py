@@ -122,6 +122,11 @@ class Access:
             return self.ports.refresh()
         return dict(self.ports.pools)
 
+    def pooled(self) -> list[Endpoint]:
+        """Return PgBouncer's address in every pool. Clients begin with the first, which faults call `pgpool-a`."""
+        host = self.clients.addresses.pool.host
+        return [Endpoint(host, pooled_port(port)) for _, port in sorted(self.pool_ports().items())]
+
 
 class KindTarget(KubernetesTarget):
     """Target `kind`: measured through NodePorts on the control plane's node, which carries no pod of ours."""
@@ -186,8 +191,10 @@ class KindTarget(KubernetesTarget):
         return super().fault(kind, on)
 
     def load(self, rates: Mapping[str, float], run: str) -> Callable[[History], Load]:
-        # A copy knows no writer of a former run.
-        workloads = made(replace(self.access.clients).make, rates)
+        access = self.access
+        # A copy knows no writer of a former run, and no pool that one has replaced.
+        clients = replace(access.clients, pooled=access.pooled())
+        workloads = made(clients.make, rates)
         return lambda history: LocalLoad(workloads, history, run)
 
     def observers(self) -> Sequence[Observer]:

@@ -2,8 +2,11 @@ from dataclasses import replace
 
 import pytest
 
+from chaos.clients.postgres import Endpoint
+from chaos.clients.tests.driving import attempt, drive
+from chaos.conftest import Postgres, free_port
 from chaos.targets.base import TargetError
-from chaos.targets.clients import SUMMARIES, Clients
+from chaos.targets.clients import POOLED, SUMMARIES, Clients, Role
 from chaos.targets.kind import addresses
 
 MEMBERS = ("postgres-0", "postgres-1")
@@ -11,7 +14,7 @@ MEMBERS = ("postgres-0", "postgres-1")
 
 @pytest.fixture
 def clients() -> Clients:
-    return Clients(addresses("172.18.0.4", MEMBERS), "secret")
+    return Clients(addresses("172.18.0.4", MEMBERS), "secret", pooled=[Endpoint("172.18.0.4", 30476)])
 
 
 def test_every_kind_can_be_made_under_its_own_name(clients: Clients) -> None:
@@ -35,6 +38,38 @@ def test_a_reader_needs_a_writer_of_its_own_run(clients: Clients, reader: str, w
     clients.make(reader, 5)
     with pytest.raises(TargetError, match=f"{reader} looks for what {writer} wrote"):
         replace(clients).make(reader, 5)
+
+
+@pytest.mark.parametrize("kind", POOLED)
+def test_without_a_pooled_port_its_clients_are_refused(clients: Clients, kind: str) -> None:
+    with pytest.raises(TargetError, match=f"{kind} needs a pool's port 6432"):
+        replace(clients, pooled=()).make(kind, 5)
+
+
+def pooled(postgres: Postgres, user: str) -> Clients:
+    """Of two pools the first is gone, and the server stands for the second."""
+    pools = [Endpoint("127.0.0.1", free_port()), postgres.endpoint]
+    return Clients(addresses("127.0.0.1", MEMBERS), "", Role(user, "postgres"), pooled=pools)
+
+
+@pytest.mark.parametrize(("kind", "keeps"), [("pooled", False), ("pooled-session", True)])
+def test_pooled_clients_write_through_the_pool_that_is_left(
+    postgres: Postgres, kind: str, keeps: bool
+) -> None:
+    [workload] = pooled(postgres, "todo").make(kind, 1)
+    run = f"left{keeps}"
+    drive(workload.prepare())
+    ended = attempt(workload, run=run)
+    task = workload.task(run, 1)
+    workload.close()
+    assert (ended.outcome, ended.server, postgres.stored(run)) == ("ok", "here", [f"{run}-{kind}-0"])
+    assert task is not None
+    assert (task.session != kind) == keeps
+
+
+def test_a_pool_is_not_asked_at_the_login_whether_it_is_writable(postgres: Postgres) -> None:
+    [workload] = pooled(postgres, "reader").make("pooled", 1)
+    assert attempt(workload).error.startswith("25006")
 
 
 def test_the_password_is_in_no_message(clients: Clients) -> None:

@@ -1,10 +1,11 @@
-from typing import cast
+from typing import Any, cast
 
 from lightkube.resources.core_v1 import Service
 from lightkube.resources.discovery_v1 import EndpointSlice
 
 from chaos.kube import Kube, PodInfo
-from chaos.targets.kind import POOL_PORT, POOLS_MAX, NodePorts, member_port, pooled_port
+from chaos.targets.clients import Clients
+from chaos.targets.kind import POOL_PORT, POOLS_MAX, Access, NodePorts, addresses, member_port, pooled_port
 
 
 def test_every_member_has_its_own_door() -> None:
@@ -78,3 +79,11 @@ def test_every_pool_has_a_second_door_to_its_pooled_port() -> None:
     leads = dict(doors.cluster.ports)
     assert len(leads) == len(doors.cluster.ports)
     assert {port for port in leads if leads[port] == 6432} == set(map(pooled_port, doors.pools.values()))
+
+
+def test_pooled_clients_get_the_present_pools_in_the_order_in_which_faults_name_them() -> None:
+    doors, unused = Doors(), cast(Any, None)
+    access = Access(unused, doors, unused, Clients(addresses("172.18.0.4", ()), ""), unused)
+    doors.to("b", "c")
+    doors.cluster.addresses = dict.fromkeys(("c", "a"), "10.0.0.1")
+    assert [pool.port for pool in access.pooled()] == [pooled_port(POOL_PORT + door) for door in (2, 1)]
