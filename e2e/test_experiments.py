@@ -32,6 +32,7 @@ NOBODY_SUCCEEDS = {
     "pgpool-killed",
     "pgpool-lost",
     "pgpool-paused",
+    "pooled-pgpool-lost",
     "primary-cut-from-one-standby",
     "quiet",
     "quiet-hour",

@@ -142,6 +142,13 @@ def test_no_fault_of_an_experiment_keeps_another_from_being_healed(experiment: E
         assert not (together and clash((one.kind, one.on), (other.kind, other.on)))
 
 
+@pytest.mark.parametrize("name", ["pod-lost", "node-cut", "pgpool-lost"])
+def test_the_pooled_address_has_the_same_faults_and_bounds(name: str) -> None:
+    plain, pooled = load(name), load(f"pooled-{name}")
+    assert pooled.faults == plain.faults
+    assert pooled.bounds == {gap: bound for gap, bound in plain.bounds.items() if gap != "read_gap"}
+
+
 def test_a_slower_machine_gets_fewer_clients_and_some_of_each() -> None:
     full = load("pod-lost")
     slowed = full.slowed(0.25).workloads

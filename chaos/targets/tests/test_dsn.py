@@ -167,6 +167,12 @@ def test_several_hosts_cost_no_more_logins_than_one() -> None:
     assert hosts_in("nonsense") == hosts_in("host=192.0.2.1 user=app") == 1
 
 
+def test_the_clients_of_the_pooled_port_are_left_out() -> None:
+    fitted, notes = for_endpoint(load("pooled-pod-lost"), command=True)
+    assert list(fitted.workloads) == ["ledger"]
+    assert notes == ["not asked of a mere endpoint: pooled, pooled-session, probe"]
+
+
 def test_http_alone_cannot_be_asked_of_a_database() -> None:
     experiment = Experiment(name="x", promise="p", workloads={"todos": 1})
     with pytest.raises(ExperimentError, match="none of its workloads is for a mere PostgreSQL"):

@@ -165,6 +165,7 @@ def test_only_the_name_of_the_cluster_agrees() -> None:
         (["pod-lost", "--on=gke"], "--project is ''; write the project's id"),
         (["{long}", *ON], "held 150 s, on gke it may be 120 s"),
         (["node-paused", *ON, "--dry-run"], "gke has no fault node-paused"),
+        (["pooled-pod-lost", *ON, "--dry-run"], "gke has no workload pooled, there are direct, "),
     ],
 )
 def test_what_was_told_wrong_gets_one_sentence(
