@@ -1,0 +1,83 @@
+"""The tables of Secrets and of rights in docs/security.md say what synth writes, no more and no less."""
+
+from __future__ import annotations
+
+import re
+from itertools import product
+from pathlib import Path
+
+import pytest
+
+from synth.load import load
+from synth.tests.platform import Doc, Platform
+
+PAGE = (Path(__file__).parents[2] / "docs" / "security.md").read_text()
+EVERYTHING = ["databases.shop=", "postgres.readers=1", "tls.secret=own-tls"]
+STORES = (
+    ["backup.kind=volume"],
+    ["backup.kind=gcs", "backup.bucket=acme", "backup.credentials=own-keys"],
+)
+SETTINGS = {"own-tls": "tls.secret", "own-keys": "backup.credentials"}
+"""The page names the user's own Secrets by their settings."""
+ALL = "*"
+
+
+@pytest.fixture(scope="module")
+def objects(tmp_path_factory: pytest.TempPathFactory) -> list[Doc]:
+    """With everything switched on that brings a pod, a Secret or a right."""
+    made = (
+        Platform.written(load(sets=[*EVERYTHING, *store]), tmp_path_factory.mktemp("security") / "dist")
+        for store in STORES
+    )
+    return [doc for platform in made for doc in platform.docs]
+
+
+def table(heading: str, columns: int) -> set[tuple[str, ...]]:
+    """Every combination of the names in a row's first cells. A cell without one means all, or none if it says so."""
+    section = PAGE.split(f"\n## {heading}\n")[1].split("\n## ")[0]
+    rows = [line.split("|")[1 : columns + 1] for line in section.splitlines() if line.startswith("|")][2:]
+    names = ([re.findall("`(.+?)`", cell) or [ALL] * ("none" not in cell) for cell in row] for row in rows)
+    return {each for row in names for each in product(*row)}
+
+
+def pods(objects: list[Doc]) -> list[tuple[str, Doc]]:
+    specs = (doc.get("spec", {}) for doc in objects)
+    specs = (spec["jobTemplate"]["spec"] if "jobTemplate" in spec else spec for spec in specs)
+    found = (spec["template"] for spec in specs if "template" in spec)
+    return [(pod["metadata"]["labels"]["app.kubernetes.io/name"], pod["spec"]) for pod in found]
+
+
+def test_who_mounts_which_secret(objects: list[Doc]) -> None:
+    mounted = {
+        (SETTINGS.get(name, name), item["key"], pod)
+        for pod, spec in pods(objects)
+        for volume in spec["volumes"]
+        for source in volume.get("projected", {}).get("sources", [volume])
+        if (secret := source.get("secret"))
+        for name in [secret.get("name") or secret["secretName"]]
+        for item in secret.get("items", [{"key": ALL}])
+    }
+    assert table("Secrets", 3) == mounted
+    assert not re.search("secretKeyRef|secretRef", str(pods(objects))), "the page says: in no variable"
+
+
+def test_who_may_do_what(objects: list[Doc]) -> None:
+    assert not [doc for doc in objects if doc["kind"].startswith("ClusterRole")]
+    users = [
+        (spec.get("serviceAccountName", "default"), pod)
+        for pod, spec in pods(objects)
+        if spec.get("automountServiceAccountToken", True)
+    ]
+    roles = [doc for doc in objects if doc["kind"] == "Role"]
+    bindings = [doc for doc in objects if doc["kind"] == "RoleBinding"]
+    assert {binding["roleRef"]["kind"] for binding in bindings} == {"Role"}
+    rights = {
+        (subject["name"], *right)
+        for binding, role in product(bindings, roles)
+        if binding["roleRef"]["name"] == role["metadata"]["name"]
+        for subject, rule in product(binding["subjects"], role["rules"])
+        for right in product(rule["verbs"], rule["resources"], rule.get("resourceNames", [ALL]))
+    }
+    said = table("Rights in Kubernetes", 5)
+    assert {row[:2] for row in said} == set(users)
+    assert {(row[0], *row[2:]) for row in said} == rights
