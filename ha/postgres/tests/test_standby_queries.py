@@ -5,6 +5,8 @@ One real server stands for the standby and for its primary: who reads on both ha
 
 from __future__ import annotations
 
+import os
+import socket
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -84,24 +86,39 @@ class Standby:
         self.sampler, self.voter = Sampler(self.server, settings.me), Voter(settings)
         self.voter.following = FIVE
         self.readers = StandbyQueries(settings, self.voter, self.server, self.sampler)
+        self._sockets: dict[psycopg2.extensions.connection, socket.socket] = {}
+
+    def connect(self, _: Settings, __: Member, ___: float, dbname: str) -> psycopg2.extensions.connection:
+        session = psycopg2.connect(**self.server.where | {"user": "repmgr"}, dbname=dbname)
+        session.autocommit = True
+        self._sockets[session] = socket.socket(fileno=os.dup(session.fileno()))
+        return session
 
     def look(self, role: str = "standby", *, receives: bool = True, paused: bool = False) -> None:
         self.server.says = NodeStatus("postgres-1", role, streaming=receives, paused=paused)
         self.sampler.look()
         self.readers.visit()
+        self._see_off()
+
+    def end(self) -> None:
+        self.readers._let_go()
+        self._see_off()
+
+    def _see_off(self) -> None:
+        """A closed session has its locks until its backend ends, which closes the socket last of all."""
+        for session in [session for session in self._sockets if session.closed]:
+            with self._sockets.pop(session) as other_end:
+                other_end.settimeout(30)
+                while other_end.recv(4096):
+                    pass
 
 
 @pytest.fixture
 def standby(settings: Settings, primary: Postgres, monkeypatch: pytest.MonkeyPatch) -> Iterator[Standby]:
-    def connect(_: Settings, __: Member, ___: float, dbname: str) -> psycopg2.extensions.connection:
-        session = psycopg2.connect(host=str(primary.folder), port=primary.port, user="repmgr", dbname=dbname)
-        session.autocommit = True
-        return session
-
-    monkeypatch.setattr(standby_queries, "connect_to", connect)
     found = Standby(settings, primary)
+    monkeypatch.setattr(standby_queries, "connect_to", found.connect)
     yield found
-    found.readers._let_go()
+    found.end()
 
 
 def test_what_is_read_here_is_read_on_the_primary_for_as_long(standby: Standby, primary: Postgres) -> None:
