@@ -73,6 +73,7 @@ def make_engine(settings: Settings) -> Engine:
             ) from None
         return create_engine(settings.url, hide_parameters=True)
     engine = _pool(settings, settings.url, settings.pool_size - settings.readers, connect_args=CONNECT_ARGS)
+    log_in(engine, settings, settings.pooled_port)
     event.listen(engine, "handle_error", _leave_standby)
     event.listen(engine, "before_cursor_execute", _begin, retval=True)
     return engine
@@ -83,11 +84,15 @@ def make_reader(settings: Settings) -> Engine | None:
     if not settings.readers:
         return None
     url = settings.url.set(port=settings.read_port)
-    return _pool(settings, url, settings.readers, connect_args=CONNECT_ARGS | {"application_name": "todo-ro"})
+    engine = _pool(
+        settings, url, settings.readers, connect_args=CONNECT_ARGS | {"application_name": "todo-ro"}
+    )
+    log_in(engine, settings)
+    return engine
 
 
 def _pool(settings: Settings, url: URL, size: int, **options: Any) -> Engine:
-    engine = create_engine(
+    return create_engine(
         url,
         # An error is logged, and its parameters are what users write.
         hide_parameters=True,
@@ -104,8 +109,6 @@ def _pool(settings: Settings, url: URL, size: int, **options: Any) -> Engine:
         isolation_level="AUTOCOMMIT",
         **options,
     )
-    log_in(engine, settings)
-    return engine
 
 
 def _leave_standby(context: ExceptionContext) -> None:

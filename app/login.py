@@ -17,6 +17,7 @@ __all__ = ["Password", "attempts", "log_in"]
 
 REFUSED = "authenti"
 """In every sentence of PostgreSQL and pgpool about a wrong password; libpq has no SQLSTATE for a login."""
+SILENT = "timeout expired"
 
 
 class Password:
@@ -50,14 +51,24 @@ def attempts(
         yield from ((one, password) for one in each or [[]] for password in reversed(known))
 
 
-def log_in(engine: Engine, settings: Settings) -> None:
-    """Have the engine make its connections so."""
+def log_in(engine: Engine, settings: Settings, pooled_port: int = 0) -> None:
+    """Have the engine make its connections so: at the pooled port, and at its URL's while that one refuses."""
     host = settings.url.host or ""
     where = Addresses(host) if host else None
     password = Password(settings.password_file, settings.url.password)
 
     @event.listens_for(engine, "do_connect")
     def _connect(dialect: Any, record: Any, args: Any, options: Mapping[str, Any]) -> Any:
+        if pooled_port:
+            try:
+                return _prove(dialect, args, {**options, "port": pooled_port})
+            except psycopg2.OperationalError as error:
+                # Pools of an older release have no such port. One that is silent waits for a primary.
+                if SILENT in str(error):
+                    raise
+        return _prove(dialect, args, options)
+
+    def _prove(dialect: Any, args: Any, options: Mapping[str, Any]) -> Any:
         refused = []
         for addresses, secret in attempts(where.look() if where else (), password.known()):
             # A copy: other threads are given the same options.

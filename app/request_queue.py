@@ -39,6 +39,7 @@ class Queue:
         self._lock = threading.Lock()
         self._waiting: deque[threading.Event] = deque()
         self._lately, self._healed_at = deque[float](), 0.0
+        self._epoch: int | None = None
 
     def enter(self, until: float) -> bool:
         """Wait for a place until a monotonic second; False when there is no room, or no time left."""
@@ -80,6 +81,12 @@ class Queue:
     def away(self) -> None:
         """Note that the database is away."""
         self._healed_at = time.monotonic() + HEALS_S
+
+    def answered_in(self, epoch: int) -> None:
+        """Note whose answer has come: where a pool holds transactions, only a new epoch tells of a failover."""
+        if self._epoch not in (None, epoch):
+            self.away()
+        self._epoch = epoch
 
     def _wait_s(self) -> float:
         """How long one more would wait."""

@@ -87,6 +87,8 @@ def run(work: Callable[[Session], Result], *, writes: bool = False) -> Result:
                 metrics.count("retries", db.code(getattr(error, "orig", None)) or type(error).__name__)
             else:
                 took_s = time.monotonic() - tried
+                if g.now is not None:
+                    queue.answered_in(g.now.epoch)
                 if tries:
                     metrics.waited(time.monotonic() - began)
                 return result

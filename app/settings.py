@@ -46,6 +46,8 @@ class Settings:
 
     url: URL = SQLITE
     """TODO_DSN with the password of TODO_PASSWORD_FILE put in; its repr hides the password."""
+    pooled_port: int = 0
+    """Where the same host pools transactions, which it holds during a handover; 0 = the DSN's port alone is used."""
     read_port: int = 0
     """Where the same host leads to standbys; 0 = all reads are answered by the primary."""
     stale_reads: int = 0
@@ -105,6 +107,7 @@ class Settings:
         """Read and check the variables; a SettingsError names the first one that is wrong."""
         return cls(
             url=_url(environ),
+            pooled_port=_number(environ, "TODO_POOLED_PORT", cls.pooled_port, 0, 65_535),
             read_port=_number(environ, "TODO_READ_PORT", cls.read_port, 0, 65_535),
             stale_reads=_number(environ, "TODO_STALE_READS", cls.stale_reads, 0, 1),
             keys_kept_h=_number(environ, "TODO_KEYS_KEPT_H", cls.keys_kept_h, 0, 8_760),

@@ -96,6 +96,8 @@ spec:
               value: postgresql+psycopg2://todo@pgpool.kube-flask.svc.cluster.local:5432/todo?sslmode=disable
             - name: TODO_PASSWORD_FILE
               value: /etc/kube-flask/secrets/todo-password
+            - name: TODO_POOLED_PORT
+              value: "6432"
             - name: TODO_READ_PORT
               value: "5433"
             - name: TODO_METRICS_PORT

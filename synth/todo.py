@@ -9,7 +9,7 @@ from cdk8s_plus_33 import k8s
 
 from synth import kube
 from synth.objects import add_budget, add_job
-from synth.ports import AGENT_PORT, PORT, READ_PORT
+from synth.ports import AGENT_PORT, POOLED_PORT, PORT, READ_PORT
 from synth.settings import Settings
 
 __all__ = ["MIGRATION", "add_migration", "add_todo", "keys"]
@@ -94,6 +94,7 @@ def _server(settings: Settings) -> k8s.Container:
     """gunicorn. /readyz asks the database, /healthz restarts a process that answers nothing for 30 s."""
     todo = settings.todo
     sizes = {
+        "TODO_POOLED_PORT": POOLED_PORT,
         "TODO_READ_PORT": READ_PORT,
         "TODO_METRICS_PORT": METRICS_PORT,
         "TODO_WORKERS": todo.workers,

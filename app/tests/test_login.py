@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
+import psycopg2
 import pytest
 from sqlalchemy import Engine, create_engine, make_url, text
 from sqlalchemy.exc import OperationalError
@@ -75,3 +76,24 @@ def test_each_new_connection_has_the_password_of_the_file_or_the_former(
     file.write_text("two\nlines")
     change(ODD)
     assert who(engine) == "app"
+
+
+def test_the_pooled_port_is_taken_unless_it_refuses(server: str) -> None:
+    url = make_url(server)
+    port, nobody = int(url.port or url.query.get("port", 5432)), 1
+    wrong = url.difference_update_query(["port"]).set(port=nobody)
+    assert who(make_engine(Settings(url=wrong, pooled_port=port))) == url.username
+    assert who(make_engine(Settings(url=url, pooled_port=nobody))) == url.username
+    assert "failed" in who(make_engine(Settings(url=wrong, pooled_port=nobody)))
+
+
+def test_a_pooled_port_that_holds_a_login_is_waited_for(monkeypatch: pytest.MonkeyPatch) -> None:
+    asked = []
+
+    def connect(*_: object, port: int, **__: object) -> None:
+        asked.append(port)
+        raise psycopg2.OperationalError(f"connection to server at port {port} failed: timeout expired")
+
+    monkeypatch.setattr(psycopg2, "connect", connect)
+    who(make_engine(Settings(url=make_url("postgresql+psycopg2://todo@127.0.0.1:1/todo"), pooled_port=2)))
+    assert asked == [2]

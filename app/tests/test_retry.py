@@ -211,8 +211,10 @@ def test_nobody_begins_a_wait_that_would_take_too_long(took_s: list[float], let_
     for number in (1, 2):
         threading.Thread(target=queue.enter, args=(until,), daemon=True).start()
         eventually(lambda number=number: len(queue._waiting) == number)
+    queue.answered_in(7)
+    queue.answered_in(7)
     assert waits(queue) is let_in
-    queue.away()
+    queue.answered_in(8)
     assert waits(queue)
 
 
