@@ -25,10 +25,10 @@ RUN if ls /wheels/*.whl >/dev/null 2>&1; then echo --no-index; fi > /requirement
  && for image in app ha; do \
       python3 -m venv /venv/$image \
       && /venv/$image/bin/pip install --no-cache-dir --require-hashes --find-links /wheels $(cat /requirements/options) \
-         -r /requirements/$image.txt \
-      && sed -i "s,/venv/$image,/opt/kube-flask,g" /venv/$image/bin/* /venv/$image/pyvenv.cfg 2>/dev/null; \
+         -r /requirements/$image.txt || exit 1; \
+      sed -i "s,/venv/$image,/opt/kube-flask,g" /venv/$image/bin/* /venv/$image/pyvenv.cfg 2>/dev/null; \
       rm -rf /venv/$image/lib/python3*/site-packages/pip* ; \
-    done; test -x /venv/app/bin/gunicorn
+    done
 
 FROM base AS todo
 COPY --from=wheels /venv/app/ /opt/kube-flask/
