@@ -61,6 +61,8 @@ ALONE = UNMOVED | {
     "log_transaction_sample_rate": "0",
     "log_min_error_statement": "panic",
     "log_duration": "off",
+    # And out of pg_stat_statements, which `monitor` may read.
+    "pg_stat_statements.track_utility": "off",
 }
 """The pinned parameters for a superuser's session."""
 LET_IN = re.compile(
