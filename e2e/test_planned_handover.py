@@ -6,8 +6,8 @@ import shutil
 import subprocess
 import time
 from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, contextmanager
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import ExitStack, closing, contextmanager
 from functools import partial
 
 import psycopg2
@@ -21,7 +21,7 @@ from chaos.targets.pgbench_load import environment
 from e2e.clients import open_sessions
 from e2e.conftest import ANOTHER_NODE, Measured
 from e2e.kubectl import Kubectl
-from e2e.platform import CONNECT_S, each_pooled, primary, query, successor, switch_over, wait_healthy
+from e2e.platform import CONNECT_S, each_pooled, primary, psql, query, successor, switch_over, wait_healthy
 from e2e.test_postgres_parameters import ROLLOUT_S, Apply, apply, pods, rolled, shown  # noqa: F401  A fixture.
 from e2e.waiting import eventually
 from e2e.writers import EVERY_S, INSERT, Writers, p95, write
@@ -37,6 +37,12 @@ NOTICED_S = 1.0
 """Until the pools hold after a loss."""
 LEFT_BEHIND_S = 5.0
 """How much later than the first one the last client may get its answer from a new primary, or its error."""
+LEADERLESS_S = 3.0
+CROWD, LINGER_S = 30, 0.15
+SLOW_LOGINS = """
+CREATE FUNCTION slow_login() RETURNS event_trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_sleep(0.1); END';
+CREATE EVENT TRIGGER slow_login ON login EXECUTE FUNCTION slow_login()
+"""
 START_S = 120
 """Ten programs on a busy machine."""
 
@@ -103,6 +109,26 @@ def broken(target: KindTarget, kind: str) -> Iterator[float]:
             evictions.get()
 
 
+def turns_to_pools(target: KindTarget, leader: str, since: float, handover: Future[object]) -> None:
+    """Wait until the primary, which is to hand over, has waited for a calm machine."""
+    eventually(
+        lambda: target.access.kube.log(leader, time.monotonic() - since, 500),
+        lambda lines: any(CALM in line for line in lines) or handover.done(),
+        within=DEADLINES.promoted,
+    )
+
+
+@contextmanager
+def slow_logins(target: KindTarget, kubectl: Kubectl) -> Iterator[None]:
+    """Have each server login of the pools' clients take a while."""
+    psql(kubectl, primary(target).name, SLOW_LOGINS, database="todo")
+    try:
+        yield
+    finally:
+        wait_healthy(target)
+        psql(kubectl, primary(target).name, "DROP FUNCTION slow_login CASCADE", database="todo")
+
+
 def test_a_switchover_waits_for_a_transaction_and_nobody_notices(
     target: KindTarget, kubectl: Kubectl, busy: Writers, measured: Measured
 ) -> None:
@@ -112,11 +138,7 @@ def test_a_switchover_waits_for_a_transaction_and_nobody_notices(
         cursor.execute(f"BEGIN; {INSERT}", ("slow",))
         handover = threads.submit(switch_over, target, kubectl)
         # From then on: else it might be over while the primary still waits for a calm machine.
-        eventually(
-            lambda: target.access.kube.log(old, time.monotonic() - began, 500),
-            lambda lines: any(CALM in line for line in lines) or handover.done(),
-            within=DEADLINES.promoted,
-        )
+        turns_to_pools(target, old, began, handover)
         cursor.execute(f"SELECT pg_sleep({FINISHES_S})")
         cursor.execute("COMMIT")
         handover.result()
@@ -142,6 +164,48 @@ def test_a_lost_primary_costs_at_most_the_transactions_under_way(
 
 
 @pytest.mark.full
+def test_transactions_wait_for_as_long_as_nobody_leads(
+    target: KindTarget, busy: Writers, measured: Measured
+) -> None:
+    old = primary(target)
+    with ExitStack() as voters_hang:
+        for member in set(target.facts().members) - {old.name}:
+            fault = target.fault("agent-paused", member)
+            voters_hang.callback(fault.heal)
+            fault.inject()
+        target.fault("pod-lost", old.name).inject()
+        noticed = time.monotonic() + NOTICED_S
+        time.sleep(LEADERLESS_S)
+    successor(target, old)
+    busy.wait_for_each()
+    measured("errors", len(busy.failed()))
+    assert [one for one in busy.failed() if one.began > noticed] == [], "they were not under way"
+    assert busy.longest_wait_s() > LEADERLESS_S - NOTICED_S
+    assert busy.lost() == set()
+
+
+@pytest.mark.full
+def test_nobody_is_refused_for_a_server_login_that_a_hold_has_met(
+    target: KindTarget, kubectl: Kubectl, writers: Writers, measured: Measured
+) -> None:
+    door, old, began = next(iter(each_pooled(target).values())), primary(target).name, time.monotonic()
+    slow, crowd = writers.session(door), [writers.session(door) for _ in range(CROWD)]
+
+    def linger(session: psycopg2.extensions.connection, row: str) -> None:
+        session.cursor().execute(f"{INSERT}; SELECT pg_sleep({LINGER_S})", (row,))
+
+    with slow_logins(target, kubectl), slow.cursor() as cursor, ThreadPoolExecutor() as threads:
+        # No hold begins while it is open. When it ends, the crowd has the pool open one session after the other.
+        cursor.execute("BEGIN; SELECT pg_sleep(1)")
+        handover = threads.submit(switch_over, target, kubectl)
+        turns_to_pools(target, old, began, handover)
+        writers.start("crowd", [partial(linger, session) for session in crowd], 2 * LINGER_S)
+        cursor.execute(f"SELECT pg_sleep({LINGER_S}); COMMIT")
+        handover.result()
+        noticed_nothing(writers, measured)
+
+
+@pytest.mark.full
 @pytest.mark.skipif(not shutil.which("psql"), reason="needs psql")
 def test_a_transaction_that_outlasts_the_wait_is_cut_off_and_no_other(
     target: KindTarget, kubectl: Kubectl, busy: Writers, measured: Measured
@@ -149,7 +213,7 @@ def test_a_transaction_that_outlasts_the_wait_is_cut_off_and_no_other(
     door, sleeps = next(iter(each_pooled(target).values())), f"SELECT pg_sleep({TOO_LONG_S})"
     variables = {**os.environ, **environment([door], target.access.clients.login())}
     # psycopg2 drops the SQLSTATE of an error behind which the connection ends.
-    psql = [
+    command = [
         "psql",
         "--no-psqlrc",
         "--set=VERBOSITY=verbose",
@@ -162,7 +226,7 @@ def test_a_transaction_that_outlasts_the_wait_is_cut_off_and_no_other(
     ]
     runs = "SELECT pid FROM pg_stat_activity WHERE query = %s AND state = 'active'"
     with subprocess.Popen(
-        psql, env=variables, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True
+        command, env=variables, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True
     ) as slow:
         eventually(lambda: query(target, door, "looks", runs, sleeps), bool, within=DEADLINES.first_writes)
         began = time.monotonic()

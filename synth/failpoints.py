@@ -46,6 +46,14 @@ class Failpoints:
     """A primary that stops waits for what it archives."""
     hold_off: Flag = False
     """A primary hands over without asking the pools to hold their transactions."""
+    hold_once: Flag = False
+    """The pools hold once, and what is still open then is cut off."""
+    pooled_logins_go_on: Flag = False
+    """PgBouncer begins server logins until it is paused."""
+    pooled_loss_unheld: Flag = False
+    """Pooled transactions do not wait after a lost primary."""
+    pooled_cut_off_off: Flag = False
+    """Who waits for a former primary at the pooled port goes on waiting."""
     pooled_reset_off: Flag = False
     """What one client of the pooled port has set holds for the next."""
     reconciler_off: Flag = False

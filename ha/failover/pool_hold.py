@@ -62,7 +62,7 @@ class PoolHold:
             pools: Collection[str] = ()
             try:
                 pools = self._find()
-                self._drain(pools, 0.0 if hurry else PATIENCE_S)
+                self._drain(pools, 0.0 if hurry or self._settings.failpoints.on("hold-once") else PATIENCE_S)
                 yield
             finally:
                 self.within_s = None

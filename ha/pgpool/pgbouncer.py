@@ -55,16 +55,9 @@ def _own_address(toward: str) -> str:
 class Pgbouncer(Child):
     """One PgBouncer, whose log goes to this program's output. Its console raises Silence when it does not answer."""
 
-    def __init__(
-        self,
-        settings: Settings,
-        pooled: Pooled,
-        run: Path,
-        beat: Callable[[], None],
-        program: str = PGBOUNCER,
-    ) -> None:
+    def __init__(self, settings: Settings, pooled: Pooled, run: Path, beat: Callable[[], None]) -> None:
         super().__init__(beat)
-        self._settings, self._pooled, self._run, self._program = settings, pooled, run, program
+        self._settings, self._pooled, self._run = settings, pooled, run
         self._console: psycopg2.extensions.connection | None = None
         self._asking = threading.Lock()
         self._loaded: tuple[str, Sequence[str], str] | None = None
@@ -83,7 +76,7 @@ class Pgbouncer(Child):
         self._write(address, peers)
         self._loaded = address, peers, self._settings.secrets.monitor_password
         (self._run / f".s.PGSQL.{self._pooled.port}").unlink(missing_ok=True)
-        child = self._spawn([self._program, str(self._run / INI)], process_group=0)
+        child = self._spawn([PGBOUNCER, str(self._run / INI)], process_group=0)
         resource.prlimit(child.pid, resource.RLIMIT_NOFILE, (self._most_files, self._most_files))
         self._started_at = now
         log.info("PgBouncer started, pid %d, for %d clients", child.pid, self._clients)
@@ -145,7 +138,8 @@ class Pgbouncer(Child):
         if self.is_paused:
             return
         deadline = time.monotonic() + logins_s
-        self.ask("SET default_pool_size = 1")
+        if not self._settings.failpoints.on("pooled-logins-go-on"):
+            self.ask("SET default_pool_size = 1")
         while any(row["sv_login"] for row in self.ask("SHOW POOLS")) and time.monotonic() < deadline:
             time.sleep(POLL_S)
         deadline = time.monotonic() + CONSOLE_S
@@ -175,6 +169,8 @@ class Pgbouncer(Child):
     def cut_off(self) -> int:
         """End all server sessions, and the clients that are in a transaction with one; returns how many those were."""
         self.ask("RECONNECT")
+        if self._settings.failpoints.on("pooled-cut-off-off"):
+            return 0
         stale = {row["link"] for row in self.ask("SHOW SERVERS") if row["close_needed"] and row["link"]}
         clients = [row["id"] for row in self.ask("SHOW CLIENTS") if row["ptr"] in stale] if stale else []
         for client in clients:

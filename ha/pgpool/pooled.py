@@ -112,7 +112,7 @@ class PooledPort:
                 if not self.pgbouncer.running:
                     self._start(wanted, now)
                 elif wanted is None:
-                    self._pause(LOGINS_S, "no primary lets clients in")
+                    self._pause_after_loss("no primary lets clients in")
                 else:
                     self._serve(wanted)
             except (OSError, CommandFailed) as error:
@@ -128,6 +128,10 @@ class PooledPort:
         if wanted is not None:
             self.pgbouncer.start(wanted.address, self._peers, now)
             self.upstream = wanted
+
+    def _pause_after_loss(self, why: str) -> None:
+        if not self._settings.failpoints.on("pooled-loss-unheld"):
+            self._pause(LOGINS_S, why)
 
     def _pause(self, logins_s: float, why: str) -> None:
         if self._held_at is None:
@@ -176,7 +180,7 @@ class PooledPort:
             if watched != self.upstream or not self.pgbouncer.running:
                 return False
             self._lost_at = time.monotonic()
-            self._pause(LOGINS_S, "the primary has ended a session")
+            self._pause_after_loss("the primary has ended a session")
         return True
 
     def _begin_watch(self, upstream: Upstream) -> None:

@@ -1,0 +1,69 @@
+"""Each safeguard of the pooled port is taken away, and the test that rests on it goes red for that very reason."""
+
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass, replace
+from inspect import signature
+
+import psycopg2
+import pytest
+
+from chaos.mutants.deploy import Platform
+from chaos.mutants.table import MUTANTS
+from cluster.settings import Settings
+from e2e import test_planned_handover as handover
+from e2e import test_pooled_sessions as sessions
+from e2e.test_planned_handover import busy, writers  # noqa: F401  Fixtures.
+from e2e.test_pooled_sessions import client  # noqa: F401  A fixture.
+
+pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
+ENDED = "terminating connection|server closed the connection|server conn crashed"
+
+
+@dataclass(frozen=True)
+class Safeguard:
+    """pods: whose agents have the failpoint. says: what the test fails with."""
+
+    pods: str
+    test: Callable[..., None]
+    says: str
+
+
+SAFEGUARDS = {
+    "hold-off": Safeguard(
+        "postgres", handover.test_a_switchover_waits_for_a_transaction_and_nobody_notices, ENDED
+    ),
+    "hold-once": Safeguard(
+        "postgres", handover.test_a_switchover_waits_for_a_transaction_and_nobody_notices, ENDED
+    ),
+    "pooled-logins-go-on": Safeguard(
+        "pgpool", handover.test_nobody_is_refused_for_a_server_login_that_a_hold_has_met, "pause mode"
+    ),
+    "pooled-loss-unheld": Safeguard(
+        "pgpool", handover.test_transactions_wait_for_as_long_as_nobody_leads, "they were not under way"
+    ),
+    "pooled-cut-off-off": Safeguard(
+        "pgpool", handover.test_nobody_waits_behind_connections_to_a_node_that_is_cut_off, "open/"
+    ),
+    "pooled-reset-off": Safeguard(
+        "pgpool", sessions.test_nobody_finds_it_after_its_transaction, r"\(True,\)"
+    ),
+}
+
+
+@pytest.fixture(params=SAFEGUARDS)
+def missing(
+    request: pytest.FixtureRequest, settings: Settings, _leaves_it_healthy: None
+) -> Iterator[Safeguard]:
+    """The platform runs without it."""
+    name, safeguard = request.param, SAFEGUARDS[request.param]
+    change = {f"agents/{safeguard.pods}": {"failpoints": {name: True}}}
+    with Platform(settings, settings.logs / "safeguards.log", print).changing() as deploy:
+        deploy(replace(MUTANTS["async"], name=name, how=f"failpoint {name}", change=change))
+        yield safeguard
+
+
+def test_its_test_goes_red(missing: Safeguard, request: pytest.FixtureRequest) -> None:
+    names = signature(missing.test).parameters
+    given = {name: "SET" if name == "what" else request.getfixturevalue(name) for name in names}
+    with pytest.raises((AssertionError, psycopg2.Error), match=missing.says):
+        missing.test(**given)
