@@ -100,12 +100,13 @@ def test_an_application_sees_its_own_database_only(own: Declared) -> None:
 
 
 @pytest.mark.full
+@pytest.mark.parametrize("port", [5432, 6432])
 @pytest.mark.parametrize("heading", OTHERS)
-def test_an_example_writes_and_reads(own: Declared, heading: str) -> None:
+def test_an_example_writes_and_reads(own: Declared, heading: str, port: int) -> None:
     program = PROGRAMS[heading]
     if program.missing:
         pytest.skip(f"needs {', '.join(program.missing)}")
-    with Running(program, own.environment("shop")) as running:
+    with Running(program, own.environment("shop", pooled=port == 6432)) as running:
         eventually(running.rows, lambda rows: rows >= ROWS, within=START_S)
         running.end()
     assert running.told["stored"] == str(len(running.wrote))

@@ -1,4 +1,4 @@
-"""Java's driver, an old one that is particular about logins and a new one, on both addresses of the pools."""
+"""Java's driver, an old one that is particular about logins and a new one, on all addresses of the pools."""
 
 import os
 import shutil
@@ -48,7 +48,8 @@ def test_a_java_program_works_on_the_primary_and_reads_from_a_standby(
     target: KindTarget, reading: int, version: str
 ) -> None:
     way, login = target.access.clients.addresses.pool, target.access.clients.login()
-    urls = [f"jdbc:postgresql://{way.host}:{port}/todo" for port in (way.port, reading)]
+    ports = way.port, reading, target.access.pooled()[0].port
+    urls = [f"jdbc:postgresql://{way.host}:{port}/todo" for port in ports]
     run = subprocess.run(
         ["java", "-cp", str(driver(version)), str(PROGRAM), *urls],
         env={**os.environ, "PGUSER": login.user, "PGPASSWORD": login.password},
@@ -65,4 +66,7 @@ def test_a_java_program_works_on_the_primary_and_reads_from_a_standby(
         "everything.cancelled": "57014",
         "reading.recovery": "t",
         "reading.write": "25006",
+        "pooled.written": "100",
+        "pooled.search_path": '"$user", public',
+        "pooled.cancelled": "57014",
     }

@@ -54,13 +54,22 @@ class Declared:
         data = self.kubectl.get("secret", f"db-{role.replace('_', '-')}")["data"]
         return {key: base64.b64decode(value).decode() for key, value in data.items()}
 
-    def environment(self, role: str) -> dict[str, str]:
-        """Return the variables that `envFrom` gives, with addresses that lead into the cluster from this machine."""
+    def environment(self, role: str, *, pooled: bool = False) -> dict[str, str]:
+        """Return the variables that `envFrom` gives, with addresses that lead into the cluster from this machine.
+
+        pooled: with the changes that the page names for the pooled address.
+        """
         way = self.target.access.clients.addresses.pool
         found = self.secret(role)
         for service, end in self.ways().items():
             inside, outside = f"{service}.{self.namespace}.svc.cluster.local:5432", f"{end.host}:{end.port}"
             found = {key: value.replace(inside, outside) for key, value in found.items()}
+        if pooled:
+            way = self.target.access.pooled()[0]
+            inside, outside = f"pgpool.{self.namespace}.svc.cluster.local:6432", f"{way.host}:{way.port}"
+            found |= {
+                key: found[f"{key}_POOLED"].replace(inside, outside) for key in ("DATABASE_URL", "JDBC_URL")
+            }
         return found | {"PGHOST": way.host, "PGPORT": str(way.port)}
 
     def ways(self) -> dict[str, Endpoint]:

@@ -6,21 +6,30 @@ import java.sql.SQLException;
 import java.sql.Statement;
 
 /**
- * What a Java program does first, on the address for everything and on the one for reading.
+ * What a Java program does first, on the address for everything, the one for reading and the pooled one.
  * Prints one "name=value" per line. User and password are in PGUSER and PGPASSWORD.
  */
 public final class Sessions {
     private static final int WORDS = 100;
+    private static final String TABLE = "words (id serial, word text)";
 
     public static void main(String[] urls) throws SQLException {
         try (Connection primary = open(urls[0]); Connection standby = open(urls[1])) {
             System.out.println("driver=" + primary.getMetaData().getDriverVersion());
             System.out.println("everything.recovery=" + ask(primary, "SELECT pg_is_in_recovery()"));
-            System.out.println("everything.written=" + write(primary));
+            primary.createStatement().execute("CREATE TEMPORARY TABLE " + TABLE);
+            System.out.println("everything.written=" + write(primary) + " " + ask(primary, "SELECT currval('words_id_seq')"));
             System.out.println("everything.search_path=" + setting(primary));
             System.out.println("everything.cancelled=" + cancel(primary));
             System.out.println("reading.recovery=" + ask(standby, "SELECT pg_is_in_recovery()"));
             System.out.println("reading.write=" + refusal(standby, "CREATE TABLE jdbc_never ()"));
+        }
+        try (Connection pooled = open(urls[2])) {
+            pooled.createStatement().execute("DROP TABLE IF EXISTS words; CREATE TABLE " + TABLE);
+            System.out.println("pooled.written=" + write(pooled));
+            pooled.createStatement().execute("DROP TABLE words");
+            System.out.println("pooled.search_path=" + setting(pooled));
+            System.out.println("pooled.cancelled=" + cancel(pooled));
         }
     }
 
@@ -36,8 +45,7 @@ public final class Sessions {
     }
 
     /** A batch in a transaction, read back outside of it by a statement that the driver prepares on the server. */
-    private static String write(Connection session) throws SQLException {
-        session.createStatement().execute("CREATE TEMPORARY TABLE words (id serial, word text)");
+    private static int write(Connection session) throws SQLException {
         session.setAutoCommit(false);
         try (PreparedStatement insert = session.prepareStatement("INSERT INTO words (word) VALUES (?)")) {
             for (int i = 0; i < WORDS; i++) {
@@ -57,10 +65,10 @@ public final class Sessions {
                 }
             }
         }
-        return found + " " + ask(session, "SELECT currval('words_id_seq')");
+        return found;
     }
 
-    /** What a session sets holds for all that comes after it. */
+    /** What a session sets holds for all that comes after it, except at the pooled address. */
     private static String setting(Connection session) throws SQLException {
         ask(session, "SELECT set_config('search_path', 'pg_catalog', false)");
         return ask(session, "SHOW search_path");
