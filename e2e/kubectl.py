@@ -56,10 +56,14 @@ class Kubectl:
             raise Refused(error.returncode, args, error.output, error.stderr) from error
         return output
 
+    @property
+    def program(self) -> list[str]:
+        """The command before kubectl's own arguments, for what takes long or reads bytes."""
+        return [str(self._cluster.kubectl_path), f"--kubeconfig={self._cluster.kubeconfig_path}", *self._aim]
+
     @contextmanager
     def logged(self, pattern: str) -> Iterator[Callable[[], str]]:
         """Follow the members' logs from now on; give what waits for such a line and returns whose it is."""
-        program = self._cluster.kubectl_path, f"--kubeconfig={self._cluster.kubeconfig_path}", *self._aim
         follow = (
             "logs",
             "--selector=app.kubernetes.io/name=postgres",
@@ -68,7 +72,7 @@ class Kubectl:
             "--since=1s",
             "--tail=-1",
         )
-        with subprocess.Popen([*program, *follow], stdout=subprocess.PIPE, text=True) as logs:
+        with subprocess.Popen([*self.program, *follow], stdout=subprocess.PIPE, text=True) as logs:
 
             def who() -> str:
                 line = next((line for line in logs.stdout or () if re.search(pattern, line)), "")

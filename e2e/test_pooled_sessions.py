@@ -60,6 +60,7 @@ KEPT = {
     "timezone": ("Asia/Tokyo", "America/Lima"),
     "client_encoding": ("LATIN1", "LATIN2"),
     "datestyle": ("ISO, DMY", "ISO, YMD"),
+    "intervalstyle": ("iso_8601", "sql_standard"),
     "application_name": ("billing", "shipping"),
 }
 Client = Callable[..., connection]

@@ -1,0 +1,18 @@
+# PostgreSQL's own tests for the version in the servers' image, which has the programs that run them.
+ARG POSTGRES
+FROM ${POSTGRES} AS suites
+USER root
+WORKDIR /build
+RUN if [ -f /etc/apt/sources.list.d/debian.sources ]; \
+    then sed -i 's/^Types: deb$/Types: deb deb-src/' /etc/apt/sources.list.d/debian.sources; \
+    else sed -i 'p; s/^deb /deb-src /' /etc/apt/sources.list; fi \
+ && apt-get update && apt-get install -y --no-install-recommends bzip2 gcc libc6-dev
+# A version that is new is in the security archive first. Only the headers: their package depends on all of LLVM.
+RUN version=$(dpkg-query --show --showformat='${Version}' postgresql-17) \
+ && { apt-get source --download-only --target-release trixie-security postgresql-17 || true; } \
+ && apt-get source --download-only "postgresql-17=$version" && apt-get download "postgresql-server-dev-17=$version" \
+ && dpkg --extract postgresql-server-dev-17_*.deb dev && mkdir /suites \
+ && tar -xf "postgresql-17_${version%%-*}.orig.tar.bz2" -C /suites --strip-components=3 --wildcards '*/src/test/regress' '*/src/test/isolation' \
+ && cd /suites/regress && cp /usr/lib/postgresql/17/lib/autoinc.so /usr/lib/postgresql/17/lib/refint.so . \
+ && gcc -shared -fPIC -O2 -fno-strict-aliasing -fwrapv -D_GNU_SOURCE -I/build/dev/usr/include/postgresql/17/server -o regress.so regress.c
+ENTRYPOINT ["tar", "-c", "-C", "/suites", "."]

@@ -1,0 +1,12 @@
+-- isolationtester asks whether a session is blocked by the process id that it was told at its login. At the pooled
+-- port that is one of PgBouncer's making. Its place among those of all sessions tells the name that the session has.
+ALTER FUNCTION pg_catalog.pg_isolation_test_session_is_blocked RENAME TO backend_is_blocked;
+CREATE FUNCTION pg_catalog.pg_isolation_test_session_is_blocked(told int, all_told int[]) RETURNS boolean
+LANGUAGE sql BEGIN ATOMIC
+  WITH spec AS (SELECT split_part(current_setting('application_name'), '/', 2) AS name),
+  backends AS (
+    SELECT pid, split_part(application_name, '/', 3) AS session FROM pg_stat_get_activity(NULL), spec
+    WHERE split_part(application_name, '/', 2) = spec.name)
+  SELECT coalesce(bool_or(backend_is_blocked(pid, ARRAY(SELECT pid FROM backends))), false) FROM backends, spec
+  WHERE session = :'sessions'::jsonb -> spec.name ->> array_position(all_told, told) - 1;
+END;

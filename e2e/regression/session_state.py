@@ -1,0 +1,30 @@
+"""Tells from a test's text whether it counts on something that docs/connect.md says the pooled port does not keep."""
+
+from __future__ import annotations
+
+import re
+
+__all__ = ["kept_in_session"]
+
+STATEMENT = r"(?:\A|[;{])\s*"
+KEPT = r"LOCAL|CONSTRAINTS|TRANSACTION|TIME ?ZONE|datestyle|intervalstyle|client_encoding|application_name"
+SESSION_STATE = {
+    "SET": rf"{STATEMENT}SET\s+(?!(?:{KEPT})\b)|\bset_config\s*\(",
+    "RESET": rf"{STATEMENT}(?:RESET\b|SET\b[^;]*\bDEFAULT\s*;)",
+    "temporary tables": r"\b(?:CREATE|REPLACE|INTO|GLOBAL|LOCAL)\s+TEMP(?:ORARY)?\b|\bpg_temp\b",
+    "pg_advisory_lock()": r"\bpg_(?:try_)?advisory_lock",
+    "LISTEN": rf"{STATEMENT}LISTEN\b",
+    "PREPARE": rf"{STATEMENT}PREPARE\s+(?!TRANSACTION\b)",
+    "WITH HOLD": r"\bWITH\s+HOLD\b",
+    "currval()": r"\b(?:curr|last)val\s*\(",
+    "setseed()": r"\bsetseed\s*\(",
+    "pg_backend_pid()": r"\bpg_backend_pid\s*\(",
+}
+"""By the words of the manual."""
+NO_SQL = re.compile(r"--.*|^[ \t]*[#\\].*|/\*(?s:.*?)\*/", re.MULTILINE)
+
+
+def kept_in_session(script: str) -> list[str]:
+    """Return what a script of psql or a spec of isolationtester keeps in its session."""
+    statements = NO_SQL.sub("", script)
+    return [name for name, pattern in SESSION_STATE.items() if re.search(pattern, statements, re.IGNORECASE)]

@@ -1,0 +1,67 @@
+"""PostgreSQL's own regression and isolation tests pass on the platform: directly, at pgpool:5432 and at pgpool:6432."""
+
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from chaos.targets.kind import KindTarget
+from cluster import docker
+from cluster.settings import Settings
+from cluster.shell import Shell
+from e2e.conftest import Measured
+from e2e.kubectl import Kubectl
+from e2e.platform import primary
+from e2e.regression.session_state import kept_in_session
+from e2e.regression.suites import ISOLATION, REGRESSION, Runner, Suite, runner
+
+IMAGE = "kube-flask/regression"
+PACK_S = 120
+EVERYWHERE = {"collate.linux.utf8"}
+"""It names a locale without its encoding (docs/postgresql.md)."""
+POOLED = {"event_trigger_login"}
+"""A client's login opens no session with the server (docs/connect.md)."""
+
+pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
+
+
+@pytest.fixture(scope="module")
+def archive(target: KindTarget, kubectl: Kubectl, settings: Settings) -> bytes:
+    """Both suites, from the source package of the version that runs."""
+    [server] = kubectl.get("pod", primary(target).name)["spec"]["containers"]
+    shell, context = Shell(settings.logs / "regression.log"), Path(__file__).with_name("regression")
+    docker.build(shell, context, IMAGE, target="suites", args={"POSTGRES": server["image"]})
+    pack = ["docker", "run", "--rm", "--network=none", IMAGE]
+    return subprocess.run(pack, stdout=subprocess.PIPE, check=True, timeout=PACK_S).stdout
+
+
+@pytest.fixture
+def beside_primary(target: KindTarget, kubectl: Kubectl, archive: bytes) -> Iterator[Runner]:
+    enter = [*kubectl.program, "exec", "--stdin", primary(target).name, "--container=postgres", "--"]
+    with runner(enter, archive, target.access.kube.secret("kube-flask")["postgres-password"]) as found:
+        yield found
+
+
+@pytest.mark.parametrize("address", ["direct", "5432", "6432"])
+@pytest.mark.parametrize("suite", [REGRESSION, ISOLATION], ids=["regression", "isolation"])
+def test_nothing_differs_but_what_the_manual_says(
+    target: KindTarget,
+    kubectl: Kubectl,
+    beside_primary: Runner,
+    measured: Measured,
+    suite: Suite,
+    address: str,
+) -> None:
+    leader = primary(target).name
+    pod = leader if address == "direct" else target.access.kube.pods("pgpool")[0].name
+    scripts = beside_primary.files(suite.scripts) if address == "6432" else {}
+    # The others run at 5432 in between, as later ones need what they leave. At 6432 they would do harm: without
+    # its SET SESSION AUTHORIZATION, a statement that is meant to be refused empties a catalog.
+    pooled = {name for name, script in scripts.items() if not kept_in_session(script)}
+    outcome = beside_primary.run(suite, kubectl.get("pod", pod)["status"]["podIP"], pooled)
+    measured("tests", len(pooled & set(outcome.ran) or outcome.ran))
+    measured("differ", sorted(outcome.diffs))
+    known = (EVERYWHERE | POOLED & pooled) & set(outcome.ran)
+    assert set(outcome.diffs) == known, "\n".join(diff[:3000] for diff in outcome.diffs.values())
+    assert primary(target).name == leader
