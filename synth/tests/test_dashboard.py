@@ -1,0 +1,136 @@
+"""The dashboard asks for what the code serves, can be read, and is committed as it is written."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import subprocess
+import sys
+from collections import defaultdict
+from itertools import combinations, product
+from pathlib import Path
+from typing import Any
+from unittest.mock import Mock
+
+import kubernetes_validate
+import pytest
+import yaml
+from prometheus_client.parser import text_string_to_metric_families
+
+from app.cluster import PHASES as WORDS
+from ha.backup.report import families as backup_families
+from ha.failover.api import families as node_families
+from ha.failover.phases import PHASES, durations
+from ha.pgpool.api import _pooled_families as pooled_families
+from ha.pgpool.api import families as pool_families
+from ha.pgpool.children import Usage
+from ha.pgpool.status import PoolFacts
+from ha.pgpool.tests.test_reconcile import nodes, view
+from ha.postgres.status import NodeStatus, Replica
+from ha.quorum.record import Epoch
+from synth import dashboard
+
+ROOT = Path(__file__).parents[2]
+PLACED = dashboard.dashboard()["panels"]
+PANELS = [panel for panel in PLACED if panel["type"] != "row"]
+OF_PROMETHEUS = {"namespace", "pod"}
+"""Labels that the PodMonitor adds."""
+APPLICATION = """
+from app.metrics import Numbers
+numbers = Numbers()
+numbers.requests.labels("GET", "200").inc()
+print(numbers.text().decode())
+"""
+Served = dict[str, set[tuple[str, str]]]
+each_panel = pytest.mark.parametrize("panel", PANELS, ids=lambda panel: panel["title"])
+
+
+@pytest.fixture(scope="module")
+def served(tmp_path_factory: pytest.TempPathFactory) -> Served:
+    """Labels and their values by metric, of a primary with backups after a failover, a pool and the application."""
+    replicas = (Replica("postgres-1", "streaming", "quorum", 9),)
+    me = NodeStatus("postgres-0", "primary", free_bytes=1, size_bytes=2, replicas=replicas)
+    # A process of its own: the application changes how the library counts.
+    environ = os.environ | {"PROMETHEUS_MULTIPROC_DIR": str(tmp_path_factory.mktemp("metrics"))}
+    todo = subprocess.check_output([sys.executable, "-c", APPLICATION], cwd=ROOT, env=environ, text=True)
+    families = [
+        *node_families(me, durations(dict.fromkeys(PHASES, 1.0)), Epoch(4), ["role a: why"]),
+        *backup_families({"backlog": 0, "broken": False, "last": 1, "last_full": 1, "proven": 1}, 2),
+        *pool_families(PoolFacts(view("p s s"), nodes("P2@3 P2@4 ?")), 0, True, {}, Usage(3, 50, 1, 4, 9)),
+        *pooled_families(Mock(is_held=False, held_s=0, cut_off=0, count=lambda: (1, 0))),
+        *text_string_to_metric_families(todo),
+    ]
+    found: Served = defaultdict(set)
+    for sample in (sample for family in families for sample in family.samples):
+        found[sample.name] |= set(sample.labels.items())
+    return dict(found)
+
+
+def selectors(query: str) -> list[tuple[str, set[tuple[str, str]]]]:
+    """Each metric with what it matches. Whatever is no function, keyword or label counts as a metric."""
+    rest = re.sub(r"\b(by|on) \([^)]*\)|\[[^\]]*\]|(?<!=)\"\w*\"|\b(and|or)\b", "", query)
+    found = re.findall(r"\b([a-z_]\w*)\b(?! *\()(\{[^}]*\})?", rest)
+    return [(name, set(re.findall(r'(\w+)="([^"]*)"', matches))) for name, matches in found]
+
+
+def test_a_metric_of_any_name_is_noticed() -> None:
+    query = 'sum by (pod) (rate(pg_x{a="b"}[$__rate_interval])) or on () up'
+    assert selectors(query) == [("pg_x", {("a", "b")}), ("up", set())]
+
+
+@each_panel
+def test_it_asks_one_namespace_for_what_is_served(panel: dict[str, Any], served: Served) -> None:
+    for target in panel["targets"]:
+        asked = selectors(target["expr"])
+        assert asked
+        for name, matches in asked:
+            assert name in served
+            assert matches - served[name] == {("namespace", "$namespace")}
+        used = re.findall(r"(?:by|on) \((\w+)\)", target["expr"])
+        used += re.findall(r"{{(\w+)}}", target["legendFormat"])
+        assert set(used) <= OF_PROMETHEUS | {label for name, _ in asked for label, _ in served[name]}
+
+
+def test_no_panel_covers_another_or_leaves_the_grid() -> None:
+    def cells(panel: dict[str, Any]) -> set[tuple[int, int]]:
+        x, y, width, height = (panel["gridPos"][key] for key in "xywh")
+        assert 0 <= x < x + width <= 24
+        return set(product(range(x, x + width), range(y, y + height)))
+
+    assert [(a["title"], b["title"]) for a, b in combinations(PLACED, 2) if cells(a) & cells(b)] == []
+    assert len({panel["id"] for panel in PLACED}) == len({panel["title"] for panel in PLACED}) == len(PLACED)
+
+
+def test_a_figure_that_is_not_heard_of_is_neither_old_nor_green() -> None:
+    for panel in (panel for panel in PANELS if panel["type"] == "stat"):
+        assert all(target["instant"] and not target["range"] for target in panel["targets"])
+        mappings = panel["fieldConfig"]["defaults"]["mappings"]
+        [nothing] = (one["options"] for one in mappings if one["type"] == "special")
+        assert (nothing["match"], nothing["result"]["color"] in ("red", "orange")) == ("null", True)
+
+
+def test_the_steps_of_a_failover_have_the_words_of_the_cluster_page() -> None:
+    assert {phase: word for word, phase in dashboard.PHASES.items()} == WORDS | {"total": "total"}
+
+
+def test_the_config_map_holds_the_file_and_has_the_label_of_the_sidecar() -> None:
+    files = dashboard.files()
+    config_map = yaml.safe_load(files["dashboard.k8s.yaml"])
+    kubernetes_validate.validate(config_map, "1.33", strict=True)
+    assert config_map["metadata"]["labels"] == {"grafana_dashboard": "1"}
+    assert config_map["data"] == {"kube-flask.json": files["dashboard.json"]}
+    assert json.loads(files["dashboard.json"]) == dashboard.dashboard()
+
+
+def test_the_committed_files_are_current(tmp_path: Path) -> None:
+    assert dashboard.main(["--out", str(tmp_path)]) == 0
+    for name in dashboard.files():
+        committed = (ROOT / "docs" / name).read_text()
+        assert committed == (tmp_path / name).read_text(), "run `python -m synth.dashboard` and commit docs/"
+
+
+def test_a_file_is_no_folder(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    (tmp_path / "file").touch()
+    assert dashboard.main(["--out", str(tmp_path / "file")]) == 2
+    assert "cannot be written" in capsys.readouterr().err
