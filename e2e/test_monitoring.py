@@ -1,17 +1,23 @@
-"""Prometheus with the configuration and the rules of docs/monitoring.md sees every pod, and alerts when it should."""
+"""Prometheus with the configuration and the rules of docs/monitoring.md sees every pod, and alerts when it should.
+
+It also answers every query of the dashboard.
+"""
 
 from __future__ import annotations
 
 import json
+import math
 import re
 import subprocess
+import time
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
-from urllib.parse import quote
+from urllib.parse import quote, urlencode
 
 import pytest
+import requests
 import yaml
 
 from chaos.targets.kind import KindTarget
@@ -35,6 +41,15 @@ ONE_SHOT = ("backup", "create-secret", "migrate", "restore-test")
 """Pods without metrics."""
 PROVEN = "kube_flask_restore_proven_age_seconds"
 """Told from the first weekly test on."""
+DASHBOARD = json.loads((ROOT / "docs" / "dashboard.json").read_text())
+PANELS = {panel["title"]: panel["targets"] for panel in DASHBOARD["panels"] if panel["type"] != "row"}
+MAY_BE_EMPTY = {
+    "Last failover": "only a primary that won one, and has not restarted since, tells it",
+    "Last backup": "a new cluster may have none yet",
+    "Restore proven": "told from the first weekly test on",
+}
+WINDOW_S = 30
+"""Of a rate, and of a graph."""
 SOON_S, COPY_S, DOWNLOAD_S = 60, 120, 300
 LOOK = """
 import sys, urllib.request
@@ -52,6 +67,18 @@ class Prometheus:
         """Return what its API answers. Raises Refused while there is none."""
         url = f"http://127.0.0.1:{PORT}/api/v1/{path}"
         return json.loads(self.kubectl("exec", NAME, "--", "python3", "-c", LOOK, url))["data"]
+
+    def drawn(self, query: dict[str, Any], namespace: str) -> list[dict[str, str]]:
+        """Ask a panel's query as Grafana does; return the labels of each series that has a number. Raises Refused."""
+        text = query["expr"].replace("$namespace", namespace).replace("$__rate_interval", f"{WINDOW_S}s")
+        now = time.time()
+        span = {"start": now - WINDOW_S, "end": now, "step": 5} if query["range"] else {}
+        found = self.ask(f"{'query_range' if span else 'query'}?{urlencode({'query': text, **span})}")
+        return [
+            one["metric"]
+            for one in found["result"]
+            if any(math.isfinite(float(value)) for _, value in one.get("values") or [one["value"]])
+        ]
 
     def rang(self) -> set[str]:
         """The alerts of the last minute."""
@@ -155,6 +182,31 @@ def test_rules_name_metrics_that_there_are(prometheus: Prometheus) -> None:
     # Also of those without a value now.
     told = {one["metric"] for one in prometheus.ask("targets/metadata")}
     assert named - told <= {PROVEN}
+
+
+@pytest.mark.parametrize("title", PANELS)
+def test_a_panel_has_something_to_show(
+    title: str, prometheus: Prometheus, target: KindTarget, settings: Settings
+) -> None:
+    todo = target.access.clients.addresses.todo
+
+    def look() -> dict[str, list[dict[str, str]]]:
+        # Without requests the application has neither a rate nor a median.
+        requests.get(f"http://{todo.host}:{todo.port}/api/todos", timeout=SOON_S)
+        return {query["legendFormat"]: prometheus.drawn(query, settings.namespace) for query in PANELS[title]}
+
+    drawn = eventually(look, lambda found: title in MAY_BE_EMPTY or all(found.values()), within=SOON_S)
+    for legend, series in drawn.items():
+        names = [tuple(one.get(label) for label in re.findall(r"{{(\w+)}}", legend)) for one in series]
+        assert all(map(all, names)), f"{legend} names a label that is not there: {series}"
+        assert len(set(names)) == len(names), f"{legend} is the name of several: {series}"
+
+
+def test_the_dashboard_offers_the_namespace(prometheus: Prometheus, settings: Settings) -> None:
+    [query] = (one["query"] for one in DASHBOARD["templating"]["list"] if one["name"] == "namespace")
+    [(metric, label)] = re.findall(r"label_values\((\w+), (\w+)\)", query)
+    path = f"label/{label}/values?{urlencode({'match[]': metric})}"
+    eventually(lambda: prometheus.ask(path), lambda found: found == [settings.namespace], within=SOON_S)
 
 
 def test_it_rings_when_no_standby_confirms_and_not_before(
