@@ -6,7 +6,7 @@ LANGUAGE sql BEGIN ATOMIC
   WITH spec AS (SELECT split_part(current_setting('application_name'), '/', 2) AS name),
   backends AS (
     SELECT pid, split_part(application_name, '/', 3) AS session FROM pg_stat_get_activity(NULL), spec
-    WHERE split_part(application_name, '/', 2) = spec.name)
+    WHERE split_part(application_name, '/', 2) = spec.name AND pid <> pg_backend_pid())
   SELECT coalesce(bool_or(backend_is_blocked(pid, ARRAY(SELECT pid FROM backends))), false) FROM backends, spec
   WHERE session = :'sessions'::jsonb -> spec.name ->> array_position(all_told, told) - 1;
 END;
