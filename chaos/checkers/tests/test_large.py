@@ -4,9 +4,11 @@ import json
 import time
 import tracemalloc
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
+import chaos.events
 from chaos.checkers.judge import judge
 from chaos.checkers.tests.system import BOUNDS, MEMBERS
 from chaos.events import Event, Health, Operation, Present, Read, Run, Sample, dump
@@ -65,8 +67,12 @@ def test_a_large_history_is_judged_in_time(tmp_path: Path, operations: int) -> N
     assert any(seconds(path) < max(promised, TIMES_PARSING * parsing(path)) for _ in range(TRIES))
 
 
-def test_a_large_history_is_judged_in_little_memory(tmp_path: Path) -> None:
-    path = large(tmp_path / "h.jsonl", 5_000)
+def test_a_large_history_is_judged_in_little_memory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    path, interned = large(tmp_path / "h.jsonl", 5_000), {}
+    # Python's own table has all names of pytest's process, megabytes, and is copied whenever it happens to be full.
+    monkeypatch.setattr(
+        chaos.events, "sys", SimpleNamespace(intern=lambda text: interned.setdefault(text, text))
+    )
     tracemalloc.start()
     try:
         assert judge(stream(path)).passed
