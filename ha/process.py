@@ -20,6 +20,7 @@ __all__ = [
     "CommandFailed",
     "Heartbeat",
     "Reaper",
+    "Restarts",
     "back_off_s",
     "end_group",
     "ends",
@@ -238,6 +239,20 @@ class Child:
         if self._child is not None:
             stop(self._child, sig, within_s=within_s, beat=self._beat)
         self._child = None
+
+
+class Restarts:
+    """When a program that has ended may start again: the sooner after its start it keeps ending, the later."""
+
+    def __init__(self) -> None:
+        self.started_at = self.not_before = float("-inf")
+        self.deaths = 0
+
+    def ended(self, now: float) -> float:
+        """Note that it has ended by itself; returns the seconds until its next start."""
+        self.deaths = 0 if now - self.started_at > STABLE_S else self.deaths + 1
+        self.not_before = now + restart_in_s(self.deaths)
+        return restart_in_s(self.deaths)
 
 
 class Reaper:

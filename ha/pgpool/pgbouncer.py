@@ -21,7 +21,7 @@ from ha.atomic_file import put
 from ha.certificate import ensure
 from ha.postgres.own_sessions import HOME
 from ha.postgres.sql import Silence, wait
-from ha.process import STABLE_S, Child, restart_in_s
+from ha.process import Child, Restarts
 from ha.settings import Pooled, Settings
 from ha.template import fill
 
@@ -61,24 +61,22 @@ class Pgbouncer(Child):
         self._console: psycopg2.extensions.connection | None = None
         self._asking = threading.Lock()
         self._loaded: tuple[str, Sequence[str], str] | None = None
-        self._started_at = self._not_before = float("-inf")
-        self._deaths = 0
+        self._restarts = Restarts()
         self._most_files = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
 
     def start(self, address: str, peers: Sequence[str], now: float) -> None:
         """Start it for the server at this address, unless it keeps dying and its pause is not over."""
         if self._child is not None:
-            self._deaths = 0 if now - self._started_at > STABLE_S else self._deaths + 1
-            self._not_before = now + restart_in_s(self._deaths)
+            self._restarts.ended(now)
             log.error("PgBouncer ended by itself (%s)", self.forget())
-        if now < self._not_before:
+        if now < self._restarts.not_before:
             return
         self._write(address, peers)
         self._loaded = address, peers, self._settings.secrets.monitor_password
         (self._run / f".s.PGSQL.{self._pooled.port}").unlink(missing_ok=True)
         child = self._spawn([PGBOUNCER, str(self._run / INI)], process_group=0)
         resource.prlimit(child.pid, resource.RLIMIT_NOFILE, (self._most_files, self._most_files))
-        self._started_at = now
+        self._restarts.started_at = now
         log.info("PgBouncer started, pid %d, for %d clients", child.pid, self._clients)
 
     def stop(self) -> None:

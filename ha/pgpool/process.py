@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import IO
 
 from ha.pgpool.children import wake_sleeping
-from ha.process import STABLE_S, Child, CommandFailed, Heartbeat, processes, restart_in_s, run, send
+from ha.process import Child, CommandFailed, Heartbeat, Restarts, processes, run, send
 from ha.settings import Settings
 
 __all__ = ["Pgpool", "orphaned_segments", "pcp_processes"]
@@ -70,9 +70,7 @@ class Pgpool(Child):
         self._run = run
         self._sockets = (f".s.PGSQL.{settings.port}", f".s.PGSQL.{settings.pgpool.pcp_port}")
         self._command = [program, "-n", "-f", "pgpool.conf", "-a", "pool_hba.conf", "-F", "pcp.conf"]
-        self._started_at = 0.0
-        self._not_before = 0.0
-        self._deaths = 0
+        self._restarts = Restarts()
         self._complete = False
         self.refused = 0
         """Clients turned away since this agent began."""
@@ -92,7 +90,7 @@ class Pgpool(Child):
             return True
         if self._child is not None:
             self._clean_up(self._child, now)
-        if now < self._not_before:
+        if now < self._restarts.not_before:
             return False
         self._start(now, states)
         return True
@@ -110,7 +108,7 @@ class Pgpool(Child):
     def restart(self, now: float, states: Sequence[str]) -> None:
         """Stop it fast and start it anew; `states` as for tend."""
         self.stop()
-        self._deaths = 0
+        self._restarts.deaths = 0
         self._start(now, states)
 
     def reload(self) -> None:
@@ -170,18 +168,15 @@ class Pgpool(Child):
         )
         arguments = child.stdout, lambda: wake_sleeping(lambda: self.children), self._refuse, self.failed
         threading.Thread(target=_forward, args=arguments, name="log", daemon=True).start()
-        self._started_at = now
+        self._restarts.started_at = now
         log.info("pgpool started, pid %d", child.pid)
 
     def _refuse(self) -> None:
         self.refused += 1
 
     def _clean_up(self, child: subprocess.Popen[bytes], now: float) -> None:
-        self._deaths = 0 if now - self._started_at > STABLE_S else self._deaths + 1
-        self._not_before = now + restart_in_s(self._deaths)
-        log.error(
-            "pgpool ended by itself (%s), next start in %.1f s", child.returncode, restart_in_s(self._deaths)
-        )
+        pause_s = self._restarts.ended(now)
+        log.error("pgpool ended by itself (%s), next start in %.1f s", child.returncode, pause_s)
         _sweep(child.pid)
         self._child = None
 
