@@ -2,6 +2,7 @@
 
 import subprocess
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -12,12 +13,15 @@ from cluster.settings import Settings
 from cluster.shell import Shell
 from e2e.conftest import Measured
 from e2e.kubectl import Kubectl
-from e2e.platform import primary
+from e2e.platform import primary, psql
 from e2e.regression.session_state import kept_in_session
 from e2e.regression.suites import ISOLATION, REGRESSION, Runner, Suite, runner
+from e2e.waiting import eventually
 
 IMAGE = "kube-flask/regression"
 PACK_S = 120
+FOLLOWED_S = 60
+KEEPING = "SELECT count(xmin) FROM pg_replication_slots"
 EVERYWHERE = {"collate.linux.utf8"}
 """It names a locale without its encoding (docs/postgresql.md)."""
 POOLED = {"event_trigger_login"}
@@ -36,8 +40,22 @@ def archive(target: KindTarget, kubectl: Kubectl, settings: Settings) -> bytes:
     return subprocess.run(pack, stdout=subprocess.PIPE, check=True, timeout=PACK_S).stdout
 
 
+@pytest.fixture(scope="module")
+def _no_feedback(target: KindTarget, kubectl: Kubectl) -> Iterator[None]:
+    """The expected plans count on a VACUUM that finds all rows visible as soon as they are written."""
+    on_primary, reload = partial(psql, kubectl, primary(target).name), "SELECT pg_reload_conf()"
+    on_primary("ALTER SYSTEM SET hot_standby_feedback = off", reload)
+    try:
+        eventually(lambda: on_primary(KEEPING), lambda slots: slots == ["0"], within=FOLLOWED_S)
+        yield
+    finally:
+        psql(kubectl, primary(target).name, "ALTER SYSTEM RESET hot_standby_feedback", reload)
+
+
 @pytest.fixture
-def beside_primary(target: KindTarget, kubectl: Kubectl, archive: bytes) -> Iterator[Runner]:
+def beside_primary(
+    target: KindTarget, kubectl: Kubectl, archive: bytes, _no_feedback: None
+) -> Iterator[Runner]:
     enter = [*kubectl.program, "exec", "--stdin", primary(target).name, "--container=postgres", "--"]
     with runner(enter, archive, target.access.kube.secret("kube-flask")["postgres-password"]) as found:
         yield found

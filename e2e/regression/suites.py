@@ -22,7 +22,11 @@ grep -qxF "${PGAPPNAME#*/}" pooled || exec "$@"
 PGPORT=6432 PGUSER=deputy exec "$@"
 """
 """Starts each test; the runner has put its name into the variable."""
-DEPUTY = "CREATE ROLE deputy LOGIN PASSWORD '{}' IN ROLE postgres; ALTER ROLE deputy SET role = postgres"
+DEPUTY = """
+DROP ROLE IF EXISTS deputy;
+CREATE ROLE deputy LOGIN PASSWORD '{}' IN ROLE postgres;
+ALTER ROLE deputy SET role = postgres
+"""
 """The pooled port lets no superuser in. This role is none, and acts as one."""
 RUN_S, STEP_S = 1200, 10
 """For a suite, and for what one of its tests waits for: isolationtester cancels a step after twice that."""
@@ -32,8 +36,9 @@ CREATE DATABASE {name} TEMPLATE template0 ENCODING 'UTF8' LOCALE 'C';
 SELECT format('ALTER DATABASE {name} SET %I = %L', name, CASE WHEN name ~ '^lc_' THEN 'C' ELSE boot_val END)
 FROM pg_settings
 WHERE name ~ '^lc_' OR category ~ '^Query Tuning|Memory$' AND context = 'user' AND name <> 'jit' \\gexec
+ALTER DATABASE {name} SET compute_query_id = regress;
 """
-"""The expected plans are those of PostgreSQL's defaults."""
+"""The expected plans are those of PostgreSQL's defaults, and have no identifier for pg_stat_statements."""
 TIDY = r"""
 SELECT format('DROP DATABASE %I WITH (FORCE)', datname) FROM pg_database
 WHERE datname ~ '^(isolation_)?regression' \gexec
@@ -115,6 +120,9 @@ class Runner:
             ]
         )
         variables = f"PGPASSWORD=$(cat) PG_TEST_TIMEOUT_DEFAULT={STEP_S}"
+        if suite is ISOLATION:
+            # One spec expects the words that libpq has for an ended connection without TLS.
+            variables += " PGSSLMODE=disable"
         # It ends with 1 when a test differs.
         said = self.shell(f"cd {folder}; {variables} {command} || test $? = 1", self.password.encode())
         ran = re.findall(r"^(?:not )?ok +\d+ +[-+] (\S+)", said, re.MULTILINE)
