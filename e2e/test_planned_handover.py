@@ -21,7 +21,17 @@ from chaos.targets.pgbench_load import environment
 from e2e.clients import open_sessions
 from e2e.conftest import ANOTHER_NODE, Measured
 from e2e.kubectl import Kubectl
-from e2e.platform import CONNECT_S, each_pooled, primary, psql, query, successor, switch_over, wait_healthy
+from e2e.platform import (
+    CONNECT_S,
+    each_pooled,
+    primaries,
+    primary,
+    psql,
+    query,
+    successor,
+    switch_over,
+    wait_healthy,
+)
 from e2e.test_postgres_parameters import ROLLOUT_S, Apply, apply, pods, rolled, shown  # noqa: F401  A fixture.
 from e2e.waiting import eventually
 from e2e.writers import EVERY_S, INSERT, Writers, p95, write
@@ -176,7 +186,12 @@ def test_transactions_wait_for_as_long_as_nobody_leads(
         target.fault("pod-lost", old.name).inject()
         noticed = time.monotonic() + NOTICED_S
         time.sleep(LEADERLESS_S)
-    successor(target, old)
+    # The lost one may be back by now, and win.
+    eventually(
+        lambda: [server.timeline > old.timeline for server in primaries(target)],
+        lambda seen: seen == [True],
+        within=DEADLINES.promoted,
+    )
     busy.wait_for_each()
     measured("errors", len(busy.failed()))
     assert [one for one in busy.failed() if one.began > noticed] == [], "they were not under way"
@@ -189,6 +204,8 @@ def test_nobody_is_refused_for_a_server_login_that_a_hold_has_met(
     target: KindTarget, kubectl: Kubectl, writers: Writers, measured: Measured
 ) -> None:
     door, old, began = next(iter(each_pooled(target).values())), primary(target).name, time.monotonic()
+    # Who waits already is never refused: these go on coming.
+    writers.sessions("open", [door], SESSIONS)
     slow, crowd = writers.session(door), [writers.session(door) for _ in range(CROWD)]
 
     def linger(session: psycopg2.extensions.connection, row: str) -> None:

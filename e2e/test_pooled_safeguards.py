@@ -2,18 +2,23 @@
 
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
+from functools import partial
 from inspect import signature
 
 import psycopg2
 import pytest
 
+from chaos.deadlines import DEADLINES
 from chaos.mutants.deploy import Platform
 from chaos.mutants.table import MUTANTS
+from chaos.targets.kind import KindTarget
 from cluster.settings import Settings
 from e2e import test_planned_handover as handover
 from e2e import test_pooled_sessions as sessions
+from e2e.platform import each_pooled, log_in
 from e2e.test_planned_handover import busy, writers  # noqa: F401  Fixtures.
 from e2e.test_pooled_sessions import client  # noqa: F401  A fixture.
+from e2e.waiting import eventually
 
 pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
 ENDED = "terminating connection|server closed the connection|server conn crashed"
@@ -36,7 +41,7 @@ SAFEGUARDS = {
         "postgres", handover.test_a_switchover_waits_for_a_transaction_and_nobody_notices, ENDED
     ),
     "pooled-logins-go-on": Safeguard(
-        "pgpool", handover.test_nobody_is_refused_for_a_server_login_that_a_hold_has_met, "pause mode"
+        "pgpool", handover.test_nobody_is_refused_for_a_server_login_that_a_hold_has_met, "session='open/"
     ),
     "pooled-loss-unheld": Safeguard(
         "pgpool", handover.test_transactions_wait_for_as_long_as_nobody_leads, "they were not under way"
@@ -50,15 +55,27 @@ SAFEGUARDS = {
 }
 
 
+def shut_doors(target: KindTarget) -> list[str]:
+    """Return the pools of before a rollout, and those of after it to which no node port leads yet."""
+    shut = [pod.name for pod in target.access.kube.pods("pgpool") if pod.ending]
+    for pod, door in each_pooled(target).items():
+        try:
+            log_in(target, door, "knocks").close()
+        except psycopg2.OperationalError:
+            shut.append(pod)
+    return shut
+
+
 @pytest.fixture(params=SAFEGUARDS)
 def missing(
-    request: pytest.FixtureRequest, settings: Settings, _leaves_it_healthy: None
+    request: pytest.FixtureRequest, target: KindTarget, settings: Settings, _leaves_it_healthy: None
 ) -> Iterator[Safeguard]:
     """The platform runs without it."""
     name, safeguard = request.param, SAFEGUARDS[request.param]
     change = {f"agents/{safeguard.pods}": {"failpoints": {name: True}}}
     with Platform(settings, settings.logs / "safeguards.log", print).changing() as deploy:
         deploy(replace(MUTANTS["async"], name=name, how=f"failpoint {name}", change=change))
+        eventually(partial(shut_doors, target), lambda pods: not pods, within=DEADLINES.healthy)
         yield safeguard
 
 
