@@ -34,7 +34,7 @@ from e2e.platform import (
 )
 from e2e.test_postgres_parameters import ROLLOUT_S, Apply, apply, pods, rolled, shown  # noqa: F401  A fixture.
 from e2e.waiting import eventually
-from e2e.writers import EVERY_S, INSERT, Writers, p95, write
+from e2e.writers import EVERY_S, INSERT, Attempt, Writers, p95, write
 
 SESSIONS = 200
 DRAINS = 20
@@ -45,6 +45,7 @@ CALM = "before the handoff"
 """Of the line that the primary logs when it has waited for a calm machine, and turns to the pools."""
 NOTICED_S = 1.0
 """Until the pools hold after a loss."""
+FIRST_LOGIN_S = 1.0
 LEFT_BEHIND_S = 5.0
 """How much later than the first one the last client may get its answer from a new primary, or its error."""
 LEADERLESS_S = 3.0
@@ -85,6 +86,19 @@ def noticed_nothing(writers: Writers, measured: Measured) -> None:
     measured("longest_wait_s", writers.longest_wait_s())
     assert writers.failed() == []
     assert writers.lost() == set()
+
+
+def failed_later(writers: Writers, lost: float, noticed: float) -> list[Attempt]:
+    """Return who failed although they began when the pools knew of the loss.
+
+    Not those who came between the end of the hold and the first server login: where a login at the lost primary has
+    failed, PgBouncer refuses them (docs/connect.md). The end of a transaction that was held tells that moment.
+    """
+    held = [
+        one.ended for one in writers.attempts() if not one.error and lost < one.began < noticed < one.ended
+    ]
+    late = [one for one in writers.failed() if one.ended < lost or one.began > noticed]
+    return [one for one in late if not any(0 < end - one.began < FIRST_LOGIN_S for end in held)]
 
 
 def lead_from(target: KindTarget, kubectl: Kubectl, *, beside_a_pool: bool) -> str:
@@ -169,7 +183,7 @@ def test_a_lost_primary_costs_at_most_the_transactions_under_way(
     measured("under_way", len(under_way))
     measured("errors", len(busy.failed()))
     measured("longest_wait_s", busy.longest_wait_s())
-    assert [one for one in busy.failed() if one not in under_way] == []
+    assert failed_later(busy, at, noticed) == []
     assert busy.lost() == set()
 
 
@@ -183,7 +197,7 @@ def test_transactions_wait_for_as_long_as_nobody_leads(
             fault = target.fault("agent-paused", member)
             voters_hang.callback(fault.heal)
             fault.inject()
-        target.fault("pod-lost", old.name).inject()
+        at = target.fault("pod-lost", old.name).inject()
         noticed = time.monotonic() + NOTICED_S
         time.sleep(LEADERLESS_S)
     # The lost one may be back by now, and win.
@@ -194,7 +208,7 @@ def test_transactions_wait_for_as_long_as_nobody_leads(
     )
     busy.wait_for_each()
     measured("errors", len(busy.failed()))
-    assert [one for one in busy.failed() if one.began > noticed] == [], "they were not under way"
+    assert failed_later(busy, at, noticed) == [], "they were not under way"
     assert busy.longest_wait_s() > LEADERLESS_S - NOTICED_S
     assert busy.lost() == set()
 
