@@ -24,7 +24,6 @@ from e2e.kubectl import Kubectl
 from e2e.platform import (
     CONNECT_S,
     each_pooled,
-    primaries,
     primary,
     psql,
     query,
@@ -200,12 +199,8 @@ def test_transactions_wait_for_as_long_as_nobody_leads(
         at = target.fault("pod-lost", old.name).inject()
         noticed = time.monotonic() + NOTICED_S
         time.sleep(LEADERLESS_S)
-    # The lost one may be back by now, and win.
-    eventually(
-        lambda: [server.timeline > old.timeline for server in primaries(target)],
-        lambda seen: seen == [True],
-        within=DEADLINES.promoted,
-    )
+    # Whoever leads: the lost one may be back by now.
+    wait_healthy(target)
     busy.wait_for_each()
     measured("errors", len(busy.failed()))
     assert failed_later(busy, at, noticed) == [], "they were not under way"
