@@ -1,7 +1,7 @@
 """Admits as many requests to the database as there are connections; the others wait in their order.
 
-While the database is away these few look for it. A login of every request would be what keeps a small cluster from
-electing a primary; and without an order, new requests would pass those that have waited since then.
+The pooled port holds transactions while there is no primary, but it refuses nobody early when there are too many, and
+holds nothing when its own pod ends. Without an order, new requests would pass those that have waited since then.
 """
 
 from __future__ import annotations
