@@ -64,8 +64,6 @@ class Promise:
     lose: str = ""
     """For README: what one loses in it. Only these experiments stand there."""
     tests: tuple[str, ...] = ()
-    command: str = ""
-    """What measures it where neither does."""
     release: str = ""
     measured: str = ""
     """What a test measured in that release, as it leaves no line."""
@@ -117,8 +115,6 @@ WORDS = {
 
 
 def _command(promise: Promise) -> str:
-    if promise.command:
-        return promise.command
     if not promise.experiment:
         return f"pytest {' '.join(promise.tests)}"
     run = f"kube-flask chaos run {promise.experiment} --repeats {ENOUGH}"
