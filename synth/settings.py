@@ -31,6 +31,8 @@ from synth.checks import (
 )
 from synth.databases import Database, DatabaseName, Login, Role, RoleName, checked, logins
 from synth.failpoints import Failpoints
+from synth.monitoring import Monitoring
+from synth.network import Network
 from synth.quantity import cpu_cores, memory_bytes, memory_mb
 from synth.timing import Timing
 
@@ -321,6 +323,8 @@ class Settings:
     storage: Storage = field(default_factory=Storage)
     timing: Timing = field(default_factory=Timing)
     tls: Tls = field(default_factory=Tls)
+    network: Network = field(default_factory=Network)
+    monitoring: Monitoring = field(default_factory=Monitoring)
     postgres: Postgres = field(default_factory=Postgres)
     readers: Readers = field(default_factory=Readers)
     pgpool: Pgpool = field(default_factory=Pgpool)
