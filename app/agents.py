@@ -19,6 +19,7 @@ from typing import Any, TypeVar
 
 from app.addresses import Addresses
 from app.settings import Agent
+from app.tls import PLAIN, Tls
 
 __all__ = ["AgentAnswers", "Agents"]
 
@@ -54,7 +55,10 @@ class AgentAnswers:
 class Agents:
     """The agents of the members and of the pools. Its thread begins with the first visitor and ends after the last."""
 
-    def __init__(self, members: Sequence[Agent], pools: Sequence[Agent], token_file: str) -> None:
+    def __init__(
+        self, members: Sequence[Agent], pools: Sequence[Agent], token_file: str, tls: Tls = PLAIN
+    ) -> None:
+        self._tls = tls
         self._members, self._pools, self._token_file = members, pools, token_file
         self._names = {agent.host: Addresses(agent.host) for agent in (*members, *pools)}
         self._known: dict[str, tuple[str, ...]] = {}
@@ -97,7 +101,7 @@ class Agents:
             (*one, where) for one in asked for where in self._known.get(one[0].host) or (one[0].host,)
         ]
         now = time.monotonic()
-        answers = _together({one: partial(_ask, *one, token) for one in questions}, ANSWER_S)
+        answers = _together({one: partial(_ask, *one, token, self._tls) for one in questions}, ANSWER_S)
         fresh = {one: recent for one, recent in self._answers.items() if now - recent[1] <= FRESH_S}
         self._answers = fresh | {one: (answer, now) for one, answer in answers.items()}
         recent = [(*one[:2], self._answers.get(one, (None, now))[0]) for one in questions]
@@ -131,10 +135,11 @@ def _together(tasks: Mapping[Key, Callable[[], Value]], within_s: float) -> dict
     return given.copy()
 
 
-def _ask(agent: Agent, path: str, address: str, token: str) -> Any:
+def _ask(agent: Agent, path: str, address: str, token: str, tls: Tls) -> Any:
     """Return the agent's JSON, None for anything else. Raises TimeoutError."""
     with closing(HTTPConnection(address, agent.port, timeout=ANSWER_S)) as connection:
         try:
+            tls.connect(connection, agent.host)
             connection.request("GET", path, headers={"Authorization": token})
             answer = connection.getresponse()
             return json.loads(answer.read(MOST)) if answer.status == HTTPStatus.OK else None

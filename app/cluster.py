@@ -17,6 +17,7 @@ from flask.typing import ResponseReturnValue
 
 from app.agents import AgentAnswers, Agents
 from app.settings import Settings
+from app.tls import Tls
 
 __all__ = ["Picture", "failovers", "init_app", "picture"]
 
@@ -281,7 +282,12 @@ class Page:
 
     def __init__(self, settings: Settings) -> None:
         self._names = [member.name for member in settings.cluster_members]
-        self._agents = Agents(settings.cluster_members, settings.cluster_pools, settings.cluster_token_file)
+        self._agents = Agents(
+            settings.cluster_members,
+            settings.cluster_pools,
+            settings.cluster_token_file,
+            Tls.of(settings.url),
+        )
         self._made: dict[bool, tuple[AgentAnswers, str]] = {}
 
     def html(self, *, live: bool) -> str:

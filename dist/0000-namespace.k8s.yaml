@@ -11,7 +11,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
   name: kube-flask
 ---
 apiVersion: admissionregistration.k8s.io/v1
@@ -23,7 +23,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
   name: kube-flask-postgres-nodes
 spec:
   failurePolicy: Fail
@@ -64,7 +64,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
   name: kube-flask-postgres-nodes
 spec:
   matchResources:
@@ -84,7 +84,73 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
+  name: kube-flask-tls-mode
+spec:
+  failurePolicy: Fail
+  matchConstraints:
+    objectSelector:
+      matchExpressions:
+        - key: kube-flask/nodes
+          operator: Exists
+    resourceRules:
+      - apiGroups:
+          - apps
+        apiVersions:
+          - v1
+        operations:
+          - UPDATE
+        resources:
+          - statefulsets
+        scope: "*"
+      - apiGroups:
+          - ""
+        apiVersions:
+          - v1
+        operations:
+          - UPDATE
+        resources:
+          - configmaps
+        scope: "*"
+  validations:
+    - expression: "!(variables.had.startsWith('require/') || variables.wants.startsWith('require/')) || variables.had.replace('require/', 'prefer/') == variables.wants.replace('require/', 'prefer/')"
+      messageExpression: "'tls.mode: require is reached and left through prefer, with the same tls.secret: apply the manifests with tls.mode: prefer, wait for the rollouts of all pods, and then apply these'"
+  variables:
+    - expression: "has(oldObject.metadata.annotations) && 'kube-flask/tls' in oldObject.metadata.annotations ? string(oldObject.metadata.annotations['kube-flask/tls']) : 'disable/'"
+      name: had
+    - expression: "has(object.metadata.annotations) && 'kube-flask/tls' in object.metadata.annotations ? string(object.metadata.annotations['kube-flask/tls']) : 'disable/'"
+      name: wants
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  labels:
+    app.kubernetes.io/component: kube-flask
+    app.kubernetes.io/instance: kube-flask
+    app.kubernetes.io/managed-by: kube-flask
+    app.kubernetes.io/name: kube-flask
+    app.kubernetes.io/part-of: kube-flask
+    app.kubernetes.io/version: 0.12.0
+  name: kube-flask-tls-mode
+spec:
+  matchResources:
+    namespaceSelector:
+      matchLabels:
+        kubernetes.io/metadata.name: kube-flask
+  policyName: kube-flask-tls-mode
+  validationActions:
+    - Deny
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  labels:
+    app.kubernetes.io/component: kube-flask
+    app.kubernetes.io/instance: kube-flask
+    app.kubernetes.io/managed-by: kube-flask
+    app.kubernetes.io/name: kube-flask
+    app.kubernetes.io/part-of: kube-flask
+    app.kubernetes.io/version: 0.12.0
   name: kube-flask-postgres-scale
 spec:
   failurePolicy: Fail
@@ -115,7 +181,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
   name: kube-flask-postgres-scale
 spec:
   matchResources:
@@ -135,7 +201,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
   name: kube-flask-one-platform
 spec:
   failurePolicy: Fail
@@ -228,7 +294,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
   name: kube-flask-one-platform
 spec:
   matchResources:
@@ -248,7 +314,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
   name: kube-flask-keeps-data
 spec:
   failurePolicy: Fail
@@ -276,7 +342,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
   name: kube-flask-keeps-data
 spec:
   matchResources:
@@ -298,7 +364,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: rollouts-wait
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
   name: rollouts-wait
   namespace: kube-flask
 rules:
@@ -326,7 +392,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: rollouts-wait
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
   name: rollouts-wait
   namespace: kube-flask
 roleRef:
@@ -347,7 +413,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
   name: kube-flask-rollouts-wait
 spec:
   failurePolicy: Ignore
@@ -387,7 +453,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
   name: kube-flask-rollouts-wait
 spec:
   matchResources:

@@ -9,7 +9,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: create-secret
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
   name: create-secret
   namespace: kube-flask
 ---
@@ -24,7 +24,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: create-secret
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
   name: create-secret
   namespace: kube-flask
 rules:
@@ -62,7 +62,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: create-secret
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
   name: create-secret
   namespace: kube-flask
 roleRef:
@@ -85,7 +85,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: create-secret
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
   name: create-secret
   namespace: kube-flask
 data:
@@ -279,8 +279,8 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: create-secret
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.11.0
-  name: create-secret-d0055b4b47
+    app.kubernetes.io/version: 0.12.0
+  name: create-secret-4ca9005dfb
   namespace: kube-flask
 spec:
   backoffLimit: 10
@@ -314,7 +314,7 @@ spec:
             - read-token
             - repmgr-password
             - todo-password
-          image: kube-flask/todo:0.11.0
+          image: kube-flask/todo:0.12.0
           imagePullPolicy: Never
           name: create-secret
           resources:
@@ -369,3 +369,287 @@ spec:
             medium: Memory
             sizeLimit: 64Mi
           name: tmp
+---
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  annotations:
+    kube-flask/platform: kube-flask/kube-flask
+  labels:
+    app.kubernetes.io/component: certificates
+    app.kubernetes.io/instance: kube-flask
+    app.kubernetes.io/managed-by: kube-flask
+    app.kubernetes.io/name: certificates
+    app.kubernetes.io/part-of: kube-flask
+    app.kubernetes.io/version: 0.12.0
+  name: certificates
+  namespace: kube-flask
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  annotations:
+    kube-flask/platform: kube-flask/kube-flask
+  labels:
+    app.kubernetes.io/component: certificates
+    app.kubernetes.io/instance: kube-flask
+    app.kubernetes.io/managed-by: kube-flask
+    app.kubernetes.io/name: certificates
+    app.kubernetes.io/part-of: kube-flask
+    app.kubernetes.io/version: 0.12.0
+  name: certificates
+  namespace: kube-flask
+rules:
+  - apiGroups:
+      - ""
+    resources:
+      - secrets
+    verbs:
+      - create
+  - apiGroups:
+      - ""
+    resourceNames:
+      - kube-flask-tls
+    resources:
+      - secrets
+    verbs:
+      - get
+      - patch
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  annotations:
+    kube-flask/platform: kube-flask/kube-flask
+  labels:
+    app.kubernetes.io/component: certificates
+    app.kubernetes.io/instance: kube-flask
+    app.kubernetes.io/managed-by: kube-flask
+    app.kubernetes.io/name: certificates
+    app.kubernetes.io/part-of: kube-flask
+    app.kubernetes.io/version: 0.12.0
+  name: certificates
+  namespace: kube-flask
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: Role
+  name: certificates
+subjects:
+  - kind: ServiceAccount
+    name: certificates
+    namespace: kube-flask
+---
+apiVersion: batch/v1
+kind: Job
+metadata:
+  annotations:
+    kube-flask/platform: kube-flask/kube-flask
+  labels:
+    app.kubernetes.io/component: certificates
+    app.kubernetes.io/instance: kube-flask
+    app.kubernetes.io/managed-by: kube-flask
+    app.kubernetes.io/name: certificates
+    app.kubernetes.io/part-of: kube-flask
+    app.kubernetes.io/version: 0.12.0
+  name: certificates-b0637d2cb7
+  namespace: kube-flask
+spec:
+  backoffLimit: 10
+  template:
+    metadata:
+      labels:
+        app.kubernetes.io/component: certificates
+        app.kubernetes.io/instance: kube-flask
+        app.kubernetes.io/managed-by: kube-flask
+        app.kubernetes.io/name: certificates
+        app.kubernetes.io/part-of: kube-flask
+    spec:
+      automountServiceAccountToken: true
+      containers:
+        - command:
+            - python3
+            - -m
+            - ha.issuer
+            - --secret=kube-flask-tls
+            - --valid-min=129600
+            - --authority=1
+            - pgpool.kube-flask.svc.cluster.local
+            - pgpool.kube-flask.svc
+            - pgpool.kube-flask
+            - pgpool
+            - pgpool-ro.kube-flask.svc.cluster.local
+            - pgpool-ro.kube-flask.svc
+            - pgpool-ro.kube-flask
+            - pgpool-ro
+            - postgres.kube-flask.svc.cluster.local
+            - postgres.kube-flask.svc
+            - postgres.kube-flask
+            - postgres
+            - postgres-reader.kube-flask.svc.cluster.local
+            - postgres-reader.kube-flask.svc
+            - postgres-reader.kube-flask
+            - postgres-reader
+            - backup.kube-flask.svc.cluster.local
+            - backup.kube-flask.svc
+            - backup.kube-flask
+            - backup
+            - "*.postgres.kube-flask.svc.cluster.local"
+            - "*.postgres.kube-flask.svc"
+            - "*.postgres.kube-flask"
+            - "*.postgres"
+            - "*.postgres-reader.kube-flask.svc.cluster.local"
+            - "*.postgres-reader.kube-flask.svc"
+            - "*.postgres-reader.kube-flask"
+            - "*.postgres-reader"
+          image: kube-flask/postgres:0.12.0
+          imagePullPolicy: Never
+          name: certificates
+          resources:
+            limits:
+              memory: 128Mi
+            requests:
+              cpu: 50m
+              memory: 64Mi
+          securityContext:
+            allowPrivilegeEscalation: false
+            capabilities:
+              drop:
+                - ALL
+            privileged: false
+            readOnlyRootFilesystem: true
+            runAsGroup: 999
+            runAsNonRoot: true
+            runAsUser: 999
+            seccompProfile:
+              type: RuntimeDefault
+      dnsConfig:
+        options:
+          - name: ndots
+            value: "1"
+          - name: timeout
+            value: "1"
+          - name: attempts
+            value: "3"
+      enableServiceLinks: false
+      restartPolicy: OnFailure
+      securityContext:
+        fsGroup: 999
+        fsGroupChangePolicy: OnRootMismatch
+        runAsGroup: 999
+        runAsNonRoot: true
+        runAsUser: 999
+        seccompProfile:
+          type: RuntimeDefault
+      serviceAccountName: certificates
+      volumes: []
+---
+apiVersion: batch/v1
+kind: CronJob
+metadata:
+  annotations:
+    kube-flask/platform: kube-flask/kube-flask
+  labels:
+    app.kubernetes.io/component: certificates
+    app.kubernetes.io/instance: kube-flask
+    app.kubernetes.io/managed-by: kube-flask
+    app.kubernetes.io/name: certificates
+    app.kubernetes.io/part-of: kube-flask
+    app.kubernetes.io/version: 0.12.0
+  name: certificates
+  namespace: kube-flask
+spec:
+  concurrencyPolicy: Allow
+  failedJobsHistoryLimit: 1
+  jobTemplate:
+    spec:
+      activeDeadlineSeconds: 600
+      backoffLimit: 10
+      template:
+        metadata:
+          labels:
+            app.kubernetes.io/component: certificates
+            app.kubernetes.io/instance: kube-flask
+            app.kubernetes.io/managed-by: kube-flask
+            app.kubernetes.io/name: certificates
+            app.kubernetes.io/part-of: kube-flask
+        spec:
+          automountServiceAccountToken: true
+          containers:
+            - command:
+                - python3
+                - -m
+                - ha.issuer
+                - --secret=kube-flask-tls
+                - --valid-min=129600
+                - --authority=1
+                - pgpool.kube-flask.svc.cluster.local
+                - pgpool.kube-flask.svc
+                - pgpool.kube-flask
+                - pgpool
+                - pgpool-ro.kube-flask.svc.cluster.local
+                - pgpool-ro.kube-flask.svc
+                - pgpool-ro.kube-flask
+                - pgpool-ro
+                - postgres.kube-flask.svc.cluster.local
+                - postgres.kube-flask.svc
+                - postgres.kube-flask
+                - postgres
+                - postgres-reader.kube-flask.svc.cluster.local
+                - postgres-reader.kube-flask.svc
+                - postgres-reader.kube-flask
+                - postgres-reader
+                - backup.kube-flask.svc.cluster.local
+                - backup.kube-flask.svc
+                - backup.kube-flask
+                - backup
+                - "*.postgres.kube-flask.svc.cluster.local"
+                - "*.postgres.kube-flask.svc"
+                - "*.postgres.kube-flask"
+                - "*.postgres"
+                - "*.postgres-reader.kube-flask.svc.cluster.local"
+                - "*.postgres-reader.kube-flask.svc"
+                - "*.postgres-reader.kube-flask"
+                - "*.postgres-reader"
+              image: kube-flask/postgres:0.12.0
+              imagePullPolicy: Never
+              name: certificates
+              resources:
+                limits:
+                  memory: 128Mi
+                requests:
+                  cpu: 50m
+                  memory: 64Mi
+              securityContext:
+                allowPrivilegeEscalation: false
+                capabilities:
+                  drop:
+                    - ALL
+                privileged: false
+                readOnlyRootFilesystem: true
+                runAsGroup: 999
+                runAsNonRoot: true
+                runAsUser: 999
+                seccompProfile:
+                  type: RuntimeDefault
+          dnsConfig:
+            options:
+              - name: ndots
+                value: "1"
+              - name: timeout
+                value: "1"
+              - name: attempts
+                value: "3"
+          enableServiceLinks: false
+          restartPolicy: OnFailure
+          securityContext:
+            fsGroup: 999
+            fsGroupChangePolicy: OnRootMismatch
+            runAsGroup: 999
+            runAsNonRoot: true
+            runAsUser: 999
+            seccompProfile:
+              type: RuntimeDefault
+          serviceAccountName: certificates
+          volumes: []
+  schedule: 43 * * * *
+  successfulJobsHistoryLimit: 1

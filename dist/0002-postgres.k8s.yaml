@@ -9,7 +9,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: postgres
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
   name: postgres
   namespace: kube-flask
 ---
@@ -24,7 +24,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: postgres
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
   name: postgres
   namespace: kube-flask
 rules:
@@ -48,7 +48,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: postgres
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
   name: postgres
   namespace: kube-flask
 roleRef:
@@ -65,13 +65,14 @@ kind: ConfigMap
 metadata:
   annotations:
     kube-flask/platform: kube-flask/kube-flask
+    kube-flask/tls: prefer/kube-flask-tls
   labels:
     app.kubernetes.io/component: kube-flask
     app.kubernetes.io/instance: kube-flask
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
     kube-flask/nodes: "3"
     kube-flask/resizable: "true"
   name: ha
@@ -141,6 +142,9 @@ data:
         "port": 6432,
         "clients": 5000,
         "sessions": 20
+      },
+      "tls": {
+        "mode": "prefer"
       }
     }
   parameters.json: |
@@ -157,7 +161,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: postgres
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
   name: postgres
   namespace: kube-flask
 spec:
@@ -185,7 +189,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: postgres
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
   name: postgres
   namespace: kube-flask
 spec:
@@ -201,13 +205,14 @@ kind: StatefulSet
 metadata:
   annotations:
     kube-flask/platform: kube-flask/kube-flask
+    kube-flask/tls: prefer/kube-flask-tls
   labels:
     app.kubernetes.io/name: postgres
     app.kubernetes.io/part-of: kube-flask
     app.kubernetes.io/component: postgres
     app.kubernetes.io/instance: kube-flask
     app.kubernetes.io/managed-by: kube-flask
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
     kube-flask/nodes: "3"
     kube-flask/resizable: "true"
   name: postgres
@@ -228,7 +233,7 @@ spec:
     metadata:
       annotations:
         kubectl.kubernetes.io/default-container: postgres
-        checksum/config: b3ad80727afda900
+        checksum/config: 192018c763a78d84
       labels:
         app.kubernetes.io/name: postgres
         app.kubernetes.io/part-of: kube-flask
@@ -251,7 +256,7 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.name
-          image: kube-flask/postgres:0.11.0
+          image: kube-flask/postgres:0.12.0
           imagePullPolicy: Never
           livenessProbe:
             failureThreshold: 6
@@ -316,6 +321,9 @@ spec:
             - mountPath: /etc/hosts
               name: hosts
               subPath: hosts
+            - mountPath: /etc/kube-flask/tls
+              name: tls
+              readOnly: true
       dnsConfig:
         options:
           - name: ndots
@@ -330,7 +338,7 @@ spec:
             - cp
             - /etc/hosts
             - /hosts/hosts
-          image: kube-flask/postgres:0.11.0
+          image: kube-flask/postgres:0.12.0
           imagePullPolicy: Never
           name: hosts
           resources:
@@ -415,6 +423,18 @@ spec:
             medium: Memory
             sizeLimit: 1536Mi
           name: shm
+        - name: tls
+          secret:
+            defaultMode: 288
+            items:
+              - key: tls.crt
+                path: tls.crt
+              - key: tls.key
+                path: tls.key
+              - key: ca.crt
+                path: ca.crt
+            optional: true
+            secretName: kube-flask-tls
   updateStrategy:
     rollingUpdate:
       partition: 0

@@ -9,7 +9,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: pgpool
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
   name: pgpool
   namespace: kube-flask
 ---
@@ -24,7 +24,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: pgpool
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
   name: pgpool
   namespace: kube-flask
 rules:
@@ -48,7 +48,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: pgpool
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
   name: pgpool
   namespace: kube-flask
 roleRef:
@@ -71,7 +71,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: pgpool
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
   name: pgpool
   namespace: kube-flask
 spec:
@@ -105,7 +105,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: pgpool
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
   name: pgpool-ro
   namespace: kube-flask
 spec:
@@ -129,7 +129,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: pgpool
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
   name: pgpool
   namespace: kube-flask
 spec:
@@ -151,7 +151,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: pgpool
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
   name: pgpool
   namespace: kube-flask
 spec:
@@ -169,7 +169,7 @@ spec:
   template:
     metadata:
       annotations:
-        checksum/config: 055e393abbb877db
+        checksum/config: cdfc9bf94904b122
         kubectl.kubernetes.io/default-container: pgpool
       labels:
         app.kubernetes.io/component: pgpool
@@ -195,7 +195,7 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.name
-          image: kube-flask/pgpool:0.11.0
+          image: kube-flask/pgpool:0.12.0
           imagePullPolicy: Never
           livenessProbe:
             failureThreshold: 6
@@ -262,6 +262,9 @@ spec:
             - mountPath: /etc/hosts
               name: hosts
               subPath: hosts
+            - mountPath: /etc/kube-flask/tls
+              name: tls
+              readOnly: true
       dnsConfig:
         options:
           - name: ndots
@@ -276,7 +279,7 @@ spec:
             - cp
             - /etc/hosts
             - /hosts/hosts
-          image: kube-flask/pgpool:0.11.0
+          image: kube-flask/pgpool:0.12.0
           imagePullPolicy: Never
           name: hosts
           resources:
@@ -363,3 +366,15 @@ spec:
             medium: Memory
             sizeLimit: 64Mi
           name: shm
+        - name: tls
+          secret:
+            defaultMode: 288
+            items:
+              - key: tls.crt
+                path: tls.crt
+              - key: tls.key
+                path: tls.key
+              - key: ca.crt
+                path: ca.crt
+            optional: true
+            secretName: kube-flask-tls

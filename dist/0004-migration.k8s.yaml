@@ -9,8 +9,8 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: migrate
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.11.0
-  name: migrate-ecc72cbe5f
+    app.kubernetes.io/version: 0.12.0
+  name: migrate-52208b500a
   namespace: kube-flask
 spec:
   backoffLimit: 60
@@ -32,10 +32,10 @@ spec:
             - migrate
           env:
             - name: TODO_DSN
-              value: postgresql+psycopg2://todo@pgpool.kube-flask.svc.cluster.local:5432/todo?sslmode=disable
+              value: postgresql+psycopg2://todo@pgpool.kube-flask.svc.cluster.local:5432/todo?sslmode=prefer
             - name: TODO_PASSWORD_FILE
               value: /etc/kube-flask/secrets/todo-password
-          image: kube-flask/todo:0.11.0
+          image: kube-flask/todo:0.12.0
           imagePullPolicy: Never
           name: migrate
           resources:

@@ -9,7 +9,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: todo
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
   name: todo
   namespace: kube-flask
 spec:
@@ -33,7 +33,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: todo
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
   name: todo
   namespace: kube-flask
 spec:
@@ -55,7 +55,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: todo
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
   name: todo
   namespace: kube-flask
 spec:
@@ -93,7 +93,7 @@ spec:
       containers:
         - env:
             - name: TODO_DSN
-              value: postgresql+psycopg2://todo@pgpool.kube-flask.svc.cluster.local:5432/todo?sslmode=disable
+              value: postgresql+psycopg2://todo@pgpool.kube-flask.svc.cluster.local:5432/todo?sslmode=prefer
             - name: TODO_PASSWORD_FILE
               value: /etc/kube-flask/secrets/todo-password
             - name: TODO_POOLED_PORT
@@ -116,7 +116,7 @@ spec:
               value: pgpool=pgpool.kube-flask.svc.cluster.local:8008
             - name: TODO_CLUSTER_TOKEN_FILE
               value: /etc/kube-flask/secrets/read-token
-          image: kube-flask/todo:0.11.0
+          image: kube-flask/todo:0.12.0
           imagePullPolicy: Never
           livenessProbe:
             failureThreshold: 6

@@ -1,96 +1,171 @@
-"""Provide the TLS certificate that PostgreSQL and pgpool show to clients: the user's own, else a self-signed one."""
+"""Keep the TLS certificate that a pod shows, and the authorities that it trusts, in its run folder.
+
+The certificate is that of the mounted Secret, else a self-signed one. It is copied, because PostgreSQL refuses a key
+that its group can read.
+"""
 
 from __future__ import annotations
 
 import logging
+import re
 import ssl
-from functools import lru_cache
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
-from tempfile import TemporaryDirectory
 
+from cryptography.x509 import Certificate as X509
+from cryptography.x509 import load_pem_x509_certificate
+from prometheus_client import Metric
+from prometheus_client.core import GaugeMetricFamily
+
+from ha import tls, x509
 from ha.atomic_file import put
-from ha.process import run as run_command
+from ha.http import PREFIX
+from ha.settings import Settings, SettingsError
 
-__all__ = ["ensure", "renew"]
+__all__ = ["SHOWN_AFTER", "Certificate", "ensure", "expiry", "files"]
 
 log = logging.getLogger("ha.certificate")
 
-MOUNTED = Path("/etc/kube-flask/tls")
-"""Where synth mounts the Secret of the setting `tls.secret`."""
 CERTIFICATE, KEY = "tls.crt", "tls.key"
-Pair = tuple[bytes, bytes]
-DAYS = 3650
-COMMON_NAME_MAX = 64
-"""RFC 5280, ub-common-name. Clients go by the subjectAltName, which has no such limit."""
+SELF_SIGNED = timedelta(days=3650)
+SHOWN_AFTER = x509.BACKDATED + timedelta(minutes=3)
+"""From the beginning of a renewed certificate to the moment at which all pods go over to it. Kubelets bring the files
+up to 90 s apart, and a login that pgpool passes on works only while it and the server show the same one."""
+TRUSTED_AFTER = timedelta(minutes=1)
+"""For so long after that moment an authority that has left the Secret is still trusted."""
+LOOK_S = 5.0
+BLOCK = re.compile(rb"-----BEGIN CERTIFICATE-----.*?-----END CERTIFICATE-----", re.DOTALL)
 
 
 def ensure(run: Path, name: str) -> tuple[Path, Path]:
-    """Return the certificate and its key in `run`, made once for each pod: for clients of the host `name`.
-
-    A mounted one is copied, because PostgreSQL refuses a key that its group can read. One that cannot be used is told
-    of and left out: whoever asks for encryption only is served all the same. Raises CommandFailed and OSError.
-    """
-    if not renew(run) and _read(run) is None:
-        _write(run, _generated(run, name))
+    """Return the certificate and its key in `run`; where there is none, one for the host `name` is made."""
+    if not (run / CERTIFICATE).exists():
+        made = x509.leaf([name], datetime.now(UTC), SELF_SIGNED)
+        put(run / KEY, made.key_pem)
+        put(run / CERTIFICATE, made.certificate_pem)
     return run / CERTIFICATE, run / KEY
 
 
-def renew(run: Path) -> bool:
-    """Copy the mounted certificate if it has changed, and return whether the server must reload."""
-    pair = _read(MOUNTED)
-    if pair is None or pair == _read(run) or not _usable(run, pair):
-        return False
-    _write(run, pair)
-    return True
+def expiry(run: Path) -> list[Metric]:
+    """Return the metric that says how long the shown certificate is still valid."""
+    with suppress(OSError, ValueError):
+        left = _parsed(run).not_valid_after_utc - datetime.now(UTC)
+        told = "Until the TLS certificate of this pod ends"
+        return [GaugeMetricFamily(f"{PREFIX}certificate_expires_seconds", told, left.total_seconds())]
+    return []
 
 
-def _read(folder: Path) -> Pair | None:
-    try:
-        return (folder / CERTIFICATE).read_bytes(), (folder / KEY).read_bytes()
-    except FileNotFoundError:
-        return None
+class Certificate:
+    """Follows the mounted Secret. `changed` is called when the servers of this pod must read their files again.
 
+    Raises SettingsError where TLS is required and there is no certificate that the others would take.
+    """
 
-def _write(folder: Path, pair: Pair) -> None:
-    for name, content in zip((CERTIFICATE, KEY), pair, strict=True):
-        put(folder / name, content)
-
-
-@lru_cache(maxsize=1)
-def _usable(run: Path, pair: Pair) -> bool:
-    """Return whether a server could start with this pair; each pair is checked, and warned of, once."""
-    with TemporaryDirectory(dir=run) as name:
-        folder = Path(name)
-        _write(folder, pair)
-        try:
-            context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-            # Nobody would type the passphrase of a key that has one.
-            context.load_cert_chain(folder / CERTIFICATE, folder / KEY, password="")
-        except (ssl.SSLError, ValueError) as error:
-            log.warning(
-                "%s: %s and %s cannot be used and are left out (%s)", MOUNTED, CERTIFICATE, KEY, error
+    def __init__(self, settings: Settings, name: str, changed: Callable[[], None] = lambda: None) -> None:
+        self._settings, self._run, self._changed = settings, settings.run, changed
+        self._refused = ""
+        self._follow(datetime.now(UTC))
+        ensure(self._run, name)
+        if settings.tls.mode == "require" and (why := self._objection(self._run)):
+            raise SettingsError(
+                f"tls.mode is require, and the certificate cannot be used: {self._refused or why}"
             )
-            return False
-    return True
+        self.context = _server_context(self._run)
+        """For this pod's own servers; another one after each renewal."""
+
+    def look(self, now: datetime | None = None) -> float:
+        """Take over what is due, and return the seconds until the next look. Raises OSError."""
+        before = files(self._run)
+        wait_s = self._follow(now or datetime.now(UTC))
+        if files(self._run) != before:
+            self.context = _server_context(self._run)
+            self._changed()
+        return wait_s
+
+    def _follow(self, now: datetime) -> float:
+        # The kubelet replaces all files at once, by this link.
+        mounted = (tls.MOUNTED / CERTIFICATE).resolve().parent
+        new, old = files(mounted), files(self._run)
+        if not new[0] or new == old:
+            return LOOK_S
+        if why := self._objection(mounted):
+            if why != self._refused:
+                log.warning("%s and %s cannot be used and are left out: %s", CERTIFICATE, KEY, why)
+            self._refused = why
+            return LOOK_S
+        self._refused = ""
+        offered = _parsed(mounted)
+        due = offered.not_valid_before_utc + SHOWN_AFTER
+        trusted = new[2] + (_others(old[2], new[2]) if now < due + TRUSTED_AFTER else b"")
+        if trusted != old[2]:
+            put(self._run / tls.AUTHORITIES, trusted)
+        if new[:2] == old[:2]:
+            return LOOK_S
+        if old[0] and now < due and _lasts(_parsed(self._run), due):
+            return min(LOOK_S, (due - now).total_seconds())
+        # pgpool reads both when the certificate has changed.
+        put(self._run / KEY, new[1])
+        put(self._run / CERTIFICATE, new[0])
+        log.info(
+            "certificate %x is shown now; it ends %s", offered.serial_number, offered.not_valid_after_utc
+        )
+        return LOOK_S
+
+    def _objection(self, folder: Path) -> str:
+        """Return why the files there are of no use, as the other parts would find; empty when they are."""
+        settings = self._settings
+        try:
+            server = _server_context(folder)
+            if settings.tls.mode == "require":
+                _shake_hands(server, tls.client_context(files(folder)[2]), _names(settings))
+        except ssl.SSLCertVerificationError as error:
+            return f"checked by {tls.AUTHORITIES}, {error.verify_message}"
+        except (OSError, ValueError) as error:
+            return f"they are no certificate with its key ({error})"
+        return ""
 
 
-def _generated(run: Path, name: str) -> Pair:
-    """Create a self-signed pair; an elliptic key takes milliseconds."""
-    common = name if len(name) <= COMMON_NAME_MAX else name.split(".", 1)[0]
-    command = [
-        "openssl",
-        "req",
-        "-x509",
-        "-nodes",
-        "-newkey",
-        "ec",
-        "-pkeyopt",
-        "ec_paramgen_curve:prime256v1",
-    ]
-    command += ["-days", str(DAYS), "-subj", f"/CN={common}", "-addext", f"subjectAltName=DNS:{name}"]
-    with TemporaryDirectory(dir=run) as made:
-        files = ["-keyout", f"{made}/{KEY}", "-out", f"{made}/{CERTIFICATE}"]
-        run_command([*command, *files], timeout_s=30)
-        pair = _read(Path(made))
-    assert pair is not None
-    return pair
+def _names(settings: Settings) -> list[str]:
+    """Return the names by which the parts call each other."""
+    store = [settings.backup.host] if settings.store_is_ours else []
+    return [settings.pools, *(member.host for member in settings.instances), *store]
+
+
+def _lasts(shown: X509, until: datetime) -> bool:
+    """Return whether the others show it, too, and can do so until then."""
+    return shown.issuer != shown.subject and shown.not_valid_after_utc > until
+
+
+def _others(old: bytes, new: bytes) -> bytes:
+    return b"".join(b"\n" + one + b"\n" for one in BLOCK.findall(old) if one not in new)
+
+
+def files(folder: Path) -> list[bytes]:
+    """Return certificate, key and authorities; what is not there is empty."""
+    each = [folder / name for name in (CERTIFICATE, KEY, tls.AUTHORITIES)]
+    return [file.read_bytes() if file.exists() else b"" for file in each]
+
+
+def _parsed(folder: Path) -> X509:
+    return load_pem_x509_certificate((folder / CERTIFICATE).read_bytes())
+
+
+def _server_context(folder: Path) -> ssl.SSLContext:
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    # Nobody would type the passphrase of a key that has one.
+    context.load_cert_chain(folder / CERTIFICATE, folder / KEY, password="")
+    # No session is ever resumed, and a ticket would look like an answer to who polls the socket.
+    context.num_tickets = 0
+    return context
+
+
+def _shake_hands(server: ssl.SSLContext, client: ssl.SSLContext, names: Sequence[str]) -> None:
+    """Let both meet in memory, once for each name. Raises ssl.SSLError."""
+    for name in names:
+        up, down = ssl.MemoryBIO(), ssl.MemoryBIO()
+        ends = client.wrap_bio(down, up, server_hostname=name), server.wrap_bio(up, down, server_side=True)
+        for end in ends * 3:
+            with suppress(ssl.SSLWantReadError):
+                end.do_handshake()

@@ -4,16 +4,19 @@ from __future__ import annotations
 
 import hmac
 import io
+import ipaddress
 import json
 import select
 import socket
+import ssl
 import sys
 import threading
 from collections.abc import Callable, Collection, Iterable, Iterator
+from contextlib import closing, suppress
 from dataclasses import dataclass
 from functools import partial
 from http import HTTPStatus
-from http.client import HTTPConnection, HTTPException
+from http.client import HTTPException
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any
 
@@ -27,13 +30,16 @@ from prometheus_client import (
 )
 from prometheus_client.registry import Collector
 
-from ha.incoming import Incoming, RequestRefused, body_length
+from ha.incoming import REQUEST_S, Incoming, RequestRefused, body_length
 from ha.settings import Settings, bearer
+from ha.tls import Connection
 
 __all__ = ["PREFIX", "Answer", "Poller", "Route", "call", "metrics_text", "registry", "serve"]
 
 PREFIX = "kube_flask_"
 """Every name of our metrics begins with it."""
+HANDSHAKE = b"\x16"
+"""The first byte of a client that speaks TLS (RFC 8446, 5.1); no method of HTTP begins with it."""
 
 
 @dataclass(frozen=True)
@@ -61,7 +67,10 @@ class Route:
 class _Handler(BaseHTTPRequestHandler):
     protocol_version = "HTTP/1.1"
 
-    def __init__(self, routes: Iterable[Route], others: Collection[str], *connection: Any) -> None:
+    def __init__(
+        self, routes: Iterable[Route], others: Collection[str], requires_tls: bool, *connection: Any
+    ) -> None:
+        self._requires_tls = requires_tls
         self._routes = {(route.method, route.path): route for route in routes}
         self._others = others
         # It serves the connection in here.
@@ -111,6 +120,8 @@ class _Handler(BaseHTTPRequestHandler):
         route = self._routes.get((self.command, self.path))
         if route is None:
             return Answer(404, "no such path")
+        if route.token is not None and self._requires_tls and self._is_in_clear():
+            return Answer(403, "this path needs TLS: call it by https")
         if not self._allowed(route):
             return Answer(401, "this path needs its bearer token")
         try:
@@ -119,6 +130,11 @@ class _Handler(BaseHTTPRequestHandler):
             # The last: thousands of opening brackets.
             return Answer(400, "the body is not JSON")
         return route.call(body)
+
+    def _is_in_clear(self) -> bool:
+        """Whether the request has crossed the network so; repmgrd's commands come from within the pod."""
+        caller = ipaddress.ip_address(self.client_address[0].removeprefix("::ffff:"))
+        return not isinstance(self.connection, ssl.SSLSocket) and not caller.is_loopback
 
     def _allowed(self, route: Route) -> bool:
         if route.token is None:
@@ -147,6 +163,18 @@ class _Handler(BaseHTTPRequestHandler):
 class _Server(ThreadingHTTPServer):
     daemon_threads = True
     request_queue_size = 64
+    context: Callable[[], ssl.SSLContext] | None = None
+
+    def finish_request(self, request: Any, client_address: Any) -> None:
+        """One port for both: probes, and the agents of earlier releases, come without TLS."""
+        request.settimeout(REQUEST_S)
+        # Whoever fails here has said nothing that could be answered.
+        with suppress(TimeoutError, ssl.SSLError):
+            if self.context is None or request.recv(1, socket.MSG_PEEK) != HANDSHAKE:
+                return super().finish_request(request, client_address)
+            with self.context().wrap_socket(request, server_side=True) as secured:
+                super().finish_request(secured, client_address)
+        return None
 
     def handle_error(self, request: Any, client_address: Any) -> None:
         """A caller that did not wait for the answer is no error of ours; anything else is."""
@@ -165,15 +193,23 @@ class _DualStack(_Server):
 
 
 def serve(
-    port: int, routes: list[Route], host: str = "", others: Collection[str] = ()
+    port: int,
+    routes: list[Route],
+    host: str = "",
+    others: Collection[str] = (),
+    context: Callable[[], ssl.SSLContext] | None = None,
+    *,
+    requires_tls: bool = False,
 ) -> ThreadingHTTPServer:
     """Serve the routes in a daemon thread; port 0 picks a free one. Raises OSError when it is taken.
 
     host: an address to listen on; empty means all of them, of both families where the kernel has both.
     others: host names of other servers, whose requests are refused: an answer must not count as theirs.
+    context: gives the present one for callers with TLS. requires_tls: no token is taken from others.
     """
     kind = _Server if host or not socket.has_dualstack_ipv6() else _DualStack
-    server = kind((host, port), partial(_Handler, routes, others))
+    server = kind((host, port), partial(_Handler, routes, others, requires_tls))
+    server.context = context
     threading.Thread(target=server.serve_forever, name="http", daemon=True).start()
     return server
 
@@ -213,14 +249,21 @@ def call(
     With the read token, or with the peer token where `order`, the body of the request, is given; with the former one,
     too, where the new one is not known yet.
     """
-    where = f"[{host}]" if ":" in host else host
-    url = f"http://{where}:{settings.agent_port}/{path}"
+    body = None if order is None else json.dumps(order).encode()
+    answer = requests.Response()
     for headers in _authorizations(settings, "read_token" if order is None else "peer_token"):
         # A connection for each: an agent of an earlier release leaves the refused request's body unread.
-        with requests.Session() as session:
-            # No proxy that the environment names, and no ~/.netrc.
-            session.trust_env = False
-            answer = session.request(method, url, json=order, headers=headers, timeout=timeout_s)
+        with closing(Connection(settings, host, timeout_s)) as connection:
+            try:
+                connection.request(method, f"/{path}", body, headers | {"Content-Type": "application/json"})
+                reply = connection.getresponse()
+                answer = requests.Response()
+                answer.status_code, answer.reason, answer.url = reply.status, reply.reason, f"{host}/{path}"
+                answer.raw, answer.encoding = io.BytesIO(reply.read()), "utf-8"
+            except TimeoutError as error:
+                raise requests.Timeout(f"{host}: no answer within {timeout_s:g} s") from error
+            except (OSError, HTTPException) as error:
+                raise requests.ConnectionError(f"{host}: {error}") from error
         if answer.status_code != HTTPStatus.UNAUTHORIZED:
             break
     return answer
@@ -235,7 +278,7 @@ class Poller:
 
     def __init__(self, settings: Settings, host: str, timeout_s: float) -> None:
         self._settings = settings
-        self._connection = HTTPConnection(host, settings.agent_port, timeout=timeout_s)
+        self._connection = Connection(settings, host, timeout_s)
 
     def close(self) -> None:
         """End the connection; the next request opens another."""

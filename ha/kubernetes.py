@@ -1,4 +1,4 @@
-"""Call the API server, as far as the agents' rights go: one ConfigMap, and roles' Secrets. No failover asks it."""
+"""Call the API server, as far as our pods' rights go: one ConfigMap, and some Secrets. No failover asks it."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ import os
 import ssl
 import threading
 from collections.abc import Mapping
+from http import HTTPStatus
 from pathlib import Path
 from typing import Any
 
@@ -21,12 +22,12 @@ ANSWER_S = 5.0
 class ApiError(OSError):
     """The API server did not answer, or said no; the text says what was asked.
 
-    answered: it said no.
+    answered: it said no. status: with which code.
     """
 
-    def __init__(self, text: str, *, answered: bool = False) -> None:
+    def __init__(self, text: str, *, answered: bool = False, status: int = 0) -> None:
         super().__init__(text)
-        self.answered = answered
+        self.answered, self.status = answered, status
 
 
 class KubernetesApi:
@@ -44,13 +45,35 @@ class KubernetesApi:
     def secret(self, name: str) -> tuple[dict[str, bytes], bool]:
         """Return the values of a Secret of this namespace, and whether the platform made it."""
         reply = self._call("GET", f"secrets/{name}")
-        values = {key: base64.b64decode(value) for key, value in (reply.get("data") or {}).items()}
         labels = reply["metadata"].get("labels") or {}
-        return values, labels.get("app.kubernetes.io/part-of") == "kube-flask"
+        return _values(reply), labels.get("app.kubernetes.io/part-of") == "kube-flask"
 
     def change_secret(self, name: str, values: Mapping[str, str]) -> None:
         """Give these keys of a Secret these values; the others stay."""
         self._call("PATCH", f"secrets/{name}", {"stringData": dict(values)})
+
+    def versioned_secret(self, name: str) -> tuple[dict[str, bytes], str]:
+        """Return the values of a Secret and its version; both are empty where there is none."""
+        try:
+            reply = self._call("GET", f"secrets/{name}")
+        except ApiError as error:
+            if error.status != HTTPStatus.NOT_FOUND:
+                raise
+            return {}, ""
+        return _values(reply), reply["metadata"]["resourceVersion"]
+
+    def replace_tls_secret(self, name: str, values: Mapping[str, str], version: str) -> None:
+        """Write a Secret with a certificate; the status is 409 unless it still has that version."""
+        if version:
+            self._call(
+                "PATCH", f"secrets/{name}", {"metadata": {"resourceVersion": version}, "stringData": values}
+            )
+            return
+        labels = {"app.kubernetes.io/name": "kube-flask", "app.kubernetes.io/part-of": "kube-flask"}
+        metadata = {"name": name, "labels": labels}
+        self._call(
+            "POST", "secrets", {"metadata": metadata, "type": "kubernetes.io/tls", "stringData": values}
+        )
 
     def _call(self, method: str, what: str, body: Any = None) -> dict[str, Any]:
         with self._lock:
@@ -59,9 +82,9 @@ class KubernetesApi:
             except (OSError, http.client.HTTPException, ValueError) as error:
                 self._close()
                 raise ApiError(f"{method} {what}: the API server does not answer ({error})") from error
-        if status != 200:
+        if status not in (HTTPStatus.OK, HTTPStatus.CREATED):
             why = f"the API server said {status}: {reply.get('message')}"
-            raise ApiError(f"{method} {what}: {why}", answered=True)
+            raise ApiError(f"{method} {what}: {why}", answered=True, status=status)
         return reply
 
     def _answer(self, method: str, what: str, body: Any) -> tuple[int, dict[str, Any]]:
@@ -80,7 +103,8 @@ class KubernetesApi:
         namespace = (self._account / "namespace").read_text().strip()
         # The kubelet replaces it every hour.
         token = (self._account / "token").read_text().strip()
-        headers = {"Authorization": f"Bearer {token}", "Content-Type": "application/merge-patch+json"}
+        kind = "json" if method == "POST" else "merge-patch+json"
+        headers = {"Authorization": f"Bearer {token}", "Content-Type": f"application/{kind}"}
         url = f"/api/v1/namespaces/{namespace}/{what}"
         connection.request(method, url, json.dumps(body) if body else None, headers)
         answer = connection.getresponse()
@@ -99,3 +123,7 @@ class KubernetesApi:
         if self._connection is not None:
             self._connection.close()
         self._connection = None
+
+
+def _values(secret: Mapping[str, Any]) -> dict[str, bytes]:
+    return {key: base64.b64decode(value) for key, value in (secret.get("data") or {}).items()}

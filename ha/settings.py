@@ -30,6 +30,7 @@ __all__ = [
     "Settings",
     "SettingsError",
     "Timing",
+    "Tls",
     "bearer",
     "decoded",
 ]
@@ -48,6 +49,7 @@ READER = "-reader"
 """What the readers' StatefulSet and Service have behind the name of the members'."""
 LONGEST_SECRET = 1000
 """Bytes, as pgpool takes (ha/pgpool/config.py); a token must fit into a line of an HTTP request."""
+TLS_MODES = ("disable", "prefer", "require")
 RETIRED = {"timing.child_nodes_disconnect_s"}
 """Keys without an effect that the ha.json of a release still has."""
 
@@ -127,6 +129,13 @@ class Pooled:
     port: int
     clients: int
     sessions: int
+
+
+@dataclass(frozen=True)
+class Tls:
+    """Whether the parts use TLS among themselves (ha/tls.py)."""
+
+    mode: str = "disable"
 
 
 @dataclass(frozen=True)
@@ -323,6 +332,15 @@ class Settings:
 
     readers: int = 0
     pooled: Pooled | None = None
+    tls: Tls = Tls()
+
+    @property
+    def store_is_ours(self) -> bool:
+        """Whether backups are kept by a pod of this platform, which shows the certificate of all its parts."""
+        return (
+            self.backup.kind == "volume"
+            and self.backup.host.partition(".")[2] == self.pools.partition(".")[2]
+        )
 
     @cached_property
     def possible(self) -> tuple[Member, ...]:
@@ -428,11 +446,14 @@ class Settings:
             hosts_file=_path(raw, "hosts_file", source),
             readers=_get(raw, "readers", int, source) if "readers" in raw else 0,
             pooled=_section(Pooled, raw, "pooled", source) if "pooled" in raw else None,
+            tls=_section(Tls, raw, "tls", source) if "tls" in raw else Tls(),
         )
         settings._check(source)
         return settings
 
     def _check(self, source: str) -> None:
+        if self.tls.mode not in TLS_MODES:
+            raise SettingsError(f"{source}: tls.mode is {self.tls.mode!r}; known are {', '.join(TLS_MODES)}")
         count = len(self.members)
         if count != len({m.name for m in self.members}):
             raise SettingsError(f"{source}: members names a node twice")

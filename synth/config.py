@@ -54,6 +54,7 @@ def ha_json(settings: Settings) -> dict[str, Any]:
             "clients": settings.pgpool.pooled_clients,
             "sessions": settings.pgpool.pooled_sessions,
         },
+        "tls": {"mode": settings.tls.mode},
         **archive.told(settings),
         **({"failpoints_enabled": True, "failpoints": failpoints} if failpoints else {}),
     }

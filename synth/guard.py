@@ -1,7 +1,8 @@
-"""The API server refuses two ways to another number of PostgreSQL instances, each with the one that works.
+"""The API server refuses changes during which old and new pods would not get along, each with the way that works.
 
 Agents of the releases up to 0.8 take N and k from ha.json, so the number must not change in the apply that replaces
-them. And `kubectl scale` would change the pods without the quorum, the Secrets and the connection limits.
+them. `kubectl scale` would change the pods without the quorum, the Secrets and the connection limits. And pods that
+require TLS understand only those that show the same certificate and ask for TLS themselves.
 """
 
 from __future__ import annotations
@@ -33,13 +34,20 @@ SCALED = (
     "'the number of PostgreSQL instances is a setting: write postgres.nodes (3 or 5) or postgres.readers into "
     "your settings, run kube-flask synth with them, and apply the manifests'"
 )
+TLS = "kube-flask/tls"
+"""Annotation of those objects, too: `tls.mode`, a slash, and the Secret with the certificate."""
+TLS_JUMP = (
+    "'tls.mode: require is reached and left through prefer, with the same tls.secret: apply the manifests with "
+    "tls.mode: prefer, wait for the rollouts of all pods, and then apply these'"
+)
 
 
 def guarded(metadata: k8s.ObjectMeta, settings: Settings) -> k8s.ObjectMeta:
-    """The same metadata with the number of nodes as a label."""
+    """The same metadata with what the policies compare."""
     both = {**(metadata.labels or {}), NODES_LABEL: str(settings.postgres.nodes), RESIZABLE: "true"}
+    annotations = {**(metadata.annotations or {}), TLS: f"{settings.tls.mode}/{settings.tls_secret}"}
     return k8s.ObjectMeta(
-        name=metadata.name, namespace=metadata.namespace, labels=both, annotations=metadata.annotations
+        name=metadata.name, namespace=metadata.namespace, labels=both, annotations=annotations
     )
 
 
@@ -55,6 +63,17 @@ def add_guard(chart: Chart, settings: Settings) -> None:
         right=f"!({HAD}) || ({SAME}) || ({BOTH_ABLE})",
         sentence=SENTENCE,
     )
+    add_policy(
+        chart,
+        settings,
+        "tls-mode",
+        objects=k8s.LabelSelector(match_expressions=[labelled]),
+        rules=[rule("apps", ["statefulsets"], "UPDATE"), rule("", ["configmaps"], "UPDATE")],
+        variables={"had": _tls_of("oldObject"), "wants": _tls_of("object")},
+        right="!(variables.had.startsWith('require/') || variables.wants.startsWith('require/'))"
+        " || variables.had.replace('require/', 'prefer/') == variables.wants.replace('require/', 'prefer/')",
+        sentence=TLS_JUMP,
+    )
     wanted = f"request.name == 'postgres' ? {settings.postgres.nodes} : {settings.postgres.readers or 0}"
     add_policy(
         chart,
@@ -66,3 +85,8 @@ def add_guard(chart: Chart, settings: Settings) -> None:
         right=f"!has(object.spec.replicas) || object.spec.replicas in [0, {wanted}]",
         sentence=SCALED,
     )
+
+
+def _tls_of(which: str) -> str:
+    annotations = f"{which}.metadata.annotations"
+    return f"has({annotations}) && '{TLS}' in {annotations} ? string({annotations}['{TLS}']) : 'disable/'"

@@ -231,18 +231,34 @@ def secret_volume(settings: Settings, keys: Sequence[str], later: Sequence[str] 
     )
 
 
-def tls_volumes(settings: Settings) -> list[k8s.Volume]:
-    """The user's certificate, where there is one; ha/certificate.py looks for it in TLS_DIR.
+def tls_volumes(settings: Settings, *, shows: bool = True) -> list[k8s.Volume]:
+    """The certificate for who `shows` it (ha/certificate.py), and the authorities for who checks it.
 
-    A pod starts without it, too, and shows a certificate of its own: no lost Secret stands in the way of a database.
+    Unless TLS is required a pod starts without them, too: no lost Secret stands in the way of a database.
     """
-    if not settings.tls.secret:
+    if not tls_mounts(settings, shows=shows):
         return []
-    items = [k8s.KeyToPath(key=key, path=key) for key in ("tls.crt", "tls.key")]
+    items = [k8s.KeyToPath(key=key, path=key) for key in ("tls.crt", "tls.key") * shows + ("ca.crt",)]
     source = k8s.SecretVolumeSource(
-        secret_name=settings.tls.secret, items=items, default_mode=0o440, optional=True
+        secret_name=settings.tls_secret,
+        items=items,
+        default_mode=0o440,
+        optional=settings.tls.mode != "require",
     )
     return [k8s.Volume(name="tls", secret=source)]
+
+
+def tls_mounts(settings: Settings, *, shows: bool = True) -> list[k8s.VolumeMount]:
+    """Where those files are."""
+    is_needed = settings.tls_secret if shows else settings.tls.mode == "require"
+    return [mount("tls", TLS_DIR, read_only=True)] if is_needed else []
+
+
+def tls_query(settings: Settings) -> str:
+    """What the URL of one of the platform's own clients says of TLS."""
+    if settings.tls.mode == "require":
+        return f"sslmode=verify-full&sslrootcert={TLS_DIR}/ca.crt"
+    return f"sslmode={settings.tls.mode}"
 
 
 def anti_affinity(settings: Settings, component: str, *, per_rollout: bool = False) -> k8s.Affinity:

@@ -9,6 +9,7 @@ from typing import Any
 
 from cdk8s import Chart
 from cdk8s_plus_33 import k8s
+from constructs import Construct
 
 from synth import config, kube
 from synth.kube import labels, metadata, named, number, pod_metadata, selector
@@ -57,7 +58,7 @@ def agent_pod(
             kube.mount("shm", "/dev/shm"),
             # Where everybody looks for it.
             k8s.VolumeMount(name="hosts", mount_path=kube.HOSTS, sub_path="hosts"),
-            *([kube.mount("tls", kube.TLS_DIR, read_only=True)] if settings.tls.secret else []),
+            *kube.tls_mounts(settings),
         ],
         **kube.agent_probes(unready_after_s),
     )
@@ -126,7 +127,7 @@ def add_account(
 
 
 def add_role(
-    chart: Chart, settings: Settings, name: str, rules: Sequence[k8s.PolicyRule], account: str = ""
+    chart: Construct, settings: Settings, name: str, rules: Sequence[k8s.PolicyRule], account: str = ""
 ) -> None:
     """Add rights for a service account, the one of the same name unless given."""
     meta = metadata(settings, name)
@@ -164,7 +165,7 @@ def add_headless_service(chart: Chart, settings: Settings, component: str, ports
 
 
 def add_job(
-    chart: Chart,
+    chart: Construct,
     settings: Settings,
     name: str,
     pod: k8s.PodSpec,

@@ -9,6 +9,7 @@ from cdk8s import Chart
 from cdk8s_plus_33 import k8s
 
 from synth import archive, kube, pgpool, postgres, todo
+from synth.certificates import add_certificates
 from synth.logins import secrets
 from synth.objects import add_job, add_role
 from synth.settings import Settings
@@ -45,6 +46,7 @@ def add_secret(chart: Chart, settings: Settings) -> None:
         pods=place,
     )
     add_job(chart, settings, NAME, pod, place, restarts=RESTARTS, config=script)
+    add_certificates(chart, settings)
 
 
 def _made(settings: Settings) -> dict[str, dict[str, str]]:

@@ -35,6 +35,7 @@ from synth.monitoring import Monitoring
 from synth.network import Network
 from synth.quantity import cpu_cores, memory_bytes, memory_mb
 from synth.timing import Timing
+from synth.tls import Tls
 
 __all__ = [
     "RELEASE",
@@ -56,7 +57,7 @@ __all__ = [
     "Toleration",
 ]
 
-RELEASE = "0.11.0"
+RELEASE = "0.12.0"
 """Tag of the images that dist/ names; equal to the version in pyproject.toml (a test compares)."""
 TAG = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,127}(@sha256:[0-9a-f]{64})?")
 REGISTRY = re.compile(r"[a-z0-9]([-a-z0-9.]*[a-z0-9])?(:[0-9]+)?(/[a-z0-9]+([._-]+[a-z0-9]+)*)*")
@@ -190,14 +191,6 @@ class Storage:
             f"is {self.size}; WAL, a clone beside the old data and the reserve for a full disk need {LEAST_STORAGE}"
             " before there is any data: choose that or more",
         )
-
-
-@group
-class Tls:
-    """Encryption for clients that ask for it, by PostgreSQL and by the pools."""
-
-    secret: Annotated[str, name("a Secret of type kubernetes.io/tls", optional=True)] = ""
-    """Name of a Secret of type kubernetes.io/tls with the certificate they show; empty = each pod makes its own."""
 
 
 @group
@@ -359,7 +352,7 @@ class Settings:
         for one in self.logins:
             taken = f"db-{one.name.replace('_', '-')}"
             why = f"makes {taken}, which is the Secret of the role {one.name}; choose another name"
-            require(taken not in (self.secret, f"{self.secret}-backup"), "secret", why)
+            require(taken not in (self.secret, f"{self.secret}-backup", f"{self.secret}-tls"), "secret", why)
 
     def _fits_parameters(self, own: dict[str, str]) -> None:
         """What PostgreSQL's parameters raise takes memory, too, and the platform has its own needs."""
@@ -412,6 +405,11 @@ class Settings:
     def members(self) -> tuple[str, ...]:
         """Host name of every PostgreSQL instance, by ordinal; the same string everywhere, as repmgr compares it."""
         return tuple(self.host(f"postgres-{ordinal}.postgres") for ordinal in range(self.postgres.nodes))
+
+    @property
+    def tls_secret(self) -> str:
+        """The Secret with the certificate that all parts show; empty where each pod makes its own."""
+        return self.tls.secret or ("" if self.tls.mode == "disable" else f"{self.secret}-tls")
 
     @property
     def all_databases(self) -> dict[str, Database]:

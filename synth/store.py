@@ -41,6 +41,7 @@ def add_store(chart: Chart, settings: Settings) -> None:
             kube.mount("store", "/var/lib/postgresql"),
             kube.mount("config", kube.CONFIG_DIR, read_only=True),
             *mounts(settings),
+            *kube.tls_mounts(settings),
             kube.mount("run", "/run/postgresql"),
             kube.mount("tmp", "/tmp"),
         ],
@@ -52,6 +53,7 @@ def add_store(chart: Chart, settings: Settings) -> None:
         volumes=[
             kube.config_volume(config.CONFIG_MAP),
             *volumes(settings),
+            *kube.tls_volumes(settings),
             kube.empty_dir("run", "16Mi"),
             kube.tmp(),
         ],

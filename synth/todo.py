@@ -132,7 +132,7 @@ def _cluster_page(settings: Settings) -> dict[str, str]:
 
 
 def _env(settings: Settings) -> list[k8s.EnvVar]:
-    dsn = f"postgresql+psycopg2://todo@{settings.host('pgpool')}:{PORT}/todo?sslmode=disable"
+    dsn = f"postgresql+psycopg2://todo@{settings.host('pgpool')}:{PORT}/todo?{kube.tls_query(settings)}"
     return [
         k8s.EnvVar(name="TODO_DSN", value=dsn),
         k8s.EnvVar(name="TODO_PASSWORD_FILE", value=f"{kube.SECRETS_DIR}/{SECRET_KEYS[0]}"),
@@ -140,7 +140,8 @@ def _env(settings: Settings) -> list[k8s.EnvVar]:
 
 
 def _volumes(settings: Settings, *more: str) -> list[k8s.Volume]:
-    return [kube.secret_volume(settings, (*SECRET_KEYS, *more)), kube.tmp()]
+    secrets = kube.secret_volume(settings, (*SECRET_KEYS, *more))
+    return [secrets, kube.tmp(), *kube.tls_volumes(settings, shows=False)]
 
 
 def _common(settings: Settings) -> dict[str, Any]:
@@ -153,5 +154,6 @@ def _common(settings: Settings) -> dict[str, Any]:
         "volume_mounts": [
             kube.mount("secrets", kube.SECRETS_DIR, read_only=True),
             kube.mount("tmp", "/tmp"),
+            *kube.tls_mounts(settings, shows=False),
         ],
     }

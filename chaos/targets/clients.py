@@ -47,9 +47,7 @@ SUMMARIES = {
     "todos-read": "the browsers look for the todos they posted; they must be shown",
     PROBE: "inserts into each member on connections opened before, one workload for each; a standby must refuse",
 }
-PLAIN = {"sslmode": "disable", "gssencmode": "disable"}
-"""As the application does. Most clients log in for each operation, and TLS would make each login dearer."""
-ANY_POOL = {**PLAIN, "target_session_attrs": "any"}
+ANY_POOL = {"target_session_attrs": "any"}
 """Whether it is writable PgBouncer answers from what it remembers of a server, which may be a former primary."""
 POLL_S = 0.5
 UNKNOWN = ("does not exist", "password authentication failed")
@@ -110,18 +108,28 @@ class Clients:
     """Of the application's own login; empty: the platform runs without the application."""
     pooled: Sequence[Endpoint] = ()
     """PgBouncer in each pool, in the order in which they are tried."""
+    sslmode: str = "allow"
+    """TLS only where the platform requires it: most clients log in for each operation, which it makes dearer."""
     _made: dict[str, Workload] = field(default_factory=dict, init=False)
+
+    @property
+    def options(self) -> dict[str, str]:
+        """What libpq is told of encryption."""
+        return {"sslmode": self.sslmode, "gssencmode": "disable"}
 
     def login(self, application_name: str = NAME) -> Login:
         """Return the role's login; pgpool routes by the application's name."""
-        return Login(self.role.user, self.password, self.role.database, application_name, PLAIN)
+        return Login(self.role.user, self.password, self.role.database, application_name, self.options)
 
     @property
     def tables(self) -> Mapping[Kind, Login]:
         """What runs write to, and who may read and change it."""
         if not self.todo_password:
             return {"ledger": self.login()}
-        return {"ledger": self.login(), "todos": Login("todo", self.todo_password, "todo", options=PLAIN)}
+        return {
+            "ledger": self.login(),
+            "todos": Login("todo", self.todo_password, "todo", options=self.options),
+        }
 
     @property
     def pgpool(self) -> list[Endpoint]:
@@ -158,7 +166,7 @@ class Clients:
             case "pgpool-session" | "direct-session":
                 return Ledger(kind, rate, to, writer, sessions=None)
             case "pooled" | "pooled-session" if self.pooled:
-                login = replace(writer, options=ANY_POOL)
+                login = replace(writer, options=self.options | ANY_POOL)
                 return Ledger(kind, rate, self.pooled, login, sessions=0 if kind == "pooled" else None)
             case "pooled" | "pooled-session":
                 raise TargetError(f"{kind} needs a pool's port 6432, and no pool has an address here.")

@@ -4,6 +4,7 @@
 
 from __future__ import annotations
 
+import json
 import threading
 import time
 import uuid
@@ -34,7 +35,7 @@ from chaos.settings import locked
 from chaos.targets import clients as platform
 from chaos.targets import health, pgbench_load
 from chaos.targets.base import MARK, Fault, Load, Observer, TargetError, TargetFacts, insist
-from chaos.targets.clients import PLAIN, TODO, Addresses, Clients, Role
+from chaos.targets.clients import TODO, Addresses, Clients, Role
 from chaos.targets.health import APPLICATION, Server
 from chaos.targets.kind_growth import GROWTH, Growth, Members
 from chaos.targets.kubernetes import LABELS, KubernetesTarget, counted, explained, facts_of, password_of
@@ -160,6 +161,8 @@ class KindTarget(KubernetesTarget):
             self.has_application = APPLICATION in workloads
             todo = secrets[TODO.key] if self.has_application else ""
             clients = Clients(addresses(host, members), password_of(self._role, kube), self._role, todo)
+            told = json.loads(applied(folder(self._settings))["ha.json"])
+            clients.sslmode = "require" if told.get("tls") == {"mode": "require"} else "disable"
             self.writer = clients.login() if self._role != TODO else None
             ports = NodePorts(kube, members)
             stack.callback(_closed, kube)
@@ -221,7 +224,7 @@ class KindTarget(KubernetesTarget):
         access = self.access
         with explained():
             password = access.kube.secret(TODO.secret)["postgres-password"]
-        login = Login("postgres", password, self._role.database, options=PLAIN)
+        login = Login("postgres", password, self._role.database, options=access.clients.options)
         return under_load(Superuser(access.clients.addresses.direct, login, history, run, load))
 
     def troubles(self) -> list[str]:

@@ -39,6 +39,7 @@ from ha.postgres.own_sessions import HOME, options
 from ha.postgres.wal_names import Segment, ancestors, history_name, segment_named
 from ha.process import run
 from ha.settings import Settings, SettingsError, decoded
+from ha.tls import authorities
 
 __all__ = [
     "FOLDER",
@@ -171,13 +172,11 @@ def _store(settings: Settings, secret: str, mounted: Path) -> dict[str, str]:
     }
     if backup.kind == "volume":
         keys = store_keys(secret)
-        # Its certificate is its own. Who it is does not matter: it gets nothing that it could read.
-        return {
-            **store,
-            "repo1-s3-key": keys.name,
-            "repo1-s3-key-secret": keys.secret,
-            "repo1-storage-verify-tls": "n",
-        }
+        store |= {"repo1-s3-key": keys.name, "repo1-s3-key-secret": keys.secret}
+        if settings.tls.mode == "require" and settings.store_is_ours:
+            return {**store, "repo1-storage-ca-file": str(authorities(settings))}
+        # Another platform's has another authority. It gets nothing that it could read.
+        return {**store, "repo1-storage-verify-tls": "n"}
     if (mounted / "ca.crt").exists():
         store["repo1-storage-ca-file"] = str(mounted / "ca.crt")
     if not _value(mounted, "access-key-id"):

@@ -6,9 +6,10 @@ import logging
 import threading
 from pathlib import Path
 
-from ha import certificate
 from ha.backup.pgbackrest import passphrase, store_keys
 from ha.backup.store import Folder, Server
+from ha.certificate import Certificate
+from ha.every import Every
 from ha.process import on_termination
 from ha.settings import Settings
 
@@ -23,8 +24,9 @@ def main(settings: Settings) -> int:
     ended = threading.Event()
     on_termination(lambda _signal: ended.set())
     folder: Path = settings.volume / FOLDER
-    keys, shown = store_keys(passphrase()), certificate.ensure(settings.run, settings.backup.host)
-    server = Server(settings.backup.port, Folder(folder), keys, shown)
+    keys, shown = store_keys(passphrase()), Certificate(settings, settings.backup.host)
+    server = Server(settings.backup.port, Folder(folder), keys, lambda: shown.context)
+    Every("certificate", 5.0, shown.look).start()
     threading.Thread(target=server.serve_forever, name="store", daemon=True).start()
     log.info("keeping backups in %s", folder)
     ended.wait()

@@ -20,7 +20,7 @@ import ssl
 import sys
 import tempfile
 import uuid
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from email.utils import formatdate
@@ -358,14 +358,19 @@ class Server(ThreadingHTTPServer):
     address_family = socket.AF_INET6 if socket.has_dualstack_ipv6() else socket.AF_INET
 
     def __init__(
-        self, port: int, folder: Folder, keys: Keys, certificate: tuple[Path, Path], host: str = ""
+        self, port: int, folder: Folder, keys: Keys, context: Callable[[], ssl.SSLContext], host: str = ""
     ) -> None:
-        context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-        context.load_cert_chain(*certificate)
+        self._context = context
         if host:
             self.address_family = socket.AF_INET
         super().__init__((host, port), type("Bound", (Handler,), {"folder": folder, "keys": keys}))
-        self.socket = context.wrap_socket(self.socket, server_side=True, do_handshake_on_connect=False)
+
+    def get_request(self) -> tuple[socket.socket, Any]:
+        """Accept a connection, with the certificate of this moment."""
+        connection, address = super().get_request()
+        return self._context().wrap_socket(
+            connection, server_side=True, do_handshake_on_connect=False
+        ), address
 
     def server_bind(self) -> None:
         """Bind the socket, for IPv4 too where it is IPv6."""

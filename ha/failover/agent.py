@@ -11,6 +11,7 @@ from functools import partial
 
 import psycopg2
 
+from ha.certificate import Certificate
 from ha.databases.maintenance import Maintenance
 from ha.dns import Hosts, Names
 from ha.every import Every
@@ -79,6 +80,7 @@ class Agent:
         self._startup, self._primary, self._standby = Startup(instance), Primary(instance), Standby(instance)
         self._watchdog = Watchdog(DetectionTimes.of(settings.timing.profile).silent_s, self._to_watch)
         self._presence = Presence(settings.me, self._needed_by, Pods())
+        self._certificate = Certificate(settings, settings.self_member.host, instance.server.reload)
         self._reaper = Reaper()
         self._stayed = False
         self._ours = threading.Event()
@@ -94,6 +96,8 @@ class Agent:
             settings.agent_port,
             routes(instance),
             others=[p.host for p in settings.possible if p.name != settings.me],
+            context=lambda: self._certificate.context,
+            requires_tls=settings.tls.mode == "require",
         )
         self._take_lock()
         instance.actions.parameters.prepare()
@@ -151,15 +155,14 @@ class Agent:
             Every("prober", 0.25, prober.probe, after=ours),
             Every("login", 1.0, prober.log_in, after=ours),
             Every("failovers", 5.0, lambda: instance.failovers.ask(voter.peers), after=ours),
+            Every("certificate", 5.0, self._certificate.look),
             Every("vanished", 10.0, vanished.look, after=ours),
             # Standbys may wait for a password that their primary does not know yet.
             Every("databases", 1.0, self._maintenance.keep_databases, after=ours, again_s=5.0),
             Every("declared", 5.0, databases.ask, after=ours, sooner=databases.begins),
             Every("repmgr", 5.0, self._maintenance.keep_repmgr, after=ours),
             Every("statistics", 5.0, Statistics(server, instance.status).visit, after=ours),
-            Every(
-                "upkeep", 1.0, Upkeep(settings, voter, server, sampler, actions.altered).visit, after=began
-            ),
+            Every("upkeep", 1.0, Upkeep(voter, server, sampler, actions.altered).visit, after=began),
             Every("parameters", 1.0, follow.visit, after=began),
             # For so long a schema change on the primary may wait for a reader here.
             Every("queries", 0.25, StandbyQueries(settings, voter, server, sampler).look, after=began),

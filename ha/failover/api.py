@@ -15,6 +15,7 @@ from prometheus_client.core import GaugeMetricFamily
 from ha.backup.backups import KINDS
 from ha.backup.report import families as backup_families
 from ha.backup.restoring import RecoveryTarget
+from ha.certificate import expiry
 from ha.failover.election import ElectionResult
 from ha.failover.election_timing import is_repmgrd_mistaken
 from ha.failover.instance import Instance
@@ -86,6 +87,7 @@ class Endpoints:
                     instance.databases.problems,
                 ),
                 backup_families(instance.backups.told, time.time()),
+                expiry(instance.settings.run),
             )
         )
 

@@ -7,9 +7,11 @@ import logging
 import threading
 import time
 from collections import Counter
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
+from ha.certificate import Certificate
 from ha.databases.declared import DeclaredSource
 from ha.every import Every
 from ha.http import serve
@@ -50,6 +52,8 @@ class Agent:
     """State between rounds; `tick` is called by one thread."""
 
     def __init__(self, settings: Settings, run: Path = RUN) -> None:
+        settings = replace(settings, run=run)
+        self.certificate = Certificate(settings, settings.pools, self._show_renewed)
         self.pool = Pool(settings, run)
         self.logins = Logins(settings, run, DeclaredSource(KubernetesApi()))
         self.pool.pgpool.failed = self.logins.doubt
@@ -72,6 +76,7 @@ class Agent:
         # Beside the loop; the observer asks for the members' names every second, and pgpool itself every other one.
         logins = Every("logins", FOLLOW_S, self._follow)
         logins.start()
+        Every("certificate", 5.0, self.certificate.look).start()
         Every("vanished", 10.0, vanished.look).start()
         if pooled := pool.pooled:
             Every("watch", 0.0, lambda: pool.woken.set() if pooled.watch() else None, again_s=1.0).start()
@@ -154,6 +159,10 @@ class Agent:
         if self.logins.pending:
             self._pending_at = time.monotonic()
         self._learned.set()
+
+    def _show_renewed(self) -> None:
+        self._renewed.set()
+        self.pool.woken.set()
 
     def _write(self, held: tuple[str, ...]) -> None:
         with self._writing:
@@ -239,6 +248,8 @@ def main(settings: Settings, run: Path = RUN) -> int:
         settings.agent_port,
         routes(agent.pool, agent.logins.reads),
         others=[m.host for m in settings.possible],
+        context=lambda: agent.certificate.context,
+        requires_tls=settings.tls.mode == "require",
     )
     agent.run(stop)
     return 0

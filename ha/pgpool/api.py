@@ -9,6 +9,7 @@ from typing import Any
 from prometheus_client import Metric
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily
 
+from ha.certificate import expiry
 from ha.http import PREFIX, Answer, Route, metrics_text, registry
 from ha.pgpool.children import Usage
 from ha.pgpool.pool import Pool
@@ -31,6 +32,7 @@ def routes(pool: Pool, token: str | Callable[[str], bool]) -> list[Route]:
         lambda: chain(
             families(pool.facts, pool.agreed_s, probe.ready, pool.taken, pool.usage),
             _pooled_families(pool.pooled) if pool.pooled else (),
+            expiry(pool.settings.run),
         )
     )
 

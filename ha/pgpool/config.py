@@ -79,6 +79,7 @@ def render(
             read_port=settings.read_port,
             reserved=RESERVED,
             tls=tls,
+            mode=settings.tls.mode,
             pcp_port=settings.pgpool.pcp_port,
             members=settings.instances,
             pools=settings.pools,
@@ -88,7 +89,9 @@ def render(
             write_functions=WRITE_FUNCTIONS,
             reads_spread=reads_spread(settings.sync_standbys, settings.readers),
         ),
-        "pool_hba.conf": fill("pool_hba.conf", users=[_quote(user) for user in passwords]),
+        "pool_hba.conf": fill(
+            "pool_hba.conf", users=[_quote(user) for user in passwords], mode=settings.tls.mode
+        ),
         "pool_passwd": "".join(
             _line(user, password, verifiers.get((user, password))) for user, password in passwords.items()
         ),

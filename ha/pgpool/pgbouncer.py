@@ -18,7 +18,7 @@ import psycopg2
 import psycopg2.extensions
 
 from ha.atomic_file import put
-from ha.certificate import ensure
+from ha.certificate import ensure, files
 from ha.postgres.own_sessions import HOME
 from ha.postgres.sql import Silence, wait
 from ha.process import Child, Restarts
@@ -60,7 +60,7 @@ class Pgbouncer(Child):
         self._settings, self._pooled, self._run = settings, pooled, run
         self._console: psycopg2.extensions.connection | None = None
         self._asking = threading.Lock()
-        self._loaded: tuple[str, Sequence[str], str] | None = None
+        self._loaded: tuple[object, ...] | None = None
         self._restarts = Restarts()
         self._most_files = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
 
@@ -71,8 +71,8 @@ class Pgbouncer(Child):
             log.error("PgBouncer ended by itself (%s)", self.forget())
         if now < self._restarts.not_before:
             return
+        self._loaded = self._told(address, peers)
         self._write(address, peers)
-        self._loaded = address, peers, self._settings.secrets.monitor_password
         (self._run / f".s.PGSQL.{self._pooled.port}").unlink(missing_ok=True)
         child = self._spawn([PGBOUNCER, str(self._run / INI)], process_group=0)
         resource.prlimit(child.pid, resource.RLIMIT_NOFILE, (self._most_files, self._most_files))
@@ -89,8 +89,8 @@ class Pgbouncer(Child):
         return max(1, min(self._pooled.clients, self._most_files - SPARE_FILES))
 
     def point(self, address: str, peers: Sequence[str]) -> None:
-        """Have new server sessions go to this address, with the present password of `monitor`."""
-        wanted = address, peers, self._settings.secrets.monitor_password
+        """Have new server sessions go to this address, with the present password and certificate."""
+        wanted = self._told(address, peers)
         if wanted == self._loaded:
             return
         self._write(address, peers)
@@ -99,6 +99,10 @@ class Pgbouncer(Child):
         if [row["host"] for row in self.ask("SHOW DATABASES") if row["name"] == HOME] != [address]:
             raise Silence(f"PgBouncer has not taken {INI}")
         self._loaded = wanted
+
+    def _told(self, address: str, peers: Sequence[str]) -> tuple[object, ...]:
+        """Return all that can change in its files."""
+        return address, peers, self._settings.secrets.monitor_password, files(self._run)
 
     def _write(self, address: str, peers: Sequence[str]) -> None:
         settings = self._settings
@@ -118,6 +122,7 @@ class Pgbouncer(Child):
             auth_file=AUTH_FILE,
             certificate=certificate,
             key=key,
+            mode=settings.tls.mode,
             resets=not settings.failpoints.on("pooled-reset-off"),
         )
         put(self._run / INI, text)

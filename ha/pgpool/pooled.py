@@ -186,7 +186,8 @@ class PooledPort:
     def _begin_watch(self, upstream: Upstream) -> None:
         self._watched = None
         self._watch.close()
-        self._watch.ask("SELECT 1", within_s=LOGIN_S, host=upstream.address, **as_pool_agent(self._settings))
+        where = {"host": self._settings.member(upstream.name).host, "hostaddr": upstream.address}
+        self._watch.ask("SELECT 1", within_s=LOGIN_S, **where, **as_pool_agent(self._settings))
         self._watched = upstream
 
     def hold(self) -> bool:
@@ -263,7 +264,6 @@ class PooledPort:
                 dbname=database,
                 user=user,
                 password=password,
-                sslmode="disable",
             )
         except Silence as silence:
             if not silence.answered:

@@ -13,6 +13,7 @@ from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
 from dataclasses import dataclass, field, replace
 from typing import Any
 
+from ha import tls
 from ha.dns import Hosts, Names
 from ha.every import Every
 from ha.pgpool.children import StuckSessions, is_full, read_children
@@ -83,7 +84,7 @@ def as_pool_agent(settings: Settings) -> dict[str, Any]:
         "password": settings.secrets.monitor_password,
         "application_name": "pool-agent",
         "options": OPTIONS,
-        "sslmode": "disable",
+        **tls.keywords(settings),
     }
 
 

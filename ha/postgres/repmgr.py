@@ -11,7 +11,7 @@ from contextlib import closing
 
 import psycopg2.extensions
 
-from ha.postgres.server import Server
+from ha.postgres.server import Server, conninfo
 from ha.postgres.sql import Silence, Talk
 from ha.postgres.status import NodeStatus
 from ha.process import POLL_S, Child, CommandFailed, run
@@ -117,12 +117,13 @@ def unregister(session: psycopg2.extensions.connection, primary: Member, gone: S
 
 
 def is_registered(server: Server, settings: Settings, status: NodeStatus) -> bool:
-    """Return whether the local copy of repmgr.nodes has this instance's role and upstream. Raises psycopg2.Error."""
+    """Return whether the local copy of repmgr.nodes describes this instance as it is. Raises psycopg2.Error."""
     upstream = settings.member(status.receiving_from).node_id if status.receiving_from else None
+    me = settings.self_member
     rows = server.poll(
         "SELECT 1 FROM repmgr.nodes WHERE node_id = %s AND type = %s AND active"
-        " AND upstream_node_id IS NOT DISTINCT FROM %s",
-        (settings.self_member.node_id, status.role, upstream),
+        " AND upstream_node_id IS NOT DISTINCT FROM %s AND conninfo = %s",
+        (me.node_id, status.role, upstream, conninfo(settings, me, dbname="repmgr")),
     )
     return bool(rows)
 

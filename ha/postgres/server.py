@@ -16,7 +16,7 @@ from typing import Any, TypeVar
 import psycopg2
 import psycopg2.extensions
 
-from ha import certificate
+from ha import certificate, tls
 from ha.atomic_file import put
 from ha.postgres.alter_system import (
     AGENTS_OWN,
@@ -113,8 +113,7 @@ def conninfo(settings: Settings, member: Member, **extra: str) -> str:
         "keepalives_interval": "2",
         "keepalives_count": "2",
         "tcp_user_timeout": "5000",
-        # A handshake would be part of every failover; what it costs there has not been measured.
-        "sslmode": "disable",
+        **tls.keywords(settings),
         "gssencmode": "disable",
         **extra,
     }
@@ -411,7 +410,7 @@ class Admission:
     def reset(self, floor: Mapping[str, int], wanted: Values | None = None) -> None:
         """Write the files for a start: no epoch, clients rejected.
 
-        Arguments as `render_config`. Raises CommandFailed.
+        Arguments as `render_config`.
         """
         self._floor, self._wanted, self._said = floor, wanted or {}, (NEVER, False)
         certificate.ensure(self._settings.run, self._settings.self_member.host)

@@ -1,15 +1,13 @@
-"""Keep a running PostgreSQL's ALTER SYSTEM settings, certificate and locales up to date."""
+"""Keep a running PostgreSQL's ALTER SYSTEM settings and locales up to date."""
 
 from __future__ import annotations
 
 import logging
 
-from ha import certificate
 from ha.postgres.alter_system import AlterSystem, read_table
 from ha.postgres.health import Sampler
 from ha.postgres.server import Server
 from ha.quorum.vote_record import Voter
-from ha.settings import Settings
 
 __all__ = ["Upkeep", "widen_locales"]
 
@@ -35,12 +33,9 @@ WHERE datname = ANY (%s)
 
 
 class Upkeep:
-    """Updates settings, certificate and locales. It holds the vote's lock only while it writes a file."""
+    """Updates settings and locales. It holds the vote's lock only while it writes a file."""
 
-    def __init__(
-        self, settings: Settings, voter: Voter, server: Server, sampler: Sampler, altered: AlterSystem
-    ) -> None:
-        self._settings = settings
+    def __init__(self, voter: Voter, server: Server, sampler: Sampler, altered: AlterSystem) -> None:
         self._voter = voter
         self._server = server
         self._sampler = sampler
@@ -57,8 +52,6 @@ class Upkeep:
             if role not in ("primary", "standby"):
                 return None
             self._altered.came_up()
-        if certificate.renew(self._settings.run):
-            self._server.reload()
         if role == "primary":
             self._altered.tell()
             self._prepare()

@@ -1,0 +1,86 @@
+"""Make keys and certificates, and write them as PEM."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from datetime import datetime, timedelta
+
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes, serialization
+from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
+
+__all__ = ["BACKDATED", "Pair", "authority", "leaf"]
+
+BACKDATED = timedelta(minutes=1)
+"""A certificate is valid from so long before it is made: the nodes' clocks differ."""
+COMMON_NAME_MAX = 64
+"""RFC 5280, ub-common-name. Clients go by the subjectAltName, which has no such limit."""
+
+
+@dataclass(frozen=True)
+class Pair:
+    """A certificate and its key, on the curve P-256: a handshake costs a fraction of one with RSA."""
+
+    certificate: x509.Certificate
+    key: ec.EllipticCurvePrivateKey
+
+    @property
+    def certificate_pem(self) -> str:
+        """The certificate as in a file."""
+        return self.certificate.public_bytes(serialization.Encoding.PEM).decode()
+
+    @property
+    def key_pem(self) -> str:
+        """The key as in a file, without a passphrase."""
+        form = serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8
+        return self.key.private_bytes(*form, serialization.NoEncryption()).decode()
+
+
+def authority(name: str, now: datetime, life: timedelta) -> Pair:
+    """Return a new authority, which signs leaves only."""
+    key = ec.generate_private_key(ec.SECP256R1())
+    no = ("digital_signature", "content_commitment", "key_encipherment", "data_encipherment", "key_agreement")
+    usage = x509.KeyUsage(
+        **dict.fromkeys(no, False),
+        key_cert_sign=True,
+        crl_sign=True,
+        encipher_only=False,
+        decipher_only=False,
+    )
+    draft = _draft(name, key, now, life).issuer_name(_subject(name))
+    draft = draft.add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
+    return Pair(draft.add_extension(usage, critical=True).sign(key, hashes.SHA256()), key)
+
+
+def leaf(names: Sequence[str], now: datetime, life: timedelta, signer: Pair | None = None) -> Pair:
+    """Return a new certificate of a server with these host names; without a signer it signs itself."""
+    key = ec.generate_private_key(ec.SECP256R1())
+    signing = signer.key if signer else key
+    draft = _draft(names[0], key, now, life)
+    draft = draft.issuer_name(signer.certificate.subject if signer else _subject(names[0]))
+    for extension in (
+        x509.SubjectAlternativeName([x509.DNSName(name) for name in names]),
+        x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH]),
+        x509.AuthorityKeyIdentifier.from_issuer_public_key(signing.public_key()),
+    ):
+        draft = draft.add_extension(extension, critical=False)
+    return Pair(draft.sign(signing, hashes.SHA256()), key)
+
+
+def _subject(name: str) -> x509.Name:
+    common = name if len(name) <= COMMON_NAME_MAX else name.split(".", 1)[0]
+    return x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, common)])
+
+
+def _draft(
+    name: str, key: ec.EllipticCurvePrivateKey, now: datetime, life: timedelta
+) -> x509.CertificateBuilder:
+    return x509.CertificateBuilder(
+        subject_name=_subject(name),
+        public_key=key.public_key(),
+        serial_number=x509.random_serial_number(),
+        not_valid_before=now - BACKDATED,
+        not_valid_after=now + life,
+    ).add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
