@@ -16,6 +16,7 @@ from ha.dns import Hosts, Names
 from ha.every import Every
 from ha.failover.api import routes
 from ha.failover.election_timing import DetectionTimes
+from ha.failover.history import History
 from ha.failover.instance import TICK_S, Instance
 from ha.failover.non_members import NonMembers, why_foreign
 from ha.failover.peers import PERIOD_S
@@ -79,6 +80,7 @@ class Agent:
         self._startup, self._primary, self._standby = Startup(instance), Primary(instance), Standby(instance)
         self._watchdog = Watchdog(DetectionTimes.of(settings.timing.profile).silent_s, self._to_watch)
         self._presence = Presence(settings.me, self._needed_by, Pods())
+        self._history = History(settings.volume, instance.failovers, instance.decisions)
         self._reaper = Reaper()
         self._stayed = False
         self._ours = threading.Event()
@@ -87,6 +89,7 @@ class Agent:
     def run(self) -> int:
         """Serve until SIGTERM, and return the exit code."""
         settings, instance = self._settings, self._instance
+        logging.getLogger("ha").addHandler(instance.decisions)
         for each in self._beside():
             each.start()
         render_config(settings)
@@ -105,6 +108,7 @@ class Agent:
         while not instance.ending.is_set():
             self._round()
         self._leave()
+        self._history.close()
         return 0
 
     def _beside(self) -> list[Every]:
@@ -151,6 +155,7 @@ class Agent:
             Every("prober", 0.25, prober.probe, after=ours),
             Every("login", 1.0, prober.log_in, after=ours),
             Every("failovers", 5.0, lambda: instance.failovers.ask(voter.peers), after=ours),
+            Every("history", 1.0, self._history.keep, after=ours, again_s=30.0),
             Every("vanished", 10.0, vanished.look, after=ours),
             # Standbys may wait for a password that their primary does not know yet.
             Every("databases", 1.0, self._maintenance.keep_databases, after=ours, again_s=5.0),
@@ -242,6 +247,7 @@ class Agent:
                 instance.actions.stop(why, immediate=True)
                 instance.rejoin.planned = None
                 instance.volume.disown()
+                instance.failovers.forget()
                 voter.recall(empty=False)
             elif (
                 me.following == primary.leads

@@ -57,6 +57,7 @@ def routes(instance: Instance) -> list[Route]:
         Route("GET", "/readyz", api.ready),
         Route("GET", "/status", api.status, reads),
         Route("GET", "/failovers", api.failovers, reads),
+        Route("GET", "/decisions", api.decisions, reads),
         Route("GET", "/metrics", api.metrics, reads),
         Route("POST", "/wake", api.wake, reads),
         Route("POST", "/vote", api.vote, orders),
@@ -121,7 +122,11 @@ class Endpoints:
     def failovers(self, _: Any) -> Answer:
         """The last ones of the cluster, whoever won them."""
         # Not in /status, which every agent reads four times a second.
-        return Answer(200, {"failovers": [one.to_json() for one in self._instance.failovers.known]})
+        return Answer(200, self._instance.failovers.to_json())
+
+    def decisions(self, _: Any) -> Answer:
+        """The last ones of this agent, and of those before it on this volume."""
+        return Answer(200, self._instance.decisions.to_json())
 
     def metrics(self, _: Any) -> Answer:
         """The same for Prometheus."""

@@ -1,6 +1,7 @@
 """Keep the cluster's last failovers and their phases, which people read at GET /failovers.
 
-Every agent keeps its own and those that the others report, in memory: the winner may be gone when somebody asks.
+Every agent keeps its own and those that the others report: the winner may be gone when somebody asks.
+history.py copies them to the volume.
 """
 
 from __future__ import annotations
@@ -64,6 +65,29 @@ class Failovers:
         self._settings = settings
         self._lock = threading.Lock()
         self.known: tuple[Failover, ...] = ()
+        self._since = 0.0
+        """When the cluster's epochs began (Unix time), or 0. A lineage cannot tell: there is none without backups."""
+
+    def to_json(self) -> dict[str, Any]:
+        """Return the body of GET /failovers."""
+        with self._lock:
+            return {"failovers": [one.to_json() for one in self.known], "since": self._since}
+
+    def hear(self, body: Any) -> None:
+        """Learn from what `to_json` has returned, here or elsewhere. Raises ValueError, KeyError and TypeError."""
+        reported = [Failover.from_json(one) for one in body["failovers"]]
+        since = body.get("since", 0.0)
+        # One in the future would hide every failover until then.
+        self._learn(reported, since if 0 < since <= time.time() else 0.0)
+
+    def begin_anew(self) -> None:
+        """Note that epochs begin again: earlier failovers would outrank all to come. The peers hear of it."""
+        self._learn((), time.time())
+
+    def forget(self) -> None:
+        """Drop what came with the volume of another cluster."""
+        with self._lock:
+            self.known, self._since = (), 0.0
 
     def won(self, epoch: Epoch, seconds: Mapping[str, float]) -> None:
         """Note that this instance leads, and that its first write is confirmed."""
@@ -78,10 +102,14 @@ class Failovers:
         for peer in peers:
             try:
                 with closing(Poller(self._settings, peer.host, TIMEOUT_S)) as poller:
-                    self._learn([Failover.from_json(one) for one in poller.get("failovers")["failovers"]])
+                    self.hear(poller.get("failovers"))
             except (OSError, ValueError, KeyError, TypeError) as error:
                 log.debug("%s tells of no failovers: %s", peer.name, error)
 
-    def _learn(self, reported: Iterable[Failover]) -> None:
+    def _learn(self, reported: Iterable[Failover], since: float = 0.0) -> None:
         with self._lock:
-            self.known = merged(self.known, reported)
+            self._since = max(self._since, since)
+            self.known = merged(self._recent(self.known), self._recent(reported))
+
+    def _recent(self, failovers: Iterable[Failover]) -> list[Failover]:
+        return [one for one in failovers if one.at >= self._since]

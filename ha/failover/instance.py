@@ -14,6 +14,7 @@ from ha.failover.actions import Actions
 from ha.failover.election import Campaign, VoteHandler
 from ha.failover.election_timing import ElectionBackOff, PrimaryState
 from ha.failover.failovers import Failovers
+from ha.failover.history import Decisions
 from ha.failover.peers import Peers, Watcher, wake_peers
 from ha.failover.phases import Phases
 from ha.failover.rejoin import Rejoin, Resync
@@ -57,6 +58,7 @@ class Instance:
         self.databases = Databases(self.declared, secrets, self.server.connect)
         self.voter = Voter(settings)
         self.failovers = Failovers(settings)
+        self.decisions = Decisions()
         self.phases = Phases(self.failovers.won)
         self.watcher = Watcher(
             settings.sync_standbys, self._followed, lambda: self.actions.status().streaming, self._unwell

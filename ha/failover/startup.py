@@ -183,6 +183,8 @@ class Startup:
             return self._restore(decision)
         log.info("decision start %s from %s and %s", decision, local, brief(answers))
         instance.once.last, self._started = "", time.monotonic()
+        if isinstance(decision, Bootstrap):
+            instance.failovers.begin_anew()
         return instance.actions.start(decision)
 
     def _restore(self, decision: Bootstrap) -> None:
@@ -192,6 +194,7 @@ class Startup:
         """
         if time.monotonic() < self._restore_at:
             return
+        self._instance.failovers.begin_anew()
         try:
             self._instance.actions.start(decision)
         except (Unreachable, CommandFailed, SettingsError, psycopg2.Error, OSError) as error:

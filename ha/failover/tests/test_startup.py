@@ -9,6 +9,7 @@ import pytest
 
 from ha.failover import startup
 from ha.failover.rejoin import Plan
+from ha.failover.start_decision import Bootstrap
 from ha.failover.startup import HOPELESS, Startup
 from ha.failover.tests.test_rejoin import LEADER, MINE
 from ha.postgres.data_directory import LocalData
@@ -123,3 +124,12 @@ def test_an_empty_instance_waits_while_an_older_primary_has_another_number(
     failing.world.others.say = {"postgres-0": replace(LEADER, leads=None), "postgres-2": LEADER}
     assert failing.ticks(1) == []
     assert "set postgres.nodes back to 5" in failing.world.instance.once.last
+
+
+def test_the_first_data_ends_the_former_failovers(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    failovers = world.instance.failovers
+    failovers.hear({"failovers": [{"epoch": 90, "leader": "postgres-0", "at": 1.0, "seconds": {}}]})
+    monkeypatch.setattr(world.instance.volume, "inspect", lambda: LocalData(present=False))
+    monkeypatch.setattr(startup, "decide_start", lambda *_, **__: Bootstrap())
+    Startup(world.instance)._start({}, 0.0)
+    assert failovers.known == ()
