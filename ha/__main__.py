@@ -20,6 +20,7 @@ def _parser() -> argparse.ArgumentParser:
     commands.add_parser("store", help="keep the backups of kind `volume`")
     status = commands.add_parser("status", help="a table of the nodes and the pools' views")
     status.add_argument("--json", action="store_true", help="print the facts instead of a table")
+    status.add_argument("--decisions", action="store_true", help="the nodes' last decisions instead, by time")
     validate = commands.add_parser("validate", help="repmgrd asks whether this node may be promoted")
     validate.add_argument("facts", nargs="*", help="what repmgrd believes; the agent asks the members itself")
     commands.add_parser("promote", help="repmgrd's promote_command")
@@ -84,9 +85,9 @@ def _run(args: argparse.Namespace, settings: Settings) -> int:
 
             return pool(settings)
         case "status":
-            from ha.commands.status import status
+            from ha.commands.status import decisions, status
 
-            return status(settings, as_json=args.json)
+            return (decisions if args.decisions else status)(settings, as_json=args.json)
         case "switchover":
             from ha.commands.switchover import switchover
 

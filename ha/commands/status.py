@@ -8,7 +8,9 @@ import time
 from collections.abc import Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
+from functools import partial
 from itertools import chain
+from operator import itemgetter
 from typing import Any
 
 import requests
@@ -31,6 +33,7 @@ __all__ = [
     "Account",
     "Report",
     "collect",
+    "decisions",
     "judge",
     "primary_among",
     "render",
@@ -314,6 +317,31 @@ def status(settings: Settings, as_json: bool = False) -> int:
         # Without a terminal rich assumes 80 columns, which breaks the rows that scripts and logs show.
         render(report, settings.cluster, Console(width=None if sys.stdout.isatty() else WIDTH))
     return 0 if report.healthy else 1
+
+
+def decisions(settings: Settings, as_json: bool = False) -> int:
+    """Print the nodes' last decisions, the oldest first; 1 when a node does not tell its own. Raises SettingsError."""
+    settings.secrets.require("read_token")
+    with ThreadPoolExecutor(len(settings.instances)) as threads:
+        told = list(threads.map(partial(_decisions_of, settings), settings.instances))
+    found = sorted(chain.from_iterable(each or () for each in told), key=itemgetter("at"))
+    if as_json:
+        print(json.dumps({"decisions": found}, indent=2))
+    else:
+        for one in found:
+            print(one["at"], one["node"], one["what"])
+    return 1 if None in told else 0
+
+
+def _decisions_of(settings: Settings, node: Member) -> list[dict[str, str]] | None:
+    try:
+        answer = call("GET", settings, node.host, "decisions", TIMEOUT_S)
+        answer.raise_for_status()
+        told = answer.json()["decisions"]
+        return [{"at": str(one["at"]), "node": node.name, "what": str(one["what"])} for one in told]
+    except (requests.RequestException, ValueError, KeyError, TypeError) as error:
+        sys.stderr.write(f"node {node.name} tells no decisions: {_reason(error)}\n")
+        return None
 
 
 def primary_among(nodes: list[dict[str, object]]) -> str | None:

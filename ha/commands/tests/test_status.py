@@ -5,15 +5,16 @@ from __future__ import annotations
 import io
 import json
 from collections.abc import Iterator
+from dataclasses import replace
 from typing import Any
 
 import pytest
 from rich.console import Console
 
-from ha.commands.status import Report, collect, judge, render, status
+from ha.commands.status import Report, collect, decisions, judge, render, status
 from ha.http import Answer, Route, serve
 from ha.postgres.status import CLOSED
-from ha.settings import Secrets, Settings
+from ha.settings import Member, Secrets, Settings
 from ha.tests.test_settings import GROUPS
 
 GONE: dict[str, Any] = {"error": "no answer in 2 s"}
@@ -219,3 +220,15 @@ def test_a_dead_agent_is_named(port: int) -> None:
 def test_what_a_primary_could_not_do_is_a_warning() -> None:
     report = Report(({"name": "postgres-0", "undone": ["role a: why"]}, {"name": "postgres-1"}), (), ())
     assert report.warnings == ["role a: why"]
+
+
+def test_decisions_of_all_nodes_are_printed_by_time(capsys: pytest.CaptureFixture[str]) -> None:
+    told = iter([[{"at": "2", "what": "lead 4"}], [{"at": "1", "what": "notice"}], None])
+    route = Route("GET", "/decisions", lambda _: Answer(200, {"decisions": next(told)}), "tok")
+    server = serve(0, [route], "127.0.0.1")
+    code = decisions(replace(settings(server.server_port, "tok"), members=(Member("127.0.0.1"),) * 3))
+    server.shutdown()
+    server.server_close()
+    out, err = capsys.readouterr()
+    assert out.splitlines() == ["1 127 notice", "2 127 lead 4"]
+    assert (code, err.count("tells no decisions")) == (1, 1)
