@@ -1,7 +1,10 @@
 """All PostgreSQL nodes are lost at once, whatever clients are in the middle of: a primary is there again by itself."""
 
+import json
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from functools import partial
+from typing import Any
 
 import pytest
 
@@ -18,6 +21,14 @@ from e2e.waiting import eventually
 BLACKOUT = load("blackout").slowed(SHARE_TESTED)
 SPARE_MB = 400
 ASKED_FOR = "SELECT max(setting::int) FROM pg_file_settings WHERE name = 'max_prepared_transactions'"
+HISTORY = """
+from ha.__main__ import main
+from ha.http import call
+from ha.settings import Settings
+settings = Settings.load()
+print(call("GET", settings, settings.self_member.host, "failovers", 2).text.strip())
+raise SystemExit(main(["status", "--decisions", "--json"]))
+"""
 
 pytestmark = pytest.mark.only_on("kind")
 
@@ -28,8 +39,25 @@ def under(recorded: Recorded, kind: LoadKind) -> None:
         broken(live, BLACKOUT.under(kind))
 
 
-def test_in_an_import_with_savepoints(recorded: Recorded) -> None:
-    under(recorded, "savepoints")
+def history(kubectl: Kubectl, member: str) -> tuple[list[Any], list[Any]]:
+    """Return the failovers that this member knows, and the decisions of all."""
+    said = kubectl("exec", member, "--container=postgres", "--", "python3", "-c", HISTORY)
+    failovers, decisions = map(json.loads, said.split("\n", 1))
+    return failovers["failovers"], decisions["decisions"]
+
+
+def test_in_an_import_with_savepoints(target: KindTarget, kubectl: Kubectl, recorded: Recorded) -> None:
+    """The last failovers and decisions are still known afterwards."""
+    members = target.facts().members
+    with recorded(BLACKOUT) as live, ThreadPoolExecutor(1) as meanwhile:
+        before = meanwhile.submit(history, kubectl, members[0])
+        live.hold(BLACKOUT.steady_s)
+        failovers, decisions = before.result()
+        broken(live, BLACKOUT.under("savepoints"))
+    failovers_now, decisions_now = history(kubectl, members[0])
+    last = {one["node"]: one for one in decisions}
+    assert [member for member in members if last[member] not in decisions_now] == []
+    assert [one for one in failovers[:1] if one not in failovers_now] == []
 
 
 @pytest.mark.full
