@@ -14,7 +14,7 @@ from chaos.clients.postgres import Endpoint, parameters
 from chaos.deadlines import DEADLINES
 from chaos.kube import COMPONENT
 from chaos.targets.health import STATUS, Server
-from chaos.targets.kind import KindTarget, pooled_port
+from chaos.targets.kind import KindTarget
 from e2e.kubectl import Kubectl
 from e2e.waiting import eventually
 
@@ -96,8 +96,7 @@ def each_pgpool(target: KindTarget) -> list[Endpoint]:
 
 def each_pooled(target: KindTarget) -> dict[str, Endpoint]:
     """The address of PgBouncer in each pool, by the pod's name."""
-    host = target.access.clients.addresses.pool.host
-    return {pod: Endpoint(host, pooled_port(port)) for pod, port in target.access.pool_ports().items()}
+    return target.access.pooled_by_pod()
 
 
 def switch_over(target: KindTarget, kubectl: Kubectl, *heir: str) -> Server:

@@ -122,10 +122,14 @@ class Access:
             return self.ports.refresh()
         return dict(self.ports.pools)
 
-    def pooled(self) -> list[Endpoint]:
-        """Return PgBouncer's address in every pool. Clients begin with the first, which faults call `pgpool-a`."""
+    def pooled_by_pod(self) -> dict[str, Endpoint]:
+        """Return PgBouncer's address in every pool, by the pod's name."""
         host = self.clients.addresses.pool.host
-        return [Endpoint(host, pooled_port(port)) for _, port in sorted(self.pool_ports().items())]
+        return {pod: Endpoint(host, pooled_port(port)) for pod, port in self.pool_ports().items()}
+
+    def pooled(self) -> list[Endpoint]:
+        """Return those addresses in order. Clients begin with the first, which faults call `pgpool-a`."""
+        return [address for _, address in sorted(self.pooled_by_pod().items())]
 
 
 class KindTarget(KubernetesTarget):
