@@ -92,6 +92,9 @@ RUN test -z "$PACKAGES" || { apt-get update && apt-get install -y --no-install-r
  && rm -rf /usr/lib/postgresql/17/lib/bitcode /usr/lib/postgresql/17/lib/llvmjit* /var/lib/apt/lists/* /var/cache/apt; }
 
 FROM postgres-packages${PACKAGES:+-more} AS postgres
+# For `monitoring.exporter`, whose pods run beside the servers: their nodes have this image.
+RUN apt-get update && apt-get install -y --no-install-recommends prometheus-postgres-exporter \
+ && rm -rf /var/lib/apt/lists/* /var/cache/apt
 COPY --from=agent /opt/kube-flask/ /opt/kube-flask/
 COPY --from=agent /usr/local/bin/ha /usr/local/bin/ha
 USER 999:999
