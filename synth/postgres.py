@@ -7,6 +7,7 @@ from cdk8s_plus_33 import k8s
 
 from synth import config, kube, todo
 from synth.archive import mounts, volumes
+from synth.exporter import add_exporter
 from synth.guard import guarded
 from synth.objects import add_account, add_budget, add_headless_service, agent_pod
 from synth.ports import PORTS
@@ -50,6 +51,7 @@ def add_postgres(chart: Chart, settings: Settings) -> None:
         kube.add_stateful_set(chart, "readers", kube.metadata(settings, READERS), readers)
     add_store(chart, settings)
     add_proof(chart, settings)
+    add_exporter(chart, settings)
 
 
 def _stateful_set(

@@ -336,6 +336,7 @@ class Settings:
     def __post_init__(self) -> None:
         able = not self.restore.lineage or self.backup.kind != "none"
         require(able, "restore.lineage", "needs the settings of `backup` that say where it is kept")
+        self.monitoring.check(self.databases)
         checked(self.all_databases, self.roles, self.postgres.packages)
         self._has_a_secret_of_its_own()
         need = derive.postgres_memory_mb(self.postgres.shared_buffers_mb, self.max_connections)
@@ -415,13 +416,18 @@ class Settings:
 
     @property
     def all_databases(self) -> dict[str, Database]:
+        """Those of applications, and the exporter's."""
+        return self._of_applications | self.monitoring.databases
+
+    @property
+    def _of_applications(self) -> dict[str, Database]:
         """Those of the user, and that of the application where it is enabled."""
         return ({"todo": Database()} if self.todo.enabled else {}) | self.databases
 
     @property
     def logins(self) -> tuple[Login, ...]:
-        """Every role of an application."""
-        return tuple(logins(self.all_databases, self.roles))
+        """Every role of an application, and the exporter's."""
+        return self.monitoring.beside(logins(self._of_applications, self.roles))
 
     @property
     def sync_standbys(self) -> int:
