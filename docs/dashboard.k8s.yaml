@@ -1416,6 +1416,427 @@ data:
          "mode": "multi"
         }
        }
+      },
+      {
+       "id": 25,
+       "type": "row",
+       "title": "What does PostgreSQL do?",
+       "gridPos": {
+        "x": 0,
+        "y": 39,
+        "w": 24,
+        "h": 1
+       },
+       "collapsed": false,
+       "panels": []
+      },
+      {
+       "id": 26,
+       "type": "state-timeline",
+       "title": "Servers that the exporters reach",
+       "description": "exporter-0 tells of postgres-0, and so on. A gap: the exporter did not answer.",
+       "gridPos": {
+        "x": 0,
+        "y": 40,
+        "w": 8,
+        "h": 7
+       },
+       "datasource": {
+        "type": "prometheus",
+        "uid": "${datasource}"
+       },
+       "targets": [
+        {
+         "refId": "A",
+         "expr": "max by (pod) (pg_up{namespace=\"$namespace\"})",
+         "legendFormat": "{{pod}}",
+         "instant": false,
+         "range": true
+        }
+       ],
+       "fieldConfig": {
+        "defaults": {
+         "unit": "short",
+         "min": 0,
+         "noValue": "needs monitoring.exporter",
+         "mappings": [
+          {
+           "type": "value",
+           "options": {
+            "0": {
+             "text": "not reached",
+             "color": "red"
+            },
+            "1": {
+             "text": "reached",
+             "color": "green"
+            }
+           }
+          }
+         ],
+         "color": {
+          "mode": "palette-classic"
+         }
+        },
+        "overrides": []
+       },
+       "options": {
+        "mergeValues": true,
+        "showValue": "auto",
+        "legend": {
+         "showLegend": false
+        }
+       }
+      },
+      {
+       "id": 27,
+       "type": "timeseries",
+       "title": "Connections",
+       "description": "Of max_connections. A full server refuses further ones.",
+       "gridPos": {
+        "x": 8,
+        "y": 40,
+        "w": 8,
+        "h": 7
+       },
+       "datasource": {
+        "type": "prometheus",
+        "uid": "${datasource}"
+       },
+       "targets": [
+        {
+         "refId": "A",
+         "expr": "sum by (pod) (pg_stat_database_numbackends{namespace=\"$namespace\"}) / max by (pod) (pg_settings_max_connections{namespace=\"$namespace\"})",
+         "legendFormat": "{{pod}}",
+         "instant": false,
+         "range": true
+        }
+       ],
+       "fieldConfig": {
+        "defaults": {
+         "unit": "percentunit",
+         "min": 0,
+         "noValue": "needs monitoring.exporter",
+         "mappings": [],
+         "color": {
+          "mode": "palette-classic"
+         }
+        },
+        "overrides": []
+       },
+       "options": {
+        "legend": {
+         "showLegend": true,
+         "displayMode": "list",
+         "placement": "bottom"
+        },
+        "tooltip": {
+         "mode": "multi"
+        }
+       }
+      },
+      {
+       "id": 28,
+       "type": "timeseries",
+       "title": "Transactions",
+       "description": "Committed on each server, and rolled back on all. The platform's own checks are among them.",
+       "gridPos": {
+        "x": 16,
+        "y": 40,
+        "w": 8,
+        "h": 7
+       },
+       "datasource": {
+        "type": "prometheus",
+        "uid": "${datasource}"
+       },
+       "targets": [
+        {
+         "refId": "A",
+         "expr": "sum by (pod) (rate(pg_stat_database_xact_commit{namespace=\"$namespace\"}[$__rate_interval]))",
+         "legendFormat": "{{pod}}",
+         "instant": false,
+         "range": true
+        },
+        {
+         "refId": "B",
+         "expr": "sum(rate(pg_stat_database_xact_rollback{namespace=\"$namespace\"}[$__rate_interval]))",
+         "legendFormat": "rolled back",
+         "instant": false,
+         "range": true
+        }
+       ],
+       "fieldConfig": {
+        "defaults": {
+         "unit": "ops",
+         "min": 0,
+         "noValue": "needs monitoring.exporter",
+         "mappings": [],
+         "color": {
+          "mode": "palette-classic"
+         }
+        },
+        "overrides": []
+       },
+       "options": {
+        "legend": {
+         "showLegend": true,
+         "displayMode": "list",
+         "placement": "bottom"
+        },
+        "tooltip": {
+         "mode": "multi"
+        }
+       }
+      },
+      {
+       "id": 29,
+       "type": "timeseries",
+       "title": "Found in the cache",
+       "description": "Blocks that were in shared_buffers; the others came from the kernel's cache or the disk.",
+       "gridPos": {
+        "x": 0,
+        "y": 47,
+        "w": 8,
+        "h": 7
+       },
+       "datasource": {
+        "type": "prometheus",
+        "uid": "${datasource}"
+       },
+       "targets": [
+        {
+         "refId": "A",
+         "expr": "sum by (pod) (rate(pg_stat_database_blks_hit{namespace=\"$namespace\"}[$__rate_interval])) / (sum by (pod) (rate(pg_stat_database_blks_hit{namespace=\"$namespace\"}[$__rate_interval])) + sum by (pod) (rate(pg_stat_database_blks_read{namespace=\"$namespace\"}[$__rate_interval])))",
+         "legendFormat": "{{pod}}",
+         "instant": false,
+         "range": true
+        }
+       ],
+       "fieldConfig": {
+        "defaults": {
+         "unit": "percentunit",
+         "min": 0,
+         "noValue": "needs monitoring.exporter",
+         "mappings": [],
+         "color": {
+          "mode": "palette-classic"
+         }
+        },
+        "overrides": []
+       },
+       "options": {
+        "legend": {
+         "showLegend": true,
+         "displayMode": "list",
+         "placement": "bottom"
+        },
+        "tooltip": {
+         "mode": "multi"
+        }
+       }
+      },
+      {
+       "id": 30,
+       "type": "timeseries",
+       "title": "Locks",
+       "description": "On all servers. If sessions wait for long, look at the longest transaction.",
+       "gridPos": {
+        "x": 8,
+        "y": 47,
+        "w": 8,
+        "h": 7
+       },
+       "datasource": {
+        "type": "prometheus",
+        "uid": "${datasource}"
+       },
+       "targets": [
+        {
+         "refId": "A",
+         "expr": "sum(pg_locks_count{namespace=\"$namespace\"})",
+         "legendFormat": "locks",
+         "instant": false,
+         "range": true
+        },
+        {
+         "refId": "B",
+         "expr": "sum(pg_stat_activity_count{namespace=\"$namespace\", wait_event_type=\"Lock\"}) or 0 * max(pg_up{namespace=\"$namespace\"} == 1)",
+         "legendFormat": "sessions that wait",
+         "instant": false,
+         "range": true
+        },
+        {
+         "refId": "C",
+         "expr": "60 * sum(rate(pg_stat_database_deadlocks{namespace=\"$namespace\"}[$__rate_interval]))",
+         "legendFormat": "deadlocks a minute",
+         "instant": false,
+         "range": true
+        }
+       ],
+       "fieldConfig": {
+        "defaults": {
+         "unit": "short",
+         "min": 0,
+         "noValue": "needs monitoring.exporter",
+         "mappings": [],
+         "color": {
+          "mode": "palette-classic"
+         }
+        },
+        "overrides": []
+       },
+       "options": {
+        "legend": {
+         "showLegend": true,
+         "displayMode": "list",
+         "placement": "bottom"
+        },
+        "tooltip": {
+         "mode": "multi"
+        }
+       }
+      },
+      {
+       "id": 31,
+       "type": "timeseries",
+       "title": "Longest transaction",
+       "description": "While it is open it keeps its locks, and VACUUM leaves the rows that it might see.",
+       "gridPos": {
+        "x": 16,
+        "y": 47,
+        "w": 8,
+        "h": 7
+       },
+       "datasource": {
+        "type": "prometheus",
+        "uid": "${datasource}"
+       },
+       "targets": [
+        {
+         "refId": "A",
+         "expr": "max by (pod) (pg_stat_activity_max_tx_duration{namespace=\"$namespace\", backend_type=\"client backend\"})",
+         "legendFormat": "{{pod}}",
+         "instant": false,
+         "range": true
+        }
+       ],
+       "fieldConfig": {
+        "defaults": {
+         "unit": "s",
+         "min": 0,
+         "noValue": "needs monitoring.exporter",
+         "mappings": [],
+         "color": {
+          "mode": "palette-classic"
+         }
+        },
+        "overrides": []
+       },
+       "options": {
+        "legend": {
+         "showLegend": true,
+         "displayMode": "list",
+         "placement": "bottom"
+        },
+        "tooltip": {
+         "mode": "multi"
+        }
+       }
+      },
+      {
+       "id": 32,
+       "type": "timeseries",
+       "title": "Slowest queries",
+       "description": "The mean time of one call. By database and queryid; the view pg_stat_statements in the database exporter has the text.",
+       "gridPos": {
+        "x": 0,
+        "y": 54,
+        "w": 12,
+        "h": 7
+       },
+       "datasource": {
+        "type": "prometheus",
+        "uid": "${datasource}"
+       },
+       "targets": [
+        {
+         "refId": "A",
+         "expr": "topk(5, sum by (datname, queryid) (rate(pg_stat_statements_seconds_total{namespace=\"$namespace\"}[$__rate_interval])) / (sum by (datname, queryid) (rate(pg_stat_statements_calls_total{namespace=\"$namespace\"}[$__rate_interval])) > 0))",
+         "legendFormat": "{{datname}} {{queryid}}",
+         "instant": false,
+         "range": true
+        }
+       ],
+       "fieldConfig": {
+        "defaults": {
+         "unit": "s",
+         "min": 0,
+         "noValue": "needs monitoring.exporter",
+         "mappings": [],
+         "color": {
+          "mode": "palette-classic"
+         }
+        },
+        "overrides": []
+       },
+       "options": {
+        "legend": {
+         "showLegend": true,
+         "displayMode": "list",
+         "placement": "bottom"
+        },
+        "tooltip": {
+         "mode": "multi"
+        }
+       }
+      },
+      {
+       "id": 33,
+       "type": "timeseries",
+       "title": "Queries that take the most time",
+       "description": "All calls together: 1 is one session that does nothing else. By database and queryid; the view pg_stat_statements in the database exporter has the text.",
+       "gridPos": {
+        "x": 12,
+        "y": 54,
+        "w": 12,
+        "h": 7
+       },
+       "datasource": {
+        "type": "prometheus",
+        "uid": "${datasource}"
+       },
+       "targets": [
+        {
+         "refId": "A",
+         "expr": "topk(5, sum by (datname, queryid) (rate(pg_stat_statements_seconds_total{namespace=\"$namespace\"}[$__rate_interval])))",
+         "legendFormat": "{{datname}} {{queryid}}",
+         "instant": false,
+         "range": true
+        }
+       ],
+       "fieldConfig": {
+        "defaults": {
+         "unit": "short",
+         "min": 0,
+         "noValue": "needs monitoring.exporter",
+         "mappings": [],
+         "color": {
+          "mode": "palette-classic"
+         }
+        },
+        "overrides": []
+       },
+       "options": {
+        "legend": {
+         "showLegend": true,
+         "displayMode": "list",
+         "placement": "bottom"
+        },
+        "tooltip": {
+         "mode": "multi"
+        }
+       }
       }
      ]
     }

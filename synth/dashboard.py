@@ -23,7 +23,7 @@ DAY_S = 86400
 COLUMNS = 24
 """The width of Grafana's grid."""
 SOURCE = {"type": "prometheus", "uid": "${datasource}"}
-METRIC = re.compile(r"\b((?:kube_flask|todo)_\w+)(?:\{([^}]*)\})?")
+METRIC = re.compile(r"\b((?:kube_flask|todo|pg)_\w+)(?:\{([^}]*)\})?")
 CONFIG_MAP = """\
 # Written by `python -m synth.dashboard`.
 apiVersion: v1
@@ -74,6 +74,10 @@ PHASES = {
 WON_LAST = "kube_flask_failover_epoch == scalar(max(kube_flask_epoch))"
 OF_BACKUPS = "Only a primary with backups tells it."
 NO_TODOS = ("no todo application", PLAIN)
+NO_EXPORTER = ("needs monitoring.exporter", PLAIN)
+BY_QUERY = "datname, queryid"
+SPENT = _rate("pg_stat_statements_seconds_total", BY_QUERY)
+WHICH_QUERY = "By database and queryid; the view pg_stat_statements in the database exporter has the text."
 
 # What only the primary tells is taken by max(), so that a line goes on after a failover.
 WELL = (
@@ -261,10 +265,92 @@ BUSY = (
         ),
     ),
 )
+INSIDE = (
+    (
+        Panel(
+            "Servers that the exporters reach",
+            "exporter-0 tells of postgres-0, and so on. A gap: the exporter did not answer.",
+            {"{{pod}}": "max by (pod) (pg_up)"},
+            "state-timeline",
+            words={0: ("not reached", RED), 1: ("reached", GREEN)},
+            nothing=NO_EXPORTER,
+        ),
+        Panel(
+            "Connections",
+            "Of max_connections. A full server refuses further ones.",
+            {
+                "{{pod}}": "sum by (pod) (pg_stat_database_numbackends) "
+                "/ max by (pod) (pg_settings_max_connections)"
+            },
+            unit="percentunit",
+            nothing=NO_EXPORTER,
+        ),
+        Panel(
+            "Transactions",
+            "Committed on each server, and rolled back on all. The platform's own checks are among them.",
+            {
+                "{{pod}}": _rate("pg_stat_database_xact_commit", "pod"),
+                "rolled back": _rate("pg_stat_database_xact_rollback"),
+            },
+            unit="ops",
+            nothing=NO_EXPORTER,
+        ),
+    ),
+    (
+        Panel(
+            "Found in the cache",
+            "Blocks that were in shared_buffers; the others came from the kernel's cache or the disk.",
+            {
+                "{{pod}}": "{hit} / ({hit} + {read})".format(
+                    hit=_rate("pg_stat_database_blks_hit", "pod"),
+                    read=_rate("pg_stat_database_blks_read", "pod"),
+                )
+            },
+            unit="percentunit",
+            nothing=NO_EXPORTER,
+        ),
+        Panel(
+            "Locks",
+            "On all servers. If sessions wait for long, look at the longest transaction.",
+            {
+                "locks": "sum(pg_locks_count)",
+                "sessions that wait": 'sum(pg_stat_activity_count{wait_event_type="Lock"}) or 0 * max(pg_up == 1)',
+                "deadlocks a minute": f"60 * {_rate('pg_stat_database_deadlocks')}",
+            },
+            nothing=NO_EXPORTER,
+        ),
+        Panel(
+            "Longest transaction",
+            "While it is open it keeps its locks, and VACUUM leaves the rows that it might see.",
+            {"{{pod}}": 'max by (pod) (pg_stat_activity_max_tx_duration{backend_type="client backend"})'},
+            unit="s",
+            nothing=NO_EXPORTER,
+        ),
+    ),
+    (
+        Panel(
+            "Slowest queries",
+            f"The mean time of one call. {WHICH_QUERY}",
+            {
+                "{{datname}} {{queryid}}": f"topk(5, {SPENT} "
+                f"/ ({_rate('pg_stat_statements_calls_total', BY_QUERY)} > 0))"
+            },
+            unit="s",
+            nothing=NO_EXPORTER,
+        ),
+        Panel(
+            "Queries that take the most time",
+            f"All calls together: 1 is one session that does nothing else. {WHICH_QUERY}",
+            {"{{datname}} {{queryid}}": f"topk(5, {SPENT})"},
+            nothing=NO_EXPORTER,
+        ),
+    ),
+)
 ROWS: dict[str, Sequence[Sequence[Panel]]] = {
     "Is it well?": WELL,
     "Can I come back?": COME_BACK,
     "Who is busy?": BUSY,
+    "What does PostgreSQL do?": INSIDE,
 }
 """The lines of each row; the panels of a line share its width."""
 

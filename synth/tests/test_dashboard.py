@@ -42,6 +42,8 @@ numbers = Numbers()
 numbers.requests.labels("GET", "200").inc()
 print(numbers.text().decode())
 """
+EXPORTER = Path(__file__).with_name("exporter.prom")
+"""Lines that postgres_exporter 0.17.1 served with the options of synth/exporter.py."""
 Served = dict[str, set[tuple[str, str]]]
 each_panel = pytest.mark.parametrize("panel", PANELS, ids=lambda panel: panel["title"])
 
@@ -60,6 +62,7 @@ def served(tmp_path_factory: pytest.TempPathFactory) -> Served:
         *pool_families(PoolFacts(view("p s s"), nodes("P2@3 P2@4 ?")), 0, True, {}, Usage(3, 50, 1, 4, 9)),
         *pooled_families(Mock(is_held=False, held_s=0, cut_off=0, count=lambda: (1, 0))),
         *text_string_to_metric_families(todo),
+        *text_string_to_metric_families(EXPORTER.read_text()),
     ]
     found: Served = defaultdict(set)
     for sample in (sample for family in families for sample in family.samples):
