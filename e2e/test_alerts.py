@@ -28,7 +28,11 @@ ARCHIVES, FRESH, OLD = (
     'kube_flask_backup_age_seconds{{namespace="{}", type="any"}} 3600',
     'kube_flask_backup_age_seconds{{namespace="{}", type="any"}} 999999',
 )
-WELL = (PRIMARY, STANDBY, POOL, ARCHIVES, FRESH)
+LASTS, ENDS = (
+    'kube_flask_certificate_expires_seconds{{namespace="{}", pod="postgres-0"}} 1300000',
+    'kube_flask_certificate_expires_seconds{{namespace="{}", pod="postgres-1"}} 1200000',
+)
+WELL = (PRIMARY, STANDBY, POOL, ARCHIVES, FRESH, LASTS)
 OURS, OTHER = "kube-flask", "web"
 
 
@@ -48,6 +52,7 @@ OURS, OTHER = "kube-flask", "web"
         ((PRIMARY, ARCHIVES, OLD), WELL, {"NoBackup": {OURS}}),
         ((PRIMARY, ARCHIVES), WELL, {"NoBackup": {OURS}}),
         (WELL, (PRIMARY, ARCHIVES, OLD), {"NoBackup": {OTHER}}),
+        (WELL, (*WELL, ENDS), {"CertificateExpires": {OTHER}}),
     ],
 )
 def test_each_of_several_platforms_is_missed(
@@ -74,7 +79,7 @@ def test_each_of_several_platforms_is_missed(
                 }
                 for group in RULES["groups"]
                 for rule in group["rules"]
-                if rule["alert"] in ("NoPrimary", "NoBackup")
+                if rule["alert"] in ("NoPrimary", "NoBackup", "CertificateExpires")
             ],
         }
     ]

@@ -1,6 +1,6 @@
 """Prometheus with the configuration and the rules of docs/monitoring.md sees every pod, and alerts when it should.
 
-It also answers every query of the dashboard.
+It also answers every query of the dashboard, for which the exporters run while these tests do.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ import re
 import subprocess
 import time
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 from urllib.parse import quote, urlencode
@@ -21,20 +21,26 @@ import requests
 import yaml
 
 from chaos.targets.kind import KindTarget
+from cluster import manifests
+from cluster.deploy import APPLY
 from cluster.settings import Settings
+from cluster.shell import Shell
 from e2e.clients.page import sections
 from e2e.conftest import BUILD
 from e2e.documented import ROOT
 from e2e.kubectl import Kubectl
-from e2e.platform import primary
+from e2e.platform import primary, psql, wait_healthy
+from e2e.test_own_databases import forget, written
 from e2e.waiting import eventually
 
 pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
 
 PAGE = sections(ROOT / "docs" / "monitoring.md")
-MONITOR, SCRAPE, _ = (yaml.safe_load(block.text) for block in PAGE["Collect"])
+MONITOR, SCRAPE = (yaml.safe_load(block.text) for block in PAGE["Collect"])
 [RULES] = (yaml.safe_load(block.text)["spec"] for block in PAGE["Alerts"])
-NAME = "prometheus"
+NAME, EXPORTER = "prometheus", "exporter"
+SELDOM = {"__scrape_interval__": "5s", "__scrape_timeout__": "5s"}
+"""For the exporters, which log in at each scrape."""
 PORT = 9090
 ETC, READ_TOKEN = "/tmp/etc", "read-token"
 ONE_SHOT = ("backup", "create-secret", "migrate", "restore-test")
@@ -80,6 +86,10 @@ class Prometheus:
             if any(math.isfinite(float(value)) for _, value in one.get("values") or [one["value"]])
         ]
 
+    def pods(self, query: str) -> list[str]:
+        """Those of which the query says something now."""
+        return sorted(one["metric"]["pod"] for one in self.ask(f"query?query={quote(query)}")["result"])
+
     def rang(self) -> set[str]:
         """The alerts of the last minute."""
         query = quote("count by (alertname) (max_over_time(ALERTS[1m]))")
@@ -107,6 +117,7 @@ def discovered(pods: list[Any]) -> list[dict[str, Any]]:
                 "__meta_kubernetes_namespace": pod["metadata"]["namespace"],
                 "__meta_kubernetes_pod_name": pod["metadata"]["name"],
                 "__meta_kubernetes_pod_container_port_name": port["name"],
+                **(SELDOM if container["name"] == EXPORTER else {}),
             },
         }
         for pod in pods
@@ -135,7 +146,36 @@ def configuration(token: str, found: list[dict[str, Any]]) -> dict[str, str]:
 
 
 @pytest.fixture(scope="module")
-def prometheus(target: KindTarget, kubectl: Kubectl, settings: Settings) -> Iterator[Prometheus]:
+def exporters(target: KindTarget, kubectl: Kubectl, settings: Settings) -> Iterator[list[str]]:
+    """Their pods, applied over what runs; at the end the platform is as before."""
+    folder, before = BUILD / EXPORTER, manifests.folder(settings)
+    wanted = replace(settings, synth=(*settings.synth, "--set", "monitoring.exporter=true"))
+    more = written(wanted, Shell(folder / "log"), folder)
+    servers = {pod.uid for pod in target.access.kube.pods("postgres")}
+    names = [f"{EXPORTER}-{ordinal}" for ordinal in range(len(servers))]
+    try:
+        kubectl(*APPLY[settings.preset], f"--filename={more}")
+        eventually(
+            lambda: kubectl("wait", "--for=condition=Ready", "--timeout=5s", "pod", *names),
+            bool,
+            within=3 * SOON_S,
+        )
+        assert {pod.uid for pod in target.access.kube.pods("postgres")} == servers, "none restarts for it"
+        yield names
+    finally:
+        kubectl(*APPLY[settings.preset], f"--filename={before}")
+        wait_healthy(target)
+        forget(target, kubectl, before, more)
+        kubectl("delete", "--ignore-not-found", f"secret/db-{EXPORTER}")
+        drops = f"DROP DATABASE IF EXISTS {EXPORTER} WITH (FORCE)", f"DROP ROLE IF EXISTS {EXPORTER}"
+        noted = f"DELETE FROM kube_flask.applied WHERE name = '{EXPORTER}'"
+        psql(kubectl, primary(target).name, *drops, noted, database="repmgr")
+
+
+@pytest.fixture(scope="module")
+def prometheus(
+    target: KindTarget, kubectl: Kubectl, settings: Settings, exporters: list[str]
+) -> Iterator[Prometheus]:
     """In a pod, as the others can only be reached from there."""
     [image, *_] = target.access.kube.images("statefulset", "postgres")
     inside = [*settings.kubectl, f"--namespace={settings.namespace}", "exec", "--stdin", NAME, "--"]
@@ -168,6 +208,13 @@ def test_it_finds_every_pod_that_has_metrics(prometheus: Prometheus, kubectl: Ku
         return {one["labels"]["pod"] for one in targets if one["health"] == "up"}
 
     assert eventually(well, lambda found: found == wanted, within=SOON_S)
+
+
+def test_each_exporter_reads_its_own_server(prometheus: Prometheus, exporters: list[str]) -> None:
+    well = "pg_up == 1 and on (pod) pg_exporter_last_scrape_error == 0"
+    eventually(lambda: prometheus.pods(well), lambda found: found == exporters, within=2 * SOON_S)
+    leading = "pg_replication_is_replica == 0"
+    eventually(lambda: prometheus.pods(leading), lambda found: len(found) == 1, within=SOON_S)
 
 
 def test_a_pod_monitor_names_the_same_ports() -> None:
@@ -207,6 +254,16 @@ def test_the_dashboard_offers_the_namespace(prometheus: Prometheus, settings: Se
     [(metric, label)] = re.findall(r"label_values\((\w+), (\w+)\)", query)
     path = f"label/{label}/values?{urlencode({'match[]': metric})}"
     eventually(lambda: prometheus.ask(path), lambda found: found == [settings.namespace], within=SOON_S)
+
+
+def test_a_changed_password_reaches_the_exporters(
+    prometheus: Prometheus, kubectl: Kubectl, exporters: list[str]
+) -> None:
+    change = {"stringData": {"password": f"an/other@{time.time()}"}}
+    kubectl("patch", "secret", f"db-{EXPORTER}", f"--patch={json.dumps(change)}")
+    # The kubelet takes up to 90 s to renew the file. Only a new session tells whether the server is a replica.
+    anew = f"pg_replication_is_replica and on (pod) process_start_time_seconds > {time.time() - 2}"
+    eventually(lambda: prometheus.pods(anew), lambda found: found == exporters, within=4 * SOON_S)
 
 
 def test_it_rings_when_no_standby_confirms_and_not_before(
