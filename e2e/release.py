@@ -77,12 +77,12 @@ def manifests_of(shell: Shell, settings: Settings, commit: str = COMMIT) -> Path
     return manifests.folder(release)
 
 
-def manifests_with(settings: Settings, setting: str) -> Path:
-    """Return the folder of today's manifests for this cluster with one setting more. Raises StepFailed."""
+def manifests_with(settings: Settings, *more: str) -> Path:
+    """Return the folder of today's manifests for this cluster with some settings more. Raises StepFailed."""
     tags = [f"images.tag.{image}={tag}" for image, tag in appimages.loaded_tags(settings).items()]
-    there = replace(settings, cache=settings.cache / setting)
+    there = replace(settings, cache=settings.cache / ",".join(more))
     there.state.mkdir(parents=True, exist_ok=True)
-    manifests.written(Shell(settings.logs / "synth.log"), there, there.preset, [*tags, setting])
+    manifests.written(Shell(settings.logs / "synth.log"), there, there.preset, [*tags, *more])
     return manifests.folder(there)
 
 

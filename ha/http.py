@@ -133,8 +133,7 @@ class _Handler(BaseHTTPRequestHandler):
 
     def _is_in_clear(self) -> bool:
         """Whether the request has crossed the network so; repmgrd's commands come from within the pod."""
-        caller = ipaddress.ip_address(self.client_address[0].removeprefix("::ffff:"))
-        return not isinstance(self.connection, ssl.SSLSocket) and not caller.is_loopback
+        return not isinstance(self.connection, ssl.SSLSocket) and not _is_local(self.client_address[0])
 
     def _allowed(self, route: Route) -> bool:
         if route.token is None:
@@ -158,6 +157,10 @@ class _Handler(BaseHTTPRequestHandler):
 
     def log_message(self, format: str, *args: Any) -> None:
         """Probes every second would drown the decisions in the log."""
+
+
+def _is_local(address: str) -> bool:
+    return ipaddress.ip_address(address.removeprefix("::ffff:")).is_loopback
 
 
 class _Server(ThreadingHTTPServer):

@@ -74,11 +74,6 @@ def add_exporter(chart: Chart, settings: Settings) -> None:
             k8s.KubeStatefulSet(chart, f"{EXPORTER}{suffix}", metadata=meta, spec=spec)
 
 
-def _tls(settings: Settings) -> dict[str, str]:
-    """What its connections say of TLS. Go's driver has no `prefer`."""
-    return {"sslmode": "require"}
-
-
 def _queries() -> dict[str, str]:
     columns = [{name: {"usage": "LABEL"}} for name in ("user", "datname", "queryid")]
     columns += [{name: {"usage": "COUNTER", "description": text}} for name, text in COUNTERS.items()]
@@ -97,7 +92,11 @@ def _stateful_set(settings: Settings, servers: str, replicas: int) -> k8s.Statef
     pod = kube.pod_spec(
         settings,
         _container(settings, servers),
-        volumes=[kube.config_volume(EXPORTER), k8s.Volume(name="secrets", secret=secret)],
+        volumes=[
+            kube.config_volume(EXPORTER),
+            k8s.Volume(name="secrets", secret=secret),
+            *kube.tls_volumes(settings, shows=False),
+        ],
         # With the servers' priority it could push a pool off its node.
         pods=replace(theirs, priority_class=""),
         affinity=_beside(servers),
@@ -138,6 +137,7 @@ def _container(settings: Settings, servers: str) -> k8s.Container:
         volume_mounts=[
             kube.mount("config", kube.CONFIG_DIR, read_only=True),
             kube.mount("secrets", kube.SECRETS_DIR, read_only=True),
+            *kube.tls_mounts(settings, shows=False),
         ],
         liveness_probe=k8s.Probe(
             exec=k8s.ExecAction(command=["sh", "-c", SAME_PASSWORD]),
@@ -153,7 +153,8 @@ def _env(settings: Settings, servers: str) -> list[k8s.EnvVar]:
     ordinal = k8s.ObjectFieldSelector(field_path=f"metadata.labels['{ORDINAL}']")
     password = k8s.SecretKeySelector(name=secret_name(EXPORTER), key="password")
     host = settings.host(f"{servers}-$(ORDINAL).{servers}")
-    options = urlencode(_tls(settings) | CONNECTION)
+    # Go's driver has no `prefer`.
+    options = f"{kube.tls_query(settings).replace('prefer', 'require')}&{urlencode(CONNECTION)}"
     return [
         k8s.EnvVar(name="ORDINAL", value_from=k8s.EnvVarSource(field_ref=ordinal)),
         k8s.EnvVar(name="DATA_SOURCE_URI", value=f"{host}:{PORT}/{EXPORTER}?{options}"),

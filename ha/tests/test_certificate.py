@@ -1,73 +1,121 @@
+"""Which certificate a pod shows, and whom it trusts, while the Secret changes."""
+
 import ssl
 import stat
-import subprocess
+from dataclasses import replace
+from datetime import timedelta
 from pathlib import Path
 
 import pytest
 
-from ha import certificate
+from ha import certificate, tls, x509
+from ha.certificate import SHOWN_AFTER, TRUSTED_AFTER, Certificate
+from ha.settings import Settings, SettingsError, Tls
+from ha.tests.certificates import ANOTHER, DAY, NOW, OURS, mount, names_of
 
 HOST = "postgres-0.postgres.kube-flask.svc.cluster.local"
-
-
-@pytest.fixture
-def run(tmp_path: Path) -> Path:
-    folder = tmp_path / "run"
-    folder.mkdir()
-    return folder
+DUE = NOW - x509.BACKDATED + SHOWN_AFTER
+SECOND = timedelta(seconds=1)
 
 
 @pytest.fixture
 def mounted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    folder = tmp_path / "mounted"
-    monkeypatch.setattr(certificate, "MOUNTED", folder)
-    return folder
+    monkeypatch.setattr(tls, "MOUNTED", tmp_path / "mounted")
+    return tmp_path / "mounted"
 
 
-def give(mounted: Path, name: str) -> None:
-    """A Secret of the user's; its files can be read by the group."""
-    mounted.mkdir(exist_ok=True)
-    certificate._write(mounted, certificate._generated(mounted, name))
-    (mounted / "tls.key").chmod(0o440)
+@pytest.fixture
+def strict(settings: Settings) -> Settings:
+    return replace(settings, tls=Tls("require"))
 
 
-def shown(file: Path, *what: str) -> str:
-    return subprocess.check_output(["openssl", "x509", "-in", str(file), "-noout", *what], text=True)
+def shows(settings: Settings, leaf: x509.Pair) -> bool:
+    return certificate.files(settings.run)[:2] == [leaf.certificate_pem.encode(), leaf.key_pem.encode()]
+
+
+def trusted(settings: Settings) -> list[x509.Pair]:
+    return [one for one in (OURS, ANOTHER) if one.certificate_pem in (settings.run / "ca.crt").read_text()]
 
 
 @pytest.mark.parametrize("name", [HOST, f"postgres-0.postgres.{'n' * 63}.svc.cluster.local"])
-def test_a_certificate_is_made_once(run: Path, mounted: Path, name: str) -> None:
-    made, key = certificate.ensure(run, name)
-    ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_cert_chain(made, key)
-    assert f"DNS:{name}" in shown(made, "-ext", "subjectAltName")
-    assert "prime256v1" in shown(made, "-text")
-    assert subprocess.run(["openssl", "x509", "-in", made, "-checkend", str(3649 * 86400)]).returncode == 0
-    assert stat.S_IMODE(key.stat().st_mode) == 0o600
-    first = made.read_bytes()
-    assert certificate.ensure(run, name) == (made, key)
-    assert made.read_bytes() == first
+def test_without_a_secret_one_is_made_once(settings: Settings, mounted: Path, name: str) -> None:
+    Certificate(settings, name)
+    first = certificate.files(settings.run)
+    certificate._shake_hands(Certificate(settings, name).context, tls.client_context(first[0]), [name])
+    assert certificate.files(settings.run) == first
+    [metric] = certificate.expiry(settings.run)
+    assert metric.samples[0].value > 3649 * 86400
 
 
-def test_a_mounted_certificate_is_copied_and_its_successor_too(run: Path, mounted: Path) -> None:
-    give(mounted, "db.example.org")
-    shows, key = certificate.ensure(run, HOST)
-    assert "db.example.org" in shown(shows, "-subject")
-    assert stat.S_IMODE(key.stat().st_mode) == 0o600
-    assert not certificate.renew(run)
-    give(mounted, "new.example.org")
-    assert certificate.renew(run)
-    assert "new.example.org" in shown(shows, "-subject")
+def test_a_secret_that_comes_late_is_taken_at_once(settings: Settings, mounted: Path) -> None:
+    told: list[bool] = []
+    shown = Certificate(settings, HOST, lambda: told.append(True))
+    mount(mounted, leaf := x509.leaf(["db.example.org"], NOW, DAY, OURS))
+    shown.look(NOW)
+    shown.look(NOW)
+    assert shows(settings, leaf)
+    assert told == [True]
+    assert stat.S_IMODE((settings.run / "tls.key").stat().st_mode) == 0o600
 
 
-def test_a_mounted_certificate_that_does_not_fit_its_key_is_told_of_and_left_out(
-    run: Path, mounted: Path, caplog: pytest.LogCaptureFixture
+def test_all_pods_go_over_at_one_moment_and_trust_both_meanwhile(strict: Settings, mounted: Path) -> None:
+    mount(mounted, old := x509.leaf(names_of(strict), NOW - DAY, 2 * DAY, OURS), OURS)
+    shown = Certificate(strict, HOST)
+    mount(mounted, new := x509.leaf(names_of(strict), NOW, DAY, ANOTHER), ANOTHER)
+    assert shown.look(DUE - SECOND) == 1
+    assert (shows(strict, old), trusted(strict)) == (True, [OURS, ANOTHER])
+    shown.look(DUE)
+    assert (shows(strict, new), trusted(strict)) == (True, [OURS, ANOTHER])
+    certificate._shake_hands(
+        shown.context, tls.client_context(ANOTHER.certificate_pem.encode()), [strict.pools]
+    )
+    shown.look(DUE + TRUSTED_AFTER)
+    assert trusted(strict) == [ANOTHER]
+
+
+def test_one_that_ends_before_that_moment_is_replaced_at_once(settings: Settings, mounted: Path) -> None:
+    mount(mounted, x509.leaf([HOST], NOW - DAY, DAY, OURS))
+    shown = Certificate(settings, HOST)
+    mount(mounted, new := x509.leaf([HOST], NOW, DAY, OURS))
+    shown.look(NOW)
+    assert shows(settings, new)
+
+
+@pytest.mark.parametrize(
+    ("wrong", "why"),
+    [
+        ("name", "Hostname mismatch"),
+        ("authority", "unable to get local issuer"),
+        ("no authority", "unable to get local issuer"),
+        ("age", "expired"),
+        ("key", "no certificate with its key"),
+    ],
+)
+def test_one_that_the_others_would_refuse_is_never_shown(
+    strict: Settings, mounted: Path, caplog: pytest.LogCaptureFixture, wrong: str, why: str
 ) -> None:
-    give(mounted, "db.example.org")
-    (mounted / "tls.key").unlink()
+    names = names_of(strict)
+    bad = x509.leaf(
+        names[: -1 if wrong == "name" else None], NOW - 2 * DAY, DAY if wrong == "age" else 3 * DAY, OURS
+    )
+    bad = replace(bad, key=ANOTHER.key) if wrong == "key" else bad
+    authorities = {"authority": [ANOTHER], "no authority": []}.get(wrong, [OURS])
+    mount(mounted, bad, *authorities)
+    with pytest.raises(SettingsError, match=why):
+        Certificate(strict, HOST)
+
+    mount(mounted, good := x509.leaf(names, NOW, DAY, OURS), OURS)
+    shown = Certificate(strict, HOST)
+    caplog.clear()
+    mount(mounted, bad, *authorities)
+    shown.look(NOW + DAY)
+    shown.look(NOW + DAY)
+    assert (shows(strict, good), trusted(strict)) == (True, [OURS])
+    assert caplog.text.count("cannot be used") == 1
+
+
+def test_a_key_that_is_none_costs_no_start_unless_tls_is_required(settings: Settings, mounted: Path) -> None:
+    mount(mounted, x509.leaf([HOST], NOW, DAY, OURS))
     (mounted / "tls.key").write_text("no key")
-    shows, key = certificate.ensure(run, HOST)
-    ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_cert_chain(shows, key)
-    assert HOST in shown(shows, "-subject")
-    assert not certificate.renew(run)
-    assert caplog.text.count("tls.crt and tls.key cannot be used") == 1
-    assert sorted(path.name for path in run.iterdir()) == ["tls.crt", "tls.key"]
+    Certificate(settings, HOST)
+    ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_cert_chain(*certificate.ensure(settings.run, HOST))

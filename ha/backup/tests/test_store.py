@@ -68,9 +68,9 @@ class Client:
 def port(tmp_path_factory: pytest.TempPathFactory) -> Iterator[int]:
     root = tmp_path_factory.mktemp("store")
     (root / "run").mkdir()
-    server = Server(
-        0, Folder(root / "data"), KEYS, certificate.ensure(root / "run", "store"), host="127.0.0.1"
-    )
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(*certificate.ensure(root / "run", "store"))
+    server = Server(0, Folder(root / "data"), KEYS, lambda: context, host="127.0.0.1")
     threading.Thread(target=server.serve_forever, daemon=True).start()
     yield server.server_port
     server.shutdown()

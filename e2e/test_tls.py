@@ -1,0 +1,213 @@
+"""TLS between the parts: what is encrypted, what `require` refuses, and that no client notices a new certificate."""
+
+import base64
+import time
+from collections.abc import Callable, Iterator
+from contextlib import closing
+from functools import partial
+from itertools import cycle
+from pathlib import Path
+
+import psycopg2
+import pytest
+from cryptography.x509 import load_pem_x509_certificate
+
+from chaos.clients.postgres import Endpoint
+from chaos.deadlines import DEADLINES
+from chaos.targets.health import WORKLOADS
+from chaos.targets.kind import KindTarget
+from cluster import manifests
+from cluster.deploy import APPLY
+from cluster.settings import Settings
+from e2e.conftest import Measured
+from e2e.kubectl import Kubectl, Refused
+from e2e.platform import each_pgpool, each_pooled, log_in, primary, psql, wait_healthy
+from e2e.release import manifests_with
+from e2e.waiting import eventually
+from e2e.writers import Writers, write
+
+SECRET, NAME = "kube-flask-tls", "pgpool.kube-flask"
+ROLLOUT_S = 420
+BROUGHT_S = 120
+"""A pod that has started before the Secret was there gets it from its kubelet within 90 s."""
+HOUR_S = 3600
+STRANGER = {"user": "made_with_sql", "password": "its own"}
+IN_CLEAR = """
+SELECT usename || '/' || application_name FROM pg_stat_ssl JOIN pg_stat_activity USING (pid)
+WHERE client_addr IS NOT NULL AND NOT ssl
+"""
+ENCRYPTED = """
+SELECT usename || '/' || split_part(backend_type, ' ', 1) FROM pg_stat_ssl JOIN pg_stat_activity USING (pid) WHERE ssl
+"""
+ASK_IN_CLEAR = """
+import http.client, pathlib, sys
+token = pathlib.Path("/etc/kube-flask/secrets/read-token").read_text().strip()
+for host in sys.argv[1:]:
+    agent = http.client.HTTPConnection(host, 8008, timeout=5)
+    agent.request("GET", "/status", headers={"Authorization": f"Bearer {token}"})
+    print(agent.getresponse().status)
+"""
+Apply = Callable[..., None]
+
+
+@pytest.fixture
+def apply(target: KindTarget, settings: Settings, kubectl: Kubectl) -> Iterator[Apply]:
+    """Applies the manifests with some settings and waits for all pods; at the end those of `make up` again."""
+
+    def applied(*changed: str) -> None:
+        folder = manifests_with(settings, *changed) if changed else manifests.folder(settings)
+        kubectl(*APPLY[settings.preset], f"--filename={folder}")
+        for kind, name in (*WORKLOADS, ("statefulset", "backup")):
+            done = partial(kubectl, "rollout", "status", f"{kind}/{name}", "--watch=false")
+            eventually(done, lambda said: "complete" in said or "successfully" in said, within=ROLLOUT_S)
+        wait_healthy(target)
+
+    # The suite's own clients follow the platform.
+    target.access.clients.sslmode = "prefer"
+    try:
+        yield applied
+    finally:
+        applied()
+        target.access.clients.sslmode = "disable"
+
+
+@pytest.fixture
+def stranger(target: KindTarget, kubectl: Kubectl) -> Iterator[None]:
+    """A role whose logins pgpool passes on to the server."""
+    name = STRANGER["user"]
+    psql(
+        kubectl,
+        primary(target).name,
+        f"CREATE ROLE {name} LOGIN PASSWORD '{STRANGER['password']}' IN ROLE todo",
+    )
+    yield
+    psql(kubectl, primary(target).name, f"DROP ROLE {name}")
+
+
+def in_secret(kubectl: Kubectl, key: str) -> bytes:
+    return base64.b64decode(kubectl.get("secret", SECRET)["data"][key])
+
+
+def doors(target: KindTarget) -> list[Endpoint]:
+    return [
+        *each_pgpool(target),
+        *each_pooled(target).values(),
+        target.access.clients.of(primary(target).name),
+    ]
+
+
+def checked(
+    target: KindTarget, authorities: Path, door: Endpoint, **login: str
+) -> psycopg2.extensions.connection:
+    """Log in as a client that checks the certificate. Raises psycopg2.Error."""
+    where = {"host": NAME, "hostaddr": door.host, "connect_timeout": int(DEADLINES.promoted)}
+    return log_in(
+        target, door, "checks", sslmode="verify-full", sslrootcert=str(authorities), **where, **login
+    )
+
+
+def sessions(target: KindTarget, kubectl: Kubectl, query: str) -> set[str]:
+    told = (psql(kubectl, member, query) for member in target.facts().members)
+    return {one for each in told for one in each}
+
+
+def test_no_session_of_the_platform_is_in_clear(target: KindTarget, kubectl: Kubectl, tmp_path: Path) -> None:
+    (tmp_path / "ca.crt").write_bytes(in_secret(kubectl, "ca.crt"))
+
+    def refusals() -> list[str]:
+        try:
+            for door in doors(target):
+                checked(target, tmp_path / "ca.crt", door).close()
+        except psycopg2.OperationalError as error:
+            return [str(error)]
+        return []
+
+    eventually(refusals, lambda said: not said, within=BROUGHT_S)
+    for door in (*each_pgpool(target), *each_pooled(target).values()):
+        with closing(log_in(target, door, "plain", sslmode="disable")) as session, session.cursor() as cursor:
+            cursor.execute("SELECT ssl FROM pg_stat_ssl WHERE pid = pg_backend_pid()")
+            assert cursor.fetchall() == [(True,)], door
+    assert {"repmgr/walsender", "repmgr/client", "monitor/client"} <= sessions(target, kubectl, ENCRYPTED)
+    assert sessions(target, kubectl, IN_CLEAR) == set()
+
+
+@pytest.mark.full
+@pytest.mark.usefixtures("stranger")
+def test_a_running_platform_comes_to_require_it(
+    target: KindTarget, settings: Settings, kubectl: Kubectl, apply: Apply, tmp_path: Path, measured: Measured
+) -> None:
+    with Writers(target) as writers:
+        writers.logins(target.access.clients.pgpool)
+        apply("tls.mode=require")
+        writers.wait_for_each()
+        assert writers.lost() == set()
+        measured("logins", len(writers.attempts()))
+        measured("failed", [one.error for one in writers.failed()])
+        # The handover of a rollout ends sessions at this port.
+        assert [
+            one for one in writers.failed() if "SSL error" in one.error or "encryption" in one.error
+        ] == []
+    assert sessions(target, kubectl, IN_CLEAR) == set()
+    (tmp_path / "ca.crt").write_bytes(in_secret(kubectl, "ca.crt"))
+    for door in doors(target):
+        for login in ({}, STRANGER):
+            checked(target, tmp_path / "ca.crt", door, **login).close()
+            with pytest.raises(psycopg2.OperationalError, match="no encryption|SSL off|SSL required"):
+                log_in(target, door, "plain", sslmode="disable", **login)
+    in_pod = ("exec", "deployment/todo", "--", "python3", "-c")
+    assert kubectl(*in_pod, ASK_IN_CLEAR, "pgpool", "postgres-0.postgres").split() == ["403", "403"]
+    page = kubectl(
+        *in_pod, "import urllib.request as r; print(r.urlopen('http://localhost:8000/cluster').read())"
+    )
+    assert "primary" in page
+    assert "ha backups:" not in kubectl("exec", primary(target).name, "--", "ha", "backups")
+    for jump in (["tls.mode=disable"], ["tls.mode=require", "tls.secret=another"]):
+        with pytest.raises(Refused, match="through prefer"):
+            kubectl(
+                *APPLY[settings.preset], "--dry-run=server", f"--filename={manifests_with(settings, *jump)}"
+            )
+
+
+@pytest.mark.full
+def test_certificates_of_ten_minutes_and_a_new_authority_cost_nothing_in_an_hour(
+    target: KindTarget, kubectl: Kubectl, apply: Apply, tmp_path: Path, measured: Measured
+) -> None:
+    short = ("tls.mode=require", "tls.valid_min=10")
+    apply(*short)
+    authorities, first, leaves = tmp_path / "ca.crt", in_secret(kubectl, "ca.crt"), set()
+    authorities.write_bytes(first)
+    pods, leader, turns = (
+        kubectl("get", "pods", "--selector=!job-name", "--output=name"),
+        primary(target),
+        cycle(doors(target)),
+    )
+
+    def log_in_and_write(row: str) -> None:
+        with closing(checked(target, authorities, next(turns))) as session:
+            write(session, row)
+
+    with Writers(target) as writers:
+        writers.sessions("open", doors(target), 10)
+        writers.start("login", [log_in_and_write], 0.5, goes_on=True)
+        apply(*short, "tls.authority=2")
+        end = time.monotonic() + HOUR_S
+        while time.monotonic() < end and not writers.failed():
+            # As a kubelet does for a client's pod.
+            (tmp_path / "draft").write_bytes(in_secret(kubectl, "ca.crt"))
+            (tmp_path / "draft").rename(authorities)
+            leaves.add(load_pem_x509_certificate(in_secret(kubectl, "tls.crt")).serial_number)
+            time.sleep(30)
+        writers.wait_for_each()
+        measured("certificates", len(leaves))
+        measured("writes", len(writers.attempts()))
+        measured("longest_wait_s", writers.longest_wait_s())
+        assert (writers.failed(), writers.lost()) == ([], set())
+    assert len(leaves) >= HOUR_S / 60 // 7
+    assert (primary(target).timeline, kubectl("get", "pods", "--selector=!job-name", "--output=name")) == (
+        leader.timeline,
+        pods,
+    )
+    authorities.write_bytes(first)
+    for door in doors(target):
+        with pytest.raises(psycopg2.OperationalError, match="certificate verify failed"):
+            checked(target, authorities, door)

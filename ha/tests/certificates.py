@@ -1,0 +1,25 @@
+"""A Secret with a certificate, as the kubelet brings it."""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+
+from ha import x509
+from ha.settings import Settings
+
+NOW = datetime.now(UTC).replace(microsecond=0)
+DAY = timedelta(days=1)
+OURS, ANOTHER = (x509.authority(name, NOW - 9 * DAY, 99 * DAY) for name in ("ours", "another"))
+
+
+def names_of(settings: Settings) -> list[str]:
+    return [settings.pools, *(member.host for member in settings.instances)]
+
+
+def mount(folder: Path, leaf: x509.Pair, *trusted: x509.Pair) -> None:
+    folder.mkdir(exist_ok=True)
+    (folder / "tls.crt").write_text(leaf.certificate_pem)
+    (folder / "tls.key").write_text(leaf.key_pem)
+    (folder / "tls.key").chmod(0o640)
+    (folder / "ca.crt").write_text("".join(one.certificate_pem for one in trusted))
