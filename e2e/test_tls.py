@@ -111,6 +111,12 @@ def sessions(target: KindTarget, kubectl: Kubectl, query: str) -> set[str]:
     return {one for each in told for one in each}
 
 
+def unmoved(target: KindTarget, kubectl: Kubectl) -> tuple[int, set[str]]:
+    """Return what a failover changes, and a restart of any container."""
+    pods = kubectl.get("pods", "--selector=!job-name")
+    return primary(target).timeline, {pod["status"]["containerStatuses"][0]["containerID"] for pod in pods}
+
+
 def test_no_session_of_the_platform_is_in_clear(target: KindTarget, kubectl: Kubectl, tmp_path: Path) -> None:
     (tmp_path / "ca.crt").write_bytes(in_secret(kubectl, "ca.crt"))
 
@@ -152,7 +158,7 @@ def test_a_running_platform_comes_to_require_it(
     for door in doors(target):
         for login in ({}, STRANGER):
             checked(target, tmp_path / "ca.crt", door, **login).close()
-            with pytest.raises(psycopg2.OperationalError, match="no encryption|SSL off|SSL required"):
+            with pytest.raises(psycopg2.OperationalError, match=r"no encryption|SSL off|SSL required"):
                 log_in(target, door, "plain", sslmode="disable", **login)
     in_pod = ("exec", "deployment/todo", "--", "python3", "-c")
     assert kubectl(*in_pod, ASK_IN_CLEAR, "pgpool", "postgres-0.postgres").split() == ["403", "403"]
@@ -176,11 +182,7 @@ def test_certificates_of_ten_minutes_and_a_new_authority_cost_nothing_in_an_hour
     apply(*short)
     authorities, first, leaves = tmp_path / "ca.crt", in_secret(kubectl, "ca.crt"), set()
     authorities.write_bytes(first)
-    pods, leader, turns = (
-        kubectl("get", "pods", "--selector=!job-name", "--output=name"),
-        primary(target),
-        cycle(doors(target)),
-    )
+    before, turns = unmoved(target, kubectl), cycle(doors(target))
 
     def log_in_and_write(row: str) -> None:
         with closing(checked(target, authorities, next(turns))) as session:
@@ -203,10 +205,7 @@ def test_certificates_of_ten_minutes_and_a_new_authority_cost_nothing_in_an_hour
         measured("longest_wait_s", writers.longest_wait_s())
         assert (writers.failed(), writers.lost()) == ([], set())
     assert len(leaves) >= HOUR_S / 60 // 7
-    assert (primary(target).timeline, kubectl("get", "pods", "--selector=!job-name", "--output=name")) == (
-        leader.timeline,
-        pods,
-    )
+    assert unmoved(target, kubectl) == before
     authorities.write_bytes(first)
     for door in doors(target):
         with pytest.raises(psycopg2.OperationalError, match="certificate verify failed"):

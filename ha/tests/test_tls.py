@@ -76,6 +76,7 @@ def test_who_requires_tls_takes_no_token_without_but_answers_probes(pair: Pair) 
 
 
 def test_a_handshake_without_an_answer_ends_in_time(settings: Settings) -> None:
-    with socket.create_server(("127.0.0.1", 0)) as silent, pytest.raises(requests.Timeout):
+    with socket.create_server(("127.0.0.1", 0)) as silent:
         asking = replace(settings, agent_port=silent.getsockname()[1], tls=Tls("prefer"))
-        call("GET", asking, "127.0.0.1", "status", 0.05)
+        with pytest.raises(requests.Timeout):
+            call("GET", asking, "127.0.0.1", "status", 0.05)

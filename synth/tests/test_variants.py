@@ -12,10 +12,11 @@ import yaml
 
 from app.settings import Settings as Application
 from cluster.gke.settings import GkeSettings
-from ha.certificate import CERTIFICATE, KEY, MOUNTED
+from ha.certificate import CERTIFICATE, KEY
 from ha.failpoints import FAILPOINTS
 from ha.settings import Secrets
 from ha.settings import Settings as AgentSettings
+from ha.tls import MOUNTED
 from synth.load import load
 from synth.output import write
 from synth.quantity import cpu_cores, memory_mb
