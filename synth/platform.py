@@ -8,6 +8,7 @@ from pathlib import Path
 from cdk8s import App, Chart
 
 from synth.namespace import add_namespace
+from synth.network_policies import add_network_policies
 from synth.pgpool import add_pgpool
 from synth.postgres import add_postgres
 from synth.secret import add_secret
@@ -23,6 +24,7 @@ CHARTS: tuple[tuple[str, Callable[[Chart, Settings], None]], ...] = (
     ("pgpool", add_pgpool),
     ("migration", add_migration),
     ("todo", add_todo),
+    ("network", add_network_policies),
 )
 """One file each; the number in the file's name is the position in this table."""
 APPLICATION = ("migration", "todo")
@@ -33,10 +35,9 @@ def build(settings: Settings, folder: Path) -> None:
     app = App(outdir=str(folder))
     before: Chart | None = None
     for name, add in CHARTS:
-        if name in APPLICATION and not settings.todo.enabled:
-            continue
         chart = Chart(app, name, disable_resource_name_hashes=True)
-        add(chart, settings)
+        if settings.todo.enabled or name not in APPLICATION:
+            add(chart, settings)
         if before is not None:
             chart.add_dependency(before)
         before = chart

@@ -463,7 +463,7 @@ def test_every_object_says_whose_it_is_to_the_policy_that_refuses_a_second_platf
     wanted = policy["matchConstraints"]["objectSelector"]["matchLabels"]
     for doc in platform.docs:
         if not doc["kind"].startswith("ValidatingAdmission"):
-            assert f"{doc['kind'].lower()}s" in seen
+            assert re.sub("y$", "ie", doc["kind"].lower()) + "s" in seen
             assert wanted.items() <= doc["metadata"]["labels"].items()
             assert doc["metadata"]["annotations"][PLATFORM] == f"{settings.cluster}/{settings.secret}"
 

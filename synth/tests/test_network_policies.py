@@ -1,0 +1,147 @@
+"""What the network policies select and admit; e2e/test_network_policies.py sees them enforced."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from synth.load import UsageError, load
+from synth.tests.platform import Doc, Platform, Pod
+from synth.tests.test_dist import OLDEST, valid
+
+NAME = "app.kubernetes.io/name"
+ALL = ["network.policies=all", "backup.kind=volume", "postgres.readers=1"]
+NAMED = [
+    "network.clients=shop,10.8.0.0/16",
+    "network.monitoring=prometheus",
+    "network.browsers=::/0",
+    "network.copies=again",
+]
+
+
+def made(folders: pytest.TempPathFactory, *sets: str) -> Platform:
+    return Platform.written(load(sets=list(sets)), folders.mktemp("network") / "out")
+
+
+@pytest.fixture(scope="module")
+def closed(tmp_path_factory: pytest.TempPathFactory) -> Platform:
+    return made(tmp_path_factory, *ALL)
+
+
+@pytest.fixture(scope="module")
+def named(tmp_path_factory: pytest.TempPathFactory) -> Platform:
+    return made(tmp_path_factory, *ALL, *NAMED)
+
+
+def ours(name: str) -> dict[str, str]:
+    return {NAME: name, "app.kubernetes.io/part-of": "kube-flask"}
+
+
+def selects(selector: Doc, labels: dict[str, str]) -> bool:
+    among = all(labels.get(one["key"]) in one["values"] for one in selector.get("matchExpressions", ()))
+    return among and selector.get("matchLabels", {}).items() <= labels.items()
+
+
+def policies(platform: Platform, labels: dict[str, str]) -> list[Doc]:
+    specs = [doc["spec"] for doc in platform.of_kind("NetworkPolicy")]
+    return [spec for spec in specs if selects(spec["podSelector"], labels)]
+
+
+def peers(platform: Platform, name: str, port: int) -> list[Doc]:
+    rules = [rule for spec in policies(platform, ours(name)) for rule in spec.get("ingress", ())]
+    return [
+        peer for rule in rules if {"port": port, "protocol": "TCP"} in rule["ports"] for peer in rule["from"]
+    ]
+
+
+def ports(pod: Pod) -> list[int]:
+    return [port["containerPort"] for one in pod.spec["containers"] for port in one.get("ports", ())]
+
+
+def test_the_default_opens_nothing_and_closes_no_port_that_is_served(platform: Platform) -> None:
+    assert not [doc for doc in platform.of_kind("NetworkPolicy") if "ingress" in doc["spec"]]
+    for pod in platform.pods:
+        assert bool(policies(platform, pod.labels)) == (not ports(pod)), pod.name
+
+
+def test_all_leaves_no_pod_out(closed: Platform) -> None:
+    for name in {pod.name for pod in closed.pods} | {"restore-test", "certificates", "exporter"}:
+        assert len(policies(closed, ours(name))) == 1, name
+
+
+def test_pods_of_others_in_the_namespace_are_left_alone(closed: Platform) -> None:
+    assert policies(closed, {NAME: "postgres"}) == []
+
+
+def test_every_port_of_a_pod_has_its_rule(named: Platform) -> None:
+    for pod in named.pods:
+        assert all(peers(named, pod.name, port) for port in ports(pod)), pod.name
+
+
+def test_who_names_nobody_admits_nobody_from_another_namespace(closed: Platform) -> None:
+    for doc in closed.of_kind("NetworkPolicy"):
+        assert doc["spec"]["policyTypes"] == ["Ingress"]
+        for rule in doc["spec"].get("ingress", ()):
+            assert rule["ports"]
+            assert {key for peer in rule["from"] for key in peer} == {"podSelector"}
+
+
+@pytest.mark.parametrize(
+    ("caller", "called", "port"),
+    [
+        ("exporter", "postgres", 5432),
+        ("exporter", "postgres-reader", 5432),
+        ("postgres-reader", "postgres", 5432),
+        ("postgres-reader", "backup", 8432),
+        ("pgpool", "postgres-reader", 8008),
+        ("migrate", "pgpool", 5432),
+    ],
+)
+def test_pods_that_the_test_on_kind_lacks_get_through(
+    closed: Platform, caller: str, called: str, port: int
+) -> None:
+    assert any(selects(peer["podSelector"], ours(caller)) for peer in peers(closed, called, port))
+
+
+def test_a_source_is_a_namespace_or_addresses(named: Platform) -> None:
+    prometheus = {"namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": "prometheus"}}}
+    assert peers(named, "exporter", 9187) == [prometheus]
+    assert peers(named, "todo", 8000) == [{"ipBlock": {"cidr": "::/0"}}]
+    for doc in named.of_kind("NetworkPolicy"):
+        valid(json.dumps(doc), OLDEST)
+
+
+def test_an_apply_of_the_default_overwrites_every_policy(release: Platform, named: Platform) -> None:
+    usual, strict = ([doc["metadata"] for doc in one.of_kind("NetworkPolicy")] for one in (release, named))
+    assert usual == strict
+
+
+def test_no_pod_restarts_for_them(closed: Platform, named: Platform) -> None:
+    assert [name for name, text in named.files.items() if closed.files[name] != text] == [
+        "0006-network.k8s.yaml"
+    ]
+
+
+def test_none_writes_no_file(tmp_path_factory: pytest.TempPathFactory) -> None:
+    assert max(made(tmp_path_factory, "network.policies=none").files) == "0005-todo.k8s.yaml"
+
+
+def test_the_file_keeps_its_number_without_the_application(tmp_path_factory: pytest.TempPathFactory) -> None:
+    assert max(made(tmp_path_factory, "todo.enabled=false").files) == "0006-network.k8s.yaml"
+
+
+@pytest.mark.parametrize(
+    ("sets", "sentence"),
+    [
+        (["network.clients=shop"], "closes nothing while network.policies is jobs; set that to all"),
+        ([*ALL, "network.clients=10.0.0.7"], "is '10.0.0.7'; write 10.0.0.7/32"),
+        ([*ALL, "network.clients=10.0.0.7/8"], "is '10.0.0.7/8'; write 10.0.0.0/8"),
+        ([*ALL, "network.monitoring=Shop"], "write the name of a namespace, or addresses such as"),
+        ([*ALL, "network.copies=10.0.0.0/8"], "write the name of a namespace: "),
+    ],
+)
+def test_a_bad_setting_gets_a_sentence(sets: list[str], sentence: str) -> None:
+    with pytest.raises(UsageError) as refused:
+        load(sets=sets)
+    assert sentence in str(refused.value)
