@@ -1,0 +1,225 @@
+"""Under a network that enforces them, the policies refuse whom they should, and the platform keeps its promises."""
+
+import json
+from collections.abc import Callable, Iterator, Mapping
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from chaos.deadlines import DEADLINES
+from chaos.targets.kind import KindTarget
+from cluster import manifests
+from cluster.deploy import APPLY
+from cluster.settings import Settings
+from cluster.shell import Shell
+from e2e.conftest import Measured, Recorded
+from e2e.enforcer import enforced
+from e2e.http_writers import all_served, with_http_writers
+from e2e.kubectl import Kubectl
+from e2e.platform import primary, successor
+from e2e.waiting import eventually
+
+pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
+
+SETTLED_S = 45
+MARK = {"kube-flask/test": "network-policies"}
+MARKED = "--selector=kube-flask/test=network-policies"
+CLIENT = {"kube-flask/client": "true"}
+JOB = {"app.kubernetes.io/name": "restore-test", "app.kubernetes.io/part-of": "kube-flask"}
+VISITORS: dict[str, tuple[str, dict[str, str]]] = {
+    "unlabelled": ("", {}),
+    "labelled": ("", CLIENT),
+    "job": ("", JOB),
+    "client": ("network-clients", {}),
+    "prometheus": ("network-monitoring", {}),
+    "copy": ("network-copies", JOB),
+    "foreigner": ("network-elsewhere", CLIENT | JOB),
+}
+"""Pods of the test, each with its namespace (empty: the platform's) and its labels."""
+
+DATABASE = {"postgres:5432", "pgpool:5432", "pgpool:5433", "pgpool:6432"}
+AGENTS = {"postgres:8008", "pgpool:8008"}
+SERVED = DATABASE | AGENTS | {"backup:8432", "todo:8000", "todo:9100"}
+PORTS = SERVED | {"job:8000"}
+STRICT: dict[str, set[str]] = {
+    "unlabelled": set(),
+    "labelled": DATABASE,
+    "job": {"postgres:8008", "backup:8432"},
+    "client": DATABASE,
+    "prometheus": AGENTS | {"todo:9100"},
+    "copy": {"backup:8432"},
+    "foreigner": set(),
+    "postgres": DATABASE | AGENTS | {"backup:8432"},
+    "pgpool": DATABASE | AGENTS,
+    "todo": DATABASE - {"postgres:5432"} | AGENTS,
+}
+"""Who reaches what with `network.policies: all`."""
+KNOCK = """
+import json, socket, sys
+from concurrent.futures import ThreadPoolExecutor
+
+def knock(address):
+    try:
+        socket.create_connection(tuple(address), timeout=2.5).close()
+    except TimeoutError:
+        return "dropped"
+    except OSError as error:
+        return str(error)
+    return "open"
+
+doors = json.loads(sys.argv[1])
+with ThreadPoolExecutor(len(doors)) as pool:
+    print(json.dumps(dict(zip(doors, pool.map(knock, doors.values())))))
+"""
+Apply = Callable[..., None]
+Pod = dict[str, Any]
+
+
+@pytest.fixture
+def apply(settings: Settings, kubectl: Kubectl, tmp_path: Path) -> Iterator[Apply]:
+    """Applies the policies of these settings and nothing else; at the end those without any."""
+
+    def applied(*sets: str) -> None:
+        aside = replace(settings, cache=tmp_path / ("set" if sets else "usual"))
+        aside.state.mkdir(exist_ok=True)
+        manifests.written(Shell(settings.logs / "network.log"), aside, settings.preset, sets, settings.synth)
+        [file] = manifests.folder(aside).glob("*-network.k8s.yaml")
+        kubectl(*APPLY[settings.preset], f"--filename={file}")
+
+    try:
+        yield applied
+    finally:
+        applied()
+
+
+@pytest.fixture
+def _visitors(settings: Settings, kubectl: Kubectl, tmp_path: Path) -> Iterator[None]:
+    [ours] = kubectl.get("statefulset/postgres")["spec"]["template"]["spec"]["containers"]
+    file = tmp_path / "visitors.json"
+    file.write_text(json.dumps(visitors(settings.namespace, ours)))
+    try:
+        kubectl_everywhere(kubectl, "apply", f"--filename={file}")
+        eventually(partial(phases, kubectl), lambda seen: seen == {"Running"}, within=DEADLINES.served)
+        yield
+    finally:
+        kubectl_everywhere(kubectl, "delete", f"--filename={file}", "--ignore-not-found", "--wait=false")
+
+
+def phases(kubectl: Kubectl) -> set[str]:
+    return {pod["status"]["phase"] for pod in kubectl.get("pods", "--all-namespaces", MARKED)}
+
+
+def kubectl_everywhere(kubectl: Kubectl, *args: str) -> None:
+    """With a namespace on its command line kubectl refuses objects of another."""
+    kubectl(*args, "--namespace=")
+
+
+def visitors(home: str, ours: Mapping[str, Any]) -> dict[str, Any]:
+    """Return their namespaces and pods; these listen, so that a connection which is dropped would have been taken."""
+    container = {key: ours[key] for key in ("image", "imagePullPolicy", "securityContext")}
+    container |= {"name": "visitor", "command": ["python3", "-m", "http.server", "--directory=/mnt", "8000"]}
+    spec = {
+        "containers": [container],
+        "terminationGracePeriodSeconds": 1,
+        "automountServiceAccountToken": False,
+    }
+    spaces = [{"kind": "Namespace", "metadata": {"name": space}} for space, _ in VISITORS.values() if space]
+    pods = [
+        {
+            "kind": "Pod",
+            "metadata": {"name": name, "namespace": space or home, "labels": MARK | own},
+            "spec": spec,
+        }
+        for name, (space, own) in VISITORS.items()
+    ]
+    return {
+        "apiVersion": "v1",
+        "kind": "List",
+        "items": [{"apiVersion": "v1", **one} for one in spaces + pods],
+    }
+
+
+def ends(kubectl: Kubectl, server: str) -> tuple[dict[str, Pod], dict[str, Pod]]:
+    """Return the pods that call and those that are called; where there are two of a kind, not the same one."""
+    callers = {pod["metadata"]["name"]: pod for pod in kubectl.get("pods", "--all-namespaces", MARKED)}
+    called = {"job": callers["job"]}
+    for kind in ("postgres", "pgpool", "todo", "backup"):
+        pods = kubectl.get("pods", f"--selector=app.kubernetes.io/name={kind}")
+        pods.sort(key=lambda pod: pod["metadata"]["name"] == server)
+        callers[kind], called[kind] = pods[0], pods[-1]
+    return callers, called
+
+
+def surprises(kubectl: Kubectl, server: str, reaches: Mapping[str, set[str]]) -> list[str]:
+    """Have everybody try every port; return what is not open though it is named, or not dropped though it is not."""
+    callers, called = ends(kubectl, server)
+
+    def of(who: str) -> list[str]:
+        places = {port: port.split(":") for port in sorted(PORTS)}
+        doors = {
+            port: (called[kind]["status"]["podIP"], int(number))
+            for port, (kind, number) in places.items()
+            if called[kind] is not callers[who]
+        }
+        meta = callers[who]["metadata"]
+        enter = ("exec", f"--namespace={meta['namespace']}", meta["name"], "--")
+        seen = json.loads(kubectl(*enter, "python3", "-c", KNOCK, json.dumps(doors)))
+        wanted = {port: "open" if port in reaches[who] else "dropped" for port in doors}
+        return [f"{who} to {port}: {seen[port]}" for port in doors if seen[port] != wanted[port]]
+
+    with ThreadPoolExecutor(4) as pool:
+        return [line for lines in pool.map(of, reaches) for line in lines]
+
+
+def holds(kubectl: Kubectl, server: str, reaches: Mapping[str, set[str]]) -> None:
+    """Wait until these ports are reached and no others. Raises AssertionError."""
+    eventually(partial(surprises, kubectl, server, reaches), lambda seen: not seen, within=SETTLED_S)
+
+
+def strict(entrance: str) -> list[str]:
+    """Return the settings; the instrument's clients come by node ports, and so with the address of that node."""
+    return [
+        "network.policies=all",
+        f"network.clients=network-clients,{entrance}/32",
+        f"network.browsers={entrance}/32",
+        "network.monitoring=network-monitoring",
+        "network.copies=network-copies",
+    ]
+
+
+@pytest.mark.usefixtures("_visitors")
+def test_only_who_is_named_gets_in_and_a_failover_is_as_ever(
+    target: KindTarget,
+    settings: Settings,
+    kubectl: Kubectl,
+    apply: Apply,
+    recorded: Recorded,
+    measured: Measured,
+) -> None:
+    old = primary(target)
+    see = partial(holds, kubectl, old.name)
+    apply()
+    see(dict.fromkeys(STRICT, PORTS))
+    with enforced(settings, kubectl, target.access.control):
+        # The first refusal, of the Job's port; and the default shuts nobody out of any other.
+        see(dict.fromkeys(STRICT, SERVED))
+
+        apply(*strict(target.access.clients.addresses.pool.host))
+        see(STRICT)
+
+        with recorded(with_http_writers("pod-lost")) as live:
+            live.inject("pod-lost", old.name)
+            successor(target, old)
+            live.wait_steady(DEADLINES.promoted)
+            assert live.wait_healthy() == []
+        all_served(live, measured)
+        # That server is a new pod now.
+        see(STRICT)
+
+        apply()
+        see(dict.fromkeys(STRICT, SERVED))
+    see({"unlabelled": PORTS})
