@@ -220,6 +220,16 @@ spec:
           - namespaces
         scope: "*"
       - apiGroups:
+          - networking.k8s.io
+        apiVersions:
+          - v1
+        operations:
+          - CREATE
+          - UPDATE
+        resources:
+          - networkpolicies
+        scope: "*"
+      - apiGroups:
           - ""
         apiVersions:
           - v1

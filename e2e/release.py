@@ -80,7 +80,7 @@ def manifests_of(shell: Shell, settings: Settings, commit: str = COMMIT) -> Path
 def manifests_with(settings: Settings, *more: str) -> Path:
     """Return the folder of today's manifests for this cluster with some settings more. Raises StepFailed."""
     tags = [f"images.tag.{image}={tag}" for image, tag in appimages.loaded_tags(settings).items()]
-    there = replace(settings, cache=settings.cache / ",".join(more))
+    there = replace(settings, cache=settings.cache / "+".join(more))
     there.state.mkdir(parents=True, exist_ok=True)
     manifests.written(Shell(settings.logs / "synth.log"), there, there.preset, [*tags, *more])
     return manifests.folder(there)

@@ -43,6 +43,7 @@ SENTENCE = (
     "variables.mine + '; choose another namespace, or set cluster and secret to those'"
 )
 RESOURCES = {
+    "networking.k8s.io": ("networkpolicies",),
     "": ("configmaps", "serviceaccounts", "services"),
     "apps": ("deployments", "statefulsets"),
     "batch": ("jobs", "cronjobs"),
