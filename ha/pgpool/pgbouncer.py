@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import ipaddress
 import logging
+import os
 import resource
 import signal
 import socket
@@ -34,6 +35,8 @@ CONSOLE = "pgbouncer"
 """The console's database and its user."""
 CONSOLE_S = 1.0
 STOP_S = 2.0
+FIRST_LOGINS_S = 2.0
+"""How long no client is read after a loss while server logins are awaited. Below PgBouncer's suspend_timeout."""
 POLL_S = 0.005
 MOST_PEERS = 16383
 SPARE_FILES = 1000
@@ -52,6 +55,28 @@ def _own_address(toward: str) -> str:
         return str(probe.getsockname()[0])
 
 
+def _query(command: str) -> bytes:
+    """Return the protocol's message for a simple query."""
+    return b"Q" + (len(command) + 5).to_bytes(4) + command.encode() + b"\0"
+
+
+def _lacks_server(pool: dict[str, Any]) -> bool:
+    """Whether clients wait in this row of SHOW POOLS, and no login has succeeded for them."""
+    return bool(pool["cl_waiting"]) and not any(
+        pool[f"sv_{state}"] for state in ("active", "idle", "used", "tested")
+    )
+
+
+def _within(seconds: float, is_so: Callable[[], bool]) -> bool:
+    """Wait at most so long for that, and return whether it came."""
+    deadline = time.monotonic() + seconds
+    while not is_so():
+        if time.monotonic() > deadline:
+            return False
+        time.sleep(POLL_S)
+    return True
+
+
 class Pgbouncer(Child):
     """One PgBouncer, whose log goes to this program's output. Its console raises Silence when it does not answer."""
 
@@ -61,6 +86,7 @@ class Pgbouncer(Child):
         self._console: psycopg2.extensions.connection | None = None
         self._asking = threading.Lock()
         self._loaded: tuple[str, Sequence[str], str] | None = None
+        self._has_answered = self._may_refuse = False
         self._restarts = Restarts()
         self._most_files = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
 
@@ -74,6 +100,7 @@ class Pgbouncer(Child):
         self._write(address, peers)
         self._loaded = address, peers, self._settings.secrets.monitor_password
         (self._run / f".s.PGSQL.{self._pooled.port}").unlink(missing_ok=True)
+        self._has_answered = self._may_refuse = False
         child = self._spawn([PGBOUNCER, str(self._run / INI)], process_group=0)
         resource.prlimit(child.pid, resource.RLIMIT_NOFILE, (self._most_files, self._most_files))
         self._restarts.started_at = now
@@ -125,7 +152,28 @@ class Pgbouncer(Child):
     @property
     def is_paused(self) -> bool:
         """Whether new transactions wait."""
-        return {"key": "paused", "value": "yes"} in self.ask("SHOW STATE")
+        return not self._is("active")
+
+    def _is(self, state: str) -> bool:
+        return {"key": state, "value": "yes"} in self.ask("SHOW STATE")
+
+    def _signal(self, sig: signal.Signals, state: str) -> None:
+        """Have it enter this state. Nothing is sent before its first answer: without its handlers it would die."""
+        if self._child is not None and self._has_answered:
+            self._child.send_signal(sig)
+            self._await(state)
+
+    def _await(self, state: str) -> None:
+        if not _within(CONSOLE_S, lambda: self._is(state)):
+            raise Silence(f"PgBouncer is not {state}")
+
+    def interrupt(self) -> None:
+        """Pause in the quickest way, as the server is lost; `pause` must follow.
+
+        From a failed server login until one succeeds, PgBouncer refuses each client that it reads while not paused.
+        """
+        self._may_refuse = True
+        self._signal(signal.SIGUSR1, "paused")
 
     def pause(self, logins_s: float) -> None:
         """Have new transactions wait; those under way go on. Waits at most `logins_s` for server logins to end.
@@ -135,29 +183,45 @@ class Pgbouncer(Child):
         """
         if self.is_paused:
             return
-        deadline = time.monotonic() + logins_s
         if not self._settings.failpoints.on("pooled-logins-go-on"):
             self.ask("SET default_pool_size = 1")
-        while any(row["sv_login"] for row in self.ask("SHOW POOLS")) and time.monotonic() < deadline:
-            time.sleep(POLL_S)
-        deadline = time.monotonic() + CONSOLE_S
-        # PAUSE answers when the last transaction has ended, and outlives the session that asked for it.
+        _within(logins_s, lambda: not any(row["sv_login"] for row in self.ask("SHOW POOLS")))
+        self._enter("paused", "PAUSE")
+
+    def _enter(self, state: str, *commands: str) -> None:
+        """Send the commands in one piece, which psycopg2 cannot, so that no client is read between them.
+
+        PAUSE and SUSPEND answer when the last transaction has ended, and outlive the session that asked for them.
+        """
         try:
-            with closing(self._connect(deadline)) as session:
-                cursor = session.cursor()
-                cursor.execute("PAUSE")
-                while not self.is_paused:
-                    if time.monotonic() > deadline:
-                        raise Silence("PgBouncer does not pause")
-                    time.sleep(POLL_S)
+            with closing(self._connect(time.monotonic() + CONSOLE_S)) as session:
+                os.write(session.fileno(), b"".join(map(_query, commands)))
+                self._await(state)
         except psycopg2.Error as error:
             raise Silence(str(error).strip()) from error
 
     def resume(self) -> None:
         """Undo as much of `pause` as was done."""
         self.ask(f"SET default_pool_size = {self._pooled.sessions}")
-        if self.is_paused:
+        if self._may_refuse and self._is("paused"):
+            self._log_in_first()
+        elif self.is_paused:
             self.ask("RESUME")
+        self._may_refuse = False
+
+    def _log_in_first(self) -> None:
+        """Resume, but read no client before those who wait have a server session.
+
+        A paused PgBouncer closes every server login. A suspended one logs in for those who wait, and leaves what the
+        others send in their sockets.
+        """
+        try:
+            self._enter("suspended", "RESUME", "SUSPEND")
+            if not _within(FIRST_LOGINS_S, lambda: not any(map(_lacks_server, self.ask("SHOW POOLS")))):
+                log.warning("pooled clients may be refused: no server login within %.0f s", FIRST_LOGINS_S)
+        finally:
+            # Not by the console: while suspended, it takes no new session in place of a broken one.
+            self._signal(signal.SIGUSR2, "active")
 
     def busy(self) -> list[dict[str, Any]]:
         """Return the server sessions that are in a client's transaction; one that replicates never ends."""
@@ -211,7 +275,7 @@ class Pgbouncer(Child):
                     session.close()
                 answered = getattr(error, "pgcode", None) is not None
                 raise Silence(f"{command}: {str(error).strip()}", answered=answered) from error
-            self._console = session
+            self._console, self._has_answered = session, True
             names = [column.name for column in cursor.description or ()]
             return [dict(zip(names, row, strict=True)) for row in cursor] if names else []
 

@@ -30,8 +30,6 @@ LEASE_S = 10.0
 """A hold that was asked for ends after this time if the same primary still leads."""
 WISH_S = 1.0
 """For the primary's agent to say whether it wants a hold."""
-LOGINS_S = 0.1
-"""How long a hold after a loss waits for server logins: they lead nowhere."""
 SILENT_S = 15.0
 """A PgBouncer that does not do what it is told for so long is started anew, which ends all its sessions."""
 QUIET_S, LAST_S = 3.0, 2.0
@@ -130,8 +128,11 @@ class PooledPort:
             self.upstream = wanted
 
     def _pause_after_loss(self, why: str) -> None:
-        if not self._settings.failpoints.on("pooled-loss-unheld"):
-            self._pause(LOGINS_S, why)
+        if self._settings.failpoints.on("pooled-loss-unheld"):
+            return
+        if not self.is_held:
+            self.pgbouncer.interrupt()
+        self._pause(0.0, why)
 
     def _pause(self, logins_s: float, why: str) -> None:
         if self._held_at is None:
@@ -140,6 +141,9 @@ class PooledPort:
         self.pgbouncer.pause(logins_s)
 
     def _serve(self, wanted: Upstream) -> None:
+        if wanted != self.upstream and not self.is_held:
+            # The change cuts off server logins, which PgBouncer takes for failed ones.
+            self._pause_after_loss(f"{wanted.name} leads a new epoch")
         self.pgbouncer.point(wanted.address, self._peers)
         if wanted != self.upstream:
             ended = self.pgbouncer.cut_off()

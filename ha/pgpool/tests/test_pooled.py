@@ -76,6 +76,10 @@ class Console:
         if self.is_silent:
             raise Silence("no answer in time")
 
+    def interrupt(self) -> None:
+        self.is_paused = True
+        self.done.append("interrupt")
+
     def pause(self, logins_s: float) -> None:
         self.done += [] if self.is_paused else ["pause"]
         self.is_paused = True
@@ -167,7 +171,7 @@ def test_a_hold_that_nobody_ends_runs_out(pool: Pool) -> None:
 
 def test_a_successor_that_came_between_two_rounds_ends_who_waits(pool: Pool) -> None:
     pool.console.transactions = ["one", "two"]
-    assert (pool.sees("? P2@4 S2@4"), pool.port.cut_off) == (["cut off"], 2)
+    assert (pool.sees("? P2@4 S2@4"), pool.port.cut_off) == (["interrupt", "cut off", "resume"], 2)
 
 
 def test_logins_at_a_former_primary_are_looked_for_until_none_is_left(pool: Pool) -> None:
@@ -185,8 +189,8 @@ def test_an_ended_session_holds_at_once_and_older_facts_do_not_resume(
     before = time.monotonic()
     assert pool.port.watch()
     pool.port.follow(facts("P1@3 S1@3 S1@3"), before)
-    assert pool.console.done == ["pause"]
-    assert pool.sees("P1@3 S1@3 S1@3") == ["pause", "resume"]
+    assert pool.console.done == ["interrupt"]
+    assert pool.sees("P1@3 S1@3 S1@3") == ["interrupt", "resume"]
 
 
 def test_a_pgbouncer_that_stays_silent_is_started_anew(pool: Pool) -> None:
