@@ -44,7 +44,6 @@ CALM = "before the handoff"
 """Of the line that the primary logs when it has waited for a calm machine, and turns to the pools."""
 NOTICED_S = 1.0
 """Until the pools hold after a loss."""
-FIRST_LOGIN_S = 1.0
 LEFT_BEHIND_S = 5.0
 """How much later than the first one the last client may get its answer from a new primary, or its error."""
 LEADERLESS_S = 3.0
@@ -87,17 +86,9 @@ def noticed_nothing(writers: Writers, measured: Measured) -> None:
     assert writers.lost() == set()
 
 
-def failed_later(writers: Writers, lost: float, noticed: float) -> list[Attempt]:
-    """Return who failed although they began when the pools knew of the loss.
-
-    Not those who came between the end of the hold and the first server login: where a login at the lost primary has
-    failed, PgBouncer refuses them (docs/connect.md). The end of a transaction that was held tells that moment.
-    """
-    held = [
-        one.ended for one in writers.attempts() if not one.error and lost < one.began < noticed < one.ended
-    ]
-    late = [one for one in writers.failed() if one.ended < lost or one.began > noticed]
-    return [one for one in late if not any(0 < end - one.began < FIRST_LOGIN_S for end in held)]
+def not_under_way(writers: Writers, lost: float, noticed: float) -> list[Attempt]:
+    """Return who failed before the loss, or although they began when the pools knew of it."""
+    return [one for one in writers.failed() if one.ended < lost or one.began > noticed]
 
 
 def lead_from(target: KindTarget, kubectl: Kubectl, *, beside_a_pool: bool) -> str:
@@ -182,7 +173,7 @@ def test_a_lost_primary_costs_at_most_the_transactions_under_way(
     measured("under_way", len(under_way))
     measured("errors", len(busy.failed()))
     measured("longest_wait_s", busy.longest_wait_s())
-    assert failed_later(busy, at, noticed) == []
+    assert not_under_way(busy, at, noticed) == []
     assert busy.lost() == set()
 
 
@@ -203,7 +194,7 @@ def test_transactions_wait_for_as_long_as_nobody_leads(
     wait_healthy(target)
     busy.wait_for_each()
     measured("errors", len(busy.failed()))
-    assert failed_later(busy, at, noticed) == [], "they were not under way"
+    assert not_under_way(busy, at, noticed) == [], "they were not under way"
     assert busy.longest_wait_s() > LEADERLESS_S - NOTICED_S
     assert busy.lost() == set()
 
