@@ -20,8 +20,8 @@ class Tls:
 
     @classmethod
     def of(cls, url: URL) -> Tls:
-        """Read both from a URL."""
-        return cls(str(url.query.get("sslmode", "prefer")), str(url.query.get("sslrootcert", "")))
+        """Read both from a URL; one that says nothing of TLS asks for none here."""
+        return cls(str(url.query.get("sslmode", cls.mode)), str(url.query.get("sslrootcert", "")))
 
     def connect(self, connection: HTTPConnection, name: str) -> None:
         """Open the connection to the agent of this host name. Raises OSError."""

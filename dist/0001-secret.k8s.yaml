@@ -451,7 +451,7 @@ metadata:
     app.kubernetes.io/name: certificates
     app.kubernetes.io/part-of: kube-flask
     app.kubernetes.io/version: 0.12.0
-  name: certificates-b0637d2cb7
+  name: certificates-417d530fa8
   namespace: kube-flask
 spec:
   backoffLimit: 10
@@ -522,6 +522,9 @@ spec:
             runAsUser: 999
             seccompProfile:
               type: RuntimeDefault
+          volumeMounts:
+            - mountPath: /tmp
+              name: tmp
       dnsConfig:
         options:
           - name: ndots
@@ -541,7 +544,11 @@ spec:
         seccompProfile:
           type: RuntimeDefault
       serviceAccountName: certificates
-      volumes: []
+      volumes:
+        - emptyDir:
+            medium: Memory
+            sizeLimit: 64Mi
+          name: tmp
 ---
 apiVersion: batch/v1
 kind: CronJob
@@ -631,6 +638,9 @@ spec:
                 runAsUser: 999
                 seccompProfile:
                   type: RuntimeDefault
+              volumeMounts:
+                - mountPath: /tmp
+                  name: tmp
           dnsConfig:
             options:
               - name: ndots
@@ -650,6 +660,10 @@ spec:
             seccompProfile:
               type: RuntimeDefault
           serviceAccountName: certificates
-          volumes: []
+          volumes:
+            - emptyDir:
+                medium: Memory
+                sizeLimit: 64Mi
+              name: tmp
   schedule: 43 * * * *
   successfulJobsHistoryLimit: 1

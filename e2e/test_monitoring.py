@@ -43,7 +43,7 @@ SELDOM = {"__scrape_interval__": "5s", "__scrape_timeout__": "5s"}
 """For the exporters, which log in at each scrape."""
 PORT = 9090
 ETC, READ_TOKEN = "/tmp/etc", "read-token"
-ONE_SHOT = ("backup", "create-secret", "migrate", "restore-test")
+ONE_SHOT = ("backup", "certificates", "create-secret", "migrate", "restore-test")
 """Pods without metrics."""
 PROVEN = "kube_flask_restore_proven_age_seconds"
 """Told from the first weekly test on."""
@@ -127,7 +127,7 @@ def discovered(pods: list[Any]) -> list[dict[str, Any]]:
     ]
 
 
-def configuration(token: str, found: list[dict[str, Any]]) -> dict[str, str]:
+def configuration(token: str, authorities: str, found: list[dict[str, Any]]) -> dict[str, str]:
     """The files of the page, in a hurry: it looks every second, and no alert waits. found: as `discovered` says."""
     groups = [
         {**group, "rules": [{**rule, "for": "0s"} for rule in group["rules"]]} for group in RULES["groups"]
@@ -135,6 +135,7 @@ def configuration(token: str, found: list[dict[str, Any]]) -> dict[str, str]:
     [job] = SCRAPE
     assert job["authorization"]["credentials_file"].endswith(f"/{READ_TOKEN}")
     job = {**job, "authorization": {"credentials_file": f"{ETC}/{READ_TOKEN}"}, "static_configs": found}
+    job["tls_config"] = {**job["tls_config"], "ca_file": f"{ETC}/ca.crt"}
     assert job.pop("kubernetes_sd_configs")[0]["role"] == "pod"
     every = {"scrape_interval": "1s", "evaluation_interval": "1s"}
     main = {"global": every, "rule_files": ["rules.yml"], "scrape_configs": [job]}
@@ -142,6 +143,7 @@ def configuration(token: str, found: list[dict[str, Any]]) -> dict[str, str]:
         "prometheus.yml": json.dumps(main),
         "rules.yml": json.dumps({"groups": groups}),
         READ_TOKEN: token,
+        "ca.crt": authorities,
     }
 
 
@@ -186,7 +188,8 @@ def prometheus(
             copy = [*inside, "sh", "-c", f"cat > /tmp/{NAME} && chmod +x /tmp/{NAME} && mkdir {ETC}"]
             subprocess.run(copy, stdin=binary, check=True, timeout=COPY_S)
         token = target.access.kube.secret("kube-flask")[READ_TOKEN]
-        for file, text in configuration(token, discovered(kubectl.get("pods"))).items():
+        authorities = target.access.kube.secret("kube-flask-tls")["ca.crt"]
+        for file, text in configuration(token, authorities, discovered(kubectl.get("pods"))).items():
             subprocess.run([*inside, "sh", "-c", f"cat > {ETC}/{file}"], input=text, text=True, check=True)
         start = (
             f"/tmp/{NAME} --config.file={ETC}/prometheus.yml --storage.tsdb.path=/tmp/data > /tmp/log 2>&1 &"

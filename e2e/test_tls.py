@@ -19,7 +19,8 @@ from chaos.targets.kind import KindTarget
 from cluster import manifests
 from cluster.deploy import APPLY
 from cluster.settings import Settings
-from e2e.conftest import Measured
+from e2e.conftest import Measured, Recorded
+from e2e.http_writers import all_served, with_http_writers
 from e2e.kubectl import Kubectl, Refused
 from e2e.platform import each_pgpool, each_pooled, log_in, primary, psql, wait_healthy
 from e2e.release import manifests_with
@@ -140,19 +141,19 @@ def test_no_session_of_the_platform_is_in_clear(target: KindTarget, kubectl: Kub
 @pytest.mark.full
 @pytest.mark.usefixtures("stranger")
 def test_a_running_platform_comes_to_require_it(
-    target: KindTarget, settings: Settings, kubectl: Kubectl, apply: Apply, tmp_path: Path, measured: Measured
+    target: KindTarget,
+    settings: Settings,
+    kubectl: Kubectl,
+    apply: Apply,
+    recorded: Recorded,
+    tmp_path: Path,
+    measured: Measured,
 ) -> None:
-    with Writers(target) as writers:
-        writers.logins(target.access.clients.pgpool)
+    # A rollout is a drain of one node after the other, and promises as much.
+    with recorded(with_http_writers("drain")) as live:
         apply("tls.mode=require")
-        writers.wait_for_each()
-        assert writers.lost() == set()
-        measured("logins", len(writers.attempts()))
-        measured("failed", [one.error for one in writers.failed()])
-        # The handover of a rollout ends sessions at this port.
-        assert [
-            one for one in writers.failed() if "SSL error" in one.error or "encryption" in one.error
-        ] == []
+        live.wait_steady()
+    all_served(live, measured)
     assert sessions(target, kubectl, IN_CLEAR) == set()
     (tmp_path / "ca.crt").write_bytes(in_secret(kubectl, "ca.crt"))
     for door in doors(target):
@@ -165,7 +166,7 @@ def test_a_running_platform_comes_to_require_it(
     page = kubectl(
         *in_pod, "import urllib.request as r; print(r.urlopen('http://localhost:8000/cluster').read())"
     )
-    assert "primary" in page
+    assert f'data-primary="{primary(target).name}"' in page
     assert "ha backups:" not in kubectl("exec", primary(target).name, "--", "ha", "backups")
     for jump in (["tls.mode=disable"], ["tls.mode=require", "tls.secret=another"]):
         with pytest.raises(Refused, match="through prefer"):

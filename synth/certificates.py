@@ -46,7 +46,7 @@ def add_certificates(chart: Chart, settings: Settings) -> None:
     pod = kube.pod_spec(
         settings,
         _container(settings),
-        volumes=[],
+        volumes=[kube.tmp()],
         restart_policy="OnFailure",
         service_account=NAME,
         pods=place,
@@ -88,4 +88,5 @@ def _container(settings: Settings) -> k8s.Container:
         command=["python3", "-m", "ha.issuer", *wanted, *names(settings)],
         resources=kube.container_resources(settings.small(cpu="50m", memory="64Mi", memory_limit="128Mi")),
         security_context=kube.LOCKED_DOWN,
+        volume_mounts=[kube.mount("tmp", "/tmp")],
     )

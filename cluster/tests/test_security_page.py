@@ -12,12 +12,12 @@ from synth.load import load
 from synth.tests.platform import Doc, Platform
 
 PAGE = (Path(__file__).parents[2] / "docs" / "security.md").read_text()
-EVERYTHING = ["databases.shop=", "postgres.readers=1", "tls.secret=own-tls"]
+EVERYTHING = ["databases.shop=", "postgres.readers=1", "monitoring.exporter=true", "tls.mode=require"]
 STORES = (
     ["backup.kind=volume"],
     ["backup.kind=gcs", "backup.bucket=acme", "backup.credentials=own-keys"],
 )
-SETTINGS = {"own-tls": "tls.secret", "own-keys": "backup.credentials"}
+SETTINGS = {"own-keys": "backup.credentials"}
 """The page names the user's own Secrets by their settings."""
 ALL = "*"
 
@@ -58,7 +58,8 @@ def test_who_mounts_which_secret(objects: list[Doc]) -> None:
         for item in secret.get("items", [{"key": ALL}])
     }
     assert table("Secrets", 3) == mounted
-    assert not re.search("secretKeyRef|secretRef", str(pods(objects))), "the page says: in no variable"
+    in_variables = {pod for pod, spec in pods(objects) if re.search("secretKeyRef|secretRef", str(spec))}
+    assert in_variables == {"exporter"}
 
 
 def test_who_may_do_what(objects: list[Doc]) -> None:

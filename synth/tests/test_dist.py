@@ -58,8 +58,8 @@ def test_what_a_pod_waits_for_comes_before_it(platform: Platform) -> None:
     order = [f"{doc['kind']}/{doc['metadata']['name']}" for doc in platform.docs]
     assert order.index("Role/create-secret") < order.index("RoleBinding/create-secret")
     jobs = [index for index, name in enumerate(order) if name.startswith("Job/")]
-    assert order.index("ConfigMap/create-secret") < jobs[0] < order.index("StatefulSet/postgres")
-    assert order.index("Deployment/pgpool") < jobs[1] < order.index("Deployment/todo")
+    assert order.index("ConfigMap/create-secret") < jobs[0] < jobs[1] < order.index("StatefulSet/postgres")
+    assert order.index("Deployment/pgpool") < jobs[-1] < order.index("Deployment/todo")
 
 
 def test_no_object_is_there_twice(platform: Platform) -> None:

@@ -139,7 +139,7 @@ def test_pods_are_locked_down(platform: Platform) -> None:
         )
         assert pod.spec["securityContext"]["fsGroup"] == 999
         assert pod.spec["automountServiceAccountToken"] == (
-            pod.name in ("create-secret", "postgres", "pgpool")
+            pod.name in ("create-secret", "certificates", "postgres", "pgpool")
         )
         assert pod.spec["enableServiceLinks"] is False
 
@@ -379,9 +379,12 @@ def test_the_address_for_reading_leads_to_pools_that_serve(platform: Platform) -
     assert "clusterIP" not in serving
 
 
+JOBS = ("create-secret", "certificates")
+
+
 def test_each_service_account_may_do_what_it_needs_with_what_is_named(platform: Platform) -> None:
     accounts = {pod.spec.get("serviceAccountName") for pod in platform.pods} - {None}
-    assert accounts == names(platform, "ServiceAccount") == {"create-secret", "postgres", "pgpool"}
+    assert accounts == names(platform, "ServiceAccount") == {*JOBS, "postgres", "pgpool"}
     own = [role for role in platform.settings.logins if role.name != "todo"]
     for account in accounts:
         binding = platform.one("RoleBinding", account)
@@ -390,10 +393,12 @@ def test_each_service_account_may_do_what_it_needs_with_what_is_named(platform: 
         ]
         for rule in platform.one("Role", binding["roleRef"]["name"])["rules"]:
             # Without a name it would be a right to all of them; `create` cannot have one.
-            assert rule.get("resourceNames") or (account, rule["verbs"]) == ("create-secret", ["create"])
+            assert rule.get("resourceNames") or (account in JOBS and rule["verbs"] == ["create"])
             backups = {"kube-flask-backup"} if platform.settings.backup.kind != "none" else set()
             secrets = {platform.settings.secret} | backups if account == "create-secret" else set()
-            if rule["resources"] == ["secrets"] and "get" in rule["verbs"]:
+            if account == "certificates":
+                assert rule.get("resourceNames") in (None, [platform.settings.tls_secret])
+            elif rule["resources"] == ["secrets"] and "get" in rule["verbs"]:
                 assert set(rule["resourceNames"]) == secrets | {f"db-{role.name}" for role in own}
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -44,8 +45,11 @@ def agents(*sets: str) -> AgentSettings:
 
 
 def test_without_the_setting_nothing_speaks_of_it(release: Platform) -> None:
-    # The network policies are the same whichever pods there are.
-    assert not any("backup" in text for name, text in release.files.items() if "network" not in name)
+    # The network policies and the certificate's names are the same whichever pods there are.
+    others = [
+        doc for doc in release.docs if not re.match("kube-flask-|certificates", doc["metadata"]["name"])
+    ]
+    assert "backup" not in str(others)
     assert agents().backup.on is False
 
 
@@ -94,7 +98,7 @@ def test_a_restore_is_tried_every_week_into_a_volume_of_its_own(volume: Docs) ->
 
 def test_it_can_be_left_out(tmp_path: Path) -> None:
     docs = made(tmp_path, "backup.kind=volume", "backup.test_every_d=0")
-    assert not [doc for doc in docs if doc["kind"] == "CronJob"]
+    assert [doc["metadata"]["name"] for doc in docs if doc["kind"] == "CronJob"] == ["certificates"]
 
 
 def test_pools_are_told_nothing_that_they_could_read(volume: Docs) -> None:

@@ -16,7 +16,7 @@ from ha.certificate import CERTIFICATE, KEY
 from ha.failpoints import FAILPOINTS
 from ha.settings import Secrets
 from ha.settings import Settings as AgentSettings
-from ha.tls import MOUNTED
+from ha.tls import AUTHORITIES, MOUNTED
 from synth.load import load
 from synth.output import write
 from synth.quantity import cpu_cores, memory_mb
@@ -75,7 +75,7 @@ def test_members_are_the_pods_of_the_stateful_set(platform: Platform) -> None:
 def test_the_application_reaches_the_pools(platform: Platform) -> None:
     pools = f"pgpool.{platform.settings.namespace}.svc.{platform.settings.cluster_domain}"
     assert config(platform)["pools"] == pools
-    assert dsn(platform) == f"postgresql+psycopg2://todo@{pools}:5432/todo?sslmode=disable"
+    assert dsn(platform) == f"postgresql+psycopg2://todo@{pools}:5432/todo?sslmode=prefer"
 
 
 def test_the_page_of_the_cluster_asks_every_agent_with_the_token_that_reads(platform: Platform) -> None:
@@ -113,7 +113,8 @@ def test_the_port_of_a_second_copy_is_the_clusters_choice(variant: Variant) -> N
 def test_images_come_from_the_registry(platform: Platform) -> None:
     images = platform.settings.images
     for pod in platform.pods:
-        name = {"pgpool": "pgpool", "postgres": "postgres", "backup": "postgres"}.get(pod.name, "todo")
+        of_servers = dict.fromkeys(("postgres", "backup", "certificates"), "postgres")
+        name = {"pgpool": "pgpool", **of_servers}.get(pod.name, "todo")
         assert pod.container["image"] == f"{images.registry}/{name}:{getattr(images.tag, name)}"
         expected = [{"name": images.pull_secret}] if images.pull_secret else None
         assert pod.spec.get("imagePullSecrets") == expected
@@ -240,7 +241,7 @@ def test_what_takes_rights_on_the_whole_cluster_can_be_left_out(tmp_path: Path, 
 
 
 def test_a_job_that_did_not_change_keeps_its_name(tmp_path: Path, release: Platform) -> None:
-    write(load(sets=["todo.replicas=5", "images.tag.postgres=x"]), tmp_path)
+    write(load(sets=["todo.replicas=5", "images.tag.pgpool=x"]), tmp_path)
     texts = "".join(path.read_text() for path in tmp_path.iterdir())
     assert all(job["metadata"]["name"] in texts for job in release.of_kind("Job"))
 
@@ -270,7 +271,16 @@ backup: {kind: volume}
     names = write(load(file=tmp_path / "my.yaml"), tmp_path / "out")
     docs = [doc for n in names for doc in yaml.load_all((tmp_path / "out" / n).read_text(), yaml.CSafeLoader)]
     specs = {doc["metadata"]["name"].partition("-")[0]: spec for doc in docs for spec in pod_specs(doc)}
-    assert specs.keys() == {"create", "postgres", "backup", "restore", "pgpool", "migrate", "todo"}
+    assert specs.keys() == {
+        "create",
+        "certificates",
+        "postgres",
+        "backup",
+        "restore",
+        "pgpool",
+        "migrate",
+        "todo",
+    }
     for spec in specs.values():
         assert spec["nodeSelector"] == {"pool": "db"}
         assert spec["tolerations"] == [{"key": "db", "operator": "Exists"}]
@@ -323,4 +333,4 @@ def test_a_certificate_of_ones_own_is_mounted_where_postgresql_looks_for_it(chan
     assert (volume["secretName"], volume["optional"]) == ("shop-tls", True)
     (mount,) = (mount for mount in nodes["containers"][0]["volumeMounts"] if mount["name"] == "tls")
     assert Path(mount["mountPath"]) == MOUNTED
-    assert [item["path"] for item in volume["items"]] == [CERTIFICATE, KEY]
+    assert [item["path"] for item in volume["items"]] == [CERTIFICATE, KEY, AUTHORITIES]

@@ -1,0 +1,49 @@
+"""Who gets which part of the certificate, by `tls.mode` and `tls.secret`."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from synth.certificates import names, schedule
+from synth.load import load
+from synth.settings import SettingsError
+from synth.tests.platform import Platform
+
+
+@pytest.mark.parametrize(
+    ("sets", "secret", "is_made", "is_optional"),
+    [
+        (["tls.mode=disable"], None, False, None),
+        (["tls.mode=require"], "kube-flask-tls", True, False),
+        (["tls.mode=require", "tls.secret=own"], "own", False, False),
+    ],
+)
+def test_where_the_certificate_comes_from(
+    tmp_path: Path, sets: list[str], secret: str | None, is_made: bool, is_optional: bool | None
+) -> None:
+    platform = Platform.written(load(sets=sets), tmp_path)
+    assert bool(platform.of_kind("CronJob")) is is_made
+    for name, keys in (("pgpool", ["tls.crt", "tls.key", "ca.crt"]), ("todo", ["ca.crt"])):
+        mounted = [one["secret"] for one in platform.pod(name).spec["volumes"] if one["name"] == "tls"]
+        told = [
+            (one["secretName"], one["optional"], [item["key"] for item in one["items"]]) for one in mounted
+        ]
+        assert told == ([(secret, is_optional, keys)] if secret else [])
+
+
+def test_the_certificate_has_the_names_of_all_services_and_ones_own() -> None:
+    named = names(load(sets=["namespace=shop", "tls.names=[db.example.org]"]))
+    assert {"pgpool", "pgpool-ro.shop", "*.postgres.shop.svc.cluster.local", "db.example.org"} <= set(named)
+
+
+@pytest.mark.parametrize(("valid_min", "cron"), [(10, "*/1"), (600, "*/30"), (1200, "43"), (129600, "43")])
+def test_the_job_looks_often_enough(valid_min: int, cron: str) -> None:
+    assert schedule(valid_min) == f"{cron} * * * *"
+
+
+@pytest.mark.parametrize("wrong", ["tls.mode=off", "tls.valid_min=5", "tls.names=[10.0.0.1]"])
+def test_what_cannot_work_is_refused(wrong: str) -> None:
+    with pytest.raises(SettingsError, match=wrong.partition("=")[0]):
+        load(sets=[wrong])
