@@ -5,6 +5,7 @@ synth owns every default. A key may be missing from ha.json only where that mean
 
 from __future__ import annotations
 
+import hashlib
 import hmac
 import json
 import logging
@@ -32,6 +33,7 @@ __all__ = [
     "Timing",
     "bearer",
     "decoded",
+    "fingerprint",
 ]
 
 T = TypeVar("T")
@@ -50,6 +52,9 @@ LONGEST_SECRET = 1000
 """Bytes, as pgpool takes (ha/pgpool/config.py); a token must fit into a line of an HTTP request."""
 RETIRED = {"timing.child_nodes_disconnect_s"}
 """Keys without an effect that the ha.json of a release still has."""
+TOKENS = ("read_token", "peer_token")
+SETTLED = Path("/tmp/settled-tokens")
+"""The fingerprints of tokens that every pod is known to have; `kube-flask rotate` has it written."""
 
 
 class SettingsError(ValueError):
@@ -197,12 +202,12 @@ class Secrets:
         secrets._folder = self._folder
         return secrets
 
-    def renew(self) -> None:
-        """Read the files again. What cannot be used changes nothing, and the log says so once."""
+    def renew(self, *names: str) -> None:
+        """Read these files again, or all. What cannot be used changes nothing, and the log says so once."""
         if self._folder is None:
             return
         with self._lock:
-            for name in (each.name for each in fields(self)):
+            for name in names or [each.name for each in fields(self)]:
                 try:
                     value = _read_secret(self._folder, name)
                 except SettingsError as error:
@@ -214,7 +219,7 @@ class Secrets:
                 old = getattr(self, name)
                 if value.strip() and value != old:
                     log.info("secret %s has changed", _key(name))
-                    self._former[name] = tuple(one for one in self.known(name) if one != value)
+                    self._former[name] = tuple(one for one in self._known(name) if one != value)
                     setattr(self, name, value)
 
     def known(self, name: str) -> tuple[str, ...]:
@@ -222,9 +227,17 @@ class Secrets:
 
         Last comes what release 0.1.0 takes it for, without the blanks around it.
         """
+        if name in TOKENS:
+            # Pools and commands never renew these values, and the others may have forgotten the former token.
+            self.renew(name)
+        return self._known(name)
+
+    def _known(self, name: str) -> tuple[str, ...]:
         present = getattr(self, name)
-        every = (present, *self._former.get(name, ()), present.strip())
-        return tuple(dict.fromkeys(one for one in every if one))
+        every = (present, *self._former.get(name, ()))
+        if name in TOKENS and len(every) > 1:
+            every = _back_to_settled(every)
+        return tuple(dict.fromkeys(one for one in (*every, present.strip()) if one))
 
     def require(self, *names: str) -> None:
         """Raise SettingsError naming the first of these secrets that is empty."""
@@ -232,6 +245,24 @@ class Secrets:
             if not getattr(self, name).strip():
                 key = _key(name)
                 raise SettingsError(f"secret {key}: empty or missing; mount the key {key} of the Secret")
+
+
+def fingerprint(value: str) -> str:
+    """What tells two values apart without being one."""
+    return hashlib.sha256(value.encode()).hexdigest()
+
+
+def _back_to_settled(tokens: tuple[str, ...]) -> tuple[str, ...]:
+    """These tokens, the newest first, without those from before one that all pods have had.
+
+    Not after some time: a pod whose kubelet is cut off keeps the former token, and must still be able to vote.
+    """
+    try:
+        settled = SETTLED.read_text(encoding="utf-8").split()
+    except OSError:
+        return tokens
+    last = next((at for at, token in enumerate(tokens) if fingerprint(token) in settled), len(tokens))
+    return tokens[: last + 1]
 
 
 def _key(name: str) -> str:
@@ -282,13 +313,6 @@ class Accepted:
 
     def __call__(self, header: str) -> bool:
         """Whether a request with this header Authorization is let in."""
-        if self._fits(header):
-            return True
-        # It may be newer than the last look at the files.
-        self._secrets.renew()
-        return self._fits(header)
-
-    def _fits(self, header: str) -> bool:
         # An empty secret must lock the path, never open it: it is not among the known ones.
         given = header.encode()
         return any(hmac.compare_digest(given, bearer(t).encode()) for t in self._secrets.known(self._name))

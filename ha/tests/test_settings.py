@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from ha.settings import NO_BACKUPS, Accepted, Backup, Secrets, Settings, SettingsError, bearer
+from ha.settings import NO_BACKUPS, Accepted, Backup, Secrets, Settings, SettingsError, bearer, fingerprint
 
 GROUPS: dict[str, Any] = {
     "postgres": {"max_connections": 120, "shared_buffers_mb": 64},
@@ -241,6 +241,33 @@ def test_the_former_token_is_accepted_and_a_new_one_at_once(tmp_path: Path) -> N
         False,
         False,
     ]
+
+
+def test_tokens_from_before_a_settled_one_are_refused_for_good(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    settled = tmp_path / "settled"
+    monkeypatch.setattr("ha.settings.SETTLED", settled)
+    accepted = Accepted(mounted(tmp_path, peer_token="1"), "peer_token")
+
+    def let_in() -> str:
+        return "".join(token for token in "123" if accepted(f"Bearer {token}"))
+
+    (tmp_path / "peer-token").write_text("2")
+    assert let_in() == "12"
+    settled.write_text(fingerprint("2"))
+    assert let_in() == "2"
+    (tmp_path / "peer-token").write_text("3")
+    assert let_in() == "23"
+    settled.write_text(fingerprint("3"))
+    assert let_in() == "3"
+
+
+def test_who_never_renews_sends_the_present_token_and_keeps_its_passwords(tmp_path: Path) -> None:
+    secrets = mounted(tmp_path, read_token="old", monitor_password="old")
+    mounted(tmp_path, read_token="new", monitor_password="new")
+    assert secrets.known("read_token") == ("new", "old")
+    assert secrets.known("monitor_password") == ("old",)
 
 
 @pytest.mark.parametrize("header", ["", "Bearer", "Bearer ", "Basic abc"])
