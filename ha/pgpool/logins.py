@@ -7,6 +7,7 @@ import json
 import logging
 import time
 from collections.abc import Callable, Mapping
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from ha.atomic_file import put
@@ -14,7 +15,7 @@ from ha.databases.declared import DeclaredSource, Role
 from ha.databases.role_secrets import Problems, RoleSecrets
 from ha.databases.scram import ITERATIONS, challenge, verifier_of
 from ha.pgpool.config import check
-from ha.postgres.own_sessions import LET_IN
+from ha.postgres.own_sessions import HOME, LET_IN
 from ha.postgres.sql import Silence, ask
 from ha.process import back_off_s
 from ha.settings import Accepted, Member, Settings, SettingsError
@@ -34,6 +35,9 @@ NEW_TRIES, CHANGED_TRIES = 5, 90
 up to three minutes, and from then on nobody logs in with the one that pgpool has."""
 ANYWHERE = "postgres"
 REFUSED = "password authentication failed"
+SPARE, SPARE_EVERY_S, SPARE_HELD_S = 4, 25.0, 0.3
+"""Sessions of `monitor` that PgBouncer gets before that password changes, and how often: it closes idle ones after
+60 s."""
 
 
 class Logins:
@@ -63,7 +67,7 @@ class Logins:
         """By role: what the Secret says and the servers do not take, and when to ask them again."""
         self._tried: dict[str, tuple[str, int, float]] = {}
         """By role: a password that no server has taken yet, how often it was refused, and when to try it again."""
-        self._look_at = 0.0
+        self._look_at = self._spare_at = 0.0
         self._answers: Member | None = None
         self.reads = Accepted(self._mounted, "read_token")
         """Which read tokens this agent's status and metrics take."""
@@ -92,6 +96,8 @@ class Logins:
         used = {"monitor": self._settings.secrets.monitor_password, **self.passwords}
         verifiers = self.verifiers
         found = self._next(used)
+        if self.pending and found["monitor"] == used["monitor"]:
+            self._open_spare_sessions()
         if found == used and self.verifiers == verifiers:
             return False
         self._use(found)
@@ -108,6 +114,33 @@ class Logins:
         if gone := used.keys() - found.keys():
             log.info("log in to the servers themselves from now on: %s", ", ".join(sorted(gone)))
         return True
+
+    def _open_spare_sessions(self) -> None:
+        """Have PgBouncer open the sessions in which it looks up clients' verifiers while it still can.
+
+        The servers change the password of `monitor` some seconds before a pool hears of it. If PgBouncer needed one
+        more session then, it would refuse every client that waits for it.
+        """
+        pooled = self._settings.pooled
+        if pooled is None or time.monotonic() < self._spare_at:
+            return
+        self._spare_at = time.monotonic() + SPARE_EVERY_S
+
+        def occupy(_: int) -> None:
+            with contextlib.suppress(Silence):
+                ask(
+                    f"SELECT pg_sleep({SPARE_HELD_S})",
+                    within_s=ASK_S,
+                    host="127.0.0.1",
+                    port=pooled.port,
+                    dbname=HOME,
+                    user="monitor",
+                    password=self._settings.secrets.monitor_password,
+                    sslmode="disable",
+                )
+
+        with ThreadPoolExecutor(SPARE) as threads:
+            list(threads.map(occupy, range(SPARE)))
 
     def _use(self, passwords: Mapping[str, str]) -> None:
         self._settings.secrets.monitor_password = passwords["monitor"]

@@ -15,7 +15,7 @@ from ha.databases.scram import ITERATIONS, verifier_of
 from ha.kubernetes import ApiError, KubernetesApi
 from ha.pgpool import logins as logins_module
 from ha.pgpool.logins import LET_IN, Logins
-from ha.settings import Member, Settings
+from ha.settings import Member, Pooled, Settings
 from ha.tests.test_settings import mounted
 
 SHOP = Role("db-shop", databases=("shop",))
@@ -91,6 +91,21 @@ def test_every_declared_role_logs_in_at_once_and_who_leaves_the_settings_no_more
     assert world.adopt() is None
     world.said.say(shop=SHOP)
     assert world.adopt() == {"shop": "s1"}
+
+
+def test_pgbouncer_gets_spare_sessions_with_the_former_password_of_monitor(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    asked: list[tuple[int, str]] = []
+    monkeypatch.setattr(logins_module, "ask", lambda _, **dsn: asked.append((dsn["port"], dsn["password"])))
+    world.settings = replace(world.settings, pooled=Pooled(6432, 100, 20))
+    world.logins = world.start()
+    world.adopt()
+    assert asked == []
+    (world.folder / "monitor-password").write_text("m2")
+    world.adopt()
+    world.adopt()
+    assert asked == [(6432, "m1")] * logins_module.SPARE
 
 
 def test_a_new_password_is_used_once_a_server_takes_it(world: World) -> None:
