@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection, Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Annotated
 
 from pydantic import Field
@@ -68,6 +68,8 @@ class Role:
     """How many it may have at once, on the primary and on each standby; 0 = as many as there are."""
     replication: Flag = False
     """Whether it may read the stream of changes (change data capture), directly at the servers."""
+    twin_of: Annotated[str, Text(NAME, f"a role's {NAME_IS}", optional=True)] = ""
+    """The role as which it acts, in that one's databases: `kube-flask rotate --role` alternates between the two."""
 
 
 @dataclass(frozen=True)
@@ -106,6 +108,7 @@ def checked(
         for other in role.databases:
             why = f"names {other}, which is not among `databases`; add it there"
             require(other in databases, f"roles.{name}.databases", why)
+    _twins(databases, roles)
     _without_circle(roles)
     secrets: dict[str, str] = {}
     for login in (*roles, *_owners(databases)):
@@ -118,9 +121,32 @@ def logins(databases: Mapping[str, Database], roles: Mapping[str, Role]) -> Iter
     """Every role that logs in, owners that are not among the roles too."""
     for name in dict.fromkeys([*_owners(databases), *roles]):
         role = roles.get(name, Role())
-        owned = [one for one, database in databases.items() if (database.owner or one) == name]
-        others = role.databases or (() if owned else tuple(databases))
+        if role.twin_of:
+            role = replace(role, member_of=(role.twin_of,))
+        acts_as = role.twin_of or name
+        owned = [one for one, database in databases.items() if (database.owner or one) == acts_as]
+        others = roles.get(acts_as, Role()).databases or (() if owned else tuple(databases))
         yield Login(name, role, tuple(dict.fromkeys([*owned, *others])))
+
+
+def _twins(databases: Mapping[str, Database], roles: Mapping[str, Role]) -> None:
+    every, twins = {*roles, *_owners(databases)}, dict[str, str]()
+    for name, role in roles.items():
+        if not (other := role.twin_of):
+            continue
+        setting = f"roles.{name}.twin_of"
+        why = f"names {other}; there is no such role: write a database's owner, or another one of `roles`"
+        require(other in every and other != name, setting, why)
+        require(not roles.get(other, Role()).twin_of, setting, f"names {other}, which is a twin itself")
+        first = twins.setdefault(other, name)
+        require(first == name, setting, f"names {other}, which has the twin {first}; one is enough")
+        is_plain = not (role.member_of or role.databases or name in _owners(databases))
+        is_plain = is_plain and not any(name in one.member_of for one in roles.values())
+        why = f"gives {name} the rights of {other} and no others; name {other} for `in`, `databases` and `owner`"
+        require(is_plain, setting, why)
+        current = f"{other}-current".replace("_", "-")
+        why = f"needs the Secret db-{current}, which is that of another role; rename that one"
+        require(current not in {one.replace("_", "-") for one in every}, setting, why)
 
 
 def _owners(databases: Mapping[str, Database]) -> list[str]:

@@ -37,6 +37,7 @@ def declared(settings: Settings) -> dict[str, Any]:
             "databases": list(one.databases),
             "connections": one.role.connections,
             "replication": one.role.replication,
+            **({"twin_of": one.role.twin_of} if one.role.twin_of else {}),
         }
         for one in settings.logins
     }

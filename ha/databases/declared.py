@@ -34,6 +34,7 @@ class Role:
 
     secret: where its password is, as the key `password`; empty = `NAME-password` among the mounted ones.
     keys: what that Secret says beside it, with {password} for its place in a URL and {plain} for itself.
+    twin_of: the role as which its sessions act.
     """
 
     secret: str = ""
@@ -42,6 +43,7 @@ class Role:
     databases: tuple[str, ...] = ()
     connections: int = 0
     replication: bool = False
+    twin_of: str = ""
 
 
 @dataclass(frozen=True)
@@ -94,6 +96,7 @@ def _roles(raw: Mapping[str, Any]) -> dict[str, Role]:
             databases=tuple(one.get("databases", ())),
             connections=one.get("connections", 0),
             replication=one.get("replication", False),
+            twin_of=one.get("twin_of", ""),
         )
         for name, one in raw.items()
     }

@@ -44,8 +44,8 @@ fits = lru_cache(maxsize=1024)(fits_verifier)
 class Item(NamedTuple):
     """One thing that is applied, and then noted in kube_flask.applied.
 
-    Of a role: kind `role`, `password`, or `member` of the group `part`. Of a database: `database`, `closed` to others,
-    `user` with the role `part`, or `extension` with its name.
+    Of a role: kind `role`, `password`, `member` of the group `part`, or `twin` of another. Of a database: `database`,
+    `closed` to others, `user` with the role `part`, or `extension` with its name.
     """
 
     kind: str
@@ -55,7 +55,7 @@ class Item(NamedTuple):
     @property
     def is_of_role(self) -> bool:
         """Whether the item belongs to a role; else it belongs to a database."""
-        return self.kind in ("role", "password", "member")
+        return self.kind in ("role", "password", "member", "twin")
 
     def __str__(self) -> str:
         whole = "role" if self.is_of_role else "database"
@@ -145,6 +145,7 @@ def due(
             steps += _role(name, role, seen)
             steps += _password(name, passwords.get(name, ""), seen)
             steps += _memberships(name, role, declared, seen)
+            steps += _twin(name, role, seen)
     for name, database in declared.databases.items():
         if Item("database", name) not in restoring and database.owner in seen.roles:
             users = [user for user, role in declared.roles.items() if name in role.databases]
@@ -219,6 +220,18 @@ def _memberships(name: str, role: Role, declared: Declared, seen: Catalog) -> It
         before = seen.before(item)
         is_ours = before is not None and before["granted"] and item.part in there.member_of
         yield Change(item, None, (Statement("REVOKE {} FROM {}", (item.part, name)),) if is_ours else ())
+
+
+def _twin(name: str, role: Role, seen: Catalog) -> Iterator[Change]:
+    """Yield the change that makes a role's sessions act as another role, so that what they create is that one's."""
+    item, there = Item("twin", name), seen.roles.get(name)
+    before, spec = seen.before(item), {"of": role.twin_of} if role.twin_of else None
+    if there is None or spec == before:
+        return
+    if spec is None:
+        yield Change(item, None, (Statement("ALTER ROLE {} RESET role", (name,)),))
+    elif role.twin_of in there.member_of:
+        yield Change(item, spec, (Statement("ALTER ROLE {} SET role = {}", (name,), (role.twin_of,)),))
 
 
 def _database(name: str, database: Database, users: Collection[str], seen: Catalog) -> Iterator[Change]:

@@ -255,6 +255,12 @@ def test_a_file_that_cannot_be_read_is_named(tmp_path: Path, name: str) -> None:
         load(file=tmp_path / name)
 
 
+def test_a_twin_is_a_member_of_its_role_and_has_that_ones_databases(file: File) -> None:
+    given = load(file=file("databases: {shop: , blog: }\nroles: {shop_2: {twin_of: shop}}"))
+    [twin] = [one for one in given.logins if one.name == "shop_2"]
+    assert (twin.role.member_of, twin.databases) == (("shop",), ("shop",))
+
+
 def test_names_of_ones_own_databases_and_parameters(file: File) -> None:
     text = """
 databases:
@@ -292,6 +298,13 @@ postgres: {parameters: {jit: off, auto_explain.log_min_duration: 250, session_pr
         ("roles: {a: {in: [pg_read_server_files]}}", "can read every password in the pod"),
         ("roles: {a: {databases: [shop]}}", "roles.a.databases names shop, which is not among `databases`"),
         ("roles: {a-b: , a_b: }", "would share a Secret"),
+        ("roles: {a: {twin_of: b}}", "roles.a.twin_of names b; there is no such role"),
+        ("roles: {a: {twin_of: a}}", "roles.a.twin_of names a; there is no such role"),
+        ("roles: {a: {twin_of: b}, b: {twin_of: a}}", "names b, which is a twin itself"),
+        ("roles: {a: , b: {twin_of: a}, c: {twin_of: a}}", "roles.c.twin_of names a, which has the twin b"),
+        ("roles: {a: , b: {twin_of: a, in: [pg_monitor]}}", "gives b the rights of a and no others"),
+        ("roles: {a: {in: [b]}, b: {twin_of: a}}", "gives b the rights of a and no others"),
+        ("roles: {a: , a_current: {twin_of: a}}", "needs the Secret db-a-current"),
     ],
 )
 def test_what_cannot_be_a_database_or_role_is_refused(file: File, text: str, sentence: str) -> None:

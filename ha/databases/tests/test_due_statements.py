@@ -178,3 +178,22 @@ def test_another_locale_is_refused(locale: str, has: str, told: int) -> None:
     declared = replace(SHOP, databases={"shop": Database("shop", locale=locale)})
     lines = refused(declared, replace(DONE, databases={"shop": DatabaseFacts(21, "shop", has)}))
     assert len(lines) == told
+
+
+@pytest.mark.parametrize(
+    ("twin_of", "member_of", "before", "statements"),
+    [
+        ("shop", [], None, []),
+        ("shop", ["shop"], None, ["ALTER ROLE {} SET role = {}"]),
+        ("shop", ["shop"], {"of": "shop"}, []),
+        ("", ["shop"], {"of": "shop"}, ["ALTER ROLE {} RESET role"]),
+        ("", [], None, []),
+    ],
+)
+def test_a_twin_acts_as_its_role_once_it_may(
+    twin_of: str, member_of: list[str], before: dict[str, str] | None, statements: list[str]
+) -> None:
+    item = Item("twin", "shop_2")
+    seen = Catalog({"shop_2": RoleFacts(13, member_of=member_of)}, {}, {item: (13, before)} if before else {})
+    steps = due(Declared({}, {"shop_2": Role(twin_of=twin_of)}, {}), {}, seen)
+    assert [one.text for step in steps if step.item == item for one in step.statements] == statements
