@@ -120,7 +120,7 @@ def set_roles(
 ) -> bool:
     """Create the platform's roles, or repair their attributes and passwords. Raises psycopg2.Error.
 
-    spare_clients: a role of CLIENTS keeps its former password while it is logged in; then False is returned.
+    spare_clients: a role of CLIENTS keeps a password that clients may still have; then False is returned.
     """
     done = True
     with connection.cursor() as cursor:
@@ -135,7 +135,7 @@ def set_roles(
                 and name in CLIENTS
                 and verifier is not None
                 and not fits_verifier(password, verifier)
-                and _is_used(connection, name)
+                and (_is_former(secrets, name, verifier) or _is_used(connection, name))
             )
             done = done and not is_spared
             if is_able and (is_right or is_spared):
@@ -150,6 +150,11 @@ def set_roles(
                 log.warning("the role %s is again: %s", name, ", ".join(attributes))
             cursor.execute(statement)
     return done
+
+
+def _is_former(secrets: Secrets, role: str, verifier: str) -> bool:
+    """Return whether the Secret has said this before. Sessions do not tell: pools give up those of a slow server."""
+    return any(fits_verifier(password, verifier) for password in secrets.known(f"{role}_password"))
 
 
 def _is_used(connection: psycopg2.extensions.connection, role: str) -> bool:

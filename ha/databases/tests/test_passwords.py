@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -182,6 +183,16 @@ def test_what_is_right_is_not_written_again(roles: dict[str, Any], written: list
     database = Database(**roles)
     assert set_roles(database, SECRETS)  # type: ignore[arg-type]
     assert sorted(set(database.written)) == written
+
+
+def test_the_former_password_is_kept_in_a_moment_without_sessions(tmp_path: Path) -> None:
+    names = [f"{name}_password" for name in Database().roles]
+    secrets = mounted(tmp_path, **{name: getattr(SECRETS, name) for name in names})
+    mounted(tmp_path, **dict.fromkeys(names, "new"))
+    secrets.renew()
+    database = Database(0)
+    assert not set_roles(database, secrets, spare_clients=True)  # type: ignore[arg-type]
+    assert "monitor" not in database.written
 
 
 @pytest.mark.parametrize(
