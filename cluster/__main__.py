@@ -1,4 +1,4 @@
-"""`python -m cluster up | down | status | images | grow`."""
+"""`python -m cluster up | down | status | images | grow | rotate`."""
 
 import argparse
 import fcntl
@@ -12,7 +12,7 @@ from pathlib import Path
 
 from rich.console import Console
 
-from cluster import appimages, grow, packages, publish, status, up
+from cluster import appimages, grow, packages, publish, rotate, status, up
 from cluster.gke import cli as gke
 from cluster.offline import sources
 from cluster.settings import IMAGE_SOURCES, PRESETS, Settings, cache_dir, for_preset
@@ -40,6 +40,12 @@ def parser(program: str = "python -m cluster") -> argparse.ArgumentParser:
             help="enlarge the PostgreSQL instances' volumes, on any cluster",
             description="Enlarge the volumes of a running platform, whose pods go on. Where more than one cluster or "
             "platform may be meant, it must be named.",
+        ),
+        "rotate": commands.add_parser(
+            "rotate",
+            help="new passwords and tokens while clients go on, on any cluster",
+            description="Give the platform's own passwords and tokens new values, or with --role move an application "
+            "to its role's twin. Where more than one cluster or platform may be meant, it must be named.",
         ),
     }
     for name in ("up", "images"):
@@ -89,14 +95,21 @@ def parser(program: str = "python -m cluster") -> argparse.ArgumentParser:
         help="with today's packages of Debian, PostgreSQL's fixes among them, and tags of their own",
     )
     made["grow"].add_argument("size", metavar="SIZE", help="of each volume, such as 20Gi")
-    made["grow"].add_argument(
-        "--kubeconfig",
-        type=Path,
-        metavar="FILE",
-        help="default: KUBECONFIG, as kubectl, and the clusters of `up`",
+    made["rotate"].add_argument("--role", metavar="NAME", help="an application's role that has a twin")
+    made["rotate"].add_argument(
+        "--finish",
+        action="store_true",
+        help="with --role, once the application was restarted: end its former login",
     )
-    made["grow"].add_argument("--context", metavar="NAME", help="the cluster, where there are several")
-    made["grow"].add_argument("--namespace", metavar="NAME", help="the platform, where there are several")
+    for name in ("grow", "rotate"):
+        made[name].add_argument(
+            "--kubeconfig",
+            type=Path,
+            metavar="FILE",
+            help="default: KUBECONFIG, as kubectl, and the clusters of `up`",
+        )
+        made[name].add_argument("--context", metavar="NAME", help="the cluster, where there are several")
+        made[name].add_argument("--namespace", metavar="NAME", help="the platform, where there are several")
     return top
 
 
@@ -141,8 +154,10 @@ def main(arguments: Sequence[str] | None = None, program: str = "python -m clust
             updated=f"{datetime.now(UTC):%Y%m%d%H%M}" if getattr(told, "update", False) else "",
             files=tuple(file.resolve() for file in getattr(told, "settings", ())),
         )
-        if told.command == "grow":
+        if told.command in ("grow", "rotate"):
             aim = {"kubeconfig": told.kubeconfig, "context": told.context, "namespace": told.namespace}
+            if told.command == "rotate":
+                return rotate.run(plain, console, told.role, finish=told.finish, **aim)
             return grow.run(plain, console, told.size, **aim)
         settings = _asked(told, for_preset(plain, getattr(told, "preset", "kind")))
         if told.command == "status":

@@ -1,4 +1,4 @@
-"""`kube-flask up | down | status | grow | images | synth | settings | chaos`."""
+"""`kube-flask up | down | status | grow | rotate | images | synth | settings | chaos`."""
 
 from __future__ import annotations
 
@@ -21,6 +21,7 @@ PostgreSQL with automatic failover on Kubernetes, and a suite that breaks it on 
   status    what stands, and who is the primary
   down      delete the cluster and its data
   grow      enlarge the database's volumes while it runs, on any cluster
+  rotate    new passwords and tokens, the platform's or an application's, on any cluster
   synth     write the manifests to dist/, for `kubectl apply --server-side -f dist`
   images    build the images that the manifests name, and push them
   settings  every setting with its default and its reason
@@ -31,6 +32,7 @@ COMMANDS = {
     "status": "cluster.__main__",
     "down": "cluster.__main__",
     "grow": "cluster.__main__",
+    "rotate": "cluster.__main__",
     "images": "cluster.__main__",
     "synth": "synth.__main__",
     "settings": "synth.reference",

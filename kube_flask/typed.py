@@ -11,7 +11,9 @@ from pathlib import Path
 
 __all__ = ["typed"]
 
-COMMAND = re.compile(r"(?<![\w./-])kube-flask(?= (?:up|down|status|grow|images|synth|settings|chaos)\b)")
+COMMAND = re.compile(
+    r"(?<![\w./-])kube-flask(?= (?:up|down|status|grow|rotate|images|synth|settings|chaos)\b)"
+)
 
 
 def typed(text: str) -> str:
