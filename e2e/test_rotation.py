@@ -1,0 +1,298 @@
+"""`kube-flask rotate` under clients that log in for each write: nobody is refused, and no former value holds."""
+
+from __future__ import annotations
+
+import json
+import re
+import subprocess
+import sys
+import threading
+import time
+import uuid
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import ExitStack, closing, contextmanager
+from dataclasses import dataclass, field, replace
+from typing import Any
+
+import psycopg2
+import psycopg2.extensions
+import pytest
+
+from chaos.clients.postgres import Endpoint, Login, parameters
+from chaos.deadlines import DEADLINES
+from chaos.targets.clients import PLAIN
+from chaos.targets.kind import KindTarget
+from cluster.rotate import KEYS
+from cluster.settings import Settings
+from e2e.clients.declared import MADE_S, declared
+from e2e.conftest import BUILD, ROOT, Measured
+from e2e.kubectl import Kubectl
+from e2e.platform import each_pgpool, each_pooled, primary, psql, wait_healthy
+from e2e.waiting import eventually
+
+pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
+
+SECRET, OWNER, TWIN, CURRENT = "kube-flask", "shop", "shop_2", "db-shop-current"
+WANTED = {"databases": {OWNER: {}}, "roles": {TWIN: {"twin_of": OWNER}}}
+APPLY = "kube-flask synth --settings my.yaml", "kubectl apply --server-side -f dist"
+PATIENT = {"connect_timeout": 10, "tcp_user_timeout": 10000, "keepalives_idle": 5, "keepalives_interval": 2}
+PAUSE_S = 0.25
+CALM_S = 5.0
+"""From the return of the lost member until no write may fail any more."""
+COMMAND_S = 360
+REFUSED = re.compile(r"(password|SASL) authentication failed|no such user")
+TABLE = "CREATE TABLE writes (id uuid PRIMARY KEY, login name DEFAULT session_user, acting name DEFAULT current_user)"
+ASK_AGENTS = """
+import dataclasses, json, sys
+from ha.dns import addresses
+from ha.http import call
+from ha.settings import Secrets, Settings
+settings = dataclasses.replace(Settings.load(), secrets=Secrets(**json.load(sys.stdin)))
+members = [member.host for member in settings.members]
+answers = [call("GET", settings, host, "status", 10) for host in members + list(addresses(settings.pools, 8008))]
+answers += [call("POST", settings, host, "vote", 10, order={}) for host in members]
+print(json.dumps([answer.status_code for answer in answers]))
+"""
+"""With a read token and a peer token. An empty request for a vote is a bad one, and changes nothing."""
+Way = Sequence[Endpoint]
+
+
+def connect(way: Way, login: Login) -> psycopg2.extensions.connection:
+    session: psycopg2.extensions.connection = psycopg2.connect(**parameters(way, login), **PATIENT)
+    session.autocommit = True
+    return session
+
+
+def ask(way: Way, login: Login, statement: str) -> list[tuple[Any, ...]]:
+    with closing(connect(way, login)) as session, session.cursor() as cursor:
+        cursor.execute(statement)
+        return cursor.fetchall() if cursor.description else []
+
+
+def refusal(way: Way, login: Login) -> str:
+    """Return why a login fails, or that it does not."""
+    try:
+        connect(way, login).close()
+    except psycopg2.OperationalError as error:
+        return str(error)
+    return "it was let in"
+
+
+def login_of(target: KindTarget, secret: str) -> Login:
+    """Return what an application reads in its Secret."""
+    values = target.access.kube.secret(secret)
+    return Login(values["PGUSER"], values["PGPASSWORD"], values["PGDATABASE"], options=PLAIN)
+
+
+def ways_in(target: KindTarget) -> dict[str, Way]:
+    pools = {f"pgpool {end.port}": [end] for end in each_pgpool(target)}
+    pooled = {f"pooled {pod}": [end] for pod, end in each_pooled(target).items()}
+    return {**pools, **pooled, "direct": target.access.clients.direct}
+
+
+@dataclass
+class Application:
+    """One writer for each way in; each write has a login of its own, and none is repeated."""
+
+    ways: Mapping[str, Way]
+    login: Login
+    written: list[str] = field(default_factory=list)
+    failed: list[tuple[float, float, str]] = field(default_factory=list)
+    """From when to when, and what was said."""
+    wrote_as: dict[str, str] = field(default_factory=dict)
+
+    @contextmanager
+    def running(self) -> Iterator[None]:
+        stop = threading.Event()
+        threads = [threading.Thread(target=self._write, args=(way, stop), daemon=True) for way in self.ways]
+        for thread in threads:
+            thread.start()
+        try:
+            self.restart(self.login)
+            yield
+        finally:
+            stop.set()
+            for thread in threads:
+                thread.join(DEADLINES.service)
+
+    def restart(self, login: Login) -> None:
+        """Go on with this login, and return when no writer has another any more."""
+        self.login, self.wrote_as = login, {}
+        wanted = dict.fromkeys(self.ways, login.user)
+        eventually(
+            lambda: (dict(self.wrote_as), self.failed[-3:]),
+            lambda seen: seen[0] == wanted,
+            within=DEADLINES.service,
+        )
+
+    def _write(self, way: str, stop: threading.Event) -> None:
+        while not stop.wait(PAUSE_S):
+            login, key, began = self.login, str(uuid.uuid4()), time.monotonic()
+            try:
+                ask(self.ways[way], login, f"INSERT INTO writes VALUES ('{key}')")
+            except psycopg2.Error as error:
+                self.failed.append((began, time.monotonic(), f"{time.strftime('%X')} {way}: {error}"))
+            else:
+                self.written.append(key)
+                self.wrote_as[way] = login.user
+
+    def wronged(self, since: float, until: float) -> list[str]:
+        """Return the refused logins, and all other failures but those of a failover in this time."""
+        return [
+            why for began, ended, why in self.failed if REFUSED.search(why) or ended < since or began > until
+        ]
+
+
+def program(settings: Settings) -> list[str]:
+    aim = f"--kubeconfig={settings.kubeconfig}", f"--context={settings.context}"
+    return [sys.executable, "-m", "cluster", "rotate", *aim]
+
+
+@contextmanager
+def rotating(settings: Settings, *options: str, until: str = "") -> Iterator[None]:
+    """Run the command; the block begins when it has said `until`, and after the block it must end well."""
+    log = BUILD / "rotation" / f"rotate{''.join(options)}.log"
+    log.parent.mkdir(parents=True, exist_ok=True)
+    with (
+        log.open("w") as out,
+        subprocess.Popen([*program(settings), *options], cwd=ROOT, stdout=out, stderr=out) as command,
+    ):
+        try:
+            eventually(
+                log.read_text, lambda said: until in said or command.poll() is not None, within=COMMAND_S
+            )
+            assert not command.poll(), log.read_text()
+            yield
+            assert command.wait(COMMAND_S) == 0, log.read_text()
+        finally:
+            command.kill()
+
+
+def rotate(settings: Settings, *options: str) -> None:
+    with rotating(settings, *options):
+        pass
+
+
+def follow_secret(target: KindTarget) -> None:
+    """Have the suite, which has read the Secret at its start, use the present password of `monitor`."""
+    access = target.access
+    login = replace(access.monitor.login, password=access.kube.secret(SECRET)["monitor-password"])
+    target._access = replace(access, monitor=replace(access.monitor, login=login))
+
+
+def lose(target: KindTarget, kubectl: Kubectl, old: str) -> tuple[float, float]:
+    """Lose the primary, and wait until it follows another; return from when to when writes may have failed for it."""
+    since, others = time.monotonic(), [member for member in target.access.clients.members if member != old]
+    target.fault("pod-lost", old).inject()
+    # Without a password: that of `monitor` changes at some time meanwhile.
+    followers = "SELECT application_name FROM pg_stat_replication WHERE state = 'streaming'"
+    eventually(
+        lambda: [name for other in others for name in psql(kubectl, other, followers)],
+        lambda names: old in names,
+        within=DEADLINES.healthy,
+    )
+    return since, time.monotonic() + CALM_S
+
+
+def agents_say(target: KindTarget, kubectl: Kubectl, secret: Mapping[str, str]) -> list[int]:
+    """Return the status with which each agent answers these tokens."""
+    pod = "exec", "--stdin", target.access.clients.members[0], "--container=postgres"
+    done = subprocess.run(
+        [*kubectl.program, *pod, "--", "/opt/kube-flask/bin/python3", "-c", ASK_AGENTS],
+        input=json.dumps({"read_token": secret["read-token"], "peer_token": secret["peer-token"]}),
+        capture_output=True,
+        text=True,
+        timeout=DEADLINES.command,
+        check=False,
+    )
+    assert done.returncode == 0, done.stderr
+    return list(json.loads(done.stdout))
+
+
+def only_new_ones_hold(target: KindTarget, kubectl: Kubectl, former: Mapping[str, str]) -> None:
+    present = target.access.kube.secret(SECRET)
+    assert sorted(key for key in former if former[key] != present[key]) == sorted(KEYS)
+    servers, pools = list(target.access.clients.direct), each_pgpool(target)
+    doors = {
+        "postgres": [*servers, *pools],
+        "repmgr": servers,
+        "monitor": [*servers, *pools, *each_pooled(target).values()],
+    }
+    for user, ends in doors.items():
+        old, new = (
+            Login(user, one[f"{user}-password"], "repmgr", options=PLAIN) for one in (former, present)
+        )
+        for end in ends:
+            assert ask([end], new, "SELECT 1") == [(1,)]
+            why = refusal([end], old)
+            assert REFUSED.search(why), f"{user} at {end}: {why}"
+    answers = agents_say(target, kubectl, present)
+    assert sorted(answers) == [200] * (len(servers) + len(pools)) + [400] * len(servers)
+    assert agents_say(target, kubectl, former) == [401] * len(answers)
+
+
+def alternate(target: KindTarget, settings: Settings, application: Application) -> None:
+    """Move the application to the twin, while somebody else keeps sessions with its former password."""
+    former, ways = application.login, application.ways
+    rotate(settings, "--role", OWNER)
+    application.restart(login_of(target, CURRENT))
+    assert application.login.user == TWIN
+    with ExitStack() as stack:
+        kept = [stack.enter_context(closing(connect(way, former))).cursor() for way in ways.values()]
+        for cursor in kept:
+            cursor.execute("SELECT 1")
+        rotate(settings, "--role", OWNER, "--finish")
+        for cursor in kept:
+            with pytest.raises(psycopg2.Error):
+                cursor.execute("SELECT 1")
+    for way in (*ways.values(), *([end] for end in target.access.clients.direct)):
+        why = refusal(way, former)
+        assert REFUSED.search(why), f"{OWNER} at {way}: {why}"
+    # Its writers go on after that.
+    application.restart(application.login)
+
+
+@pytest.fixture
+def shop(target: KindTarget, kubectl: Kubectl, settings: Settings) -> Iterator[None]:
+    """A database whose owner has a twin. The platform keeps its new values afterwards."""
+    with declared(target, kubectl, settings, WANTED, APPLY) as own:
+        try:
+            eventually(
+                lambda: own.ask(TWIN, "SELECT current_user", OWNER),
+                lambda said: said == [(OWNER,)],
+                within=MADE_S,
+            )
+            yield
+        finally:
+            follow_secret(target)
+            kubectl("delete", "secret", CURRENT, "--ignore-not-found")
+
+
+@pytest.mark.usefixtures("shop")
+def test_both_rotations_refuse_nobody_and_leave_nothing(
+    target: KindTarget, kubectl: Kubectl, settings: Settings, measured: Measured
+) -> None:
+    former, ways, owner = target.access.kube.secret(SECRET), ways_in(target), login_of(target, f"db-{OWNER}")
+    for way in ways.values():
+        eventually(lambda way=way: ask(way, owner, "SELECT 1"), bool, within=MADE_S)
+    ask(ways["direct"], owner, TABLE)
+    # Until every pool has the new roles in its files, which it reads again for that.
+    time.sleep(CALM_S)
+    application = Application(ways, owner)
+    with application.running():
+        began, leader = time.monotonic(), primary(target).name
+        with rotating(settings, until="ok 2/5"):
+            failover = lose(target, kubectl, leader)
+        measured("own_with_failover_s", round(time.monotonic() - began, 1))
+        follow_secret(target)
+        wait_healthy(target)
+        only_new_ones_hold(target, kubectl, former)
+        began = time.monotonic()
+        alternate(target, settings, application)
+        measured("application_s", round(time.monotonic() - began, 1))
+    measured("writes", len(application.written))
+    measured("failed_in_failover", len(application.failed))
+    assert application.wronged(*failover) == []
+    rows = ask(ways["direct"], application.login, "SELECT id::text, login, acting FROM writes")
+    assert set(application.written) <= {key for key, *_ in rows}
+    assert {tuple(who) for _, *who in rows} == {(OWNER, OWNER), (TWIN, OWNER)}
