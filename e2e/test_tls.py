@@ -51,13 +51,20 @@ for host in sys.argv[1:]:
 Apply = Callable[..., None]
 
 
+def jobs_of(folder: Path) -> set[str]:
+    return {f"job/{one['metadata']['name']}" for one in manifests.documents(folder) if one["kind"] == "Job"}
+
+
 @pytest.fixture
 def apply(target: KindTarget, settings: Settings, kubectl: Kubectl) -> Iterator[Apply]:
     """Applies the manifests with some settings and waits for all pods; at the end those of `make up` again."""
 
+    left: set[str] = set()
+
     def applied(*changed: str) -> None:
         folder = manifests_with(settings, *changed) if changed else manifests.folder(settings)
         kubectl(*APPLY[settings.preset], f"--filename={folder}")
+        left.update(jobs_of(folder))
         for kind, name in (*WORKLOADS, ("statefulset", "backup")):
             done = partial(kubectl, "rollout", "status", f"{kind}/{name}", "--watch=false")
             eventually(done, lambda said: "complete" in said or "successfully" in said, within=ROLLOUT_S)
@@ -70,6 +77,7 @@ def apply(target: KindTarget, settings: Settings, kubectl: Kubectl) -> Iterator[
     finally:
         applied()
         target.access.clients.sslmode = "disable"
+        kubectl("delete", "--ignore-not-found", *left - jobs_of(manifests.folder(settings)))
 
 
 @pytest.fixture

@@ -136,7 +136,6 @@ class Logins:
                     dbname=HOME,
                     user="monitor",
                     password=self._settings.secrets.monitor_password,
-                    sslmode="disable",
                 )
 
         with ThreadPoolExecutor(SPARE) as threads:

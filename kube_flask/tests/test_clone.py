@@ -30,7 +30,7 @@ def test_the_linked_program_works_in_a_folder_of_ones_own(tmp_path: Path) -> Non
     done = subprocess.run(words, cwd=tmp_path, env={}, capture_output=True, text=True, check=False)
     assert (done.returncode, done.stderr) == (0, "")
     objects = list(yaml.safe_load_all(done.stdout))
-    assert (objects[0]["kind"], objects[-1]["kind"]) == ("Namespace", "Deployment")
+    assert (objects[0]["kind"], objects[-1]["kind"]) == ("Namespace", "NetworkPolicy")
     assert "image: corp.example/db/postgres:" in done.stdout
     assert {path.name for path in tmp_path.iterdir()} == {"bin", "my.yaml"}
 

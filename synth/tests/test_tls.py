@@ -7,8 +7,7 @@ from pathlib import Path
 import pytest
 
 from synth.certificates import names, schedule
-from synth.load import load
-from synth.settings import SettingsError
+from synth.load import UsageError, load
 from synth.tests.platform import Platform
 
 
@@ -23,7 +22,7 @@ from synth.tests.platform import Platform
 def test_where_the_certificate_comes_from(
     tmp_path: Path, sets: list[str], secret: str | None, is_made: bool, is_optional: bool | None
 ) -> None:
-    platform = Platform.written(load(sets=sets), tmp_path)
+    platform = Platform.written(load(sets=sets), tmp_path / "dist")
     assert bool(platform.of_kind("CronJob")) is is_made
     for name, keys in (("pgpool", ["tls.crt", "tls.key", "ca.crt"]), ("todo", ["ca.crt"])):
         mounted = [one["secret"] for one in platform.pod(name).spec["volumes"] if one["name"] == "tls"]
@@ -45,5 +44,5 @@ def test_the_job_looks_often_enough(valid_min: int, cron: str) -> None:
 
 @pytest.mark.parametrize("wrong", ["tls.mode=off", "tls.valid_min=5", "tls.names=[10.0.0.1]"])
 def test_what_cannot_work_is_refused(wrong: str) -> None:
-    with pytest.raises(SettingsError, match=wrong.partition("=")[0]):
+    with pytest.raises(UsageError, match=wrong.partition("=")[0]):
         load(sets=[wrong])

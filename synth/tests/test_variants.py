@@ -288,7 +288,7 @@ backup: {kind: volume}
         for container in (*spec["containers"], *spec.get("initContainers", ())):
             assert all({"cpu", "memory"} <= each.keys() for each in container["resources"].values())
     jobs = [doc["spec"]["template"]["metadata"] for doc in docs if doc["kind"] == "Job"]
-    assert [job["annotations"]["sidecar.istio.io/inject"] for job in jobs] == ["false", "false"]
+    assert [job["annotations"]["sidecar.istio.io/inject"] for job in jobs] == ["false"] * 3
 
 
 def test_without_a_registry_no_node_asks_one_for_the_images(release: Platform, variant: Variant) -> None:
