@@ -172,6 +172,7 @@ def test_a_lost_primary_costs_at_most_the_transactions_under_way(
     under_way = [one for one in busy.attempts(since=at) if one.began <= noticed]
     measured("under_way", len(under_way))
     measured("errors", len(busy.failed()))
+    measured("turned_away", sum("login has been failing" in one.error for one in busy.failed()))
     measured("longest_wait_s", busy.longest_wait_s())
     assert not_under_way(busy, at, noticed) == []
     assert busy.lost() == set()
