@@ -11,7 +11,7 @@ from chaos.targets.kind import KindTarget
 from cluster.deploy import APPLY
 from cluster.manifests import folder
 from cluster.settings import Settings
-from e2e.kubectl import Kubectl
+from e2e.kubectl import LASTING, Kubectl
 from e2e.platform import wait_healthy
 
 DIST = Path(__file__).parent.parent / "dist"
@@ -34,7 +34,7 @@ def versions(kubectl: Kubectl, applied_from: Path) -> dict[str, tuple[Any, ...]]
     applied = kubectl.get(f"--filename={applied_from}")
     return {
         _name(item): _version(item["kind"], item["metadata"])
-        for item in [*applied, *kubectl.get("pods"), kubectl.get("secret", "kube-flask")]
+        for item in [*applied, *kubectl.get("pods", LASTING), kubectl.get("secret", "kube-flask")]
     }
 
 
@@ -90,8 +90,9 @@ def test_everything_wanted_is_ready(target: KindTarget, workload: str, name: str
 
 
 def test_the_jobs_have_succeeded(kubectl: Kubectl) -> None:
-    succeeded = {job["metadata"]["name"]: job["status"].get("succeeded") for job in kubectl.get("jobs")}
-    assert len(succeeded) >= 2
+    applied = [job for job in kubectl.get("jobs") if not job["metadata"].get("ownerReferences")]
+    succeeded = {job["metadata"]["name"]: job["status"].get("succeeded") for job in applied}
+    assert len(succeeded) >= 3
     assert set(succeeded.values()) == {1}
 
 

@@ -14,7 +14,7 @@ from cluster.settings import Settings
 from cluster.shell import Shell
 from e2e import test_own_databases
 from e2e.conftest import BUILD, Measured
-from e2e.kubectl import Kubectl
+from e2e.kubectl import LASTING, Kubectl
 from e2e.platform import primary, psql, wait_healthy
 from e2e.test_own_databases import forget, written
 from e2e.waiting import eventually
@@ -35,7 +35,7 @@ pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
 
 def cores(kubectl: Kubectl) -> dict[str, float]:
     """Return the share of a core that each running pod takes during a minute."""
-    pods = kubectl("get", "pods", "--field-selector=status.phase=Running", "--output=name").split()
+    pods = kubectl("get", "pods", LASTING, "--field-selector=status.phase=Running", "--output=name").split()
 
     def used(pod: str) -> tuple[float, float]:
         return int(kubectl("exec", pod, "--", "sh", "-c", USED)) / 1e9, time.monotonic()

@@ -21,7 +21,7 @@ from cluster.deploy import APPLY
 from cluster.settings import Settings
 from e2e.conftest import Measured, Recorded
 from e2e.http_writers import all_served, with_http_writers
-from e2e.kubectl import Kubectl, Refused
+from e2e.kubectl import LASTING, Kubectl, Refused
 from e2e.platform import each_pgpool, each_pooled, log_in, primary, psql, wait_healthy
 from e2e.release import manifests_with
 from e2e.waiting import eventually
@@ -122,7 +122,7 @@ def sessions(target: KindTarget, kubectl: Kubectl, query: str) -> set[str]:
 
 def unmoved(target: KindTarget, kubectl: Kubectl) -> tuple[int, set[str]]:
     """Return what a failover changes, and a restart of any container."""
-    pods = kubectl.get("pods", "--selector=!job-name")
+    pods = kubectl.get("pods", LASTING)
     return primary(target).timeline, {pod["status"]["containerStatuses"][0]["containerID"] for pod in pods}
 
 

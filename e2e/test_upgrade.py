@@ -14,7 +14,7 @@ from cluster import deploy, manifests
 from cluster.settings import Settings
 from cluster.shell import Shell, StepFailed
 from e2e.conftest import Recorded
-from e2e.kubectl import Kubectl, Refused
+from e2e.kubectl import LASTING, Kubectl, Refused
 from e2e.platform import wait_healthy
 from e2e.release import COMMIT, FIRST, manifests_of, manifests_with
 from e2e.waiting import eventually
@@ -90,7 +90,7 @@ class Platform:
     def runs(self, folder: Path) -> bool:
         """Tell whether it is healthy and every pod is of these manifests."""
         wanted = manifests.image_names(manifests.documents(folder))
-        pods = self.kubectl.get("pods", "--field-selector=status.phase=Running")
+        pods = self.kubectl.get("pods", LASTING, "--field-selector=status.phase=Running")
         return manifests.image_names(pods) == wanted and not self.target.troubles()
 
     def forget(self, old: Path, new: Path) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import ssl
 import sys
 import time
 from collections.abc import Mapping, Sequence
@@ -239,11 +240,13 @@ def _ask(settings: Settings, name: str, host: str) -> Account:
 
 
 def _reason(error: Exception) -> str:
-    """Return the cause in a few words: requests' own texts are three lines of nested exceptions."""
+    """Return the cause in a few words."""
     if isinstance(error, requests.HTTPError):
         return f"HTTP {error.response.status_code}"
     if isinstance(error, requests.Timeout):
         return f"no answer in {TIMEOUT_S:.0f} s"
+    if isinstance(error.__cause__, ssl.SSLCertVerificationError):
+        return f"its certificate is refused: {error.__cause__.verify_message}"
     if "resol" in str(error) or "Name or service" in str(error):
         return "its name does not resolve"
     return "connection refused" if "refused" in str(error) else type(error).__name__
