@@ -20,7 +20,6 @@ import pytest
 
 from chaos.clients.postgres import Endpoint, Login, parameters
 from chaos.deadlines import DEADLINES
-from chaos.targets.clients import PLAIN
 from chaos.targets.kind import KindTarget
 from cluster.rotate import KEYS
 from cluster.settings import Settings
@@ -81,7 +80,7 @@ def refusal(way: Way, login: Login) -> str:
 def login_of(target: KindTarget, secret: str) -> Login:
     """Return what an application reads in its Secret."""
     values = target.access.kube.secret(secret)
-    return Login(values["PGUSER"], values["PGPASSWORD"], values["PGDATABASE"], options=PLAIN)
+    return Login(values["PGUSER"], values["PGPASSWORD"], values["PGDATABASE"], options={"sslmode": "disable"})
 
 
 def ways_in(target: KindTarget) -> dict[str, Way]:
@@ -220,7 +219,8 @@ def only_new_ones_hold(target: KindTarget, kubectl: Kubectl, former: Mapping[str
     }
     for user, ends in doors.items():
         old, new = (
-            Login(user, one[f"{user}-password"], "repmgr", options=PLAIN) for one in (former, present)
+            Login(user, one[f"{user}-password"], "repmgr", options={"sslmode": "disable"})
+            for one in (former, present)
         )
         for end in ends:
             assert ask([end], new, "SELECT 1") == [(1,)]
