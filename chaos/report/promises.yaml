@@ -53,8 +53,8 @@
   measured: "One run each, 200 sessions and a login a second: 0 errors in 3,689 transactions, longest wait 0.8 s. Beside a transaction that is cut off in the end, 2.8 s"
 - promise: When the primary is lost, nobody at `pgpool:6432` waits behind connections to it.
   tests: [e2e/test_planned_handover.py -m 'full or not full' -k "lost_primary or node_that_is_cut_off"]
-  release: 0.11.0
-  measured: "One run each, 40 transactions a second. Its pod lost: 3 errors, longest wait 0.7 s. Its node cut off: 16 errors, 3.1 s"
+  release: 0.12.0
+  measured: "40 transactions a second. Its pod lost, four runs: 2 to 4 errors, nobody turned away by the pool, longest wait 1.1 s. Its node cut off, one run: 25 errors, 2.9 s"
 - promise: Two pools hold 5,000 open clients at `pgpool:6432` while 50 work.
   tests: [e2e/test_many_clients.py -m full]
   release: 0.11.0
@@ -69,6 +69,12 @@
   measured: "Directly and at 5432: 228 of 229 and 128 of 128; one names a locale without its encoding. At 6432, of those that keep nothing in their session: 69 of 70 and 82 of 82; one counts on login triggers"
 - promise: Each of six safeguards of `pgpool:6432` is needed, and a test goes red without it.
   tests: [e2e/test_pooled_safeguards.py -m full]
+- promise: No session between the platform's parts is in clear text, and a running platform comes to require TLS by an apply.
+  tests: [e2e/test_tls.py -m 'full or not full' -k "not hour"]
+- promise: With network policies only who is named reaches a port, and a failover is as ever.
+  tests: [e2e/test_network_policies.py -m full]
+- promise: Passwords and tokens change without a client's login being refused for it, also with a failover in the middle.
+  tests: [e2e/test_rotation.py -m full]
 - promise: Applying the manifests twice changes nothing.
   tests: [e2e/test_deploy.py]
 - promise: No HTTP request fails when the primary's pod, its postmaster, a standby or a pgpool is lost, its node is drained, or everything is rolled out.
