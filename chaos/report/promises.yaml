@@ -71,6 +71,10 @@
   tests: [e2e/test_pooled_safeguards.py -m full]
 - promise: No session between the platform's parts is in clear text, and a running platform comes to require TLS by an apply.
   tests: [e2e/test_tls.py -m 'full or not full' -k "not hour"]
+- promise: No client notices a renewed certificate or a new authority, where TLS is required.
+  tests: [e2e/test_tls.py -m full -k hour]
+  release: 0.12.0
+  measured: "An hour with certificates of ten minutes, 12 of them, and a new authority: 0 errors in 14,546 writes, by open sessions and by logins that check the certificate. Longest wait 0.3 s"
 - promise: With network policies only who is named reaches a port, and a failover is as ever.
   tests: [e2e/test_network_policies.py -m full]
 - promise: Passwords and tokens change without a client's login being refused for it, also with a failover in the middle.
