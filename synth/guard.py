@@ -54,12 +54,14 @@ def guarded(metadata: k8s.ObjectMeta, settings: Settings) -> k8s.ObjectMeta:
 def add_guard(chart: Chart, settings: Settings) -> None:
     """Add the policies."""
     labelled = k8s.LabelSelectorRequirement(key=NODES_LABEL, operator="Exists")
+    carriers = k8s.LabelSelector(match_expressions=[labelled])
+    updates = [rule("apps", ["statefulsets"], "UPDATE"), rule("", ["configmaps"], "UPDATE")]
     add_policy(
         chart,
         settings,
         NAME,
-        objects=k8s.LabelSelector(match_expressions=[labelled]),
-        rules=[rule("apps", ["statefulsets"], "UPDATE"), rule("", ["configmaps"], "UPDATE")],
+        objects=carriers,
+        rules=updates,
         right=f"!({HAD}) || ({SAME}) || ({BOTH_ABLE})",
         sentence=SENTENCE,
     )
@@ -67,8 +69,8 @@ def add_guard(chart: Chart, settings: Settings) -> None:
         chart,
         settings,
         "tls-mode",
-        objects=k8s.LabelSelector(match_expressions=[labelled]),
-        rules=[rule("apps", ["statefulsets"], "UPDATE"), rule("", ["configmaps"], "UPDATE")],
+        objects=carriers,
+        rules=updates,
         variables={"had": _tls_of("oldObject"), "wants": _tls_of("object")},
         right="!(variables.had.startsWith('require/') || variables.wants.startsWith('require/'))"
         " || variables.had.replace('require/', 'prefer/') == variables.wants.replace('require/', 'prefer/')",

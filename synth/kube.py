@@ -238,7 +238,8 @@ def tls_volumes(settings: Settings, *, shows: bool = True) -> list[k8s.Volume]:
     """
     if not tls_mounts(settings, shows=shows):
         return []
-    items = [k8s.KeyToPath(key=key, path=key) for key in ("tls.crt", "tls.key") * shows + ("ca.crt",)]
+    keys = ("tls.crt", "tls.key", "ca.crt") if shows else ("ca.crt",)
+    items = [k8s.KeyToPath(key=key, path=key) for key in keys]
     source = k8s.SecretVolumeSource(
         secret_name=settings.tls_secret,
         items=items,

@@ -12,7 +12,8 @@ from collections.abc import Sequence
 from cdk8s import Chart
 from cdk8s_plus_33 import k8s
 
-from synth import archive, kube, pgpool, postgres, proof, secret, todo
+from synth import archive, certificates, exporter, kube, pgpool, postgres, proof, secret, todo
+from synth.monitoring import EXPORTER
 from synth.network import Network, is_range
 from synth.ports import AGENT_PORT, POOLED_PORT, PORT, READ_PORT
 from synth.settings import Settings
@@ -23,9 +24,8 @@ NAME, PART_OF = "app.kubernetes.io/name", "app.kubernetes.io/part-of"
 CLIENT = {"kube-flask/client": "true"}
 NO_POD = {"kube-flask/policy": "not-in-use"}
 """An apply leaves what is no longer named: a policy that is switched off must stay, and let go of its pods."""
-EXPORTER, EXPORTER_PORT = "exporter", 9187
 SERVERS = (postgres.NAME, postgres.READERS)
-JOBS = (secret.NAME, todo.MIGRATION, proof.NAME, "certificates")
+JOBS = (secret.NAME, todo.MIGRATION, proof.NAME, certificates.NAME)
 
 Peers = list[k8s.NetworkPolicyPeer]
 Rule = tuple[Sequence[int], Peers]
@@ -66,7 +66,7 @@ def _connections(network: Network) -> dict[str, list[Rule]]:
         ],
         archive.NAME: [([archive.PORT], [_ours(*archivers), *copies])],
         todo.NAME: [([todo.HTTP_PORT], _named(network.browsers)), ([todo.METRICS_PORT], monitoring)],
-        EXPORTER: [([EXPORTER_PORT], monitoring)],
+        EXPORTER: [([exporter.METRICS_PORT], monitoring)],
     }
 
 
