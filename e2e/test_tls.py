@@ -1,15 +1,18 @@
 """TLS between the parts: what is encrypted, what `require` refuses, and that no client notices a new certificate."""
 
 import base64
+import json
 import time
 from collections.abc import Callable, Iterator
 from contextlib import closing
+from datetime import UTC, datetime, timedelta
 from functools import partial
 from itertools import cycle
 from pathlib import Path
 
 import psycopg2
 import pytest
+import yaml
 from cryptography.x509 import load_pem_x509_certificate
 
 from chaos.clients.postgres import Endpoint
@@ -19,19 +22,22 @@ from chaos.targets.kind import KindTarget
 from cluster import manifests
 from cluster.deploy import APPLY
 from cluster.settings import Settings
-from e2e.conftest import Measured, Recorded
+from e2e.clients.page import sections
+from e2e.conftest import ROOT, Measured, Recorded
 from e2e.http_writers import all_served, with_http_writers
 from e2e.kubectl import LASTING, Kubectl, Refused
 from e2e.platform import each_pgpool, each_pooled, log_in, primary, psql, wait_healthy
 from e2e.release import manifests_with
 from e2e.waiting import eventually
 from e2e.writers import Writers, write
+from ha import x509
 
-SECRET, NAME = "kube-flask-tls", "pgpool.kube-flask"
+SECRET, NAME = "kube-flask-tls", "pgpool.kube-flask.svc.cluster.local"
 ROLLOUT_S = 420
 BROUGHT_S = 120
 """A pod that has started before the Secret was there gets it from its kubelet within 90 s."""
 HOUR_S = 3600
+OURS = x509.authority("a team's own", datetime.now(UTC), timedelta(days=2))
 STRANGER = {"user": "made_with_sql", "password": "its own"}
 IN_CLEAR = """
 SELECT usename || '/' || application_name FROM pg_stat_ssl JOIN pg_stat_activity USING (pid)
@@ -181,6 +187,68 @@ def test_a_running_platform_comes_to_require_it(
             kubectl(
                 *APPLY[settings.preset], "--dry-run=server", f"--filename={manifests_with(settings, *jump)}"
             )
+
+
+@pytest.mark.full
+def test_the_way_back_from_short_certificates_leaves_none_to_end(kubectl: Kubectl, apply: Apply) -> None:
+    def days() -> int:
+        leaf = load_pem_x509_certificate(in_secret(kubectl, "tls.crt"))
+        return (leaf.not_valid_after_utc - leaf.not_valid_before_utc).days
+
+    def finished_jobs() -> int:
+        jobs = kubectl.get("jobs", "--selector=app.kubernetes.io/name=certificates")
+        return sum(
+            job["status"].get("succeeded", 0) for job in jobs if "ownerReferences" not in job["metadata"]
+        )
+
+    apply("tls.valid_min=10")
+    eventually(
+        lambda: (days(), finished_jobs()), lambda seen: seen in ((0, 0), (0, 1)), within=DEADLINES.service
+    )
+    apply()
+    eventually(days, lambda life: life == 90, within=DEADLINES.service)
+
+
+@pytest.fixture
+def own(kubectl: Kubectl, tmp_path: Path) -> Iterator[Callable[[x509.Pair], None]]:
+    """Writes the Secret that the manual has cert-manager write: a certificate of this signer, and `ca.crt` of OURS."""
+    [manual] = sections(ROOT / "docs" / "tls.md")["Your own certificate, or cert-manager's"]
+    spec = yaml.safe_load(manual.text)["spec"]
+
+    def issued(signer: x509.Pair) -> None:
+        leaf = x509.leaf(spec["dnsNames"], datetime.now(UTC), timedelta(days=1), signer)
+        values = {"tls.crt": leaf.certificate_pem, "tls.key": leaf.key_pem, "ca.crt": OURS.certificate_pem}
+        secret = {"apiVersion": "v1", "kind": "Secret", "type": "kubernetes.io/tls", "stringData": values}
+        (tmp_path / "own.json").write_text(json.dumps(secret | {"metadata": {"name": spec["secretName"]}}))
+        kubectl("apply", "--server-side", f"--filename={tmp_path / 'own.json'}")
+
+    yield issued
+    kubectl("delete", "--ignore-not-found", "secret", spec["secretName"])
+
+
+@pytest.mark.full
+def test_a_certificate_of_your_own_is_shown_and_a_wrong_one_is_left_out(
+    target: KindTarget, kubectl: Kubectl, own: Callable[[x509.Pair], None], apply: Apply, tmp_path: Path
+) -> None:
+    own(OURS)
+    (tmp_path / "ca.crt").write_text(OURS.certificate_pem)
+    apply("tls.secret=shop-tls")
+    try:
+        apply("tls.secret=shop-tls", "tls.mode=require")
+        assert "ha backups:" not in kubectl("exec", primary(target).name, "--", "ha", "backups")
+        before = unmoved(target, kubectl)
+        own(x509.authority("another", datetime.now(UTC), timedelta(days=1)))
+        # A changed pod has its files brought at once.
+        kubectl("annotate", "pods", LASTING, "--overwrite", f"changed={time.time()}")
+        for pod in (*target.facts().members, *each_pooled(target)):
+            eventually(partial(kubectl, "logs", pod), lambda log: "are left out" in log, within=BROUGHT_S)
+        for door in doors(target):
+            checked(target, tmp_path / "ca.crt", door).close()
+        assert sessions(target, kubectl, IN_CLEAR) == set()
+        assert unmoved(target, kubectl) == before
+    finally:
+        own(OURS)
+        apply("tls.secret=shop-tls")
 
 
 @pytest.mark.full

@@ -118,8 +118,11 @@ def _generation(authority: x509.Pair) -> int:
     return int(number) if number.isdecimal() else 0
 
 
-def renew(api: KubernetesApi, secret: str, wanted: Wanted, now: datetime) -> str:
-    """Take the step that is due, and return what to print. Raises ApiError, and SystemExit with a sentence."""
+def renew(api: KubernetesApi, secret: str, wanted: Wanted, now: datetime, forget: str = "") -> str:
+    """Take the step that is due, and return what to print. Raises ApiError, and SystemExit with a sentence.
+
+    forget: the labels of finished Jobs that an apply must run again once this has made a certificate.
+    """
     values, version = api.versioned_secret(secret)
     has = Issued.read(values)
     if values and "ca.key" not in values:
@@ -132,6 +135,8 @@ def renew(api: KubernetesApi, secret: str, wanted: Wanted, now: datetime) -> str
             if error.status != CONFLICT:
                 raise
             return f"the Secret {secret} was written by another run meanwhile"
+        if forget:
+            api.delete_finished_jobs(forget)
     return f"the Secret {secret} {step.value}"
 
 
@@ -141,11 +146,13 @@ def main(argv: Sequence[str]) -> None:
     parser.add_argument("--secret", required=True)
     parser.add_argument("--valid-min", type=int, required=True)
     parser.add_argument("--authority", type=int, required=True)
+    parser.add_argument("--forget", default="", metavar="LABELS")
     parser.add_argument("names", nargs="+")
     args = parser.parse_args(argv)
     wanted = Wanted(tuple(args.names), timedelta(minutes=args.valid_min), args.authority)
+    now = datetime.now(UTC).replace(microsecond=0)
     try:
-        print(renew(KubernetesApi(), args.secret, wanted, datetime.now(UTC).replace(microsecond=0)))
+        print(renew(KubernetesApi(), args.secret, wanted, now, args.forget))
     except ApiError as error:
         raise SystemExit(str(error)) from error
 

@@ -1,4 +1,4 @@
-"""Call the API server, as far as our pods' rights go: one ConfigMap, and some Secrets. No failover asks it."""
+"""Call the API server, as far as our pods' rights go: a ConfigMap, some Secrets and Jobs. No failover asks it."""
 
 from __future__ import annotations
 
@@ -12,6 +12,7 @@ from collections.abc import Mapping
 from http import HTTPStatus
 from pathlib import Path
 from typing import Any
+from urllib.parse import urlencode
 
 __all__ = ["ACCOUNT", "ApiError", "KubernetesApi"]
 
@@ -75,6 +76,11 @@ class KubernetesApi:
             "POST", "secrets", {"metadata": metadata, "type": "kubernetes.io/tls", "stringData": values}
         )
 
+    def delete_finished_jobs(self, labels: str) -> None:
+        """Delete those with these labels that have succeeded, and their pods."""
+        query = {"labelSelector": labels, "fieldSelector": "status.successful=1"}
+        self._call("DELETE", f"jobs?{urlencode(query | {'propagationPolicy': 'Background'})}")
+
     def _call(self, method: str, what: str, body: Any = None) -> dict[str, Any]:
         with self._lock:
             try:
@@ -103,9 +109,10 @@ class KubernetesApi:
         namespace = (self._account / "namespace").read_text().strip()
         # The kubelet replaces it every hour.
         token = (self._account / "token").read_text().strip()
-        kind = "json" if method == "POST" else "merge-patch+json"
+        kind = "merge-patch+json" if method == "PATCH" else "json"
         headers = {"Authorization": f"Bearer {token}", "Content-Type": f"application/{kind}"}
-        url = f"/api/v1/namespaces/{namespace}/{what}"
+        group = "apis/batch" if what.startswith("jobs") else "api"
+        url = f"/{group}/v1/namespaces/{namespace}/{what}"
         connection.request(method, url, json.dumps(body) if body else None, headers)
         answer = connection.getresponse()
         return answer.status, dict(json.loads(answer.read()))

@@ -18,6 +18,9 @@ RESTARTS = 10
 MOST_S = 600
 MINUTE = 43
 """Not at a full hour, where everybody's Jobs begin."""
+SHORT_MIN = 180
+"""A certificate of a shorter life can end between two hourly runs. An apply that returns to earlier settings brings
+those back and finds its Job finished, so whoever makes such a certificate deletes the finished Jobs."""
 
 
 def names(settings: Settings) -> list[str]:
@@ -68,10 +71,13 @@ def add_certificates(chart: Chart, settings: Settings) -> None:
 def _rules(settings: Settings) -> list[k8s.PolicyRule]:
     """`create` cannot be limited to a name (the API server does not know it yet), the others are."""
     named = [settings.tls_secret]
-    return [
+    rules = [
         k8s.PolicyRule(api_groups=[""], resources=["secrets"], verbs=["create"]),
         k8s.PolicyRule(api_groups=[""], resources=["secrets"], resource_names=named, verbs=["get", "patch"]),
     ]
+    if settings.tls.valid_min < SHORT_MIN:
+        rules.append(k8s.PolicyRule(api_groups=["batch"], resources=["jobs"], verbs=["deletecollection"]))
+    return rules
 
 
 def _container(settings: Settings) -> k8s.Container:
@@ -81,6 +87,8 @@ def _container(settings: Settings) -> k8s.Container:
         f"--valid-min={tls.valid_min}",
         f"--authority={tls.authority}",
     ]
+    if tls.valid_min < SHORT_MIN:
+        wanted.append(f"--forget=app.kubernetes.io/part-of=kube-flask,app.kubernetes.io/name={NAME}")
     return k8s.Container(
         name=NAME,
         image=settings.image("postgres"),

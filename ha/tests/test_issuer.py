@@ -87,6 +87,7 @@ def test_twelve_years_need_nobody() -> None:
 class Api:
     def __init__(self, values: dict[str, bytes], status: int = 0) -> None:
         self.values, self.status = values, status
+        self.deleted: list[str] = []
 
     def versioned_secret(self, name: str) -> tuple[dict[str, bytes], str]:
         return self.values, "7" if self.values else ""
@@ -96,14 +97,25 @@ class Api:
             raise ApiError("no", answered=True, status=self.status)
         self.values = {key: text.encode() for key, text in values.items()}
 
-    def run(self) -> str:
-        return renew(cast(KubernetesApi, self), "tls", WANTED, NOW)
+    def delete_finished_jobs(self, labels: str) -> None:
+        self.deleted.append(labels)
+
+    def run(self, forget: str = "") -> str:
+        return renew(cast(KubernetesApi, self), "tls", WANTED, NOW, forget)
 
 
 @pytest.mark.parametrize("values", [{}, {"ca.key": b"torn"}])
 def test_a_second_run_keeps_what_the_first_has_made(values: dict[str, bytes]) -> None:
     api = Api(values)
     assert [api.run(), api.run()] == [f"the Secret tls {step.value}" for step in (Step.BEGIN, Step.NOTHING)]
+
+
+@pytest.mark.parametrize(("forget", "deleted"), [("", []), ("a=b", ["a=b"])])
+def test_finished_jobs_are_forgotten_with_a_new_certificate_only(forget: str, deleted: list[str]) -> None:
+    api = Api({})
+    api.run(forget)
+    api.run(forget)
+    assert api.deleted == deleted
 
 
 def test_a_secret_of_somebody_else_is_left_alone() -> None:

@@ -42,6 +42,15 @@ def test_the_job_looks_often_enough(valid_min: int, cron: str) -> None:
     assert schedule(valid_min) == f"{cron} * * * *"
 
 
+@pytest.mark.parametrize(("valid_min", "is_short"), [(179, True), (180, False)])
+def test_only_a_short_life_takes_the_right_to_delete_jobs(
+    tmp_path: Path, valid_min: int, is_short: bool
+) -> None:
+    platform = Platform.written(load(sets=[f"tls.valid_min={valid_min}"]), tmp_path / "dist")
+    assert ("deletecollection" in str(platform.of_kind("Role"))) is is_short
+    assert ("--forget=" in str(platform.of_kind("CronJob"))) is is_short
+
+
 @pytest.mark.parametrize("wrong", ["tls.mode=off", "tls.valid_min=5", "tls.names=[10.0.0.1]"])
 def test_what_cannot_work_is_refused(wrong: str) -> None:
     with pytest.raises(UsageError, match=wrong.partition("=")[0]):
