@@ -19,7 +19,7 @@ from cluster.shell import Shell, StepFailed
 from cluster.steps import Step, relevant_tail, run_steps
 from cluster.volumes import Claim
 
-__all__ = ["Platform", "grow", "look", "run"]
+__all__ = ["Platform", "grow", "look", "only_namespace", "run"]
 
 SET = "postgres"
 LABELS = {"app.kubernetes.io/name": SET, "app.kubernetes.io/part-of": "kube-flask"}
@@ -70,7 +70,7 @@ def run(
     found = contexts.chosen(contexts.known(shell, settings, kubeconfig), context)
     kubectl = contexts.aimed(settings, found)
     where = f"{found.name} ({found.server})"
-    place = Platform(kubectl, namespace or _only_namespace(shell, kubectl, where), where)
+    place = Platform(kubectl, namespace or only_namespace(shell, kubectl, where), where)
     return grow(place, size, console, logs)
 
 
@@ -124,7 +124,7 @@ def grow(place: Platform, size: str, console: Console, logs: Path) -> int:
     return 0
 
 
-def _only_namespace(shell: Shell, kubectl: tuple[str, ...], where: str) -> str:
+def only_namespace(shell: Shell, kubectl: tuple[str, ...], where: str) -> str:
     """Return where the only platform of a cluster is. Raises StepFailed."""
     selector = ",".join(f"{name}={value}" for name, value in LABELS.items())
     listed = ["get", "statefulsets,configmaps", "--all-namespaces", f"--selector={selector}", "--output=json"]

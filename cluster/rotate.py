@@ -14,7 +14,7 @@ from typing import Any
 from rich.console import Console
 
 from cluster import contexts
-from cluster.grow import Platform, _only_namespace
+from cluster.grow import Platform, only_namespace
 from cluster.pods import ALL, OURS, POOLS, SERVERS, Pods, Secret, encoded
 from cluster.settings import Settings
 from cluster.shell import Shell, StepFailed
@@ -67,7 +67,7 @@ def run(
     shell = Shell(logs / "look.log")
     found = contexts.chosen(contexts.known(shell, settings, kubeconfig), context)
     kubectl, where = contexts.aimed(settings, found), f"{found.name} ({found.server})"
-    place = Platform(kubectl, namespace or _only_namespace(shell, kubectl, where), where)
+    place = Platform(kubectl, namespace or only_namespace(shell, kubectl, where), where)
     named = {"kubeconfig": kubeconfig, "context": context, "namespace": namespace}
     aim = "".join(f" --{option} {value}" for option, value in named.items() if value)
     return rotate(place, role, console, logs, finish=finish, aim=aim)

@@ -30,8 +30,9 @@ from prometheus_client import (
 )
 from prometheus_client.registry import Collector
 
+from ha.credentials import bearer
 from ha.incoming import REQUEST_S, Incoming, RequestRefused, body_length
-from ha.settings import Settings, bearer
+from ha.settings import Settings
 from ha.tls import Connection
 
 __all__ = ["PREFIX", "Answer", "Poller", "Route", "call", "metrics_text", "registry", "serve"]

@@ -352,7 +352,7 @@ def test_a_platform_is_named_unless_there_is_only_one(
     items = [{"metadata": {"name": "postgres", "namespace": one}} for one in namespaces]
     monkeypatch.setattr(Shell, "ask", lambda *_, **__: json.dumps({"items": items}))
     if expected in namespaces and len(namespaces) == 1:
-        assert grow._only_namespace(Shell(tmp_path / "log"), ("kubectl",), "here") == expected
+        assert grow.only_namespace(Shell(tmp_path / "log"), ("kubectl",), "here") == expected
     else:
         with pytest.raises(StepFailed, match=expected):
-            grow._only_namespace(Shell(tmp_path / "log"), ("kubectl",), "here")
+            grow.only_namespace(Shell(tmp_path / "log"), ("kubectl",), "here")

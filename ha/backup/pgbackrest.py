@@ -35,10 +35,11 @@ from ha.backup.catalog import (
 from ha.backup.failure import failed
 from ha.backup.recovery_point import RecoveryPoint, shown
 from ha.backup.signature import Keys
+from ha.credentials import decoded
 from ha.postgres.own_sessions import HOME, options
 from ha.postgres.wal_names import Segment, ancestors, history_name, segment_named
 from ha.process import run
-from ha.settings import Settings, SettingsError, decoded
+from ha.settings import Settings, SettingsError
 from ha.tls import authorities
 
 __all__ = [

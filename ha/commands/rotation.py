@@ -16,9 +16,10 @@ from typing import Any
 import psycopg2
 
 from ha.atomic_file import put
+from ha.credentials import SETTLED, TOKENS, fingerprint
 from ha.databases.passwords import ROLES, fits_verifier
 from ha.postgres.own_sessions import HOME
-from ha.settings import SETTLED, TOKENS, Settings, SettingsError, fingerprint
+from ha.settings import Settings, SettingsError
 
 __all__ = ["answer"]
 

@@ -10,9 +10,10 @@ import math
 import urllib.parse
 from collections.abc import Iterable, Mapping
 
+from ha.credentials import decoded
 from ha.databases.declared import Role
 from ha.kubernetes import ApiError, KubernetesApi
-from ha.settings import Secrets, SettingsError, decoded
+from ha.settings import Secrets, SettingsError
 
 __all__ = ["Problems", "RoleSecrets", "filled", "outdated"]
 

@@ -16,6 +16,7 @@ from ha.backup.backups import KINDS
 from ha.backup.report import families as backup_families
 from ha.backup.restoring import RecoveryTarget
 from ha.certificate import expiry
+from ha.credentials import Accepted
 from ha.failover.election import ElectionResult
 from ha.failover.election_timing import is_repmgrd_mistaken
 from ha.failover.instance import Instance
@@ -27,7 +28,6 @@ from ha.process import CommandFailed
 from ha.quorum.next_action import may_take_over
 from ha.quorum.record import NEVER, Epoch, Record
 from ha.quorum.vote import answer_to_json, request_from_json
-from ha.settings import Accepted
 
 __all__ = ["families", "lead_unlocked", "readiness", "routes"]
 

@@ -11,6 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from ha.atomic_file import put
+from ha.credentials import Accepted
 from ha.databases.declared import DeclaredSource, Role
 from ha.databases.role_secrets import Problems, RoleSecrets
 from ha.databases.scram import ITERATIONS, challenge, verifier_of
@@ -18,7 +19,7 @@ from ha.pgpool.config import check
 from ha.postgres.own_sessions import HOME, LET_IN
 from ha.postgres.sql import Silence, ask
 from ha.process import back_off_s
-from ha.settings import Accepted, Member, Settings, SettingsError
+from ha.settings import Member, Settings, SettingsError
 
 __all__ = ["Logins"]
 

@@ -7,7 +7,8 @@ import sys
 import urllib.error
 import urllib.request
 
-from ha.settings import Settings, bearer
+from ha.credentials import bearer
+from ha.settings import Settings
 
 __all__ = ["call"]
 

@@ -7,9 +7,11 @@ from pathlib import Path
 import pytest
 import requests
 
+from ha.credentials import Accepted
 from ha.http import Answer, Route, call, serve
-from ha.settings import Accepted, Secrets, Settings
-from ha.tests.test_settings import RAW, mounted
+from ha.settings import Secrets, Settings
+from ha.tests.test_credentials import mounted
+from ha.tests.test_settings import RAW
 
 ROUTES = [
     Route("GET", "/open", lambda _: Answer(200, "hello")),

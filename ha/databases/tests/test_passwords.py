@@ -14,7 +14,7 @@ from ha.postgres.passfile import passfile_line
 from ha.postgres.status import NodeStatus
 from ha.quorum.record import Epoch
 from ha.settings import Member, Secrets, Settings
-from ha.tests.test_settings import mounted
+from ha.tests.test_credentials import mounted
 
 PLAIN = (
     "SCRAM-SHA-256$4096:+ik2H21FRmW1HI7G2//zDw==$zywB4Js9WZFSp4zem7bjLI/rqsqIXJcfS5I4x51oxT4="

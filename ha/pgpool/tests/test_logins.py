@@ -16,7 +16,7 @@ from ha.kubernetes import ApiError, KubernetesApi
 from ha.pgpool import logins as logins_module
 from ha.pgpool.logins import LET_IN, Logins
 from ha.settings import Member, Pooled, Settings
-from ha.tests.test_settings import mounted
+from ha.tests.test_credentials import mounted
 
 SHOP = Role("db-shop", databases=("shop",))
 

@@ -6,7 +6,7 @@ import pytest
 
 from ha.postgres.passfile import keep_passfile, log_in_with, passfile_line
 from ha.settings import Secrets, Settings
-from ha.tests.test_settings import mounted
+from ha.tests.test_credentials import mounted
 
 
 @pytest.mark.parametrize(

@@ -25,7 +25,7 @@ from ha.postgres.slot_away import DROP, HOLDS, begin_anew
 from ha.quorum.record import Epoch
 from ha.settings import Settings
 from ha.tests.local_postgres import local_postgres
-from ha.tests.test_settings import mounted
+from ha.tests.test_credentials import mounted
 
 SLEEPING = "SigPnd:\t0000000000000000\nShdPnd:\t0000000000000000\nvoluntary_ctxt_switches:\t{}\n"
 PENDING = "SigPnd:\t0000000000000001\nShdPnd:\t0000000000000000\nvoluntary_ctxt_switches:\t{}\n"
