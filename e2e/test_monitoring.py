@@ -12,6 +12,7 @@ import subprocess
 import time
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 from typing import Any
 from urllib.parse import quote, urlencode
@@ -27,11 +28,13 @@ from cluster.settings import Settings
 from cluster.shell import Shell
 from e2e.clients.page import sections
 from e2e.conftest import BUILD
+from e2e.dashboard_picture import draw
 from e2e.documented import ROOT
 from e2e.kubectl import Kubectl
-from e2e.platform import primary, psql, wait_healthy
+from e2e.platform import each_pgpool, each_pooled, primary, psql, successor, wait_healthy
 from e2e.test_own_databases import forget, written
 from e2e.waiting import eventually
+from e2e.writers import Writers
 
 pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
 
@@ -74,15 +77,18 @@ class Prometheus:
         url = f"http://127.0.0.1:{PORT}/api/v1/{path}"
         return json.loads(self.kubectl("exec", NAME, "--", "python3", "-c", LOOK, url))["data"]
 
-    def drawn(self, query: dict[str, Any], namespace: str) -> list[dict[str, str]]:
-        """Ask a panel's query as Grafana does; return the labels of each series that has a number. Raises Refused."""
+    def result(self, query: dict[str, Any], namespace: str, since: float) -> list[Any]:
+        """Ask a panel's query as Grafana does. Raises Refused."""
         text = query["expr"].replace("$namespace", namespace).replace("$__rate_interval", f"{WINDOW_S}s")
-        now = time.time()
-        span = {"start": now - WINDOW_S, "end": now, "step": 5} if query["range"] else {}
+        span = {"start": since, "end": time.time(), "step": 2} if query["range"] else {}
         found = self.ask(f"{'query_range' if span else 'query'}?{urlencode({'query': text, **span})}")
+        return list(found["result"])
+
+    def drawn(self, query: dict[str, Any], namespace: str) -> list[dict[str, str]]:
+        """Return the labels of each series that has a number. Raises Refused."""
         return [
             one["metric"]
-            for one in found["result"]
+            for one in self.result(query, namespace, time.time() - WINDOW_S)
             if any(math.isfinite(float(value)) for _, value in one.get("values") or [one["value"]])
         ]
 
@@ -257,6 +263,32 @@ def test_the_dashboard_offers_the_namespace(prometheus: Prometheus, settings: Se
     [(metric, label)] = re.findall(r"label_values\((\w+), (\w+)\)", query)
     path = f"label/{label}/values?{urlencode({'match[]': metric})}"
     eventually(lambda: prometheus.ask(path), lambda found: found == [settings.namespace], within=SOON_S)
+
+
+def test_the_dashboard_shows_a_failover_under_writers(
+    prometheus: Prometheus, target: KindTarget, settings: Settings
+) -> None:
+    """Also draws build/dashboard.png, which the manual has."""
+    todo, old = target.access.clients.addresses.todo, primary(target)
+
+    def work(writers: Writers) -> None:
+        writers.sessions(f"pooled {time.time()}", each_pooled(target).values(), 20)
+        writers.sessions(f"pgpool {time.time()}", each_pgpool(target), 10)
+        for _ in range(WINDOW_S * 6):
+            requests.get(f"http://{todo.host}:{todo.port}/api/todos", timeout=SOON_S)
+            time.sleep(0.25)
+
+    with Writers(target) as writers:
+        since = time.time()
+        work(writers)
+        target.fault("postmaster-killed", old.name).inject()
+        new = successor(target, old)
+        wait_healthy(target)
+        work(writers)
+        ask = partial(prometheus.result, namespace=settings.namespace, since=since)
+        assert [one["metric"]["pod"] for one in ask(*PANELS["Primary"])] == [new.name]
+        assert all(map(ask, PANELS["Last failover"]))
+        draw(DASHBOARD, ask, since, BUILD / "dashboard.png")
 
 
 def test_a_changed_password_reaches_the_exporters(

@@ -1,0 +1,115 @@
+"""Draw the dashboard for the manual from its file and from what Prometheus answers, without Grafana."""
+
+from __future__ import annotations
+
+import math
+import re
+from collections.abc import Callable, Mapping
+from itertools import groupby
+from pathlib import Path
+from typing import Any
+
+from matplotlib import rc_context
+from matplotlib.axes import Axes
+from matplotlib.figure import Figure
+from matplotlib.ticker import EngFormatter, FuncFormatter, MaxNLocator
+
+__all__ = ["draw"]
+
+Json = dict[str, Any]
+Series = Mapping[str, list[tuple[float, float]]]
+"""Minutes from the beginning and values, by legend."""
+COLORS = {"green": "#3f9d55", "orange": "#e8912d", "red": "#d4403f", "blue": "#4a7fd0", "text": "#8a8f98"}
+SUFFIXES = {"bytes": "B", "Bps": "B/s", "s": "s", "reqps": "/s", "ops": "/s", "cpm": "/min"}
+COLUMNS, INCHES, LINE_INCHES = 24, 13, 0.27
+STYLE = {"font.size": 8, "axes.spines.top": False, "axes.spines.right": False, "legend.frameon": False}
+
+
+def draw(dashboard: Json, ask: Callable[[Json], list[Json]], since: float, file: Path) -> None:
+    """ask: gives Prometheus' result of a panel's query. since: where its range begins."""
+    lines = max(panel["gridPos"]["y"] + panel["gridPos"]["h"] for panel in dashboard["panels"])
+    with rc_context(STYLE):
+        figure = Figure(figsize=(INCHES, lines * LINE_INCHES))
+        for panel in dashboard["panels"]:
+            x, y, w, h = (panel["gridPos"][key] for key in "xywh")
+            is_row, is_stat = panel["type"] == "row", panel["type"] == "stat"
+            title = {"size": 13 if is_row else 9, "weight": "bold"}
+            figure.text((x + 0.15) / COLUMNS, 1 - (y + 0.8) / lines, panel["title"], title)
+            if is_row:
+                continue
+            left, below = (0.15, 0.6) if is_stat else (1.4, 1.1)
+            place = (x + left) / COLUMNS, 1 - (y + h - below) / lines
+            axes = figure.add_axes((*place, (w - left - 0.15) / COLUMNS, (h - below - 1.2) / lines))
+            how = panel["fieldConfig"]["defaults"] | panel["options"]
+            KINDS[panel["type"]](axes, _series(panel, ask, since), how)
+        figure.savefig(file, dpi=100)
+
+
+def _series(panel: Json, ask: Callable[[Json], list[Json]], since: float) -> Series:
+    return {
+        re.sub(r"{{(\w+)}}", r"{\1}", query["legendFormat"]).format_map(one["metric"]): [
+            ((at - since) / 60, float(value)) for at, value in one.get("values") or [one["value"]]
+        ]
+        for query in panel["targets"]
+        for one in ask(query)
+    }
+
+
+def _text(value: float, unit: str) -> str:
+    if unit == "percentunit":
+        return f"{value * 100:.3g} %"
+    return str(EngFormatter(SUFFIXES.get(unit, ""))(float(f"{value:.3g}")))
+
+
+def _shown(value: float | None, how: Json) -> tuple[str, str]:
+    """Return text and color, by the panel's mappings and thresholds."""
+    for mapping in how["mappings"]:
+        options = mapping["options"]
+        if word := options.get("result" if value is None else f"{value:g}"):
+            return word["text"], COLORS[word["color"]]
+    assert value is not None
+    reached = [step["color"] for step in how["thresholds"]["steps"] if value >= (step["value"] or -math.inf)]
+    return _text(value, how["unit"]), COLORS[reached[-1]]
+
+
+def _stat(axes: Axes, series: Series, how: Json) -> None:
+    name, value = next(((name, points[-1][1]) for name, points in series.items()), ("", None))
+    text, color = _shown(value, how)
+    axes.set(facecolor=color, xticks=[], yticks=[])
+    axes.spines[:].set_visible(False)
+    axes.text(
+        0.5, 0.45, name if how["textMode"] == "name" else text, ha="center", va="center", size=17, color="w"
+    )
+
+
+def _bars(axes: Axes, series: Series, how: Json) -> None:
+    values = [points[-1][1] for points in series.values()]
+    shown = [_shown(value, how) for value in values]
+    bars = axes.barh(list(series), values, color=[color for _, color in shown])
+    axes.bar_label(bars, [text for text, _ in shown], padding=3)
+    axes.set(xticks=[], xmargin=0.2)
+    axes.invert_yaxis()
+
+
+def _states(axes: Axes, series: Series, how: Json) -> None:
+    for row, points in enumerate(series.values()):
+        step = points[1][0] - points[0][0]
+        for value, same in groupby(points, lambda point: point[1]):
+            times, (text, color) = [at for at, _ in same], _shown(value, how)
+            bars = axes.barh(row, times[-1] - times[0] + step, left=times[0], color=color)
+            axes.bar_label(bars, [text * (len(times) > len(points) / 6)], label_type="center", color="w")
+    axes.set_yticks(range(len(series)), list(series))
+    axes.invert_yaxis()
+
+
+def _lines(axes: Axes, series: Series, how: Json) -> None:
+    for name, points in series.items():
+        axes.plot(*zip(*points, strict=True), label=name, linewidth=1.2)
+    is_flat = not any(value > 0 for points in series.values() for _, value in points)
+    axes.set_ylim(0, 1 if is_flat else axes.get_ylim()[1] * 1.35)
+    axes.yaxis.set_major_locator(MaxNLocator(4))
+    axes.yaxis.set_major_formatter(FuncFormatter(lambda value, _: _text(value, how["unit"])))
+    axes.legend(loc="upper left", ncols=3, fontsize=6, borderaxespad=0, columnspacing=1)
+
+
+KINDS = {"stat": _stat, "bargauge": _bars, "state-timeline": _states, "timeseries": _lines}
