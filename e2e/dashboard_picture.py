@@ -58,6 +58,10 @@ def _series(panel: Json, ask: Callable[[Json], list[Json]], since: float) -> Ser
 def _text(value: float, unit: str) -> str:
     if unit == "percentunit":
         return f"{value * 100:.3g} %"
+    if unit == "s" and value >= 60:
+        return f"{value / 60:.0f} min"
+    if unit != "s" and value < 1:
+        return f"{value:.3g} {SUFFIXES.get(unit, '')}"
     return str(EngFormatter(SUFFIXES.get(unit, ""))(float(f"{value:.3g}")))
 
 
