@@ -51,8 +51,13 @@ class Kubectl:
     def __call__(self, *args: str) -> str:
         """Run kubectl and return its output. Raises Refused and subprocess.TimeoutExpired."""
         try:
+            # A log can hold any bytes that the other end of a connection has sent.
             output: str = self._cluster.kubectl(
-                *self._aim, *args, stderr=subprocess.PIPE, timeout=DEADLINES.api_call
+                *self._aim,
+                *args,
+                stderr=subprocess.PIPE,
+                timeout=DEADLINES.api_call,
+                errors="backslashreplace",
             )
         except subprocess.CalledProcessError as error:
             raise Refused(error.returncode, args, error.output, error.stderr) from error
