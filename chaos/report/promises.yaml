@@ -41,36 +41,38 @@
   tests: [e2e/test_scaling.py -m 'full or not full']
 - promise: Writers wait for one handover when three members become five, or five three.
   tests: [e2e/test_scaling.py -m full -k ten_changes]
-  release: 0.11.0
+  release: 0.12.0
   measured: "Ten changes each way, nothing lost. Longest pause, median / max: 1.6 / 2.8 s growing, 1.8 / 2.6 s shrinking; no other pause above 0.7 s. A change takes 28 and 19 s"
 - promise: Open sessions at `pgpool:6432` get no error when the primary's node is drained, unless their own pool is on it.
   tests: [e2e/test_planned_handover.py -m full -k documented_clients]
-  release: 0.11.0
-  measured: "20 drains of a node without a pool, 200 sessions of psql, Django, SQLAlchemy, JDBC and Node: 0 errors in 21,948 transactions. Longest wait in a drain, median / p95: 0.6 / 1.0 s"
+  release: 0.12.0
+  measured: "20 drains of a node without a pool, 200 sessions of psql, Django, SQLAlchemy, JDBC and Node: 0 errors in 22,553 transactions. Longest wait in a drain, median / p95: 0.8 / 1.1 s"
 - promise: Open sessions at `pgpool:6432` get no error in a switchover, a rollout of the servers or a changed parameter.
   tests: [e2e/test_planned_handover.py -m 'full or not full' -k "nobody_notices or outlasts"]
-  release: 0.11.0
-  measured: "One run each, 200 sessions and a login a second: 0 errors in 3,689 transactions, longest wait 0.8 s. Beside a transaction that is cut off in the end, 2.8 s"
+  release: 0.12.0
+  measured: "One run each, 200 sessions and a login a second: 0 errors in 3,658 transactions, longest wait 0.8 s. Beside a transaction that is cut off in the end, 2.6 s"
 - promise: When the primary is lost, nobody at `pgpool:6432` waits behind connections to it.
   tests: [e2e/test_planned_handover.py -m 'full or not full' -k "lost_primary or node_that_is_cut_off"]
   release: 0.12.0
   measured: "40 transactions a second. Its pod lost, four runs: 2 to 4 errors, nobody turned away by the pool, longest wait 1.1 s. Its node cut off, one run: 25 errors, 2.9 s"
 - promise: Two pools hold 5,000 open clients at `pgpool:6432` while 50 work.
   tests: [e2e/test_many_clients.py -m full]
-  release: 0.11.0
-  measured: "Each PgBouncer has 13 MB instead of 10. A write at 100 a second, median / p95: direct 1.5 / 4.5 ms, at 5432 2.1 / 6.8 ms, at 6432 2.2 / 6.6 ms. The pools' pods take 0.08, 0.10 and 0.12 of a core"
+  release: 0.12.0
+  measured: "Each PgBouncer has 14 MB instead of 12. A write at 100 a second, median / p95: direct 2.3 / 8.4 ms, at 5432 2.8 / 9.8 ms, at 6432 3.6 / 13.4 ms. The pools' pods take 0.10, 0.14 and 0.17 of a core"
 - promise: A pool whose node is drained ends its sessions at `pgpool:6432` between two transactions.
   tests: [e2e/test_planned_handover.py -m full -k pool_that_is_drained]
-  release: 0.11.0
-  measured: "One run: each of 10 plain sessions got one error, SQLAlchemy with `pool_pre_ping` none and waited up to 5.1 s, the other pool's 100 sessions none"
+  release: 0.12.0
+  measured: "One run: each of 10 plain sessions got one error, SQLAlchemy with `pool_pre_ping` none and waited up to 0.9 s, the other pool's 100 sessions none"
 - promise: PostgreSQL's own regression and isolation tests pass, at the primary and through the pools.
   tests: [e2e/test_regression.py -m full]
-  release: 0.11.0
+  release: 0.12.0
   measured: "Directly and at 5432: 228 of 229 and 128 of 128; one names a locale without its encoding. At 6432, of those that keep nothing in their session: 69 of 70 and 82 of 82; one counts on login triggers"
 - promise: Each of six safeguards of `pgpool:6432` is needed, and a test goes red without it.
   tests: [e2e/test_pooled_safeguards.py -m full]
 - promise: No session between the platform's parts is in clear text, and a running platform comes to require TLS by an apply.
-  tests: [e2e/test_tls.py -m 'full or not full' -k "not hour"]
+  tests: [e2e/test_tls.py -m 'full or not full' -k "in_clear or require"]
+- promise: All parts show a certificate of your own, and keep it when a wrong one takes its place.
+  tests: [e2e/test_tls.py -m full -k your_own]
 - promise: No client notices a renewed certificate or a new authority, where TLS is required.
   tests: [e2e/test_tls.py -m full -k hour]
   release: 0.12.0
@@ -83,31 +85,31 @@
   tests: [e2e/test_deploy.py]
 - promise: No HTTP request fails when the primary's pod, its postmaster, a standby or a pgpool is lost, its node is drained, or everything is rolled out.
   tests: ["e2e/test_requests.py -m full"]
-  release: 0.11.0
-  measured: 0 of 4,347 requests failed at 20 writes/s. Writes paused for 0.1 to 2.6 s, the longest request took 3.0 s
+  release: 0.12.0
+  measured: 0 of 4,771 requests failed at 20 writes/s. Writes paused for 0.2 to 1.7 s, the longest request took 2.0 s
 - promise: Who sends an HTTP request again with its key, because the application's pod was lost, has it done once.
   tests: ["e2e/test_requests.py -m full -k served_once"]
-  release: 0.11.0
-  measured: 152 of 152. Writes paused for 0.11 s, the longest request took 0.16 s
+  release: 0.12.0
+  measured: 201 of 201. Writes paused for 0.41 s, the longest request took 0.57 s
 - promise: The same when a Kubernetes node was lost with one of its pods. Half of all new connections go there until Kubernetes notices, which takes it 40 s or more.
   tests: ["e2e/test_requests.py -m full -k node_is_lost"]
-  release: 0.11.0
-  measured: 723 of 723. Writes paused for 0.76 s, the longest request took 6.7 s
+  release: 0.12.0
+  measured: 778 of 778. Writes paused for 1.7 s, the longest request took 13.2 s
 - promise: Who sends more HTTP requests than the database can serve has the rest refused at once, with a time to come again, and all others served.
   tests: ["e2e/test_requests.py -m full -k refused"]
-  release: 0.11.0
-  measured: 467 served, 638 refused within 0.05 s
+  release: 0.12.0
+  measured: 468 served, 631 refused within 0.12 s
 - promise: Who writes over HTTP is shown it by the next read, also during faults; without them standbys give 99 % of the answers.
   tests: ["e2e/test_own_writes.py -m 'full or not full' -k 'not 100000'"]
-  release: 0.11.0
+  release: 0.12.0
   measured: 0 of 45,125 reads were stale
 - promise: All that takes at most 40 % more processor time for a request than a plain Flask application on the same server does.
   tests: [e2e/test_cost.py -m full]
-  release: 0.11.0
-  measured: 2.4 instead of 2.1 ms; 350 instead of 409 requests/s
+  release: 0.12.0
+  measured: 2.7 instead of 2.3 ms; 279 instead of 321 requests/s
 - promise: An idle platform takes at most 0.4 of a core, and 0.5 with 100 databases.
   tests: [e2e/test_idle_cost.py -m full]
-  release: 0.11.0
-  measured: 0.28 and 0.35 by the pods' cgroups, over a minute. The largest part is the checks of pgpool and repmgrd, each of which forks a backend
+  release: 0.12.0
+  measured: "**Missed**: 0.44 and 0.51 by the pods' cgroups, over a minute. The largest part is the checks of pgpool and repmgrd, each of which forks a backend and shakes hands for TLS; `tls.mode: disable` saves 0.07"
 - promise: Any moment can be restored, beside the running cluster and in place, whoever was primary before and after it.
   tests: [e2e/test_restore.py -m full]
