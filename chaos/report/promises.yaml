@@ -42,7 +42,7 @@
 - promise: Writers wait for one handover when three members become five, or five three.
   tests: [e2e/test_scaling.py -m full -k ten_changes]
   release: 0.12.0
-  measured: "Ten changes each way, nothing lost. Longest pause, median / max: 1.6 / 2.8 s growing, 1.8 / 2.6 s shrinking; no other pause above 0.7 s. A change takes 28 and 19 s"
+  measured: "Ten changes each way, nothing lost. Longest pause, median / max: 2.1 / 3.4 s growing, 3.0 / 5.4 s shrinking; no other pause above 1.3 s. A change takes 31 and 25 s. In a second series the cores were up to 96 % busy, and a pause up to 9.8 s"
 - promise: Open sessions at `pgpool:6432` get no error when the primary's node is drained, unless their own pool is on it.
   tests: [e2e/test_planned_handover.py -m full -k documented_clients]
   release: 0.12.0
