@@ -1,10 +1,9 @@
 """`rotate`: new passwords and tokens under running clients.
 
-Only Secrets are written; the agents follow them as ever (ha/databases/passwords.py). This waits until they have, and
-then ends what would remain. It keeps nothing of its own, so that any step can be interrupted.
+Only Secrets are written, and the agents follow them. This waits until they have, and then ends what would remain. It
+keeps nothing of its own, so that any step can be interrupted. The platform's own values: own_rotation.py.
 """
 
-import hashlib
 import json
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
@@ -15,7 +14,8 @@ from rich.console import Console
 
 from cluster import contexts
 from cluster.grow import Platform, only_namespace
-from cluster.pods import ALL, OURS, POOLS, SERVERS, Pods, Secret, encoded
+from cluster.own_rotation import OwnRotation
+from cluster.pods import ALL, OURS, POOLS, SERVERS, Pods, Secret, Task, encoded
 from cluster.settings import Settings
 from cluster.shell import Shell, StepFailed
 from cluster.steps import Step, run_steps
@@ -24,18 +24,8 @@ from synth.create_secret import filled, new_password
 
 __all__ = ["Login", "idle", "pair", "rotate", "run"]
 
-KEYS = (
-    "postgres-password",
-    "repmgr-password",
-    "monitor-password",
-    "pcp-password",
-    "read-token",
-    "peer-token",
-)
-"""Not `todo-password`: that is an application's, and one role cannot change its password without a gap."""
 FORMER = "kube-flask/former-role"
 """On an application's Secret from the switch to `--finish`: the role that its running pods may still log in as."""
-Task = tuple[str, str, Callable[[Pods], str]]
 Plan = tuple[list[Task], str]
 """The steps, and what to say when they are done."""
 
@@ -86,10 +76,10 @@ def rotate(
     servers, config = pods.get("statefulset", "postgres"), pods.get("configmap", "ha")
     if servers is None or config is None:
         raise StepFailed(f"there is no platform in the namespace {place.namespace} of {place.where}")
+    roles = json.loads(config["data"].get("databases.json", "{}")).get("roles", {})
     if role is None:
-        tasks, told = _own(pods, _mounted_secret(servers))
+        tasks, told = _own(pods, _mounted_secret(servers), roles)
     else:
-        roles = json.loads(config["data"].get("databases.json", "{}")).get("roles", {})
         tasks, told = _application(pods, pair(roles, role), finish, aim)
     console.print(f"namespace {place.namespace} of {place.where}", markup=False, soft_wrap=True)
     if tasks and not run_steps([_step(place, *task) for task in tasks], logs, console):
@@ -102,59 +92,18 @@ def _step(place: Platform, name: str, title: str, do: Callable[[Pods], str]) -> 
     return Step(name, title, lambda shell: do(Pods(place, shell)))
 
 
-def _writable(pods: Pods, name: str) -> Secret:
-    secret = pods.secret(name)
-    if secret is None:
-        raise StepFailed(f"there is no Secret {name} in the namespace {pods.place.namespace}")
-    if owners := secret.metadata.get("ownerReferences"):
-        keeper = f"{owners[0]['kind']} {owners[0]['name']}"
-        raise StepFailed(f"the Secret {name} is written by {keeper}, which would undo this; change it there")
-    return secret
-
-
 def _mounted_secret(servers: Any) -> str:
     [volume] = [one for one in servers["spec"]["template"]["spec"]["volumes"] if one["name"] == "secrets"]
     return str(volume["projected"]["sources"][0]["secret"]["name"])
 
 
-def _own(pods: Pods, name: str) -> Plan:
+def _own(pods: Pods, name: str, roles: Mapping[str, Any]) -> Plan:
     """Return how the platform's own values change."""
-    present, new = _writable(pods, name).values, {key: new_password() for key in KEYS}
-
-    def ready(pods: Pods) -> str:
-        # A pool that never saw the password of an interrupted run would be refused until the next one holds.
-        _delivered(pods, present)
-        _servers_take(pods)
-        return _pools_take(pods)
-
-    def write(pods: Pods) -> str:
-        pods.change(name, new)
-        return _delivered(pods, new)
-
-    tasks: list[Task] = [
-        ("ready", "the present values are in use", ready),
-        ("secret", f"new ones in the Secret {name}, and in every pod", write),
-        ("servers", "the servers take them, after a minute for the pools", _servers_take),
-        ("pools", "the pools use them", _pools_take),
-        ("tokens", "the former tokens are refused", lambda pods: pods.everywhere(ALL, {"do": "settle"})),
-    ]
+    tasks = OwnRotation.of(pods, name, roles).tasks(pods)
     return (
         tasks,
-        f"the Secret {name} has new values; who has a copy of postgres-password or read-token needs them",
+        f"the Secret {name} has new values; whoever has a copy of one outside the platform needs it anew",
     )
-
-
-def _delivered(pods: Pods, values: Mapping[str, str]) -> str:
-    prints = {key: hashlib.sha256(values.get(key, "").encode()).hexdigest() for key in KEYS}
-    return pods.everywhere(ALL, {"do": "has_files", "fingerprints": prints}, pods.hurry)
-
-
-def _servers_take(pods: Pods) -> str:
-    return pods.everywhere(SERVERS, {"do": "server_takes"})
-
-
-def _pools_take(pods: Pods) -> str:
-    return pods.everywhere(POOLS, {"do": "pool_takes_own"})
 
 
 def pair(roles: Mapping[str, Any], name: str) -> tuple[Login, Login]:
@@ -163,7 +112,9 @@ def pair(roles: Mapping[str, Any], name: str) -> tuple[Login, Login]:
         raise StepFailed(f"the settings name no role {name}; there are: {', '.join(roles) or 'none'}")
     first = roles[name].get("twin_of") or name
     if not roles[first]["secret"]:
-        raise StepFailed(f"{first} has no Secret of its own; change {first}-password in that of the platform")
+        raise StepFailed(
+            f"{first} has no Secret of its own; its password changes with the platform's, without --role"
+        )
     twin = next((other for other, role in roles.items() if role.get("twin_of") == first), None)
     if twin is None:
         raise StepFailed(
@@ -205,7 +156,7 @@ def _application(pods: Pods, both: tuple[Login, Login], finish: bool, aim: str) 
 
 def _require_ours(pods: Pods, names: list[str]) -> None:
     for name in names:
-        if OURS not in (_writable(pods, name).metadata.get("labels") or {}).items():
+        if not pods.writable(name).is_ours:
             raise StepFailed(
                 f"the Secret {name} is your own, which the platform never writes; change it yourself"
             )
@@ -214,11 +165,11 @@ def _require_ours(pods: Pods, names: list[str]) -> None:
 def _renewal(login: Login) -> tuple[str, list[Task]]:
     """Return a new password for a role that nobody should be using, and the steps that leave nothing of the former."""
     user, password = login.user, new_password()
-    sessions, clients = {"do": "end_sessions", "user": user}, {"do": "end_clients", "user": user}
+    sessions = {"do": "end_sessions", "users": [user]}
 
     def write(pods: Pods) -> str:
         # First see that all pods answer, and are of a release that can do the rest.
-        pods.everywhere(ALL, {"do": "has_files", "fingerprints": {}})
+        pods.everywhere(ALL, {"do": "answers"})
         pods.change(login.secret, filled(dict(login.keys), password))
         return f"in the Secret {login.secret}"
 
@@ -231,14 +182,11 @@ def _renewal(login: Login) -> tuple[str, list[Task]]:
         who = {"user": user, "password": password, "database": login.keys["dbname"], "acts_as": login.acts_as}
         return pods.everywhere(POOLS, {"do": "pool_takes", **who})
 
-    def end(pods: Pods) -> str:
-        return f"{pods.everywhere(POOLS, clients)}, {pods.everywhere(SERVERS, sessions)}"
-
     return password, [
         ("password", f"a new password for {user}", write),
         ("servers", "the servers take it", servers),
         ("pools", "the pools take it", pools),
-        ("sessions", f"end the sessions of {user}", end),
+        ("sessions", f"end the sessions of {user}", lambda pods: pods.end_sessions(user)),
     ]
 
 

@@ -409,6 +409,20 @@ spec:
                   items:
                     - key: todo-password
                       path: todo-password
+                    - key: rotation
+                      path: rotation
+                    - key: repmgr-twin-password
+                      path: repmgr-twin-password
+                    - key: monitor-twin-password
+                      path: monitor-twin-password
+                    - key: todo-twin-password
+                      path: todo-twin-password
+                    - key: exporter-twin-password
+                      path: exporter-twin-password
+                    - key: other-read-token
+                      path: other-read-token
+                    - key: other-peer-token
+                      path: other-peer-token
                   name: kube-flask
                   optional: true
         - emptyDir:

@@ -353,6 +353,12 @@ spec:
                   items:
                     - key: todo-password
                       path: todo-password
+                    - key: rotation
+                      path: rotation
+                    - key: monitor-twin-password
+                      path: monitor-twin-password
+                    - key: other-read-token
+                      path: other-read-token
                   name: kube-flask
                   optional: true
         - emptyDir:

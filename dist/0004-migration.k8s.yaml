@@ -10,7 +10,7 @@ metadata:
     app.kubernetes.io/name: migrate
     app.kubernetes.io/part-of: kube-flask
     app.kubernetes.io/version: 0.12.0
-  name: migrate-52208b500a
+  name: migrate-5d40de526f
   namespace: kube-flask
 spec:
   backoffLimit: 60
@@ -90,6 +90,14 @@ spec:
                     - key: todo-password
                       path: todo-password
                   name: kube-flask
+              - secret:
+                  items:
+                    - key: rotation
+                      path: rotation
+                    - key: todo-twin-password
+                      path: todo-twin-password
+                  name: kube-flask
+                  optional: true
         - emptyDir:
             medium: Memory
             sizeLimit: 64Mi

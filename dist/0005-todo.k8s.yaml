@@ -207,6 +207,14 @@ spec:
                     - key: read-token
                       path: read-token
                   name: kube-flask
+              - secret:
+                  items:
+                    - key: rotation
+                      path: rotation
+                    - key: todo-twin-password
+                      path: todo-twin-password
+                  name: kube-flask
+                  optional: true
         - emptyDir:
             medium: Memory
             sizeLimit: 64Mi

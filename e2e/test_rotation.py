@@ -17,22 +17,24 @@ from typing import Any
 import psycopg2
 import psycopg2.extensions
 import pytest
+import requests
 
 from chaos.clients.postgres import Endpoint, Login, parameters
 from chaos.deadlines import DEADLINES
 from chaos.targets.kind import KindTarget
-from cluster.rotate import KEYS
+from cluster.own_rotation import KEYS
 from cluster.settings import Settings
-from e2e.clients.declared import MADE_S, declared
+from e2e.clients.declared import MADE_S, declared, forget
 from e2e.conftest import BUILD, ROOT, Measured
-from e2e.kubectl import Kubectl
+from e2e.kubectl import LASTING, Kubectl
 from e2e.platform import each_pgpool, each_pooled, primary, psql, wait_healthy
 from e2e.waiting import eventually
 
 pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
 
 SECRET, OWNER, TWIN, CURRENT = "kube-flask", "shop", "shop_2", "db-shop-current"
-WANTED = {"databases": {OWNER: {}}, "roles": {TWIN: {"twin_of": OWNER}}}
+EXPORTER = "exporter"
+WANTED = {"databases": {OWNER: {}}, "roles": {TWIN: {"twin_of": OWNER}}, "monitoring": {EXPORTER: True}}
 APPLY = "kube-flask synth --settings my.yaml", "kubectl apply --server-side -f dist"
 PATIENT = {"connect_timeout": 10, "tcp_user_timeout": 10000, "keepalives_idle": 5, "keepalives_interval": 2}
 PAUSE_S = 0.25
@@ -40,6 +42,11 @@ CALM_S = 5.0
 """From the return of the lost member until no write may fail any more."""
 COMMAND_S = 360
 REFUSED = re.compile(r"(password|SASL) authentication failed|no such user")
+IN_A_LOG = re.compile(
+    r"authentication failed|no such user|not permitted to log in|login failed|no pg_hba.conf entry", re.I
+)
+LIVES = "jsonpath={.items[*].metadata.uid} {.items[*].status.containerStatuses[*].restartCount}"
+SCRAPE = "import urllib.request as u; print(u.urlopen('http://127.0.0.1:9187/metrics', timeout=10).read().decode())"
 TABLE = "CREATE TABLE writes (id uuid PRIMARY KEY, login name DEFAULT session_user, acting name DEFAULT current_user)"
 ASK_AGENTS = """
 import dataclasses, json, sys
@@ -173,10 +180,56 @@ def rotate(settings: Settings, *options: str) -> None:
 
 
 def follow_secret(target: KindTarget) -> None:
-    """Have the suite, which has read the Secret at its start, use the present password of `monitor`."""
+    """Have the suite, which has read the Secret at its start, use the present passwords."""
     access = target.access
-    login = replace(access.monitor.login, password=access.kube.secret(SECRET)["monitor-password"])
+    values = access.kube.secret(SECRET)
+    login = replace(access.monitor.login, password=values["monitor-password"])
     target._access = replace(access, monitor=replace(access.monitor, login=login))
+    access.clients.password = access.clients.todo_password = values["todo-password"]
+
+
+def refused_logins(kubectl: Kubectl, since: float) -> list[str]:
+    """Return what any pod has logged of one since then (monotonic)."""
+    seconds = f"--since={time.monotonic() - since + 1:.0f}s"
+    said = kubectl("logs", LASTING, seconds, "--prefix", "--tail=-1", "--ignore-errors")
+    return [line for line in said.splitlines() if IN_A_LOG.search(line)]
+
+
+@contextmanager
+def visitors(target: KindTarget) -> Iterator[list[str]]:
+    """Somebody writes a todo, reads it and deletes it, again and again; give what became of each request."""
+    todo, outcomes, stop = target.access.clients.addresses.todo, list[str](), threading.Event()
+    url = f"http://{todo.host}:{todo.port}/api/todos"
+
+    def visit() -> None:
+        while not stop.wait(PAUSE_S):
+            try:
+                made = requests.post(url, json={"title": "in a rotation"}, timeout=30)
+                made.raise_for_status()
+                for method in ("GET", "DELETE"):
+                    requests.request(method, f"{url}/{made.json()['id']}", timeout=30).raise_for_status()
+                outcomes.append("ok")
+            except requests.RequestException as error:
+                outcomes.append(f"{time.strftime('%X')} {error}")
+
+    thread = threading.Thread(target=visit, daemon=True)
+    thread.start()
+    try:
+        yield outcomes
+    finally:
+        stop.set()
+        thread.join(DEADLINES.service)
+
+
+def exporters_log_in(kubectl: Kubectl) -> None:
+    def told() -> list[bool]:
+        pods = [f"{EXPORTER}-{ordinal}" for ordinal in range(3)]
+        return [
+            "\npg_up 1" in kubectl("exec", pod, "--", "/opt/kube-flask/bin/python3", "-c", SCRAPE)
+            for pod in pods
+        ]
+
+    eventually(told, all, within=MADE_S)
 
 
 def lose(target: KindTarget, kubectl: Kubectl, old: str) -> tuple[float, float]:
@@ -210,16 +263,27 @@ def agents_say(target: KindTarget, kubectl: Kubectl, secret: Mapping[str, str]) 
 
 def only_new_ones_hold(target: KindTarget, kubectl: Kubectl, former: Mapping[str, str]) -> None:
     present = target.access.kube.secret(SECRET)
-    assert sorted(key for key in former if former[key] != present[key]) == sorted(KEYS)
+    assert present.keys() == former.keys()
+    assert sorted(key for key in former if former[key] != present[key]) == sorted([*KEYS, "todo-password"])
+    twins = "SELECT count(*), bool_or(rolcanlogin OR rolsuper OR rolpassword IS NOT NULL) FROM pg_authid"
+    sessions = "SELECT count(*) FROM pg_stat_activity WHERE usename LIKE '%.twin'"
+    for member in target.access.clients.members:
+        assert psql(kubectl, member, f"{twins} WHERE rolname LIKE '%.twin'", sessions) == ["4|f", "0"]
     servers, pools = list(target.access.clients.direct), each_pgpool(target)
     doors = {
         "postgres": [*servers, *pools],
         "repmgr": servers,
         "monitor": [*servers, *pools, *each_pooled(target).values()],
+        "todo": [*servers, *pools, *each_pooled(target).values()],
     }
     for user, ends in doors.items():
         old, new = (
-            Login(user, one[f"{user}-password"], "repmgr", options={"sslmode": "disable"})
+            Login(
+                user,
+                one[f"{user}-password"],
+                "todo" if user == "todo" else "repmgr",
+                options={"sslmode": "disable"},
+            )
             for one in (former, present)
         )
         for end in ends:
@@ -231,8 +295,8 @@ def only_new_ones_hold(target: KindTarget, kubectl: Kubectl, former: Mapping[str
     assert agents_say(target, kubectl, former) == [401] * len(answers)
 
 
-def alternate(target: KindTarget, settings: Settings, application: Application) -> None:
-    """Move the application to the twin, while somebody else keeps sessions with its former password."""
+def alternate(target: KindTarget, settings: Settings, application: Application) -> Login:
+    """Move the application to the twin, while somebody else keeps sessions with its former login; return that."""
     former, ways = application.login, application.ways
     rotate(settings, "--role", OWNER)
     application.restart(login_of(target, CURRENT))
@@ -245,16 +309,12 @@ def alternate(target: KindTarget, settings: Settings, application: Application) 
         for cursor in kept:
             with pytest.raises(psycopg2.Error):
                 cursor.execute("SELECT 1")
-    for way in (*ways.values(), *([end] for end in target.access.clients.direct)):
-        why = refusal(way, former)
-        assert REFUSED.search(why), f"{OWNER} at {way}: {why}"
-    # Its writers go on after that.
-    application.restart(application.login)
+    return former
 
 
-@pytest.fixture
+@pytest.fixture(scope="module")
 def shop(target: KindTarget, kubectl: Kubectl, settings: Settings) -> Iterator[None]:
-    """A database whose owner has a twin. The platform keeps its new values afterwards."""
+    """A database whose owner has a twin, and the exporters. The platform keeps its new values afterwards."""
     with declared(target, kubectl, settings, WANTED, APPLY) as own:
         try:
             eventually(
@@ -262,37 +322,80 @@ def shop(target: KindTarget, kubectl: Kubectl, settings: Settings) -> Iterator[N
                 lambda said: said == [(OWNER,)],
                 within=MADE_S,
             )
+            own.ask(OWNER, TABLE)
+            exporters_log_in(kubectl)
             yield
         finally:
             follow_secret(target)
             kubectl("delete", "secret", CURRENT, "--ignore-not-found")
+    forget(target, kubectl, [EXPORTER], [EXPORTER])
 
 
-@pytest.mark.usefixtures("shop")
-def test_both_rotations_refuse_nobody_and_leave_nothing(
-    target: KindTarget, kubectl: Kubectl, settings: Settings, measured: Measured
-) -> None:
-    former, ways, owner = target.access.kube.secret(SECRET), ways_in(target), login_of(target, f"db-{OWNER}")
+@pytest.fixture
+def application(target: KindTarget, shop: None) -> Application:
+    ways, owner = ways_in(target), login_of(target, f"db-{OWNER}")
     for way in ways.values():
         eventually(lambda way=way: ask(way, owner, "SELECT 1"), bool, within=MADE_S)
-    ask(ways["direct"], owner, TABLE)
     # Until every pool has the new roles in its files, which it reads again for that.
     time.sleep(CALM_S)
-    application = Application(ways, owner)
+    return Application(ways, owner)
+
+
+def test_no_login_of_anybody_is_refused_though_the_command_is_interrupted(
+    target: KindTarget, kubectl: Kubectl, settings: Settings, measured: Measured, application: Application
+) -> None:
+    kube = target.access.kube
+    former, exporters = kube.secret(SECRET), kube.secret(f"db-{EXPORTER}")["password"]
+    stays = "get", "pods", f"{LASTING},app.kubernetes.io/name!={EXPORTER}", f"--output={LIVES}"
+    before = kubectl(*stays), primary(target).name
+    with application.running(), visitors(target) as outcomes:
+        began = time.monotonic()
+        with pytest.raises(KeyboardInterrupt), rotating(settings, until="ok 2/5"):
+            raise KeyboardInterrupt
+        exporters_log_in(kubectl)
+        rotate(settings)
+        measured("own_s", round(time.monotonic() - began, 1))
+        follow_secret(target)
+        exporters_log_in(kubectl)
+        wait_healthy(target)
+    measured("writes", len(application.written))
+    measured("visits", len(outcomes))
+    assert refused_logins(kubectl, began) == []
+    assert (application.failed, set(outcomes)) == ([], {"ok"})
+    assert (kubectl(*stays), primary(target).name) == before
+    assert kube.secret(f"db-{EXPORTER}")["password"] != exporters
+    only_new_ones_hold(target, kubectl, former)
+    seen = {re.sub(r"\[pod/([a-z]+).*", r"\1", line) for line in refused_logins(kubectl, began)}
+    assert seen >= {"postgres", "pgpool"}, "the logs would not have shown a refusal"
+
+
+def test_both_rotations_refuse_nobody_and_leave_nothing(
+    target: KindTarget, kubectl: Kubectl, settings: Settings, measured: Measured, application: Application
+) -> None:
+    former = target.access.kube.secret(SECRET)
     with application.running():
         began, leader = time.monotonic(), primary(target).name
+        # Just when the passwords change.
         with rotating(settings, until="ok 2/5"):
             failover = lose(target, kubectl, leader)
         measured("own_with_failover_s", round(time.monotonic() - began, 1))
         follow_secret(target)
         wait_healthy(target)
+        refused = refused_logins(kubectl, began)
         only_new_ones_hold(target, kubectl, former)
+        time.sleep(CALM_S)
         began = time.monotonic()
-        alternate(target, settings, application)
+        left = alternate(target, settings, application)
         measured("application_s", round(time.monotonic() - began, 1))
+        refused += refused_logins(kubectl, began)
+        for way in (*application.ways.values(), *([end] for end in target.access.clients.direct)):
+            why = refusal(way, left)
+            assert REFUSED.search(why), f"{OWNER} at {way}: {why}"
+        # Its writers go on after that.
+        application.restart(application.login)
     measured("writes", len(application.written))
     measured("failed_in_failover", len(application.failed))
-    assert application.wronged(*failover) == []
-    rows = ask(ways["direct"], application.login, "SELECT id::text, login, acting FROM writes")
+    assert (application.wronged(*failover), refused) == ([], [])
+    rows = ask(application.ways["direct"], application.login, "SELECT id::text, login, acting FROM writes")
     assert set(application.written) <= {key for key, *_ in rows}
     assert {tuple(who) for _, *who in rows} == {(OWNER, OWNER), (TWIN, OWNER)}

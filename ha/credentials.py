@@ -7,6 +7,7 @@ import hmac
 import logging
 import re
 import threading
+from collections.abc import Iterator
 from dataclasses import dataclass, field, fields, replace
 from pathlib import Path
 
@@ -56,7 +57,7 @@ class Secrets:
         secrets._folder = folder
         return secrets
 
-    def twin(self) -> Secrets:
+    def copy(self) -> Secrets:
         """Another object of the same files, for who keeps these values while those change."""
         secrets = replace(self)
         secrets._folder = self._folder
@@ -81,6 +82,13 @@ class Secrets:
                     log.info("secret %s has changed", _key(name))
                     self._former[name] = tuple(one for one in self._known(name) if one != value)
                     setattr(self, name, value)
+
+    def in_rotation(self, name: str) -> str:
+        """A value that the Secret has during a rotation only, as its file says now; else nothing."""
+        try:
+            return _read_secret(self._folder, name) if self._folder else ""
+        except SettingsError:
+            return ""
 
     def known(self, name: str) -> tuple[str, ...]:
         """The present value of a field, then what it was before in this process's life, the newest first.
@@ -165,7 +173,7 @@ def bearer(token: str) -> str:
 
 
 class Accepted:
-    """The tokens of one name: the present one, and the former ones, which others may still send."""
+    """The tokens of one name: the present one, and those that others may still send, or already."""
 
     def __init__(self, secrets: Secrets, name: str) -> None:
         self._secrets = secrets
@@ -175,4 +183,10 @@ class Accepted:
         """Whether a request with this header Authorization is let in."""
         # An empty secret must lock the path, never open it: it is not among the known ones.
         given = header.encode()
-        return any(hmac.compare_digest(given, bearer(t).encode()) for t in self._secrets.known(self._name))
+        return any(hmac.compare_digest(given, bearer(token).encode()) for token in self._tokens())
+
+    def _tokens(self) -> Iterator[str]:
+        yield from self._secrets.known(self._name)
+        # The next one before it changes, and the former one after: a pod that has just started knows no other.
+        if other := self._secrets.in_rotation(f"other_{self._name}").strip():
+            yield other

@@ -12,7 +12,7 @@ from urllib.parse import urlencode
 from cdk8s import Chart
 from cdk8s_plus_33 import k8s
 
-from synth import kube
+from synth import kube, rotation
 from synth.logins import secret_name
 from synth.monitoring import EXPORTER
 from synth.ports import PORT
@@ -27,7 +27,8 @@ STATEMENTS = f"""
 SELECT pg_get_userbyid(userid) AS "user", datname, queryid::text, sum(calls)::float AS calls_total,
   sum(total_exec_time) / 1000 AS seconds_total, sum(rows)::float AS rows_total
 FROM public.pg_stat_statements(showtext => false) JOIN pg_database ON pg_database.oid = dbid
-WHERE toplevel AND datname NOT IN ('repmgr', '{EXPORTER}') AND pg_get_userbyid(userid) <> 'monitor'
+WHERE toplevel AND datname NOT IN ('repmgr', '{EXPORTER}')
+AND pg_get_userbyid(userid) NOT IN ('monitor', 'monitor.twin')
 GROUP BY 1, 2, 3 ORDER BY seconds_total DESC LIMIT {MOST_STATEMENTS}
 """
 """In place of the exporter's own collector, under its names: with `pg_stat_statements.track = all` that one tells a
@@ -52,7 +53,11 @@ SESSION = (
     r"-c statement_timeout=5s -c idle_session_timeout=0 -c default_transaction_isolation=read\ committed"
 )
 """Whatever is set for everybody: it stays between scrapes, and a standby runs no serializable transaction."""
-START = f"""case "$DATA_SOURCE_PASS" in *" "*)
+AS_TWIN = f"{kube.SECRETS_DIR}/{rotation.twin_password(EXPORTER)}"
+START = f"""if grep -qs ^twins {kube.SECRETS_DIR}/{rotation.STAGE} && [ -e {AS_TWIN} ]; then
+  export DATA_SOURCE_USER={EXPORTER}.twin DATA_SOURCE_PASS="$(cat {AS_TWIN})"
+fi
+case "$DATA_SOURCE_PASS" in *" "*)
   echo "The password in the Secret {secret_name(EXPORTER)} has a space; choose one without." >&2; exit 1
 esac
 exec "$0" "$@"
@@ -84,17 +89,14 @@ def _stateful_set(settings: Settings, servers: str, replicas: int) -> k8s.Statef
     theirs = settings.postgres.pods if servers == "postgres" else settings.readers.pods
     # Both sets have one name, by which network policies know them.
     whose = {"kube-flask/exports": servers}
-    secret = k8s.SecretVolumeSource(
-        secret_name=secret_name(EXPORTER),
-        items=[k8s.KeyToPath(key="password", path="password")],
-        default_mode=0o440,
-    )
     pod = kube.pod_spec(
         settings,
         _container(settings, servers),
         volumes=[
             kube.config_volume(EXPORTER),
-            k8s.Volume(name="secrets", secret=secret),
+            kube.secret_volume(
+                settings, ["password"], rotation.keys([EXPORTER], []), of=secret_name(EXPORTER)
+            ),
             *kube.tls_volumes(settings, shows=False),
         ],
         # With the servers' priority it could push a pool off its node.

@@ -213,19 +213,22 @@ def config_volume(config_map: str) -> k8s.Volume:
     return k8s.Volume(name="config", config_map=source)
 
 
-def secret_volume(settings: Settings, keys: Sequence[str], later: Sequence[str] = ()) -> k8s.Volume:
+def secret_volume(
+    settings: Settings, keys: Sequence[str], later: Sequence[str] = (), *, of: str = ""
+) -> k8s.Volume:
     """The files of the Secret that this pod needs and no others; readable by the group, as fsGroup owns them.
 
-    later: those that it starts without, too, and that appear within a minute or two.
+    later: those that it starts without, too, and that appear within a minute or two. of: another Secret, for `keys`.
     """
 
-    def source(keys: Sequence[str], optional: bool | None) -> k8s.VolumeProjection:
+    def source(name: str, keys: Sequence[str], optional: bool | None) -> k8s.VolumeProjection:
         items = [k8s.KeyToPath(key=key, path=key) for key in keys]
-        return k8s.VolumeProjection(
-            secret=k8s.SecretProjection(name=settings.secret, items=items, optional=optional)
-        )
+        return k8s.VolumeProjection(secret=k8s.SecretProjection(name=name, items=items, optional=optional))
 
-    sources = [source(keys, None), *([source(later, True)] if later else [])]
+    sources = [
+        source(of or settings.secret, keys, None),
+        *([source(settings.secret, later, True)] if later else []),
+    ]
     return k8s.Volume(
         name="secrets", projected=k8s.ProjectedVolumeSource(sources=sources, default_mode=0o440)
     )

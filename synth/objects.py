@@ -25,7 +25,7 @@ def agent_pod(
     resources: Resources,
     *,
     secret_keys: Sequence[str],
-    application_keys: Sequence[str],
+    later_keys: Sequence[str],
     ports: Mapping[str, int],
     run: str,
     shm_size: str,
@@ -66,7 +66,7 @@ def agent_pod(
         hosts,
         kube.config_volume(config.CONFIG_MAP),
         # An application that is switched on later must not keep a server from starting.
-        kube.secret_volume(settings, secret_keys, application_keys),
+        kube.secret_volume(settings, secret_keys, later_keys),
         # pgpool's agent keeps passwords there, for a node that starts before the API server does.
         kube.empty_dir("run", "16Mi", memory=component != "pgpool"),
         kube.tmp(),

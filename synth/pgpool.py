@@ -5,7 +5,7 @@ from __future__ import annotations
 from cdk8s import Chart
 from cdk8s_plus_33 import k8s
 
-from synth import kube, todo
+from synth import kube, rotation, todo
 from synth.objects import add_account, add_budget, add_headless_service, agent_pod
 from synth.ports import POOL_PORTS, PORT
 from synth.settings import Settings
@@ -64,7 +64,7 @@ def _deployment(settings: Settings) -> k8s.DeploymentSpec:
             NAME,
             settings.pgpool.resources,
             secret_keys=SECRET_KEYS,
-            application_keys=todo.keys(settings),
+            later_keys=(*todo.keys(settings), *rotation.keys(["monitor"], ["read-token"])),
             ports=POOL_PORTS,
             run="/run/pgpool",
             shm_size="64Mi",

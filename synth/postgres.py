@@ -5,7 +5,7 @@ from __future__ import annotations
 from cdk8s import Chart
 from cdk8s_plus_33 import k8s
 
-from synth import config, kube, todo
+from synth import config, kube, rotation, todo
 from synth.archive import mounts, volumes
 from synth.exporter import add_exporter
 from synth.guard import guarded
@@ -80,7 +80,7 @@ def _stateful_set(
             NAME,
             resources,
             secret_keys=SECRET_KEYS,
-            application_keys=todo.keys(settings),
+            later_keys=(*todo.keys(settings), *rotation.keys()),
             ports=PORTS,
             run="/run/postgresql",
             shm_size=_half(resources.memory_limit),

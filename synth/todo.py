@@ -7,7 +7,7 @@ from typing import Any
 from cdk8s import Chart
 from cdk8s_plus_33 import k8s
 
-from synth import kube
+from synth import kube, rotation
 from synth.objects import add_budget, add_job
 from synth.ports import AGENT_PORT, POOLED_PORT, PORT, READ_PORT
 from synth.settings import Settings
@@ -140,7 +140,7 @@ def _env(settings: Settings) -> list[k8s.EnvVar]:
 
 
 def _volumes(settings: Settings, *more: str) -> list[k8s.Volume]:
-    secrets = kube.secret_volume(settings, (*SECRET_KEYS, *more))
+    secrets = kube.secret_volume(settings, (*SECRET_KEYS, *more), rotation.keys([NAME], []))
     return [secrets, kube.tmp(), *kube.tls_volumes(settings, shows=False)]
 
 

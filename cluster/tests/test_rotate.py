@@ -6,19 +6,25 @@ import base64
 import io
 import json
 import subprocess
+from itertools import pairwise
 from pathlib import Path
 from typing import Any
 
 import pytest
 from rich.console import Console
 
-from cluster import pods, rotate
+from cluster import own_rotation, pods, rotate
 from cluster.grow import Platform
 from cluster.pods import OURS, encoded
 from cluster.shell import StepFailed
+from ha import twins
 from ha.commands.rotation import REQUESTS
+from synth import kube, rotation
 
-VOLUME = {"name": "secrets", "projected": {"sources": [{"secret": {"name": "mine"}}]}}
+VOLUME = {
+    "name": "secrets",
+    "projected": {"sources": [{"secret": {"name": "mine", "items": [{"key": "rotation"}]}}]},
+}
 ROLES = {
     name: {"secret": secret, "keys": {"user": name, "password": "{plain}", "dbname": "shop"}, **more}
     for name, secret, more in [
@@ -36,15 +42,19 @@ class Cluster:
 
     def __init__(self, logs: Path) -> None:
         self.logs, self.said = logs, io.StringIO()
-        own = {key: f"former-{key}" for key in (*rotate.KEYS, "todo-password")}
+        own = {key: f"former-{key}" for key in (*own_rotation.KEYS, "todo-password")}
         values = {"mine": own, "db-shop": {"password": "former-1"}, "db-shop-2": {"password": "former-2"}}
         self.objects: dict[str, Any] = {
-            name: {"metadata": {"labels": dict([OURS])}, "data": encoded(one)} for name, one in values.items()
+            name: {"metadata": {"labels": dict([OURS]), "resourceVersion": "1"}, "data": encoded(one)}
+            for name, one in values.items()
         }
         self.objects["postgres"] = {"spec": {"template": {"spec": {"volumes": [VOLUME]}}}}
         self.objects["ha"] = {"data": {"databases.json": json.dumps({"roles": ROLES})}}
         self.done: list[str] = []
         self.waits: dict[str, str] = {}
+        self.volumes = [VOLUME]
+        self.versions = [own]
+        """Of the platform's Secret."""
 
     def values(self, name: str) -> dict[str, str]:
         return {key: base64.b64decode(value).decode() for key, value in self.objects[name]["data"].items()}
@@ -61,16 +71,21 @@ class Cluster:
     def _answer(self, words: list[str], given: Any) -> str:
         match words:
             case ["get", "pods", *_]:
-                pod = {"metadata": {"name": "a-pod"}, "status": {}, "spec": {"containers": [{"name": "c"}]}}
+                pod = {"metadata": {"name": "a-pod"}, "status": {"phase": "Running"}}
+                pod["spec"] = {"containers": [{"name": "c"}], "volumes": self.volumes}
                 return json.dumps({"items": [pod]})
             case ["get", _, name, *_]:
                 return json.dumps(self.objects[name]) if name in self.objects else ""
+            case ["exec", *_, file] if given is None:
+                return self.values("mine").get(file.removeprefix(f"{kube.SECRETS_DIR}/"), "")
             case ["exec", *_]:
                 assert given["do"] in REQUESTS
                 self.done.append(given["do"])
-                return self.waits.get(given["do"], "")
+                return self.waits.get(given["do"], "") or self.waits.get(given.get("stage"), "")
             case ["patch", "secret", name, *_]:
-                self.objects[name]["data"] |= given["data"]
+                data = self.objects[name]["data"] | given["data"]
+                self.objects[name]["data"] = {key: value for key, value in data.items() if value is not None}
+                self.versions += [self.values(name)] * (name == "mine")
                 self.done.append(name)
             case ["apply", *_]:
                 self.objects[CURRENT] = given
@@ -88,11 +103,47 @@ def cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Cluster:
     return found
 
 
-def test_the_own_values_change_between_two_waits_and_tokens_are_forgotten_last(cluster: Cluster) -> None:
+def login(values: dict[str, str], role: str) -> tuple[str, str]:
+    """Return which key a pod with this Secret logs in by, and its value."""
+    key = (
+        rotation.twin_password(role) if values.get("rotation", "").startswith("twins") else f"{role}-password"
+    )
+    return key, values[key]
+
+
+def test_pods_of_neighbouring_stages_let_each_other_in(cluster: Cluster) -> None:
     assert cluster.rotate() == 0
-    in_use = ["has_files", "server_takes", "pool_takes_own"]
-    assert cluster.done == [*in_use, "mine", *in_use, "settle"]
-    assert [key for key, value in cluster.values("mine").items() if "former" in value] == ["todo-password"]
+    first, *_, last = cluster.versions
+    assert [one.get("rotation", "") for one in cluster.versions[1:]] == list(own_rotation.STAGES)
+    assert first.keys() == last.keys()
+    assert not set(first.values()) & set(last.values())
+    for neighbours in pairwise(cluster.versions):
+        for client, server in (neighbours, neighbours[::-1]):
+            for key, password in (login(client, role) for role in ("repmgr", "monitor", "todo")):
+                assert server[key] == password
+            for token in rotation.TOKENS:
+                assert client[token] in (server[token], server.get(rotation.other(token)))
+    assert rotation.TWINNED == twins.TWINNED
+
+
+@pytest.mark.parametrize("stage", own_rotation.STAGES[:-1])
+def test_no_stage_begins_before_the_last_one_holds_and_a_second_run_goes_on_there(
+    cluster: Cluster, stage: str
+) -> None:
+    cluster.waits[stage] = "not yet"
+    assert cluster.rotate() == 1
+    assert cluster.values("mine")["rotation"] == stage
+    assert "settle" not in cluster.done
+    cluster.waits.clear()
+    assert cluster.rotate() == 0
+    assert [one.get("rotation", "") for one in cluster.versions[1:]] == list(own_rotation.STAGES)
+
+
+def test_pods_that_would_not_follow_are_told_of_before_anything_is_written(cluster: Cluster) -> None:
+    cluster.volumes = [{"name": "tmp", "emptyDir": {}}]
+    with pytest.raises(StepFailed, match="a-pod is of an older release; upgrade the platform first"):
+        cluster.rotate()
+    assert cluster.done == []
 
 
 def test_no_value_is_on_a_command_line_the_screen_or_in_a_log(cluster: Cluster) -> None:
@@ -101,7 +152,7 @@ def test_no_value_is_on_a_command_line_the_screen_or_in_a_log(cluster: Cluster) 
         assert cluster.rotate(role, finish=finish) == 0
         shown += cluster.said.getvalue() + "".join(log.read_text() for log in cluster.logs.iterdir())
     values = [
-        *cluster.values("mine").values(),
+        *(value for one in cluster.versions for key, value in one.items() if key != "rotation"),
         *(cluster.values(one)["password"] for one in (CURRENT, "db-shop")),
     ]
     for value in (*values, "former-read-token", "former-1"):
@@ -114,15 +165,13 @@ def test_no_value_is_on_a_command_line_the_screen_or_in_a_log(cluster: Cluster) 
     [
         ("not yet", "a-pod: not yet"),
         (f"python3: No module named {pods.HELPER}", "upgrade the platform first"),
+        ("KeyError: 'answers'", "upgrade the platform first"),
     ],
 )
-@pytest.mark.parametrize("role", [None, "shop"])
-def test_nothing_is_written_while_a_pod_is_behind(
-    cluster: Cluster, role: str | None, answer: str, sentence: str
-) -> None:
-    cluster.waits["has_files"] = answer
-    assert cluster.rotate(role) == 1
-    assert cluster.done == ["has_files"]
+def test_nothing_is_written_while_a_pod_is_behind(cluster: Cluster, answer: str, sentence: str) -> None:
+    cluster.waits["answers"] = answer
+    assert cluster.rotate("shop") == 1
+    assert cluster.done == ["answers"]
     assert sentence in cluster.said.getvalue()
 
 

@@ -10,20 +10,30 @@ import json
 import sys
 from collections.abc import Callable, Mapping
 from contextlib import closing
-from dataclasses import fields
 from typing import Any
 
 import psycopg2
 
+from ha import twins
 from ha.atomic_file import put
 from ha.credentials import SETTLED, TOKENS, fingerprint
 from ha.databases.passwords import ROLES, fits_verifier
+from ha.databases.twin_roles import due
 from ha.postgres.own_sessions import HOME
+from ha.postgres.passfile import has_present_passwords
+from ha.postgres.repmgr import USER, configured_user, registered_users
 from ha.settings import Settings, SettingsError
 
 __all__ = ["answer"]
 
 CONNECT_S = 5
+NOT_BROUGHT = "its kubelet has not brought the Secret yet"
+VERIFIERS = "SELECT rolname, rolpassword FROM pg_authid WHERE rolcanlogin OR rolpassword IS NOT NULL"
+REPLICATING = f"""
+SELECT substring(current_setting('primary_conninfo') FROM '{USER}') WHERE pg_is_in_recovery()
+UNION SELECT usename::text FROM pg_stat_activity WHERE application_name = 'repmgr'
+"""
+"""As whom this server's walreceiver logs in, and the repmgrds that have sessions here."""
 
 
 def answer(settings: Settings, request: dict[str, Any]) -> str:
@@ -34,15 +44,9 @@ def answer(settings: Settings, request: dict[str, Any]) -> str:
         return " ".join(str(error).split())
 
 
-def has_files(settings: Settings, fingerprints: Mapping[str, str]) -> str:
-    """Whether the kubelet has brought these values, as far as this pod gets them."""
-    mounted = {
-        one.name.replace("_", "-"): getattr(settings.secrets, one.name) for one in fields(settings.secrets)
-    }
-    old = [
-        key for key, wanted in fingerprints.items() if mounted[key] and fingerprint(mounted[key]) != wanted
-    ]
-    return "its kubelet has not brought the Secret yet" if old else ""
+def answers(settings: Settings) -> str:
+    """Nothing: this pod runs, and is of a release that knows the other requests."""
+    return ""
 
 
 def settle(settings: Settings) -> str:
@@ -51,53 +55,72 @@ def settle(settings: Settings) -> str:
     return ""
 
 
-def server_takes(settings: Settings, passwords: Mapping[str, str] | None = None) -> str:
-    """Whether roles have these passwords, or the platform's own theirs; no login is tried, so none is refused."""
-    passwords = passwords or {role: getattr(settings.secrets, f"{role}_password") for role in ROLES}
-    kept = dict(_as_superuser(settings, "SELECT rolname, rolpassword FROM pg_authid"))
+def server_takes(settings: Settings, passwords: Mapping[str, str]) -> str:
+    """Whether roles have these passwords; no login is tried, so none is refused."""
+    kept = dict(_as_superuser(settings, VERIFIERS))
     old = [role for role, password in passwords.items() if not fits_verifier(password, kept.get(role))]
     return f"{', '.join(old)} has not got the Secret's password yet" if old else ""
 
 
-def end_sessions(settings: Settings, user: str) -> str:
-    """End a role's sessions with this server."""
-    _as_superuser(settings, "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = %s", user)
+def server_follows(settings: Settings, stage: str) -> str:
+    """Whether roles and twins are as this stage wants them, and this pod's programs log in as they should."""
+    secrets = settings.secrets
+    if twins.stage(secrets) != stage:
+        return NOT_BROUGHT
+    passwords = {role: twins.password(secrets, role) for role in twins.TWINNED}
+    if late := [role for role, _ in due(dict(_as_superuser(settings, VERIFIERS)), passwords)]:
+        return f"the twin of {', '.join(late)} is not as the Secret says yet"
+    if why := server_takes(settings, {role: getattr(secrets, f"{role}_password") for role in ROLES}):
+        return why
+    if not has_present_passwords(settings):
+        return "repmgr has not got the Secret's passwords yet"
+    user = twins.user(secrets, "repmgr")
+    users = {configured_user(settings), *registered_users(lambda question: _as_superuser(settings, question))}
+    users |= {one for (one,) in _as_superuser(settings, REPLICATING) if one}
+    return "" if users == {user} else f"repmgr and the replication do not all log in as {user} yet"
+
+
+def end_sessions(settings: Settings, users: list[str]) -> str:
+    """End these roles' sessions with this server."""
+    _as_superuser(
+        settings, "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = ANY (%s)", users
+    )
     return ""
 
 
-def pool_takes_own(settings: Settings) -> str:
-    """Whether pgpool and PgBouncer have the password of `monitor`."""
-    return _logs_in(settings, "monitor", settings.secrets.monitor_password, HOME, "monitor")
+def pool_follows(settings: Settings, stage: str) -> str:
+    """Whether pgpool and PgBouncer have the passwords of this stage, and log in as they should."""
+    # Only here: they make a start slow, and servers are asked every few seconds.
+    from ha.pgpool.agent import RUN
+    from ha.pgpool.config import own_passwords
+    from ha.pgpool.pgbouncer import AUTH_FILE, auth_file
+
+    secrets, user = settings.secrets, twins.user(settings.secrets, "monitor")
+    if twins.stage(secrets) != stage:
+        return NOT_BROUGHT
+    if f"health_check_user = '{user}'" not in (RUN / "pgpool.conf").read_text(encoding="utf-8"):
+        return f"pgpool does not log in as {user} yet"
+    if settings.pooled is not None:
+        users = {row["value"] for row in _console(settings, "SHOW CONFIG") if row["key"] == "auth_user"}
+        if users != {user} or (RUN / AUTH_FILE).read_text(encoding="utf-8") != auth_file(secrets):
+            return "PgBouncer has not got the Secret's login yet"
+    answers = (pool_takes(settings, *login, HOME, "monitor") for login in own_passwords(secrets).items())
+    return next(filter(None, answers), "")
 
 
 def pool_takes(settings: Settings, user: str, password: str, database: str, acts_as: str) -> str:
-    """Whether an application gets in at both ports, and is who it should be."""
-    # Only here: they make a start slow, and servers are asked every few seconds.
+    """As `pool_lets_in`, but not before pgpool has the password: it would refuse that login."""
     from ha.pgpool.agent import RUN
-    from ha.pgpool.logins import FILE
+    from ha.pgpool.config import has_password
+    from ha.pgpool.process import has_read_its_files
 
-    # Before that a login may succeed as a stranger's, and fail a moment later while pgpool changes its files.
-    if json.loads((RUN / FILE).read_text(encoding="utf-8")).get(user) != password:
+    if not (has_password(RUN, user, password) and has_read_its_files(RUN)):
         return f"it has not learned the password of {user} yet"
-    return _logs_in(settings, user, password, database, acts_as)
+    return pool_lets_in(settings, user, password, database, acts_as)
 
 
-def end_clients(settings: Settings, user: str) -> str:
-    """End a role's clients of PgBouncer: they would be lent new sessions, whatever its password is by then."""
-    from ha.pgpool.agent import RUN
-    from ha.pgpool.pgbouncer import CONSOLE
-
-    if settings.pooled is None:
-        return ""
-    console = {"host": str(RUN), "port": settings.pooled.port, "dbname": CONSOLE, "user": CONSOLE}
-    # One that has left meanwhile is not found, and then all this is asked for again.
-    for client in _rows(console, "SHOW CLIENTS"):
-        if client["user"] == user:
-            _rows(console, f"KILL_CLIENT {client['id']}")
-    return ""
-
-
-def _logs_in(settings: Settings, user: str, password: str, database: str, acts_as: str) -> str:
+def pool_lets_in(settings: Settings, user: str, password: str, database: str, acts_as: str) -> str:
+    """Whether a role gets in at both ports, and is who it should be."""
     login = {"host": "127.0.0.1", "user": user, "password": password, "dbname": database}
     for port in (settings.port, *([settings.pooled.port] if settings.pooled else [])):
         [row] = _rows({**login, "port": port}, "SELECT current_user AS who")
@@ -106,12 +129,32 @@ def _logs_in(settings: Settings, user: str, password: str, database: str, acts_a
     return ""
 
 
-def _as_superuser(settings: Settings, statement: str, *values: str) -> list[Any]:
+def end_clients(settings: Settings, users: list[str]) -> str:
+    """End these roles' clients of PgBouncer: they would be lent new sessions, whatever their passwords are by then."""
+    # One that has left meanwhile is not found, and then all this is asked for again.
+    for client in _console(settings, "SHOW CLIENTS"):
+        if client["user"] in users:
+            _console(settings, f"KILL_CLIENT {client['id']}")
+    return ""
+
+
+def _console(settings: Settings, command: str) -> list[dict[str, Any]]:
+    from ha.pgpool.agent import RUN
+    from ha.pgpool.pgbouncer import CONSOLE
+
+    if settings.pooled is None:
+        return []
+    return _rows(
+        {"host": str(RUN), "port": settings.pooled.port, "dbname": CONSOLE, "user": CONSOLE}, command
+    )
+
+
+def _as_superuser(settings: Settings, statement: str, *values: object) -> list[Any]:
     local = {"host": str(settings.run), "port": settings.port, "user": "postgres", "dbname": HOME}
     return [tuple(row.values()) for row in _rows(local, statement, *values)]
 
 
-def _rows(login: Mapping[str, Any], statement: str, *values: str) -> list[dict[str, Any]]:
+def _rows(login: Mapping[str, Any], statement: str, *values: object) -> list[dict[str, Any]]:
     with closing(psycopg2.connect(**login, connect_timeout=CONNECT_S)) as session:
         session.autocommit = True
         cursor = session.cursor()
@@ -120,9 +163,10 @@ def _rows(login: Mapping[str, Any], statement: str, *values: str) -> list[dict[s
         return [dict(zip(names, row, strict=True)) for row in cursor] if names else []
 
 
+ASKED_OF_SERVERS = server_takes, server_follows, end_sessions
+ASKED_OF_POOLS = pool_follows, pool_takes, pool_lets_in, end_clients
 REQUESTS: Mapping[str, Callable[..., str]] = {
-    one.__name__: one
-    for one in (has_files, settle, server_takes, end_sessions, pool_takes_own, pool_takes, end_clients)
+    one.__name__: one for one in (answers, settle, *ASKED_OF_SERVERS, *ASKED_OF_POOLS)
 }
 
 if __name__ == "__main__":

@@ -8,6 +8,7 @@ from collections.abc import Callable
 import psycopg2
 import psycopg2.extensions
 
+from ha import twins
 from ha.databases.apply import Databases
 from ha.databases.own_roles import OwnRoles
 from ha.databases.passwords import Passwords
@@ -15,7 +16,7 @@ from ha.postgres import repmgr
 from ha.postgres.data_directory import Volume
 from ha.postgres.replication import connect_to
 from ha.postgres.repmgr import Repmgrd
-from ha.postgres.server import Server
+from ha.postgres.server import Server, render_repmgr_config
 from ha.postgres.status import NodeStatus
 from ha.quorum.sizes import newest
 from ha.settings import Settings
@@ -76,7 +77,7 @@ class Maintenance:
         self._databases.follow(self._status())
 
     def keep_repmgr(self) -> None:
-        """Keep repmgr's metadata, its daemon, and the password with which it logs in.
+        """Keep repmgr's metadata, its daemon, and the role and password with which it logs in.
 
         Raises CommandFailed, psycopg2.Error and OSError.
         """
@@ -84,6 +85,9 @@ class Maintenance:
             return
         me = self._status()
         self._passwords.choose(me)
+        user = twins.user(self._settings.secrets, "repmgr")
+        if repmgr.configured_user(self._settings) != user:
+            render_repmgr_config(self._settings)
         if me.role == "standby" and me.streaming:
             self._volume.drop_aside()
         elif me.role != "primary" or me.leads is None:
@@ -94,5 +98,6 @@ class Maintenance:
             return
         if not repmgr.is_registered(self._server, self._settings, me):
             repmgr.register(self._settings, me)
+        self._repmgrd.follow(user, lambda: repmgr.registered_users(self._server.poll))
         if not self._ending.is_set():
             self._repmgrd.keep()

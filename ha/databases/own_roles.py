@@ -20,6 +20,7 @@ from ha.databases.due_statements import BY_CODE_POINT
 from ha.databases.own_tables import TABLES
 from ha.databases.passwords import ROLES, set_roles
 from ha.databases.pool_login import keep_pool_login
+from ha.databases.twin_roles import keep_twins
 from ha.postgres.own_sessions import AGENT, HOME, PATIENT
 from ha.postgres.server import Server
 from ha.postgres.sql import prepared
@@ -125,10 +126,7 @@ def due(facts: RoleFacts) -> Iterator[str]:
     if not facts.agent:
         yield f'{"CREATE" if facts.agent is None else "ALTER"} ROLE "{AGENT}" SUPERUSER LOGIN'
     for role in ROLES:
-        has = facts.defaults.get((role, ""), ())
-        for name, value in wanted(role).items():
-            if f"{name}={value}" not in has:
-                yield f"ALTER ROLE {role} SET {name} = {_plain(value)}"
+        yield from _defaults(role, role, facts.defaults.get((role, ""), ()))
     for role in facts.watchers:
         # What they were given themselves stays.
         named = {value.partition("=")[0] for value in facts.defaults.get((role, ""), ())}
@@ -150,6 +148,13 @@ def due(facts: RoleFacts) -> Iterator[str]:
             yield f"ALTER DATABASE {database} ALLOW_CONNECTIONS true"
         if database == HOME and limit >= 0:
             yield f"ALTER DATABASE {database} CONNECTION LIMIT -1"
+
+
+def _defaults(who: str, role: str, has: Sequence[str] = ()) -> Iterator[str]:
+    """The statements that give somebody those defaults of a role that it has not."""
+    for name, value in wanted(role).items():
+        if f"{name}={value}" not in has:
+            yield f"ALTER ROLE {who} SET {name} = {_plain(value)}"
 
 
 def _plain(value: str) -> str:
@@ -225,7 +230,8 @@ class OwnRoles:
     def _keep(self, session: psycopg2.extensions.connection, spare_clients: bool) -> bool:
         brought = self._dumps.look(_verifiers(session))
         done = set_roles(session, self._settings.secrets, spare_clients=spare_clients)
-        self._dumps.leave(_verifiers(session))
+        self._dumps.leave(verifiers := _verifiers(session))
+        keep_twins(session, self._settings.secrets, verifiers, _defaults)
         if brought:
             log.warning("a dump has changed the passwords of: %s", ", ".join(sorted(brought)))
             self._take_back(brought)

@@ -18,8 +18,9 @@ from typing import Any
 import psycopg2.extensions
 from psycopg2 import sql
 
+from ha import twins
 from ha.databases.scram import ITERATIONS, verifier_of
-from ha.postgres.passfile import log_in_with
+from ha.postgres.passfile import keep_passfile, log_in_with
 from ha.postgres.status import NodeStatus
 from ha.quorum.record import Epoch
 from ha.settings import Member, Secrets, Settings
@@ -44,7 +45,7 @@ class Passwords:
 
     The files change at each pod at a time of its own, and a pod that has just started knows only the new ones. So for
     a minute some know the new password and some the former, and PostgreSQL one of the two. Members do not wait: theirs
-    changes at once. That of clients changes when all of them have had the time to learn it.
+    changes at once. That of clients changes when all of them have had the time to learn it, or are with their twins.
 
     One thread calls it. query: asks this PostgreSQL. give: gives the roles what the Secret says, clients too or
     not yet, and returns whether all have it. log_in: opens a session on a member, to find out what password it takes.
@@ -72,10 +73,12 @@ class Passwords:
             self._wanted, self._since, self._given = wanted, time.monotonic(), False
         # Once all have it, another one is no former one of ours: somebody has changed it with SQL, or loaded a dump.
         patient = not self._given and time.monotonic() - self._since < CLIENTS_S
+        patient = patient and not twins.are_used(self._settings.secrets)
         self._given = self._give(patient) or self._given
 
     def choose(self, me: NodeStatus) -> None:
         """Log in with the password that the others take. Raises psycopg2.Error."""
+        keep_passfile(self._settings)
         known = self._settings.secrets.known("repmgr_password")
         if len(known) < 2 or me.role not in ("primary", "standby"):
             return
@@ -85,7 +88,7 @@ class Passwords:
             return
         [(verifier,)] = self._query("SELECT rolpassword FROM pg_authid WHERE rolname = 'repmgr'")
         valid = (password for password in known if fits_verifier(password, verifier))
-        log_in_with(self._settings.run, next(valid, known[0]))
+        log_in_with(self._settings, next(valid, known[0]))
 
 
 OPEN = ("LOGIN", "CONNECTION LIMIT -1", "VALID UNTIL 'infinity'")

@@ -35,7 +35,7 @@ ANSWER_S = 2.0
 """A pool that is silent for so long is left out, and holds when it sees the primary gone."""
 POOLS = """
 SELECT DISTINCT host(client_addr) FROM pg_stat_activity
-WHERE usename = 'monitor' AND application_name = 'pool-agent' AND client_addr IS NOT NULL
+WHERE usename IN ('monitor', 'monitor.twin') AND application_name = 'pool-agent' AND client_addr IS NOT NULL
 """
 OLDEST = """
 SELECT coalesce(extract(epoch FROM max(clock_timestamp() - xact_start)), 0)::float

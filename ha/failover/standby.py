@@ -110,6 +110,7 @@ class Standby:
         if instance.watcher.sight.state is PrimaryState.WELL:
             instance.phases.forget()
         self._let_clients_in(me)
+        self._renew_login()
         self._get_missing_wal(me, answers)
         return None
 
@@ -241,6 +242,14 @@ class Standby:
             if voter.following == epoch:
                 log.info("decision let clients in: it streams in %s", epoch)
                 admission.say(epoch, is_open=True)
+
+    def _renew_login(self) -> None:
+        actions = self._instance.actions
+        if actions.upstream.has_former_login:
+            with self._instance.voter.alone():
+                if actions.standby:
+                    log.info("the walreceiver logs in as another role, for a rotation")
+                    actions.upstream.log_in_anew()
 
     def _get_missing_wal(self, me: NodeStatus, answers: Answers) -> None:
         """Plan a clone when the primary has removed the WAL that comes next, or streaming has long brought none."""

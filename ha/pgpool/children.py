@@ -48,8 +48,8 @@ FREE = ("wait for connection request", "wait for accept lock")
 """What a child without a client calls itself (child.c)."""
 GREETING = "accept connection"
 """The same of one whose client has not logged in yet."""
-MONITOR = "monitor "
-"""Titles of sessions begin with their user. This one has children of its own."""
+MONITOR = ("monitor ", "monitor.twin ")
+"""Titles of sessions begin with their user. These have children of their own."""
 WITHIN = ("semtimedop", "nanosleep", "futex")
 """Parts of the kernel's names for waiting on a lock, a timer or another process. A client and a server are waited for
 in select(2), poll(2) or read(2). The name reads "0" where it may not be known."""
@@ -96,7 +96,7 @@ class Child:
     @property
     def serves(self) -> bool:
         """Whether it has an ordinary client that has logged in."""
-        return self.is_taken and not self.title.removeprefix(TITLE).startswith((GREETING, MONITOR))
+        return self.is_taken and not self.title.removeprefix(TITLE).startswith((GREETING, *MONITOR))
 
     @property
     def hangs(self) -> bool:

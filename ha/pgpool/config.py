@@ -5,15 +5,16 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
+from ha import twins
 from ha.atomic_file import put
 from ha.certificate import ensure
 from ha.databases.saslprep import prepare
 from ha.pgpool.pcp import PCP_USER, md5
 from ha.postgres.own_sessions import HOME
-from ha.settings import Settings, SettingsError
+from ha.settings import Secrets, Settings, SettingsError
 from ha.template import fill
 
-__all__ = ["check", "reads_spread", "render", "write"]
+__all__ = ["check", "has_password", "own_passwords", "reads_spread", "render", "write"]
 
 WRITE_FUNCTIONS = (
     "nextval",
@@ -52,6 +53,19 @@ def check(key: str, password: str) -> None:
         raise SettingsError(f"secret {key}: must be printable characters, {PASSWORD_BYTES} bytes at most")
 
 
+def own_passwords(secrets: Secrets) -> dict[str, str]:
+    """Those with which a pool logs in for itself, now or in a rotation's next stage."""
+    of_twin = twins.password(secrets, "monitor")
+    return {"monitor": secrets.monitor_password, **({twins.twin("monitor"): of_twin} if of_twin else {})}
+
+
+def has_password(run: Path, user: str, password: str) -> bool:
+    """Whether pgpool's files have this one. Raises OSError."""
+    begins = _line(user, password, None).rstrip("\n")
+    lines = (run / "pool_passwd").read_text(encoding="utf-8").split("\n")
+    return any(line == begins or line.startswith(f"{begins}:") for line in lines)
+
+
 def render(
     settings: Settings,
     run: Path,
@@ -70,7 +84,7 @@ def render(
     secrets.require("monitor_password", "pcp_password", "read_token")
     for name in ("monitor", "pcp", "todo"):
         check(f"{name}-password", getattr(secrets, f"{name}_password"))
-    passwords = {"monitor": secrets.monitor_password, **passwords}
+    passwords = {**own_passwords(secrets), **passwords}
     return {
         "pgpool.conf": fill(
             "pgpool.conf",
@@ -85,6 +99,7 @@ def render(
             pools=settings.pools,
             held=held,
             home=HOME,
+            monitor=twins.user(secrets, "monitor"),
             pool=settings.pgpool,
             write_functions=WRITE_FUNCTIONS,
             reads_spread=reads_spread(settings.sync_standbys, settings.readers),

@@ -10,12 +10,17 @@ from collections.abc import Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+import psycopg2.extensions
+
+from ha import twins
 from ha.atomic_file import put
 from ha.credentials import Accepted
 from ha.databases.declared import DeclaredSource, Role
+from ha.databases.passwords import fits_verifier
 from ha.databases.role_secrets import Problems, RoleSecrets
 from ha.databases.scram import ITERATIONS, challenge, verifier_of
 from ha.pgpool.config import check
+from ha.pgpool.servers import as_pool_agent
 from ha.postgres.own_sessions import HOME, LET_IN
 from ha.postgres.sql import Silence, ask
 from ha.process import back_off_s
@@ -54,7 +59,7 @@ class Logins:
 
     def __init__(self, settings: Settings, run: Path, declared: DeclaredSource) -> None:
         self._settings, self._file, self._declared = settings, run / FILE, declared
-        self._mounted = settings.secrets.twin()
+        self._mounted = settings.secrets.copy()
         kept = self._kept()
         self._secrets = RoleSecrets(declared.api, self._mounted, kept)
         known = self._secrets.passwords(declared.now.roles)
@@ -70,6 +75,8 @@ class Logins:
         """By role: a password that no server has taken yet, how often it was refused, and when to try it again."""
         self._look_at = self._spare_at = 0.0
         self._answers: Member | None = None
+        self._twin = ("", False)
+        """The password of the twin of `monitor`, and whether it is used, as they were written last."""
         self.reads = Accepted(self._mounted, "read_token")
         """Which read tokens this agent's status and metrics take."""
 
@@ -77,7 +84,9 @@ class Logins:
     def pending(self) -> bool:
         """Whether pgpool logs in for itself with a password that will soon be refused."""
         new = self._mounted.monitor_password
-        return new != self._settings.secrets.monitor_password and _problem("monitor-password", new) is None
+        if new == self._settings.secrets.monitor_password or twins.are_used(self._mounted):
+            return False
+        return _problem("monitor-password", new) is None
 
     def doubt(self, user: str) -> None:
         """pgpool has refused this one's password; any thread may say so."""
@@ -99,7 +108,8 @@ class Logins:
         found = self._next(used)
         if self.pending and found["monitor"] == used["monitor"]:
             self._open_spare_sessions()
-        if found == used and self.verifiers == verifiers:
+        twin = twins.password(self._mounted, "monitor"), twins.are_used(self._mounted)
+        if found == used and self.verifiers == verifiers and twin == self._twin:
             return False
         self._use(found)
         try:
@@ -108,6 +118,7 @@ class Logins:
             self._use(used)
             self.verifiers = verifiers
             raise
+        self._twin = twin
         put(self._file, json.dumps(self.passwords))
         for user, password in found.items():
             if used.get(user) != password:
@@ -223,6 +234,9 @@ class Logins:
     def _takes(self, member: Member, user: str, password: str, database: str) -> bool | None:
         """Whether this server, a standby as well as the primary, lets the user in with it; None: it does not say."""
         try:
+            # So that no login is refused for asking.
+            if (kept := self._verifier(member, user)) and not fits_verifier(password, kept):
+                return False
             ask(
                 "SELECT 1",
                 within_s=ASK_S,
@@ -236,6 +250,17 @@ class Logins:
         except Silence as silence:
             return True if LET_IN.search(str(silence)) else False if REFUSED in str(silence) else None
         return True
+
+    def _verifier(self, member: Member, user: str) -> str | None:
+        """What this server keeps of a role's password; None where it will not tell. Raises Silence."""
+        name = psycopg2.extensions.QuotedString(user.encode()).getquoted().decode()
+        question = f"SELECT passwd FROM kube_flask.pool_login({name})"
+        try:
+            return str(ask(question, within_s=ASK_S, host=member.host, **as_pool_agent(self._settings))[0])
+        except Silence as silence:
+            if silence.answered:
+                return None
+            raise
 
     def _kept(self) -> dict[str, str]:
         try:

@@ -18,15 +18,17 @@ from typing import Any
 import psycopg2
 import psycopg2.extensions
 
+from ha import twins
 from ha.atomic_file import put
 from ha.certificate import ensure, files
+from ha.pgpool.config import own_passwords
 from ha.postgres.own_sessions import HOME
 from ha.postgres.sql import Silence, wait
 from ha.process import Child, Restarts
-from ha.settings import Pooled, Settings
+from ha.settings import Pooled, Secrets, Settings
 from ha.template import fill
 
-__all__ = ["CONSOLE", "Pgbouncer", "peer_id"]
+__all__ = ["AUTH_FILE", "CONSOLE", "Pgbouncer", "auth_file", "peer_id"]
 
 log = logging.getLogger("ha.pooled")
 PGBOUNCER = "/usr/sbin/pgbouncer"
@@ -46,6 +48,12 @@ SPARE_FILES = 1000
 def peer_id(address: str) -> int:
     """Return the number of the pool at this address, which each pool can work out by itself."""
     return int(ipaddress.ip_address(address)) % MOST_PEERS + 1
+
+
+def auth_file(secrets: Secrets) -> str:
+    """Return the content of the file with the passwords that PgBouncer does not look up."""
+    quoted = {user: password.replace('"', '""') for user, password in own_passwords(secrets).items()}
+    return "".join(f'"{user}" "{password}"\n' for user, password in quoted.items())
 
 
 def _own_address(toward: str) -> str:
@@ -129,17 +137,18 @@ class Pgbouncer(Child):
 
     def _told(self, address: str, peers: Sequence[str]) -> tuple[object, ...]:
         """Return all that can change in its files."""
-        return address, peers, self._settings.secrets.monitor_password, files(self._run)
+        secrets = self._settings.secrets
+        return address, peers, own_passwords(secrets), twins.are_used(secrets), files(self._run)
 
     def _write(self, address: str, peers: Sequence[str]) -> None:
         settings = self._settings
         certificate, key = ensure(self._run, settings.pools)
-        password = settings.secrets.monitor_password.replace('"', '""')
-        put(self._run / AUTH_FILE, f'"monitor" "{password}"\n')
+        put(self._run / AUTH_FILE, auth_file(settings.secrets))
         text = fill(
             "pgbouncer.ini",
             run=self._run,
             home=HOME,
+            monitor=twins.user(settings.secrets, "monitor"),
             address=address,
             server_port=settings.port,
             pooled=self._pooled,

@@ -14,6 +14,7 @@ from contextlib import closing
 from dataclasses import dataclass
 from pathlib import Path
 
+from ha import twins
 from ha.dns import addresses
 from ha.http import Poller
 from ha.pgpool.pgbouncer import CONSOLE, Pgbouncer
@@ -83,6 +84,7 @@ class PooledPort:
         self._lease_until = self._lost_at = -math.inf
         self._watch = Talk(renew_s=math.inf)
         self._watched: Upstream | None = None
+        self._watched_as = ""
         self._held_at: float | None = None
         self._held_s = 0.0
         self._obeyed_at = 0.0
@@ -168,10 +170,15 @@ class PooledPort:
 
         A round takes too long for that: from the first refused server login on, PgBouncer fails every client.
         """
-        upstream = self.upstream
+        upstream, user = self.upstream, twins.user(self._settings.secrets, "monitor")
         try:
-            if upstream is not None and upstream != self._watched and not self.is_held:
+            if (
+                upstream is not None
+                and (upstream, user) != (self._watched, self._watched_as)
+                and not self.is_held
+            ):
                 self._begin_watch(upstream)
+                self._watched_as = user
         except Silence as silence:
             log.debug("%s is not watched: %s", upstream, silence)
         if self._watched is None:

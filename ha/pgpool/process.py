@@ -18,12 +18,14 @@ from ha.pgpool.children import wake_sleeping
 from ha.process import Child, CommandFailed, Heartbeat, Restarts, processes, run, send
 from ha.settings import Settings
 
-__all__ = ["Pgpool", "orphaned_segments", "pcp_processes"]
+__all__ = ["Pgpool", "has_read_its_files", "orphaned_segments", "pcp_processes"]
 
 log = logging.getLogger("ha.pool")
 
 PGPOOL = "/usr/sbin/pgpool"
 PID_FILE = "pgpool.pid"
+READ = "files-read"
+"""As old as the last time that pgpool was told to read its files."""
 BELOW_AGENT = 5
 """Steps of nice(1): hundreds of busy children must not keep the agent from seeing a new primary."""
 FAST_STOP_S = 3.0
@@ -115,6 +117,11 @@ class Pgpool(Child):
         """Reread pgpool.conf; no session notices."""
         if self._child is not None:
             self._child.send_signal(signal.SIGHUP)
+            self._note_read()
+
+    def _note_read(self) -> None:
+        with contextlib.suppress(OSError):
+            (self._run / READ).touch()
 
     def nudge(self) -> None:
         """Have it start the children that are missing now, and not up to 2 s later.
@@ -169,6 +176,7 @@ class Pgpool(Child):
         arguments = child.stdout, lambda: wake_sleeping(lambda: self.children), self._refuse, self.failed
         threading.Thread(target=_forward, args=arguments, name="log", daemon=True).start()
         self._restarts.started_at = now
+        self._note_read()
         log.info("pgpool started, pid %d", child.pid)
 
     def _refuse(self) -> None:
@@ -179,6 +187,11 @@ class Pgpool(Child):
         log.error("pgpool ended by itself (%s), next start in %.1f s", child.returncode, pause_s)
         _sweep(child.pid)
         self._child = None
+
+
+def has_read_its_files(run: Path) -> bool:
+    """Whether pgpool was told to read them after they were written; pool_passwd is the last that counts."""
+    return (run / READ).stat().st_mtime_ns >= (run / "pool_passwd").stat().st_mtime_ns
 
 
 def _sweep(group: int) -> None:

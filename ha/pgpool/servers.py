@@ -13,7 +13,7 @@ from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
 from dataclasses import dataclass, field, replace
 from typing import Any
 
-from ha import tls
+from ha import tls, twins
 from ha.dns import Hosts, Names
 from ha.every import Every
 from ha.pgpool.children import StuckSessions, is_full, read_children
@@ -80,8 +80,7 @@ def as_pool_agent(settings: Settings) -> dict[str, Any]:
     return {
         "port": settings.port,
         "dbname": HOME,
-        "user": "monitor",
-        "password": settings.secrets.monitor_password,
+        **twins.login(settings.secrets, "monitor"),
         "application_name": "pool-agent",
         "options": OPTIONS,
         **tls.keywords(settings),
@@ -247,8 +246,7 @@ class Probe:
                 host="127.0.0.1",
                 port=self._settings.port,
                 dbname="postgres",
-                user="monitor",
-                password=self._settings.secrets.monitor_password,
+                **twins.login(self._settings.secrets, "monitor"),
                 application_name="pool-probe",
                 sslmode="disable",
             )

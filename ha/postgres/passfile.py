@@ -1,4 +1,4 @@
-"""Write the file `pgpass`, with which this instance's programs log in to the members as repmgr."""
+"""Write the file `pgpass`, with which this instance's programs log in to the members as repmgr, or as its twin."""
 
 from __future__ import annotations
 
@@ -6,38 +6,49 @@ import os
 import tempfile
 from pathlib import Path
 
+from ha import twins
 from ha.settings import Settings
 
-__all__ = ["keep_passfile", "log_in_with", "passfile_line"]
+__all__ = ["has_present_passwords", "keep_passfile", "log_in_with", "passfile_line"]
 
 PASSFILE = "pgpass"
 
 
-def passfile_line(password: str) -> str:
-    """Return the file's only line; the password ends at the first ':' that has no backslash (libpq-pgpass)."""
+def passfile_line(password: str, user: str = "repmgr") -> str:
+    """Return a role's line; the password ends at the first ':' that has no backslash (libpq-pgpass)."""
     escaped = password.replace("\\", "\\\\").replace(":", "\\:")
-    return f"*:*:*:repmgr:{escaped}\n"
+    return f"*:*:*:{user}:{escaped}\n"
 
 
-def log_in_with(run: Path, password: str) -> None:
-    """Log in with this password from now on."""
-    if _passfile(run) == passfile_line(password):
+def log_in_with(settings: Settings, password: str) -> None:
+    """Log in as repmgr with this password from now on."""
+    text = _text(settings, password)
+    if _passfile(settings.run) == text:
         return
     # For this user only, and in one step: it may be read meanwhile.
-    handle, draft = tempfile.mkstemp(prefix=f"{PASSFILE}.", dir=run)
+    handle, draft = tempfile.mkstemp(prefix=f"{PASSFILE}.", dir=settings.run)
     with os.fdopen(handle, "w", encoding="utf-8") as file:
-        file.write(passfile_line(password))
-    Path(draft).rename(run / PASSFILE)
+        file.write(text)
+    Path(draft).rename(settings.run / PASSFILE)
 
 
 def keep_passfile(settings: Settings) -> None:
     """Log in with the present password, unless a former one was chosen: the members may not know the new one yet."""
-    if _passfile(settings.run) not in [
-        passfile_line(each) for each in settings.secrets.known("repmgr_password")
-    ]:
-        log_in_with(settings.run, settings.secrets.repmgr_password)
+    written, secrets = _passfile(settings.run), settings.secrets
+    chosen = (each for each in secrets.known("repmgr_password") if written.startswith(passfile_line(each)))
+    log_in_with(settings, next(chosen, secrets.repmgr_password))
 
 
-def _passfile(run: Path) -> str | None:
+def has_present_passwords(settings: Settings) -> bool:
+    """Return whether the file says what the Secret says."""
+    return _passfile(settings.run) == _text(settings, settings.secrets.repmgr_password)
+
+
+def _text(settings: Settings, password: str) -> str:
+    of_twin = twins.password(settings.secrets, "repmgr")
+    return passfile_line(password) + (passfile_line(of_twin, twins.twin("repmgr")) if of_twin else "")
+
+
+def _passfile(run: Path) -> str:
     file = run / PASSFILE
-    return file.read_text(encoding="utf-8") if file.exists() else None
+    return file.read_text(encoding="utf-8") if file.exists() else ""

@@ -17,6 +17,7 @@ from pathlib import Path
 
 from ha.postgres.own_sessions import AGENT
 from ha.process import all_pids, process
+from ha.twins import twin
 
 __all__ = ["BELOW_AGENT", "TITLE", "is_for_clients", "is_idle", "put_clients_last", "title_of"]
 
@@ -38,7 +39,7 @@ SERVER_PROCESSES = {
     "slotsync",
 }
 """The first words in the titles of the server's own processes that others wait for (ps_status.c)."""
-AGENT_ROLES = {"postgres", "repmgr", "monitor", AGENT}
+AGENT_ROLES = {"postgres", "repmgr", "monitor", twin("repmgr"), twin("monitor"), AGENT}
 """The roles of sessions that check the server's health. `postgres` comes in over the socket only: it is this agent, or
 an operator."""
 

@@ -12,6 +12,7 @@ from pathlib import Path
 import psycopg2
 import psycopg2.extensions
 
+from ha import twins
 from ha.postgres.data_directory import OWN_SLOT, Volume
 from ha.postgres.health import Sampler
 from ha.postgres.passfile import log_in_with
@@ -68,6 +69,7 @@ class Upstream:
         self._changed = changed
         """Called when the upstream changes, so that what was seen of the former one is forgotten."""
         self._detached = True
+        self._user = ""
 
     @property
     def receiving(self) -> bool:
@@ -95,12 +97,31 @@ class Upstream:
         """Receive from the primary of this epoch, over a slot that exists for it only."""
         self._detached = False
         self._voter.following = epoch
-        self._volume.set_upstream(upstream_settings(self._settings, primary, epoch))
+        self._set(primary, epoch)
         # One reload for both: each makes every backend read its configuration again.
         if not self._admission.say(epoch):
             self._server.reload()
         self._changed()
         self._sampler.move(primary.name)
+
+    @property
+    def has_former_login(self) -> bool:
+        """Whether the walreceiver is to log in as another role by now (ha/twins.py). This needs no lock."""
+        return self._voter.following is not None and self._user != twins.user(
+            self._settings.secrets, "repmgr"
+        )
+
+    def log_in_anew(self) -> None:
+        """Receive from the same primary as the present role; PostgreSQL starts another walreceiver at once."""
+        if (epoch := self._voter.following) is not None and not self._detached:
+            self._set(self._voter.owner(epoch), epoch)
+            self._server.reload()
+
+    def _set(self, primary: Member, epoch: Epoch) -> None:
+        # Read first: if it changes in between, the settings are written once more.
+        user = twins.user(self._settings.secrets, "repmgr")
+        self._volume.set_upstream(upstream_settings(self._settings, primary, epoch))
+        self._user = user
 
 
 def receivers(proc: Path = Path("/proc")) -> list[int]:
@@ -203,8 +224,10 @@ def connect_to(
     After a change of the Secret the member may know the former password only. The one it takes is in `pgpass` then.
     """
     options = f"'-c synchronous_commit=local -c statement_timeout={timeout_s:.0f}s'"
-    dsn = conninfo(settings, member, options=options)
-    known = list(settings.secrets.known("repmgr_password")) or [""]
+    login = twins.login(settings.secrets, "repmgr")
+    dsn = conninfo(settings, member, options=options, user=login["user"])
+    is_twin = login["user"] != "repmgr"
+    known = [login["password"]] if is_twin else list(settings.secrets.known("repmgr_password")) or [""]
     while True:
         password = known.pop(0)
         try:
@@ -213,7 +236,8 @@ def connect_to(
         except psycopg2.OperationalError as error:
             if not known or REFUSED not in str(error):
                 raise
-    log_in_with(settings.run, password)
+    if not is_twin:
+        log_in_with(settings, password)
     connection.autocommit = True
     return connection
 

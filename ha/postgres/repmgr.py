@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import re
 import signal
 import threading
 import time
@@ -17,7 +18,16 @@ from ha.postgres.status import NodeStatus
 from ha.process import POLL_S, Child, CommandFailed, run
 from ha.settings import Member, Settings
 
-__all__ = ["Repmgrd", "is_registered", "promote", "register", "unregister"]
+__all__ = [
+    "USER",
+    "Repmgrd",
+    "configured_user",
+    "is_registered",
+    "promote",
+    "register",
+    "registered_users",
+    "unregister",
+]
 
 log = logging.getLogger("ha.repmgr")
 BIN = "/usr/lib/postgresql/17/bin"
@@ -28,6 +38,7 @@ PROMOTED_S = 30.0
 ASK_S = 1.0
 RESTART_EVERY_S = 3.0
 """repmgrd ends by itself while its upstream is missing; then it is tried again this often."""
+USER = " user=([^ ]+)"
 
 
 def _repmgr(settings: Settings, *words: str, **env: str) -> str:
@@ -128,6 +139,17 @@ def is_registered(server: Server, settings: Settings, status: NodeStatus) -> boo
     return bool(rows)
 
 
+def configured_user(settings: Settings) -> str:
+    """Return as whom repmgr.conf has repmgr log in to this instance. Raises OSError."""
+    found = re.search(USER, (settings.run / "repmgr.conf").read_text(encoding="utf-8"))
+    return found[1] if found else ""
+
+
+def registered_users(query: Callable[[str], Sequence[Sequence[str]]]) -> set[str]:
+    """Return as whom repmgr.nodes has it log in to the others."""
+    return {user for (user,) in query(f"SELECT substring(conninfo FROM '{USER}') FROM repmgr.nodes")}
+
+
 class Repmgrd(Child):
     """Runs repmgrd as the agent's child. PostgreSQL's life never depends on it."""
 
@@ -135,6 +157,13 @@ class Repmgrd(Child):
         super().__init__(lambda: None)
         self._settings = settings
         self._started = 0.0
+        self._user = ""
+
+    def follow(self, user: str, registered: Callable[[], set[str]]) -> None:
+        """End it when all are registered with another role than it was started with: it reads their rows once."""
+        if user != self._user and registered() == {user}:
+            self.stop()
+            self._user = user
 
     def keep(self) -> None:
         """Start it when it does not run, at most every RESTART_EVERY_S."""

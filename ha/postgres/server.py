@@ -16,7 +16,7 @@ from typing import Any, TypeVar
 import psycopg2
 import psycopg2.extensions
 
-from ha import certificate, tls
+from ha import certificate, tls, twins
 from ha.atomic_file import put
 from ha.postgres.alter_system import (
     AGENTS_OWN,
@@ -48,6 +48,7 @@ __all__ = [
     "conninfo",
     "read_status",
     "render_config",
+    "render_repmgr_config",
     "sends_changes",
     "slot_name",
     "upstream_settings",
@@ -95,6 +96,7 @@ PAUSED = "RecoveryPause"
 """What it waits for after pg_wal_replay_pause(), and when its primary has more connections than it has room for."""
 CONSUMER = re.compile(r"walsender \S+ \S.* (\S+\(\d+\)|\[local\])( |$)")
 """Matches the title of a walsender that decodes changes: it alone names a database between user and address."""
+_RENDERING = threading.Lock()
 
 
 def conninfo(settings: Settings, member: Member, **extra: str) -> str:
@@ -105,7 +107,7 @@ def conninfo(settings: Settings, member: Member, **extra: str) -> str:
     parts = {
         "host": member.host,
         "port": str(settings.port),
-        "user": "repmgr",
+        "user": twins.user(settings.secrets, "repmgr"),
         "passfile": str(settings.run / "pgpass"),
         "connect_timeout": str(settings.timing.connect_timeout_s),
         "keepalives": "1",
@@ -164,12 +166,23 @@ def render_config(
         "epoch": epoch,
         "is_open": is_open,
         "agent": AGENT,
-        "conninfo": conninfo(settings, settings.self_member, dbname="repmgr"),
     }
     # pg_hba.conf first: a reload between the two must not show kube_flask.open = 'on' while clients are rejected.
-    for name in ("pg_hba.conf", "kube-flask.conf", "pg_ident.conf", "repmgr.conf"):
+    for name in ("pg_hba.conf", "kube-flask.conf", "pg_ident.conf"):
         put(run / name, fill(name, **values))
     keep_passfile(settings)
+    render_repmgr_config(settings)
+
+
+def render_repmgr_config(settings: Settings) -> None:
+    """Write repmgr.conf into the run folder; any thread may."""
+    me = settings.self_member
+    with _RENDERING:
+        login = {
+            "conninfo": conninfo(settings, me, dbname="repmgr"),
+            "user": twins.user(settings.secrets, "repmgr"),
+        }
+        put(settings.run / "repmgr.conf", fill("repmgr.conf", s=settings, me=me, **login))
 
 
 def point_at_config(pgdata: Path, run: Path) -> None:

@@ -59,7 +59,7 @@ SELECT (SELECT wait_event_type FROM pg_stat_activity WHERE backend_type = 'start
        (SELECT json_object_agg(datname, tables) FROM (
           SELECT datname, json_agg(DISTINCT relation::bigint) AS tables FROM pg_locks JOIN pg_stat_activity USING (pid)
           WHERE locktype = 'relation' AND granted AND backend_type = 'client backend' AND pid <> pg_backend_pid()
-          AND usename <> 'repmgr' AND coalesce(clock_timestamp() - xact_start > '0.5 s', true)
+          AND usename NOT IN ('repmgr', 'repmgr.twin') AND coalesce(clock_timestamp() - xact_start > '0.5 s', true)
           GROUP BY datname) AS readers)
 """
 """What holds the replay up, and what long transactions read; without track_activities all count as long."""

@@ -22,7 +22,7 @@ def test_a_former_password_that_was_chosen_stays_and_any_other_goes(settings: Se
     secrets.renew()
     file, changed = settings.run / "pgpass", replace(settings, secrets=secrets)
     for written, kept in (("old", "old"), ("new", "new"), ("other", "new")):
-        log_in_with(settings.run, written)
+        log_in_with(settings, written)
         keep_passfile(changed)
         assert file.read_text() == passfile_line(kept)
 

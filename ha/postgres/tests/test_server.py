@@ -52,7 +52,8 @@ def test_a_standby_has_no_less_than_its_primary_had(settings: Settings) -> None:
 def test_clients_wait_outside_until_they_are_let_in(settings: Settings, is_open: bool, method: str) -> None:
     render_config(settings, is_open=is_open)
     lines = [line.split() for line in (settings.run / "pg_hba.conf").read_text().splitlines()]
-    others = [line for line in lines if line[0] == "host" and line[2] not in ("repmgr", "monitor")]
+    own = "repmgr", "monitor", "repmgr.twin", "monitor.twin"
+    others = [line for line in lines if line[0] == "host" and line[2] not in own]
     assert ["host", "all", "all", "all", method] in others
     assert {line[-1] for line in others} == {method}
 

@@ -1,0 +1,59 @@
+"""The primary makes the twins of the platform's roles while the Secret has passwords for them, and drops them after."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Iterator, Mapping
+
+import psycopg2.extensions
+
+from ha import twins
+from ha.databases.passwords import ROLES, fits_verifier, new_verifier
+from ha.settings import Secrets
+
+__all__ = ["due", "keep_twins"]
+
+log = logging.getLogger("ha.roles")
+
+
+def due(verifiers: Mapping[str, str | None], passwords: Mapping[str, str]) -> Iterator[tuple[str, str]]:
+    """Yield the roles whose twins are not as they should be, with the password; none to drop it.
+
+    verifiers: of the roles that may log in or have a password.
+    """
+    for role, password in passwords.items():
+        twin = twins.twin(role)
+        if not password and twin in verifiers:
+            yield role, ""
+        elif password and role in verifiers and not fits_verifier(password, verifiers.get(twin)):
+            yield role, password
+
+
+def keep_twins(
+    session: psycopg2.extensions.connection,
+    secrets: Secrets,
+    verifiers: Mapping[str, str | None],
+    defaults: Callable[[str, str], Iterator[str]],
+) -> None:
+    """Do what is due. defaults: the statements that give a twin those of a role. Raises psycopg2.Error."""
+    for role, password in due(verifiers, {role: twins.password(secrets, role) for role in twins.TWINNED}):
+        twin = f'"{twins.twin(role)}"'
+        with session.cursor() as cursor:
+            if not password:
+                # First, as it cannot be dropped if somebody has granted it anything.
+                cursor.execute(f"ALTER ROLE {twin} NOLOGIN NOSUPERUSER PASSWORD NULL")
+                cursor.execute(f"DROP ROLE {twin}")
+                log.info("the role %s is dropped", twin)
+                continue
+            statements = [
+                # Never one that is there: whoever made it would get these rights.
+                f"DROP ROLE IF EXISTS {twin}",
+                f"CREATE ROLE {twin} {' '.join(ROLES.get(role, ('LOGIN',)))} IN ROLE {role} PASSWORD %s",
+                f"ALTER ROLE {twin} SET role = {role}",
+                *(defaults(twin, role) if role in ROLES else ()),
+            ]
+            # One transaction: nobody logs in before it has its rights.
+            cursor.execute(
+                "; ".join(statements), (new_verifier(session, twin, password, quick=role in ROLES),)
+            )
+            log.info("the role %s stands in for %s", twin, role)
