@@ -79,12 +79,15 @@ class KubernetesApi:
     def delete_finished_jobs(self, labels: str) -> None:
         """Delete those with these labels that have succeeded, and their pods."""
         query = {"labelSelector": labels, "fieldSelector": "status.successful=1"}
-        self._call("DELETE", f"jobs?{urlencode(query | {'propagationPolicy': 'Background'})}")
+        self._call(
+            "DELETE", f"jobs?{urlencode(query | {'propagationPolicy': 'Background'})}", api="apis/batch"
+        )
 
-    def _call(self, method: str, what: str, body: Any = None) -> dict[str, Any]:
+    def _call(self, method: str, what: str, body: Any = None, api: str = "api") -> dict[str, Any]:
         with self._lock:
             try:
-                status, reply = self._answer(method, what, body)
+                namespace = (self._account / "namespace").read_text().strip()
+                status, reply = self._answer(method, f"/{api}/v1/namespaces/{namespace}/{what}", body)
             except (OSError, http.client.HTTPException, ValueError) as error:
                 self._close()
                 raise ApiError(f"{method} {what}: the API server does not answer ({error})") from error
@@ -93,26 +96,23 @@ class KubernetesApi:
             raise ApiError(f"{method} {what}: {why}", answered=True, status=status)
         return reply
 
-    def _answer(self, method: str, what: str, body: Any) -> tuple[int, dict[str, Any]]:
+    def _answer(self, method: str, url: str, body: Any) -> tuple[int, dict[str, Any]]:
         """Ask once more where a kept connection has ended meanwhile."""
         if self._connection is not None:
             try:
-                return self._exchange(self._connection, method, what, body)
+                return self._exchange(self._connection, method, url, body)
             except (ConnectionError, http.client.HTTPException):
                 self._close()
         self._connection = self._connect()
-        return self._exchange(self._connection, method, what, body)
+        return self._exchange(self._connection, method, url, body)
 
     def _exchange(
-        self, connection: http.client.HTTPConnection, method: str, what: str, body: Any
+        self, connection: http.client.HTTPConnection, method: str, url: str, body: Any
     ) -> tuple[int, dict[str, Any]]:
-        namespace = (self._account / "namespace").read_text().strip()
         # The kubelet replaces it every hour.
         token = (self._account / "token").read_text().strip()
         kind = "merge-patch+json" if method == "PATCH" else "json"
         headers = {"Authorization": f"Bearer {token}", "Content-Type": f"application/{kind}"}
-        group = "apis/batch" if what.startswith("jobs") else "api"
-        url = f"/{group}/v1/namespaces/{namespace}/{what}"
         connection.request(method, url, json.dumps(body) if body else None, headers)
         answer = connection.getresponse()
         return answer.status, dict(json.loads(answer.read()))
