@@ -7,21 +7,21 @@ import re
 from collections.abc import Callable, Mapping
 from itertools import groupby
 from pathlib import Path
-from typing import Any
 
 from matplotlib import rc_context
 from matplotlib.axes import Axes
 from matplotlib.figure import Figure
 from matplotlib.ticker import EngFormatter, FuncFormatter, MaxNLocator
 
+from synth.dashboard import COLUMNS, Json
+
 __all__ = ["draw"]
 
-Json = dict[str, Any]
 Series = Mapping[str, list[tuple[float, float]]]
 """Minutes from the beginning and values, by legend."""
 COLORS = {"green": "#3f9d55", "orange": "#e8912d", "red": "#d4403f", "blue": "#4a7fd0", "text": "#8a8f98"}
 SUFFIXES = {"bytes": "B", "Bps": "B/s", "s": "s", "reqps": "/s", "ops": "/s", "cpm": "/min"}
-COLUMNS, INCHES, LINE_INCHES = 24, 13, 0.27
+INCHES, LINE_INCHES = 13, 0.27
 STYLE = {"font.size": 8, "axes.spines.top": False, "axes.spines.right": False, "legend.frameon": False}
 
 

@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Literal
 
-__all__ = ["ROWS", "Panel", "dashboard", "files", "main"]
+__all__ = ["COLUMNS", "ROWS", "Json", "Panel", "dashboard", "files", "main"]
 
 Json = dict[str, Any]
 GREEN, ORANGE, RED, BLUE, PLAIN = "green", "orange", "red", "blue", "text"
