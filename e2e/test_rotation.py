@@ -265,10 +265,10 @@ def only_new_ones_hold(target: KindTarget, kubectl: Kubectl, former: Mapping[str
     present = target.access.kube.secret(SECRET)
     assert present.keys() == former.keys()
     assert sorted(key for key in former if former[key] != present[key]) == sorted([*KEYS, "todo-password"])
-    twins = "SELECT count(*), bool_or(rolcanlogin OR rolsuper OR rolpassword IS NOT NULL) FROM pg_authid"
-    sessions = "SELECT count(*) FROM pg_stat_activity WHERE usename LIKE '%.twin'"
+    twins = "SELECT rolname FROM pg_roles WHERE rolname LIKE '%.twin'"
+    of_dropped_roles = "SELECT application_name FROM pg_stat_activity WHERE usesysid > 0 AND usename IS NULL"
     for member in target.access.clients.members:
-        assert psql(kubectl, member, f"{twins} WHERE rolname LIKE '%.twin'", sessions) == ["4|f", "0"]
+        assert psql(kubectl, member, twins, of_dropped_roles) == []
     servers, pools = list(target.access.clients.direct), each_pgpool(target)
     doors = {
         "postgres": [*servers, *pools],

@@ -78,6 +78,34 @@ def test_each_new_connection_has_the_password_of_the_file_or_the_former(
     assert who(engine) == "app"
 
 
+def test_kept_connections_give_way_to_the_twin_of_a_rotation_and_back(
+    server: str, change: Callable[[str], None], tmp_path: Path
+) -> None:
+    def ask(engine: Engine, statement: str = "SELECT session_user || pg_backend_pid()") -> str:
+        with engine.connect() as session:
+            result = session.execute(text(statement))
+            return str(result.scalar() if result.returns_rows else "")
+
+    admin, file = create_engine(server, isolation_level="AUTOCOMMIT"), tmp_path / "app-password"
+    file.write_text("first")
+    (tmp_path / "app-twin-password").write_text("meanwhile")
+    engine = make_engine(
+        Settings(url=make_url(server).set(username="app", password="first"), password_file=str(file))
+    )
+    change("first")
+    ask(admin, 'CREATE ROLE "app.twin" LOGIN')
+    try:
+        sessions = []
+        for stage in ("before", "before", "twins", "twins-changed", "after"):
+            (tmp_path / "rotation").write_text(stage)
+            sessions.append(ask(engine))
+    finally:
+        engine.dispose()
+        ask(admin, 'DROP ROLE "app.twin"')
+    assert [one.rstrip("0123456789") for one in sessions] == ["app", "app", "app.twin", "app.twin", "app"]
+    assert len(set(sessions)) == 3
+
+
 def test_the_pooled_port_is_taken_unless_it_refuses(server: str) -> None:
     url = make_url(server)
     port, nobody = int(url.port or url.query.get("port", 5432)), 1

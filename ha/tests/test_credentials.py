@@ -135,3 +135,12 @@ def test_who_never_renews_sends_the_present_token_and_keeps_its_passwords(tmp_pa
 @pytest.mark.parametrize("header", ["", "Bearer", "Bearer ", "Basic abc"])
 def test_without_a_secret_the_path_is_locked(header: str) -> None:
     assert not Accepted(Secrets(), "read_token")(header)
+
+
+def test_the_other_token_of_a_rotation_is_accepted_while_the_secret_has_it(tmp_path: Path) -> None:
+    accepted = Accepted(
+        mounted(tmp_path, peer_token="now", other_peer_token="next", other_read_token="no"), "peer_token"
+    )
+    assert [token for token in ("now", "next", "no", "") if accepted(f"Bearer {token}")] == ["now", "next"]
+    (tmp_path / "other-peer-token").unlink()
+    assert [token for token in ("now", "next", "") if accepted(f"Bearer {token}")] == ["now"]

@@ -15,6 +15,7 @@ from ha.databases.scram import ITERATIONS, verifier_of
 from ha.kubernetes import ApiError, KubernetesApi
 from ha.pgpool import logins as logins_module
 from ha.pgpool.logins import LET_IN, Logins
+from ha.postgres.sql import Silence
 from ha.settings import Member, Pooled, Settings
 from ha.tests.test_credentials import mounted
 
@@ -247,3 +248,23 @@ def test_a_changed_secret_is_tried_at_every_look_while_the_primary_may_take_it(
     assert tries(world, monkeypatch, range(2, 250, 2)) == [*range(2, 186, 2), 188, 196, 212, 244]
     world.logins.doubt("shop")
     assert tries(world, monkeypatch, range(250, 260, 2)) == [250]
+
+
+@pytest.mark.parametrize(
+    ("kept", "takes", "logins"), [("new", True, 1), ("former", False, 0), (None, True, 1)]
+)
+def test_a_password_that_a_server_has_not_got_is_not_tried(
+    settings: Settings, monkeypatch: pytest.MonkeyPatch, kept: str | None, takes: bool, logins: int
+) -> None:
+    users = []
+
+    def ask(question: str, user: str, **_: object) -> tuple[str]:
+        users.append(user)
+        if kept is None and "pool_login('shop')" in question:
+            raise Silence("no row", answered=True)
+        return (verifier_of(kept or "", b"salt", 1),)
+
+    monkeypatch.setattr(logins_module, "ask", ask)
+    asking = Logins(settings, settings.run, Said(Server({})))
+    assert asking._takes(settings.members[0], "shop", "new", "shop") is takes
+    assert users.count("shop") == logins

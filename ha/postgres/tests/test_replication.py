@@ -7,6 +7,7 @@ from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import psycopg2
 import pytest
@@ -14,6 +15,7 @@ from psycopg2.extras import PhysicalReplicationConnection
 
 from ha.postgres.passfile import passfile_line
 from ha.postgres.replication import (
+    Upstream,
     awaits_wal,
     connect_to,
     ensure_slots,
@@ -175,3 +177,25 @@ def test_a_slot_is_made_anew_and_keeps_its_wal(new_database: Callable[[Path], No
         assert found == [("node_1000_epoch_5", begins), ("node_1000_epoch_5_aside", begins)]
         query(DROP, ("^node",))
         assert query("SELECT slot_name::text FROM pg_replication_slots") == [("node_1000_epoch_5",)]
+
+
+def test_a_rotation_changes_the_login_of_an_upstream_and_never_brings_one_back(settings: Settings) -> None:
+    settings = replace(settings, secrets=mounted(settings.run, repmgr_password="a", repmgr_twin_password="b"))
+    primary, volume = settings.peers[0], Mock(empty=False)
+    voter = Mock(following=None, owner=lambda epoch: primary)
+    upstream = Upstream(settings, voter, volume, Mock(), Mock(), Mock(), Mock())
+    upstream.connect(primary, Epoch(3))
+    [first] = volume.set_upstream.call_args.args
+    assert not upstream.has_former_login
+    (settings.run / "rotation").write_text("twins")
+    assert upstream.has_former_login
+    upstream.log_in_anew()
+    as_twin = first["primary_conninfo"].replace("user=repmgr ", "user=repmgr.twin ")
+    volume.set_upstream.assert_called_with(first | {"primary_conninfo": as_twin})
+    assert not upstream.has_former_login
+    # A vote comes between the look and the lock.
+    (settings.run / "rotation").write_text("after")
+    upstream.detach(standby=False)
+    volume.reset_mock()
+    upstream.log_in_anew()
+    volume.set_upstream.assert_not_called()
