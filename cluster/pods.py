@@ -21,7 +21,7 @@ ALL = (*SERVERS, *POOLS)
 OURS = "app.kubernetes.io/part-of", "kube-flask"
 SECRETS_DIR = "/etc/kube-flask/secrets"
 HELPER = "ha.commands.rotation"
-OLDER = re.compile(rf"No module named {HELPER}|KeyError: 'answers'")
+OLDER = re.compile(rf"No module named {HELPER}|KeyError: '(answers|\w+_follows)'")
 ANSWER_S, POLL_S = 45.0, 2.0
 PATIENCE_S = 300.0
 """For one step: a kubelet's 90 s, the minute for clients, a failover, and that minute again."""
