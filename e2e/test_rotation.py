@@ -13,6 +13,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass, field, replace
 from typing import Any
+from urllib.parse import urljoin
 
 import psycopg2
 import psycopg2.extensions
@@ -207,7 +208,9 @@ def visitors(target: KindTarget) -> Iterator[list[str]]:
                 made = requests.post(url, json={"title": "in a rotation"}, timeout=30)
                 made.raise_for_status()
                 for method in ("GET", "DELETE"):
-                    requests.request(method, f"{url}/{made.json()['id']}", timeout=30).raise_for_status()
+                    requests.request(
+                        method, urljoin(url, made.headers["Location"]), timeout=30
+                    ).raise_for_status()
                 outcomes.append("ok")
             except requests.RequestException as error:
                 outcomes.append(f"{time.strftime('%X')} {error}")
@@ -315,20 +318,21 @@ def alternate(target: KindTarget, settings: Settings, application: Application) 
 @pytest.fixture(scope="module")
 def shop(target: KindTarget, kubectl: Kubectl, settings: Settings) -> Iterator[None]:
     """A database whose owner has a twin, and the exporters. The platform keeps its new values afterwards."""
-    with declared(target, kubectl, settings, WANTED, APPLY) as own:
+    with ExitStack() as stack:
+        stack.callback(forget, target, kubectl, [EXPORTER], [EXPORTER])
+        own = stack.enter_context(declared(target, kubectl, settings, WANTED, APPLY))
         try:
             eventually(
                 lambda: own.ask(TWIN, "SELECT current_user", OWNER),
                 lambda said: said == [(OWNER,)],
                 within=MADE_S,
             )
-            own.ask(OWNER, TABLE)
+            ask(target.access.clients.direct, login_of(target, f"db-{OWNER}"), TABLE)
             exporters_log_in(kubectl)
             yield
         finally:
             follow_secret(target)
             kubectl("delete", "secret", CURRENT, "--ignore-not-found")
-    forget(target, kubectl, [EXPORTER], [EXPORTER])
 
 
 @pytest.fixture
