@@ -46,6 +46,7 @@ REFUSED = re.compile(r"(password|SASL) authentication failed|no such user")
 IN_A_LOG = re.compile(
     r"authentication failed|no such user|not permitted to log in|login failed|no pg_hba.conf entry", re.I
 )
+UNFINISHED = "a rotation of the passwords is not finished"
 LIVES = "jsonpath={.items[*].metadata.uid} {.items[*].status.containerStatuses[*].restartCount}"
 SCRAPE = "import urllib.request as u; print(u.urlopen('http://127.0.0.1:9187/metrics', timeout=10).read().decode())"
 TABLE = "CREATE TABLE writes (id uuid PRIMARY KEY, login name DEFAULT session_user, acting name DEFAULT current_user)"
@@ -224,6 +225,10 @@ def visitors(target: KindTarget) -> Iterator[list[str]]:
         thread.join(DEADLINES.service)
 
 
+def status(kubectl: Kubectl) -> str:
+    return kubectl("exec", "postgres-0", "--container=postgres", "--", "ha", "status")
+
+
 def exporters_log_in(kubectl: Kubectl) -> None:
     def told() -> list[bool]:
         pods = [f"{EXPORTER}-{ordinal}" for ordinal in range(3)]
@@ -357,6 +362,7 @@ def test_no_login_of_anybody_is_refused_though_the_command_is_interrupted(
         with pytest.raises(KeyboardInterrupt), rotating(settings, until="ok 2/5"):
             raise KeyboardInterrupt
         exporters_log_in(kubectl)
+        assert UNFINISHED in status(kubectl)
         rotate(settings)
         measured("own_s", round(time.monotonic() - began, 1))
         follow_secret(target)
@@ -365,6 +371,7 @@ def test_no_login_of_anybody_is_refused_though_the_command_is_interrupted(
     measured("writes", len(application.written))
     measured("visits", len(outcomes))
     assert refused_logins(kubectl, began) == []
+    assert UNFINISHED not in status(kubectl)
     assert (application.failed, set(outcomes)) == ([], {"ok"})
     assert (kubectl(*stays), primary(target).name) == before
     assert kube.secret(f"db-{EXPORTER}")["password"] != exporters

@@ -79,7 +79,7 @@
   measured: "An hour with certificates of ten minutes, 12 of them, and a new authority: 0 errors in 14,546 writes, by open sessions and by logins that check the certificate. Longest wait 0.3 s"
 - promise: With network policies only who is named reaches a port, and a failover is as ever.
   tests: [e2e/test_network_policies.py -m full]
-- promise: Passwords and tokens change without a client's login being refused for it, also with a failover in the middle.
+- promise: Passwords and tokens change, and no pod logs a refused login for it, also with a failover in the middle.
   tests: [e2e/test_rotation.py -m full]
 - promise: Applying the manifests twice changes nothing.
   tests: [e2e/test_deploy.py]

@@ -23,6 +23,10 @@ from ha.settings import Settings
 
 __all__ = ["Maintenance"]
 
+UNFINISHED = (
+    "a rotation of the passwords is not finished; unless it still runs, `kube-flask rotate` goes on with it"
+)
+
 
 class Maintenance:
     """Keeps passwords, databases and roles, repmgr's metadata and repmgrd.
@@ -73,7 +77,7 @@ class Maintenance:
             why = error.diag.message_primary or " ".join(str(error).split())
             self._databases.own_trouble = f"the platform's own roles may lack a right or a password: {why}"
             raise
-        self._databases.own_trouble = ""
+        self._databases.own_trouble = UNFINISHED if twins.stage(self._settings.secrets) else ""
         self._databases.follow(self._status())
 
     def keep_repmgr(self) -> None:
