@@ -18,7 +18,7 @@ from synth.monitoring import EXPORTER
 __all__ = ["KEYS", "STAGES", "OwnRotation", "changes"]
 
 KEYS = ("postgres-password", "repmgr-password", "monitor-password", "pcp-password", *rotation.TOKENS)
-TODO = "todo"
+OWN, TODO = ("repmgr", "monitor"), "todo"
 BEFORE, TWINS, CHANGED, AFTER, DONE = STAGES = ("before", "twins", "twins-changed", "after", "")
 TITLES = {
     BEFORE: "twins of the platform's roles can log in",
@@ -33,7 +33,7 @@ def changes(stage: str, values: Mapping[str, str], roles: Mapping[str, Any]) -> 
     """Return what the Secret gets as this stage begins; None for a key that goes. roles: the applications' of ours."""
     new: dict[str, str | None] = {}
     if stage == BEFORE:
-        new |= {key: new_password() for key in rotation.keys(("repmgr", "monitor", *roles))}
+        new |= {key: new_password() for key in rotation.keys((*OWN, *roles))}
     elif stage == CHANGED:
         new |= {key: new_password() for key in (*KEYS, *([f"{TODO}-password"] if TODO in roles else []))}
         for token in rotation.TOKENS:
@@ -58,6 +58,9 @@ class OwnRotation:
             its = pods.secret(declared[EXPORTER]["secret"])
             if its is not None and its.is_ours and not its.keeper:
                 roles[EXPORTER] = declared[EXPORTER]
+        if (values := pods.writable(secret).values).get(rotation.STAGE):
+            # One that was switched on since it began has no twin.
+            roles = {name: role for name, role in roles.items() if rotation.twin_password(name) in values}
         for pod in pods.listed((*ALL, *roles)):
             if not _mounts(pod, rotation.STAGE):
                 name = pod["metadata"]["name"]
@@ -66,11 +69,11 @@ class OwnRotation:
 
     def tasks(self, pods: Pods) -> list[Task]:
         """Return the stages that are left, the present one included. Raises StepFailed."""
-        now = pods.writable(self.secret).values.get(rotation.STAGE, DONE)
-        if now not in STAGES:
-            raise StepFailed(
-                f"the key {rotation.STAGE} of the Secret {self.secret} is not of this command; remove it"
-            )
+        values = pods.writable(self.secret).values
+        now = values.get(rotation.STAGE, DONE)
+        if now and (now not in STAGES or not all(map(values.get, rotation.keys(OWN)))):
+            what = f"the Secret {self.secret} has the key {rotation.STAGE}, but not as this command leaves it"
+            raise StepFailed(f"{what}; remove that key, and begin anew")
         left = STAGES[STAGES.index(now) :] if now else STAGES
         return [(stage or "done", TITLES[stage], self._task(stage)) for stage in left]
 

@@ -139,6 +139,16 @@ def test_no_stage_begins_before_the_last_one_holds_and_a_second_run_goes_on_ther
     assert [one.get("rotation", "") for one in cluster.versions[1:]] == list(own_rotation.STAGES)
 
 
+@pytest.mark.parametrize("stage", ["weekly", "twins"])
+def test_a_stage_that_is_somebody_elses_or_lacks_its_keys_gets_a_sentence(
+    cluster: Cluster, stage: str
+) -> None:
+    cluster.objects["mine"]["data"] |= encoded({"rotation": stage})
+    with pytest.raises(StepFailed, match="remove that key, and begin anew"):
+        cluster.rotate()
+    assert cluster.done == []
+
+
 def test_pods_that_would_not_follow_are_told_of_before_anything_is_written(cluster: Cluster) -> None:
     cluster.volumes = [{"name": "tmp", "emptyDir": {}}]
     with pytest.raises(StepFailed, match="a-pod is of an older release; upgrade the platform first"):

@@ -31,7 +31,7 @@ NOT_BROUGHT = "its kubelet has not brought the Secret yet"
 VERIFIERS = "SELECT rolname, rolpassword FROM pg_authid WHERE rolcanlogin OR rolpassword IS NOT NULL"
 REPLICATING = f"""
 SELECT substring(current_setting('primary_conninfo') FROM '{USER}') WHERE pg_is_in_recovery()
-UNION SELECT usename::text FROM pg_stat_activity WHERE application_name = 'repmgr'
+UNION SELECT usename::text FROM pg_stat_activity WHERE application_name = 'repmgr' AND usename ~ '^repmgr'
 """
 """As whom this server's walreceiver logs in, and the repmgrds that have sessions here."""
 
