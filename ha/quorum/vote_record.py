@@ -71,7 +71,9 @@ class Voter:
     def told(self) -> Memory:
         """The record by which positions are told and compared in a vote."""
         if self._failpoints.on("lineage-off") and isinstance(self.memory, Record):
-            return replace(self.memory, history=LSN_ONLY)
+            # Without epochs every number of members that it ever had would count, and no vote be won.
+            sizes = sorted(self.memory.sizes, key=lambda size: size[1])[-1:]
+            return replace(self.memory, history=LSN_ONLY, sizes=tuple(sizes))
         return self.memory
 
     @contextmanager
