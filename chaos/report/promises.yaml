@@ -110,6 +110,6 @@
 - promise: An idle platform takes at most 0.4 of a core, and 0.5 with 100 databases.
   tests: [e2e/test_idle_cost.py -m full]
   release: 0.12.0
-  measured: "**Missed**: 0.44 and 0.51 by the pods' cgroups, over a minute. The largest part is the checks of pgpool and repmgrd, each of which forks a backend and shakes hands for TLS; `tls.mode: disable` saves 0.07"
+  measured: "**Missed**: 0.41 and 0.56 by the pods' cgroups, over a minute. The largest part is the checks of pgpool and repmgrd, each of which forks a backend and shakes hands for TLS; `tls.mode: disable` saves 0.07"
 - promise: Any moment can be restored, beside the running cluster and in place, whoever was primary before and after it.
   tests: [e2e/test_restore.py -m full]
