@@ -10,6 +10,7 @@ from typing import Any
 
 import yaml
 
+from synth import rotation
 from synth.load import load
 from synth.output import write
 from synth.settings import Settings
@@ -66,12 +67,17 @@ class Pod:
 
     @property
     def secret_keys(self) -> dict[str, bool]:
-        """The keys of the platform's Secret that are mounted, and whether it also starts without."""
+        """The keys of the platform's Secret that are mounted, and whether it also starts without.
+
+        Not those of a rotation, which must be optional; docs/security.md says who has them, and is tested.
+        """
         (volume,) = [v["projected"] for v in self.spec["volumes"] if v["name"] == "secrets"] or [
             {"sources": ()}
         ]
         sources = [source["secret"] for source in volume["sources"]]
-        return {item["path"]: source.get("optional", False) for source in sources for item in source["items"]}
+        keys = {item["path"]: source.get("optional", False) for source in sources for item in source["items"]}
+        assert all(keys.pop(key, True) for key in rotation.keys(rotation.TWINNED))
+        return keys
 
     @property
     def name(self) -> str:

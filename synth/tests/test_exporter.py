@@ -22,7 +22,13 @@ def watched(tmp_path_factory: pytest.TempPathFactory) -> Platform:
 
 
 def test_it_is_off_unless_asked_for(release: Platform) -> None:
-    assert not any("exporter" in text for name, text in release.files.items() if "network" not in name)
+    # Servers always mount that key, so that none restarts for the exporters.
+    texts = (
+        text.replace("exporter-twin-password", "")
+        for name, text in release.files.items()
+        if "network" not in name
+    )
+    assert not any("exporter" in text for text in texts)
 
 
 @pytest.mark.parametrize(
