@@ -55,8 +55,8 @@ lock-off:
   beside: {agents/postgres: {failpoints: {hold-before-follow: 10, fence-off: true}}}
   experiment: standby-asked-while-it-joins
   red: lost
-  # It has WAL that the winner lacks, and asks the winner for what follows it for ever.
-  implied: [outside-newest-history, convergence, health, redundancy, stale-read]
+  # It has WAL that the winner lacks, and asks the winner in vain for what follows it, until it is cloned.
+  implied: [outside-newest-history, redundancy, stale-read]
 
 lineage-off:
   safety: the lineage of positions

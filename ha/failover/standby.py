@@ -23,7 +23,7 @@ from ha.postgres.replication import awaits_wal, connect_to, receivers
 from ha.postgres.status import Answers, NodeStatus, Since, epochs_seen, peers_of
 from ha.postgres.wal_end import segment_of, segments
 from ha.quorum.next_action import Follow, Release, StartElection, Stay, rank, release
-from ha.quorum.record import Epoch, Record
+from ha.quorum.record import NEVER, Epoch, Record
 from ha.quorum.sizes import proposed
 from ha.quorum.timeline import Way, position
 from ha.quorum.vote import Facts, Peer
@@ -38,6 +38,8 @@ start an election because no standby confirms (`DetectionTimes.alone_s`), as it 
 IN_VAIN_S = 60.0
 """A standby is cloned when no WAL has come for this long, for whatever reason, although the primary takes sessions. A
 walreceiver tries ten times a second. The old data stays until the copy streams."""
+LASTING_S = 5.0
+"""A walreceiver that has streamed this long without a break works, even if its primary writes nothing."""
 FULL_S = 1.0
 INCONSISTENT_S = 5.0
 """A server that is not consistent yet lacks WAL when it got none for this long: several
@@ -61,6 +63,7 @@ class Standby:
         self._instance = instance
         self._leaderless, self._inconsistent = Since(), Since()
         self._not_streaming, self._in_vain = Since(), Since()
+        self._streaming, self._received = Since(), (NEVER, 0)
         self._stuck, self._stuck_at = Since(), -1
         self._streamed: Epoch | None = None
         self._back_off_until, self._failures = 0.0, 0
@@ -251,6 +254,14 @@ class Standby:
                     log.info("the walreceiver logs in as another role, for a rotation")
                     actions.upstream.log_in_anew()
 
+    def _gets_wal(self, me: NodeStatus, epoch: Epoch) -> bool:
+        """Return whether new WAL has come since the last tick, or streaming lasts.
+
+        That it streams now says little: so does, for an instant, each attempt that ends at a fork or a removed segment.
+        """
+        before, self._received = self._received, max(self._received, (epoch, me.received))
+        return self._streaming.update(me.streaming) >= LASTING_S or self._received > before
+
     def _get_missing_wal(self, me: NodeStatus, answers: Answers) -> None:
         """Plan a clone when the primary has removed the WAL that comes next, or streaming has long brought none."""
         instance, voter = self._instance, self._instance.voter
@@ -261,9 +272,11 @@ class Standby:
             instance.volume.reserve.spend()
         leader = next((a for a in answers.values() if a and a.leads == epoch), None)
         next_segment = segment_of(me.lsn) if me.settled else awaited_segment()
-        in_vain_s = self._in_vain.update(missing_s > 0 and leader is not None and next_segment is not None)
+        lacks_wal = epoch is not None and not self._gets_wal(me, epoch)
+        in_vain_s = self._in_vain.update(lacks_wal and leader is not None and next_segment is not None)
         if (
-            in_vain_s < MISSING_WAL_S
+            me.streaming
+            or in_vain_s < MISSING_WAL_S
             or leader is None
             or next_segment is None
             or not instance.rejoin.is_due(leader)

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from ha.failover import actions, standby
-from ha.failover.standby import STUCK_S, Standby
+from ha.failover.standby import IN_VAIN_S, STUCK_S, Standby
 from ha.postgres.disk_space import MB, Room
 from ha.postgres.status import Gone, NodeStatus
 from ha.quorum.record import Epoch, Record, Term
@@ -170,6 +170,32 @@ def test_wal_that_the_primary_has_removed_comes_with_a_clone(
     assert ticks(world, tested, 0.5, replace(ME, streaming=False), LEADER) == done
     planned = world.instance.rejoin.planned
     assert (planned and planned.way) == (Way.CLONE if done else None)
+
+
+@pytest.mark.parametrize(
+    ("streams_s", "brings", "done"),
+    [
+        pytest.param(0.1, 0, ["stop: clone onto postgres-2"], id="each attempt ends at a fork"),
+        pytest.param(0.1, 1, [], id="each attempt brings some"),
+        pytest.param(6, 0, [], id="it streams for seconds from a primary that writes nothing"),
+    ],
+)
+def test_streaming_that_ends_again_and_again_counts_by_what_it_brings(
+    world: World,
+    tested: Standby,
+    monkeypatch: pytest.MonkeyPatch,
+    streams_s: float,
+    brings: int,
+    done: list[str],
+) -> None:
+    monkeypatch.setattr(standby, "oldest_segment", lambda *_: 0)
+    began, me = world.now, ME
+    while world.now < began + 2 * IN_VAIN_S and not world.actions.done:
+        me = replace(me, received=me.received + brings)
+        ticks(world, tested, streams_s, me, LEADER)
+        ticks(world, tested, 0.5, replace(me, streaming=False), LEADER)
+    assert world.actions.done == done
+    assert world.now - began >= IN_VAIN_S
 
 
 REWOUND = NodeStatus("postgres-1", "starting", note="it lacks WAL", following=FIVE)
