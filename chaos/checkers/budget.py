@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
-from chaos.checkers.history_index import HistoryIndex, presences, present_in
+from collections.abc import Sequence
+
+from chaos.checkers.history_index import HistoryIndex, Presence, presences, present_in
 from chaos.checkers.verdict import Finding, finding
+from chaos.events import Budget
 
 VOLUNTARY = frozenset({"node-drained"})
 """Faults that ask the budget before they take a pod. All others may undercut it: that is what a fault is."""
@@ -24,7 +27,8 @@ def budget(history: HistoryIndex) -> list[Finding]:
     grown = [fault for fault in broken if fault.name in GROWTH]
     expected = history.run.expected_pods
     for look in history.budgets:
-        if expected and look.expected != expected and not present_in(grown, look.at, look.at):
+        is_excused = present_in(grown, look.at, look.at) or _is_empty(look, broken, history.run.members)
+        if expected and look.expected != expected and not is_excused:
             violations.append(
                 f"{look.name} counts {look.expected} pods at {history.clock(look.at)}, {expected} were promised"
             )
@@ -33,6 +37,17 @@ def budget(history: HistoryIndex) -> list[Finding]:
                 f"{look.name} has {look.current} of {look.desired} pods at {history.clock(look.at)}"
             )
     return finding("budget", "the disruption budget did not hold", violations)
+
+
+def _is_empty(look: Budget, broken: Sequence[Presence], members: Sequence[str]) -> bool:
+    """Return whether the budget counts nothing and allows nothing while faults have hit every member.
+
+    Kubernetes finds the StatefulSet, and so the number to expect, by the pods that exist: for a moment there are none.
+    """
+    if (look.expected, look.current, look.allowed) != (0, 0, 0):
+        return False
+    hit = {name for fault in present_in(broken, look.at, look.at) for name in fault.on.split(",")}
+    return bool(hit) and hit >= set(members)
 
 
 def eviction(history: HistoryIndex) -> list[Finding]:

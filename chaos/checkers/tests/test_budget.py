@@ -9,6 +9,10 @@ def look(at: float, current: int = 3, expected: int = 3) -> Budget:
     return Budget("postgres", at, current, 2, current - 2, expected)
 
 
+NO_PODS = Budget("postgres", 1, 0, 0, 0, 0)
+ALL_LOST = fault(0.5, on="a,b")
+
+
 def asked(at: float, status: int, ready: int) -> Eviction:
     return Eviction("a", at, status, True, ready)
 
@@ -24,6 +28,11 @@ def asked(at: float, status: int, ready: int) -> Eviction:
         ([*fault(0.5, name="node-drained"), look(1, current=1), well(2)], 1),  # a drain does
         ([*fault(0.5), well(2), look(3, current=1)], 1),
         ([*fault(0.5), Health(0.8, ("x",)), look(1, current=1), well(2)], 0),  # not well yet
+        ([*ALL_LOST, NO_PODS, well(2)], 0),  # none of their successors exists yet
+        ([*fault(0.5, on="a"), *fault(0.6, on="b"), NO_PODS, well(2)], 0),
+        ([*fault(0.5, on="a"), NO_PODS, well(2)], 1),
+        ([*ALL_LOST, well(0.8), NO_PODS], 1),
+        ([*ALL_LOST, look(1, current=2, expected=2), well(2)], 1),
     ],
 )
 def test_the_budget_counts_its_pods_and_is_not_undercut_on_purpose(events: list[Event], count: int) -> None:
