@@ -29,6 +29,7 @@ from e2e.clients.declared import MADE_S, declared, forget
 from e2e.conftest import BUILD, ROOT, Measured
 from e2e.kubectl import LASTING, Kubectl
 from e2e.platform import each_pgpool, each_pooled, primary, psql, wait_healthy
+from e2e.refused_logins import RefusedLogins
 from e2e.waiting import eventually
 
 pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
@@ -43,9 +44,6 @@ CALM_S = 5.0
 """From the return of the lost member until no write may fail any more."""
 COMMAND_S = 360
 REFUSED = re.compile(r"(password|SASL) authentication failed|no such user")
-IN_A_LOG = re.compile(
-    r"authentication failed|no such user|not permitted to log in|login failed|no pg_hba.conf entry", re.I
-)
 UNFINISHED = "a rotation of the passwords is not finished"
 LIVES = "jsonpath={.items[*].metadata.uid} {.items[*].status.containerStatuses[*].restartCount}"
 SCRAPE = "import urllib.request as u; print(u.urlopen('http://127.0.0.1:9187/metrics', timeout=10).read().decode())"
@@ -188,13 +186,6 @@ def follow_secret(target: KindTarget) -> None:
     login = replace(access.monitor.login, password=values["monitor-password"])
     target._access = replace(access, monitor=replace(access.monitor, login=login))
     access.clients.password = access.clients.todo_password = values["todo-password"]
-
-
-def refused_logins(kubectl: Kubectl, since: float) -> list[str]:
-    """Return what any pod has logged of one since then (monotonic)."""
-    seconds = f"--since={time.monotonic() - since + 1:.0f}s"
-    said = kubectl("logs", LASTING, seconds, "--prefix", "--tail=-1", "--ignore-errors")
-    return [line for line in said.splitlines() if IN_A_LOG.search(line)]
 
 
 @contextmanager
@@ -357,48 +348,48 @@ def test_no_login_of_anybody_is_refused_though_the_command_is_interrupted(
     former, exporters = kube.secret(SECRET), kube.secret(f"db-{EXPORTER}")["password"]
     stays = "get", "pods", f"{LASTING},app.kubernetes.io/name!={EXPORTER}", f"--output={LIVES}"
     before = kubectl(*stays), primary(target).name
-    with application.running(), visitors(target) as outcomes:
-        began = time.monotonic()
+    logs = RefusedLogins(kube)
+    with application.running(), visitors(target) as outcomes, logs.read():
+        began = time.time()
         with pytest.raises(KeyboardInterrupt), rotating(settings, until="ok 2/5"):
             raise KeyboardInterrupt
         exporters_log_in(kubectl)
         assert UNFINISHED in status(kubectl)
         rotate(settings)
-        measured("own_s", round(time.monotonic() - began, 1))
+        measured("own_s", round(time.time() - began, 1))
         follow_secret(target)
         exporters_log_in(kubectl)
         wait_healthy(target)
     measured("writes", len(application.written))
     measured("visits", len(outcomes))
-    assert refused_logins(kubectl, began) == []
+    assert logs.since(began) == []
     assert UNFINISHED not in status(kubectl)
     assert (application.failed, set(outcomes)) == ([], {"ok"})
     assert (kubectl(*stays), primary(target).name) == before
     assert kube.secret(f"db-{EXPORTER}")["password"] != exporters
     only_new_ones_hold(target, kubectl, former)
-    seen = {re.sub(r"\[pod/([a-z]+).*", r"\1", line) for line in refused_logins(kubectl, began)}
+    seen = {pod.partition("-")[0] for pod, _ in logs.since(began)}
     assert seen >= {"postgres", "pgpool"}, "the logs would not have shown a refusal"
 
 
 def test_both_rotations_refuse_nobody_and_leave_nothing(
     target: KindTarget, kubectl: Kubectl, settings: Settings, measured: Measured, application: Application
 ) -> None:
-    former = target.access.kube.secret(SECRET)
-    with application.running():
-        began, leader = time.monotonic(), primary(target).name
+    former, logs = target.access.kube.secret(SECRET), RefusedLogins(target.access.kube)
+    with application.running(), logs.read():
+        began, leader = time.time(), primary(target).name
         # Just when the passwords change.
         with rotating(settings, until="ok 2/5"):
             failover = lose(target, kubectl, leader)
-        measured("own_with_failover_s", round(time.monotonic() - began, 1))
+        measured("own_with_failover_s", round(time.time() - began, 1))
         follow_secret(target)
         wait_healthy(target)
-        refused = refused_logins(kubectl, began)
+        refused = logs.since(began)
         only_new_ones_hold(target, kubectl, former)
-        time.sleep(CALM_S)
-        began = time.monotonic()
+        began = time.time()
         left = alternate(target, settings, application)
-        measured("application_s", round(time.monotonic() - began, 1))
-        refused += refused_logins(kubectl, began)
+        measured("application_s", round(time.time() - began, 1))
+        refused += logs.since(began)
         for way in (*application.ways.values(), *([end] for end in target.access.clients.direct)):
             why = refusal(way, left)
             assert REFUSED.search(why), f"{OWNER} at {way}: {why}"

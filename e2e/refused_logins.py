@@ -1,0 +1,72 @@
+"""What the platform's pods log of refused logins, read all the time: a pod that is deleted takes its log along."""
+
+from __future__ import annotations
+
+import re
+import threading
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from datetime import datetime
+
+from chaos.kube import Kube, KubeError
+from chaos.observers.kubernetes import STAMPED
+
+__all__ = ["RefusedLogins"]
+
+IN_A_LOG = re.compile(
+    r"authentication failed|no such user|not permitted to log in|login failed|no pg_hba.conf entry", re.I
+)
+EVERY_S = 1.0
+MOST = 100_000
+
+
+class RefusedLogins:
+    """Times are those of `time.time()`: the nodes of kind share this machine's clock."""
+
+    def __init__(self, kube: Kube) -> None:
+        self._kube = kube
+        self._began = time.time()
+        self._read_at: dict[str, float] = {}
+        """By the pod's uid."""
+        self._seen: set[tuple[float, str, str]] = set()
+        self._one = threading.Lock()
+
+    @contextmanager
+    def read(self) -> Iterator[None]:
+        """Read on while the block runs. Of a pod that goes, the last second or two are missed."""
+        stop = threading.Event()
+
+        def read_on() -> None:
+            while not stop.wait(EVERY_S):
+                with suppress(KubeError):
+                    self._look()
+
+        thread = threading.Thread(target=read_on, daemon=True)
+        thread.start()
+        try:
+            yield
+        finally:
+            stop.set()
+            thread.join()
+
+    def since(self, begin: float) -> list[tuple[str, str]]:
+        """Return pod and line of each refusal from then until now. Raises KubeError."""
+        self._look()
+        with self._one:
+            return [(pod, line) for at, pod, line in sorted(self._seen) if at >= begin]
+
+    def _look(self) -> None:
+        with self._one:
+            for pod in self._kube.pods():
+                if pod.owner == "Job" or not pod.container_id:
+                    continue
+                now, last = time.time(), self._read_at.get(pod.uid, self._began)
+                try:
+                    lines = self._kube.log(pod.name, now - last + EVERY_S, MOST)
+                except KubeError:
+                    # It has gone, or starts again; its next look begins where the last one ended.
+                    continue
+                self._read_at[pod.uid] = now
+                for said in filter(None, map(STAMPED.fullmatch, filter(IN_A_LOG.search, lines))):
+                    self._seen.add((datetime.fromisoformat(said[1]).timestamp(), pod.name, said[2]))
