@@ -133,13 +133,13 @@ class OwnRotation:
         if stage == BEFORE:
             values = pods.writable(self.secret).values
             for role in self.roles:
-                twin = {"user": f"{role}.twin", "password": values[rotation.twin_password(role)]}
+                twin = {"user": rotation.twin(role), "password": values[rotation.twin_password(role)]}
                 pods.everywhere(POOLS, {"do": "pool_lets_in", **twin, "database": role, "acts_as": role})
         elif stage == CHANGED:
             for role in self.roles:
                 pods.end_sessions(role)
         elif stage == AFTER:
-            pods.end_sessions(*(f"{role}.twin" for role in rotation.TWINNED))
+            pods.end_sessions(*map(rotation.twin, rotation.TWINNED))
             pods.everywhere(ALL, {"do": "settle"})
 
 

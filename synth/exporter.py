@@ -55,7 +55,7 @@ SESSION = (
 """Whatever is set for everybody: it stays between scrapes, and a standby runs no serializable transaction."""
 AS_TWIN = f"{kube.SECRETS_DIR}/{rotation.twin_password(EXPORTER)}"
 START = f"""if grep -qs ^twins {kube.SECRETS_DIR}/{rotation.STAGE} && [ -e {AS_TWIN} ]; then
-  export DATA_SOURCE_USER={EXPORTER}.twin DATA_SOURCE_PASS="$(cat {AS_TWIN})"
+  export DATA_SOURCE_USER={rotation.twin(EXPORTER)} DATA_SOURCE_PASS="$(cat {AS_TWIN})"
 fi
 case "$DATA_SOURCE_PASS" in *" "*)
   echo "The password in the Secret {secret_name(EXPORTER)} has a space; choose one without." >&2; exit 1

@@ -4,12 +4,17 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-__all__ = ["STAGE", "TOKENS", "TWINNED", "keys", "other", "twin_password"]
+__all__ = ["STAGE", "TOKENS", "TWINNED", "keys", "other", "twin", "twin_password"]
 
 STAGE = "rotation"
 """How far it is. While its value begins with `twins`, pods log in as the twins (ha/twins.py, app/login.py)."""
 TWINNED = ("repmgr", "monitor", "todo", "exporter")
 TOKENS = ("read-token", "peer-token")
+
+
+def twin(role: str) -> str:
+    """Return the name of a role's twin."""
+    return f"{role}.twin"
 
 
 def twin_password(role: str) -> str:

@@ -17,7 +17,7 @@ import psycopg2
 from ha import twins
 from ha.atomic_file import put
 from ha.credentials import SETTLED, TOKENS, fingerprint
-from ha.databases.passwords import ROLES, fits_verifier
+from ha.databases.passwords import ROLES, VERIFIERS, fits_verifier
 from ha.databases.twin_roles import due
 from ha.postgres.own_sessions import HOME
 from ha.postgres.passfile import has_present_passwords
@@ -28,7 +28,6 @@ __all__ = ["answer"]
 
 CONNECT_S = 5
 NOT_BROUGHT = "its kubelet has not brought the Secret yet"
-VERIFIERS = "SELECT rolname, rolpassword FROM pg_authid WHERE rolcanlogin OR rolpassword IS NOT NULL"
 REPLICATING = f"""
 SELECT substring(current_setting('primary_conninfo') FROM '{USER}') WHERE pg_is_in_recovery()
 UNION SELECT usename::text FROM pg_stat_activity WHERE application_name = 'repmgr' AND usename ~ '^repmgr'

@@ -18,7 +18,7 @@ import psycopg2.extensions
 
 from ha.databases.due_statements import BY_CODE_POINT
 from ha.databases.own_tables import TABLES
-from ha.databases.passwords import ROLES, set_roles
+from ha.databases.passwords import ROLES, VERIFIERS, set_roles
 from ha.databases.pool_login import keep_pool_login
 from ha.databases.twin_roles import keep_twins
 from ha.postgres.own_sessions import AGENT, HOME, PATIENT
@@ -264,9 +264,7 @@ class OwnRoles:
 
 def _verifiers(session: psycopg2.extensions.connection) -> Verifiers:
     with session.cursor() as cursor:
-        cursor.execute(
-            "SELECT rolname, rolpassword FROM pg_authid WHERE rolcanlogin OR rolpassword IS NOT NULL"
-        )
+        cursor.execute(VERIFIERS)
         return dict(cursor.fetchall())
 
 

@@ -28,6 +28,7 @@ from ha.settings import Member, Secrets, Settings
 __all__ = [
     "CLIENTS_S",
     "ITERATIONS",
+    "VERIFIERS",
     "Passwords",
     "fits_verifier",
     "new_verifier",
@@ -35,6 +36,7 @@ __all__ = [
 ]
 
 log = logging.getLogger("ha.roles")
+VERIFIERS = "SELECT rolname, rolpassword FROM pg_authid WHERE rolcanlogin OR rolpassword IS NOT NULL"
 CLIENTS_S = 60.0
 """How long clients get to learn a new password: a kubelet updates each pod's files every 60 to 90 s, and this pod's has
 just done so."""
