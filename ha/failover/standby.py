@@ -292,6 +292,8 @@ class Standby:
             if voter.following == epoch:
                 log.warning("decision clone: %s", why)
                 instance.rejoin.plan(leader, Way.CLONE)
+                # Else the copy would be cloned again, in the tick in which it turns to the primary.
+                self._in_vain, self._received = Since(), (NEVER, 0)
 
 
 def oldest_segment(settings: Settings, primary: Member) -> int:

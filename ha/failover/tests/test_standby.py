@@ -198,6 +198,19 @@ def test_streaming_that_ends_again_and_again_counts_by_what_it_brings(
     assert world.now - began >= IN_VAIN_S
 
 
+def test_a_copy_has_its_own_time_to_begin_streaming(
+    world: World, tested: Standby, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(standby, "oldest_segment", lambda *_: 0)
+    waits = replace(ME, streaming=False)
+    assert ticks(world, tested, IN_VAIN_S + 1, waits, LEADER) == ["stop: clone onto postgres-2"]
+    world.actions.done.clear()
+    world.postgres.start()
+    world.instance.voter.following = FIVE
+    assert ticks(world, tested, IN_VAIN_S - 1, waits, LEADER) == []
+    assert ticks(world, tested, 2, waits, LEADER) == ["stop: clone onto postgres-2"]
+
+
 REWOUND = NodeStatus("postgres-1", "starting", note="it lacks WAL", following=FIVE)
 
 
