@@ -1,7 +1,8 @@
 """Real runs against this machine's own PostgreSQL; the faults are shell commands."""
 
 import threading
-from collections.abc import Iterator
+import time
+from collections.abc import Callable, Iterator
 from dataclasses import replace
 from pathlib import Path
 from typing import cast
@@ -156,24 +157,44 @@ def shell(on: str, after_s: float = 0, hold_s: float = 0) -> FaultStep:
     return FaultStep(kind="shell", on=on, after_s=after_s, hold_s=hold_s)
 
 
-def test_a_schedule_is_broken_and_healed_in_its_order(faults: Faults, path: Path) -> None:
-    faults.play([shell("true", 0.2, 0.4), shell(":", 0, 0.4)], lambda: None)
-    assert marks(path) == [("inject", ":"), ("inject", "true"), ("heal", ":"), ("heal", "true")]
+def interrupt_at(file: Path) -> Callable[[], None]:
+    """Ctrl-C when a command has written the file: what must come in order waits for that, and for no clock."""
+
+    def look() -> None:
+        if file.exists() and file.read_text():
+            raise KeyboardInterrupt
+
+    return look
 
 
-def test_a_slow_fault_does_not_keep_another_from_overlapping_it(faults: Faults, path: Path) -> None:
-    faults.play([shell("sleep 0.5"), shell("true", 0.1)], lambda: None)
-    assert marks(path)[:2] == [("inject", "true"), ("heal", "true")]
+def test_a_schedule_is_broken_and_healed_no_sooner_than_it_says(faults: Faults, path: Path) -> None:
+    began = time.monotonic()
+    faults.play([shell("true", 0.2, 0.3), shell(":", 0, 0.4)], lambda: None)
+    assert len(marks(path)) == 4
+    at = {(mark.action, mark.on): mark.at for mark in read(path) if isinstance(mark, FaultMark)}
+    assert at["inject", "true"] >= began + 0.2
+    assert at["heal", "true"] >= at["inject", "true"] + 0.3
+    assert at["heal", ":"] >= at["inject", ":"] + 0.4
 
 
-def test_one_that_follows_waits_until_the_other_is_in_force(faults: Faults, path: Path) -> None:
-    faults.play([shell("sleep 0.5", 0, 0.4), FaultStep(kind="shell", on="true", then_s=0.1)], lambda: None)
-    assert marks(path) == [
-        ("inject", "sleep 0.5"),
-        ("inject", "true"),
-        ("heal", "true"),
-        ("heal", "sleep 0.5"),
-    ]
+def test_one_that_is_due_later_does_not_hold_up_the_next(faults: Faults, tmp_path: Path, path: Path) -> None:
+    with pytest.raises(KeyboardInterrupt):
+        faults.play([shell("true", 60), shell(":")], interrupt_at(tmp_path / "healed"))
+    assert marks(path) == [("inject", ":"), ("heal", ":")]
+
+
+def test_a_slow_fault_does_not_keep_another_from_overlapping_it(faults: Faults, tmp_path: Path) -> None:
+    slow = f"until [ -s {tmp_path}/healed ]; do sleep 0.01; done"
+    faults.play([shell(slow), shell("true")], lambda: None)
+    assert (tmp_path / "healed").read_text().splitlines() == ["true", slow]
+
+
+def test_one_that_follows_waits_until_the_other_is_in_force(faults: Faults, tmp_path: Path) -> None:
+    first, second = f"sleep 0.3; touch {tmp_path}/broken", f"test -e {tmp_path}/broken"
+    steps = [shell(first, 0, 60), FaultStep(kind="shell", on=second, then_s=0.1)]
+    with pytest.raises(KeyboardInterrupt):
+        faults.play(steps, interrupt_at(tmp_path / "healed"))
+    assert (tmp_path / "healed").read_text().splitlines() == [second, first]
 
 
 def test_one_that_waits_for_another_ends_with_it(faults: Faults, path: Path) -> None:
@@ -186,19 +207,17 @@ def test_one_that_fails_is_healed_too_and_ends_the_others_early(
     faults: Faults, tmp_path: Path, path: Path
 ) -> None:
     with pytest.raises(RunError, match=r"shell on false could not be injected: .* ended with 1"):
-        faults.play([shell("true", 0, 60), shell("false", 0.2)], lambda: None)
+        faults.play([shell("true", 0, 60), FaultStep(kind="shell", on="false", then_s=0)], lambda: None)
     faults.heal_all()
     assert (tmp_path / "healed").read_text() == "true\nfalse\n"
     assert marks(path) == [("inject", "true"), ("inject", "false"), ("heal", "true"), ("heal", "false")]
 
 
 def test_an_interrupt_heals_early(faults: Faults, tmp_path: Path) -> None:
-    def interrupt() -> None:
-        raise KeyboardInterrupt
-
+    command = f"echo so >{tmp_path}/broken"
     with pytest.raises(KeyboardInterrupt):
-        faults.play([shell("true", 0, 60)], interrupt)
-    assert (tmp_path / "healed").read_text() == "true\n"
+        faults.play([shell(command, 0, 60)], interrupt_at(tmp_path / "broken"))
+    assert (tmp_path / "healed").read_text().splitlines() == [command]
 
 
 def test_the_newest_is_healed_first_and_each_once(faults: Faults, tmp_path: Path) -> None:
