@@ -9,7 +9,6 @@ It holds the vote's lock only to write the lineage down, and no failover waits f
 from __future__ import annotations
 
 import logging
-import math
 import time
 from collections.abc import Callable
 from contextlib import closing, suppress
@@ -109,7 +108,7 @@ class Archiving:
         self._status = status
         self.tool = Tool(settings, beat=lambda: self._keep_wal(pushing=True))
         self._wal = settings.volume / "pgdata" / "pg_wal"
-        self._talk = Talk(renew_s=math.inf)
+        self._talk = Talk()
         self.term: ArchiveTerm | None = None
         self.lineage = ""
         """The stanza that is written to; empty until it exists."""

@@ -117,7 +117,7 @@ USED = """
 SELECT FROM pg_stat_activity WHERE usename = %s AND backend_start > now() - make_interval(secs => %s) LIMIT 1
 """
 LATELY_S = 15.0
-"""pgpool's agents begin a session with each server every 5 s (ha/postgres/sql.py, RENEW_S)."""
+"""Each pooler pod logs in more often than this, for its readiness probe (ha/pgpool)."""
 
 
 def set_roles(

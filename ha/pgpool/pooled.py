@@ -82,7 +82,7 @@ class PooledPort:
         self._lock, self._wishes = threading.Lock(), threading.Lock()
         self._peers: list[str] = []
         self._lease_until = self._lost_at = -math.inf
-        self._watch = Talk(renew_s=math.inf)
+        self._watch = Talk()
         self._watched: Upstream | None = None
         self._watched_as = ""
         self._held_at: float | None = None

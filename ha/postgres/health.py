@@ -6,7 +6,6 @@ Asked in threads of their own, so that a hanging PostgreSQL hangs nothing else.
 from __future__ import annotations
 
 import logging
-import math
 import threading
 import time
 from collections import deque
@@ -59,7 +58,7 @@ class Sampler:
         self._idle = NodeStatus(name=name, role="starting", note="the agent has just started")
         self._latest = self._idle
         self._taken, self._changed = 0.0, 0.0
-        self._sampling, self._looking = Talk(renew_s=math.inf), Talk()
+        self._sampling, self._looking = Talk(), Talk()
         self._one = threading.Lock()
         self.measure: Callable[[], Room | None] = lambda: None
         """Measures the volume's free space; the sampler's owner sets it."""

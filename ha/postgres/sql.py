@@ -1,9 +1,11 @@
-"""SQL questions with a hard deadline, however the other side hangs."""
+"""Run SQL queries with a hard deadline, even if the server hangs."""
 
 from __future__ import annotations
 
+import os
 import re
 import select
+import socket
 import time
 from contextlib import closing
 from typing import Any
@@ -14,9 +16,8 @@ import psycopg2.extensions
 
 __all__ = ["FULL", "LISTED", "Silence", "Talk", "ask", "prepared", "wait"]
 
-RENEW_S = 5.0
-"""How long a session is asked again. A new one costs a server ten times what the question does, and only a new one
-shows a server that lets nobody in any more."""
+PATIENCE_S = 60.0
+"""How long a login or a query may stay unanswered before its session is closed and another one is opened."""
 LISTED = "regexp_count(current_setting('synchronous_standby_names'), '-[0-9]')"
 """The number of members that a server was started with."""
 FULL = re.compile(r"too many clients already|remaining connection slots are reserved")
@@ -55,28 +56,34 @@ def ask(sql: str, *, within_s: float, **dsn: Any) -> tuple[Any, ...]:
 
     Give `hostaddr`, or an address as host: a name lookup is one blocking call of libpq, under no deadline.
     """
-    with closing(Talk(renew_s=0)) as talk:
+    with closing(Talk(prepares=False)) as talk:
         return talk.ask(sql, within_s=within_s, **dsn)
 
 
 class Talk:
-    """Questions to one server over one session, for as long as that is answered in time and `renew_s` seconds."""
+    """Queries one server over a session that stays open for as long as it works.
 
-    def __init__(self, renew_s: float = RENEW_S) -> None:
-        self._renew_s = renew_s
+    A missed deadline does not close the session: the next query first waits for the pending login or answer. So a
+    server whose logins take longer than one deadline is still reached, and a slow one gets no additional logins.
+    """
+
+    def __init__(self, *, prepares: bool = True) -> None:
+        self._prepares = prepares
         self._session: psycopg2.extensions.connection | None = None
+        self._cursor: psycopg2.extensions.cursor | None = None
+        """psycopg2 needs the cursor of a pending query to live until the answer arrives."""
         self._dsn: dict[str, Any] = {}
-        self._began = 0.0
+        self._pending_since: float | None = None
 
     def close(self) -> None:
-        """End the session; the next question begins another."""
+        """Close the session; the next query opens another."""
         if self._session is not None:
             self._session.close()
-        self._session = None
+        self._session = self._cursor = self._pending_since = None
 
     @property
     def stirs(self) -> bool:
-        """Whether something came that nobody asked for: nearly always the end of the session. Not while asking."""
+        """Whether the server has sent something between two queries: the end of the session, or a late answer."""
         return self.stirs_within(0)
 
     def stirs_within(self, seconds: float) -> bool:
@@ -84,64 +91,61 @@ class Talk:
         return self._session is not None and any(select.select([self._session], [], [], seconds))
 
     def ask(self, sql: str, *, within_s: float, **dsn: Any) -> tuple[Any, ...]:
-        """Ask, and return the first row. Raises Silence, and then the session is over."""
+        """Run a query and return its first row, never the late answer to an earlier one. Raises Silence."""
         deadline = time.monotonic() + within_s
-        if dsn != self._dsn:
+        is_overdue = self._pending_since is not None and time.monotonic() - self._pending_since > PATIENCE_S
+        if dsn != self._dsn or is_overdue:
             self.close()
-        elif self._session is not None and time.monotonic() - self._began > self._renew_s:
-            self._renew(self._session, deadline)
-        old = self._session is not None
+        was_open = self._cursor is not None
         try:
             return self._row(sql, deadline, dsn)
         except Silence as silence:
-            self.close()
             # That an old session has ended says nothing about the server that is there now.
-            if not (old and silence.ended):
+            if not (was_open and silence.ended):
                 raise
         try:
-            return self.ask(sql, within_s=deadline - time.monotonic(), **dsn)
+            return self._row(sql, deadline, dsn)
         except Silence as silence:
             silence.lost = True
             raise
 
-    def _renew(self, old: psycopg2.extensions.connection, deadline: float) -> None:
-        """Begin another session; where the server has no room for one, the old one goes on. Raises Silence."""
-        self._session = None
-        try:
-            self._begin(deadline, self._dsn)
-        except psycopg2.Error as error:
-            self.close()
-            if not FULL.search(str(error)):
-                old.close()
-                raise _silence(error) from error
-            self._session = old
-        except Silence:
-            self.close()
-            old.close()
-            raise
-        else:
-            old.close()
-
-    def _begin(self, deadline: float, dsn: dict[str, Any]) -> None:
-        """Raises psycopg2.Error and Silence."""
-        self._dsn, self._began = dsn, time.monotonic()
-        self._session = psycopg2.connect(async_=True, **dsn)
-        wait(self._session, deadline)
-
     def _row(self, sql: str, deadline: float, dsn: dict[str, Any]) -> tuple[Any, ...]:
         try:
             if self._session is None:
-                self._begin(deadline, dsn)
-            assert self._session is not None
-            cursor = self._session.cursor()
-            cursor.execute(prepared(self._session, sql) if self._renew_s else sql)
-            wait(self._session, deadline)
-            row: tuple[Any, ...] | None = cursor.fetchone()
+                self._dsn, self._session = dsn, psycopg2.connect(async_=True, **dsn)
+            self._complete(self._session, deadline)
+            self._cursor = self._session.cursor()
+            self._cursor.execute(prepared(self._session, sql) if self._prepares else sql)
+            self._complete(self._session, deadline)
+            row: tuple[Any, ...] | None = self._cursor.fetchone()
         except psycopg2.Error as error:
+            self.close()
             raise _silence(error) from error
         if row is None:
             raise Silence("no row", answered=True)
         return row
+
+    def _complete(self, session: psycopg2.extensions.connection, deadline: float) -> None:
+        """Wait for the pending login or query, if there is one. Raises psycopg2.Error and Silence."""
+        self._pending_since = self._pending_since or time.monotonic()
+        try:
+            wait(session, deadline)
+        except Silence:
+            if not _is_connected(session):
+                # The kernel repeats a SYN ever more rarely, so a new attempt finds a returning server sooner.
+                self.close()
+            raise
+        self._pending_since = None
+
+
+def _is_connected(session: psycopg2.extensions.connection) -> bool:
+    """Return whether the server's kernel has accepted the connection."""
+    try:
+        with socket.socket(fileno=os.dup(session.fileno())) as copy:
+            copy.getpeername()
+    except OSError:
+        return False
+    return True
 
 
 def _silence(error: psycopg2.Error) -> Silence:

@@ -16,12 +16,10 @@ much to replay, who is in the way ends at once. So does a pause (pg_wal_replay_p
 from __future__ import annotations
 
 import logging
-import math
 import time
 from collections.abc import Mapping
 from contextlib import ExitStack
 from dataclasses import dataclass, field
-from functools import partial
 
 import psycopg2
 import psycopg2.extensions
@@ -142,7 +140,7 @@ class StandbyQueries:
     voter: Voter
     server: Server
     sampler: Sampler
-    _talk: Talk = field(default_factory=partial(Talk, renew_s=math.inf))
+    _talk: Talk = field(default_factory=Talk)
     _held_up: Since = field(default_factory=Since)
     _unfed: Since = field(default_factory=Since)
     _readings: dict[str, Reading] = field(default_factory=dict)

@@ -8,7 +8,6 @@ agent asks for it as often only while others write, and then ever more rarely.
 from __future__ import annotations
 
 import logging
-import math
 import re
 import time
 from dataclasses import dataclass
@@ -78,7 +77,7 @@ class WalSwitch:
         self._voter = voter
         self._server = server
         self._sampler = sampler
-        self._talk = Talk(renew_s=math.inf)
+        self._talk = Talk()
         self._writes: Writes | None = None
 
     def visit(self) -> None:

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, suppress
 from pathlib import Path
 
 import psycopg2.errors
 import pytest
 
+from ha.postgres import sql
 from ha.postgres.data_directory import Volume
 from ha.postgres.server import Server
 from ha.postgres.sql import Silence, Talk
@@ -26,12 +27,49 @@ def postgres(new_database: Callable[[Path], None]) -> Iterator[Postgres]:
 
 
 def test_a_query_is_prepared_once_in_each_session(postgres: Postgres) -> None:
-    address = {"host": str(postgres.folder), "port": postgres.port, "user": "postgres"}
-    with closing(Talk(renew_s=600)) as talk:
+    address = address_of(postgres)
+    with closing(Talk()) as talk:
         for _ in range(2):
             assert [talk.ask(RUNS, within_s=30, **address) for _ in range(3)] == [(1,), (2,), (3,)]
             with pytest.raises(Silence, match='"missing" does not exist'):
                 talk.ask("SELECT FROM missing", within_s=30, **address)
+
+
+def address_of(postgres: Postgres) -> dict[str, object]:
+    return {"host": str(postgres.folder), "port": postgres.port, "user": "postgres"}
+
+
+def test_a_late_answer_keeps_the_session_and_is_not_taken_for_the_next(postgres: Postgres) -> None:
+    with closing(Talk()) as talk, closing(postgres.connect()) as other:
+        pid = talk.ask(PID, within_s=30, **address_of(postgres))
+        other.cursor().execute("SELECT pg_advisory_lock(1)")
+        for _ in range(2):
+            with pytest.raises(Silence, match="in time"):
+                talk.ask("SELECT pg_advisory_xact_lock(1)", within_s=0.02, **address_of(postgres))
+        other.close()
+        assert talk.ask(PID, within_s=30, **address_of(postgres)) == pid
+
+
+def test_a_login_that_takes_longer_than_each_deadline_completes(postgres: Postgres) -> None:
+    slow = address_of(postgres) | {"options": "-c post_auth_delay=1"}
+    answers = []
+    with closing(Talk()) as talk:
+        for _ in range(300):
+            with suppress(Silence):
+                answers.append(talk.ask("SELECT 1", within_s=0.1, **slow))
+                break
+    assert answers == [(1,)]
+
+
+def test_a_session_that_never_answers_is_replaced(
+    postgres: Postgres, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with closing(Talk()) as talk:
+        pid = talk.ask(PID, within_s=30, **address_of(postgres))
+        with pytest.raises(Silence, match="in time"):
+            talk.ask("SELECT pg_sleep(60)", within_s=0.02, **address_of(postgres))
+        monkeypatch.setattr(sql, "PATIENCE_S", 0.0)
+        assert talk.ask(PID, within_s=30, **address_of(postgres)) != pid
 
 
 def test_polls_share_a_session_until_it_ends(

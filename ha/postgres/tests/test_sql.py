@@ -19,7 +19,7 @@ class Session:
     """Answers every question until it is told to end."""
 
     def __init__(self) -> None:
-        self.closed = self.ended = self.silent = False
+        self.closed = self.ended = False
 
     def cursor(self) -> Session:
         return self
@@ -43,12 +43,8 @@ def sessions(monkeypatch: pytest.MonkeyPatch) -> list[Session]:
         made.append(Session())
         return made[-1]
 
-    def wait(session: Session, deadline: float) -> None:
-        if session.silent:
-            raise Silence("no answer in time")
-
     monkeypatch.setattr(psycopg2, "connect", connect)
-    monkeypatch.setattr(sql, "wait", wait)
+    monkeypatch.setattr(sql, "wait", lambda session, deadline: None)
     return made
 
 
@@ -61,39 +57,6 @@ def test_one_session_serves_many_questions(sessions: list[Session]) -> None:
 def test_a_single_question_leaves_no_session(sessions: list[Session]) -> None:
     ask("SELECT 1", within_s=1, host="a")
     assert [session.closed for session in sessions] == [True]
-
-
-def test_a_session_is_renewed(sessions: list[Session]) -> None:
-    talk = Talk(renew_s=0)
-    talk.ask("SELECT 1", within_s=1, host="a")
-    talk.ask("SELECT 1", within_s=1, host="a")
-    assert [session.closed for session in sessions] == [True, False]
-
-
-@pytest.mark.parametrize(
-    ("said", "goes_on"),
-    [
-        ("FATAL:  sorry, too many clients already", True),
-        ("FATAL:  remaining connection slots are reserved for roles with the SUPERUSER attribute", True),
-        ("Connection refused", False),
-    ],
-)
-def test_a_full_server_is_asked_over_the_old_session(
-    sessions: list[Session], monkeypatch: pytest.MonkeyPatch, said: str, goes_on: bool
-) -> None:
-    talk = Talk(renew_s=0)
-    talk.ask("SELECT 1", within_s=1, host="a")
-
-    def refuse(**dsn: object) -> Session:
-        raise psycopg2.OperationalError(said)
-
-    monkeypatch.setattr(psycopg2, "connect", refuse)
-    if goes_on:
-        assert talk.ask("SELECT 1", within_s=1, host="a") == (1,)
-    else:
-        with pytest.raises(Silence, match=said):
-            talk.ask("SELECT 1", within_s=1, host="a")
-    assert sessions[0].closed is not goes_on
 
 
 def test_another_address_is_another_session(sessions: list[Session]) -> None:
@@ -109,16 +72,6 @@ def test_a_session_that_ended_since_says_nothing_about_the_server(sessions: list
     sessions[0].ended = True
     assert talk.ask("SELECT 1", within_s=1, host="a") == (1,)
     assert len(sessions) == 2
-
-
-def test_a_silent_session_is_left_and_not_asked_again(sessions: list[Session]) -> None:
-    talk = Talk()
-    talk.ask("SELECT 1", within_s=1, host="a")
-    sessions[0].silent = True
-    with pytest.raises(Silence, match="in time"):
-        talk.ask("SELECT 1", within_s=1, host="a")
-    assert sessions[0].closed
-    assert len(sessions) == 1
 
 
 def test_a_session_that_ended_without_a_successor_is_lost_and_silence_alone_is_not(
