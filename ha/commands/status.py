@@ -23,6 +23,7 @@ from ha.backup.report import warnings as backup_warnings
 from ha.dns import addresses
 from ha.http import call
 from ha.postgres.disk_space import MB, Room
+from ha.postgres.login_check import SLOW_LOGIN_S
 from ha.postgres.status import CLOSED
 from ha.postgres.wal_names import parse_lsn
 from ha.quorum.record import memory_from_json
@@ -64,7 +65,17 @@ class Report:
     def warnings(self) -> list[str]:
         """What a person should see to before something is wrong."""
         undone = [str(sentence) for node in self.nodes for sentence in node.get("undone", ())]
-        return [*room_warnings(self.nodes), *undone, *backup_warnings(self.nodes, self.backup, time.time())]
+        slow = [
+            f"new logins at {node['name']} take {node['login_s']:.0f} s: look for locks on catalogs or a login storm"
+            for node in self.nodes
+            if node.get("login_s", 0) >= SLOW_LOGIN_S
+        ]
+        return [
+            *room_warnings(self.nodes),
+            *slow,
+            *undone,
+            *backup_warnings(self.nodes, self.backup, time.time()),
+        ]
 
     @property
     def healthy(self) -> bool:
@@ -110,6 +121,8 @@ def _node(node: Account, primaries: Sequence[str]) -> list[str]:
     name, role = node["name"], node.get("role")
     if "error" in node:
         return [f"node {name} is unreachable: {node['error']}"]
+    if node.get("damage"):
+        return [f"node {name} cannot open its databases: {node['damage']}"]
     because = f": {node['note']}" if node.get("note") else ""
     if role not in ("primary", "standby"):
         return [f"node {name} is {role}{because}"]

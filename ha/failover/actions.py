@@ -23,6 +23,7 @@ from ha.postgres.clone import initialise
 from ha.postgres.data_directory import Volume, logical_slots
 from ha.postgres.health import Prober, Sampler
 from ha.postgres.logical_slots import LogicalSlots, keep_wal_level
+from ha.postgres.login_check import LoginCheck
 from ha.postgres.no_session import NoSession
 from ha.postgres.replication import Upstream, ensure_slots, write_epoch
 from ha.postgres.server import Admission, Server
@@ -72,6 +73,7 @@ class Actions:
             lambda: self.primary and voter.leads is not None,
             settings.failpoints,
         )
+        self.login_check = LoginCheck(server)
         self.admission = Admission(settings, server)
         self.upstream = Upstream(
             settings, voter, volume, server, self.sampler, self.admission, watcher.forget
@@ -108,6 +110,11 @@ class Actions:
         memory = self._voter.memory
         may_lead = isinstance(memory, Record) and memory.promise == memory.leading
         return self._resuming and self._server.running and may_lead
+
+    @property
+    def damage(self) -> str:
+        """Why this instance cannot open its databases; empty if it can."""
+        return self.login_check.damage or self.sampler.status.damage
 
     def last_facts(self) -> Facts:
         """Return the facts without querying PostgreSQL: enough to be a candidate or to vote, not to tell a position."""

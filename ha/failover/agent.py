@@ -157,7 +157,7 @@ class Agent:
                 for name, now in peers.hurried.items()
             ),
             Every("prober", 0.25, prober.probe, after=ours),
-            Every("login", 1.0, prober.log_in, after=ours),
+            Every("login", 1.0, actions.login_check.check, after=ours),
             Every("failovers", 5.0, lambda: instance.failovers.ask(voter.peers), after=ours),
             Every("certificate", 5.0, self._certificate.look),
             Every("history", 1.0, self._history.keep, after=ours, again_s=30.0),

@@ -41,6 +41,8 @@ POLL_S = 0.2
 
 def readiness(status: NodeStatus) -> Answer:
     """Ready means a primary that leads, or a standby that streams: a rollout may then go on to the next pod."""
+    if status.role == "standby" and status.damage:
+        return Answer(503, f"it cannot open its databases: {status.damage}")
     if (status.role == "primary" and status.leads is not None) or (
         status.role == "standby" and status.streaming
     ):
@@ -333,6 +335,10 @@ def families(
     yield _one("lsn_bytes", "Flushed, or of a standby replayed, up to this LSN.", me.lsn)
     yield _one("streaming", "1 while a walreceiver is connected.", me.streaming)
     yield _one("confirming_standbys", "Standbys that confirmed a probe of the last second.", me.confirming)
+    yield _one(
+        "login_seconds", "How long a new login takes, or how long the pending one has taken.", me.login_s
+    )
+    yield _one("damaged", "1 while this instance cannot open its databases.", bool(me.damage))
     if me.room is not None:
         yield _one("volume_free_bytes", "What may still be written to its volume.", me.room.free)
         yield _one("volume_size_bytes", "The size of its volume's file system.", me.room.size)

@@ -14,7 +14,7 @@ from typing import Any
 
 from ha.backup.lineage import mint
 from ha.failover.actions import Actions
-from ha.failover.election_timing import STICKY_S, has_withdrawn, rival, sticks_to
+from ha.failover.election_timing import STICKY_S, has_withdrawn, is_outclassed, rival, sticks_to
 from ha.failover.peers import Peers
 from ha.failover.phases import Phases
 from ha.postgres.status import NodeStatus
@@ -105,6 +105,8 @@ class Campaign:
         members: int | None = None,
     ) -> ElectionResult:
         """Gather the votes for an epoch, and keep it open for `lead`."""
+        if forced is None and is_outclassed(damage := self._actions.damage, self._peers.ask()):
+            return ElectionResult(None, f"this instance cannot open its databases: {damage}")
         # An operator waits for a candidacy that is under way.
         if not self._one.acquire(timeout=0 if forced is None else UNCLAIMED_S):
             return ElectionResult(None, "this node is a candidate already")

@@ -47,6 +47,7 @@ __all__ = [
     "is_being_promoted",
     "is_election_under_way",
     "is_isolated",
+    "is_outclassed",
     "is_repmgrd_mistaken",
     "is_settling",
     "next_step",
@@ -179,6 +180,15 @@ def would_lose(quorum: Quorum, followed: Epoch | None, peers: Mapping[str, NodeS
     heard = [peer for peer in peers.values() if peer is not None]
     assured = [peer.assured for peer in heard if peer.assured is not None]
     return len(heard) + 1 < quorum.needed or any(followed is None or epoch >= followed for epoch in assured)
+
+
+def is_outclassed(damage: str, peers: Mapping[str, NodeStatus | None]) -> bool:
+    """Return whether an instance is no candidate because its databases are damaged and another instance's are not.
+
+    If all are damaged, one of them may still be able to serve the other databases.
+    """
+    others = [peer for peer in peers.values() if peer and peer.whole]
+    return bool(damage) and not (others and all(peer.damage for peer in others))
 
 
 def is_repmgrd_mistaken(sight: Sight, followed: Epoch | None) -> bool:

@@ -121,6 +121,8 @@ class Instance:
             archived=archived.name if archived else "",
             started_with=len(voter.started_with.members),
             resizing_to=self.resizing.plan.announced,
+            damage=self.actions.damage,
+            login_s=round(self.actions.login_check.login_s, 3),
         )
 
     def _unwell(self) -> None:

@@ -7,6 +7,7 @@ from dataclasses import replace
 
 from ha.failover.election_timing import CANDIDACY_S, is_isolated, next_step, should_fence
 from ha.failover.instance import Instance
+from ha.postgres.login_check import SLOW_LOGIN_S, why_replace
 from ha.postgres.status import Answers, Since, peers_of
 from ha.quorum.next_action import StepDown
 from ha.quorum.record import NEVER, Epoch, Record
@@ -16,6 +17,8 @@ from ha.quorum.vote import Facts, Peer
 __all__ = ["Primary"]
 
 log = logging.getLogger("ha.node")
+PAUSED_S = 2.5
+"""A postmaster is paused when every poll for this long found it stopped by a signal. Its open sessions still work."""
 
 
 class Primary:
@@ -23,7 +26,7 @@ class Primary:
 
     def __init__(self, instance: Instance) -> None:
         self._instance = instance
-        self._isolated, self._unconfirmed = Since(), Since()
+        self._isolated, self._unconfirmed, self._paused = Since(), Since(), Since()
         self._confirmed: Epoch | None = None
 
     def tick(self, answers: Answers) -> None:
@@ -43,7 +46,7 @@ class Primary:
             if voter.leads is None:
                 return actions.finish_promotion()
             peers = peers_of(instance.settings, answers)
-            if why := self._why_step_down(peers, me.confirming, isolated_s):
+            if why := self._why_step_down(peers, me.confirming, isolated_s) or self._why_no_logins(answers):
                 log.warning("decision step down: %s; immediate stop", why)
                 return actions.stop(why, immediate=True)
             if is_confirmed:
@@ -73,4 +76,14 @@ class Primary:
             return decided.why
         if fenced and should_fence(isolated_s):
             return "nobody hears it, so that the others may have elected a successor"
-        return instance.actions.prober.hangs()
+        return None
+
+    def _why_no_logins(self, answers: Answers) -> str | None:
+        """Return why PostgreSQL must stop because it accepts no new clients, or None."""
+        instance = self._instance
+        if (paused_s := self._paused.update(instance.server.paused)) > PAUSED_S:
+            return f"its postmaster has been paused for {paused_s:.0f} s"
+        better = [
+            a for a in answers.values() if a and a.streaming and not a.damage and a.login_s < SLOW_LOGIN_S
+        ]
+        return why_replace(instance.actions.login_check.logins, others_accept=bool(better))

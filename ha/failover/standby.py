@@ -20,13 +20,13 @@ from ha.failover.resizing import is_restart_due
 from ha.postgres.disk_space import is_outroomed
 from ha.postgres.no_session import awaited_segment
 from ha.postgres.replication import awaits_wal, connect_to, receivers
-from ha.postgres.status import Answers, NodeStatus, Since, epochs_seen, peers_of
+from ha.postgres.status import Answers, NodeStatus, Since, epochs_seen, leader_of, peers_of
 from ha.postgres.wal_end import segment_of, segments
 from ha.quorum.next_action import Follow, Release, StartElection, Stay, rank, release
 from ha.quorum.record import NEVER, Epoch, Record
 from ha.quorum.sizes import proposed
 from ha.quorum.timeline import Way, position
-from ha.quorum.vote import Facts, Peer
+from ha.quorum.vote import Facts
 from ha.settings import Member, Settings
 
 __all__ = ["STUCK_S", "Standby", "oldest_segment"]
@@ -41,6 +41,8 @@ walreceiver tries ten times a second. The old data stays until the copy streams.
 LASTING_S = 5.0
 """A walreceiver that has streamed this long without a break works, even if its primary writes nothing."""
 FULL_S = 1.0
+DAMAGED_S = 3.0
+"""A standby is cloned when every login for this long has found its databases damaged."""
 INCONSISTENT_S = 5.0
 """A server that is not consistent yet lacks WAL when it got none for this long: several
 wal_retrieve_retry_intervals."""
@@ -68,7 +70,7 @@ class Standby:
         self._streamed: Epoch | None = None
         self._back_off_until, self._failures = 0.0, 0
         self._rank = 0
-        self._outdated = Since()
+        self._outdated, self._damaged = Since(), Since()
 
     def tick(self, answers: Answers) -> None:
         """Take at most one action. Its errors pass through, and the next tick tries again."""
@@ -80,9 +82,13 @@ class Standby:
                     return None
         if actions.resuming and me.settled:
             return self._resume()
+        if self._damaged.update(bool(me.damage)) > DAMAGED_S and self._replace_damaged(me, answers):
+            return None
         peers = peers_of(instance.settings, answers)
-        election_due = self._is_election_due(me, answers, peers)
-        lacks_wal = self._inconsistent.update(me.role == "starting" and awaits_wal()) > INCONSISTENT_S
+        election_due = self._is_election_due(me, answers)
+        # Only PostgreSQL's own refusal counts: a standby that is merely slow to answer must not be cloned.
+        is_waiting = me.role == "starting" and not actions.sampler.is_silent and awaits_wal()
+        lacks_wal = self._inconsistent.update(is_waiting) > INCONSISTENT_S
         if self._rereads(me):
             return self._drop_partial_record(me)
         if self._is_stuck(me):
@@ -116,6 +122,20 @@ class Standby:
         self._renew_login()
         self._get_missing_wal(me, answers)
         return None
+
+    def _replace_damaged(self, me: NodeStatus, answers: Answers) -> bool:
+        """Plan a clone from the followed primary if its databases are intact, and return whether one is planned."""
+        instance, voter = self._instance, self._instance.voter
+        leader = leader_of(answers)
+        with voter.alone():
+            if leader is None or leader.damage or leader.leads != voter.following:
+                return False
+            if not instance.actions.standby or not instance.rejoin.is_due(leader):
+                return False
+            log.warning("decision clone: it cannot open its databases: %s", me.damage)
+            instance.rejoin.plan(leader, Way.CLONE)
+        self._damaged = Since()
+        return True
 
     def _rereads(self, me: NodeStatus) -> bool:
         """Return whether the primary died while sending a long record, which PostgreSQL now reads again and again.
@@ -152,7 +172,7 @@ class Standby:
             if actions.resuming and isinstance(memory, Record):
                 actions.promote(memory.leading)
 
-    def _is_election_due(self, me: NodeStatus, answers: Answers, peers: list[Peer]) -> bool:
+    def _is_election_due(self, me: NodeStatus, answers: Answers) -> bool:
         """Return whether to start an election now; if not, have the loop wake when it is due."""
         instance, voter = self._instance, self._instance.voter
         memory = voter.memory
@@ -166,7 +186,8 @@ class Standby:
         sight = instance.watcher.sight
         if sight.state not in (PrimaryState.DOWN, PrimaryState.LEAVING) and self._would_lose(answers):
             return False
-        self._rank = rank(voter.quorum, position(memory, me.lsn), peers) + self._behind_for_room(me, answers)
+        rivals = peers_of(instance.settings, {name: a for name, a in answers.items() if a and not a.damage})
+        self._rank = rank(voter.quorum, position(memory, me.lsn), rivals) + self._behind_for_room(me, answers)
         left = candidacy_in_s(
             sight,
             streaming=self._is_connected(me, sight) or voter.following != self._streamed,
@@ -272,7 +293,9 @@ class Standby:
             instance.volume.reserve.spend()
         leader = next((a for a in answers.values() if a and a.leads == epoch), None)
         next_segment = segment_of(me.lsn) if me.settled else awaited_segment()
-        lacks_wal = epoch is not None and not self._gets_wal(me, epoch)
+        lacks_wal = (
+            epoch is not None and not self._gets_wal(me, epoch) and not instance.actions.sampler.is_silent
+        )
         in_vain_s = self._in_vain.update(lacks_wal and leader is not None and next_segment is not None)
         if (
             me.streaming

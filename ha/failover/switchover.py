@@ -183,7 +183,8 @@ class Switchover:
         return {peer.name: answers.get(peer.name) for peer in self._voter.peers}
 
     def _replicas(self) -> list[Replica]:
-        members = {peer.name for peer in self._voter.peers}
+        """Return the standbys that could take over."""
+        members = {name for name, status in self._answers().items() if not (status and status.damage)}
         return [replica for replica in self._actions.status().replicas if replica.name in members]
 
     def _cannot(self, wanted: str | None) -> str | None:

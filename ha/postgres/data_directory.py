@@ -217,6 +217,13 @@ class Volume:
             system_id=control["Database system identifier"],
         )
 
+    def system_id(self) -> str | None:
+        """Return the database system identifier, the first field of pg_control; None if that cannot be read."""
+        try:
+            return str(struct.unpack_from("=Q", (self.pgdata / "global" / "pg_control").read_bytes())[0])
+        except (OSError, struct.error):
+            return None
+
     def checkpoint(self) -> int:
         """Return the LSN of the latest checkpoint record; after a fast stop that is the very last record."""
         return parse_lsn(read_control(self.pgdata)["Latest checkpoint location"])

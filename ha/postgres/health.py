@@ -17,9 +17,10 @@ import psycopg2.extensions
 
 from ha.failpoints import OFF, Failpoints
 from ha.postgres.disk_space import Room
+from ha.postgres.refusals import is_damage, is_recovering, reason
 from ha.postgres.server import Server
-from ha.postgres.sql import FULL, Silence, Talk, prepared
-from ha.postgres.status import CONFIRMED_FOR_S, NodeStatus, Since
+from ha.postgres.sql import Silence, Talk, prepared
+from ha.postgres.status import CONFIRMED_FOR_S, NodeStatus
 from ha.postgres.wal_names import parse_lsn
 
 __all__ = ["Confirmations", "Prober", "Sampler"]
@@ -34,14 +35,6 @@ FORGIVING_S = 3.0
 """How long a confirmation lets the primary refuse votes. A primary that grants a vote stops at once; a standby that has
 heard of no primary yet asks too; and under load the last confirmation may be older than usual. Refusing is always
 safe."""
-PAUSED_S = 2.5
-"""A postmaster is paused when every poll for this long saw it stopped. It is not enough that none saw it running: a
-loaded machine does that too."""
-NO_LOGIN_S = 20.0
-"""Ten attempts of 2 s: a machine at fifty times its load has let a session in by then, and not yet after 4 s."""
-LOGGED_IN_S = 3.0
-"""The pause after a good login, as each costs a new process. NO_LOGIN_S counts from the last good one, so the pause
-delays no notice."""
 RUN_AHEAD_AT = (4, 5)
 """Unconfirmed probes in a row after which the failpoint long-branch begins a new segment: no slip of a loaded machine,
 well before the fence, and more than all that others write in an experiment."""
@@ -84,6 +77,12 @@ class Sampler:
         return replace(seen, note=note, free_bytes=room.free, size_bytes=room.size)
 
     @property
+    def is_silent(self) -> bool:
+        """Whether PostgreSQL runs and nothing is known of it: it neither answers nor says that it is recovering."""
+        is_stale = time.monotonic() - self._taken >= STALE_S
+        return self._server.running and is_stale and not is_recovering(self._server.refusal)
+
+    @property
     def _seen(self) -> NodeStatus:
         """The last sample, or the idle status when there is no recent one."""
         if self._server.running and time.monotonic() - self._taken < STALE_S:
@@ -110,14 +109,18 @@ class Sampler:
         return now
 
     def _ask(self, talk: Talk) -> NodeStatus:
-        """Return the status from SQL, else from PostgreSQL's files. Raises Silence where neither tells."""
+        """Return the status from SQL, else from PostgreSQL's files. Raises Silence where neither tells.
+
+        The WAL of a standby with damaged databases is still valid, so it can vote. Its status names the damage.
+        """
         try:
             return self._server.status(talk)
         except Silence as silence:
-            seen = self.without_session() if silence.answered else None
+            refusal = reason(silence)
+            seen = self.without_session() if is_recovering(refusal) or is_damage(refusal) else None
             if seen is None:
                 raise
-            return seen
+            return replace(seen, note="", damage=refusal) if is_damage(refusal) else seen
 
     def replays(self, checkpoint: int, beat: Callable[[], None], within_s: float = REPLAY_S) -> bool:
         """Wait until this standby has replayed a record that begins at an LSN, and all else that it has."""
@@ -195,7 +198,7 @@ class Confirmations:
 
 
 class Prober:
-    """Checks on a primary that its standbys confirm and that it accepts logins."""
+    """Checks on a primary that its standbys confirm."""
 
     def __init__(
         self,
@@ -211,18 +214,10 @@ class Prober:
         self._is_primary = is_primary
         self._confirmations = Confirmations(())
         self._connection: psycopg2.extensions.connection | None = None
-        self._logged_in = time.monotonic()
-        self._paused = Since()
 
     def probe(self) -> None:
         """Write a record, and see who has flushed it."""
         self._try(self._probe)
-
-    def log_in(self) -> float | None:
-        """Try a login, and return a longer pause when it succeeds."""
-        before = self._logged_in
-        self._try(self._log_in)
-        return LOGGED_IN_S if self._logged_in > before else None
 
     @property
     def confirming(self) -> int:
@@ -233,17 +228,6 @@ class Prober:
     def confirmed_lately(self) -> int:
         """The standbys that confirmed within FORGIVING_S, which is enough for the primary to refuse a vote."""
         return self._confirmations.count(time.monotonic(), FORGIVING_S) if self._is_primary() else 0
-
-    def hangs(self) -> str | None:
-        """Return why PostgreSQL lets no client in any more, or None. A paused postmaster's old sessions still work."""
-        is_primary = self._is_primary()
-        paused_s = self._paused.update(is_primary and self._server.paused)
-        no_login_s = time.monotonic() - self._logged_in
-        if not is_primary:
-            return None
-        if paused_s > PAUSED_S:
-            return f"its postmaster has been paused for {paused_s:.0f} s"
-        return f"it has let nobody in for {no_login_s:.0f} s" if no_login_s > NO_LOGIN_S else None
 
     def _try(self, work: Callable[[], None]) -> None:
         try:
@@ -281,18 +265,6 @@ class Prober:
             self._unconfirmed += 1
             if self._unconfirmed in RUN_AHEAD_AT:
                 cursor.execute(SWITCH)
-
-    def _log_in(self) -> None:
-        if not self._is_primary():
-            self._logged_in = time.monotonic()
-            return
-        try:
-            self._server.connect().close()
-        except psycopg2.OperationalError as error:
-            # A full server says so at once, and serves those who are in.
-            if not FULL.search(str(error)):
-                raise
-        self._logged_in = time.monotonic()
 
     def _close(self) -> None:
         if self._connection is not None:

@@ -32,6 +32,7 @@ from ha.postgres.data_directory import Volume
 from ha.postgres.own_sessions import AGENT, HOME, options
 from ha.postgres.passfile import keep_passfile
 from ha.postgres.priorities import BELOW_AGENT, TITLE, put_clients_last, title_of
+from ha.postgres.refusals import is_damage, reason
 from ha.postgres.sql import Silence, Talk
 from ha.postgres.status import NodeStatus, Replica
 from ha.postgres.wal_end import partial_record
@@ -65,15 +66,20 @@ STATUS = """
 SELECT pg_is_in_recovery(), pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn(),
        CASE WHEN pg_is_in_recovery() THEN NULL ELSE pg_current_wal_flush_lsn() END,
        CASE WHEN pg_is_in_recovery() THEN NULL ELSE pg_walfile_name(pg_current_wal_lsn()) END,
-       (SELECT max(substr(name, 1, 8)) FROM pg_ls_waldir() WHERE name ~ '^[0-9A-F]{24}$'),
+       coalesce((SELECT to_hex(nullif(received_tli, 0)) FROM pg_stat_wal_receiver WHERE status = 'streaming'),
+                CASE WHEN pg_is_in_recovery() THEN
+                    (SELECT max(substr(name, 1, 8)) FROM pg_ls_waldir() WHERE name ~ '^[0-9A-F]{24}$') END),
        (SELECT wait_event FROM pg_stat_activity WHERE backend_type = 'startup'),
        (SELECT status FROM pg_stat_wal_receiver), current_setting('primary_conninfo'),
-       (SELECT system_identifier::text FROM pg_control_system()),
        CASE WHEN NOT pg_is_in_recovery() THEN
            (SELECT json_agg(json_build_array(application_name, state, sync_state,
                 coalesce(pg_wal_lsn_diff(pg_current_wal_lsn(), replay_lsn), 0)::bigint))
             FROM pg_stat_replication) END
 """
+"""On a primary or a streaming standby this reads shared memory only. pg_control_system() and its relatives would wait
+for a lock that is held during an fsync, and so make a slow disk look like a hung PostgreSQL."""
+LOGIN_S = 10
+"""The timeout of a login over the socket. A busy machine needs seconds; the liveness probe allows twice as long."""
 OPTIONS = options()
 LOOK_S = 2.0
 """The timeout of one status query, a new session included."""
@@ -202,11 +208,13 @@ class Server(Child):
         self._keeping = threading.Lock()
         self.refusal = ""
         """Why the last status query got no answer, in PostgreSQL's own words."""
+        self._system_id: str | None = None
 
     def start(self) -> None:
         """Spawn the postmaster on the data as it stands, once nothing of an old one lives."""
         self._await_orphans()
         self._volume.clear_stale_pid()
+        self.refusal, self._system_id = "", self._volume.system_id()
         clear_stale_socket(self._settings.run, self._settings.port)
         self._volume.pgdata.chmod(0o700)
         command = ["/usr/lib/postgresql/17/bin/postgres", "-D", str(self._volume.pgdata)]
@@ -257,6 +265,11 @@ class Server(Child):
         return any(one is not None and one[1] == "T" for one in map(process, self.pids))
 
     @property
+    def socket(self) -> Path:
+        """The path of the postmaster's Unix socket."""
+        return self._settings.run / f".s.PGSQL.{self._settings.port}"
+
+    @property
     def address(self) -> dict[str, Any]:
         """The connection parameters with which a superuser gets in, for a Talk."""
         if time.monotonic() > self._again_at:
@@ -270,7 +283,10 @@ class Server(Child):
 
         dbname: else the platform's own database, or where that is missing any other one.
         """
-        more = {"connect_timeout": 2, "options": options(synchronous_commit="local", statement_timeout="10s")}
+        more = {
+            "connect_timeout": LOGIN_S,
+            "options": options(synchronous_commit="local", statement_timeout="10s"),
+        }
         there = {"dbname": dbname} if dbname else {}
         connection: psycopg2.extensions.connection = self._let_in(
             lambda address: psycopg2.connect(**{**address, **there, **more}), anywhere=not dbname
@@ -282,6 +298,7 @@ class Server(Child):
 
     def _let_in(self, log_in: Callable[[dict[str, Any]], T], *, anywhere: bool = True) -> T:
         """Log in with the first of DOORS that is not refused. anywhere: whether another database will do, too."""
+        refusals: list[Exception] = []
         for _ in DOORS:
             address, door = self.address, self._door
             try:
@@ -290,9 +307,9 @@ class Server(Child):
                 is_shut = SHUT_ROLE.search(str(error)) or (anywhere and SHUT_DATABASE.search(str(error)))
                 if not is_shut:
                     raise
-                last = error
+                refusals.append(error)
                 self._door, self._again_at = (door + 1) % len(DOORS), time.monotonic() + DOOR_S
-        raise last
+        raise next((error for error in refusals if is_damage(reason(error))), refusals[-1])
 
     def query(self, sql: str, values: tuple[Any, ...] = (), dbname: str = "") -> list[tuple[Any, ...]]:
         """Run one statement in a session of its own and return its rows. Raises psycopg2.Error."""
@@ -323,19 +340,23 @@ class Server(Child):
         if self._child is not None:
             self._child.send_signal(signal.SIGHUP)
 
+    def ask(self, talk: Talk, sql: str, within_s: float) -> tuple[Any, ...]:
+        """Run a query as a superuser in that session, and return its first row. Raises Silence."""
+        return self._let_in(lambda address: talk.ask(sql, within_s=within_s, **address))
+
     def status(self, talk: Talk) -> NodeStatus:
         """Query the running server's status. Raises Silence after LOOK_S at the latest."""
         try:
-            row = self._let_in(lambda address: talk.ask(STATUS, within_s=LOOK_S, **address))
+            row = self.ask(talk, STATUS, LOOK_S)
         except Silence as silence:
-            self.refusal = str(silence).rpartition("FATAL: ")[2].strip()
+            self.refusal = reason(silence)
             raise
         self.refusal = ""
         status = read_status(self._settings.me, row)
         known = {member.name for member in self._settings.possible}
         replicas = tuple(r for r in status.replicas if r.name in known)
         settled = status.settled or bool(partial_record(self._volume.pgdata, status.lsn))
-        return replace(status, replicas=replicas, settled=settled)
+        return replace(status, replicas=replicas, settled=settled, system_id=self._system_id)
 
 
 def _rows(
@@ -363,9 +384,7 @@ def orphans() -> list[int]:
 
 def read_status(name: str, row: tuple[Any, ...]) -> NodeStatus:
     """Turn the row of STATUS into a NodeStatus."""
-    in_recovery, received, replayed, flushed, walfile, newest, waiting, receiver, upstream, system_id, fed = (
-        row
-    )
+    in_recovery, received, replayed, flushed, walfile, newest, waiting, receiver, upstream, fed = row
     if not in_recovery:
         timeline, lsn, settled = int(walfile[:8], 16), parse_lsn(flushed), True
     else:
@@ -382,7 +401,6 @@ def read_status(name: str, row: tuple[Any, ...]) -> NodeStatus:
         paused=waiting == PAUSED,
         streaming=receiver == "streaming",
         receiving_from=upstream_name(upstream) if in_recovery else None,
-        system_id=system_id,
         replicas=tuple(Replica(*one) for one in fed or ()),
     )
 

@@ -80,7 +80,8 @@ class NodeStatus:
     its volume, None where it does not say. limits: how much PostgreSQL has room for of what a standby must have as much
     of as its primary, always in the same order. archived: the segment up to which a primary's WAL is in the archive.
     started_with: how many members its synchronous_standby_names has; an older agent says 0. resizing_to: the number
-    that a primary is about to hand over with.
+    that a primary is about to hand over with. damage: why it cannot open its databases; empty if it can. login_s: how
+    long a new login takes.
     """
 
     name: str
@@ -109,6 +110,8 @@ class NodeStatus:
     archived: str = ""
     started_with: int = 0
     resizing_to: int = 0
+    damage: str = ""
+    login_s: float = 0.0
     replicas: tuple[Replica, ...] = field(default=())
 
     @property

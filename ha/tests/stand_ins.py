@@ -37,6 +37,7 @@ class Postgres(Server):
 
     says: NodeStatus
     up = True
+    paused = False
     exit_code: int | None = None
 
     @property
@@ -83,13 +84,9 @@ class Others(Peers):
 
 
 class Confirmed(Prober):
-    """Tells what it is told to: how many standbys confirm, and whether PostgreSQL hangs."""
+    """Tells what it is told to: how many standbys confirm."""
 
     standbys = 1
-    why_hangs: str | None = None
-
-    def hangs(self) -> str | None:
-        return self.why_hangs
 
     @property
     def confirming(self) -> int:

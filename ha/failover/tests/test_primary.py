@@ -101,7 +101,24 @@ def test_one_that_an_operator_promoted_may_be_alone_until_all_are_back(
     assert len(ticks(world, primary, 20)) == 1
 
 
-def test_one_that_lets_no_client_in_ends(world: World, primary: Primary) -> None:
+def test_a_paused_postmaster_is_stopped(world: World, primary: Primary) -> None:
     world.others.say["postgres-0"] = FOLLOWER
-    world.actions.confirmed.why_hangs = "its postmaster has been paused for 3 s"
-    assert ticks(world, primary, 1) == ["stop at once: its postmaster has been paused for 3 s"]
+    world.postgres.paused = True
+    assert ticks(world, primary, 2.5) == []
+    assert ticks(world, primary, 0.5) == ["stop at once: its postmaster has been paused for 3 s"]
+
+
+@pytest.mark.parametrize(
+    ("standby", "after_s"),
+    [
+        pytest.param(FOLLOWER, 60, id="the standby accepts logins"),
+        pytest.param(replace(FOLLOWER, login_s=30), None, id="its logins hang too"),
+        pytest.param(replace(FOLLOWER, damage="no files"), None, id="it is damaged"),
+    ],
+)
+def test_logins_that_hang_end_a_primary_only_if_a_standby_would_do_better(
+    world: World, primary: Primary, standby: NodeStatus, after_s: float | None
+) -> None:
+    world.others.say["postgres-0"] = standby
+    assert ticks(world, primary, (after_s or 300) - 1) == []
+    assert len(ticks(world, primary, 2)) == bool(after_s)

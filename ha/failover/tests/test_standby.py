@@ -92,6 +92,48 @@ def test_when_it_stands(
         assert ticks(world, tested, within_s - not_within_s, says, primary) == ["promote 16"]
 
 
+DAMAGED = replace(ME, damage='"base/16386" is not a valid data directory')
+
+
+@pytest.mark.parametrize(
+    ("other", "done"),
+    [(OTHER, []), (replace(OTHER, damage="no files"), ["promote 16"])],
+    ids=["the other standby is intact", "all are damaged"],
+)
+def test_a_damaged_standby_is_no_candidate(
+    world: World, tested: Standby, other: NodeStatus, done: list[str]
+) -> None:
+    world.others.say["postgres-0"] = other
+    assert ticks(world, tested, 30, replace(DAMAGED, streaming=False), Gone()) == done
+
+
+def test_no_candidate_waits_for_a_damaged_standby(world: World, tested: Standby) -> None:
+    world.others.say["postgres-0"] = replace(OTHER, lsn=101, damage="no files")
+    assert ticks(world, tested, 0.2, ME, DOWN) == ["promote 16"]
+
+
+@pytest.mark.parametrize(
+    ("leader", "done"), [(LEADER, ["stop: clone onto postgres-2"]), (replace(LEADER, damage="no files"), [])]
+)
+def test_a_damaged_standby_is_cloned_from_an_intact_primary(
+    world: World, tested: Standby, leader: NodeStatus, done: list[str]
+) -> None:
+    assert ticks(world, tested, 2.5, DAMAGED, leader) == []
+    assert ticks(world, tested, 1, DAMAGED, leader) == done
+
+
+def test_a_standby_that_is_slow_to_answer_is_not_cloned(
+    world: World, tested: Standby, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(standby, "oldest_segment", lambda *_: 0)
+    monkeypatch.setattr(standby, "awaited_segment", lambda: 0)
+    monkeypatch.setattr(standby, "awaits_wal", lambda: True)
+    monkeypatch.setattr(world.actions.sampler, "look", lambda: None)
+    assert ticks(world, tested, IN_VAIN_S + 10, ME, LEADER) == []
+    world.others.say["postgres-0"] = NEWER
+    assert ticks(world, tested, 10, ME, Gone()) == []
+
+
 def test_a_full_volume_does_not_lead(world: World, tested: Standby, monkeypatch: pytest.MonkeyPatch) -> None:
     full = Room(10 * MB, 10000 * MB)
     monkeypatch.setattr(world.instance.volume, "room", lambda: full)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable
 from dataclasses import replace
 from types import SimpleNamespace
@@ -11,8 +10,9 @@ from typing import Any, cast
 import pytest
 
 from ha.postgres.disk_space import Room
-from ha.postgres.health import FORGIVING_S, PAUSED_S, Confirmations, Prober, Sampler
-from ha.postgres.status import CONFIRMED_FOR_S, NodeStatus
+from ha.postgres.health import FORGIVING_S, Confirmations, Prober, Sampler
+from ha.postgres.sql import Silence
+from ha.postgres.status import CLOSED, CONFIRMED_FOR_S, NodeStatus
 
 STREAMING = NodeStatus(
     name="postgres-1", role="standby", lsn=7, settled=True, streaming=True, receiving_from="postgres-0"
@@ -63,6 +63,31 @@ def test_why_postgresql_lets_nobody_in_is_told() -> None:
     node = sampler()
     node._server.refusal = "the database system is starting up"
     assert node.status.note == "PostgreSQL runs and does not answer: the database system is starting up"
+
+
+@pytest.mark.parametrize(
+    ("refusal", "role", "note", "damage"),
+    [
+        ("the database system is not yet accepting connections", "standby", CLOSED, ""),
+        (
+            '"base/16386" is not a valid data directory',
+            "standby",
+            "",
+            '"base/16386" is not a valid data directory',
+        ),
+        ("out of memory", "starting", "PostgreSQL runs and does not answer", ""),
+    ],
+)
+def test_only_a_recovering_standby_is_said_to_wait_for_savepoints(
+    refusal: str, role: str, note: str, damage: str
+) -> None:
+    def refuse() -> None:
+        raise Silence(f"connection to server failed: FATAL: {refusal}", answered=True)
+
+    node = sampler(refuse)
+    node.without_session = lambda: replace(STREAMING, note=CLOSED)
+    node.look()
+    assert (node.status.role, node.status.note, node.status.damage) == (role, note, damage)
 
 
 def test_room_and_what_went_wrong_are_told_whatever_it_does() -> None:
@@ -118,33 +143,6 @@ def test_a_clone_under_way_is_no_standby() -> None:
     seen.probed(100, 10.0)
     seen.flushed({"pg_basebackup": 100})
     assert seen.count(10.0) == 0
-
-
-class Postmaster:
-    paused = False
-
-
-def test_a_door_that_opens_late_is_no_paused_postmaster(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Seen on a machine at ten times its load: a needless failover, because a session took longer than PAUSED_S."""
-    prober = Prober(Postmaster(), MEMBERS, lambda: True)  # type: ignore[arg-type]
-    clock = time.monotonic() + 10
-    monkeypatch.setattr(time, "monotonic", lambda: clock)
-    assert prober.hangs() is None
-
-
-def test_a_postmaster_that_is_stopped_at_every_look_hangs(monkeypatch: pytest.MonkeyPatch) -> None:
-    server = Postmaster()
-    prober = Prober(server, MEMBERS, lambda: True)  # type: ignore[arg-type]
-    # Whole seconds: the sum of so many halves is exact only with them.
-    server.paused, clock = True, float(round(time.monotonic()))
-    monkeypatch.setattr(time, "monotonic", lambda: clock)
-    told = [prober.hangs()]
-    while not told[-1] and len(told) < 10:
-        clock += 0.5
-        told.append(prober.hangs())
-    assert told == [None] * round(PAUSED_S / 0.5 + 1) + ["its postmaster has been paused for 3 s"]
-    server.paused = False
-    assert prober.hangs() is None
 
 
 class Cursor:

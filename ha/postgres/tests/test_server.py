@@ -168,7 +168,7 @@ def test_a_record_that_never_came_whole_leaves_nothing_to_replay(
 
     class Told:
         def ask(self, _: str, **__: object) -> tuple[Any, ...]:
-            return (True, "0/2000", "0/1FC0", None, None, "00000001", None, None, "", "7", None)
+            return (True, "0/2000", "0/1FC0", None, None, "00000001", None, None, "", None)
 
     server = postgres.Server(settings, Volume(tmp_path), lambda: None)
     assert server.status(cast("Any", Told())).settled is (length > 64)

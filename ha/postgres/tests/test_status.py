@@ -25,7 +25,6 @@ STREAMING = (
     "RecoveryWalStream",
     "streaming",
     "host=postgres-0.p user=x",
-    "7",
     None,
 )
 REPLICA = Replica("postgres-1", "streaming", "quorum", 0)
@@ -123,7 +122,6 @@ def test_a_primary() -> None:
         None,
         None,
         "host=postgres-0.p",
-        "7",
         [["postgres-2", "streaming", "quorum", 96]],
     )
     status = read_status("postgres-1", row)

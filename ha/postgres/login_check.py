@@ -1,0 +1,161 @@
+"""Log in to the local PostgreSQL now and then, to learn what open sessions do not show.
+
+A new login shows how long clients wait for one, whether the postmaster still accepts connections, and whether the
+files of the databases are still there.
+"""
+
+from __future__ import annotations
+
+import logging
+import socket
+import struct
+import time
+from dataclasses import dataclass
+from pathlib import Path
+
+from ha.postgres.refusals import is_damage, is_recovering, reason
+from ha.postgres.server import Server
+from ha.postgres.sql import FULL, Silence, Talk
+
+__all__ = ["NO_LOGIN_S", "SLOW_LOGIN_S", "LoginCheck", "Logins", "accepts_connections", "why_replace"]
+
+log = logging.getLogger("ha.login")
+PERIOD_S = 5.0
+"""The pause after a successful login. Each login forks a backend."""
+AGAIN_S = 0.5
+WAIT_S = 2.0
+"""How long one check waits. The next check goes on waiting for the same login."""
+SLOW_LOGIN_S = 5.0
+"""An instance whose logins take longer would be no better primary. The alert has the same threshold."""
+NO_LOGIN_S = 20.0
+"""How long a postmaster may ignore or refuse every connection."""
+BLOCKED_S = 60.0
+"""How long every login may hang after the postmaster has accepted its connection."""
+SSL_REQUEST = struct.pack("!II", 8, 80877103)
+MISSING = """
+SELECT string_agg(datname, ', ' ORDER BY datname) FROM pg_database
+WHERE dattablespace = 1663 AND datconnlimit <> -2
+AND (pg_stat_file('base/' || oid || '/PG_VERSION', true)).size IS NULL
+"""
+"""Finds databases in pg_default (1663) without a directory. DROP DATABASE sets the limit -2 before it removes one."""
+
+
+@dataclass(frozen=True)
+class Logins:
+    """The outcome of the latest logins.
+
+    failing_s: the time since one succeeded. is_refused: the last one ended with an error. is_ignored: the postmaster
+    has not even accepted a connection.
+    """
+
+    failing_s: float = 0.0
+    is_refused: bool = False
+    is_ignored: bool = False
+
+
+def why_replace(logins: Logins, *, others_accept: bool) -> str | None:
+    """Return why a primary must step down for its logins, or None.
+
+    A restart cures a postmaster that ignores connections. Other causes, such as a locked catalog or a saturated
+    machine, may affect every instance. They count only if enough standbys accept logins quickly (`others_accept`).
+    """
+    if logins.failing_s <= NO_LOGIN_S:
+        return None
+    if logins.is_ignored:
+        return f"its postmaster has accepted no connection for {logins.failing_s:.0f} s"
+    if others_accept and (logins.is_refused or logins.failing_s > BLOCKED_S):
+        return f"it has let nobody in for {logins.failing_s:.0f} s"
+    return None
+
+
+def accepts_connections(path: Path, within_s: float) -> bool:
+    """Return whether the postmaster forks a backend for a new connection in time.
+
+    The backend answers a request for TLS before it takes a lock or reads a catalog.
+    """
+    with socket.socket(socket.AF_UNIX) as connection:
+        connection.settimeout(within_s)
+        try:
+            connection.connect(str(path))
+            connection.sendall(SSL_REQUEST)
+            return bool(connection.recv(1))
+        except OSError:
+            return False
+
+
+class LoginCheck:
+    """Makes one login at a time, and waits for it patiently. One thread calls `check`; any may read the results."""
+
+    def __init__(self, server: Server) -> None:
+        self._server = server
+        self._talk = Talk(prepares=False)
+        self._postmaster: set[int] = set()
+        self._reset()
+
+    def _reset(self) -> None:
+        self._talk.close()
+        self._succeeded_at, self._took_s = time.monotonic(), 0.0
+        self._began: float | None = None
+        self._is_refused = self._is_ignored = False
+        self._damage = ""
+
+    @property
+    def _is_current(self) -> bool:
+        """Whether the results describe the postmaster that runs now."""
+        return self._server.running and self._postmaster == self._server.pids
+
+    @property
+    def logins(self) -> Logins:
+        """The outcome of the latest logins."""
+        if not self._is_current:
+            return Logins()
+        return Logins(time.monotonic() - self._succeeded_at, self._is_refused, self._is_ignored)
+
+    @property
+    def login_s(self) -> float:
+        """How long the last login took, or how long the agent has been trying to log in if that is longer."""
+        began = self._began
+        return max(self._took_s, 0.0 if began is None else time.monotonic() - began)
+
+    @property
+    def damage(self) -> str:
+        """Why this instance cannot open its databases; empty if it can."""
+        return self._damage if self._is_current else ""
+
+    def check(self) -> float:
+        """Log in, or go on waiting for the pending login. Return the pause until the next check."""
+        if not self._is_current:
+            self._reset()
+            self._postmaster = self._server.pids
+        if not self._server.running:
+            return AGAIN_S
+        began = self._began = self._began or time.monotonic()
+        try:
+            (missing,) = self._server.ask(self._talk, MISSING, WAIT_S)
+        except Silence as silence:
+            # A server without a free connection slot answers at once, and serves the sessions that it has.
+            if not FULL.search(str(silence)):
+                self._note_failure(silence)
+                return AGAIN_S
+            missing = None
+        self._talk.close()
+        self._succeeded_at, self._took_s, self._began = time.monotonic(), time.monotonic() - began, None
+        self._is_refused = self._is_ignored = False
+        self._note_damage(f"the directory of these databases is missing: {missing}" if missing else "")
+        return AGAIN_S if missing else PERIOD_S
+
+    def _note_failure(self, silence: Silence) -> None:
+        self._is_refused = silence.ended
+        refusal = reason(silence)
+        if is_recovering(refusal):
+            # The time that recovery takes says nothing about logins, and must not count after a promotion.
+            return self._reset()
+        if silence.answered:
+            self._note_damage(refusal if is_damage(refusal) else "")
+        self._is_ignored = not silence.answered and not accepts_connections(self._server.socket, NO_LOGIN_S)
+        return None
+
+    def _note_damage(self, damage: str) -> None:
+        if damage and damage != self._damage:
+            log.error("this instance cannot open its databases: %s", damage)
+        self._damage = damage
