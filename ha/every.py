@@ -8,6 +8,7 @@ from collections.abc import Callable
 
 import psycopg2
 
+from ha.pace import CALM_PERIOD_S, Pace
 from ha.process import CommandFailed
 
 __all__ = ["Every"]
@@ -17,7 +18,8 @@ class Every:
     """Calls `visit`, rests for `period_s` and calls it again, whatever it raises.
 
     A visit that returns a number rests for so many seconds instead. after: not before this is set. sooner: ends a rest
-    when it is set. again_s: the rest after a failure, if it is another one.
+    when it is set. again_s: the rest after a failure, if it is another one. pace: while that is calm, the usual rest is
+    at least `calm_s`.
     """
 
     def __init__(
@@ -29,11 +31,16 @@ class Every:
         after: threading.Event | None = None,
         sooner: threading.Event | None = None,
         again_s: float | None = None,
+        pace: Pace | None = None,
+        calm_s: float = CALM_PERIOD_S,
     ) -> None:
         self._name, self._period_s, self._visit = name, period_s, visit
         self._after, self._sooner = after, sooner or threading.Event()
         self._again_s = period_s if again_s is None else again_s
         self._stopped = False
+        self._pace, self._calm_s = pace, calm_s
+        if pace is not None:
+            pace.wakes(self._sooner)
         self.log = logging.getLogger(f"ha.{name}")
 
     def start(self) -> None:
@@ -54,7 +61,9 @@ class Every:
         except Exception:
             self.log.exception("tried again in %g s", self._again_s)
         else:
-            return self._period_s if rest_s is None else rest_s
+            if rest_s is not None:
+                return rest_s
+            return self._pace.pause_s(self._period_s, self._calm_s) if self._pace else self._period_s
         return self._again_s
 
     def _loop(self) -> None:

@@ -35,7 +35,7 @@ from ha.incoming import REQUEST_S, Incoming, RequestRefused, body_length
 from ha.settings import Settings
 from ha.tls import Connection
 
-__all__ = ["PREFIX", "Answer", "Poller", "Route", "call", "metrics_text", "registry", "serve"]
+__all__ = ["PREFIX", "Answer", "Interrupted", "Poller", "Route", "call", "metrics_text", "registry", "serve"]
 
 PREFIX = "kube_flask_"
 """Every name of our metrics begins with it."""
@@ -57,12 +57,18 @@ class Route:
     """A function for one method and path; without a `token` open to everybody (probes).
 
     token: the one that is wanted, or a function that is asked about the header Authorization.
+    hold: delays the answer to a long poll, which is a request with the header `Prefer: wait=SECONDS` (RFC 7240).
     """
 
     method: str
     path: str
     call: Callable[[Any], Answer]
     token: str | Callable[[str], bool] | None = None
+    hold: Callable[[], None] | None = None
+
+
+class Interrupted(ConnectionError):
+    """The connection closed during a long poll. Only a new connection shows whether an agent still listens."""
 
 
 class _Handler(BaseHTTPRequestHandler):
@@ -130,6 +136,8 @@ class _Handler(BaseHTTPRequestHandler):
         except (ValueError, RecursionError):
             # The last: thousands of opening brackets.
             return Answer(400, "the body is not JSON")
+        if route.hold is not None and self.headers.get("Prefer", "").startswith("wait="):
+            route.hold()
         return route.call(body)
 
     def _is_in_clear(self) -> bool:
@@ -281,30 +289,37 @@ class Poller:
     """Reads from one agent again and again over one connection, for a fraction of the processor time of `call`."""
 
     def __init__(self, settings: Settings, host: str, timeout_s: float) -> None:
-        self._settings = settings
+        self._settings, self._timeout_s = settings, timeout_s
         self._connection = Connection(settings, host, timeout_s)
 
     def close(self) -> None:
         """End the connection; the next request opens another."""
         self._connection.close()
 
-    def get(self, path: str) -> Any:
-        """Return the JSON at this path. Raises OSError, and ValueError for any other answer."""
+    def get(self, path: str, hold_s: float = 0.0) -> Any:
+        """Return the JSON at this path. Raises OSError, and ValueError for any other answer.
+
+        hold_s: make this a long poll, whose answer may take so much longer. An older agent answers at once.
+        """
         kept = self._connection.sock
         if kept is not None and select.select([kept], [], [], 0)[0]:
             # The other side has closed it. Only a new connection tells whether an agent listens there now.
             self.close()
         try:
-            return self._get(path)
+            return self._get(path, hold_s)
         except (OSError, ValueError, HTTPException) as error:
             self.close()
+            if hold_s and isinstance(error, ConnectionResetError | ssl.SSLEOFError):
+                raise Interrupted(f"GET /{path}: {error!r}") from error
             if isinstance(error, HTTPException):
                 raise ValueError(f"GET /{path}: {error!r}") from error
             raise
 
-    def _get(self, path: str) -> Any:
+    def _get(self, path: str, hold_s: float) -> Any:
+        prefer = {"Prefer": f"wait={hold_s:.0f}"} if hold_s else {}
         for headers in _authorizations(self._settings, "read_token"):
-            self._connection.request("GET", f"/{path}", headers=headers)
+            self._connection.request("GET", f"/{path}", headers=headers | prefer)
+            self._connection.sock.settimeout(self._timeout_s + hold_s)
             answer = self._connection.getresponse()
             body = answer.read()
             if answer.status == HTTPStatus.OK:

@@ -25,6 +25,7 @@ __all__ = [
     "end_group",
     "ends",
     "log_to_stdout",
+    "on_exit",
     "on_termination",
     "restart_in_s",
     "run",
@@ -140,8 +141,18 @@ def ends(child: subprocess.Popen[Any], within_s: float) -> bool:
     return child.poll() is not None
 
 
-def _await_end(pid: int, within_s: float) -> bool:
-    """Wait for the end of a process, at most so long; False where there is none to wait for."""
+def on_exit(pid: int, call: Callable[[], None]) -> None:
+    """Call this in a separate thread as soon as the process has exited. The process is not reaped."""
+
+    def wait() -> None:
+        _await_end(pid, None)
+        call()
+
+    threading.Thread(target=wait, name="exit", daemon=True).start()
+
+
+def _await_end(pid: int, within_s: float | None) -> bool:
+    """Wait for the end of a process, at most so long if a time is given; False where there is none to wait for."""
     try:
         pidfd = os.pidfd_open(pid)
     except ProcessLookupError:
@@ -149,7 +160,7 @@ def _await_end(pid: int, within_s: float) -> bool:
     try:
         end = select.poll()
         end.register(pidfd, select.POLLIN)
-        end.poll(max(0.0, within_s) * 1000)
+        end.poll(None if within_s is None else max(0.0, within_s) * 1000)
     finally:
         os.close(pidfd)
     return True

@@ -17,14 +17,17 @@ from ha.failover.election_timing import is_settling
 from ha.failover.peers import Watcher, wake_others
 from ha.failover.phases import Phases
 from ha.failover.start_decision import Bootstrap, Resume, StartStandby
+from ha.pace import Pace
 from ha.postgres import repmgr
 from ha.postgres.alter_system import AlterSystem, Values, read_table, standby_floor
 from ha.postgres.clone import initialise
 from ha.postgres.data_directory import Volume, logical_slots
-from ha.postgres.health import Prober, Sampler
+from ha.postgres.disk_activity import WriteRate
+from ha.postgres.health import Sampler
 from ha.postgres.logical_slots import LogicalSlots, keep_wal_level
 from ha.postgres.login_check import LoginCheck
 from ha.postgres.no_session import NoSession
+from ha.postgres.progress import FORGIVING_S, Prober
 from ha.postgres.replication import Upstream, ensure_slots, write_epoch
 from ha.postgres.server import Admission, Server
 from ha.postgres.settings_parameters import Parameters
@@ -65,12 +68,15 @@ class Actions:
         self._volume = volume
         self._server = server
         self.beat = beat
+        self.pace = Pace()
+        server.exited = self.pace.alert
         self.sampler = Sampler(server, settings.me)
         self.sampler.without_session = NoSession(settings.me, volume.pgdata).look
         self.prober = Prober(
             server,
             lambda: [m.name for m in voter.started_with.members],
             lambda: self.primary and voter.leads is not None,
+            WriteRate(volume.root),
             settings.failpoints,
         )
         self.login_check = LoginCheck(server)
@@ -125,7 +131,7 @@ class Actions:
             whole=self._volume.whole,
             following=self._voter.following,
             lsn=self.sampler.status.lsn,
-            confirming=self.prober.confirmed_lately,
+            confirming=self.prober.advancing(FORGIVING_S),
             assured=self._watcher.assured,
             settling=is_settling(time.monotonic() - self._led_at),
         )
@@ -197,6 +203,7 @@ class Actions:
         if self.primary and not immediate:
             self._tell_settings()
         self.sampler.idle("stopped", note)
+        self.pace.alert()
         self._server.stop(immediate=immediate)
         self.ended()
         self._refused = False
@@ -229,6 +236,7 @@ class Actions:
 
     def detach(self) -> None:
         """Stop receiving WAL; `facts().receiving` says whether the walreceiver has gone yet."""
+        self.pace.alert()
         self.upstream.detach(standby=self.standby)
 
     def promote(self, epoch: Epoch) -> None:

@@ -16,7 +16,8 @@ from ha.databases.maintenance import Maintenance
 from ha.dns import Hosts, Names
 from ha.every import Every
 from ha.failover.api import routes
-from ha.failover.election_timing import DetectionTimes
+from ha.failover.dead_walsenders import DeadWalsenders
+from ha.failover.election_timing import DetectionTimes, PrimaryState
 from ha.failover.history import History
 from ha.failover.instance import TICK_S, Instance
 from ha.failover.non_members import NonMembers, why_foreign
@@ -29,11 +30,12 @@ from ha.failover.startup import Startup
 from ha.failover.watchdog import BEAT_S, NO_PID, Watchdog
 from ha.http import serve
 from ha.postgres.data_directory import VolumeBusy
+from ha.postgres.progress import CALM_POLL_S
 from ha.postgres.server import render_config
 from ha.postgres.settings_parameters import FollowSettings
 from ha.postgres.standby_queries import StandbyQueries
 from ha.postgres.statistics import Statistics
-from ha.postgres.status import Answers, NodeStatus, is_confirmed, leader_of
+from ha.postgres.status import Answers, NodeStatus, is_confirmed, is_steady, leader_of
 from ha.postgres.upkeep import Upkeep
 from ha.postgres.wal_switch import WalSwitch
 from ha.process import CommandFailed, Reaper, on_termination, send
@@ -83,6 +85,7 @@ class Agent:
         self._presence = Presence(settings.me, self._needed_by, Pods())
         self._certificate = Certificate(settings, settings.self_member.host, instance.server.reload)
         self._history = History(settings.volume, instance.failovers, instance.decisions)
+        self._dead_walsenders = DeadWalsenders(settings)
         self._reaper = Reaper()
         self._stayed = False
         self._ours = threading.Event()
@@ -123,7 +126,7 @@ class Agent:
         instance, ours, began = self._instance, self._ours, self._instance.actions.began
         settings, voter, server, peers = self._settings, instance.voter, instance.server, instance.peers
         actions, databases, backups = instance.actions, instance.databases, instance.backups
-        sampler, prober, slots = actions.sampler, actions.prober, actions.logical_slots
+        sampler, slots, pace = actions.sampler, actions.logical_slots, instance.pace
         # As pg_terminate_backend() does.
         vanished = Vanished((settings.port,), lambda pid: send(pid, signal.SIGTERM))
         follow = FollowSettings(
@@ -143,9 +146,10 @@ class Agent:
         ]
         return [
             Every("watchdog", BEAT_S, self._watchdog.beat),
-            Every("sampler", 0.25, sampler.sample),
-            # Of its own: a disk that hangs must not make PostgreSQL look as if it did.
+            Every("sampler", 0.25, sampler.sample, pace=pace),
+            # These run in separate threads, so that a hung disk does not look like a hung PostgreSQL.
             Every("room", 1.0, sampler.gauge),
+            Every("write_check", 0.5, self._check_disk, after=ours, pace=pace, calm_s=60.0),
             *(
                 Every(
                     f"ask-{name}",
@@ -156,7 +160,7 @@ class Agent:
                 )
                 for name, now in peers.hurried.items()
             ),
-            Every("prober", 0.25, prober.probe, after=ours),
+            Every("prober", 0.25, self._probe, after=ours, pace=pace, calm_s=CALM_POLL_S),
             Every("login", 1.0, actions.login_check.check, after=ours),
             Every("failovers", 5.0, lambda: instance.failovers.ask(voter.peers), after=ours),
             Every("certificate", 5.0, self._certificate.look),
@@ -172,15 +176,27 @@ class Agent:
             # For so long a schema change on the primary may wait for a reader here.
             Every("queries", 0.25, StandbyQueries(settings, voter, server, sampler).look, after=began),
             # For so long consumers may wait for a standby that is lost, after its connection has ended.
-            Every("slots", 0.5, slots.visit, after=began),
+            Every("slots", 0.5, slots.visit, after=began, pace=pace),
             Every("slots", 10.0, slots.keep, after=began),
             *(() if settings.self_member.is_reader else for_members),
             *(for_backups if settings.backup.on else ()),
         ]
 
+    def _probe(self) -> None:
+        """Poll a primary's replication, and terminate the walsenders of standbys that are down."""
+        prober = self._instance.actions.prober
+        prober.probe()
+        self._dead_walsenders.terminate(prober.walsenders, self._instance.peers.ask_all())
+
+    def _check_disk(self) -> None:
+        """Check this standby's own disk while its primary reports no progress."""
+        if self._instance.watcher.sight.state is PrimaryState.ALONE:
+            self._instance.write_check.run()
+
     def end(self, received: signal.Signals) -> None:
         """Handle SIGTERM: leave the loop; a primary hands over first."""
         log.info("signal %s: stopping", received.name)
+        self._instance.pace.alert()
         try:
             if FEWEST <= self._settings.self_member.ordinal < MOST_MEMBERS:
                 self._stay()
@@ -215,7 +231,9 @@ class Agent:
         except (CommandFailed, psycopg2.Error, RuntimeError, OSError) as error:
             log.error("tick failed, tried again: %s", str(error).strip())
         self._reaper.scan(instance.server.pids | self._maintenance.pids | self._watchdog.pids)
-        instance.wake.wait(instance.rest_s)
+        if instance.ending.is_set() or not is_steady(instance.status()):
+            instance.pace.alert()
+        instance.wake.wait(instance.pace.pause_s(instance.rest_s))
 
     def _tick(self) -> None:
         instance = self._instance

@@ -22,6 +22,7 @@ from ha.failover.election_timing import is_repmgrd_mistaken
 from ha.failover.instance import Instance
 from ha.failover.unlock import decide_unlock
 from ha.http import PREFIX, Answer, Route, metrics_text, registry
+from ha.postgres.disk_activity import agent_waits_for_disk
 from ha.postgres.replication import tell_upstream
 from ha.postgres.status import ROLES, NodeStatus, epochs_seen
 from ha.process import CommandFailed
@@ -34,6 +35,8 @@ __all__ = ["families", "lead_unlocked", "readiness", "routes"]
 log = logging.getLogger("ha.node")
 HEARTBEAT_LIMIT_S = 20.0
 """The loop beats at every tick and inside every long command; 20 s is beyond any single blocking call in it."""
+DISK_LIMIT_S = 300.0
+"""The limit while the agent waits for its disk, as when it writes the vote record during a checkpoint."""
 FOLLOW_S = 12.0
 """repmgrd's standby_follow_timeout (15 s) is longer: the loop turns to a new primary in its next ticks."""
 POLL_S = 0.2
@@ -58,7 +61,7 @@ def routes(instance: Instance) -> list[Route]:
     return [
         Route("GET", "/livez", api.live),
         Route("GET", "/readyz", api.ready),
-        Route("GET", "/status", api.status, reads),
+        Route("GET", "/status", api.status, reads, hold=instance.pace.hold),
         Route("GET", "/failovers", api.failovers, reads),
         Route("GET", "/decisions", api.decisions, reads),
         Route("GET", "/metrics", api.metrics, reads),
@@ -97,7 +100,8 @@ class Endpoints:
     def live(self, _: Any) -> Answer:
         """Whether the loop goes on; else the kubelet restarts the container."""
         age = self._instance.heart.age_s
-        if age < HEARTBEAT_LIMIT_S:
+        # A restart would not speed up a slow disk, and would cost a crash recovery on it.
+        if age < HEARTBEAT_LIMIT_S or (age < DISK_LIMIT_S and agent_waits_for_disk()):
             return Answer(200, "alive")
         return Answer(503, f"the loop stands still for {age:.0f} s")
 
@@ -125,7 +129,7 @@ class Endpoints:
 
     def failovers(self, _: Any) -> Answer:
         """The last ones of the cluster, whoever won them."""
-        # Not in /status, which every agent reads four times a second.
+        # Not in /status, which every agent reads all the time.
         return Answer(200, self._instance.failovers.to_json())
 
     def decisions(self, _: Any) -> Answer:
@@ -156,6 +160,7 @@ class Endpoints:
         """A primary that hands over wants this standby to succeed it."""
         if not isinstance(body, dict) or not isinstance(body.get("handoff"), int):
             return Answer(400, "handoff must be the epoch of the primary that hands over")
+        self._instance.pace.alert()
         handoff, checkpoint = Epoch(body["handoff"]), body.get("checkpoint", 0)
         if not isinstance(checkpoint, int):
             return Answer(
@@ -334,7 +339,7 @@ def families(
     yield _one("timeline", "PostgreSQL's timeline.", me.timeline)
     yield _one("lsn_bytes", "Flushed, or of a standby replayed, up to this LSN.", me.lsn)
     yield _one("streaming", "1 while a walreceiver is connected.", me.streaming)
-    yield _one("confirming_standbys", "Standbys that confirmed a probe of the last second.", me.confirming)
+    yield _one("confirming_standbys", "Standbys that acknowledge commits and advance.", me.confirming)
     yield _one(
         "login_seconds", "How long a new login takes, or how long the pending one has taken.", me.login_s
     )

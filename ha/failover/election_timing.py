@@ -26,7 +26,7 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
 from enum import Enum
 
-from ha.postgres.status import Gone, NodeStatus, is_confirmed
+from ha.postgres.status import Gone, NodeStatus, makes_progress
 from ha.quorum.candidacy import EpochState, says
 from ha.quorum.next_action import NextAction, next_action
 from ha.quorum.record import NEVER, Epoch, Memory, Quorum, Record
@@ -85,9 +85,9 @@ ELECTING_S = 2.0
 """How long a voter keeps to a candidate that may or may not have won: a vote takes 0.1 to 2 s."""
 STICKY_S = PROMOTING_S
 """How long a voter keeps to a candidate that has won."""
-FENCE_AFTER_S = 2.0
-"""How long an isolated primary runs on after it has noticed. Noticing takes 1 s until confirmations are old, and 1 s
-until a silent peer has timed out."""
+FENCE_AFTER_S = 1.75
+"""How long an isolated primary runs on after it has noticed. Noticing takes about 2 s, until the standbys' last advance
+and the other agents' last answers are too old."""
 
 
 class PrimaryState(Enum):
@@ -104,7 +104,11 @@ class PrimaryState(Enum):
 
 @dataclass(frozen=True)
 class Sight:
-    """The primary's latest state, and the seconds of polling since it was last WELL."""
+    """The primary's latest state, and the seconds of polling that count against it.
+
+    For ALONE these are the seconds since it was WELL. For the other states they are the seconds since it last answered
+    as the primary: a slow primary does not become a dead one by missing a single poll.
+    """
 
     state: PrimaryState
     unwell_s: float
@@ -120,7 +124,7 @@ def state_of(answer: NodeStatus | Gone | None, followed: Epoch, sync_standbys: i
         return PrimaryState.LEAVING
     if answer.role != "primary" or answer.leads != followed:
         return PrimaryState.DOWN
-    return PrimaryState.WELL if is_confirmed(answer, sync_standbys) else PrimaryState.ALONE
+    return PrimaryState.WELL if makes_progress(answer, sync_standbys) else PrimaryState.ALONE
 
 
 @dataclass(frozen=True)
@@ -128,7 +132,8 @@ class DetectionTimes:
     """The times that a timing profile sets, in seconds.
 
     silent_s: no answer over a connection that still looks whole, as when the primary's node is cut off.
-    alone_s: the primary answers and no standby confirms to it: both may just have been restarted.
+    alone_s: the primary answers and reports no progress, while this standby could take its WAL. The primary needs
+    2 to 3 s to notice a stall, so `safe` replaces it after about 15 s.
     """
 
     silent_s: float
@@ -137,7 +142,7 @@ class DetectionTimes:
     @classmethod
     def of(cls, profile: str) -> DetectionTimes:
         """Return a profile's times: `fast` forgives a loaded machine's pauses, `safe` those of a cloud's network."""
-        return cls(4.0, 10.0) if profile == "fast" else cls(6.0, 15.0)
+        return cls(4.0, 9.0) if profile == "fast" else cls(6.0, 13.0)
 
 
 def candidacy_in_s(

@@ -23,6 +23,7 @@ from ha.failover.resizing import Resizing
 from ha.failover.switchover import RoomGuard, Switchover
 from ha.kubernetes import KubernetesApi
 from ha.postgres.data_directory import Volume
+from ha.postgres.disk_activity import WriteCheck
 from ha.postgres.server import Server
 from ha.postgres.status import Answers, NodeStatus, Once
 from ha.process import Heartbeat
@@ -63,7 +64,6 @@ class Instance:
         self.watcher = Watcher(
             settings.sync_standbys, self._followed, lambda: self.actions.status().streaming, self._unwell
         )
-        self.peers = peers(settings, self.watcher.heard, self.wake.set)
         self.actions = actions(
             settings,
             self.voter,
@@ -74,6 +74,10 @@ class Instance:
             self.heart.beat,
             lambda: self.declared.now.parameters,
         )
+        self.pace = self.actions.pace
+        self.pace.wakes(self.wake)
+        self.peers = peers(settings, self.watcher.heard, self.wake.set, self.pace)
+        self.write_check = WriteCheck(settings.volume)
         self.actions.sampler.measure = self.volume.room
         if settings.backup.on:
             self.actions.restoring = Restoring(settings, self.volume, self.heart.beat, self.ending)
@@ -115,6 +119,7 @@ class Instance:
             following=voter.following,
             whole=self.volume.whole,
             confirming=self.actions.prober.confirming,
+            advancing=self.actions.prober.advancing(),
             handing_over=voter.handing_over,
             assured=self.watcher.assured,
             limits=self.actions.admission.limits,

@@ -17,8 +17,9 @@ import requests
 
 from ha.dns import addresses
 from ha.failover.election_timing import PrimaryState, Sight, state_of
-from ha.http import Poller, call
-from ha.postgres.status import CONFIRMED_FOR_S, Gone, NodeStatus, looked_s
+from ha.http import Interrupted, Poller, call
+from ha.pace import CALM_PERIOD_S, Pace
+from ha.postgres.status import Gone, NodeStatus, is_steady, looked_s
 from ha.quorum.record import Epoch, Lost, Memory
 from ha.quorum.sizes import counting, largest_known
 from ha.quorum.vote_record import quorum_of
@@ -32,9 +33,11 @@ UNEXPECTED_S = 60.0
 """The rest of a thread whose instance is neither member nor wanted; `extend` ends it."""
 TIMEOUT_S = 1.0
 WAKE_S = 0.5
-FRESH_S = 2.0
-"""How long an answer is the present. One lost question is no silence, and under a heavy load an agent
-needs most of a second: with half of this the members would elect one another in turn."""
+FRESH_S = 2.25
+"""How long an answer counts. The next one may be held for a second, and under heavy load an agent needs most of another
+second to answer."""
+ASSURED_S = 2.0
+"""How long a standby refuses votes after its primary has reported progress."""
 GONE_WORDS = ("refused", "reset", "Network is unreachable")
 """The last is what the address means that the hosts file has for a pod there is not (ha/dns.py)."""
 Heard = Callable[[Member, "NodeStatus | Gone | None", float], None]
@@ -49,7 +52,9 @@ class Peers:
         settings: Settings,
         heard: Heard = lambda member, answer, at: None,
         news: Callable[[], None] = lambda: None,
+        pace: Pace | None = None,
     ) -> None:
+        self._pace = pace or Pace()
         self._quorum = quorum_of(settings)
         self._reach = len(settings.members)
         self._own: Memory = Lost("the agent has not read it yet")
@@ -65,6 +70,7 @@ class Peers:
 
     def hurry(self) -> None:
         """Ask all members now, and tell `news` of each answer: one of them has something to say."""
+        self._pace.alert()
         for name, event in self.hurried.items():
             self._awaited.add(name)
             event.set()
@@ -111,24 +117,39 @@ class Peers:
         return self._posts.submit(self._post, member, path, body, timeout_s)
 
     def look(self, peer: Member) -> float:
-        """Ask one member; returns for how long to leave it alone."""
+        """Poll one instance, and return the pause until the next poll.
+
+        In a healthy cluster this is a long poll: the other agent answers after a second, or when anything happens.
+        """
         if not self.is_expected(peer):
             return UNEXPECTED_S
         at, is_awaited = time.monotonic(), peer.name in self._awaited
         self._awaited.discard(peer.name)
-        answer = self._look(self._sessions[peer.name], peer)
+        hold_s = CALM_PERIOD_S if self._pace.is_calm else 0.0
+        try:
+            answer = self._look(self._sessions[peer.name], peer, hold_s)
+        except Interrupted:
+            self._pace.alert()
+            return 0.0
+        # If this process was paused meanwhile, the answer is older than its arrival.
+        answered_at = min(time.monotonic(), at + hold_s)
         if isinstance(answer, NodeStatus):
-            self._latest[peer.name] = (answer, at)
+            self._latest[peer.name] = (answer, answered_at)
         elif isinstance(answer, Gone):
             self._latest.pop(peer.name, None)
-        self._heard(peer, answer, at)
-        if is_awaited:
+        self._heard(peer, answer, answered_at)
+        if not (isinstance(answer, NodeStatus) and is_steady(answer)):
+            self._pace.alert()
+        if is_awaited or peer.name in self._awaited:
             self._news()
-        return max(0.02, PERIOD_S - (time.monotonic() - at))
+        return max(0.0 if hold_s else 0.02, PERIOD_S - (time.monotonic() - at))
 
-    def _look(self, session: Poller, member: Member) -> NodeStatus | Gone | None:
+    def _look(self, session: Poller, member: Member, hold_s: float = 0.0) -> NodeStatus | Gone | None:
+        """Request the status. Raises Interrupted if the connection closes during a long poll."""
         try:
-            return NodeStatus.from_json(session.get("status"))
+            return NodeStatus.from_json(session.get("status", hold_s))
+        except Interrupted:
+            raise
         except OSError as error:
             log.debug("%s: %s", member.name, error)
             return Gone() if any(word in str(error) for word in GONE_WORDS) else None
@@ -150,7 +171,7 @@ class Peers:
 class Watcher:
     """What was seen last of the primary that this instance follows.
 
-    Four times a second its agent tells what it leads and how many standbys confirm. That makes this instance refuse
+    That primary's agent reports its epoch and whether replication makes progress. That makes this instance refuse
     votes (failover.md, rule 6). When that agent is silent, or says that its PostgreSQL is down, this instance starts an
     election, long before repmgrd has noticed. `notice` is called when a state is worse than the one before.
     """
@@ -167,24 +188,26 @@ class Watcher:
         self._receives = receives
         self._notice = notice
         self._state = PrimaryState.NOBODY
-        self._unwell = (0.0, time.monotonic())
-        """Seconds until the last look, and when that was."""
+        self._unwell = self._unheard = (0.0, time.monotonic())
+        """The seconds without progress, and without an answer as the primary, each with the time of its poll."""
         self._assured: tuple[Epoch, float] | None = None
 
     @property
     def sight(self) -> Sight:
         """What was seen last."""
-        return Sight(self._state, self._unwell_until(time.monotonic()))
+        counted = self._unwell if self._state is PrimaryState.ALONE else self._unheard
+        return Sight(self._state, _until(counted, time.monotonic())[0])
 
     @property
     def assured(self) -> Epoch | None:
-        """The epoch of the primary that said within the last second that its standbys confirm."""
+        """The epoch of the primary that has just reported progress, while this standby streams from it."""
         epoch, at = self._assured or (None, 0.0)
-        return epoch if time.monotonic() - at <= CONFIRMED_FOR_S and self._receives() else None
+        return epoch if time.monotonic() - at <= ASSURED_S and self._receives() else None
 
     def forget(self) -> None:
         """The upstream has changed: what was said before is about another one."""
-        self._assured, self._state, self._unwell = None, PrimaryState.NOBODY, (0.0, time.monotonic())
+        self._assured, self._state = None, PrimaryState.NOBODY
+        self._unwell = self._unheard = (0.0, time.monotonic())
 
     def heard(self, member: Member, answer: NodeStatus | Gone | None, at: float) -> None:
         """Take in what one member answered, or did not, to a question of the monotonic second `at`."""
@@ -192,11 +215,15 @@ class Watcher:
         if followed is None or followed[0] != member:
             return
         state = state_of(answer, followed[1], self._sync_standbys)
-        if state is PrimaryState.WELL:
-            self._assured, self._unwell = (followed[1], at), (0.0, at)
-        else:
-            now = time.monotonic()
-            self._unwell = self._unwell_until(now), now
+        now, is_well = time.monotonic(), state is PrimaryState.WELL
+        if self._state is PrimaryState.WELL:
+            # It was well until shortly before this answer, however long the poll was held. Standbys must count from the
+            # same instant, or the second candidate would not leave time to the first.
+            self._unwell = self._unheard = (0.0, max(self._unheard[1], at - PERIOD_S))
+        self._unwell = (0.0, at) if is_well else _until(self._unwell, now)
+        self._unheard = (0.0, at) if is_well or state is PrimaryState.ALONE else _until(self._unheard, now)
+        if is_well:
+            self._assured = (followed[1], at)
         if state in (PrimaryState.DOWN, PrimaryState.LEAVING, PrimaryState.GONE):
             self._assured = None
         worse = state is not self._state and state is not PrimaryState.WELL
@@ -205,9 +232,11 @@ class Watcher:
             log.info("decision notice: %s, which leads %s: %s", member.name, followed[1], state.value)
             self._notice()
 
-    def _unwell_until(self, now: float) -> float:
-        seconds, looked = self._unwell
-        return seconds + looked_s(looked, now)
+
+def _until(counted: tuple[float, float], now: float) -> tuple[float, float]:
+    """Continue a count of seconds, given with the time of its last poll, up to now."""
+    seconds, polled_at = counted
+    return seconds + looked_s(polled_at, now), now
 
 
 def wake_others(settings: Settings) -> None:

@@ -45,8 +45,8 @@ class Primary:
                 return
             if voter.leads is None:
                 return actions.finish_promotion()
-            peers = peers_of(instance.settings, answers)
-            if why := self._why_step_down(peers, me.confirming, isolated_s) or self._why_no_logins(answers):
+            peers, advancing = peers_of(instance.settings, answers), max(me.confirming, me.advancing)
+            if why := self._why_step_down(peers, advancing, isolated_s) or self._why_no_logins(answers):
                 log.warning("decision step down: %s; immediate stop", why)
                 return actions.stop(why, immediate=True)
             if is_confirmed:
@@ -81,7 +81,9 @@ class Primary:
     def _why_no_logins(self, answers: Answers) -> str | None:
         """Return why PostgreSQL must stop because it accepts no new clients, or None."""
         instance = self._instance
-        if (paused_s := self._paused.update(instance.server.paused)) > PAUSED_S:
+        if is_paused := instance.server.paused:
+            instance.pace.alert()
+        if (paused_s := self._paused.update(is_paused)) > PAUSED_S:
             return f"its postmaster has been paused for {paused_s:.0f} s"
         better = [
             a for a in answers.values() if a and a.streaming and not a.damage and a.login_s < SLOW_LOGIN_S

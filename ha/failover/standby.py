@@ -70,7 +70,7 @@ class Standby:
         self._streamed: Epoch | None = None
         self._back_off_until, self._failures = 0.0, 0
         self._rank = 0
-        self._outdated, self._damaged = Since(), Since()
+        self._outdated, self._damaged, self._able = Since(), Since(), Since()
 
     def tick(self, answers: Answers) -> None:
         """Take at most one action. Its errors pass through, and the next tick tries again."""
@@ -179,11 +179,11 @@ class Standby:
         if me.streaming and me.receiving_from is not None:
             self._streamed = voter.following
         leaderless_s = self._leaderless.update(voter.following is None)
+        sight = self._sight(me)
         if not isinstance(memory, Record) or me.role != "standby" or not me.settled:
             return False
         if proposed(voter.quorum, memory) is None:
             return False
-        sight = instance.watcher.sight
         if sight.state not in (PrimaryState.DOWN, PrimaryState.LEAVING) and self._would_lose(answers):
             return False
         rivals = peers_of(instance.settings, {name: a for name, a in answers.items() if a and not a.damage})
@@ -201,6 +201,18 @@ class Standby:
         if left > 0:
             instance.rest_s = min(instance.rest_s, left)
         return left <= 0
+
+    def _sight(self, me: NodeStatus) -> Sight:
+        """Return the primary's state. A lack of progress counts against it only while this standby could take WAL.
+
+        Else the cause may be here, and this standby would be no better primary.
+        """
+        sight = self._instance.watcher.sight
+        is_able = self._instance.write_check.is_quick and (me.streaming or me.settled)
+        able_s = self._able.update(is_able)
+        if sight.state is not PrimaryState.ALONE:
+            return sight
+        return Sight(sight.state, min(sight.unwell_s, able_s))
 
     def _behind_for_room(self, me: NodeStatus, answers: Answers) -> int:
         """Return how many ranks this standby loses as others have more disk space: a full primary hands over again."""

@@ -167,6 +167,7 @@ class Switchover:
                 if resize and not resize.is_due():
                     return ElectionResult(None, "the instances or the settings have changed meanwhile")
                 self._voter.handing_over = True
+                self._actions.pace.alert()
                 log.info("decision hand over %s to %s", epoch, wanted or "whoever holds all of it")
                 statuses = self._answers()
                 able = candidates(self._replicas(), wanted, _short(statuses), outgrowing(statuses))

@@ -1,46 +1,27 @@
-"""Poll PostgreSQL for its status, and probe whether its standbys still confirm.
-
-Asked in threads of their own, so that a hanging PostgreSQL hangs nothing else.
-"""
+"""Poll the local PostgreSQL for its status, in a separate thread, so that a hung PostgreSQL blocks nothing else."""
 
 from __future__ import annotations
 
 import logging
 import threading
 import time
-from collections import deque
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable
 from dataclasses import replace
 
-import psycopg2
-import psycopg2.extensions
-
-from ha.failpoints import OFF, Failpoints
 from ha.postgres.disk_space import Room
 from ha.postgres.refusals import is_damage, is_recovering, reason
 from ha.postgres.server import Server
-from ha.postgres.sql import Silence, Talk, prepared
-from ha.postgres.status import CONFIRMED_FOR_S, NodeStatus
-from ha.postgres.wal_names import parse_lsn
+from ha.postgres.sql import Silence, Talk
+from ha.postgres.status import NodeStatus
 
-__all__ = ["Confirmations", "Prober", "Sampler"]
+__all__ = ["Sampler"]
 
 log = logging.getLogger("ha.sampler")
-STALE_S = 2.0
+STALE_S = 3.0
 """A status older than this says nothing about the present: PostgreSQL hangs or is paused."""
 REPLAY_S = 1.0
 """How long a standby gets to replay the last records that a stopped primary has sent."""
 POLL_S = 0.02
-FORGIVING_S = 3.0
-"""How long a confirmation lets the primary refuse votes. A primary that grants a vote stops at once; a standby that has
-heard of no primary yet asks too; and under load the last confirmation may be older than usual. Refusing is always
-safe."""
-RUN_AHEAD_AT = (4, 5)
-"""Unconfirmed probes in a row after which the failpoint long-branch begins a new segment: no slip of a loaded machine,
-well before the fence, and more than all that others write in an experiment."""
-PROBE = "SELECT pg_logical_emit_message(false, 'kube-flask', '', true)"
-FLUSHED = "SELECT application_name, flush_lsn::text FROM pg_stat_replication WHERE state = 'streaming'"
-SWITCH = "SELECT pg_switch_wal()"
 
 
 class Sampler:
@@ -166,107 +147,3 @@ class Sampler:
             self._take(self._ask(self._sampling), begun)
         except Silence as silence:
             log.debug("PostgreSQL does not answer: %s", silence)
-
-
-class Confirmations:
-    """Tracks which standbys have flushed which probe; times are monotonic seconds.
-
-    That a standby is connected says nothing: a hung disk on either side keeps the connection and confirms nothing. So
-    each probe writes a record and flushes it, and a standby counts while the newest probe that it has flushed is at
-    most a second old (failover.md, rule 6).
-    """
-
-    def __init__(self, members: Iterable[str]) -> None:
-        self.members = frozenset(members)
-        self._probes: deque[tuple[int, float]] = deque(maxlen=64)
-        self._latest: dict[str, float] = {}
-
-    def probed(self, lsn: int, at: float) -> None:
-        """Note that a probe was sent at `at` and ends at `lsn`."""
-        self._probes.append((lsn, at))
-
-    def flushed(self, by: Mapping[str, int]) -> None:
-        """Note how far each connected standby has flushed; one that is not named is not connected."""
-        self._latest = {
-            name: max((at for lsn, at in self._probes if lsn <= by[name]), default=float("-inf"))
-            for name in self.members & by.keys()
-        }
-
-    def count(self, now: float, within_s: float = CONFIRMED_FOR_S) -> int:
-        """Return how many standbys have flushed a probe of the last `within_s` seconds."""
-        return sum(now - at <= within_s for at in self._latest.values())
-
-
-class Prober:
-    """Checks on a primary that its standbys confirm."""
-
-    def __init__(
-        self,
-        server: Server,
-        members: Callable[[], Iterable[str]],
-        is_primary: Callable[[], bool],
-        failpoints: Failpoints = OFF,
-    ) -> None:
-        self._server = server
-        self._failpoints = failpoints
-        self._unconfirmed: int | None = None
-        self._members = members
-        self._is_primary = is_primary
-        self._confirmations = Confirmations(())
-        self._connection: psycopg2.extensions.connection | None = None
-
-    def probe(self) -> None:
-        """Write a record, and see who has flushed it."""
-        self._try(self._probe)
-
-    @property
-    def confirming(self) -> int:
-        """Standbys that confirmed a probe of the last second; 0 while this instance is not primary."""
-        return self._confirmations.count(time.monotonic()) if self._is_primary() else 0
-
-    @property
-    def confirmed_lately(self) -> int:
-        """The standbys that confirmed within FORGIVING_S, which is enough for the primary to refuse a vote."""
-        return self._confirmations.count(time.monotonic(), FORGIVING_S) if self._is_primary() else 0
-
-    def _try(self, work: Callable[[], None]) -> None:
-        try:
-            work()
-        except psycopg2.Error as error:
-            log.debug("not probed: %s", str(error).strip())
-            self._close()
-
-    def _probe(self) -> None:
-        if not self._is_primary():
-            self._confirmations, self._unconfirmed = Confirmations(()), None
-            return self._close()
-        if self._connection is None:
-            self._connection = self._server.connect()
-            self._confirmations.members = frozenset(self._members())
-        confirmations = self._confirmations
-        with self._connection.cursor() as cursor:
-            at = time.monotonic()
-            cursor.execute(prepared(self._connection, PROBE))
-            [(lsn,)] = cursor.fetchall()
-            confirmations.probed(parse_lsn(lsn), at)
-            cursor.execute(prepared(self._connection, FLUSHED))
-            confirmations.flushed({name: parse_lsn(lsn) for name, lsn in cursor.fetchall()})
-            if self._failpoints.on("long-branch"):
-                self._run_ahead(cursor, confirmations.count(time.monotonic()))
-
-    def _run_ahead(self, cursor: psycopg2.extensions.cursor, confirming: int) -> None:
-        """Switch WAL segments for the failpoint long-branch, but only after a standby has confirmed.
-
-        A new primary's first standbys must not get the long branch, too.
-        """
-        if confirming:
-            self._unconfirmed = 0
-        elif self._unconfirmed is not None:
-            self._unconfirmed += 1
-            if self._unconfirmed in RUN_AHEAD_AT:
-                cursor.execute(SWITCH)
-
-    def _close(self) -> None:
-        if self._connection is not None:
-            self._connection.close()
-        self._connection = None

@@ -34,7 +34,7 @@ __all__ = [
 
 log = logging.getLogger("ha.sampler")
 STEADY_S = 1.0
-"""How long the standby must be seen at the end of its WAL: a living primary writes every 250 ms."""
+"""How long the standby must be seen at the end of its WAL: a living primary writes at least once a second."""
 STREAMS = re.compile(r"walreceiver streaming ([0-9A-F]+/[0-9A-F]+)")
 REPLAYS = re.compile(r"startup (?:recovering|waiting for) ([0-9A-F]{24})")
 UPSTREAM = re.compile(r"^primary_conninfo = '(.*)'$", re.MULTILINE)

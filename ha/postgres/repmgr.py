@@ -33,8 +33,9 @@ log = logging.getLogger("ha.repmgr")
 BIN = "/usr/lib/postgresql/17/bin"
 COMMAND_LIMIT_S = 40.0
 """Longer than repmgr's own promote_check_timeout (30 s)."""
-PROMOTED_S = 30.0
-"""How long a promotion without repmgr may take: as long as repmgr allows."""
+PROMOTED_S = 300.0
+"""How long a promotion may take after repmgr has given up. It needs several fsyncs, and an instance whose promotion
+completes after this time is cloned."""
 ASK_S = 1.0
 RESTART_EVERY_S = 3.0
 """repmgrd ends by itself while its upstream is missing; then it is tried again this often."""

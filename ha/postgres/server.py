@@ -37,7 +37,7 @@ from ha.postgres.sql import Silence, Talk
 from ha.postgres.status import NodeStatus, Replica
 from ha.postgres.wal_end import partial_record
 from ha.postgres.wal_names import parse_lsn
-from ha.process import IMMEDIATE_STOP_S, POLL_S, Child, process, processes, send
+from ha.process import IMMEDIATE_STOP_S, POLL_S, Child, on_exit, process, processes, send
 from ha.quorum.record import NEVER, Epoch
 from ha.settings import Member, Settings
 from ha.template import fill
@@ -60,6 +60,8 @@ T = TypeVar("T")
 INCLUDE = "include_if_exists = '{run}/kube-flask.conf'\n"
 FAST_STOP_S = 45.0
 """A fast stop waits for walsenders to ship everything; the pod's grace period is longer (synth)."""
+STOPPING = "stopping.conf"
+"""Overrides parameters during a fast stop; kube-flask.conf includes it from the run folder."""
 ORPHANS_S = 2.0
 """Backends notice the death of their postmaster at once unless they are paused or in an uninterruptible call."""
 STATUS = """
@@ -209,11 +211,14 @@ class Server(Child):
         self.refusal = ""
         """Why the last status query got no answer, in PostgreSQL's own words."""
         self._system_id: str | None = None
+        self.exited: Callable[[], None] = lambda: None
+        """Called as soon as the postmaster has exited, whatever the reason."""
 
     def start(self) -> None:
         """Spawn the postmaster on the data as it stands, once nothing of an old one lives."""
         self._await_orphans()
         self._volume.clear_stale_pid()
+        (self._settings.run / STOPPING).unlink(missing_ok=True)
         self.refusal, self._system_id = "", self._volume.system_id()
         clear_stale_socket(self._settings.run, self._settings.port)
         self._volume.pgdata.chmod(0o700)
@@ -221,6 +226,7 @@ class Server(Child):
         who = ["-c", f"ident_file={self._settings.run / 'pg_ident.conf'}"]
         child = self._spawn([*command, *who, *command_line(self._settings)], below=BELOW_AGENT)
         put_clients_last(child.pid, self._settings.me)
+        on_exit(child.pid, self.exited)
         log.info("postgres started, pid %d", child.pid)
 
     def stop(self, *, immediate: bool = False) -> None:
@@ -234,18 +240,24 @@ class Server(Child):
                 send(pid, signal.SIGKILL)
         else:
             self._child.send_signal(signal.SIGINT)
-            self._end_consumers()
+            self._hurry_walsenders()
             self._end(signal.SIGINT, FAST_STOP_S)
 
-    def _end_consumers(self) -> None:
-        """End the walsenders of consumers of changes, which would hold up a fast stop.
+    def _hurry_walsenders(self) -> None:
+        """Keep walsenders from holding up a fast stop, during which clients wait.
 
-        PostgreSQL waits until each consumer has confirmed all changes, which many do once a minute. They come back to
-        the next primary, and the slot knows where they were.
+        PostgreSQL waits until every standby and consumer has acknowledged all WAL. So standbys get the short timeout
+        now. Many consumers acknowledge only once a minute, so they are terminated: they come back to the next primary,
+        and the slot knows where they were.
         """
-        for pid, _, parent, _ in processes():
-            if parent in self.pids and sends_changes(title_of(pid)):
+        timeout = f"wal_sender_timeout = '{self._settings.timing.wal_sender_timeout_s}s'\n"
+        put(self._settings.run / STOPPING, timeout)
+        for title, pid in ((title_of(pid), pid) for pid, _, parent, _ in processes() if parent in self.pids):
+            if sends_changes(title):
                 send(pid, signal.SIGTERM)
+            elif " walsender " in title:
+                # A postmaster that is shutting down passes no SIGHUP on.
+                send(pid, signal.SIGHUP)
 
     def _await_orphans(self) -> None:
         """Wait for the last postmaster's backends, and kill those that hang: they must not run beside a new one."""

@@ -18,7 +18,6 @@ from ha.settings import Settings
 
 __all__ = [
     "CLOSED",
-    "CONFIRMED_FOR_S",
     "ROLES",
     "Answers",
     "Gone",
@@ -31,8 +30,10 @@ __all__ = [
     "brief",
     "epochs_seen",
     "is_confirmed",
+    "is_steady",
     "leader_of",
     "looked_s",
+    "makes_progress",
     "peers_of",
 ]
 
@@ -69,19 +70,28 @@ UNREAD = Lost("the agent has just started")
 class NodeStatus:
     """The status that one instance reports of itself.
 
-    role: `empty` (no data), `starting` (data, PostgreSQL not answering yet), `stopped`, `standby`, `primary`.
-    settled: all local WAL is replayed and no clone or rewind is unfinished, so `lsn` may be compared. received: up to
-    which LSN a standby has received since it was started. paused: its replay stands still until it is resumed.
-    streaming: a walreceiver is connected; while it is, this instance may acknowledge for its upstream.
-    memory: its record of the vote. leads, following: the epoch it is primary of, or was told to receive
-    from; None for neither. assured: the epoch of the primary that said within the last second that its standbys
-    confirm. whole: no clone or rewind is unfinished. confirming: standbys that confirmed this primary's latest
-    probe within the last second. handing_over: it was primary and asks another to take over. free_bytes, size_bytes: of
-    its volume, None where it does not say. limits: how much PostgreSQL has room for of what a standby must have as much
-    of as its primary, always in the same order. archived: the segment up to which a primary's WAL is in the archive.
-    started_with: how many members its synchronous_standby_names has; an older agent says 0. resizing_to: the number
-    that a primary is about to hand over with. damage: why it cannot open its databases; empty if it can. login_s: how
-    long a new login takes.
+    Attributes:
+        role: `empty` (no data), `starting` (PostgreSQL does not answer yet), `stopped`, `standby` or `primary`.
+        settled: all local WAL is replayed and no clone or rewind is unfinished, so `lsn` may be compared.
+        received: the LSN up to which a standby has received WAL since it was started.
+        paused: replay stands still until it is resumed.
+        streaming: a walreceiver is connected, so this instance may acknowledge commits of its upstream.
+        memory: the vote record.
+        leads: the epoch of which this instance is the primary.
+        following: the epoch for which its upstream is configured.
+        whole: no clone or rewind is unfinished.
+        confirming: the standbys that acknowledge this primary's commits.
+        handing_over: a switchover away from this instance is under way.
+        assured: the epoch of the followed primary, if that has just reported progress.
+        free_bytes: the volume's free space; None, like `size_bytes`, if it is unknown.
+        limits: the parameters that a standby must not have lower than its primary, always in the same order.
+        archived: the segment up to which a primary's WAL is in the archive.
+        started_with: the number of voting instances in synchronous_standby_names; an older agent reports 0.
+        resizing_to: the number of voting instances that the next switchover is to bring.
+        advancing: the standbys with which replication makes progress, however slowly (progress.py).
+        damage: why this instance cannot open its databases; empty if it can.
+        login_s: how long a new login takes.
+
     """
 
     name: str
@@ -110,6 +120,7 @@ class NodeStatus:
     archived: str = ""
     started_with: int = 0
     resizing_to: int = 0
+    advancing: int = 0
     damage: str = ""
     login_s: float = 0.0
     replicas: tuple[Replica, ...] = field(default=())
@@ -183,8 +194,6 @@ class Gone:
 
 Answers = Mapping[str, NodeStatus | None]
 """The latest status of every other member by name; None for silence."""
-CONFIRMED_FOR_S = 1.0
-"""How long a standby's confirmation counts: three probes may be late before the primary stops counting it."""
 LONGEST_LOOK_S = 1.5
 """The most that counts between two polls: more than an unanswered request and its pause take."""
 
@@ -239,6 +248,24 @@ def leader_of(answers: Answers) -> NodeStatus | None:
 def is_confirmed(primary: NodeStatus, sync_standbys: int = 1) -> bool:
     """Tell whether k members of its epoch confirm to a primary. sync_standbys: k where its agent is too old to tell."""
     return primary.confirming >= (primary.started_with // 2 or sync_standbys)
+
+
+def makes_progress(primary: NodeStatus, sync_standbys: int = 1) -> bool:
+    """Return whether a primary's replication to k standbys makes progress. An older agent only reports `confirming`."""
+    return max(primary.confirming, primary.advancing) >= (primary.started_with // 2 or sync_standbys)
+
+
+def is_steady(status: NodeStatus) -> bool:
+    """Return whether an instance is a working primary or a streaming standby, with no election or switchover ahead."""
+    if not isinstance(status.memory, Record) or status.memory.holds or status.damage:
+        return False
+    if status.role == "primary":
+        return (
+            status.leads is not None
+            and is_confirmed(status)
+            and not (status.handing_over or status.resizing_to)
+        )
+    return status.role == "standby" and status.streaming and status.following is not None
 
 
 def epochs_seen(answers: Answers) -> tuple[Epoch, ...]:

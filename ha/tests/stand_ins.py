@@ -18,7 +18,8 @@ from ha.failover.instance import Instance
 from ha.failover.peers import Peers
 from ha.failover.start_decision import Bootstrap, Resume, StartStandby
 from ha.postgres import replication
-from ha.postgres.health import Prober
+from ha.postgres.disk_activity import WriteRate
+from ha.postgres.progress import Prober
 from ha.postgres.server import Server
 from ha.postgres.sql import Talk
 from ha.postgres.status import Gone, NodeStatus
@@ -92,7 +93,8 @@ class Confirmed(Prober):
     def confirming(self) -> int:
         return self.standbys
 
-    confirmed_lately = confirming
+    def advancing(self, within_s: float = 0) -> int:
+        return self.standbys
 
 
 class Noted(Actions):
@@ -102,7 +104,7 @@ class Noted(Actions):
         self, settings: Settings, voter: Any, phases: Any, volume: Any, server: Any, *more: Any
     ) -> None:
         super().__init__(settings, voter, phases, volume, server, *more)
-        self.prober = self.confirmed = Confirmed(server, list, lambda: self.primary)
+        self.prober = self.confirmed = Confirmed(server, list, lambda: self.primary, WriteRate(volume.root))
         self.done: list[str] = []
 
     def run_as_primary(self) -> None:

@@ -80,7 +80,7 @@ def test_who_was_hurried_is_news_once(monkeypatch: pytest.MonkeyPatch) -> None:
     news: list[str] = []
     settings = Settings.parse(RAW, Secrets(read_token="t"), me="postgres-1")
     peers = Peers(settings, news=lambda: news.append("news"))
-    monkeypatch.setattr(peers, "_look", lambda session, member: None)
+    monkeypatch.setattr(peers, "_look", lambda session, member, hold_s: None)
     one, other = settings.peers
     assert 0 < peers.look(one) <= PERIOD_S
     assert not news
@@ -138,6 +138,16 @@ def test_seconds_in_which_it_did_not_look_are_no_silence_of_the_primary(
         Sight(PrimaryState.SILENT, 2.5),
         Sight(PrimaryState.SILENT, 2.5 + LONGEST_LOOK_S),
     ]
+
+
+def test_a_held_poll_does_not_count_as_time_since_the_failure(monkeypatch: pytest.MonkeyPatch) -> None:
+    now = 100.0
+    monkeypatch.setattr(time, "monotonic", lambda: now)
+    eye = watcher([])
+    eye.heard(PRIMARY, WELL, now)
+    now = 101.0
+    eye.heard(PRIMARY, NodeStatus("postgres-2", "stopped"), now)
+    assert eye.sight == Sight(PrimaryState.DOWN, PERIOD_S)
 
 
 def test_what_was_said_before_a_restore_is_no_answer(monkeypatch: pytest.MonkeyPatch) -> None:

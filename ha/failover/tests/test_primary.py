@@ -45,7 +45,7 @@ def ticks(world: World, primary: Primary, seconds: float) -> list[str]:
         pytest.param(BOUND_ELSEWHERE, 1, None, None, id="a needless candidate was voted for"),
         pytest.param(BOUND_ELSEWHERE, 0, 6, "a member is bound to 6", id="a candidate that is needed"),
         pytest.param(None, 1, None, None, id="agents are silent, and standbys confirm"),
-        pytest.param(None, 0, 2, "nobody hears it", id="cut off"),
+        pytest.param(None, 0, 1.75, "nobody hears it", id="cut off"),
     ],
 )
 def test_when_it_steps_down(

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
 from ha.failover import actions, standby
+from ha.failover.election_timing import DetectionTimes
 from ha.failover.standby import IN_VAIN_S, STUCK_S, Standby
 from ha.postgres.disk_space import MB, Room
 from ha.postgres.status import Gone, NodeStatus
@@ -90,6 +92,52 @@ def test_when_it_stands(
     assert ticks(world, tested, not_within_s, says, primary) == []
     if within_s is not None:
         assert ticks(world, tested, within_s - not_within_s, says, primary) == ["promote 16"]
+
+
+STALLED = replace(LEADER, confirming=0)
+
+
+def own_disk(world: World, *, is_quick: bool) -> None:
+    world.instance.write_check = SimpleNamespace(is_quick=is_quick)
+
+
+def test_a_primary_without_progress_is_replaced(world: World, tested: Standby) -> None:
+    own_disk(world, is_quick=True)
+    alone_s = DetectionTimes.of(world.instance.settings.timing.profile).alone_s
+    assert ticks(world, tested, alone_s - 0.5, ME, STALLED) == []
+    assert ticks(world, tested, 1, ME, STALLED) == ["promote 16"]
+
+
+def test_a_primary_with_slow_progress_stays_and_its_standby_refuses_votes(
+    world: World, tested: Standby
+) -> None:
+    own_disk(world, is_quick=True)
+    assert ticks(world, tested, 60, ME, replace(STALLED, advancing=1)) == []
+    assert world.actions.last_facts().assured == FIVE
+
+
+@pytest.mark.parametrize(
+    ("is_quick", "me"),
+    [
+        pytest.param(False, ME, id="its own disk is stalled"),
+        pytest.param(True, replace(ME, streaming=False, settled=False), id="it replays a backlog"),
+    ],
+)
+def test_a_standby_that_could_take_no_wal_does_not_blame_the_primary(
+    world: World, tested: Standby, is_quick: bool, me: NodeStatus
+) -> None:
+    own_disk(world, is_quick=is_quick)
+    assert ticks(world, tested, 60, me, STALLED) == []
+    own_disk(world, is_quick=True)
+    assert ticks(world, tested, 5, ME, STALLED) == []
+
+
+def test_one_missed_poll_after_a_long_wait_starts_no_election(
+    world: World, tested: Standby, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(standby, "receivers", lambda: [7])
+    assert ticks(world, tested, 60, ME, STALLED) == []
+    assert ticks(world, tested, 2, ME, None) == []
 
 
 DAMAGED = replace(ME, damage='"base/16386" is not a valid data directory')

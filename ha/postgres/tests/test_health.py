@@ -10,9 +10,9 @@ from typing import Any, cast
 import pytest
 
 from ha.postgres.disk_space import Room
-from ha.postgres.health import FORGIVING_S, Confirmations, Prober, Sampler
+from ha.postgres.health import Sampler
 from ha.postgres.sql import Silence
-from ha.postgres.status import CLOSED, CONFIRMED_FOR_S, NodeStatus
+from ha.postgres.status import CLOSED, NodeStatus
 
 STREAMING = NodeStatus(
     name="postgres-1", role="standby", lsn=7, settled=True, streaming=True, receiving_from="postgres-0"
@@ -98,65 +98,3 @@ def test_room_and_what_went_wrong_are_told_whatever_it_does() -> None:
     assert node.status == replace(STREAMING, note="its last clone failed", free_bytes=5, size_bytes=10)
     node.renew()
     assert (node.status.role, node.status.room) == ("starting", Room(5, 10))
-
-
-MEMBERS = ("postgres-0", "postgres-1", "postgres-2")
-
-
-def test_a_standby_counts_while_its_newest_flushed_probe_is_news() -> None:
-    seen = Confirmations(MEMBERS)
-    seen.probed(100, 10.0)
-    seen.flushed({"postgres-1": 100, "postgres-2": 99})
-    assert [seen.count(10.0), seen.count(10.0 + CONFIRMED_FOR_S), seen.count(10.1 + CONFIRMED_FOR_S)] == [
-        1,
-        1,
-        0,
-    ]
-
-
-def test_what_was_confirmed_lately_is_forgiven_longer() -> None:
-    seen = Confirmations(MEMBERS)
-    seen.probed(100, 10.0)
-    seen.flushed({"postgres-1": 100})
-    late = 10.0 + FORGIVING_S
-    assert [seen.count(late), seen.count(late, FORGIVING_S), seen.count(late + 0.1, FORGIVING_S)] == [0, 1, 0]
-
-
-def test_a_hung_disk_is_no_confirmation_although_the_connection_stands() -> None:
-    seen = Confirmations(MEMBERS)
-    for at in range(4):
-        seen.probed(100 + at, 10.0 + at)
-        seen.flushed({"postgres-1": 100})
-    assert seen.count(13.0) == 0
-
-
-def test_a_closed_connection_is_forgotten_at_once() -> None:
-    seen = Confirmations(MEMBERS)
-    seen.probed(100, 10.0)
-    seen.flushed({"postgres-1": 100})
-    seen.flushed({})
-    assert seen.count(10.0) == 0
-
-
-def test_a_clone_under_way_is_no_standby() -> None:
-    seen = Confirmations(MEMBERS)
-    seen.probed(100, 10.0)
-    seen.flushed({"pg_basebackup": 100})
-    assert seen.count(10.0) == 0
-
-
-class Cursor:
-    def __init__(self) -> None:
-        self.ran: list[str] = []
-
-    def execute(self, statement: str) -> None:
-        self.ran.append(statement)
-
-
-def test_a_mutants_branch_grows_once_when_nobody_has_confirmed_for_a_second() -> None:
-    prober, cursor = Prober(None, MEMBERS, lambda: True), Cursor()  # type: ignore[arg-type]
-    grown = []
-    for confirming in (0, 0, 0, 0, 0, 2, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0):
-        prober._run_ahead(cursor, confirming)  # type: ignore[arg-type]
-        grown.append(len(cursor.ran))
-    assert grown == [0] * 13 + [1, 2, 2]

@@ -1,0 +1,52 @@
+"""Poll rarely while the cluster is healthy, and often from the moment that anything happens.
+
+An idle agent spends its CPU time on polls. A failover is not slower for rare ones, because failures arrive as events:
+a process exits, a connection closes, or another agent sends a request or answers a long poll.
+"""
+
+from __future__ import annotations
+
+import threading
+import time
+
+__all__ = ["CALM_PERIOD_S", "Pace"]
+
+CALM_PERIOD_S = 1.0
+"""The shortest pause between two polls in a healthy cluster, and how long an agent holds a long poll."""
+ALERT_S = 3.0
+"""How long polls stay frequent after the last event."""
+
+
+class Pace:
+    """Knows whether an agent is calm, and wakes its periodic tasks when that ends."""
+
+    def __init__(self) -> None:
+        self._alert_until = time.monotonic() + ALERT_S
+        self._changed = threading.Condition()
+        self._sleepers: list[threading.Event] = []
+
+    @property
+    def is_calm(self) -> bool:
+        """Whether nothing has happened lately."""
+        return time.monotonic() >= self._alert_until
+
+    def wakes(self, sleeper: threading.Event) -> None:
+        """Set this event whenever a calm period ends."""
+        self._sleepers.append(sleeper)
+
+    def alert(self) -> None:
+        """Note that something has happened, or is still not in order."""
+        with self._changed:
+            was_calm, self._alert_until = self.is_calm, time.monotonic() + ALERT_S
+            self._changed.notify_all()
+        for sleeper in self._sleepers if was_calm else ():
+            sleeper.set()
+
+    def pause_s(self, alert_s: float, calm_s: float = CALM_PERIOD_S) -> float:
+        """Return the pause of a task that would pause for `alert_s` during a failover."""
+        return max(alert_s, calm_s) if self.is_calm else alert_s
+
+    def hold(self) -> None:
+        """Wait for one calm period, or until the calm ends."""
+        with self._changed:
+            self._changed.wait_for(lambda: not self.is_calm, CALM_PERIOD_S)

@@ -1,0 +1,195 @@
+"""Judge on a primary whether replication makes progress (failover.md, rule 6).
+
+That a standby is connected says nothing, as a hung disk on either side keeps the connection. How far it is behind says
+nothing either, as a bulk load leaves healthy standbys far behind. What counts is whether the position that it has
+flushed advances. While no client writes, the agent writes a probe record, so that there is always something to flush.
+"""
+
+from __future__ import annotations
+
+import logging
+import time
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass
+from typing import Any
+
+from ha.failpoints import OFF, Failpoints
+from ha.postgres.disk_activity import WriteRate
+from ha.postgres.server import Server
+from ha.postgres.sql import Silence, Talk
+from ha.postgres.wal_names import parse_lsn
+
+__all__ = ["ADVANCED_FOR_S", "CALM_POLL_S", "FORGIVING_S", "SLOW_DISK_S", "Prober", "Progress", "Walsender"]
+
+log = logging.getLogger("ha.prober")
+CALM_POLL_S = 0.5
+"""The pause between two polls in a healthy cluster."""
+ADVANCED_FOR_S = 1.5
+"""How long an advance counts: two polls in a row may find none."""
+FORGIVING_S = 3.0
+"""How long an advance lets the primary refuse votes. A primary that grants a vote stops at once, and a standby that has
+not heard of it yet asks for votes too. Refusing is always safe."""
+SLOW_DISK_S = 120.0
+"""How long a WAL flush may wait behind other writes to the same disk. A checkpoint fsyncs files of up to 1 GB, which
+takes 40 s at 25 MB/s."""
+BUSY_FOR_S = 1.0
+"""How long the observation of a busy disk counts."""
+QUERY_S = 1.0
+PROBE_S = 0.2
+"""How long one poll waits for the probe's flush. The next poll goes on waiting."""
+RUN_AHEAD_AT = (1, 2)
+"""The failpoint long-branch begins a new segment at these polls in a row without an acknowledging standby: before the
+primary fences itself, and with more WAL than all other writers of an experiment produce."""
+PROBE = "SELECT pg_logical_emit_message(false, 'kube-flask', '', true)"
+POSITIONS = """
+SELECT pg_current_wal_flush_lsn()::text,
+       (SELECT json_agg(json_build_array(application_name, state, flush_lsn, pid, reply_time)) FROM pg_stat_replication)
+"""
+SWITCH = "SELECT pg_switch_wal()"
+
+
+@dataclass(frozen=True)
+class Walsender:
+    """A row of pg_stat_replication. replied: the standby's clock at its last message."""
+
+    name: str
+    state: str
+    flushed: int
+    pid: int = 0
+    replied: str | None = None
+
+
+class Progress:
+    """Tracks when each voting standby last advanced during one run of the primary. Times are monotonic seconds.
+
+    first: the primary's flushed LSN at the beginning. A standby that has flushed that has all the data that the primary
+    started with.
+    """
+
+    def __init__(self, members: Iterable[str], first: int, now: float) -> None:
+        self._members, self._first = frozenset(members), first
+        self._connected: tuple[Walsender, ...] = ()
+        self._advanced: dict[str, tuple[int, float]] = {}
+        self._own = (first, now)
+        self._excused_at = float("-inf")
+
+    def polled(self, flushed: int, walsenders: Iterable[Walsender], now: float) -> None:
+        """Note the primary's own flushed LSN, and those of the connected standbys."""
+        connected = tuple(one for one in walsenders if one.name in self._members)
+        for one in connected:
+            if one.flushed > self._advanced.get(one.name, (0, now))[0]:
+                self._advanced[one.name] = (one.flushed, now)
+        self._connected = connected
+        if flushed > self._own[0]:
+            self._own = (flushed, now)
+
+    def disk_is_busy(self, now: float) -> None:
+        """Note that the primary's flush waits while its disk completes other writes."""
+        if now - self._own[1] <= SLOW_DISK_S:
+            self._excused_at = now
+
+    def acknowledging(self, now: float) -> int:
+        """Count the standbys that advance and whose acknowledgements release commits."""
+        able = {
+            one.name for one in self._connected if one.state == "streaming" and one.flushed >= self._first
+        }
+        return len(able & self._advancing(now, ADVANCED_FOR_S))
+
+    def advancing(self, now: float, within_s: float = ADVANCED_FOR_S) -> int:
+        """Count the standbys that advance, however far behind, or that only wait for the primary's slow disk."""
+        if now - self._excused_at <= BUSY_FOR_S:
+            return len({one.name for one in self._connected})
+        return len(self._advancing(now, within_s))
+
+    def _advancing(self, now: float, within_s: float) -> set[str]:
+        known = ((one.name, self._advanced.get(one.name)) for one in self._connected)
+        return {name for name, advanced in known if advanced and now - advanced[1] <= within_s}
+
+
+class Prober:
+    """Polls a primary's replication positions, and writes a probe when clients have flushed no WAL.
+
+    It uses two sessions, so that the positions can be read while the probe waits for the disk.
+    """
+
+    def __init__(
+        self,
+        server: Server,
+        members: Callable[[], Iterable[str]],
+        is_primary: Callable[[], bool],
+        disk: WriteRate,
+        failpoints: Failpoints = OFF,
+    ) -> None:
+        self._server, self._members, self._is_primary = server, members, is_primary
+        self._disk, self._failpoints = disk, failpoints
+        self._reading, self._writing = Talk(), Talk()
+        self._postmaster: set[int] = set()
+        self._progress: Progress | None = None
+        self._known_end = 0
+        """Where the WAL ended at the last poll, its probe included."""
+        self._unconfirmed: int | None = None
+        self.walsenders: tuple[Walsender, ...] = ()
+        """All walsenders as of the last poll, also those of read replicas and backups."""
+
+    @property
+    def _current(self) -> Progress | None:
+        return self._progress if self._is_primary() and self._postmaster == self._server.pids else None
+
+    @property
+    def confirming(self) -> int:
+        """The standbys that acknowledge commits; 0 while this instance is not primary."""
+        return progress.acknowledging(time.monotonic()) if (progress := self._current) else 0
+
+    def advancing(self, within_s: float = ADVANCED_FOR_S) -> int:
+        """Count the standbys with which replication makes progress; 0 while this instance is not primary."""
+        return progress.advancing(time.monotonic(), within_s) if (progress := self._current) else 0
+
+    def probe(self) -> None:
+        """Poll once."""
+        self.walsenders = ()
+        if self._current is None:
+            self._progress, self._unconfirmed = None, None
+            self._postmaster = self._server.pids
+        if not self._is_primary():
+            self._reading.close()
+            return self._writing.close()
+        try:
+            return self._poll()
+        except Silence as silence:
+            return log.debug("not probed: %s", silence)
+
+    def _poll(self) -> None:
+        lsn, rows = self._server.ask(self._reading, POSITIONS, QUERY_S)
+        flushed, now = parse_lsn(lsn), time.monotonic()
+        self.walsenders = tuple(map(_walsender, rows or ()))
+        progress = self._progress = self._progress or Progress(self._members(), flushed, now)
+        progress.polled(flushed, self.walsenders, now)
+        if self._failpoints.on("long-branch"):
+            self._run_ahead(progress.acknowledging(now))
+        clients_write, self._known_end = flushed > self._known_end, flushed
+        if clients_write:
+            return
+        try:
+            (end,) = self._server.ask(self._writing, PROBE, PROBE_S)
+            self._known_end = parse_lsn(end)
+        except Silence as silence:
+            if not silence.ended and self._disk.is_writing(time.monotonic()):
+                progress.disk_is_busy(now)
+            raise
+
+    def _run_ahead(self, confirming: int) -> None:
+        """Switch WAL segments for the failpoint long-branch, but only after a standby has acknowledged.
+
+        A new primary's first standbys must not get the long branch too.
+        """
+        if confirming:
+            self._unconfirmed = 0
+        elif self._unconfirmed is not None:
+            self._unconfirmed += 1
+            if self._unconfirmed in RUN_AHEAD_AT:
+                self._server.query(SWITCH)
+
+
+def _walsender(row: list[Any]) -> Walsender:
+    name, state, flushed, pid, replied = row
+    return Walsender(name, state, parse_lsn(flushed), pid, replied)
