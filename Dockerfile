@@ -54,9 +54,23 @@ RUN if [ -f /etc/apt/sources.list.d/debian.sources ]; \
  && apt-get update && apt-get install -y --no-install-recommends dpkg-dev gcc libc6-dev libpq-dev libssl-dev make patch
 WORKDIR /build
 COPY ha/pgpool/patches/ patches/
-RUN apt-get source pgpool2 && mv pgpool2-*/ source && cd source && cat ../patches/*.patch | patch -p1 \
+# The patches were written for this upstream version. Debian's own revisions of it are accepted.
+ARG PGPOOL_VERSION=4.6.1
+RUN apt-get source pgpool2 && mv pgpool2-*/ source && cd source \
+ && found=$(dpkg-parsechangelog --show-field Version) \
+ && { test "${found%-*}" = "$PGPOOL_VERSION" \
+      || { echo "Debian has pgpool2 $found, but ha/pgpool/patches are for $PGPOOL_VERSION" >&2; exit 1; }; } \
+ && for file in ../patches/*.patch; do patch -p1 --fuzz=0 --forward --batch --input "$file" || exit 1; done
+# The flags go to configure, which adds upstream's -fno-strict-aliasing. CFLAGS on make's command line would drop it.
+RUN cd source && flags=$(DEB_BUILD_MAINT_OPTIONS=hardening=+all dpkg-buildflags --export=sh) && eval "$flags" \
  && ./configure --quiet --sysconfdir=/etc/pgpool2 --disable-rpath --with-openssl \
- && make --silent -j"$(nproc)" -C src CFLAGS=-O2 && strip src/pgpool
+ && grep -q '^CFLAGS = .*-fno-strict-aliasing' src/Makefile \
+ && make --silent -j"$(nproc)" -C src && strip src/pgpool
+# pgpool parses network input before login. Require the stack protector, _FORTIFY_SOURCE, full RELRO and PIE.
+RUN readelf --wide --dyn-syms --dynamic --program-headers source/src/pgpool > elf \
+ && for mark in __stack_chk_fail 'printf_chk' GNU_RELRO BIND_NOW 'Flags:.* PIE'; do \
+      grep -q "$mark" elf || { echo "pgpool is not hardened: readelf shows no $mark" >&2; exit 1; }; \
+    done
 
 FROM base AS pgpool-packages
 RUN apt-get update && apt-get install -y --no-install-recommends pgbouncer pgpool2 && rm -rf /var/lib/apt/lists/* /var/cache/apt
