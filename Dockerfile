@@ -107,7 +107,9 @@ RUN test -z "$PACKAGES" || { apt-get update && apt-get install -y --no-install-r
 
 FROM postgres-packages${PACKAGES:+-more} AS postgres
 # For `monitoring.exporter`, whose pods run beside the servers: their nodes have this image.
-RUN apt-get update && apt-get install -y --no-install-recommends prometheus-postgres-exporter \
+# pgBackRest needs the public CAs to verify S3, GCS and Azure.
+RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates prometheus-postgres-exporter \
+ && python3 -c 'import ssl; assert ssl.create_default_context().get_ca_certs(), "OpenSSL trusts no CA"' \
  && rm -rf /var/lib/apt/lists/* /var/cache/apt
 COPY --from=agent /opt/kube-flask/ /opt/kube-flask/
 COPY --from=agent /usr/local/bin/ha /usr/local/bin/ha

@@ -56,6 +56,8 @@ __all__ = [
 
 MOUNTED = Path("/etc/kube-flask/backup")
 """Where synth mounts the passphrase, and the keys of the store."""
+PUBLIC_CAS = "/etc/ssl/certs"
+"""Filled by Debian's package ca-certificates."""
 PASSPHRASE = "password"
 FOLDER = "pgbackrest"
 """In the run folder."""
@@ -122,6 +124,7 @@ def configuration(settings: Settings, lineage: str, mounted: Path = MOUNTED) -> 
         "repo1-retention-full-type": "time",
         "repo1-retention-full": str(settings.backup.keep_d),
         **_store(settings, secret, mounted),
+        **_trusted_cas(settings, mounted),
         "compress-type": "zst",
         "io-timeout": str(SILENT_S),
         "lock-path": str(settings.run / FOLDER),
@@ -173,17 +176,24 @@ def _store(settings: Settings, secret: str, mounted: Path) -> dict[str, str]:
     }
     if backup.kind == "volume":
         keys = store_keys(secret)
-        store |= {"repo1-s3-key": keys.name, "repo1-s3-key-secret": keys.secret}
-        if settings.tls.mode == "require" and settings.store_is_ours:
-            return {**store, "repo1-storage-ca-file": str(authorities(settings))}
-        # Another platform's has another authority. It gets nothing that it could read.
-        return {**store, "repo1-storage-verify-tls": "n"}
-    if (mounted / "ca.crt").exists():
-        store["repo1-storage-ca-file"] = str(mounted / "ca.crt")
+        return {**store, "repo1-s3-key": keys.name, "repo1-s3-key-secret": keys.secret}
     if not _value(mounted, "access-key-id"):
         return {**store, "repo1-s3-key-type": "web-id"}
     names = {"repo1-s3-key": "access-key-id", "repo1-s3-key-secret": "secret-access-key"}
     return {**store, **{option: _needed(mounted, name) for option, name in names.items()}}
+
+
+def _trusted_cas(settings: Settings, mounted: Path) -> dict[str, str]:
+    """Return the options that verify the repository's certificate. Without any, the public CAs are trusted."""
+    if settings.backup.kind == "volume":
+        if settings.tls.mode == "require" and settings.store_is_ours:
+            return {"repo1-storage-ca-file": str(authorities(settings))}
+        # Another platform's repository has another CA. It only receives encrypted data.
+        return {"repo1-storage-verify-tls": "n"}
+    if not (own := mounted / "ca.crt").exists():
+        return {}
+    # A CA file alone would replace the public CAs, also for the cloud's token service.
+    return {"repo1-storage-ca-file": str(own), "repo1-storage-ca-path": PUBLIC_CAS}
 
 
 def _needed(mounted: Path, name: str) -> str:

@@ -77,6 +77,22 @@ def test_azure_takes_an_account_and_its_key(settings: Settings, tmp_path: Path) 
     assert (said["repo1-azure-account"], said["repo1-azure-container"]) == ("acme", "backups")
 
 
+@pytest.mark.parametrize(
+    "backup",
+    [AWS, backup_settings("gcs", bucket="acme-db"), backup_settings("azure", bucket="acme-db")],
+    ids=["s3", "gcs", "azure"],
+)
+def test_a_users_ca_is_trusted_in_addition_to_the_public_ones(
+    settings: Settings, backup: Backup, tmp_path: Path
+) -> None:
+    options = written(settings, backup, tmp_path, account="acme", key="a2V5")
+    assert not {"repo1-storage-ca-file", "repo1-storage-verify-tls"} & options.keys()
+    options = written(settings, backup, tmp_path, ca_dot_crt="x")
+    assert options["repo1-storage-ca-file"] == str(tmp_path / "ca.crt")
+    assert options["repo1-storage-ca-path"] == "/etc/ssl/certs"
+    assert "repo1-storage-verify-tls" not in options
+
+
 def test_without_a_passphrase_nothing_is_written(settings: Settings, tmp_path: Path) -> None:
     with pytest.raises(SettingsError, match="there is no passphrase for backups"):
         configuration(replace(settings, backup=VOLUME), LINEAGE, tmp_path)
