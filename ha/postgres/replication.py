@@ -15,6 +15,7 @@ import psycopg2.extensions
 from ha import twins
 from ha.postgres.data_directory import OWN_SLOT, Volume
 from ha.postgres.health import Sampler
+from ha.postgres.own_sessions import options
 from ha.postgres.passfile import log_in_with
 from ha.postgres.server import Admission, Server, conninfo, slot_name, upstream_settings
 from ha.postgres.sql import LISTED
@@ -223,9 +224,10 @@ def connect_to(
 
     After a change of the Secret the member may know the former password only. The one it takes is in `pgpass` then.
     """
-    options = f"'-c synchronous_commit=local -c statement_timeout={timeout_s:.0f}s'"
+    # The owner of a database can set defaults for it, such as search_path. These options outrank them.
+    pinned = options(role="repmgr", synchronous_commit="local", statement_timeout=f"{timeout_s:.0f}s")
     login = twins.login(settings.secrets, "repmgr")
-    dsn = conninfo(settings, member, options=options, user=login["user"])
+    dsn = psycopg2.extensions.make_dsn(conninfo(settings, member, user=login["user"]), options=pinned)
     is_twin = login["user"] != "repmgr"
     known = [login["password"]] if is_twin else list(settings.secrets.known("repmgr_password")) or [""]
     while True:
