@@ -31,6 +31,8 @@ __all__ = ["main"]
 
 log = logging.getLogger("ha.prove")
 LIMIT_S = 10.0
+DATABASES = "SELECT datname FROM pg_database WHERE datallowconn AND datconnlimit <> -2"
+"""The databases that `pg_amcheck --all` checks."""
 HEARTBEAT = "SELECT extract(epoch FROM at) FROM kube_flask.heartbeat"
 
 
@@ -44,6 +46,7 @@ class Proof:
 
     def look(self, folder: Path, connect: Connect) -> None:
         """Read every table and index. Raises CommandFailed when one is damaged, and psycopg2.Error."""
+        _secure_amcheck(connect)
         where = ["--host", str(folder), "--port", str(self._settings.port), "--username", "postgres"]
         command = ["pg_amcheck", *where, "--all", "--install-missing", "--heapallindexed"]
         run_copy(command, beat=lambda: None, env=SESSION)
@@ -56,6 +59,21 @@ class Proof:
     def took_s(self) -> int:
         """Seconds since it began."""
         return round(time.time() - self._begun)
+
+
+def _secure_amcheck(connect: Connect) -> None:
+    """Move amcheck to pg_catalog in each database of the restored copy that has it.
+
+    pg_amcheck calls its functions as a superuser. In a user's schema it would prefer that user's overloads.
+    """
+    with closing(connect(HOME)) as session, session.cursor() as cursor:
+        cursor.execute(DATABASES)
+        databases = [name for (name,) in cursor.fetchall()]
+    for database in databases:
+        with closing(connect(database)) as session, session.cursor() as cursor:
+            cursor.execute("SELECT FROM pg_extension WHERE extname = 'amcheck'")
+            if cursor.rowcount:
+                cursor.execute("ALTER EXTENSION amcheck SET SCHEMA pg_catalog")
 
 
 def main(settings: Settings) -> int:

@@ -27,6 +27,7 @@ from ha.databases.due_statements import (
     lost,
     refused,
 )
+from ha.databases.extensions import create_extension
 from ha.databases.own_tables import APPLIED
 from ha.databases.passwords import CLIENTS_S, new_verifier
 from ha.databases.role_secrets import Problems, RoleSecrets
@@ -46,14 +47,6 @@ RESTORED_S = 60.0
 AGAIN_S, RARELY_S = 5.0, 300.0
 LIMITS = "SET statement_timeout = '60s'; SET lock_timeout = '5s'"
 """Some extensions are large, and nobody who waits for a lock may hold up those behind."""
-INTO_PUBLIC = """
-SELECT set_config('search_path', coalesce((
-    SELECT quote_ident(nspname) || ', pg_temp' FROM pg_namespace
-    WHERE nspname = 'public' OR nspowner = (SELECT datdba FROM pg_database WHERE datname = current_database())
-    ORDER BY nspname <> 'public', oid LIMIT 1), '""'), false)
-"""
-"""Where extensions go, unless they have a schema of their own: `public`, as anywhere, else the first schema of the
-database's owner. Never wherever a search_path that is set for all begins."""
 LOOK = """
 SELECT (SELECT json_object_agg(rolname, json_build_array(oid::bigint, rolpassword, rolcanlogin,
             ARRAY(SELECT g.rolname FROM pg_auth_members JOIN pg_authid g ON g.oid = roleid WHERE member = r.oid)))
@@ -226,8 +219,10 @@ class Databases:
         for statement in step.statements:
             if statement.database:
                 with closing(self._session(statement.database)) as there:
-                    _run(there, Statement(INTO_PUBLIC))
-                    _run(there, statement)
+                    if step.item.kind == "extension":
+                        create_extension(there, step.item.part)
+                    else:
+                        _run(there, statement)
             else:
                 _run(session, statement)
             log.info(

@@ -3,7 +3,7 @@
 **A dump ends, whatever is vacuumed meanwhile.** VACUUM gives the empty end of a table back, and locks the table for
 that moment, on each standby as well. The replay has to wait there for whoever reads the table, or to cancel them, and
 no setting of PostgreSQL 17 keeps VACUUM from it. But it does not insist: where somebody reads the table on the primary
-it leaves the end for the next time. So this agent reads there, in a session that does nothing else, the tables that
+it leaves the end for the next time. So this agent locks there, in a session that does nothing else, the tables that
 long transactions read here. It lets go as soon as anybody waits for one: no schema change waits for a standby.
 
 **No query keeps a standby from voting.** A vote needs all WAL replayed, and PostgreSQL lets a query hold that up for as
@@ -92,10 +92,13 @@ BEGIN
   FOR name IN SELECT oid FROM pg_class WHERE oid = ANY (%s::oid[]) AND relkind IN ('r', 'm', 't')
     ORDER BY pg_stat_get_tuples_updated(oid) + pg_stat_get_tuples_deleted(oid) DESC LIMIT %s
   LOOP
-    EXECUTE format('SELECT FROM ONLY %%s LIMIT 0', name);
+    EXECUTE format('PREPARE take_lock AS SELECT FROM ONLY %%s', name);
+    DEALLOCATE take_lock;
   END LOOP;
 END $$
 """
+"""Takes a reader's lock on each table until the transaction ends. The SELECT must never be planned: the planner would
+call the functions in the table's indexes as this superuser. LOCK TABLE refuses TOAST tables and materialized views."""
 AWAITED = """
 SELECT EXISTS (SELECT FROM pg_locks WHERE pid <> pg_backend_pid() AND (
   NOT granted AND pg_backend_pid() = ANY (pg_blocking_pids(pid))
@@ -112,7 +115,7 @@ def patience_s(*, receives: bool, behind: int) -> float:
 
 
 class Reading:
-    """A session on the primary that reads tables of one database, by their OIDs."""
+    """A session on the primary that holds a reader's lock on tables of one database, by their OIDs."""
 
     def __init__(self, session: psycopg2.extensions.connection) -> None:
         self._cursor = session.cursor()
