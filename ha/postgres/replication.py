@@ -14,6 +14,7 @@ import psycopg2.extensions
 
 from ha import twins
 from ha.postgres.data_directory import OWN_SLOT, Volume
+from ha.postgres.deadline import GRACE_S, cursor_with_deadline
 from ha.postgres.health import Sampler
 from ha.postgres.own_sessions import options
 from ha.postgres.passfile import log_in_with
@@ -222,6 +223,7 @@ def connect_to(
 ) -> psycopg2.extensions.connection:
     """Open a session as repmgr on another member; it never waits for a standby. Raises psycopg2.Error.
 
+    timeout_s limits each statement, even if the backend is frozen.
     After a change of the Secret the member may know the former password only. The one it takes is in `pgpass` then.
     """
     # The owner of a database can set defaults for it, such as search_path. These options outrank them.
@@ -241,6 +243,7 @@ def connect_to(
     if not is_twin:
         log_in_with(settings, password)
     connection.autocommit = True
+    connection.cursor_factory = cursor_with_deadline(timeout_s + GRACE_S)
     return connection
 
 
