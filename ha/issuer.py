@@ -27,6 +27,8 @@ __all__ = ["Issued", "Step", "Wanted", "after", "main", "next_step"]
 AUTHORITY_LIFE = timedelta(days=3650)
 SETTLED = timedelta(minutes=4, seconds=30)
 """By then all pods show a new certificate and trust what came with it (ha/certificate.py)."""
+CLOCK_SKEW = timedelta(hours=1)
+"""A CA that becomes valid within this time is kept: clients may have copied it, and this node's clock may be behind."""
 KEY = re.compile(rb"-----BEGIN PRIVATE KEY-----.*?-----END PRIVATE KEY-----", re.DOTALL)
 CONFLICT = 409
 
@@ -80,6 +82,9 @@ def next_step(has: Issued | None, wanted: Wanted, now: datetime) -> Step:
     """Decide. A change of authority that nobody asked for waits for renewals: clients need time to learn of it."""
     if has is None or has.signer is None or has.signer.certificate.not_valid_after_utc <= now:
         return Step.BEGIN
+    # A node whose clock was ahead has issued it.
+    if has.leaf.not_valid_before_utc > now:
+        return Step.BEGIN if _is_from_the_future(has.signer, now) else Step.RENEW
     made = has.leaf.not_valid_before_utc + x509.BACKDATED
     life = has.leaf.not_valid_after_utc - made
     names = has.leaf.extensions.get_extension_for_class(SubjectAlternativeName).value
@@ -97,6 +102,7 @@ def next_step(has: Issued | None, wanted: Wanted, now: datetime) -> Step:
 def after(step: Step, has: Issued | None, wanted: Wanted, now: datetime) -> dict[str, str]:
     """Return the keys of the Secret after this step."""
     authorities = list(has.authorities) if has and step is not Step.BEGIN else []
+    authorities = [one for one in authorities if not _is_from_the_future(one, now)]
     if step in (Step.BEGIN, Step.TRUST):
         # Clients find an authority by its name, so no two have the same.
         name = f"kube-flask {secrets.token_hex(4)} {wanted.generation}"
@@ -111,6 +117,10 @@ def after(step: Step, has: Issued | None, wanted: Wanted, now: datetime) -> dict
         "ca.crt": "".join(one.certificate_pem for one in authorities),
         "ca.key": "".join(one.key_pem for one in authorities),
     }
+
+
+def _is_from_the_future(authority: x509.Pair, now: datetime) -> bool:
+    return authority.certificate.not_valid_before_utc > now + CLOCK_SKEW
 
 
 def _generation(authority: x509.Pair) -> int:

@@ -49,6 +49,8 @@ def assert_each_understands_the_next(done: list[tuple[Step, Issued, datetime]]) 
 @pytest.mark.parametrize(
     ("wanted", "age", "step"),
     [
+        (WANTED, -365 * DAY, Step.BEGIN),
+        (WANTED, -5 * MINUTE, Step.RENEW),
         (WANTED, 44 * DAY, Step.NOTHING),
         (WANTED, 45 * DAY, Step.RENEW),
         (WANTED, 400 * DAY, Step.RENEW),
@@ -62,6 +64,15 @@ def assert_each_understands_the_next(done: list[tuple[Step, Issued, datetime]]) 
 )
 def test_what_is_due(wanted: Wanted, age: timedelta, step: Step) -> None:
     assert next_step(FIRST, wanted, NOW + age) is step
+
+
+@pytest.mark.parametrize("step", [Step.RENEW, Step.TRUST])
+def test_what_a_node_with_a_fast_clock_has_issued_is_replaced_under_the_same_ca(step: Step) -> None:
+    future = taken(step, FIRST, WANTED, NOW + 365 * DAY)
+    assert next_step(future, WANTED, NOW + DAY) is Step.RENEW
+    renewed = taken(Step.RENEW, future, WANTED, NOW + DAY)
+    assert [one.certificate for one in renewed.authorities] == [FIRST.authorities[0].certificate]
+    assert next_step(renewed, WANTED, NOW + DAY) is Step.NOTHING
 
 
 def test_an_authority_that_is_asked_for_comes_in_three_steps_that_all_pods_have_time_for() -> None:
