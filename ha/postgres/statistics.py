@@ -43,11 +43,12 @@ SET lock_timeout = '200ms'; SET statement_timeout = '10min'; SET vacuum_cost_del
 """
 DATABASES = "SELECT datname FROM pg_database WHERE datallowconn AND NOT datistemplate AND datconnlimit <> -2 ORDER BY 1"
 UNCOUNTED = """
-SELECT format('%I.%I', schemaname, s.relname) FROM pg_stat_user_tables s JOIN pg_class c ON c.oid = relid
-WHERE last_analyze IS NULL AND last_autoanalyze IS NULL AND relkind IN ('r', 'm') AND relpersistence <> 't'
-AND reltuples <> 0 ORDER BY relpages DESC
+SELECT format('%%I.%%I', schemaname, s.relname) FROM pg_stat_user_tables s JOIN pg_class c ON c.oid = relid
+WHERE coalesce(greatest(last_analyze, last_autoanalyze) < to_timestamp(%s), true)
+AND relkind IN ('r', 'm') AND relpersistence <> 't' AND reltuples <> 0 ORDER BY relpages DESC
 """
-"""The tables not analyzed since this server began to count, the largest first. One that never had a row may wait."""
+"""The tables not analyzed since the given time, the largest first. One that never had a row may wait. An instance that
+was stopped cleanly still has the outdated counts of its last time as primary."""
 AWAITED = "SELECT count(*) FROM pg_stat_activity WHERE wait_event_type = 'Lock' AND %s = ANY (pg_blocking_pids(pid))"
 
 
@@ -82,10 +83,14 @@ class Statistics:
         self._server = server
         self._status = status
         self._plan = Plan()
+        self._promoted_at = 0.0
+        """Unix seconds."""
 
     def visit(self) -> None:
         """On a primary, run a round if one is due."""
         term, now = self._term(), time.monotonic()
+        if term != self._plan.term:
+            self._promoted_at = time.time()
         if self._plan.is_due(term, now) and (not self._plan.is_patient(now) or _is_calm()):
             self._plan.done(time.monotonic(), left=self._round(term))
 
@@ -128,7 +133,7 @@ class Statistics:
                 cursor.execute(GENTLE)
             with suppress(OSError):
                 os.setpriority(os.PRIO_PROCESS, session.info.backend_pid, LOWEST)
-            for (table,) in _rows(session, UNCOUNTED):
+            for (table,) in _rows(session, UNCOUNTED, (self._promoted_at,)):
                 if not leads():
                     return
                 yield _is_counted(session, table, watch, leads)

@@ -15,6 +15,7 @@ import pytest
 from ha.postgres import statistics
 from ha.postgres.statistics import AGAIN_S, CALM_WITHIN_S, FIRST_S, ROUNDS, Plan, Statistics
 from ha.postgres.status import NodeStatus
+from ha.quorum.record import Epoch
 from ha.tests.local_postgres import Postgres, local_postgres
 
 ANALYZED = "SELECT relname FROM pg_stat_user_tables WHERE last_analyze IS NOT NULL ORDER BY 1"
@@ -101,3 +102,13 @@ def test_each_table_is_counted_once_and_gives_way(
     assert time.monotonic() - begun < 10, "a client that changes the table need not wait for the end"
     work.join(60)
     assert found == [True]
+
+
+def test_an_analyze_from_before_the_promotion_does_not_count(postgres: Postgres) -> None:
+    server = SimpleNamespace(connect=lambda name="": postgres.connect(name or "postgres"), pids={1})
+    counter = Statistics(cast(Any, server), lambda: NodeStatus("postgres-0", "primary", leads=Epoch(4)))
+    query(postgres, f"{TABLES} ANALYZE one")
+    counter.visit()
+    for _ in range(2):
+        assert not counter.count(lambda: True)
+        assert query(postgres, "SELECT analyze_count FROM pg_stat_user_tables WHERE relname = 'one'") == [2]
