@@ -34,7 +34,10 @@ ELSEWHERE = "another namespace"
 ROOM = "the room in a pool"
 """Source of a number that follows from its memory."""
 POOLED_CLIENTS = "pgpool.pooled_clients"
-RETIRED = {"timing.child_nodes_disconnect_s": "a primary that nobody hears stops by its agent's own times"}
+RETIRED = {
+    "timing.child_nodes_disconnect_s": "a primary that nobody hears stops by its agent's own times",
+    "postgres.parameters.update_process_title": "it is always on because the agents read process titles",
+}
 """Settings without an effect, and why; files of older releases that have them go on working."""
 
 

@@ -64,7 +64,7 @@ FIXED = (
     *("shared_preload_libraries", "wal_level", "max_replication_slots", *MATCHED),
     *("fsync", "full_page_writes", "wal_log_hints", "hot_standby", "recovery_min_apply_delay"),
     *("synchronous_commit", "synchronous_standby_names", "restart_after_crash"),
-    *("pre_auth_delay", "post_auth_delay"),
+    *("pre_auth_delay", "post_auth_delay", "update_process_title"),
 )
 """These go on the command line, which outranks every file, so that no acknowledged write and no election depends on
 ALTER SYSTEM. Their values already include the limits and libraries that ALTER SYSTEM asks for."""

@@ -112,6 +112,7 @@ def test_safety_is_on_the_command_line_which_outranks_alter_system(settings: Set
         "synchronous_commit=on",
         "fsync=on",
         "restart_after_crash=off",
+        "update_process_title=on",
         "wal_level=logical",
         "max_locks_per_transaction=64",
         "shared_preload_libraries=repmgr, pg_stat_statements",
