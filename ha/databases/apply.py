@@ -96,6 +96,8 @@ class Databases:
         self._settled: tuple[Declared, Mapping[str, str], Catalog] | None = None
         """What was wanted and seen when nothing was due."""
         self._due_at = 0.0
+        self._home: Session | None = None
+        """The session in the platform's database. It stays open while this instance is primary."""
         self._lost: dict[Item, float] = {}
         self._changed: dict[str, tuple[str, float]] = {}
         self._failed: dict[Item, Failure] = {}
@@ -134,6 +136,7 @@ class Databases:
         leads = me.leads if me.role == "primary" else None
         if leads != self._leads:
             self._leads, self._wanted, self._lost = leads, None, {}
+            self.close()
             self.begins.set()
         if leads is None:
             return
@@ -145,11 +148,18 @@ class Databases:
             self._failed = {}
         self._wanted, self._due_at = wanted, time.monotonic() + VISIT_EVERY_S
         try:
-            with closing(self._session("repmgr")) as session:
-                self._forget_dumped(session, wanted[1])
-                self._visit(session, *wanted)
+            self._home = self._home or self._session("repmgr")
+            self._forget_dumped(self._home, wanted[1])
+            self._visit(self._home, *wanted)
         except psycopg2.Error as error:
+            self.close()
             log.warning("databases and roles are looked at again in %g s: %s", VISIT_EVERY_S, _brief(error))
+
+    def close(self) -> None:
+        """Close the session; `follow` opens another when it needs one."""
+        if self._home is not None:
+            self._home.close()
+        self._home = None
 
     def _forget_dumped(self, session: Session, passwords: Mapping[str, str]) -> None:
         if self._dumped:

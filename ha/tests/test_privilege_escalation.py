@@ -92,6 +92,7 @@ class Platform:
             source, RoleSecrets(KubernetesApi(), self.settings.secrets), self.server.connect
         )
         databases.follow(PRIMARY)
+        databases.close()
         return databases
 
     def calls(self) -> set[tuple[str, str]]:

@@ -89,6 +89,7 @@ def world(postgres: Postgres, monkeypatch: pytest.MonkeyPatch) -> Iterator[World
     world = World(postgres)
     world.query("CREATE DATABASE repmgr")
     yield world
+    world.databases.close()
     for database in ("repmgr", "shop", ODD):
         world.query('DROP DATABASE IF EXISTS "{}" WITH (FORCE)'.format(database.replace('"', '""')))
     for role in ("shop", ODD):
@@ -97,6 +98,25 @@ def world(postgres: Postgres, monkeypatch: pytest.MonkeyPatch) -> Iterator[World
 
 def verifier(connection: psycopg2.extensions.connection, user: str, password: str) -> str:
     return psycopg2.extensions.encrypt_password(password, user, connection, "scram-sha-256")
+
+
+def test_the_periodic_check_keeps_its_session_and_replaces_a_terminated_one(world: World) -> None:
+    opened: list[psycopg2.extensions.connection] = []
+
+    def connect(dbname: str) -> psycopg2.extensions.connection:
+        opened.append(world.postgres.connect(dbname))
+        return opened[-1]
+
+    world.databases._connect = connect
+    for _ in range(3):
+        world.follow(Declared({}, {}, {}))
+    [session] = opened
+    world.query(f"SELECT pg_terminate_backend({session.info.backend_pid}, 10000)")
+    for _ in range(2):
+        world.follow()
+    assert [bool(each.closed) for each in opened] == [True, False]
+    world.databases.follow(NodeStatus("postgres-1", "standby"))
+    assert opened[-1].closed
 
 
 def test_each_application_logs_in_to_its_own_database_only(world: World) -> None:
