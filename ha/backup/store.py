@@ -21,6 +21,7 @@ import sys
 import tempfile
 import uuid
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor, wait
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from email.utils import formatdate
@@ -45,6 +46,9 @@ MOST_XML = 16 << 20
 """The largest XML body: enough for the parts of an upload, or a thousand names to delete."""
 IDLE_S = 120
 """pgBackRest keeps its connections while it reads the database."""
+KEEPALIVE_S = 5.0
+"""The longest silence while the parts of an upload are joined. pgBackRest's io-timeout is 20 s."""
+XML_DECLARATION = '<?xml version="1.0" encoding="UTF-8"?>'
 PARTS = ".parts"
 """The folder beside the buckets for uploads in progress. No bucket's name begins with a dot."""
 LENGTH = re.compile(r"[0-9]{1,18}")
@@ -235,13 +239,42 @@ class Handler(BaseHTTPRequestHandler):
             case "POST" if key and "uploads" in query:
                 self._say(200, _xml("InitiateMultipartUploadResult", UploadId=self.folder.begin()))
             case "POST" if key and "uploadId" in query:
-                self.folder.join(query["uploadId"], self._texts("PartNumber"), self.folder.path(bucket, key))
-                self._say(200, _xml("CompleteMultipartUploadResult", ETag='"whole"'))
+                self._complete(query["uploadId"], self.folder.path(bucket, key))
             case "DELETE" if key:
                 self.folder.delete(self.folder.path(bucket, key))
                 self._say(204)
             case _:
                 raise S3Error(405, "MethodNotAllowed")
+
+    def _complete(self, upload: str, path: Path) -> None:
+        """Join the parts of an upload. On a slow disk that takes longer than pgBackRest waits for a silent server.
+
+        So this does what S3 does: it sends status 200, then spaces, and at last the result or an error.
+        """
+        result = _xml("CompleteMultipartUploadResult", ETag='"whole"')
+        with ThreadPoolExecutor(1) as pool:
+            joined = pool.submit(self.folder.join, upload, self._texts("PartNumber"), path)
+            if wait([joined], KEEPALIVE_S).done:
+                joined.result()
+                self._say(200, result)
+                return
+            self.send_response(200)
+            self.send_header("Transfer-Encoding", "chunked")
+            self.end_headers()
+            self._chunk(XML_DECLARATION)
+            while not wait([joined], KEEPALIVE_S).done:
+                self._chunk(" ")
+        if error := joined.exception():
+            log.error("%s %s: %s", self.command, self.path, error)
+            is_full = isinstance(error, OSError) and has_no_room(error)
+            result = _xml("Error", Code=STORE_FULL if is_full else "InternalError")
+        self._chunk(result)
+        self._chunk("")
+
+    def _chunk(self, text: str) -> None:
+        data = text.encode()
+        self.wfile.write(b"%x\r\n%b\r\n" % (len(data), data))
+        self.wfile.flush()
 
     def _list(self, bucket: str, query: dict[str, str]) -> None:
         """List all objects in one answer; S3 would stop after a thousand, and say how to go on."""
@@ -318,7 +351,7 @@ class Handler(BaseHTTPRequestHandler):
 
     def _say(self, status: int, xml: str = "", tag: str = "") -> None:
         self._drain()
-        body = f'<?xml version="1.0" encoding="UTF-8"?>{xml}'.encode() if xml else b""
+        body = f"{XML_DECLARATION}{xml}".encode() if xml else b""
         self.send_response(status)
         if tag:
             self.send_header("ETag", tag)

@@ -15,6 +15,7 @@ from urllib.parse import quote
 import pytest
 
 from ha import certificate
+from ha.backup import store
 from ha.backup.failure import STORE_FULL
 from ha.backup.signature import Keys, is_signed, signature
 from ha.backup.store import Folder, Server
@@ -136,6 +137,30 @@ def test_an_upload_in_parts_is_one_object_in_the_end(client: Client) -> None:
     assert client.ask("POST", "/backup/large", order, query=f"uploadId={upload}")[0] == 200
     assert client.ask("GET", "/backup/large") == (200, b"hello world")
     assert client.ask("PUT", "/backup/large", b"x", query=f"partNumber=1&uploadId={upload}")[0] == 404
+
+
+@pytest.mark.parametrize("is_full", [False, True])
+def test_the_connection_is_kept_alive_while_a_slow_disk_joins_the_parts(
+    client: Client, monkeypatch: pytest.MonkeyPatch, *, is_full: bool
+) -> None:
+    disk = threading.Event()
+
+    def join(*_: object) -> None:
+        disk.wait(30)
+        if is_full:
+            raise OSError(errno.ENOSPC, "No space left on device")
+
+    def read_after_a_keepalive(response: http.client.HTTPResponse) -> bytes:
+        assert read(response, len(store.XML_DECLARATION) + 1).endswith(b"> ")
+        disk.set()
+        return read(response)
+
+    read = http.client.HTTPResponse.read
+    monkeypatch.setattr(store, "KEEPALIVE_S", 0.01)
+    monkeypatch.setattr(Folder, "join", join)
+    monkeypatch.setattr(http.client.HTTPResponse, "read", read_after_a_keepalive)
+    status, body = client.ask("POST", "/backup/slow", b"<CompleteMultipartUpload/>", query="uploadId=any")
+    assert (status, b"<ETag>" in body, STORE_FULL.encode() in body) == (200, not is_full, is_full)
 
 
 def test_a_body_that_changed_on_its_way_is_refused(client: Client) -> None:
