@@ -51,6 +51,8 @@ __all__ = [
 log = logging.getLogger("ha.restore")
 LOOK_S = 0.5
 SAY_EVERY_S = 30.0
+LOGIN_S = 120
+"""The timeout of a login after the replay, whose checkpoint saturates the disk. A miss fails the whole restore."""
 STOP_S = 600.0
 """The timeout of the stop after the replay, which writes a checkpoint."""
 TOO_EARLY = "recovery ended before configured recovery target was reached"
@@ -287,7 +289,7 @@ class Restoring:
                 port=self._settings.port,
                 user="postgres",
                 dbname=dbname,
-                connect_timeout=2,
+                connect_timeout=LOGIN_S,
                 options=options(),
             )
             connection.autocommit = True

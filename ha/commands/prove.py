@@ -31,6 +31,8 @@ __all__ = ["main"]
 
 log = logging.getLogger("ha.prove")
 LIMIT_S = 10.0
+CHECK_S = 24 * 3600.0
+"""pg_amcheck is idle while the server checks one table or index, however large. This is the deadline of the Job."""
 DATABASES = "SELECT datname FROM pg_database WHERE datallowconn AND datconnlimit <> -2"
 """The databases that `pg_amcheck --all` checks."""
 HEARTBEAT = "SELECT extract(epoch FROM at) FROM kube_flask.heartbeat"
@@ -49,7 +51,7 @@ class Proof:
         _secure_amcheck(connect)
         where = ["--host", str(folder), "--port", str(self._settings.port), "--username", "postgres"]
         command = ["pg_amcheck", *where, "--all", "--install-missing", "--heapallindexed"]
-        run_copy(command, beat=lambda: None, env=SESSION)
+        run_copy(command, beat=lambda: None, env=SESSION, stalled_s=CHECK_S)
         with closing(connect(HOME)) as session, session.cursor() as cursor:
             cursor.execute(HEARTBEAT)
             [(at,)] = cursor.fetchall()
