@@ -36,6 +36,32 @@ rules:
       - configmaps
     verbs:
       - get
+  - apiGroups:
+      - ""
+    resourceNames:
+      - postgres-0
+      - postgres-1
+      - postgres-2
+      - postgres-3
+      - postgres-4
+      - postgres-reader-0
+      - postgres-reader-1
+      - postgres-reader-2
+      - postgres-reader-3
+    resources:
+      - pods
+    verbs:
+      - get
+  - apiGroups:
+      - ""
+    resourceNames:
+      - postgres
+      - postgres-reader
+      - pgpool
+    resources:
+      - endpoints
+    verbs:
+      - get
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

@@ -18,6 +18,10 @@ from synth.settings import Pods, Resources, Settings
 
 __all__ = ["add_account", "add_budget", "add_headless_service", "add_job", "add_role", "agent_pod"]
 
+INSTANCES = [*(f"postgres-{i}" for i in range(5)), *(f"postgres-reader-{i}" for i in range(4))]
+"""Every pod name that an instance can have, so that scaling changes no rights."""
+SERVICES = ["postgres", "postgres-reader", "pgpool"]
+
 
 def agent_pod(
     settings: Settings,
@@ -97,7 +101,7 @@ def add_account(
     secrets_verbs: Sequence[str],
     identity: Mapping[str, str] | None = None,
 ) -> None:
-    """Add the agents' right to read what they follow without a restart: one ConfigMap, and the roles' Secrets.
+    """Add the agents' rights to read one ConfigMap, the roles' Secrets, and the addresses of the platform's pods.
 
     identity: annotations by which a cloud knows them.
     """
@@ -114,6 +118,9 @@ def add_account(
         k8s.PolicyRule(
             api_groups=[""], resources=["configmaps"], resource_names=[config.CONFIG_MAP], verbs=["get"]
         ),
+        # Name servers may cache a replaced pod's old address for 30 s (ha/pod_addresses.py).
+        k8s.PolicyRule(api_groups=[""], resources=["pods"], resource_names=INSTANCES, verbs=["get"]),
+        k8s.PolicyRule(api_groups=[""], resources=["endpoints"], resource_names=SERVICES, verbs=["get"]),
     ]
     if names:
         # Without a name it would be the right to read all of them.
