@@ -1,8 +1,10 @@
-"""The members' addresses: asked of DNS ahead of need, and kept in our pods' own /etc/hosts.
+"""Keep the instances' addresses in the pod's own /etc/hosts, so that no failover waits for a name server.
 
-No failover may wait for a name server. When a node dies, the name server on it stays one of two endpoints of its
-Service for 40 s, and a walreceiver that waits for a name cannot be ended, so that its instance cannot vote. So the
-agent asks DNS, past /etc/hosts, and every other process reads that file.
+An address at which the right instance answers is kept, and nothing is looked up (ha/identity.py). Otherwise the agent
+asks the Kubernetes API, or DNS if that does not answer, and checks what it is offered (ha/address_choice.py).
+
+Every other process reads the file. When a node dies, the name server on it stays one of two endpoints of its Service
+for 40 s, and a walreceiver that waits for a name cannot be ended, so that its instance cannot vote.
 
 dnspython sends each attempt from a socket, and so a port, of its own; glibc's attempts share one, and conntrack takes
 them all to the same dead replica.
@@ -33,14 +35,23 @@ import dns.name
 import dns.rdatatype
 import dns.resolver
 
+from ha.address_choice import Hint, choose
 from ha.every import Every
-from ha.settings import Member
+from ha.identity import IdentityCheck, Reply
+from ha.pod_addresses import PODS, PodAddresses
+from ha.settings import Member, Settings
 
-__all__ = ["ABSENT", "Hosts", "Looked", "Names", "addresses"]
+__all__ = ["ABSENT", "TRY_S", "Hosts", "Looked", "Names", "addresses", "lookup"]
 
 log = logging.getLogger("ha.dns")
 
-PERIOD_S = 1.0
+PERIOD_S = 0.5
+"""Between two lookups of an instance that does not answer."""
+UNEXPECTED_S = 1.0
+API_S = 0.25
+"""How long a lookup waits for the Kubernetes API before it asks DNS."""
+FORMER = 4
+"""How many addresses that were given up are remembered for each instance."""
 SLOW_S = 1.0
 """A lookup that takes longer has failed; also resolv.conf's timeout in our pods (synth: timeout:1)."""
 TRY_S = 0.25
@@ -62,10 +73,11 @@ Resolve = Callable[[str, float], str]
 
 @dataclass(frozen=True)
 class Looked:
-    """What is known of one name: address of the last good answer, and how the newest lookup ended.
+    """What is known of one name: the address in use, and how the newest lookup ended.
 
-    gone: the last answer was that there is no such pod; silence since then changes nothing.
-    began: when a lookup that is still running began (monotonic seconds), None when none is.
+    gone: the pod has no known address at which it could answer; silence since then changes nothing.
+    began: when a DNS query that is still running began (monotonic seconds), None when none is.
+    verified: the instance answered at the address when it was last checked.
     """
 
     address: str = ""
@@ -73,6 +85,10 @@ class Looked:
     failed: bool = False
     gone: bool = False
     began: float | None = None
+    verified: bool = False
+
+
+GONE = Looked(error="no pod is known under its name", gone=True)
 
 
 def doubtful(known: Sequence[Looked], now: float) -> bool:
@@ -86,13 +102,16 @@ def doubtful(known: Sequence[Looked], now: float) -> bool:
 def learned(known: Mapping[str, Looked], name: str, found: Looked) -> dict[str, Looked]:
     """What is known after this lookup: silence takes no address away, only an answer does.
 
-    An address has one owner, whom it was told for last: a cluster gives it to another pod, and kept for both it
-    would make one member speak for two.
+    An address has one owner, or one instance would answer for two: the instance that answers there, else the one for
+    which it was found last.
     """
+    is_taken = any(k.verified and k.address == found.address for n, k in known.items() if n != name)
+    if is_taken and not found.verified:
+        found = GONE
     if found.failed:
         return {**known, name: replace(found, address=known[name].address, gone=known[name].gone)}
     others = {
-        n: replace(k, address="") if found.address and k.address == found.address else k
+        n: replace(k, address="", verified=False) if found.address and k.address == found.address else k
         for n, k in known.items()
     }
     return {**others, name: found}
@@ -161,7 +180,7 @@ def lookup(host: str, patience_s: float, question: Resolve = resolve) -> Looked:
     try:
         return Looked(question(host, patience_s))
     except (dns.resolver.NXDOMAIN, dns.resolver.NoAnswer):
-        return Looked(error="its name does not resolve", gone=True)
+        return GONE
     except (dns.exception.DNSException, OSError) as error:
         return Looked(error=f"no name server answers: {type(error).__name__}", failed=True)
 
@@ -234,10 +253,11 @@ NOWHERE = Hosts(None)
 
 
 class Names:
-    """One thread per member, because a lookup can take as long as it likes; readers see the last outcome.
+    """Tracks each instance's address in a thread of its own; readers see the last outcome.
 
-    hosts: the file to keep, which also tells what a former container of this pod knew. changed: called when a
-    lookup ended otherwise than the one before. is_expected: whether a member is to be looked up at present.
+    hosts: the file to keep, which also has what a former container of this pod knew. changed: called when an outcome
+    differs from the one before. is_expected: whether an instance is to be tracked at present. settings: how to reach
+    the agents; without them no address is verified.
     """
 
     def __init__(
@@ -247,7 +267,13 @@ class Names:
         hosts: Hosts = NOWHERE,
         question: Resolve = resolve,
         is_expected: Callable[[Member], bool] = lambda member: True,
+        *,
+        settings: Settings | None = None,
+        pods: PodAddresses = PODS,
     ) -> None:
+        self._checks = {m.name: IdentityCheck(settings, m) for m in members} if settings else {}
+        self._pods = pods
+        self._former: dict[str, tuple[str, ...]] = {m.name: () for m in members}
         self._is_expected = is_expected
         self._members = members
         self._changed = changed
@@ -261,7 +287,7 @@ class Names:
         """Look up every name once (within SLOW_S), then go on in the background."""
         first = [threading.Event() for _ in self._members]
         for member, done in zip(self._members, first, strict=True):
-            self._lookups.append(Every("names", PERIOD_S, partial(self._look_up, member, done)))
+            self._lookups.append(Every("names", PERIOD_S, partial(self._track, member, done)))
             self._lookups[-1].start()
         deadline = time.monotonic() + SLOW_S
         for done in first:
@@ -282,30 +308,54 @@ class Names:
         held, known = self._hosts.held, self._known
         return doubtful([known[m.name] for m in self._members if m.host not in held], time.monotonic())
 
-    def _look_up(self, member: Member, done: threading.Event) -> None:
-        if not self._is_expected(member):
-            if self.of(member.name) != Looked():
-                self._end(member.name, Looked())
+    def _track(self, member: Member, done: threading.Event) -> float:
+        """Update one instance's address, and return the seconds until the next update."""
+        before, check = self.of(member.name), self._checks.get(member.name)
+        is_expected, began = self._is_expected(member), time.monotonic()
+        if not is_expected and before == Looked():
             done.set()
-            return
-        before = self._begin(member.name)
-        # On a machine so busy that no quick attempt is answered, one attempt gets all the time.
-        found = lookup(member.host, SLOW_S if before.failed else TRY_S, self._question)
-        now = self._end(member.name, found)
+            return UNEXPECTED_S
+        now = self._end(member.name, self._find(member) if is_expected else Looked())
         done.set()
-        if now != before:
+        if is_expected and now != before:
             self._changed()
+        if check and now.verified:
+            # An agent that closes each connection at once must not make this a busy loop.
+            return 0.0 if check.wait() else max(0.0, began + PERIOD_S - time.monotonic())
+        if check:
+            check.close()
+        return PERIOD_S
 
-    def _begin(self, name: str) -> Looked:
+    def _find(self, member: Member) -> Looked:
+        current, identity = self.of(member.name).address, self._checks.get(member.name)
+        check = identity.check if identity else lambda _: Reply.NONE
+        reply = check(current) if current else Reply.NONE
+        if reply is Reply.RIGHT:
+            return Looked(current, verified=True)
+        # Only an address in use can delay a failover; without one the API gets more time.
+        address = self._pods.of_pod(member.name, API_S if current else 2 * API_S)
+        found = self._ask_dns(member) if address is None else Looked(address)
+        hint = None if found.failed else Hint(found.address, cached=address is None)
+        choice = choose(current, reply, hint, self._former[member.name], check)
+        if choice is None:
+            return found
+        return Looked(choice.address, verified=choice.verified) if choice.address else GONE
+
+    def _ask_dns(self, member: Member) -> Looked:
         with self._learning:
-            before = self._known[name]
-            self._known = {**self._known, name: replace(before, began=time.monotonic())}
-        return before
+            before = self._known[member.name]
+            self._known = {**self._known, member.name: replace(before, began=time.monotonic())}
+        # On a machine so busy that no quick attempt is answered, one attempt gets all the time.
+        return lookup(member.host, SLOW_S if before.failed else TRY_S, self._question)
 
     def _end(self, name: str, found: Looked) -> Looked:
         with self._learning:
             known = learned(self._known, name, found)
-            # The file first: who hears of a new address may look it up at once.
+            for each, before in self._known.items():
+                if before.address not in ("", known[each].address):
+                    earlier = (one for one in self._former[each] if one != before.address)
+                    self._former[each] = (*earlier, before.address)[-FORMER:]
+            # The file first: a reader that sees the new address may resolve the name at once.
             self._hosts.put({m.host: _line(known[m.name]) for m in self._members})
             self._known = known
         return known[name]

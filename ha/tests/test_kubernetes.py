@@ -13,7 +13,8 @@ from pathlib import Path
 
 import pytest
 
-from ha.kubernetes import ApiError, KubernetesApi
+from ha.kubernetes import ApiError
+from ha.pod_addresses import PodAddresses, _Objects
 
 SECRET = {
     "metadata": {"labels": {"app.kubernetes.io/part-of": "kube-flask"}},
@@ -43,7 +44,7 @@ class Handler(BaseHTTPRequestHandler):
     def log_message(self, *_: object) -> None: ...
 
 
-class Plain(KubernetesApi):
+class Plain(_Objects):
     """Without TLS, to a server of this test's own."""
 
     port = 0
@@ -89,3 +90,8 @@ def test_a_refusal_is_told_from_silence(api: Plain) -> None:
         with pytest.raises(ApiError, match="does not answer") as silent:
             api.secret("db-shop")
     assert not silent.value.answered
+
+
+def test_a_pod_that_does_not_exist_has_no_address(api: Plain) -> None:
+    assert PodAddresses(api.get).of_pod("postgres-0", 60) == ""
+    assert Handler.seen == [("GET", "/api/v1/namespaces/ns/pods/postgres-0", "")]

@@ -14,11 +14,13 @@ import requests
 from ha import http, tls, x509
 from ha.certificate import Certificate
 from ha.http import Answer, Poller, Route, call, serve
-from ha.settings import Secrets, Settings, Tls
+from ha.identity import IdentityCheck, Reply
+from ha.settings import Member, Secrets, Settings, Tls
 from ha.tests.certificates import ANOTHER, DAY, NOW, OURS, mount, names_of
 
 ROUTES = [
     Route("GET", "/status", lambda _: Answer(200, {"a": "ż"}), token="secret"),
+    Route("GET", "/identity", lambda _: Answer(200, {"host": "postgres-0.x"})),
     Route("GET", "/livez", lambda _: Answer(200, "ok")),
 ]
 Pair = Callable[[str, str], Settings]
@@ -61,6 +63,8 @@ def test_neighbours_in_a_rollout_understand_each_other(pair: Pair, client: str, 
     assert call("GET", asking, "127.0.0.1", "status", 30).json() == {"a": "ż"}
     with closing(Poller(asking, "127.0.0.1", 30)) as poller:
         assert [poller.get("status"), poller.get("status")] == [{"a": "ż"}] * 2
+    with closing(IdentityCheck(asking, Member("postgres-0.x"))) as identity:
+        assert identity.check("127.0.0.1") is Reply.RIGHT
 
 
 @pytest.mark.parametrize("server", ["release", "stranger", "other name"])
@@ -80,3 +84,7 @@ def test_a_handshake_without_an_answer_ends_in_time(settings: Settings) -> None:
         asking = replace(settings, agent_port=silent.getsockname()[1], tls=Tls("prefer"))
         with pytest.raises(requests.Timeout):
             call("GET", asking, "127.0.0.1", "status", 0.05)
+
+
+def test_with_tls_required_a_stranger_cannot_claim_to_be_an_instance(pair: Pair) -> None:
+    assert IdentityCheck(pair("require", "stranger"), Member("postgres-0.x")).check("127.0.0.1") is Reply.NONE
