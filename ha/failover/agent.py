@@ -72,10 +72,11 @@ class Agent:
         self._settings = settings
         self._instance = instance = Instance(settings)
         self._names = Names(
-            settings.resized(MOST_MEMBERS).peers,
+            [one for one in settings.possible if one.name != settings.me],
             lambda: None,
             Hosts(settings.hosts_file),
-            is_expected=instance.peers.is_expected,
+            is_expected=lambda one: instance.peers.is_expected(one) or one in instance.wanted().instances,
+            settings=settings,
         )
         self._maintenance = Maintenance(
             settings, instance.volume, instance.server, instance.databases, instance.status

@@ -22,6 +22,7 @@ from ha.failover.election_timing import is_repmgrd_mistaken
 from ha.failover.instance import Instance
 from ha.failover.unlock import decide_unlock
 from ha.http import PREFIX, Answer, Route, metrics_text, registry
+from ha.identity import identity_route
 from ha.postgres.disk_activity import agent_waits_for_disk
 from ha.postgres.replication import tell_upstream
 from ha.postgres.status import ROLES, NodeStatus, epochs_seen
@@ -62,6 +63,7 @@ def routes(instance: Instance) -> list[Route]:
         Route("GET", "/livez", api.live),
         Route("GET", "/readyz", api.ready),
         Route("GET", "/status", api.status, reads, hold=instance.pace.hold),
+        identity_route(instance.settings),
         Route("GET", "/failovers", api.failovers, reads),
         Route("GET", "/decisions", api.decisions, reads),
         Route("GET", "/metrics", api.metrics, reads),
