@@ -15,13 +15,13 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from ha import twins
-from ha.dns import addresses
 from ha.http import Poller
 from ha.pgpool.pgbouncer import CONSOLE, Pgbouncer
 from ha.pgpool.servers import as_pool_agent
 from ha.pgpool.status import PoolFacts
 from ha.postgres.sql import FULL, Silence, Talk, ask
 from ha.process import CommandFailed
+from ha.services import pool_addresses
 from ha.settings import Pooled, Settings
 
 __all__ = ["PooledPort", "Upstream", "next_upstream"]
@@ -248,7 +248,7 @@ class PooledPort:
 
     def find_peers(self) -> None:
         """Look the pools up; while DNS is away the former ones stay."""
-        self._peers = addresses(self._settings.pools, self._port) or self._peers
+        self._peers = pool_addresses(self._settings) or self._peers
 
     def prove(self, passwords: Mapping[str, str]) -> None:
         """Log in once with each changed password, to each database in which its role has clients. Raises Silence.

@@ -296,6 +296,7 @@ class Observer:
             changed,
             Hosts(settings.hosts_file),
             is_expected=lambda one: one in self._settings.instances,
+            settings=settings,
         )
         self._servers = Servers(settings, self._names)
         self._stuck = StuckSessions(settings.port)
