@@ -15,7 +15,6 @@ from typing import Any
 
 import requests
 
-from ha.dns import addresses
 from ha.failover.election_timing import PrimaryState, Sight, state_of
 from ha.http import Interrupted, Poller, call
 from ha.pace import CALM_PERIOD_S, Pace
@@ -23,6 +22,7 @@ from ha.postgres.status import Gone, NodeStatus, is_steady, looked_s
 from ha.quorum.record import Epoch, Lost, Memory
 from ha.quorum.sizes import counting, largest_known
 from ha.quorum.vote_record import quorum_of
+from ha.services import for_each_pool
 from ha.settings import MOST_MEMBERS, Member, Settings
 
 __all__ = ["PERIOD_S", "Heard", "Peers", "Watcher", "wake_others", "wake_peers"]
@@ -242,18 +242,13 @@ def _until(counted: tuple[float, float], now: float) -> tuple[float, float]:
 def wake_others(settings: Settings) -> None:
     """Tell every member and every pool pod of a new primary, each in a thread of its own."""
     wake_peers(settings)
-    threading.Thread(target=_wake_pools, args=(settings,), name="wake", daemon=True).start()
+    for_each_pool(settings, lambda address: _wake_one(settings, address))
 
 
 def wake_peers(settings: Settings) -> None:
     """Tell every member to look at all others now; one that does not hear it does so by itself soon."""
     for peer in settings.peers:
         threading.Thread(target=_wake_one, args=(settings, peer.host), name="wake", daemon=True).start()
-
-
-def _wake_pools(settings: Settings) -> None:
-    for address in addresses(settings.pools, settings.agent_port):
-        threading.Thread(target=_wake_one, args=(settings, address), name="wake", daemon=True).start()
 
 
 def _wake_one(settings: Settings, address: str) -> None:

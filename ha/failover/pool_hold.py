@@ -17,9 +17,9 @@ from typing import Any
 import psycopg2
 import requests
 
-from ha.dns import addresses
 from ha.http import call
 from ha.postgres.server import Server
+from ha.services import pool_addresses
 from ha.settings import Settings
 
 __all__ = ["PoolHold"]
@@ -71,7 +71,7 @@ class PoolHold:
 
     def _find(self) -> set[str]:
         """Return the pools' addresses. Their agents' sessions tell them, too, as a drain may have evicted DNS."""
-        named = addresses(self._settings.pools, self._settings.agent_port)
+        named = pool_addresses(self._settings)
         return {*named, *(address for (address,) in self._query(POOLS))}
 
     def _drain(self, pools: Collection[str], patience_s: float) -> None:

@@ -23,7 +23,7 @@ class Pools(PoolHold):
         self.wishes: list[float | None] = []
         monkeypatch.setattr(time, "monotonic", lambda: self.now)
         monkeypatch.setattr(time, "sleep", lambda seconds: setattr(self, "now", self.now + seconds))
-        monkeypatch.setattr(pool_hold, "addresses", lambda *_: ["dead"])
+        monkeypatch.setattr(pool_hold, "pool_addresses", lambda *_: ["dead"])
 
     def _query(self, sql: str, *parameters: Any) -> list[tuple[Any, ...]]:
         return [("a",)] if sql == POOLS else [(self.now,)]
