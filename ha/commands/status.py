@@ -20,7 +20,6 @@ from rich.table import Table
 
 from ha.backup.report import line as backup_line
 from ha.backup.report import warnings as backup_warnings
-from ha.dns import addresses
 from ha.http import call
 from ha.postgres.disk_space import MB, Room
 from ha.postgres.login_check import SLOW_LOGIN_S
@@ -28,6 +27,7 @@ from ha.postgres.status import CLOSED
 from ha.postgres.wal_names import parse_lsn
 from ha.quorum.record import memory_from_json
 from ha.quorum.sizes import counting
+from ha.services import missing_services, pool_addresses
 from ha.settings import MOST_MEMBERS, NO_BACKUPS, Backup, Member, Settings
 
 __all__ = [
@@ -60,6 +60,8 @@ class Report:
     pools: tuple[Account, ...]
     why: tuple[str, ...]
     backup: Backup = NO_BACKUPS
+    services: tuple[str, ...] = ()
+    """Warnings about Services that are missing."""
 
     @property
     def warnings(self) -> list[str]:
@@ -71,6 +73,7 @@ class Report:
             if node.get("login_s", 0) >= SLOW_LOGIN_S
         ]
         return [
+            *self.services,
             *room_warnings(self.nodes),
             *slow,
             *undone,
@@ -217,7 +220,7 @@ def collect(settings: Settings) -> Report:
     """Ask every member and every pool pod at the same time. Raises SettingsError without a read token."""
     settings.secrets.require("read_token")
     targets = [(member.name, member.host) for member in settings.instances]
-    pools = [(address, address) for address in addresses(settings.pools, settings.agent_port)]
+    pools = [(address, address) for address in pool_addresses(settings)]
     with ThreadPoolExecutor(len(targets) + len(pools)) as threads:
         answers = list(threads.map(lambda target: _ask(settings, *target), [*targets, *pools]))
         asked = dict(zip(settings.instances, answers, strict=False))
@@ -228,7 +231,8 @@ def collect(settings: Settings) -> Report:
     pool_answers = answers[len(targets) :]
     pool_answers.sort(key=lambda pool: str(pool["name"]))
     why = tuple(judge(node_answers, pool_answers))
-    return Report(tuple(node_answers), tuple(pool_answers), why, settings.backup)
+    services = missing_services([one for one, answer in asked.items() if "error" not in answer])
+    return Report(tuple(node_answers), tuple(pool_answers), why, settings.backup, tuple(services))
 
 
 def present(settings: Settings, nodes: Sequence[Account]) -> Settings:
