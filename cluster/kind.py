@@ -8,7 +8,7 @@ from typing import Any
 
 import yaml
 
-from cluster import cgroup, docker, health, restart, tools, versions
+from cluster import cgroup, dns_cache, docker, health, restart, tools, versions
 from cluster.content import Stamp
 from cluster.health import Verdict
 from cluster.offline import gobuild, nodeimage
@@ -100,6 +100,7 @@ def ensure(shell: Shell, settings: Settings, source: Source) -> str:
 
     """
     outcome = _ensure(shell, settings, source)
+    dns_cache.ensure(shell, settings, READY_TIMEOUT_S)
     for file in cgroup.raise_weights():
         shell.note(
             f"raised {file}: the nodes come before other processes where the processors do not suffice"

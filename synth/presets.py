@@ -10,15 +10,15 @@ __all__ = ["PRESETS"]
 # (--dry-run=server); kind's and minikube's volumes take only what is written.
 # Requests are small so that 3 + 2 + 2 pods fit beside Kubernetes on 2 cores; limits only stop a runaway.
 SMALL: dict[str, Any] = {
-    "timing": "fast",
     "postgres": {
         "shared_buffers_mb": 64,
         "resources": {"cpu": "200m", "memory": "192Mi", "memory_limit": "2Gi"},
     },
-    # kubeadm's CoreDNS caches no name of the cluster, so a new address is known within a second or two. pgpool
-    # restarts every idle child after a failover: 2 x 200 of them kept 2 cores busy for 5 s (measured on kind).
+    # A rollout of two pooler pods then keeps an old one for 30 s (2 x 10 s, and 10 s of draining), as long as DNS may
+    # cache the old addresses. pgpool restarts every idle child after a failover: 2 x 200 of them kept 2 cores busy for
+    # 5 s (measured on kind).
     "pgpool": {
-        "min_ready_s": 5,
+        "min_ready_s": 10,
         "clients_per_s": 5,
         "resources": {"cpu": "100m", "memory": "96Mi", "memory_limit": "512Mi"},
     },
@@ -28,7 +28,7 @@ SMALL: dict[str, Any] = {
     },
 }
 PRESETS: dict[str, dict[str, Any]] = {
-    # Three workers on one machine: everything as in a release, only small and with fast timings. One node of two cores
+    # Three workers on one machine: everything as in a release, only small. One node of two cores
     # has no room for backups and the weekly restore test beside the rest, three have.
     "kind": {**SMALL, "backup": {"kind": "volume", "size": "5Gi"}},
     # Docker Desktop or minikube: all pods on one host. A process or pod may fail as anywhere; the host is a

@@ -32,7 +32,7 @@ def test_later_sources_win(file: File) -> None:
     given = load(
         "kind", file("pgpool: {replicas: 3}\ntodo: {replicas: 4, pool_size: 1}"), ["todo.replicas=5"]
     )
-    assert (given.timing.profile, given.pgpool.replicas, given.todo.replicas) == ("fast", 3, 5)
+    assert (given.backup.kind, given.pgpool.replicas, given.todo.replicas) == ("volume", 3, 5)
 
 
 def test_a_group_given_in_part_keeps_the_rest(file: File) -> None:
@@ -103,13 +103,13 @@ def test_a_profile_brings_its_numbers(profile: str) -> None:
 
 
 def test_a_number_beside_a_profile_wins() -> None:
-    timing = load("kind", sets=["timing.reconnect_attempts=4"]).timing
+    timing = load("kind", sets=["timing.profile=fast", "timing.reconnect_attempts=4"]).timing
     assert (timing.reconnect_attempts, timing.wal_sender_timeout_s) == (4, 2)
 
 
 @pytest.mark.parametrize("preset", PRESETS)
-def test_presets_are_valid_and_fast_on_one_machine(preset: str) -> None:
-    assert load(preset).timing.profile == ("safe" if preset == "gke" else "fast")
+def test_presets_run_the_default_timing_profile(preset: str) -> None:
+    assert load(preset).timing.profile == "safe"
 
 
 WRONG = {
