@@ -17,9 +17,10 @@ from ha.failover.election_timing import (
 )
 from ha.failover.instance import Instance
 from ha.failover.resizing import is_restart_due
+from ha.postgres.disk_activity import waits_for_disk
 from ha.postgres.disk_space import is_outroomed
 from ha.postgres.no_session import awaited_segment
-from ha.postgres.replication import awaits_wal, connect_to, receivers
+from ha.postgres.replication import awaits_wal, connect_to, receivers, startup_process
 from ha.postgres.status import Answers, NodeStatus, Since, epochs_seen, leader_of, peers_of
 from ha.postgres.wal_end import segment_of, segments
 from ha.quorum.next_action import Follow, Release, StartElection, Stay, rank, release
@@ -150,7 +151,9 @@ class Standby:
         """Return whether replay has long stood at one LSN, although more was received and nothing more comes."""
         waits = me.received > me.lsn and not (me.settled or me.streaming or me.paused)
         before, self._stuck_at = self._stuck_at, me.lsn
-        return self._stuck.update(waits and me.lsn == before) > STUCK_S
+        return (
+            self._stuck.update(waits and me.lsn == before and not waits_for_disk(startup_process())) > STUCK_S
+        )
 
     def _drop_partial_record(self, me: NodeStatus) -> None:
         with self._instance.voter.alone():

@@ -16,7 +16,7 @@ from pathlib import Path
 from ha.postgres.disk_space import has_no_room
 from ha.process import all_pids, process
 
-__all__ = ["WriteCheck", "WriteRate", "agent_waits_for_disk"]
+__all__ = ["WriteCheck", "WriteRate", "agent_waits_for_disk", "waits_for_disk"]
 
 log = logging.getLogger("ha.disk")
 SECTOR_BYTES = 512
@@ -87,6 +87,12 @@ class WriteCheck:
         self._quick_at = began if time.monotonic() - began <= QUICK_S else float("-inf")
 
 
+def waits_for_disk(pid: int | None, proc: str | Path = "/proc") -> bool:
+    """Return whether a process is in uninterruptible sleep (proc(5): state D)."""
+    found = None if pid is None else process(pid, proc)
+    return found is not None and found[1] == "D"
+
+
 def agent_waits_for_disk(tasks: str | Path = "/proc/self/task") -> bool:
-    """Return whether a thread of this process is in uninterruptible sleep (proc(5): state D)."""
-    return any((found := process(task, tasks)) is not None and found[1] == "D" for task in all_pids(tasks))
+    """Return whether a thread of this process waits for a disk."""
+    return any(waits_for_disk(task, tasks) for task in all_pids(tasks))

@@ -143,6 +143,7 @@ class World:
         monkeypatch.setattr(parts, "wake_peers", lambda _: None)
         for module in (replication, standby):
             monkeypatch.setattr(module, "receivers", lambda *_: [])
+        monkeypatch.setattr(standby, "startup_process", lambda: None)
         monkeypatch.setattr(standby, "awaits_wal", lambda: False)
         monkeypatch.setattr(standby, "awaited_segment", lambda: None)
         self.instance = Instance(settings, Postgres, Others, Noted)

@@ -10,9 +10,11 @@ from prometheus_client import CONTENT_TYPE_LATEST, Metric
 from prometheus_client.core import GaugeMetricFamily
 from prometheus_client.parser import text_string_to_metric_families
 
+from ha.failover import api
 from ha.failover.api import families as node_families
 from ha.http import PREFIX, Route, metrics_text, registry, serve
 from ha.postgres.status import NodeStatus
+from ha.tests.stand_ins import World
 
 
 @pytest.fixture
@@ -38,6 +40,25 @@ def test_values_are_those_of_the_scrape_in_the_format_that_is_announced(scraped:
     assert found["kube_flask_lag_bytes"] == 2
     assert found["process_open_fds"] > 0
     assert scraped.headers["Content-Type"] == CONTENT_TYPE_LATEST
+
+
+@pytest.mark.parametrize(
+    ("stands_s", "waits_for_disk", "status"),
+    [(19, False, 200), (21, False, 503), (299, True, 200), (301, True, 503)],
+)
+def test_the_liveness_probe_waits_for_a_slow_disk(
+    world: World, monkeypatch: pytest.MonkeyPatch, stands_s: float, waits_for_disk: bool, status: int
+) -> None:
+    monkeypatch.setattr(api, "agent_waits_for_disk", lambda: waits_for_disk)
+    world.sleep(stands_s)
+    assert api.Endpoints(world.instance).live(None).status == status
+
+
+def test_a_damaged_standby_is_not_ready_and_slow_logins_are_a_metric() -> None:
+    me = NodeStatus("postgres-0", "standby", streaming=True, damage="no files", login_s=7.5)
+    found = {s.name: s.value for family in node_families(me, {}, None) for s in family.samples}
+    assert (found["kube_flask_damaged"], found["kube_flask_login_seconds"]) == (1, 7.5)
+    assert api.readiness(me).status == 503
 
 
 def test_what_could_not_be_done_is_told_in_a_line_each() -> None:

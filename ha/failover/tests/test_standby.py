@@ -251,6 +251,13 @@ def test_only_a_replay_that_stands_still_is_started_anew(world: World, tested: S
     ]
 
 
+def test_a_replay_that_waits_for_the_disk_is_not_restarted(
+    world: World, tested: Standby, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(standby, "waits_for_disk", lambda _: True)
+    assert ticks(world, tested, 2 * STUCK_S, replace(ALONE, received=500, settled=False), DOWN) == []
+
+
 @pytest.mark.parametrize(("oldest", "done"), [(0, []), (1, ["stop: clone onto postgres-2"])])
 def test_wal_that_the_primary_has_removed_comes_with_a_clone(
     world: World, tested: Standby, monkeypatch: pytest.MonkeyPatch, oldest: int, done: list[str]
