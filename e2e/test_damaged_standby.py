@@ -1,0 +1,50 @@
+"""A standby whose database files are destroyed is cloned again, and does not become primary before that."""
+
+import pytest
+
+from chaos.deadlines import DEADLINES
+from chaos.targets.kind import KindTarget
+from e2e.kubectl import Kubectl
+from e2e.platform import primary, psql, successor, wait_healthy
+from e2e.waiting import eventually
+
+BASE = "/var/lib/postgresql/pgdata/base"
+CLONED = "decision clone: it cannot open its databases"
+
+pytestmark = pytest.mark.full
+
+
+def destroy(target: KindTarget, kubectl: Kubectl, pattern: str) -> str:
+    """Remove files of the standby that would be the first candidate, and return its name."""
+    standby = min(name for name in target.facts().members if name != primary(target).name)
+    # Without a restartpoint, replay would create files again and fail on others, and PostgreSQL would not start at all.
+    for name in (primary(target).name, standby):
+        psql(kubectl, name, "CHECKPOINT")
+    kubectl("exec", standby, "--container=postgres", "--", "sh", "-c", f"rm -r {BASE}/{pattern}")
+    return standby
+
+
+@pytest.mark.parametrize("pattern", ["*", "4"], ids=["all databases", "one database"])
+def test_a_running_standby_is_cloned(target: KindTarget, kubectl: Kubectl, pattern: str) -> None:
+    before = primary(target)
+    standby = destroy(target, kubectl, pattern)
+    eventually(
+        lambda: kubectl("exec", standby, "--container=postgres", "--", "ls", f"{BASE}/4/PG_VERSION"),
+        bool,
+        within=DEADLINES.cut_off,
+    )
+    wait_healthy(target)
+    assert CLONED in kubectl("logs", standby, "--container=postgres")
+    assert (primary(target).name, primary(target).timeline) == (before.name, before.timeline)
+
+
+def test_it_votes_for_the_intact_standby(target: KindTarget, kubectl: Kubectl) -> None:
+    old = primary(target)
+    damaged = destroy(target, kubectl, "4")
+    eventually(
+        lambda: kubectl("logs", damaged, "--container=postgres", "--since=10s"),
+        lambda log: "cannot open its databases" in log,
+        within=DEADLINES.service,
+    )
+    kubectl("delete", "pod", old.name, "--grace-period=0", "--force")
+    assert successor(target, old).name != damaged
