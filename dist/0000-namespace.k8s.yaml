@@ -11,7 +11,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.12.0
+    app.kubernetes.io/version: 0.13.0
   name: kube-flask
 ---
 apiVersion: admissionregistration.k8s.io/v1
@@ -23,7 +23,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.12.0
+    app.kubernetes.io/version: 0.13.0
   name: kube-flask-postgres-nodes
 spec:
   failurePolicy: Fail
@@ -64,7 +64,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.12.0
+    app.kubernetes.io/version: 0.13.0
   name: kube-flask-postgres-nodes
 spec:
   matchResources:
@@ -84,7 +84,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.12.0
+    app.kubernetes.io/version: 0.13.0
   name: kube-flask-tls-mode
 spec:
   failurePolicy: Fail
@@ -130,7 +130,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.12.0
+    app.kubernetes.io/version: 0.13.0
   name: kube-flask-tls-mode
 spec:
   matchResources:
@@ -150,7 +150,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.12.0
+    app.kubernetes.io/version: 0.13.0
   name: kube-flask-postgres-scale
 spec:
   failurePolicy: Fail
@@ -181,7 +181,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.12.0
+    app.kubernetes.io/version: 0.13.0
   name: kube-flask-postgres-scale
 spec:
   matchResources:
@@ -201,7 +201,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.12.0
+    app.kubernetes.io/version: 0.13.0
   name: kube-flask-one-platform
 spec:
   failurePolicy: Fail
@@ -304,7 +304,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.12.0
+    app.kubernetes.io/version: 0.13.0
   name: kube-flask-one-platform
 spec:
   matchResources:
@@ -324,7 +324,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.12.0
+    app.kubernetes.io/version: 0.13.0
   name: kube-flask-keeps-data
 spec:
   failurePolicy: Fail
@@ -352,7 +352,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.12.0
+    app.kubernetes.io/version: 0.13.0
   name: kube-flask-keeps-data
 spec:
   matchResources:
@@ -374,7 +374,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: rollouts-wait
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.12.0
+    app.kubernetes.io/version: 0.13.0
   name: rollouts-wait
   namespace: kube-flask
 rules:
@@ -402,7 +402,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: rollouts-wait
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.12.0
+    app.kubernetes.io/version: 0.13.0
   name: rollouts-wait
   namespace: kube-flask
 roleRef:
@@ -423,7 +423,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.12.0
+    app.kubernetes.io/version: 0.13.0
   name: kube-flask-rollouts-wait
 spec:
   failurePolicy: Ignore
@@ -463,7 +463,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.12.0
+    app.kubernetes.io/version: 0.13.0
   name: kube-flask-rollouts-wait
 spec:
   matchResources:

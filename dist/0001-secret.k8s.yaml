@@ -9,7 +9,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: create-secret
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.12.0
+    app.kubernetes.io/version: 0.13.0
   name: create-secret
   namespace: kube-flask
 ---
@@ -24,7 +24,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: create-secret
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.12.0
+    app.kubernetes.io/version: 0.13.0
   name: create-secret
   namespace: kube-flask
 rules:
@@ -62,7 +62,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: create-secret
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.12.0
+    app.kubernetes.io/version: 0.13.0
   name: create-secret
   namespace: kube-flask
 roleRef:
@@ -85,7 +85,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: create-secret
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.12.0
+    app.kubernetes.io/version: 0.13.0
   name: create-secret
   namespace: kube-flask
 data:
@@ -279,8 +279,8 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: create-secret
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.12.0
-  name: create-secret-4ca9005dfb
+    app.kubernetes.io/version: 0.13.0
+  name: create-secret-91a7e1a416
   namespace: kube-flask
 spec:
   backoffLimit: 10
@@ -314,7 +314,7 @@ spec:
             - read-token
             - repmgr-password
             - todo-password
-          image: kube-flask/todo:0.12.0
+          image: kube-flask/todo:0.13.0
           imagePullPolicy: Never
           name: create-secret
           resources:
@@ -381,7 +381,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: certificates
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.12.0
+    app.kubernetes.io/version: 0.13.0
   name: certificates
   namespace: kube-flask
 ---
@@ -396,7 +396,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: certificates
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.12.0
+    app.kubernetes.io/version: 0.13.0
   name: certificates
   namespace: kube-flask
 rules:
@@ -427,7 +427,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: certificates
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.12.0
+    app.kubernetes.io/version: 0.13.0
   name: certificates
   namespace: kube-flask
 roleRef:
@@ -450,8 +450,8 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: certificates
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.12.0
-  name: certificates-417d530fa8
+    app.kubernetes.io/version: 0.13.0
+  name: certificates-5dcdff693f
   namespace: kube-flask
 spec:
   backoffLimit: 10
@@ -501,7 +501,7 @@ spec:
             - "*.postgres-reader.kube-flask.svc"
             - "*.postgres-reader.kube-flask"
             - "*.postgres-reader"
-          image: kube-flask/postgres:0.12.0
+          image: kube-flask/postgres:0.13.0
           imagePullPolicy: Never
           name: certificates
           resources:
@@ -561,7 +561,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: certificates
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.12.0
+    app.kubernetes.io/version: 0.13.0
   name: certificates
   namespace: kube-flask
 spec:
@@ -617,7 +617,7 @@ spec:
                 - "*.postgres-reader.kube-flask.svc"
                 - "*.postgres-reader.kube-flask"
                 - "*.postgres-reader"
-              image: kube-flask/postgres:0.12.0
+              image: kube-flask/postgres:0.13.0
               imagePullPolicy: Never
               name: certificates
               resources:

@@ -9,7 +9,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: postgres
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.12.0
+    app.kubernetes.io/version: 0.13.0
   name: postgres
   namespace: kube-flask
 ---
@@ -24,7 +24,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: postgres
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.12.0
+    app.kubernetes.io/version: 0.13.0
   name: postgres
   namespace: kube-flask
 rules:
@@ -74,7 +74,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: postgres
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.12.0
+    app.kubernetes.io/version: 0.13.0
   name: postgres
   namespace: kube-flask
 roleRef:
@@ -98,7 +98,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.12.0
+    app.kubernetes.io/version: 0.13.0
     kube-flask/nodes: "3"
     kube-flask/resizable: "true"
   name: ha
@@ -187,7 +187,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: postgres
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.12.0
+    app.kubernetes.io/version: 0.13.0
   name: postgres
   namespace: kube-flask
 spec:
@@ -215,7 +215,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: postgres
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.12.0
+    app.kubernetes.io/version: 0.13.0
   name: postgres
   namespace: kube-flask
 spec:
@@ -238,7 +238,7 @@ metadata:
     app.kubernetes.io/component: postgres
     app.kubernetes.io/instance: kube-flask
     app.kubernetes.io/managed-by: kube-flask
-    app.kubernetes.io/version: 0.12.0
+    app.kubernetes.io/version: 0.13.0
     kube-flask/nodes: "3"
     kube-flask/resizable: "true"
   name: postgres
@@ -282,7 +282,7 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.name
-          image: kube-flask/postgres:0.12.0
+          image: kube-flask/postgres:0.13.0
           imagePullPolicy: Never
           livenessProbe:
             failureThreshold: 6
@@ -364,7 +364,7 @@ spec:
             - cp
             - /etc/hosts
             - /hosts/hosts
-          image: kube-flask/postgres:0.12.0
+          image: kube-flask/postgres:0.13.0
           imagePullPolicy: Never
           name: hosts
           resources:

@@ -9,7 +9,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: pgpool
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.12.0
+    app.kubernetes.io/version: 0.13.0
   name: pgpool
   namespace: kube-flask
 ---
@@ -24,7 +24,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: pgpool
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.12.0
+    app.kubernetes.io/version: 0.13.0
   name: pgpool
   namespace: kube-flask
 rules:
@@ -74,7 +74,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: pgpool
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.12.0
+    app.kubernetes.io/version: 0.13.0
   name: pgpool
   namespace: kube-flask
 roleRef:
@@ -97,7 +97,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: pgpool
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.12.0
+    app.kubernetes.io/version: 0.13.0
   name: pgpool
   namespace: kube-flask
 spec:
@@ -131,7 +131,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: pgpool
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.12.0
+    app.kubernetes.io/version: 0.13.0
   name: pgpool-ro
   namespace: kube-flask
 spec:
@@ -155,7 +155,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: pgpool
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.12.0
+    app.kubernetes.io/version: 0.13.0
   name: pgpool
   namespace: kube-flask
 spec:
@@ -177,7 +177,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: pgpool
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.12.0
+    app.kubernetes.io/version: 0.13.0
   name: pgpool
   namespace: kube-flask
 spec:
@@ -221,7 +221,7 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.name
-          image: kube-flask/pgpool:0.12.0
+          image: kube-flask/pgpool:0.13.0
           imagePullPolicy: Never
           livenessProbe:
             failureThreshold: 6
@@ -305,7 +305,7 @@ spec:
             - cp
             - /etc/hosts
             - /hosts/hosts
-          image: kube-flask/pgpool:0.12.0
+          image: kube-flask/pgpool:0.13.0
           imagePullPolicy: Never
           name: hosts
           resources:

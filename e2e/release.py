@@ -13,10 +13,12 @@ from cluster.offline import sources
 from cluster.settings import Settings
 from cluster.shell import Shell, StepFailed
 
-__all__ = ["COMMIT", "FIRST", "git", "manifests_of", "manifests_with", "sources_of"]
+__all__ = ["COMMIT", "FIRST", "SECOND", "git", "manifests_of", "manifests_with", "sources_of"]
 
-COMMIT = "23ec6ff5db4f5ce7901897d3b88edffd3aaaebbc"
+COMMIT = "268db31b3c5e0962ee76a8652a05e94828488bfd"
 """Of the newest release: a new one changes this line and no other."""
+SECOND = "23ec6ff5db4f5ce7901897d3b88edffd3aaaebbc"
+"""Of the last release that cannot change its number of instances."""
 FIRST = "21225d96ffd03f8e1a018954c9786cb1db9fc354"
 """Of the first one, from which people still come."""
 

@@ -16,7 +16,7 @@ from cluster.shell import Shell, StepFailed
 from e2e.conftest import Recorded
 from e2e.kubectl import LASTING, Kubectl, Refused
 from e2e.platform import wait_healthy
-from e2e.release import COMMIT, FIRST, manifests_of, manifests_with
+from e2e.release import COMMIT, FIRST, SECOND, manifests_of, manifests_with
 from e2e.waiting import eventually
 
 ROLLOUT_S = 600
@@ -151,7 +151,7 @@ def test_the_release_is_upgraded(
 
 
 @pytest.mark.full
-@pytest.mark.parametrize("versions", [FIRST, COMMIT], ids=["first", "newest"], indirect=True)
+@pytest.mark.parametrize("versions", [FIRST, SECOND], ids=["first", "second"], indirect=True)
 def test_a_release_grows_after_its_upgrade_and_not_with_it(
     platform: Platform, versions: Versions, recorded: Recorded
 ) -> None:

@@ -57,7 +57,7 @@ __all__ = [
     "Toleration",
 ]
 
-RELEASE = "0.12.0"
+RELEASE = "0.13.0"
 """Tag of the images that dist/ names; equal to the version in pyproject.toml (a test compares)."""
 TAG = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,127}(@sha256:[0-9a-f]{64})?")
 REGISTRY = re.compile(r"[a-z0-9]([-a-z0-9.]*[a-z0-9])?(:[0-9]+)?(/[a-z0-9]+([._-]+[a-z0-9]+)*)*")

@@ -11,14 +11,17 @@ import pytest
 import yaml
 
 from cluster.shell import Shell, StepFailed
-from e2e.release import COMMIT, FIRST, git
+from e2e.release import COMMIT, FIRST, SECOND, git
 from ha.quorum.record import Epoch, Store
 from ha.tests import formats
 
 TODAY = Path(__file__).parents[2]
 
+WITHOUT_SIZES = pytest.mark.parametrize("trees", [SECOND, FIRST], ids=["second", "first"], indirect=True)
+"""For tests of releases whose vote record has no numbers of instances."""
 
-@pytest.fixture(scope="module", params=[COMMIT, FIRST], ids=["newest", "first"])
+
+@pytest.fixture(scope="module", params=[COMMIT, SECOND, FIRST], ids=["newest", "second", "first"])
 def trees(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Mapping[str, Path]:
     folder = tmp_path_factory.mktemp("release")
     shell, archive = Shell(folder / "log"), folder / "release.tar"
@@ -53,9 +56,10 @@ def test_what_one_says_the_other_understands(
     assert meant.startswith("vote.json: 8 7 [8] 4 [(0, 0, 1)")
     assert told(trees, reader, "read", tmp_path) == meant
     for bodies in json.loads((tmp_path / "told.json").read_text()).values():
-        assert ('"sizes"' in json.dumps(bodies)) is (writer == "today")
+        assert ('"sizes"' in json.dumps(bodies)) is (trees[writer] / "ha/quorum/sizes.py").exists()
 
 
+@WITHOUT_SIZES
 def test_after_a_change_the_release_reads_the_record_and_its_seat_keeps_the_number(
     trees: Mapping[str, Path], tmp_path: Path
 ) -> None:
@@ -67,6 +71,7 @@ def test_after_a_change_the_release_reads_the_record_and_its_seat_keeps_the_numb
 
 
 @pytest.mark.parametrize("members", ["3", "5"])
+@WITHOUT_SIZES
 def test_while_two_numbers_count_the_record_is_lost_for_the_release(
     trees: Mapping[str, Path], tmp_path: Path, members: str
 ) -> None:
