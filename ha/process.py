@@ -11,7 +11,7 @@ import subprocess
 import sys
 import threading
 import time
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import IO, Any
 
@@ -22,6 +22,7 @@ __all__ = [
     "Reaper",
     "Restarts",
     "back_off_s",
+    "beating",
     "end_group",
     "ends",
     "log_to_stdout",
@@ -89,6 +90,25 @@ class Heartbeat:
     def age_s(self) -> float:
         """Seconds since the last sign of life."""
         return time.monotonic() - self._last
+
+
+@contextlib.contextmanager
+def beating(beat: Callable[[], None]) -> Iterator[None]:
+    """Call `beat` once a second during a blocking call that has a deadline of its own."""
+    done = threading.Event()
+
+    def repeat() -> None:
+        beat()
+        while not done.wait(1.0):
+            beat()
+
+    thread = threading.Thread(target=repeat, name="beat", daemon=True)
+    thread.start()
+    try:
+        yield
+    finally:
+        done.set()
+        thread.join()
 
 
 def run(

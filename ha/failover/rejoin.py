@@ -16,13 +16,23 @@ from dataclasses import dataclass, replace
 from ha.failover.actions import Actions
 from ha.failover.election_timing import next_step
 from ha.failover.peers import Peers
-from ha.postgres.clone import Abandoned, Place, adopt, fetch, is_held_by_others, need, place, rewind
+from ha.postgres.clone import (
+    STALLED_S,
+    Abandoned,
+    Place,
+    adopt,
+    fetch,
+    is_held_by_others,
+    need,
+    place,
+    rewind,
+)
 from ha.postgres.data_directory import Volume
 from ha.postgres.disk_space import MB
 from ha.postgres.replication import connect_to
 from ha.postgres.status import Answers, NodeStatus, Once, Since, is_confirmed, peers_of
 from ha.postgres.wal_end import goes_on, partial_record
-from ha.process import CommandFailed, back_off_s
+from ha.process import CommandFailed, back_off_s, beating
 from ha.quorum.next_action import Release, follow, release, why_not_follow
 from ha.quorum.next_action import adopt as adopted
 from ha.quorum.record import Epoch, Memory, Record, Term
@@ -279,8 +289,9 @@ class Resync:
     def _make_place(self, plan: Plan) -> None:
         """Make room for a copy, if need be by removing old data that other standbys hold, too."""
         self._volume.clear_incoming(self._actions.beat)
-        with closing(connect_to(self._settings, self._settings.member(plan.primary))) as source:
-            needed, room = need(source), self._volume.room()
+        with closing(connect_to(self._settings, self._settings.member(plan.primary), STALLED_S)) as source:
+            with beating(self._actions.beat):
+                needed, room = need(source), self._volume.room()
             if room is None:
                 return
             old = self._volume.old_bytes(self._actions.beat)

@@ -25,7 +25,7 @@ from ha.postgres.own_sessions import HOME
 from ha.postgres.replication import connect_to, ensure_slot, members_listed
 from ha.postgres.server import conninfo, point_at_config, slot_name
 from ha.postgres.wal_names import parse_lsn, segment_named, segment_of
-from ha.process import CommandFailed, end_group, ends, run
+from ha.process import CommandFailed, beating, end_group, ends, run
 from ha.quorum.record import Epoch
 from ha.settings import Member, Settings
 
@@ -48,7 +48,6 @@ __all__ = [
 ]
 
 log = logging.getLogger("ha.provision")
-CHECKPOINT_LIMIT_S = 60.0
 CONFIRMED_WITHIN_S = 3.0
 RECOVERY_S = 3600.0
 """pg_rewind waits for a single-user server that replays what the data has, and does nothing meanwhile."""
@@ -220,7 +219,7 @@ def rewind(
     fork: where the two histories have parted. Raises CommandFailed, psycopg2.Error; also when pg_rewind takes them for
     one, or finds that they have parted later.
     """
-    with closing(connect_to(settings, source, timeout_s=CHECKPOINT_LIMIT_S)) as connection:
+    with closing(connect_to(settings, source, timeout_s=STALLED_S)) as connection, beating(beat):
         # pg_rewind reads the primary's control file: it must already show the new timeline.
         connection.cursor().execute("CHECKPOINT")
     volume.note(rewinding=True)

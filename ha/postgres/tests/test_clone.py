@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import threading
 from contextlib import nullcontext
 from pathlib import Path
 
@@ -57,6 +58,17 @@ def test_a_rewind_that_leaves_what_the_primary_lacks_has_failed(
     with pytest.raises(CommandFailed, match=said) if fails else nullcontext():
         rewind(SETTINGS, volume, SETTINGS.members[0], lambda: None, FORK)
     assert not volume.whole
+
+
+def test_the_agent_stays_alive_while_a_rewind_waits_for_the_primarys_checkpoint(
+    monkeypatch: pytest.MonkeyPatch, volume: Volume
+) -> None:
+    beaten, waited = threading.Event(), []
+    monkeypatch.setattr(Primary, "execute", lambda *_: waited.append(beaten.wait(30)))
+    monkeypatch.setattr(clone, "connect_to", lambda *_, **__: Primary())
+    monkeypatch.setattr(clone, "run_copy", lambda *_, **__: "")
+    rewind(SETTINGS, volume, SETTINGS.members[0], beaten.set)
+    assert waited == [True]
 
 
 def test_a_rewind_leaves_the_wal_that_its_replay_begins_with(volume: Volume) -> None:
