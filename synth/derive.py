@@ -20,8 +20,8 @@ MAX_POOL = 1
 RESERVED = 5
 """Children of a pool beside those for ordinary clients (ha/pgpool/config.py)."""
 PROBES_PER_POOL = 6
-"""Server connections of one pool beside its children: health check, replication check, primary search, the
-pool agent's truth by direct SQL, and twice that while an old one times out."""
+"""Server connections of one pool beside its children: the primary search, the agent's two open sessions, and twice
+that while old ones time out."""
 REPMGR = 8
 """repmgrd of every node, one node's follow, rejoin or clone, and its own checks."""
 AGENT_PER_NODE = 2

@@ -21,7 +21,7 @@ from ha.pgpool.config import write
 from ha.pgpool.logins import Logins
 from ha.pgpool.pcp import PcpError
 from ha.pgpool.pool import Pool
-from ha.pgpool.reconcile import Action, History, decide, pause_s, remember, troubled
+from ha.pgpool.reconcile import PERIOD_S, Action, History, decide, pause_s, remember, troubled
 from ha.pgpool.status import PoolFacts
 from ha.process import CommandFailed, Reaper, on_termination
 from ha.settings import Settings, SettingsError
@@ -33,15 +33,17 @@ log = logging.getLogger("ha.pool")
 
 RUN = Path("/run/pgpool")
 POLL_S = 0.1
-"""How soon a dead pgpool is noticed between two rounds, and the least pause between two."""
+"""The least pause between two rounds, and the pause between two nudges."""
 NUDGE_S = 3.0
 """After a failover, in which pgpool's children end one after the other."""
+UNSETTLED_S = 5.0
+"""After an event or an action, rounds are frequent for this long, and each reads pgpool's view and sockets."""
+IDLE_S = 10.0
+"""The period of tasks that an event starts whenever they have work."""
 FOLLOW_S = 2.0
 """Between two looks at the files of the Secret, and at whether the servers take what has changed."""
 LEARN_S = 2.0
 """How long a start waits for the first look: without an API server it begins with what was known last."""
-CHANGED_S = 10.0
-"""A health check that began with the former password has failed for the last time by then."""
 DRAIN_S = 10.0
 """Between unready and the fast stop. `pgpool-ro` is one address for all pools: whom it leads here cannot go on to
 another one, and where a node is drained and all cores are busy kube-proxies hear up to 7 s late that a pod goes. The
@@ -59,21 +61,22 @@ class Agent:
         self.pool.pgpool.failed = self.logins.doubt
         self._settings = settings
         self._run = run
-        self._pending_at = float("-inf")
         self._learned, self._renewed = threading.Event(), threading.Event()
+        self._new_facts, self._new_passwords = threading.Event(), threading.Event()
+        self._latest: tuple[PoolFacts, float] | None = None
+        """The last round's facts, and when that round began."""
         self._writing = threading.Lock()
         self._reaper = Reaper()
         self._history = History()
-        self._held: tuple[str, ...] = ()
+        self._avoided: tuple[str, ...] = ()
         self._calm_at = time.monotonic()
-        self._nudge_until = 0.0
+        self._nudge_until = self._unsettled_until = 0.0
 
     def run(self, stop: threading.Event) -> None:
         """Rounds until `stop` is set, and some more in which clients are led elsewhere; then pgpool's fast stop."""
         pool = self.pool
         ports = (self._settings.port, self._settings.read_port)
         vanished = Vanished(ports, lambda pid: pool.pgpool.end([pid]))
-        # Beside the loop; the observer asks for the members' names every second, and pgpool itself every other one.
         logins = Every("logins", FOLLOW_S, self._follow)
         logins.start()
         Every("certificate", 5.0, self.certificate.look).start()
@@ -81,9 +84,17 @@ class Agent:
         if pooled := pool.pooled:
             Every("watch", 0.0, lambda: pool.woken.set() if pooled.watch() else None, again_s=1.0).start()
             Every("peers", 5.0, pooled.find_peers).start()
-            Every("pooled_logins", 0.5, lambda: pooled.prove(self.logins.passwords)).start()
+            Every(
+                "pooled_logins",
+                IDLE_S,
+                lambda: pooled.prove(self.logins.passwords),
+                sooner=self._new_passwords,
+                again_s=0.5,
+            ).start()
+            # In its own thread, so that a busy PgBouncer and a busy pgpool do not delay each other's failover.
+            Every("pooled", IDLE_S, self._update_pgbouncer, sooner=self._new_facts).start()
         self._learned.wait(LEARN_S)
-        self._write(self._held)
+        self._write()
         self._renewed.clear()
         pool.facts = pool.observer.start()
         self._resize()
@@ -105,22 +116,36 @@ class Agent:
             pooled.stop()
 
     def _rounds(self, stop: threading.Event) -> None:
-        while not stop.is_set():
+        def wake_at_stop() -> None:
+            stop.wait()
+            self.pool.woken.set()
+
+        threading.Thread(target=wake_at_stop, name="stop", daemon=True).start()
+        while True:
             self.pool.woken.clear()
+            if stop.is_set():
+                return
             began = time.monotonic()
             self.tick(began)
-            self.rest(began + pause_s(self.pool.facts, time.monotonic() - self._calm_at), stop)
+            ended = time.monotonic()
+            pause = pause_s(self.pool.facts, ended - self._calm_at)
+            self.rest(began + (min(pause, PERIOD_S) if ended < self._unsettled_until else pause))
+            stop.wait(ended + POLL_S - time.monotonic())
 
-    def rest(self, until: float, stop: threading.Event) -> None:
-        """Wait until then (monotonic), or until pgpool or a server ends, the pool is woken, or `stop` is set."""
+    def rest(self, until: float) -> None:
+        """Wait until then (monotonic), or until a child process exits, a session closes or the loop is woken."""
         pool = self.pool
-        while time.monotonic() < until and pool.pgpool.running and not stop.is_set():
+        pids = pool.pgpool.pids
+        if pool.pooled and pool.pooled.pgbouncer.running:
+            pids |= pool.pooled.pgbouncer.pids
+        while (left_s := until - time.monotonic()) > 0 and pool.pgpool.running:
             # Not before it agrees: without a primary every child more is one more that waits.
             if pool.facts.agrees and time.monotonic() < self._nudge_until:
                 pool.pgpool.nudge()
-            if pool.woken.wait(POLL_S) or pool.observer.parted:
-                break
-        stop.wait(POLL_S)
+                left_s = min(left_s, POLL_S)
+            if pool.woken.wait(left_s, pool.observer.descriptors, pids):
+                self._unsettled_until = time.monotonic() + UNSETTLED_S
+                return
 
     def tick(self, now: float) -> None:
         """One round."""
@@ -132,13 +157,13 @@ class Agent:
         if self._renewed.is_set():
             self._renewed.clear()
             pool.pgpool.reload()
-        renewing = now - self._pending_at < CHANGED_S
-        facts = pool.observer.facts(self._held, pool.pgpool.children, renewing)
+            pool.observer.probe.reconnect()
+        calm = now >= self._unsettled_until
+        facts = pool.observer.facts(self._avoided, lambda: pool.pgpool.children, calm=calm)
         self._tell_change(facts)
         pool.facts = facts
-        # Before pgpool's action, which may take seconds.
-        if pool.pooled:
-            pool.pooled.follow(facts, now)
+        self._latest = facts, now
+        self._new_facts.set()
         now = time.monotonic()
         pool.agreed_at = now if facts.agrees else pool.agreed_at
         self._calm_at = self._calm_at if troubled(facts) else now
@@ -147,32 +172,37 @@ class Agent:
         action = decide(facts, pool.since, self._history, now, self._settings.failpoints)
         if action.do != "nothing":
             self._act(action, facts, now)
+        if action.do != "nothing" or troubled(facts):
+            self._unsettled_until = time.monotonic() + UNSETTLED_S
+
+    def _update_pgbouncer(self) -> None:
+        if self.pool.pooled and self._latest:
+            self.pool.pooled.follow(*self._latest)
 
     def _follow(self) -> None:
         """Ask the servers, of which one may be silent."""
         try:
-            if self.logins.adopt(lambda: self._write(self._held)):
+            if self.logins.adopt(self._write):
+                self._new_passwords.set()
                 self._renewed.set()
                 self.pool.woken.set()
         except (SettingsError, CommandFailed, OSError) as error:
             log.error("the passwords are looked at again in %g s: %s", FOLLOW_S, error)
-        if self.logins.pending:
-            self._pending_at = time.monotonic()
         self._learned.set()
 
     def _show_renewed(self) -> None:
         self._renewed.set()
         self.pool.woken.set()
 
-    def _write(self, held: tuple[str, ...]) -> None:
+    def _write(self) -> None:
         with self._writing:
-            write(self._settings, self._run, self.logins.passwords, held, self.logins.verifiers)
+            write(self._settings, self._run, self.logins.passwords, self._avoided, self.logins.verifiers)
 
     def _resize(self) -> None:
         """Have the next pgpool start with the members that there are, whatever the settings want."""
         self._settings = self._settings.resized(self.pool.facts.present_members)
         self.pool.observer.resize(self._settings)
-        self._write(self._held)
+        self._write()
 
     def _states(self) -> list[str]:
         return ["up" if self.pool.facts.worth_using(m.name) else "down" for m in self._settings.instances]
@@ -204,9 +234,9 @@ class Agent:
                 pool.since = {}
                 pool.observer.forget()
                 pool.pgpool.restart(now, self._states())
-            case "hold":
-                self._held = action.names
-                self._write(self._held)
+            case "avoid":
+                self._avoided = action.names
+                self._write()
                 pool.pgpool.reload()
             case "end-pcp":
                 pool.pgpool.end_pcp()

@@ -42,7 +42,7 @@ log = logging.getLogger("ha.pool")
 PROC = Path("/proc")
 
 OTHERS = (b"pgpool: health check", b"pgpool: PCP", b"pgpool: worker")
-"""Titles of children that serve no client (ps_status.c). A health check must find its server silent by itself."""
+"""Titles of children that serve no client (ps_status.c). The health check's exist even while it is off."""
 TITLE = "pgpool: "
 FREE = ("wait for connection request", "wait for accept lock")
 """What a child without a client calls itself (child.c)."""
@@ -223,12 +223,17 @@ def is_lost(found: Socket, port: int) -> bool:
 
 
 class StuckSessions:
-    """Which child hangs for how long; asked once per round."""
+    """Which child hangs for how long."""
 
     def __init__(self, port: int, proc: Path = PROC) -> None:
         self._port = port
         self._proc = proc
         self._since: dict[tuple[int, int], float] = {}
+
+    @property
+    def has_suspects(self) -> bool:
+        """Whether the last check found a child that waits for a lost server."""
+        return bool(self._since)
 
     def look(self, children: Iterable[int], now: float, *, ipv4: bool = False) -> tuple[int, ...]:
         """The children that have been found stuck, on the same socket, for STUCK_S seconds.

@@ -70,14 +70,14 @@ def render(
     settings: Settings,
     run: Path,
     passwords: Mapping[str, str],
-    held: Sequence[str] = (),
+    avoided: Sequence[str] = (),
     tls: tuple[Path, Path] | None = None,
     verifiers: Mapping[tuple[str, str], str] = {},
 ) -> dict[str, str]:
     """File name → content of what pgpool reads. Raises SettingsError.
 
-    passwords: of the roles that log in beside `monitor`; SCRAM needs them in clear. held: members that the health check
-    may not detach. tls: the certificate for clients who ask for TLS, and its key. verifiers: what the servers keep, by
+    passwords: of the roles that log in beside `monitor`; SCRAM needs them in clear. avoided: standbys that get no
+    new sessions. tls: the certificate for clients who ask for TLS, and its key. verifiers: what the servers keep, by
     role and password, as far as it is known.
     """
     secrets = settings.secrets
@@ -97,7 +97,7 @@ def render(
             pcp_port=settings.pgpool.pcp_port,
             members=settings.instances,
             pools=settings.pools,
-            held=held,
+            avoided=avoided,
             home=HOME,
             monitor=twins.user(secrets, "monitor"),
             pool=settings.pgpool,
@@ -137,10 +137,10 @@ def write(
     settings: Settings,
     run: Path,
     passwords: Mapping[str, str],
-    held: Sequence[str] = (),
+    avoided: Sequence[str] = (),
     verifiers: Mapping[tuple[str, str], str] = {},
 ) -> None:
     """Render into `run`. Raises SettingsError, and OSError or CommandFailed when it cannot."""
     tls = ensure(run, settings.pools)
-    for name, text in render(settings, run, passwords, held, tls, verifiers).items():
+    for name, text in render(settings, run, passwords, avoided, tls, verifiers).items():
         put(run / name, text)

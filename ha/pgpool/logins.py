@@ -81,7 +81,7 @@ class Logins:
         """Which read tokens this agent's status and metrics take."""
 
     @property
-    def pending(self) -> bool:
+    def _is_pending(self) -> bool:
         """Whether pgpool logs in for itself with a password that will soon be refused."""
         new = self._mounted.monitor_password
         if new == self._settings.secrets.monitor_password or twins.are_used(self._mounted):
@@ -106,7 +106,7 @@ class Logins:
         used = {"monitor": self._settings.secrets.monitor_password, **self.passwords}
         verifiers = self.verifiers
         found = self._next(used)
-        if self.pending and found["monitor"] == used["monitor"]:
+        if self._is_pending and found["monitor"] == used["monitor"]:
             self._open_spare_sessions()
         twin = twins.password(self._mounted, "monitor"), twins.are_used(self._mounted)
         if found == used and self.verifiers == verifiers and twin == self._twin:
@@ -187,7 +187,7 @@ class Logins:
         is_valid = self._is_valid(user, role, password)
         if is_valid:
             self._tried.pop(user, None)
-        # Never for `monitor`: the health checks depend on it.
+        # Never for `monitor`: the agent's own sessions depend on it.
         elif is_valid is False and role is not None:
             free = NEW_TRIES if self.passwords.get(user, password) == password else CHANGED_TRIES
             pause_s = back_off_s(refusals + 1 - free, AGAIN_S, REFUSED_FOR_S)

@@ -24,7 +24,7 @@ from ha.certificate import ensure, files
 from ha.pgpool.config import own_passwords
 from ha.postgres.own_sessions import HOME
 from ha.postgres.sql import Silence, wait
-from ha.process import Child, Restarts
+from ha.process import Child, Restarts, process
 from ha.settings import Pooled, Secrets, Settings
 from ha.template import fill
 
@@ -35,7 +35,8 @@ PGBOUNCER = "/usr/sbin/pgbouncer"
 INI, AUTH_FILE = "pgbouncer.ini", "pgbouncer.txt"
 CONSOLE = "pgbouncer"
 """The console's database and its user."""
-CONSOLE_S = 1.0
+CONSOLE_S, CONSOLE_MAX_S = 1.0, 8.0
+"""The console's timeout doubles with each miss, so that a busy PgBouncer can still be sent to a new primary."""
 STOP_S = 2.0
 FIRST_LOGINS_S = 2.0
 """How long no client is read after a loss while server logins are awaited. Below PgBouncer's suspend_timeout."""
@@ -92,6 +93,7 @@ class Pgbouncer(Child):
         super().__init__(beat)
         self._settings, self._pooled, self._run = settings, pooled, run
         self._console: psycopg2.extensions.connection | None = None
+        self._timeout_s = CONSOLE_S
         self._asking = threading.Lock()
         self._loaded: tuple[object, ...] | None = None
         self._has_answered = self._may_refuse = False
@@ -109,6 +111,7 @@ class Pgbouncer(Child):
         self._write(address, peers)
         (self._run / f".s.PGSQL.{self._pooled.port}").unlink(missing_ok=True)
         self._has_answered = self._may_refuse = False
+        self._timeout_s = CONSOLE_S
         child = self._spawn([PGBOUNCER, str(self._run / INI)], process_group=0)
         resource.prlimit(child.pid, resource.RLIMIT_NOFILE, (self._most_files, self._most_files))
         self._restarts.started_at = now
@@ -117,6 +120,11 @@ class Pgbouncer(Child):
     def stop(self) -> None:
         """End it at once. After SIGTERM or SIGINT it would wait for clients, and ignore RESUME meanwhile."""
         self._end(signal.SIGQUIT, STOP_S)
+
+    @property
+    def is_using_cpu(self) -> bool:
+        """Whether the process is running or waiting for a core, instead of being stopped or asleep."""
+        return any((stat := process(pid)) and stat[1] == "R" for pid in self.pids)
 
     @property
     def _clients(self) -> int:
@@ -178,7 +186,7 @@ class Pgbouncer(Child):
             self._await(state)
 
     def _await(self, state: str) -> None:
-        if not _within(CONSOLE_S, lambda: self._is(state)):
+        if not _within(self._timeout_s, lambda: self._is(state)):
             raise Silence(f"PgBouncer is not {state}")
 
     def interrupt(self) -> None:
@@ -208,7 +216,7 @@ class Pgbouncer(Child):
         PAUSE and SUSPEND answer when the last transaction has ended, and outlive the session that asked for them.
         """
         try:
-            with closing(self._connect(time.monotonic() + CONSOLE_S)) as session:
+            with closing(self._connect(time.monotonic() + self._timeout_s)) as session:
                 os.write(session.fileno(), b"".join(map(_query, commands)))
                 self._await(state)
         except psycopg2.Error as error:
@@ -277,7 +285,8 @@ class Pgbouncer(Child):
     def ask(self, command: str) -> list[dict[str, Any]]:
         """Return the rows with which the console answers."""
         with self._asking:
-            deadline = time.monotonic() + CONSOLE_S
+            began = time.monotonic()
+            deadline = began + self._timeout_s
             session, self._console = self._console, None
             try:
                 session = session or self._connect(deadline)
@@ -287,9 +296,12 @@ class Pgbouncer(Child):
             except (psycopg2.Error, Silence) as error:
                 if session is not None:
                     session.close()
+                if isinstance(error, Silence):
+                    self._timeout_s = min(2 * self._timeout_s, CONSOLE_MAX_S)
                 answered = getattr(error, "pgcode", None) is not None
                 raise Silence(f"{command}: {str(error).strip()}", answered=answered) from error
             self._console, self._has_answered = session, True
+            self._timeout_s = min(max(CONSOLE_S, 4 * (time.monotonic() - began)), CONSOLE_MAX_S)
             names = [column.name for column in cursor.description or ()]
             return [dict(zip(names, row, strict=True)) for row in cursor] if names else []
 

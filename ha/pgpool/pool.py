@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import threading
 import time
 from collections import Counter
 from dataclasses import asdict
@@ -14,6 +13,7 @@ from ha.pgpool.pooled import PooledPort
 from ha.pgpool.process import Pgpool
 from ha.pgpool.servers import Observer
 from ha.pgpool.status import PoolFacts, view_primary
+from ha.pgpool.wakeup import Wakeup
 from ha.process import Heartbeat
 from ha.settings import Settings
 
@@ -28,7 +28,7 @@ class Pool:
         self.heart = Heartbeat()
         self.pgpool = Pgpool(settings, run, self.heart)
         self.pooled = settings.pooled and PooledPort(settings, settings.pooled, run, self.heart.beat)
-        self.woken = threading.Event()
+        self.woken = Wakeup()
         self.observer = Observer(settings, self.woken.set)
         self.facts = PoolFacts(None, ())
         self.agreed_at = time.monotonic()

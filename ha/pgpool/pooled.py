@@ -19,7 +19,7 @@ from ha.http import Poller
 from ha.pgpool.pgbouncer import CONSOLE, Pgbouncer
 from ha.pgpool.servers import as_pool_agent
 from ha.pgpool.status import PoolFacts
-from ha.postgres.sql import FULL, Silence, Talk, ask
+from ha.postgres.sql import Silence, Talk, ask
 from ha.process import CommandFailed
 from ha.services import pool_addresses
 from ha.settings import Pooled, Settings
@@ -33,6 +33,8 @@ WISH_S = 1.0
 """For the primary's agent to say whether it wants a hold."""
 SILENT_S = 15.0
 """A PgBouncer that does not do what it is told for so long is started anew, which ends all its sessions."""
+BUSY_S = 120.0
+"""The same for one that is using the CPU: it has a single thread, which a burst of logins can occupy."""
 QUIET_S, LAST_S = 3.0, 2.0
 """An ending pool waits so long for a moment without a transaction, then so long for those under way."""
 LOGIN_S = 2.0
@@ -62,16 +64,15 @@ def next_upstream(facts: PoolFacts, now: Upstream | None, *, held: bool, doubted
     if now is None or doubted or any(node.epoch > now.epoch for node in facts.nodes):
         return None
     node = facts.node(now.name)
-    if node.refuses or FULL.search(node.error):
+    if node.refuses or node.full:
         return now
-    # A primary that is only slow must not cost its clients a PAUSE besides.
-    is_slow = bool(node.error) and not node.gone
-    is_heard = any(other.streaming and other.upstream == now.name for other in facts.nodes)
-    return now if is_slow and is_heard and not held else None
+    # A PAUSE closes working server sessions, so a late answer alone is no reason for one.
+    has_failed = not node.error or node.gone or facts.is_lost_by_standbys(now.name)
+    return None if has_failed or held else now
 
 
 class PooledPort:
-    """Leads one PgBouncer. The agent's loop calls `follow`, HTTP threads call `hold`; one lock orders them."""
+    """Leads one PgBouncer. One thread calls `follow`, HTTP threads call `hold`; one lock orders them."""
 
     def __init__(self, settings: Settings, pooled: Pooled, run: Path, beat: Callable[[], None]) -> None:
         self._settings, self._port = settings, pooled.port
@@ -87,7 +88,8 @@ class PooledPort:
         self._watched_as = ""
         self._held_at: float | None = None
         self._held_s = 0.0
-        self._obeyed_at = 0.0
+        self._obeyed_at = self._busy_at = 0.0
+        self._is_stopped = False
         self._has_stale_logins = False
         self._proved: dict[str, str] = {}
 
@@ -105,6 +107,8 @@ class PooledPort:
     def follow(self, facts: PoolFacts, asked_at: float) -> None:
         """Bring PgBouncer to what a round found that began at `asked_at`; what fails is done in the next one."""
         with self._lock:
+            if self._is_stopped:
+                return
             now = time.monotonic()
             is_doubted = now < self._lease_until or asked_at < self._lost_at
             wanted = next_upstream(facts, self.upstream, held=self.is_held, doubted=is_doubted)
@@ -117,10 +121,16 @@ class PooledPort:
                     self._serve(wanted)
             except (OSError, CommandFailed) as error:
                 log.warning("PgBouncer is told again in the next round: %s", error)
-                if now - self._obeyed_at > SILENT_S:
-                    self.pgbouncer.stop()
+                self._stop_if_hung()
             else:
-                self._obeyed_at = now
+                self._obeyed_at = self._busy_at = time.monotonic()
+
+    def _stop_if_hung(self) -> None:
+        now = time.monotonic()
+        if self.pgbouncer.is_using_cpu:
+            self._busy_at = now
+        if now - self._busy_at > SILENT_S or now - self._obeyed_at > BUSY_S:
+            self.pgbouncer.stop()
 
     def _start(self, wanted: Upstream | None, now: float) -> None:
         """Without a primary the port stays closed, and clients try the next pool."""
@@ -182,7 +192,9 @@ class PooledPort:
         except Silence as silence:
             log.debug("%s is not watched: %s", upstream, silence)
         if self._watched is None:
+            # A slow login may be pending, and its answer must not be taken for the end of the session.
             time.sleep(WATCH_S)
+            return False
         if not self._watch.stirs_within(WATCH_S):
             return False
         watched, self._watched = self._watched, None
@@ -195,8 +207,9 @@ class PooledPort:
         return True
 
     def _begin_watch(self, upstream: Upstream) -> None:
-        self._watched = None
-        self._watch.close()
+        if self._watched is not None:
+            self._watched = None
+            self._watch.close()
         where = {"host": self._settings.member(upstream.name).host, "hostaddr": upstream.address}
         self._watch.ask("SELECT 1", within_s=LOGIN_S, **where, **as_pool_agent(self._settings))
         self._watched = upstream
@@ -236,6 +249,7 @@ class PooledPort:
     def stop(self) -> None:
         """End PgBouncer between transactions, so that no client is left in doubt about a commit."""
         with self._lock:
+            self._is_stopped = True
             try:
                 if self.pgbouncer.running:
                     # First without a hold, in which others would send a statement and get an error for it.

@@ -9,13 +9,16 @@ The rules, by the number that the log and the metric kube_flask_pool_actions_tot
  4. A standby that streams from the primary is down in pgpool: attach it.
  5. SQL through pgpool hangs: restart it. Only its control port hangs: end the process of that port.
  6. Nothing, in every other case.
- 7. A standby does not stream from the primary, and answers reads with ever older rows: detach it.
- 8. A server does not answer, and every new session waits for it: detach it.
- 9. Names do not resolve, or the health check lacks a right or the password: it may detach no server that answers.
+ 7. A standby lags: send it no new sessions. Detach it only if its replay makes no progress.
+ 8. A standby is down or frozen, and new sessions wait for it: detach it.
+ 9. (Not in use.)
 10. A server has another address, and sessions still use the old one: detach it; for the primary restart pgpool.
 11. A session hangs on a server that is gone: end that child.
 12. The number of members has changed: restart pgpool with them; the handover ends its sessions anyway. Before three
     become five, detach the standbys (config.py, `reads_spread`).
+13. The primary has no successor, and it is down or the standbys have lost it: detach it.
+
+pgpool's own health check is off, because it takes a slow login for a failure. Only these rules detach an instance.
 
 They follow from what pgpool 4.6.1 does:
 
@@ -28,8 +31,8 @@ They follow from what pgpool 4.6.1 does:
 - Its sockets to the servers have neither keepalives nor TCP_USER_TIMEOUT, and the kernel's defaults for both are
   nothing a pod may set: a session on a silently dead server hangs for 15 minutes. Only the kill ends it (a child
   exits in its SIGQUIT handler, wherever it hangs). So a primary that has a successor is detached at once, dead or
-  alive; before there is one, pgpool's own health check does it within 3 s (refused) to 8 s (silent).
-- A new session connects to every attached server and, other than the health check, tries a silent one for as long
+  alive; before there is one, rule 13 does it.
+- A new session connects to every attached server and tries a silent one for as long
   as the kernel does (connect_with_timeout, retry): 127 s, detached or not. Rule 11 ends it.
 - Detach and attach are idempotent: what is done already is refused with a line in the log.
 """
@@ -58,24 +61,32 @@ NO_PRIMARY_S = 4.0
 STANDBY_DOWN_S = 2.0
 """One more look, because attaching to a server that comes and goes costs its readers their sessions."""
 LEFT_BEHIND_S = 10.0
-"""A standby that streams from nobody, or replays too slowly, serves ever older rows."""
+"""After this time a lagging standby gets no new sessions, and one that neither streams nor replays is detached."""
+STALLED_S = 60.0
+"""For a standby that streams but does not replay. A slow disk or a conflicting query stops replay for a while."""
 SILENT_S = 15.0
 """Longer than a failover's restart of all children and than every time-out in pgpool.conf."""
 TRUTH_S = 3.0
 """A pgpool that was silent for lack of a primary gets this long to find the new one by itself."""
 PCP_S = 5.0
 """More than one time-out of a call and the second in which a failover replaces the PCP process."""
-MUTE_S = 1.5
-"""Every new session hangs on a silent standby; taking it out wrongly costs the sessions that read from it, which hang
-too. On an overloaded machine 1 s takes out one healthy server after the other; each second more is one that readers
-wait."""
-RELEASE_S = 1.0
-"""One more lookup: what the name servers give back is taken slowly."""
+MUTE_S = 2.5
+"""A standby that has sent nothing for this long, and has also lost its replication connection, is frozen or cut off."""
+SLOW_S = 10.0
+"""The same for one that may still replicate. Its readers have waited for this long as well."""
+RESTARTING_S = 3.0
+"""Without a primary, a standby that is down gets this long to return: it may be the next primary."""
+LOST_S = 10.0
+"""Longer than a failover. Without a successor a detach starts a search during which pgpool accepts no client, not even
+for reads, and it finds the successor up to 1 s late."""
+UNREACHABLE_S = 30.0
+"""For a primary that is down as seen from this pod, while standbys still stream from it."""
 
+CALM_S = 2.0
+"""Between two rounds while nothing is wrong. A closed session, a promotion or a process's exit starts one at once."""
 PERIOD_S = 1.0
 HURRY_S = 0.25
-"""From the start of a look, which takes about 0.4 s: two a second, each a new session on every server that lives
-(about 10 ms of its CPU), and twice that with two pools."""
+"""Between the starts of two rounds during a failover."""
 HURRY_MOST_S = 30.0
 """Then it is no failover any more, and the survivors need their CPU for something else."""
 SETTLE_S = 1.0
@@ -91,11 +102,11 @@ RESTARTS_COUNT_S = 300.0
 class Action:
     """What the loop is to do; `rule` is its number in this module, `why` one sentence for the log.
 
-    end-pcp: kill the PCP process, which pgpool replaces. hold: let the health check detach nobody in `names`.
+    end-pcp: kill the PCP process, which pgpool replaces. avoid: send no new sessions to the standbys `names`.
     end-children: kill the children `pids`, which pgpool replaces too.
     """
 
-    do: Literal["nothing", "detach", "attach", "restart", "resize", "end-pcp", "hold", "end-children"]
+    do: Literal["nothing", "detach", "attach", "restart", "resize", "end-pcp", "avoid", "end-children"]
     why: str
     rule: int = 6
     index: int = -1
@@ -106,7 +117,7 @@ class Action:
     @property
     def is_failover(self) -> bool:
         """Whether pgpool works it off as a failover or failback, one at a time."""
-        return self.do not in ("nothing", "resize", "hold", "end-children")
+        return self.do not in ("nothing", "resize", "avoid", "end-children")
 
 
 @dataclass(frozen=True)
@@ -124,9 +135,9 @@ def symptoms(facts: PoolFacts) -> Iterator[Symptom]:
     if facts.present_members != facts.members:
         why = f"there are {facts.present_members} members, and pgpool knows {facts.members}"
         yield Symptom("resized", 0, Action("resize", why, rule=12))
-    yield from _names(facts)
     if truth is None:
         yield from _passed(facts)
+        yield from _without_primary(view or (), facts)
     else:
         yield from _silent(facts)
         yield from _primary(view or (), truth, facts)
@@ -134,6 +145,7 @@ def symptoms(facts: PoolFacts) -> Iterator[Symptom]:
     yield from _stuck(facts)
     if truth is not None:
         yield from _blind(truth, facts) if view is None else _others(view, truth, facts)
+        yield from _lagging(view or (), truth, facts)
 
 
 def _silent(facts: PoolFacts) -> Iterator[Symptom]:
@@ -159,31 +171,55 @@ def _stuck(facts: PoolFacts) -> Iterator[Symptom]:
         yield Symptom("stuck", 0, Action("end-children", why, rule=11, pids=facts.stuck))
 
 
-def _names(facts: PoolFacts) -> Iterator[Symptom]:
-    """Rule 9: a name server's failure is no server's failure, but the health check looks up names. So for passwords."""
-    refused = next((node.error for node in facts.nodes if node.refuses), "")
-    causes = {
-        "names do not resolve": facts.doubt,
-        f"the health check is refused ({refused})": bool(refused),
-        "a server has no room for the health check": any(node.full for node in facts.nodes),
-        "the health check's password is changing": facts.renewing,
-    }
-    cause = next((cause for cause, holds in causes.items() if holds), "")
-    wanted = tuple(node.name for node in facts.nodes if cause and _protected(node, facts))
-    if wanted != facts.held:
-        why = f"{cause}, while {', '.join(wanted)} answer" if wanted else "nobody needs protection"
-        after_s = 0.0 if set(wanted) - set(facts.held) else RELEASE_S
-        yield Symptom("names", after_s, Action("hold", why, rule=9, names=wanted))
+def _without_primary(view: View, facts: PoolFacts) -> Iterator[Symptom]:
+    """Rules 8 and 13 while no primary answers. If no instance answers, silence alone detaches none of them."""
+    believed = view_primary(view)
+    others_answer = any(not node.error for node in facts.nodes)
+    for backend in view:
+        node = facts.node(backend.name)
+        if not backend.attached or node.is_alive:
+            continue
+        if backend == believed:
+            yield from _lost_primary(backend, node, facts)
+        elif node.gone or (others_answer and node.silent_s >= SLOW_S):
+            yield _mute(backend, node, RESTARTING_S if node.gone else 0.0)
 
 
-def _protected(node: Node, facts: PoolFacts) -> bool:
-    """A server that answers by its last address, unless it is to be detached: a held one cannot be."""
-    believed = view_primary(facts.view or ())
-    wrong = (
-        believed is not None and believed.name == node.name and not facts.agrees and facts.truth is not None
-    )
-    answers = node.refuses or not node.error
-    return answers and facts.worth_using(node.name) and not wrong and not facts.deposed(node.name)
+def _lost_primary(backend: Backend, node: Node, facts: PoolFacts) -> Iterator[Symptom]:
+    """Rule 13: terminate the sessions that hang on a failed primary, and let reads go on without it."""
+    if node.gone:
+        why = f"the primary {node.name} is down ({node.error})"
+        yield Symptom(f"{node.name} unreachable", UNREACHABLE_S, _on("detach", backend, why, 13))
+    is_down = node.gone and not facts.is_streamed_from(node.name)
+    if is_down or (node.silent_s >= MUTE_S and facts.is_lost_by_standbys(node.name)):
+        why = f"the primary {node.name} does not answer ({node.error}) and no standby streams from it"
+        yield Symptom(f"{node.name} lost", LOST_S, _on("detach", backend, why, 13))
+
+
+def _mute(backend: Backend, node: Node, after_s: float) -> Symptom:
+    """Rule 8."""
+    why = f"{node.name} does not answer ({node.error}) and every new session waits for it"
+    return Symptom(f"{node.name} mute", after_s, _on("detach", backend, why, 8))
+
+
+def _lagging(view: View, truth: Node, facts: PoolFacts) -> Iterator[Symptom]:
+    """Rule 7: keep new sessions away from lagging standbys, and leave their open sessions alone."""
+    used = [facts.node(backend.name) for backend in view if backend.attached]
+    for node in used:
+        if node.in_recovery and not _keeps_up(node, truth) and node.name not in facts.avoided:
+            action = Action(
+                "avoid", f"{node.name} lags", 7, node=node.name, names=(*facts.avoided, node.name)
+            )
+            yield Symptom(f"{node.name} lags", LEFT_BEHIND_S, action)
+    for name in facts.avoided:
+        if name == truth.name or _keeps_up(facts.node(name), truth):
+            rest = tuple(other for other in facts.avoided if other != name)
+            action = Action("avoid", f"{name} has caught up", 7, node=name, names=rest)
+            yield Symptom(f"{name} caught up", STANDBY_DOWN_S, action)
+
+
+def _keeps_up(node: Node, truth: Node) -> bool:
+    return node.streaming and node.name in truth.replicas
 
 
 def _passed(facts: PoolFacts) -> Iterator[Symptom]:
@@ -238,21 +274,22 @@ def _others(view: View, truth: Node, facts: PoolFacts) -> Iterator[Symptom]:
         node = facts.node(backend.name)
         if node == truth:
             continue
-        if backend.attached and node.error and not node.refuses:
-            why = f"{node.name} does not answer ({node.error}) and every new session waits for it"
-            # Nobody is taken out wrongly who is not there.
-            after_s = 0.0 if node.gone else MUTE_S
-            yield Symptom(f"{node.name} mute", after_s, _on("detach", backend, why, 8))
+        patience_s = SLOW_S if node.name in truth.connected else MUTE_S
+        if backend.attached and not node.is_alive and (node.gone or node.silent_s >= patience_s):
+            yield _mute(backend, node, 0.0)
         elif backend.attached and node.name in facts.moved:
             why = f"{node.name} has another address and sessions still read from the old one"
             yield Symptom(f"{node.name} moved", 0, _on("detach", backend, why, 10))
         if backend.attached and node.is_primary:
             why = f"{node.name} is a deposed primary (epoch {node.epoch}, timeline {node.timeline}), still attached"
             yield Symptom(f"{node.name} deposed", 0, _on("detach", backend, why, 1))
-        streams = node.streaming and node.name in truth.replicas
+        streams = _keeps_up(node, truth)
         if backend.attached and node.in_recovery and not streams:
-            why = f"{node.name} does not stream from {truth.name} and answers reads"
-            yield Symptom(f"{node.name} left behind", LEFT_BEHIND_S, _on("detach", backend, why, 7))
+            why = f"{node.name} is behind {truth.name}, replays nothing, and answers reads"
+            after_s = STALLED_S if node.streaming and node.upstream == truth.name else LEFT_BEHIND_S
+            # The position is part of the name, so that any progress restarts the timer.
+            name = f"{node.name} left behind at {node.replayed}"
+            yield Symptom(name, after_s, _on("detach", backend, why, 7))
         if backend.attached and facts.is_growing(node):
             why = f"{node.name} is ready for {node.members} members, of which no standby gives reads"
             yield Symptom(f"{node.name} grows", 0, _on("detach", backend, why, 12))
@@ -296,13 +333,15 @@ def pause_s(facts: PoolFacts, troubled_s: float) -> float:
 
     The node agents wake us after a promotion; this is for the one whose call was lost.
     """
-    return HURRY_S if troubled(facts) and troubled_s < HURRY_MOST_S else PERIOD_S
+    if troubled(facts):
+        return HURRY_S if troubled_s < HURRY_MOST_S else PERIOD_S
+    return PERIOD_S if any(symptoms(facts)) else CALM_S
 
 
 def troubled(facts: PoolFacts) -> bool:
-    """Whether the next look may bring something to do: no truth, another view, or a silent server in use."""
-    mute = any(b.attached and facts.node(b.name).error for b in facts.view or ())
-    return mute or not facts.agrees
+    """Whether the next look may bring something to do: no open primary, another view, or a silent server."""
+    mute = any(b.attached and not facts.node(b.name).is_alive for b in facts.view or ())
+    return mute or not facts.agrees or (facts.truth is not None and not facts.truth.is_open)
 
 
 def decide(

@@ -1,11 +1,9 @@
-"""What a round decides from: every server asked directly, pgpool's view of them, and what has changed since.
-
-SQL through pgpool is asked every other second, in a thread of its own.
-"""
+"""Collect the facts of a round: each instance's state, over a session that stays open, and pgpool's view of them."""
 
 from __future__ import annotations
 
 import logging
+import re
 import threading
 import time
 from collections.abc import Callable, Mapping, Sequence
@@ -15,64 +13,66 @@ from typing import Any
 
 from ha import tls, twins
 from ha.dns import Hosts, Names
-from ha.every import Every
 from ha.pgpool.children import StuckSessions, is_full, read_children
 from ha.pgpool.pcp import Pcp, PcpError
+from ha.pgpool.probe import Probe
 from ha.pgpool.status import UNKNOWN_EPOCH, Backend, Node, PoolFacts, view_primary
-from ha.postgres.own_sessions import HOME, LET_IN, TURNED_AWAY, UNMOVED, options
-from ha.postgres.sql import LISTED, Silence, Talk, ask
+from ha.postgres.own_sessions import HOME, TURNED_AWAY, UNMOVED, options
+from ha.postgres.sql import FULL, LISTED, Silence, Talk
 from ha.settings import MOST_MEMBERS, Member, Settings
 
-__all__ = ["Memory", "Observer", "Probe", "Servers", "as_pool_agent", "read_node", "recall"]
+__all__ = ["Memory", "Observer", "Servers", "as_pool_agent", "read_node", "recall"]
 
 log = logging.getLogger("ha.pool")
 View = tuple[Backend, ...] | None
 
 NODE_S = 1.0
-"""As pgpool's own connect_timeout: a server that needs longer is not usable through pgpool either."""
+"""How long one query is awaited. A later answer is too old to decide from, but counts as a sign of life."""
 ROUND_S = 1.2
 MUTE_WAIT_S = 0.6
 """What a round grants to servers that did not answer in the last one. A healthy server answers within 50 ms; a full
 ROUND_S for each dead one would keep both pools from agreeing within 2 s of a promotion."""
 SLICE_S = 0.05
 """How soon a look that has become pointless ends."""
-PROBE_S = 3.0
-"""More than pgpool's connect_timeout for one backend that does not answer, plus the query."""
-PERIOD_S = 2.0
-"""Sessions to the database `postgres` are never cached by pgpool: each probe opens one on every server."""
-FRESH_S = PROBE_S + 2 * PERIOD_S
-"""A readiness older than a probe's deadline plus two periods is no readiness."""
 QUIET_S = 6.0
-"""A probe that gets no answer takes 5 s from the last one's: before that there is no need to ask whether pgpool is
-full."""
+"""Only a probe that has been silent for this long is a reason to check whether pgpool is full."""
+VIEW_S = 10.0
+"""How often pgpool's view is read while nothing happens. Each read forks a process, and only this agent changes it."""
 SEARCH_EXTRA_S = 2.0
 """A search ends up to one step late, and its last step may wait a second for a silent server."""
 
-# Each CASE keeps pg_current_wal_lsn() from being called in recovery, where it is an error; a standby's
-# timeline is what it receives, and the control file's when it receives nothing. Who answers is asked too: an
-# address that was another pod's a moment ago must not speak for that pod.
+# This query must not wait for a slow disk. So it reads no table (the view pg_stat_replication joins pg_authid), and
+# does not call pg_control_checkpoint(), whose lock is held during an fsync. A standby that receives no WAL therefore
+# reports no timeline. Each CASE avoids pg_current_wal_lsn() in recovery, where it is an error. The instance's name is
+# included because its address may belong to another pod by now.
 QUESTION = f"""
+WITH senders AS (
+    SELECT (SELECT application_name FROM pg_stat_get_activity(sender.pid)) AS name, state, replay_lsn
+    FROM pg_stat_get_wal_senders() sender
+)
 SELECT current_setting('cluster_name'), coalesce(current_setting('kube_flask.epoch', true), ''),
        pg_is_in_recovery(),
-       CASE WHEN pg_is_in_recovery()
-            THEN greatest((SELECT received_tli FROM pg_stat_wal_receiver),
-                          (SELECT timeline_id FROM pg_control_checkpoint()))
+       CASE WHEN pg_is_in_recovery() THEN received_tli
             ELSE ('x' || substr(pg_walfile_name(pg_current_wal_lsn()), 1, 8))::bit(32)::int END,
-       coalesce((SELECT status = 'streaming' FROM pg_stat_wal_receiver), false),
-       ARRAY(SELECT application_name FROM pg_stat_replication
+       coalesce(status = 'streaming', false),
+       ARRAY(SELECT name FROM senders
              WHERE state = 'streaming'
              AND CASE WHEN pg_is_in_recovery() THEN true
                       ELSE pg_wal_lsn_diff(pg_current_wal_lsn(), replay_lsn) < %d END
              ORDER BY 1),
-       (SELECT count(*) FROM pg_stat_get_backend_idset())
-           >= current_setting('max_connections')::int - current_setting('superuser_reserved_connections')::int,
-       {LISTED}, coalesce((SELECT split_part(sender_host, '.', 1) FROM pg_stat_wal_receiver), ''),
-       current_setting('kube_flask.open', true) IS DISTINCT FROM 'off'
+       {LISTED}, coalesce(split_part(sender_host, '.', 1), ''),
+       current_setting('kube_flask.open', true) IS DISTINCT FROM 'off',
+       coalesce(pg_last_wal_replay_lsn()::text, ''), ARRAY(SELECT name FROM senders ORDER BY 1)
+FROM pg_stat_get_wal_receiver()
 """
 OPTIONS = options(UNMOVED)
 LAG_BYTES = 16 * 1024 * 1024
-"""One WAL segment: a standby that is further behind does not count as streaming (bulk loads aside, replay of
-that much takes well under a second)."""
+"""One WAL segment: a standby that is further behind is lagging. Bulk loads aside, replay of that much takes well under
+a second."""
+KEEPALIVES = {"keepalives_idle": 1, "keepalives_interval": 1, "tcp_user_timeout": 3000}
+"""Close a session 3 s after its peer has vanished. The kernel of a slow or busy server still acknowledges packets."""
+DOWN = re.compile(r"Connection refused|No route to host|Network is unreachable|the database system is ")
+"""The errors of a login to a server that is not running, is starting or is shutting down."""
 
 
 def as_pool_agent(settings: Settings) -> dict[str, Any]:
@@ -83,13 +83,26 @@ def as_pool_agent(settings: Settings) -> dict[str, Any]:
         **twins.login(settings.secrets, "monitor"),
         "application_name": "pool-agent",
         "options": OPTIONS,
+        **KEEPALIVES,
         **tls.keywords(settings),
     }
 
 
 def read_node(member: str, row: Sequence[Any]) -> Node:
     """Turn the row of QUESTION into what this member says about itself."""
-    who, epoch, in_recovery, timeline, streaming, replicas, *more = row
+    (
+        who,
+        epoch,
+        in_recovery,
+        timeline,
+        streaming,
+        replicas,
+        members,
+        upstream,
+        is_open,
+        replayed,
+        connected,
+    ) = row
     if who != member:
         return Node(member, error=f"its address answers as {who or 'somebody without a name'}")
     known = int(epoch) if epoch.isascii() and epoch.isdigit() else UNKNOWN_EPOCH
@@ -100,18 +113,76 @@ def read_node(member: str, row: Sequence[Any]) -> Node:
         timeline or 0,
         streaming,
         tuple(replicas),
-        **dict(zip(("full", "members", "upstream", "is_open"), more, strict=False)),
+        members=members,
+        upstream=upstream,
+        is_open=is_open,
+        replayed=replayed,
+        connected=tuple(connected),
     )
 
 
-class Servers:
-    """Asks all members in parallel; one that hangs holds its own thread only.
+class InstanceSession(Talk):
+    """The session with one instance, which tells a slow instance from one that is down."""
 
-    A silent server's session is never asked again, and no session is asked for long.
-    """
+    def __init__(self, settings: Settings, member: Member) -> None:
+        super().__init__()
+        self._settings, self._member = settings, member
+        self._address = ""
+        self._waiting_since: float | None = None
+        self.is_down = False
+
+    @property
+    def descriptor(self) -> int | None:
+        """The socket, if the instance's kernel has accepted a connection."""
+        return None if self._session is None else self._session.fileno()
+
+    @property
+    def silent_s(self) -> float:
+        """For how long the instance has left queries or logins unanswered. Any thread may read it."""
+        since = self._waiting_since
+        return 0.0 if since is None else time.monotonic() - since
+
+    def query(self, address: str) -> Node:
+        """Return the instance's state, or a Node with the error."""
+        name, within_s = self._member.name, NODE_S
+        if self._waiting_since is None:
+            self._waiting_since = time.monotonic()
+        elif address == self._address and self.descriptor is not None:
+            if self.stirs_within(NODE_S):
+                self._waiting_since = time.monotonic()
+            else:
+                within_s = 0.0
+        self._address = address
+        try:
+            row = self.ask(
+                QUESTION % LAG_BYTES,
+                within_s=within_s,
+                host=self._member.host,
+                hostaddr=address,
+                **as_pool_agent(self._settings),
+            )
+        except Silence as error:
+            return self._failed(error)
+        node = replace(read_node(name, row), address=address)
+        # If another instance answers at this address, this one has left it.
+        self._waiting_since, self.is_down = None, bool(node.error)
+        return replace(node, gone=self.is_down)
+
+    def _failed(self, error: Silence) -> Node:
+        text = str(error)
+        refuses, full = bool(TURNED_AWAY.search(text)), bool(FULL.search(text))
+        if refuses or full:
+            self._waiting_since = None
+        # A connection attempt that times out may have met a full listen queue. It counts only after a lost session.
+        is_unreachable = not error.ended and self.descriptor is None and (error.lost or self.is_down)
+        self.is_down = is_unreachable or bool(DOWN.search(text))
+        return Node(self._member.name, error=text[:200], gone=self.is_down, refuses=refuses, full=full)
+
+
+class Servers:
+    """Queries all instances in parallel; one that hangs blocks only its own thread."""
 
     def __init__(self, settings: Settings, names: Names) -> None:
-        self._settings = settings
         self._names = names
         self.instances = settings.instances
         self._threads = ThreadPoolExecutor(len(settings.possible), thread_name_prefix="servers")
@@ -119,7 +190,7 @@ class Servers:
         self._mute: set[str] = set()
         self._newest = UNKNOWN_EPOCH
         self._outdated = threading.Event()
-        self._talks = {member.name: Talk() for member in settings.possible}
+        self._sessions = {member.name: InstanceSession(settings, member) for member in settings.possible}
 
     @property
     def outdated(self) -> bool:
@@ -127,9 +198,10 @@ class Servers:
         return self._outdated.is_set()
 
     @property
-    def parted(self) -> bool:
-        """Whether a server has ended the session it was asked over; between two looks only."""
-        return any(self._talks[one.name].stirs for one in self.instances if self._is_answered(one.name))
+    def descriptors(self) -> list[int]:
+        """The sockets of idle sessions, which become readable when a server closes them. Valid between two rounds."""
+        idle = (self._sessions[one.name].descriptor for one in self.instances if self._is_answered(one.name))
+        return [descriptor for descriptor in idle if descriptor is not None]
 
     def hurry(self) -> None:
         """Somebody was promoted: what is being answered now is older than that, so the look under way ends."""
@@ -177,88 +249,22 @@ class Servers:
         return name in self._pending and self._pending[name].done()
 
     def _answer(self, future: Future[Node] | None, name: str) -> Node:
+        session = self._sessions[name]
         if future and future.done():
-            return future.result()
+            return replace(future.result(), silent_s=session.silent_s)
         known = self._names.of(name)
-        return Node(name, error=known.error if known.gone else "no answer in time", gone=known.gone)
+        error = known.error if known.gone else "no answer in time"
+        return Node(name, error=error, gone=known.gone or session.is_down, silent_s=session.silent_s)
 
     def _ask(self, member: Member) -> Node:
         known = self._names.of(member.name)
         if not known.address:
             # Its end has been seen: left open, it would call for one look after the other until the pod is back.
-            self._talks[member.name].close()
+            self._sessions[member.name].close()
             return Node(
                 member.name, error=known.error or "its name is still being looked up", gone=known.gone
             )
-        try:
-            row = self._talks[member.name].ask(
-                QUESTION % LAG_BYTES,
-                within_s=NODE_S,
-                host=member.host,
-                hostaddr=known.address,
-                **as_pool_agent(self._settings),
-            )
-        except Silence as error:
-            refuses = TURNED_AWAY.search(str(error)) is not None
-            return Node(member.name, error=str(error)[:200], gone=error.lost and not refuses, refuses=refuses)
-        return replace(read_node(member.name, row), address=known.address)
-
-
-class Probe:
-    """`SELECT 1` through pgpool, again and again; readers only look at the last outcome."""
-
-    def __init__(self, settings: Settings, period_s: float = PERIOD_S) -> None:
-        self._settings = settings
-        self._ok_at = float("-inf")
-        self._answered_at = time.monotonic()
-        self._last = "not asked yet"
-        self._asking = Every("probe", period_s, self._ask)
-
-    @property
-    def silent_s(self) -> float:
-        """Seconds since the last reply; a refusal for lack of children is one, a hang is none."""
-        return time.monotonic() - self._answered_at
-
-    @property
-    def ready(self) -> bool:
-        """Whether SQL through pgpool succeeded within FRESH_S seconds."""
-        return time.monotonic() - self._ok_at < FRESH_S
-
-    @property
-    def last(self) -> str:
-        """Outcome of the last question, for people."""
-        return self._last
-
-    def start(self) -> None:
-        """Begin to ask, once per period."""
-        self._asking.start()
-
-    def stop(self) -> None:
-        """Ask no more, and be not ready from now on."""
-        self._asking.stop()
-        self._ok_at = float("-inf")
-
-    def _ask(self) -> None:
-        try:
-            ask(
-                "SELECT 1",
-                within_s=PROBE_S,
-                host="127.0.0.1",
-                port=self._settings.port,
-                dbname="postgres",
-                **twins.login(self._settings.secrets, "monitor"),
-                application_name="pool-probe",
-                sslmode="disable",
-            )
-        except Silence as error:
-            if error.answered:
-                self._answered_at = time.monotonic()
-            # A server that knows the role and closes this database to it serves others all the same.
-            if not LET_IN.search(str(error)):
-                self._last = str(error)[:200]
-                return
-        self._ok_at = self._answered_at = time.monotonic()
-        self._last = "ok"
+        return self._sessions[member.name].query(known.address)
 
 
 @dataclass(frozen=True)
@@ -302,6 +308,7 @@ class Observer:
         self._stuck = StuckSessions(settings.port)
         self._memory = Memory()
         self._last: View = None
+        self._viewed_at = float("-inf")
 
     def start(self) -> PoolFacts:
         """Look names up and ask the servers, before pgpool runs."""
@@ -320,9 +327,9 @@ class Observer:
         self._servers.close()
 
     @property
-    def parted(self) -> bool:
-        """Whether a server has ended its session since the last look."""
-        return self._servers.parted
+    def descriptors(self) -> list[int]:
+        """The sockets that become readable when an instance closes its session."""
+        return self._servers.descriptors
 
     def hurry(self) -> None:
         """Somebody was promoted: end the look under way, for the next one, which asks the servers only."""
@@ -332,17 +339,19 @@ class Observer:
         """A new pgpool begins: it knows neither the old addresses nor how long it has been searching."""
         self._memory, self._last = Memory(), None
 
-    def facts(self, held: tuple[str, ...], children: list[int], renewing: bool = False) -> PoolFacts:
-        """One round of questions.
+    def facts(self, avoided: tuple[str, ...], children: Callable[[], list[int]], *, calm: bool) -> PoolFacts:
+        """Collect the facts of one round.
 
-        held: servers that the health check may not detach now. children: pgpool's. renewing: its password is changing.
+        avoided: standbys that get no new sessions. children: lists pgpool's. calm: nothing has happened lately, so
+        pgpool's view and sockets are read only every VIEW_S.
         """
+        is_due = not calm or self._last is None or time.monotonic() - self._viewed_at >= VIEW_S
         # The view first: the servers' answers may be newer than the view, never older, or a promotion between the two
         # would make the new primary look like the stale one. So when a promotion was told of, the last view does:
         # pgpool may need a second for a new one in a failover.
         recalled = self._last is not None and self._servers.outdated
-        if not recalled:
-            self._last = self._view()
+        if is_due and not recalled:
+            self._last, self._viewed_at = self._view(), time.monotonic()
         view = self._last
         now, now_at = (
             time.monotonic(),
@@ -350,20 +359,21 @@ class Observer:
         )
         self._memory = recall(self._memory, view, now_at, now)
         since, addresses = self._memory.leaderless_since, self._memory.addresses
-        silent_s = self.probe.silent_s
+        silent_s, stuck = self.probe.silent_s, tuple[int, ...]()
+        if is_due or self._stuck.has_suspects:
+            stuck = self._stuck.look(children(), now, ipv4=any("." in one for one in now_at.values()))
         return PoolFacts(
             view,
             self._servers.look(),
             silent_s,
             searching=since is None or now - since < self._search_s,
             doubt=self._names.doubt,
-            held=held,
+            avoided=avoided,
             moved=tuple(n for n, old in addresses.items() if now_at[n] and now_at[n] != old),
-            stuck=self._stuck.look(children, now, ipv4=any("." in one for one in now_at.values())),
+            stuck=stuck,
             recalled=recalled,
-            full=silent_s > QUIET_S and is_full(read_children(children), self._places),
+            full=silent_s > QUIET_S and is_full(read_children(children()), self._places),
             believed=self._memory.believed,
-            renewing=renewing,
             members=len(self._settings.members),
         )
 

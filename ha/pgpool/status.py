@@ -20,10 +20,11 @@ class Node:
     """One PostgreSQL's answer to a direct question; `error` is set when there was none.
 
     epoch: what it leads or follows, -1 when it does not know. streaming: its walreceiver streams.
-    replicas: application names that stream from it and keep up. gone: DNS says that there is no such pod,
-    or its session has ended and no new one can be had: it is dead, and not slow. refuses: it lives, and this
-    role lacks a right or the password. full: it has no room for another session, not even of this role. members: how
-    many its list of synchronous standbys has. upstream: from whom it streams. is_open: it lets clients in.
+    replicas: the standbys that stream from it and keep up. connected: those with a WAL sender, however far behind.
+    gone: it is down, not slow: its pod is gone, it refuses connections, or it has become unreachable. refuses: it is
+    alive, and this role lacks a privilege or the password. full: it is alive, and has no connection slot for this role.
+    members: the length of its list of synchronous standbys. upstream: the instance it streams from. is_open: it accepts
+    clients. replayed: a standby's replay position. silent_s: for how long not even a late answer has arrived.
     """
 
     name: str
@@ -40,6 +41,14 @@ class Node:
     upstream: str = ""
     is_open: bool = True
     address: str = ""
+    replayed: str = ""
+    connected: tuple[str, ...] = ()
+    silent_s: float = 0.0
+
+    @property
+    def is_alive(self) -> bool:
+        """Whether it answered, if only by refusing this role."""
+        return not self.error or self.refuses or self.full
 
     @property
     def is_primary(self) -> bool:
@@ -79,13 +88,12 @@ class Backend:
 class PoolFacts:
     """One round: view (None: pgpool did not answer PCP) and nodes (asked after the view, so never older).
 
-    silent_s: seconds since SQL through pgpool got a reply, be it an orderly error. full: it got none because every
+    silent_s: seconds since pgpool's last sign of life (probe.py). full: there is none because every
     child has a client. searching: pgpool may still be looking for a primary by itself. doubt: names do not resolve, or
-    not in time. held: servers that pgpool's health check may not detach. moved: attached backends whose address is
+    not in time. avoided: lagging standbys that get no new sessions. moved: attached backends whose address is
     another one than when they were attached. stuck: children of pgpool that hang on a server that is gone. recalled:
     the view is the last round's, because a server was promoted meanwhile. believed: pgpool's primary in the last view
-    there was. renewing: the password that pgpool's health check logs in with is changing. members: how many of
-    them pgpool was started with.
+    there was. members: how many voting instances pgpool was started with.
     """
 
     view: tuple[Backend, ...] | None
@@ -93,13 +101,12 @@ class PoolFacts:
     silent_s: float = 0.0
     searching: bool = True
     doubt: bool = False
-    held: tuple[str, ...] = ()
+    avoided: tuple[str, ...] = ()
     moved: tuple[str, ...] = ()
     stuck: tuple[int, ...] = ()
     recalled: bool = False
     full: bool = False
     believed: str = ""
-    renewing: bool = False
     members: int = 0
 
     @property
@@ -130,6 +137,14 @@ class PoolFacts:
         """Whether a standby has restarted for more members, so that what it shows may soon be unacknowledged."""
         return node.members > self.members and bool(node.in_recovery) and node in self.nodes[: self.members]
 
+    def is_lost_by_standbys(self, name: str) -> bool:
+        """Whether at least one standby answers, and none of those that answer streams from this instance."""
+        return any(node.in_recovery for node in self.nodes) and not self.is_streamed_from(name)
+
+    def is_streamed_from(self, name: str) -> bool:
+        """Whether a standby reports that it streams from this instance."""
+        return any(node.streaming and node.upstream == name for node in self.nodes)
+
     def deposed(self, name: str) -> bool:
         """Whether this node leads an epoch below one that another leads or follows: certain without a true primary.
 
@@ -145,7 +160,9 @@ class PoolFacts:
         Without a true primary all are worth a try; a server that refuses connections delays no client.
         """
         node = self.node(name)
-        return self.truth is None or node == self.truth or node.in_recovery is True or node.refuses
+        return (
+            self.truth is None or node == self.truth or node.in_recovery is True or node.refuses or node.full
+        )
 
     def node(self, name: str) -> Node:
         """The answer of that node; one with an error when it was not asked."""
@@ -154,7 +171,8 @@ class PoolFacts:
     def to_json(self) -> dict[str, Any]:
         """For the log and /status."""
         truth = self.truth
-        return {**asdict(self), "truth": truth.name if truth else None}
+        # `held` and `renewing` described pgpool's health check. They stay for clients that read these keys.
+        return {**asdict(self), "held": (), "renewing": False, "truth": truth.name if truth else None}
 
 
 def view_primary(view: tuple[Backend, ...]) -> Backend | None:

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import subprocess
 import threading
+import time
 from collections.abc import Callable
 from dataclasses import replace
 from math import inf
@@ -16,6 +18,7 @@ from ha.pgpool.logins import Logins
 from ha.pgpool.reconcile import SILENT_S, TRUTH_S, Action
 from ha.pgpool.status import PoolFacts
 from ha.pgpool.tests.test_api import SETTINGS
+from ha.pgpool.tests.test_reconcile import nodes, view
 from ha.settings import Secrets
 
 OLD = Secrets(monitor_password="m1", todo_password="t1", pcp_password="p1", read_token="r1")
@@ -26,15 +29,19 @@ class Rounds:
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch, run: Path) -> None:
         self.agent = Agent(replace(SETTINGS, secrets=replace(OLD)), run)
+        self.facts = PoolFacts(None, ())
         self.told: list[str] = []
         monkeypatch.setattr(self.agent.pool.pgpool, "tend", lambda *_: False)
         monkeypatch.setattr(self.agent.pool.pgpool, "reload", lambda: self.told.append("reload"))
         monkeypatch.setattr(self.agent.pool.pgpool, "restart", lambda *_: self.told.append("restart"))
+        monkeypatch.setattr(
+            self.agent.pool.observer.probe, "reconnect", lambda: self.told.append("reconnect")
+        )
         monkeypatch.setattr(self.agent.pool.observer, "facts", self._look)
 
-    def _look(self, held: tuple[str, ...], children: list[int], renewing: bool) -> PoolFacts:
-        self.renewing = renewing
-        return PoolFacts(None, (), held=held)
+    def _look(self, *_: object, calm: bool) -> PoolFacts:
+        self.calm = calm
+        return self.facts
 
 
 def test_new_passwords_reach_pgpool_and_end_no_session(
@@ -49,12 +56,12 @@ def test_new_passwords_reach_pgpool_and_end_no_session(
 
     monkeypatch.setattr(Logins, "adopt", adopt)
     rounds.agent.tick(0)
-    assert (rounds.told, rounds.renewing) == ([], False)
+    assert rounds.told == []
     rounds.agent._follow()
     assert "todo:TEXTt2\n" in (tmp_path / "pool_passwd").read_text()
     for _ in range(2):
         rounds.agent.tick(0)
-    assert rounds.told == ["reload"]
+    assert rounds.told == ["reload", "reconnect"]
 
 
 def test_a_pool_that_ends_serves_on_while_clients_are_led_elsewhere(
@@ -86,18 +93,19 @@ def test_a_pool_that_ends_is_not_taken_for_a_silent_one() -> None:
     assert agent_module.DRAIN_S < SILENT_S - TRUTH_S
 
 
-def test_the_health_check_is_told_to_be_careful_before_its_password_is_refused(
+def test_trouble_makes_the_next_round_read_pgpools_view(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
-    rounds = Rounds(monkeypatch, tmp_path)
+    rounds, calm = Rounds(monkeypatch, tmp_path), []
+    for answers in ("P1 S1 S1", "P1 S1 S1", "? S1 S1", "P1 S1 S1"):
+        rounds.facts = PoolFacts(view("p s s"), nodes(answers))
+        rounds.agent.tick(time.monotonic())
+        calm.append(rounds.calm)
+    assert calm == [True, True, True, False]
 
-    def adopt(self: Logins, write: Callable[[], None]) -> bool:
-        self._mounted.monitor_password = "m2"
-        return False
 
-    monkeypatch.setattr(Logins, "adopt", adopt)
-    rounds.agent._follow()
-    rounds.agent.tick(rounds.agent._pending_at + agent_module.CHANGED_S - 1)
-    assert rounds.renewing
-    rounds.agent.tick(rounds.agent._pending_at + agent_module.CHANGED_S)
-    assert not rounds.renewing
+def test_the_exit_of_pgpool_wakes_the_loop(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    agent, began = Rounds(monkeypatch, tmp_path).agent, time.monotonic()
+    with subprocess.Popen(["sleep", "0.1"]) as agent.pool.pgpool._child:
+        agent.rest(began + 20)
+    assert time.monotonic() - began < 10

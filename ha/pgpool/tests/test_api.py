@@ -94,6 +94,6 @@ def test_a_wake_ends_the_pause(pool: tuple[Agent, str], monkeypatch: pytest.Monk
     calls = threading.Timer(0.3, lambda: requests.post(f"{url}/wake", headers=HEADERS, timeout=60))
     calls.start()
     began = time.monotonic()
-    agent.rest(began + 20, threading.Event())
+    agent.rest(began + 20)
     assert 0.3 <= time.monotonic() - began < 5
     calls.join()

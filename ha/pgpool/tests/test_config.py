@@ -82,11 +82,15 @@ def test_the_search_for_a_primary_ends() -> None:
     assert found > 0
 
 
-def test_the_health_check_may_detach_everybody_but_the_held() -> None:
+def test_pgpool_never_detaches_an_instance_by_itself() -> None:
+    found = conf()
+    assert (found["health_check_period"], found["sr_check_period"]) == ("0", "0")
+    assert (found["failover_on_backend_error"], found["failover_on_backend_shutdown"]) == ("off", "off")
+
+
+def test_lagging_standbys_have_no_weight() -> None:
     text = render(SETTINGS, Path("/run/pgpool"), TODO, ["postgres-1", "postgres-3"])["pgpool.conf"]
-    flags = re.findall(r"^backend_flag\d = '(.*)_TO_FAILOVER'$", text, re.MULTILINE)
-    assert flags == ["ALLOW", "DISALLOW", "ALLOW", "DISALLOW", "ALLOW"]
-    assert conf()["backend_flag1"] == "ALLOW_TO_FAILOVER"
+    assert re.findall(r"^backend_weight\d = (.*)$", text, re.MULTILINE) == ["1", "0", "1", "0", "1"]
 
 
 @pytest.mark.parametrize("function", ["pg_last_wal_replay_lsn", "pg_is_in_recovery", "count", "lower"])

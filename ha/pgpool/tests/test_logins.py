@@ -115,12 +115,12 @@ def test_a_new_password_is_used_once_a_server_takes_it(world: World) -> None:
         (world.folder / name).write_text(value)
     world.server.passwords = {"db-shop": "s2"}
     assert world.adopt() is None
-    assert (world.secrets.monitor_password, world.logins.pending) == ("m1", True)
+    assert (world.secrets.monitor_password, world.logins._is_pending) == ("m1", True)
     assert world.logins.reads("Bearer r1")
     assert world.logins.reads("Bearer r2")
     world.valid |= {"m2", "s2"}
     assert world.adopt() == {"todo": "t1", "shop": "s2"}
-    assert (world.secrets.monitor_password, world.logins.pending) == ("m2", False)
+    assert (world.secrets.monitor_password, world.logins._is_pending) == ("m2", False)
     world.valid |= {"t2"}
     assert world.adopt() == {"todo": "t2", "shop": "s2"}
 

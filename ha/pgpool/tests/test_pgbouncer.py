@@ -118,3 +118,18 @@ def test_one_that_has_never_answered_gets_no_signal(played: Played) -> None:
     played.interrupt()
     played.pause(0.0)
     assert played.done == [PAUSE]
+
+
+def test_the_console_timeout_doubles_with_each_miss(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    console, granted = Pgbouncer(SETTINGS, Pooled(6432, 50, 5), tmp_path, lambda: None), []
+
+    def connect(deadline: float) -> None:
+        granted.append(deadline)
+        raise Silence("no answer in time")
+
+    monkeypatch.setattr(pgbouncer.time, "monotonic", lambda: 0.0)
+    monkeypatch.setattr(console, "_connect", connect)
+    for _ in range(5):
+        with pytest.raises(Silence):
+            console.ask("SHOW STATE")
+    assert granted == [1, 2, 4, 8, 8]

@@ -13,7 +13,7 @@ import pytest
 from ha.http import Answer, Route, serve
 from ha.pgpool import pooled
 from ha.pgpool.pgbouncer import MOST_PEERS, peer_id
-from ha.pgpool.pooled import LEASE_S, SILENT_S, PooledPort, Upstream, next_upstream
+from ha.pgpool.pooled import BUSY_S, LEASE_S, SILENT_S, PooledPort, Upstream, next_upstream
 from ha.pgpool.status import PoolFacts
 from ha.pgpool.tests.test_api import SETTINGS
 from ha.pgpool.tests.test_reconcile import nodes
@@ -48,7 +48,9 @@ def facts(words: str, **first: Any) -> PoolFacts:
         (facts("s1@3 S1@3 S1@3"), "", None),
         (facts("x x x"), "held", "postgres-0 3"),
         (facts("x x x"), "held doubted", None),
-        (facts("? ? ?", error="FATAL: sorry, too many clients already"), "held", "postgres-0 3"),
+        (facts("f ? ?"), "held", "postgres-0 3"),
+        (facts("? ? ?"), "", "postgres-0 3"),
+        (facts("? ? ?"), "held", None),
     ],
 )
 def test_where_transactions_go(seen: PoolFacts, state: str, wanted: str | None) -> None:
@@ -60,7 +62,7 @@ class Console:
     """Stands for PgBouncer, and notes what changes it."""
 
     def __init__(self) -> None:
-        self.running = self.is_paused = self.is_silent = False
+        self.running = self.is_paused = self.is_silent = self.is_using_cpu = False
         self.transactions: list[object] = []
         self.done: list[str] = []
         self.looks_for_logins = 0
@@ -202,9 +204,18 @@ def test_a_pgbouncer_that_stays_silent_is_started_anew(pool: Pool) -> None:
     assert pool.console.running
 
 
+def test_a_busy_pgbouncer_gets_longer_but_not_for_ever(pool: Pool) -> None:
+    pool.console.is_silent = pool.console.is_using_cpu = True
+    pool.later_s = BUSY_S - 10
+    assert pool.sees("P1@3 S1@3 S1@3") == []
+    pool.later_s = BUSY_S + 1
+    assert pool.sees("P1@3 S1@3 S1@3") == ["stop"]
+
+
 def test_an_ending_pool_stops_between_transactions(pool: Pool) -> None:
     pool.port.stop()
-    assert pool.console.done == ["pause", "stop"]
+    assert pool.sees("P1@3 S1@3 S1@3") == ["pause", "stop"]
+    assert not pool.console.running
 
 
 @pytest.mark.parametrize("address", ["10.244.1.7", "0.0.63.255", "fd00::3fff", "::"])

@@ -24,19 +24,31 @@ def view(words: str) -> tuple[Backend, ...] | None:
 def nodes(words: str) -> tuple[Node, ...]:
     """P2 = primary on timeline 2, S2 = standby that streams, s2 = one that does not; @5 = epoch 5.
 
-    ? = silent, ! = gone, x = refuses our password.
+    L2 = standby that streams and lags. ? = silent for 3 s, ~ = answers late, ! = gone, x = refuses our password,
+    f = has no connection slot.
     """
     states = list(zip(NAMES, words.split(), strict=True))
     streams = tuple(name for name, word in states if word[0] == "S")
-    return tuple(node(name, word, streams) for name, word in states)
+    return tuple(node(name, word, streams, upstream_of(word, states)) for name, word in states)
 
 
-def node(name: str, word: str, streams: tuple[str, ...]) -> Node:
-    if word in "?!x":
-        return Node(name, error="no answer in time", gone=word == "!", refuses=word == "x")
+def upstream_of(standby: str, states: list[tuple[str, str]]) -> str:
+    """Return the primary with this standby's history, or else the first instance that does not answer."""
+    same = [name for name, word in states if word == f"P{standby[1:]}"]
+    return [*same, *(name for name, word in states if len(word) == 1), NAMES[0]][0]
+
+
+def node(name: str, word: str, streams: tuple[str, ...], upstream: str) -> Node:
+    if word in "?~!xf":
+        failed = Node(
+            name, error="no answer in time", gone=word == "!", refuses=word == "x", full=word == "f"
+        )
+        return replace(failed, silent_s=3.0 if word == "?" else 1.0)
     timeline, _, epoch = word[1:].partition("@")
     found = Node(name, word[0] != "P", int(epoch or -1), int(timeline))
-    return replace(found, replicas=streams) if word[0] == "P" else replace(found, streaming=word[0] == "S")
+    if word[0] == "P":
+        return replace(found, replicas=streams)
+    return replace(found, streaming=True, upstream=upstream) if word[0] in "SL" else found
 
 
 def after(seconds: float, facts: PoolFacts, history: History | None = None) -> Action:
@@ -84,15 +96,29 @@ TABLE = [
     ("6: nobody answers", "p s s", "? ? ?", 99, "nothing"),
     ("6: the primary only is silent", "p s s", "? S1 S1", 99, "nothing"),
     ("6: no primary yet after its death", "d s s", "? s1 s1", 99, "nothing"),
-    ("6: only the deposed primary is seen", "s p s", "P1 ? s2", 99, "nothing"),
+    ("6: only the deposed primary is seen", "s p s", "P1 ? s2", 9, "nothing"),
     ("6: two primaries of one timeline", "p s s", "P2 P2 S2", 99, "nothing"),
     ("6: a standby left behind, not yet", "p s s", "P1 s1 S1", 9.9, "nothing"),
     ("7: a standby left behind", "p s s", "P1 s1 S1", 10, "detach postgres-1"),
-    ("6: a mute standby, not yet", "p s s", "P1 ? S1", 1.4, "nothing"),
+    ("6: a standby answers late", "p s s", "P1 ~ S1", 9999, "nothing"),
     ("8: a standby whose pod is gone", "p s s", "P1 ! S1", 0, "detach postgres-1"),
-    ("8: a mute standby", "p s s", "P1 ? S1", 1.5, "detach postgres-1"),
-    ("9: a standby that wants another password", "p s s", "P1 x S1", 99, "hold"),
-    ("9: all want another password", "p s s", "x x x", 99, "hold"),
+    ("8: a mute standby", "p s s", "P1 ? S1", 0, "detach postgres-1"),
+    ("6: a standby wants another password", "p s s", "P1 x S1", 9999, "nothing"),
+    ("6: all want another password", "p s s", "x x x", 9999, "nothing"),
+    ("6: no connection slots", "p s s", "f f s1", 9999, "nothing"),
+    ("6: a standby lags, not yet", "p s s", "P1 L1 S1", 9.9, "nothing"),
+    ("7: a standby lags", "p s s", "P1 L1 S1", 59, "avoid postgres-1"),
+    ("7: it replays nothing", "p s s", "P1 L1 S1", 60, "detach postgres-1"),
+    ("6: the primary answers late while the standbys reconnect", "p s s", "~ s1 s1", 9999, "nothing"),
+    ("6: one standby still streams from the silent primary", "p s s", "? s1 S1", 9999, "nothing"),
+    ("6: the standbys have lost the primary, not yet", "p s s", "? s1 s1", 9.9, "nothing"),
+    ("13: the standbys have lost the primary", "p s s", "? s1 s1", 10, "detach postgres-0"),
+    ("6: the primary refuses connections, not yet", "p s s", "! s1 s1", 9.9, "nothing"),
+    ("13: the primary refuses connections", "p s s", "! ? ?", 10, "detach postgres-0"),
+    ("6: only this pod has lost the primary, not yet", "p s s", "! S1 S1", 29, "nothing"),
+    ("13: only this pod has lost the primary", "p s s", "! S1 S1", 30, "detach postgres-0"),
+    ("6: a standby restarts during a failover", "p s s", "! ! s1", 2.9, "nothing"),
+    ("8: a standby is down, and so is the primary", "p s s", "! ! s1", 3, "detach postgres-1"),
 ]
 
 
@@ -129,58 +155,40 @@ def test_sessions_on_an_address_that_is_nobodys_any_more_are_ended(
     assert f"{action.do} {action.node}" == done
 
 
-HOLDS = [
-    # case, view, answers, doubt, held before, seconds, held afterwards (None: nothing is done)
-    ("names resolve", "p s s", "P1 S1 S1", False, "", 99, None),
-    ("they do not", "p s s", "P1 S1 S1", True, "", 0, "postgres-0 postgres-1 postgres-2"),
-    ("as before", "p s s", "P1 S1 S1", True, "postgres-0 postgres-1 postgres-2", 99, None),
-    ("the dead are not protected", "p s s", "P1 ? S1", True, "", 0, "postgres-0 postgres-2"),
-    ("nobody is primary", "p s s", "? S1 S1", True, "", 0, "postgres-1 postgres-2"),
-    ("not one that is to be detached", "p s s", "S2 P2 S2", True, "", 0, "postgres-1 postgres-2"),
-    ("not a deposed one", "s p s", "P1 P2 S2", True, "", 0, "postgres-1 postgres-2"),
-    ("not a passed one", "p s s", "P2@3 ? S2@4", True, "", 0, "postgres-2"),
-    ("they resolve again, just now", "p s s", "P1 S1 S1", False, "postgres-0", 0.9, None),
-    ("they resolve again", "p s s", "P1 S1 S1", False, "postgres-0", 1, ""),
-    ("PCP is silent", "-", "P1 S1 S1", True, "", 0, "postgres-0 postgres-1 postgres-2"),
-]
+@pytest.mark.parametrize(("silent_s", "done"), [(9.9, "nothing"), (10, "detach")])
+@pytest.mark.parametrize("answers", ["P1 ? S1", "~ ? S1"])
+def test_a_silent_standby_that_may_still_replicate_gets_longer(
+    answers: str, silent_s: float, done: str
+) -> None:
+    primary, silent, other = nodes(answers)
+    seen = replace(primary, connected=NAMES[1:]), replace(silent, silent_s=silent_s), other
+    assert after(0, PoolFacts(view("p s s"), seen)).do == done
+
+
+@pytest.mark.parametrize("answers", ["P1 L1 S1", "P1 s1 S1"])
+def test_a_lagging_standby_keeps_its_sessions_while_it_replays(answers: str) -> None:
+    primary, lagging, other = nodes(answers)
+    since: dict[str, float] = {}
+    for now in range(0, 600, 9):
+        seen = primary, replace(lagging, replayed=f"0/{now}"), other
+        facts = PoolFacts(view("p s s"), seen, avoided=("postgres-1",))
+        since = remember(since, facts, now)
+        assert decide(facts, since, History(), now).do == "nothing"
 
 
 @pytest.mark.parametrize(
-    ("answers", "wanted"),
+    ("seen", "answers", "before", "afterwards"),
     [
-        ("P1 S1 S1", "postgres-0 postgres-1 postgres-2"),
-        ("x x x", "postgres-0 postgres-1 postgres-2"),
-        ("P1 x ?", "postgres-0 postgres-1"),
-        ("S2 P2 x", "postgres-1 postgres-2"),
+        ("p s s", "P1 L1 L1", NAMES[1:2], NAMES[1:]),
+        ("p s s", "P1 S1 L1", NAMES[1:], NAMES[2:]),
+        ("d p s", "! P2 S2", NAMES[1:2], ()),
     ],
 )
-def test_a_change_of_passwords_detaches_nobody_who_answers(answers: str, wanted: str) -> None:
-    action = after(0, PoolFacts(view("p s s"), nodes(answers), renewing=True))
-    assert (action.do, action.names) == ("hold", tuple(wanted.split()))
-
-
-def test_a_server_without_room_for_the_health_check_is_not_lost() -> None:
-    first, *others = nodes("P1 S1 S1")
-    action = after(0, PoolFacts(view("p s s"), (replace(first, full=True), *others)))
-    assert (action.do, action.names) == ("hold", ("postgres-0", "postgres-1", "postgres-2"))
-
-
-@pytest.mark.parametrize(
-    ("case", "seen", "answers", "doubt", "held", "seconds", "wanted"), HOLDS, ids=[row[0] for row in HOLDS]
-)
-def test_a_name_server_that_fails_detaches_nobody(
-    case: str, seen: str, answers: str, doubt: bool, held: str, seconds: float, wanted: str | None
+def test_which_standbys_get_no_new_sessions(
+    seen: str, answers: str, before: tuple[str, ...], afterwards: tuple[str, ...]
 ) -> None:
-    action = after(seconds, PoolFacts(view(seen), nodes(answers), doubt=doubt, held=tuple(held.split())))
-    assert (" ".join(action.names) if action.do == "hold" else None) == wanted
-
-
-def test_a_hold_neither_waits_for_another_action_nor_delays_one() -> None:
-    facts = PoolFacts(view("p s s"), nodes("S2 P2 S2"), doubt=True)
-    acted = History().after(Action("detach", "x"), 1000)
-    hold = after(0.1, facts, acted)
-    assert hold.do == "hold"
-    assert acted.after(hold, 1000.5) == acted
+    action = after(10, PoolFacts(view(seen), nodes(answers), avoided=before))
+    assert (action.do, action.names, action.is_failover) == ("avoid", afterwards, False)
 
 
 def test_a_lagging_answer_of_the_old_primary_detaches_nobody() -> None:
@@ -262,11 +270,12 @@ def test_old_restarts_are_forgotten() -> None:
 @pytest.mark.parametrize(
     ("seen", "answers", "troubled_s", "pause"),
     [
-        ("p s s", "P1 S1 S1", 0, 1),
+        ("p s s", "P1 S1 S1", 0, 2),
+        ("p d s", "P1 S1 S1", 0, 1),
         ("p s s", "? S1 S1", 0, 0.25),
         ("p s s", "S2 P2 S2", 0, 0.25),
         ("p s s", "P1 ? S1", 0, 0.25),
-        ("p d s", "P1 ? S1", 0, 1),
+        ("p d s", "P1 ? S1", 0, 2),
         ("-", "P1 S1 S1", 0, 0.25),
         ("p s s", "? S1 S1", 30, 1),
     ],
@@ -275,6 +284,11 @@ def test_it_looks_more_often_while_there_is_something_to_find(
     seen: str, answers: str, troubled_s: float, pause: float
 ) -> None:
     assert pause_s(PoolFacts(view(seen), nodes(answers)), troubled_s) == pause
+
+
+def test_a_primary_that_is_about_to_accept_clients_is_polled_often() -> None:
+    primary, *others = nodes("P1 S1 S1")
+    assert pause_s(PoolFacts(view("p s s"), (replace(primary, is_open=False), *others)), 0) == 0.25
 
 
 @pytest.mark.parametrize("answers", ["P1 S1 S1", "? S1 S1"])

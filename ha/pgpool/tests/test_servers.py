@@ -15,9 +15,10 @@ import pytest
 from ha.dns import Looked
 from ha.pgpool import servers
 from ha.pgpool.pcp import Pcp
-from ha.pgpool.servers import Memory, Observer, Probe, Servers, read_node, recall
+from ha.pgpool.servers import Memory, Observer, Servers, read_node, recall
 from ha.pgpool.status import Node
 from ha.pgpool.tests.test_reconcile import view
+from ha.pgpool.wakeup import Wakeup
 from ha.postgres.sql import Silence, Talk
 from ha.settings import Secrets, Settings
 from ha.tests.test_settings import GROUPS
@@ -58,18 +59,21 @@ def test_addresses_are_those_of_the_attachment_and_searches_are_timed(
 def row(**change: Any) -> tuple[Any, ...]:
     """What postgres-0, a primary of epoch 5, answers, with changes."""
     known = {"who": "postgres-0", "epoch": "5", "in_recovery": False, "timeline": 2, "streaming": False}
-    return tuple((known | {"replicas": ["postgres-1"]} | change).values())
+    more = {
+        "replicas": ["postgres-1"],
+        "members": 3,
+        "upstream": "",
+        "open": True,
+        "replayed": "",
+        "connected": [],
+    }
+    return tuple((known | more | change).values())
 
 
 @pytest.mark.parametrize(("text", "epoch"), [("5", 5), ("0", 0), ("-1", -1), ("", -1), ("²", -1), ("x", -1)])
 def test_an_epoch_is_a_number_or_unknown(text: str, epoch: int) -> None:
     node = read_node("postgres-0", row(epoch=text))
     assert (node.epoch, node.timeline, node.is_primary, node.replicas) == (epoch, 2, True, ("postgres-1",))
-
-
-@pytest.mark.parametrize("full", [True, False])
-def test_a_server_tells_that_it_has_no_room(full: bool) -> None:
-    assert read_node("postgres-0", (*row(), full)).full is full
 
 
 def test_an_address_that_became_somebody_elses_does_not_speak_for_its_former_owner() -> None:
@@ -131,14 +135,24 @@ def test_after_a_promotion_only_the_servers_are_asked(
     monkeypatch.setattr(Pcp, "view", lambda _: next(views))
     monkeypatch.setattr(Servers, "_ask", lambda _, member: Node(member.name))
     observer = Observer(replace(SETTINGS, hosts_file=tmp_path / "hosts"), lambda: None)
-    seen = [observer.facts((), [])]
+    seen = [observer.facts((), list, calm=False)]
     observer.hurry()
-    seen += [observer.facts((), []) for _ in range(2)]
+    seen += [observer.facts((), list, calm=False) for _ in range(2)]
     observer.forget()
     observer.hurry()
-    seen.append(observer.facts((), []))
+    seen.append(observer.facts((), list, calm=False))
     assert [facts.view for facts in seen] == [view("p s s"), view("p s s"), view("s p s"), view("s s p")]
     assert [facts.recalled for facts in seen] == [False, True, False, False]
+
+
+def test_calm_rounds_reuse_pgpools_view(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    views = iter([view("p s s"), view("p d s")])
+    monkeypatch.setattr(Pcp, "view", lambda _: next(views))
+    monkeypatch.setattr(Servers, "_ask", lambda _, member: Node(member.name))
+    observer = Observer(replace(SETTINGS, hosts_file=tmp_path / "hosts"), lambda: None)
+    assert [observer.facts((), list, calm=True).view for _ in range(3)] == [view("p s s")] * 3
+    monkeypatch.setattr(servers, "VIEW_S", 0.0)
+    assert observer.facts((), list, calm=True).view == view("p d s")
 
 
 def test_who_was_silent_once_delays_no_further_look(
@@ -228,39 +242,11 @@ def test_a_server_that_ends_its_session_is_looked_at_at_once_and_only_once(
 ) -> None:
     asked, session = look(dict.fromkeys(("postgres-0", "postgres-1", "postgres-2"), 0.0)), Postgres()
     asked.look()
-    asked._talks["postgres-1"]._session = session  # type: ignore[assignment]
-    assert not asked.parted
+    asked._sessions["postgres-1"]._session = session  # type: ignore[assignment]
+    assert not Wakeup().wait(0, asked.descriptors)
     session.theirs.close()
-    assert asked.parted
+    assert Wakeup().wait(0, asked.descriptors)
     addresses.gone = "postgres-1"
     asked.look()
-    assert not asked.parted
+    assert not Wakeup().wait(0, asked.descriptors)
     asked.close()
-
-
-@pytest.mark.parametrize(
-    ("said", "ready"),
-    [
-        ('FATAL:  permission denied for database "postgres"', True),
-        ('FATAL:  database "postgres" does not exist', True),
-        ('FATAL:  password authentication failed for user "monitor"', False),
-        ("no answer in time", False),
-    ],
-)
-def test_a_database_that_is_closed_says_nothing_against_its_server(
-    monkeypatch: pytest.MonkeyPatch, said: str, ready: bool
-) -> None:
-    asked = threading.Semaphore(0)
-
-    def ask(*_: object, **__: object) -> None:
-        asked.release()
-        raise Silence(said, answered=True)
-
-    monkeypatch.setattr(servers, "ask", ask)
-    probe = Probe(SETTINGS, period_s=0.001)
-    probe.start()
-    # Asked once more, it has noted the first answer.
-    for _ in range(2):
-        assert asked.acquire(timeout=10)
-    assert (probe.ready, probe.last) == (ready, "ok" if ready else said)
-    probe.stop()

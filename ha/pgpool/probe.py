@@ -1,0 +1,119 @@
+"""Check that pgpool serves clients, without mistaking a slow PostgreSQL for a hung pgpool.
+
+A query runs over one session that stays open. Whether pgpool accepts new clients is checked separately, with a request
+that pgpool answers without a server.
+"""
+
+from __future__ import annotations
+
+import socket
+import struct
+import time
+from math import inf
+from typing import Literal
+
+from ha import twins
+from ha.every import Every
+from ha.postgres.own_sessions import HOME, LET_IN
+from ha.postgres.sql import FULL, Silence, Talk
+from ha.settings import Settings
+
+__all__ = ["Probe", "accepts_clients"]
+
+PERIOD_S = 2.0
+TIMEOUT_S = 2.0
+"""For the query, and again for a new connection. A query that takes longer stays pending and counts as slow."""
+FRESH_S = 7.0
+"""Readiness expires after this time. It exceeds one period plus both timeouts."""
+ACCEPT_PERIOD_S = 10.0
+"""Between two new connections while the query works."""
+ACCEPT_PATIENCE_S = 60.0
+"""How long pgpool may accept no client while its open sessions work. It accepts none during an attach, which logs in
+to every instance, and a restart would terminate those sessions."""
+GSSENC_REQUEST = struct.pack("!ii", 8, 80877104)
+
+
+def accepts_clients(port: int) -> bool:
+    """Return whether a child of pgpool answers a new connection. It declines GSSAPI encryption with one byte."""
+    try:
+        with socket.create_connection(("127.0.0.1", port), timeout=TIMEOUT_S) as connection:
+            connection.sendall(GSSENC_REQUEST)
+            return bool(connection.recv(1))
+    except OSError:
+        return False
+
+
+class Probe:
+    """Probes pgpool in a thread of its own; other threads read the last result."""
+
+    def __init__(self, settings: Settings) -> None:
+        self._settings = settings
+        self._session = Talk(prepares=False)
+        self._ok_at = self._accepted_at = -inf
+        self._answered_at = time.monotonic()
+        self._works = self._stopped = self._is_outdated = False
+        self.last = "not asked yet"
+        """The result of the last query, for people."""
+        self._task = Every("probe", PERIOD_S, self.run_once)
+
+    @property
+    def silent_s(self) -> float:
+        """Seconds since pgpool's last sign of life."""
+        return time.monotonic() - self._answered_at
+
+    @property
+    def ready(self) -> bool:
+        """Whether pgpool is alive, and the last query that completed was successful."""
+        return not self._stopped and time.monotonic() - self._ok_at < FRESH_S
+
+    def start(self) -> None:
+        """Start probing."""
+        self._task.start()
+
+    def stop(self) -> None:
+        """Stop probing, and report not ready from now on."""
+        self._task.stop()
+        self._stopped = True
+
+    def reconnect(self) -> None:
+        """Open a new session next time: one that began before pgpool knew its role occupies a client's slot."""
+        self._is_outdated = True
+
+    def run_once(self) -> None:
+        """Run the query, and open a new connection if the query failed or one is due."""
+        result, began = self._query(), time.monotonic()
+        if result != "slow":
+            self._works = result == "ok"
+        is_due = result != "ok" or began - self._accepted_at >= ACCEPT_PERIOD_S
+        if is_due and accepts_clients(self._settings.port):
+            self._accepted_at = began
+        elif result != "ok" or began - self._accepted_at >= ACCEPT_PATIENCE_S:
+            self.last = "pgpool accepts no connection" if result == "ok" else self.last
+            return
+        self._answered_at = time.monotonic()
+        if self._works:
+            self._ok_at = self._answered_at
+
+    def _query(self) -> Literal["ok", "slow", "failed"]:
+        if self._is_outdated:
+            self._is_outdated = False
+            self._session.close()
+        try:
+            self._session.ask(
+                "SELECT 1",
+                within_s=TIMEOUT_S,
+                host="127.0.0.1",
+                port=self._settings.port,
+                # An open session in `postgres` would keep users from renaming, copying or dropping that database.
+                dbname=HOME,
+                **twins.login(self._settings.secrets, "monitor"),
+                application_name="pool-probe",
+                sslmode="disable",
+            )
+        except Silence as error:
+            # A server that has no connection slot for this role still serves other clients.
+            if not (LET_IN.search(str(error)) or FULL.search(str(error))):
+                self.last = str(error)[:200]
+                return "failed" if error.ended else "slow"
+        self.last = "ok"
+        return "ok"
