@@ -37,6 +37,10 @@ POOLED_CLIENTS = "pgpool.pooled_clients"
 RETIRED = {
     "timing.child_nodes_disconnect_s": "a primary that nobody hears stops by its agent's own times",
     "postgres.parameters.update_process_title": "it is always on because the agents read process titles",
+    **{
+        f"timing.health_check_{name}": "the agent checks the instances in place of pgpool"
+        for name in ("period_s", "timeout_s", "max_retries", "retry_delay_s")
+    },
 }
 """Settings without an effect, and why; files of older releases that have them go on working."""
 
@@ -127,7 +131,7 @@ def load(
     if namespace and namespace.value != Settings.namespace:
         # A node port is the whole cluster's, and the first platform has it. A Service keeps the one that it has.
         given = {"todo.node_port": Given(0, ELSEWHERE)} | given
-    for name in RETIRED.keys() & given.keys():
+    for name in sorted(RETIRED.keys() & given.keys()):
         say(f"{given[name].source}: {name} has no effect any more, {RETIRED[name]}; leave it out")
     given = _with_room(_for_readers(given))
     return _built(given) if POOLED_CLIENTS in given else _with_pooled_clients(given, say)

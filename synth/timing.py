@@ -16,7 +16,7 @@ PROFILES: dict[str, dict[str, int]] = {
     # What is not named here is equal in both, the defaults of Timing.
     "fast": {"reconnect_attempts": 2, "wal_sender_timeout_s": 2},
     "safe": {"reconnect_attempts": 3, "wal_sender_timeout_s": 3},
-    # The chart 16.3.4 (connect to interval) and the images postgresql-repmgr 17 and pgpool 4.6 (monitor, pgpool). The
+    # The chart 16.3.4 (connect to interval) and the images postgresql-repmgr 17 and pgpool 4.6 (monitor, connect). The
     # re-run and wal_sender_timeout they leave to repmgr and to PostgreSQL.
     BASELINE: {
         "monitor_interval_s": 2,
@@ -26,10 +26,6 @@ PROFILES: dict[str, dict[str, int]] = {
         "election_rerun_s": 15,
         "wal_sender_timeout_s": 60,
         "pgpool_connect_timeout_ms": 10_000,
-        "health_check_period_s": 30,
-        "health_check_timeout_s": 10,
-        "health_check_max_retries": 5,
-        "health_check_retry_delay_s": 5,
     },
 }
 """What a timing profile sets. `bitnami` is what others are compared with, and nothing to run."""
@@ -66,13 +62,13 @@ class Timing:
     pgpool_connect_timeout_ms: Annotated[int, Whole(100, 60_000, "milliseconds")] = 1000
     """How long pgpool tries to connect to a silent server."""
     health_check_period_s: Annotated[int, Whole(1, 60, "seconds")] = 1
-    """Of pgpool, as the next three: it detaches a server after some failed checks in a row."""
+    """No effect any more: pgpool's health check is off. Agents of older releases still read it and the next three."""
     health_check_timeout_s: Annotated[int, Whole(1, 60, "seconds")] = 2
-    """How long one check may take."""
+    """No effect any more."""
     health_check_max_retries: Annotated[int, Whole(0, 60)] = 2
-    """Failed checks beyond the first until the server is detached."""
+    """No effect any more."""
     health_check_retry_delay_s: Annotated[int, Whole(1, 60, "seconds")] = 1
-    """Between these checks."""
+    """No effect any more."""
 
     @property
     def earliest_promotion_s(self) -> int:
@@ -86,16 +82,10 @@ class Timing:
         return (self.reconnect_attempts - 1) * self.reconnect_interval_s
 
     @property
-    def pgpool_patience_s(self) -> int:
-        """Seconds that pgpool gives it at most."""
-        return self.health_check_period_s + self.health_check_max_retries * self.health_check_retry_delay_s
-
-    @property
     def gap_bound_s(self) -> int:
         """Longest write gap of a cut-off primary, in seconds.
 
-        The monitor's turn, detection, 1 s of polling, 2 s to the first confirmation. Not pgpool's own detection, which
-        in `bitnami` takes up to two minutes: the pool agent finds the new primary before it.
+        The monitor's turn, detection, 1 s of polling, 2 s to the first confirmation.
         """
         return self.monitor_interval_s + self.earliest_promotion_s + 1 + 2
 
@@ -131,12 +121,4 @@ class Timing:
             f"lets one standby cancel every election: (reconnect_attempts - 1) * reconnect_interval_s is "
             f"{self.patience_s} s and must be at least 2 * monitor_interval_s, {2 * self.monitor_interval_s} s; "
             "raise reconnect_attempts or set it to false",
-        )
-        # pgpool would detach a primary for which repmgr still waits, and so nobody would succeed it.
-        yield (
-            self.pgpool_patience_s >= self.patience_s,
-            "health_check_max_retries",
-            f"lets pgpool give up a primary after {self.pgpool_patience_s} s (health_check_period_s + "
-            f"health_check_max_retries * health_check_retry_delay_s), before repmgr does after {self.patience_s} s; "
-            "raise it",
         )

@@ -55,12 +55,15 @@ def test_each_format_and_encoding_says_the_same(tmp_path: Path, name: str, text:
     assert load(file=tmp_path / name).postgres.nodes == 5
 
 
-def test_a_setting_without_an_effect_is_taken_with_one_line(file: File) -> None:
+@pytest.mark.parametrize(
+    "name", ["child_nodes_disconnect_s", "health_check_period_s", "health_check_max_retries"]
+)
+def test_a_setting_without_an_effect_is_taken_with_one_line(file: File, name: str) -> None:
     said: list[str] = []
-    path = file("timing: {child_nodes_disconnect_s: 30}\npostgres: {nodes: 5}")
+    path = file(f"timing: {{{name}: 30}}\npostgres: {{nodes: 5}}")
     assert load(file=path, say=said.append).postgres.nodes == 5
     (line,) = said
-    assert line.startswith(f"{path}: timing.child_nodes_disconnect_s has no effect any more, ")
+    assert line.startswith(f"{path}: timing.{name} has no effect any more, ")
 
 
 @pytest.mark.parametrize(
@@ -175,7 +178,6 @@ WRONG = {
     "timing: bitnami": "timing.profile is bitnami, the old chart's timings, which are slow: choose fast or safe",
     "timing: {wal_sender_timeout_s: 1}": "one late report would drop it; choose 2 or more",
     "timing: {profile: fast, primary_visibility_consensus: true}": "lets one standby cancel every election",
-    "timing: {reconnect_attempts: 9}": "lets pgpool give up a primary after 3 s",
     "failpoints: {gate_open: true}": "failpoints.gate_open takes a safety away; leave it out, or add --allow",
     "failpoints: {allowed: true, hold_before_promote: 60}": "hold_before_promote is 60; choose 0 to 15 seconds",
     "failpoints: {gate: true}": "failpoints.gate is no setting",

@@ -34,13 +34,6 @@ EDGES: dict[str, tuple[dict[str, Any], dict[str, Any], str, str]] = {
         "lets one standby cancel every election: (reconnect_attempts - 1) * reconnect_interval_s is 2 s and must be "
         "at least 2 * monitor_interval_s, 4 s; raise reconnect_attempts or set it to false",
     ),
-    "pgpool waits as long as repmgr": (
-        {"reconnect_attempts": 4},
-        {"reconnect_attempts": 5},
-        "health_check_max_retries",
-        "lets pgpool give up a primary after 3 s (health_check_period_s + health_check_max_retries * "
-        "health_check_retry_delay_s), before repmgr does after 4 s; raise it",
-    ),
 }
 """Of the profile safe: what is still taken, what no longer is, whom the sentence names, and the sentence."""
 
