@@ -41,6 +41,8 @@ JSON = Path("build/chaos/mutants.json")
 PAGE = Path(__file__).with_name("page.md")
 """What the page says around its rows."""
 UNTRIED = "not tried yet"
+RETIRED = {"health-check-off": "pgpool's health check is always off"}
+"""Names that are still accepted and select nothing, and why."""
 STYLES = {"killed": "green", "survived": "bold red", "unclear": "bold red", "error": "bold yellow"}
 Word = Literal["killed", "survived", "unclear", "error"]
 
@@ -227,9 +229,9 @@ def write(root: Path, outcomes: Sequence[MutantResult], *, docs: bool) -> list[P
 def chosen(names: Sequence[str], ci: bool) -> list[Mutant]:
     """Return the mutants that are meant. Raises SettingsError for a name there is not."""
     for name in names:
-        if name not in MUTANTS:
+        if name not in MUTANTS and name not in RETIRED:
             raise SettingsError(f"There is no mutant {name}; there are {', '.join(MUTANTS)}.")
-    wanted = [MUTANTS[name] for name in names] or list(MUTANTS.values())
+    wanted = [MUTANTS[name] for name in names or MUTANTS if name not in RETIRED]
     return [mutant for mutant in wanted if mutant.ci or names or not ci]
 
 
@@ -243,6 +245,10 @@ def try_mutants(settings: Settings, console: Console, progress: Progress, args: 
     """Try the mutants and return the exit code. Raises RunError when the original platform is not back."""
     outcomes: list[MutantResult] = []
     mutants = chosen(args.names, args.ci)
+    for name in RETIRED.keys() & args.names:
+        console.print(f"The mutant {name} has no effect any more: {RETIRED[name]}.")
+    if not mutants:
+        return PASSED
     if args.list:
         table = Table("mutant", "safety that is off", "experiment", "checker", "CI", box=None)
         for one in mutants:

@@ -79,20 +79,14 @@ fence-off:
   red: deposed-answer
   ci: true
 
-health-check-off:
-  safety: pgpool's own health check
-  how: health_check_period = 0; the reconciler, which is as quick, is 25 s late (failpoint reconciler-late)
-  change: {agents/pgpool: {pgpool: {health_check_period_s: 0}}}
-  beside: {agents/pgpool: {failpoints: {reconciler-late: 25}}}
-  experiment: primary-lost
-  red: write-gap
-
 reconciler-off:
   safety: the pool agent's reconciler
   how: "failpoint reconciler-off: the agent looks and does nothing"
   change: {agents/pgpool: {failpoints: {reconciler-off: true}}}
-  experiment: standby-returns
-  red: health
+  # Nothing else detaches a failed primary, so writes through pgpool never reach its successor.
+  experiment: primary-lost
+  red: write-gap
+  implied: [health]
 
 pdb-selector-wrong:
   safety: the disruption budget of the PostgreSQL nodes

@@ -1,5 +1,5 @@
 name: primary-lost
-promise: "pgpool itself notices that the primary is gone and finds the next one."
+promise: "Writes through pgpool reach the next primary after the loss of the primary's pod."
 workloads: {pgpool: 20}
 steady_s: 3
 faults:

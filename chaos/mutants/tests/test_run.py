@@ -132,6 +132,7 @@ def test_the_exit_code_tells_whether_all_were_killed(words: tuple[Word, ...], ex
 def test_names_choose_and_ci_takes_its_own() -> None:
     assert [m.name for m in chosen(["gate-open"], ci=True)] == ["gate-open"]
     assert {m.name for m in chosen([], ci=True)} == {m.name for m in MUTANTS.values() if m.ci}
+    assert chosen(["health-check-off"], ci=False) == []
     assert len(chosen([], ci=False)) == len(MUTANTS)
 
 

@@ -85,7 +85,6 @@ def test_the_agents_accept_what_a_mutant_tells_them(mutant: Mutant) -> None:
         ("lock-off", ["statefulset/postgres"]),
         ("lineage-off", ["statefulset/postgres"]),
         ("fence-off", ["statefulset/postgres"]),
-        ("health-check-off", ["deployment/pgpool"]),
         ("reconciler-off", ["deployment/pgpool"]),
         ("anti-affinity-off", ["deployment/pgpool"]),
         ("pdb-selector-wrong", []),
@@ -99,16 +98,6 @@ def test_a_failpoint_is_enabled_and_everything_else_is_told_as_before() -> None:
     told = ha_settings(MUTANTS["gate-open"].made(ORIGINAL))
     assert (told.pop("failpoints_enabled"), told.pop("failpoints")) == (True, {"gate-open": True})
     assert told == ha_settings(ORIGINAL)
-
-
-def test_the_health_check_is_off_and_nothing_else_that_the_control_has() -> None:
-    mutant = MUTANTS["health-check-off"]
-    assert mutant.beside
-    told, before = ha_settings(mutant.made(ORIGINAL)), ha_settings(patched(ORIGINAL, mutant.beside))
-    assert told["pgpool"].pop("health_check_period_s") == 0
-    assert before["pgpool"].pop("health_check_period_s") > 0
-    assert told == before
-    assert told["failpoints"] == {"reconciler-late": 25}
 
 
 @pytest.mark.parametrize("name", ["promise-volatile", "lock-off", "lineage-off"])
