@@ -141,13 +141,14 @@ class Actions:
         last = self.last_facts()
         if not self._server.running:
             return last
-        now = self.sampler.look()
+        receiving, now = self.upstream.receiving, self.sampler.look()
         return replace(
             last,
             whole=last.whole and not self._is_unauthorised(now),
-            receiving=self.upstream.receiving,
+            receiving=receiving,
             replayed=now is not None and now.settled,
             lsn=now.lsn if now else 0,
+            flushed=self.upstream.backlog.flushed(now, receiving=receiving),
         )
 
     def _is_unauthorised(self, seen: NodeStatus | None) -> bool:

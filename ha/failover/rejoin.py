@@ -106,8 +106,8 @@ def way_onto(memory: Memory, facts: Facts, leader: NodeStatus, *, lacks_wal: boo
         return Way.CLONE
     if memory.history == leader.memory.history:
         return Way.STREAM
-    if facts.replayed:
-        return way_back(memory.history, facts.lsn, leader.memory.history)
+    if facts.wal_end is not None:
+        return way_back(memory.history, facts.wal_end, leader.memory.history)
     return Way.CLONE if lacks_wal else None
 
 
@@ -131,6 +131,9 @@ class Rejoin:
         if leader is None or leader.leads is None or not isinstance(leader.memory, Record):
             return False
         way = way_onto(self._voter.memory, facts, leader, lacks_wal=lacks_wal)
+        if way is None and facts.receiving and self._actions.upstream.backlog.is_lasting:
+            # The end of its WAL is known once nothing can arrive from the former primary.
+            self._actions.detach()
         if way is None or (way is not Way.STREAM and not self.is_due(leader)):
             return False
         history = leader.memory.history

@@ -5,8 +5,9 @@ from __future__ import annotations
 import re
 import signal
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import closing
+from itertools import count
 from pathlib import Path
 
 import psycopg2
@@ -18,14 +19,17 @@ from ha.postgres.deadline import GRACE_S, cursor_with_deadline
 from ha.postgres.health import Sampler
 from ha.postgres.own_sessions import options
 from ha.postgres.passfile import log_in_with
+from ha.postgres.replay_backlog import ReplayBacklog
 from ha.postgres.server import Admission, Server, conninfo, slot_name, upstream_settings
 from ha.postgres.sql import LISTED
+from ha.postgres.status import CLOSED
 from ha.process import process, send
 from ha.quorum.record import Epoch
 from ha.quorum.vote_record import Voter
 from ha.settings import Member, Settings
 
 __all__ = [
+    "ReceiverShutdown",
     "Upstream",
     "awaits_wal",
     "connect_to",
@@ -35,7 +39,6 @@ __all__ = [
     "members_listed",
     "receivers",
     "startup_process",
-    "stop_receiving",
     "tell_upstream",
     "title",
     "write_epoch",
@@ -44,6 +47,8 @@ __all__ = [
 DETACH_S = 0.45
 """How long to wait for the walreceiver to go: less than a candidate waits for one answer."""
 POLL_S = 0.01
+QUERY_EVERY = 5
+"""Every so many polls query the replayed LSN. An idle startup process has reread its configuration before the first."""
 SIGHUP_BIT = 1 << (signal.SIGHUP - 1)
 REFUSED = "authentication failed"
 """In PostgreSQL's answer to a wrong password; psycopg2 has no SQLSTATE for a login."""
@@ -71,7 +76,9 @@ class Upstream:
         self._changed = changed
         """Called when the upstream changes, so that what was seen of the former one is forgotten."""
         self._detached = True
+        self._shutdown: ReceiverShutdown | None = None
         self._user = ""
+        self.backlog = ReplayBacklog(volume.pgdata, sampler.look)
 
     @property
     def receiving(self) -> bool:
@@ -80,7 +87,8 @@ class Upstream:
 
     def reset(self) -> None:
         """Note that PostgreSQL is about to start without an upstream."""
-        self._detached = True
+        self._detached, self._shutdown = True, None
+        self.backlog.forget()
 
     def detach(self, *, standby: bool) -> None:
         """Stop receiving; `receiving` says whether that is certain already. standby: PostgreSQL runs as one."""
@@ -91,13 +99,31 @@ class Upstream:
         if not standby or (self._detached and not receivers()):
             return
         self._detached = False
-        self._volume.set_upstream({})
-        self._detached = stop_receiving(self._server.reload, DETACH_S)
+        self._detached = self._stop_walreceiver()
         self._sampler.move(None)
+
+    def _stop_walreceiver(self) -> bool:
+        """Begin or continue to stop the walreceiver, and return whether that is done."""
+        if self._shutdown is None:
+            self._volume.set_upstream({})
+            self._server.reload()
+            self._shutdown = ReceiverShutdown(self._replayed)
+        # Taken out meanwhile: one that has raised an error must not be continued.
+        shutdown, self._shutdown = self._shutdown, None
+        if shutdown.wait(DETACH_S):
+            return True
+        self._shutdown = shutdown
+        return False
+
+    def _replayed(self) -> int | None:
+        status = self._sampler.look()
+        # The status of a standby that refuses sessions has the received LSN, which proves nothing here.
+        return None if status is None or status.note == CLOSED or status.damage else status.lsn
 
     def connect(self, primary: Member, epoch: Epoch) -> None:
         """Receive from the primary of this epoch, over a slot that exists for it only."""
-        self._detached = False
+        self._detached, self._shutdown = False, None
+        self.backlog.forget()
         self._voter.following = epoch
         self._set(primary, epoch)
         # One reload for both: each makes every backend read its configuration again.
@@ -147,41 +173,66 @@ def awaits_wal(proc: Path = Path("/proc")) -> bool:
     return found is not None and found[1] == "S"
 
 
-def stop_receiving(
-    reload: Callable[[], None],
-    within_s: float,
-    proc: Path = Path("/proc"),
-    kill: Callable[[int, int], None] = send,
-) -> bool:
-    """Apply the emptied primary_conninfo, and return whether it is certain within `within_s` that no WAL can arrive.
+class ReceiverShutdown:
+    """Makes certain that no WAL can arrive after primary_conninfo was emptied (failover.md, rule 5).
 
-    A vote needs that before it is told (failover.md, rule 5). pg_stat_wal_receiver hides a receiver that is still
-    connecting, and a changed primary_conninfo counts only when the startup process has reread it: before that it may
-    launch one receiver more. So the processes themselves are looked at: SIGHUP, until the startup process has taken it;
-    once more, until it has since gone to sleep again, which it does only after rereading; and then no walreceiver may
-    be left.
+    pg_stat_wal_receiver hides a walreceiver that is still connecting, and the startup process may launch another one
+    until it has reread the configuration. So this watches the processes. A slow startup process needs longer than a
+    voter may wait, so the progress is kept between the calls of `wait`.
+
+    replayed: queries the replayed LSN, and returns None when PostgreSQL does not answer.
     """
-    deadline = time.monotonic() + within_s
-    reload()
-    replayer = startup_process(proc)
-    if replayer is not None:
+
+    def __init__(
+        self,
+        replayed: Callable[[], int | None],
+        proc: Path = Path("/proc"),
+        kill: Callable[[int, int], None] = send,
+    ) -> None:
+        self._replayed = replayed
+        self._proc = proc
+        self._kill = kill
+        self._steps = self._run()
+
+    def wait(self, within_s: float) -> bool:
+        """Continue for at most `within_s`, and return whether no walreceiver is left and none can start."""
+        deadline = time.monotonic() + within_s
+        for _ in self._steps:
+            if time.monotonic() >= deadline:
+                return False
+            time.sleep(POLL_S)
+        return True
+
+    def _run(self) -> Iterator[None]:
+        """Yield whenever there is something to wait for."""
+        if (replayer := startup_process(self._proc)) is not None:
+            yield from self._await_reload(replayer)
+        while left := receivers(self._proc):
+            # A startup process with a backlog would stop the walreceiver only at its next segment.
+            for pid in left:
+                self._kill(pid, signal.SIGTERM)
+            yield
+
+    def _await_reload(self, replayer: int) -> Iterator[None]:
+        """Yield until the startup process has reread the configuration.
+
+        After a SIGHUP it does so before it waits for WAL again, and before each record (HandleStartupProcInterrupts).
+        One record may have been under way, so the replayed LSN has to advance twice.
+        """
         # The postmaster passes its own SIGHUP on; one of ours makes sure that there is one to wait for.
-        kill(replayer, signal.SIGHUP)
-        if not _until(lambda: not _pending(proc, replayer), deadline):
-            return False
-        slept = _sleeps(proc, replayer)
-        kill(replayer, signal.SIGHUP)
-        if not _until(lambda: _sleeps(proc, replayer) > slept, deadline):
-            return False
-    return _until(lambda: not receivers(proc), deadline)
-
-
-def _until(true: Callable[[], bool], deadline: float) -> bool:
-    while not true():
-        if time.monotonic() >= deadline:
-            return False
-        time.sleep(POLL_S)
-    return True
+        self._kill(replayer, signal.SIGHUP)
+        while _pending(self._proc, replayer):
+            yield
+        slept, lsns = _sleeps(self._proc, replayer), set()
+        self._kill(replayer, signal.SIGHUP)
+        for polls in count(1):
+            if _sleeps_again(self._proc, replayer, slept):
+                return
+            if polls % QUERY_EVERY == 0 and (lsn := self._replayed()) is not None:
+                lsns.add(lsn)
+                if len(lsns) > 2:
+                    return
+            yield
 
 
 def title(proc: Path, pid: int) -> str:
@@ -215,7 +266,15 @@ def _pending(proc: Path, pid: int) -> bool:
 
 def _sleeps(proc: Path, pid: int) -> int:
     status = _status(proc, pid)
-    return int(status["voluntary_ctxt_switches"]) if "voluntary_ctxt_switches" in status else 1 << 62
+    return int(status["voluntary_ctxt_switches"]) if "voluntary_ctxt_switches" in status else 0
+
+
+def _sleeps_again(proc: Path, pid: int, slept: int) -> bool:
+    """Return whether a process has ended, or has gone to sleep since. A wait for its disk or a SIGSTOP is no sleep."""
+    status = _status(proc, pid)
+    return not status or (
+        int(status["voluntary_ctxt_switches"]) > slept and status["State"].split()[0] == "S"
+    )
 
 
 def connect_to(

@@ -20,6 +20,7 @@ __all__ = [
     "end_at",
     "end_of_wal",
     "goes_on",
+    "has_record_after",
     "partial_record",
     "received_after",
     "segment_of",
@@ -55,15 +56,17 @@ def end_of_wal(pgdata: Path, known: int) -> tuple[int, int]:
     last = segment_of(known)
     while _headers(pgdata, (last + 1) * SEGMENT_BYTES):
         last += 1
+    # Without an end pg_waldump waits 5 s for a next segment that is missing.
+    limit = f"--end={show_lsn((last + 1) * SEGMENT_BYTES)}"
     while True:
         start = max(last * SEGMENT_BYTES, known)
         timeline = max((int(file.name[:8], 16) for file in _files(pgdata, start)), default=0)
         where = [f"--path={pgdata / 'pg_wal'}", f"--timeline={timeline}", f"--start={show_lsn(start)}"]
-        command = ["pg_waldump", "--stats", *where]
+        command = ["pg_waldump", "--stats", *where, limit]
         try:
             output = run(command, timeout_s=READ_S, env={"LC_ALL": "C"})
         except CommandFailed as error:
-            # It always ends with an error: there is no further record.
+            # It usually ends with an error: there is no further record.
             output = error.output
         if match := READ.search(output):
             return timeline, (int(match[1], 16) << 32) + int(match[2], 16)
@@ -90,6 +93,12 @@ def partial_record(pgdata: Path, lsn: int) -> list[Path]:
     """
     begun = {file: length for file in _files(pgdata, lsn) if (length := _length_after(pgdata, file, lsn))}
     return list(begun) if all(_is_partial(pgdata, lsn, length) for length in begun.values()) else []
+
+
+def has_record_after(pgdata: Path, lsn: int) -> bool:
+    """Return whether a whole record follows the one that ends at `lsn`. This reads a few headers only."""
+    is_begun = any(_length_after(pgdata, file, lsn) for file in _files(pgdata, lsn))
+    return is_begun and not partial_record(pgdata, lsn)
 
 
 def goes_on(pgdata: Path, file: Path, lsn: int) -> bool:

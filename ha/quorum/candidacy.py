@@ -98,6 +98,9 @@ def count(
     own = answer(memory, facts, epoch)
     if not isinstance(own, Granted):
         return Verdict(False, f"its own vote: {own.why}", lost=isinstance(own, Refused), own=True)
+    if not facts.replayed:
+        # Its epoch begins where its replay ends, and a promotion would wait for the replay anyway.
+        return Verdict(False, "its own vote: not all local WAL is replayed", own=True)
     numbers = counting(memory, facts.lsn) or (quorum.members,)
     for ordinal, other in answers.items():
         if isinstance(other, Refused) and ordinal < max(numbers):

@@ -49,7 +49,7 @@ class Act(Enum):
 
     STOP_PRIMARY = "stop the postmaster at once; it starts again as a standby without upstream"
     DETACH = "clear primary_conninfo, wait until no walreceiver is left and the startup process has reread it"
-    TELL = "answer with the position, once all local WAL is replayed"
+    TELL = "answer with the position, once the end of the local WAL is known"
     ASK = "ask every other member"
     PROMOTE = "promote, by repmgr"
     WRITE_EPOCH = "write the epoch's row and flush it; only then say that this instance leads"
@@ -64,12 +64,13 @@ class Facts:
     """What an agent knows about its own PostgreSQL at the moment of a decision.
 
     whole: no clone or rewind is unfinished. receiving: an upstream is set, or a walreceiver process is left;
-    following: the epoch it was set for. replayed: all local WAL is replayed. lsn: flushed; where replayed, the
-    end of the replayed WAL. confirming: standbys whose confirmation of the last probe is at most 3 s old
-    (a primary). assured: the epoch of the primary that said within the last second that k standbys confirm to
-    it, None once its replication connection was reset (a standby). settling: it has led for so short a time that
-    its standbys may still be on their way. voted_for: the epoch of another candidate that has this instance's vote and
-    may be about to lead.
+    following: the epoch it was set for. replayed: all local WAL is replayed. lsn: the end of the replayed
+    WAL, or of a primary's flushed WAL. flushed: the end of the last whole record in pg_wal, where a standby that has
+    stopped receiving has not replayed it yet; else None. confirming: standbys whose confirmation of the last probe is
+    at most 3 s old (a primary). assured: the epoch of the primary that said within the last second that k standbys
+    confirm to it, None once its replication connection was reset (a standby). settling: it has led for so short a time
+    that its standbys may still be on their way. voted_for: the epoch of another candidate that has this instance's vote
+    and may be about to lead.
     """
 
     primary: bool = False
@@ -82,6 +83,12 @@ class Facts:
     assured: Epoch | None = None
     settling: bool = False
     voted_for: Epoch | None = None
+    flushed: int | None = None
+
+    @property
+    def wal_end(self) -> int | None:
+        """The LSN at which the local WAL ends, replayed or not; None while that is not known."""
+        return self.lsn if self.replayed else self.flushed
 
 
 NOWHERE = Position(NEVER, 0)
@@ -228,9 +235,9 @@ def answer(memory: Memory, facts: Facts, epoch: Epoch) -> Answer:
         return Refused(f"this node has promised {memory.promise} meanwhile", memory.highest)
     if facts.primary or facts.receiving:
         return Silent("the primary here is still stopping, or a walreceiver is left")
-    if not facts.whole or not facts.replayed:
-        return Silent("not all local WAL is replayed")
-    return Granted(epoch, position(memory, facts.lsn), newest(memory))
+    if not facts.whole or facts.wal_end is None:
+        return Silent("the end of the local WAL is not known yet")
+    return Granted(epoch, position(memory, facts.wal_end), newest(memory))
 
 
 def request_to_json(request: Request) -> dict[str, Any]:

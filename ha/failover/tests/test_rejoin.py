@@ -51,6 +51,12 @@ MINE = Record(Epoch(0), Epoch(0), history=FIRST)
         pytest.param(
             replace(MINE, history=SECOND), Facts(replayed=False), Way.STREAM, id="rewound: it needs that WAL"
         ),
+        pytest.param(
+            MINE, Facts(lsn=9, replayed=False, flushed=100), Way.STREAM, id="backlog up to the fork"
+        ),
+        pytest.param(
+            MINE, Facts(lsn=9, replayed=False, flushed=101), Way.REWIND, id="backlog beyond the fork"
+        ),
         pytest.param(Lost("torn"), Facts(lsn=100), None, id="it knows nothing"),
     ],
 )

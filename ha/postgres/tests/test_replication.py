@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import signal
 from collections.abc import Callable
 from contextlib import closing
 from dataclasses import replace
+from itertools import count
 from pathlib import Path
 from typing import Any
 from unittest.mock import Mock
@@ -15,22 +17,23 @@ from psycopg2.extras import PhysicalReplicationConnection
 
 from ha.postgres.passfile import passfile_line
 from ha.postgres.replication import (
+    ReceiverShutdown,
     Upstream,
     awaits_wal,
     connect_to,
     ensure_slots,
     receivers,
     startup_process,
-    stop_receiving,
 )
 from ha.postgres.slot_away import DROP, HOLDS, begin_anew
+from ha.postgres.status import CLOSED, NodeStatus
 from ha.quorum.record import Epoch
 from ha.settings import Settings
 from ha.tests.local_postgres import local_postgres
 from ha.tests.test_credentials import mounted
 
-SLEEPING = "SigPnd:\t0000000000000000\nShdPnd:\t0000000000000000\nvoluntary_ctxt_switches:\t{}\n"
-PENDING = "SigPnd:\t0000000000000001\nShdPnd:\t0000000000000000\nvoluntary_ctxt_switches:\t{}\n"
+SLEEPING = "State:\tS (sleeping)\nSigPnd:\t0000000000000000\nShdPnd:\t0000000000000000\nvoluntary_ctxt_switches:\t{}\n"
+PENDING = "State:\tT (stopped)\nSigPnd:\t0000000000000001\nShdPnd:\t0000000000000000\nvoluntary_ctxt_switches:\t{}\n"
 
 
 def process(proc: Path, pid: int, title: str, status: str) -> None:
@@ -70,41 +73,63 @@ def test_a_server_that_is_no_standby_awaits_nothing(tmp_path: Path) -> None:
 
 
 class Kernel:
-    """Delivers SIGHUP to the startup process, which rereads, stops the receiver and sleeps again."""
+    """Delivers signals. After a SIGHUP the startup process is in `state`; None means that it never stops running."""
 
-    def __init__(self, proc: Path, *, rereads: bool = True, stops: bool = True) -> None:
-        self.proc, self.rereads, self.stops = proc, rereads, stops
-        self.sent, self.slept = 0, 5
+    def __init__(self, proc: Path, *, state: str | None = "S", stops: bool = True) -> None:
+        self.proc, self.state, self.stops = proc, state, stops
+        self.sent: list[tuple[int, int]] = []
 
     def __call__(self, pid: int, number: int) -> None:
-        self.sent += 1
-        if self.rereads:
-            self.slept += 1
-            process(self.proc, 7, "postgres: startup waiting", SLEEPING.format(self.slept))
-        if self.stops and self.sent == 2:
-            (self.proc / "8" / "cmdline").unlink()
+        self.sent.append((pid, number))
+        if number == signal.SIGHUP and self.state:
+            status = SLEEPING.format(5 + len(self.sent)).replace("\tS ", f"\t{self.state} ")
+            process(self.proc, 7, "postgres: startup waiting", status)
+        if number == signal.SIGTERM and self.stops:
+            (self.proc / str(pid) / "cmdline").unlink()
+
+
+SIGNALS = [(7, signal.SIGHUP), (7, signal.SIGHUP), (8, signal.SIGTERM)]
 
 
 def test_it_is_certain_once_the_setting_is_reread_and_no_receiver_is_left(proc: Path) -> None:
-    kernel = Kernel(proc)
-    assert stop_receiving(lambda: None, 1, proc, kernel)
-    assert kernel.sent == 2
+    kernel, replayed = Kernel(proc), Mock()
+    assert ReceiverShutdown(replayed, proc, kernel).wait(5)
+    assert kernel.sent == SIGNALS
+    replayed.assert_not_called()
 
 
 @pytest.mark.parametrize(
     "kernel",
     [
-        pytest.param({"rereads": False}, id="the startup process is busy"),
+        pytest.param({"state": None}, id="the startup process is busy with one record"),
+        pytest.param({"state": "D"}, id="it waits for its disk"),
+        pytest.param({"state": "T"}, id="it is stopped"),
         pytest.param({"stops": False}, id="a receiver is left"),
     ],
 )
-def test_it_is_not_certain_before(proc: Path, kernel: dict[str, bool]) -> None:
-    assert not stop_receiving(lambda: None, 0.1, proc, Kernel(proc, **kernel))
+def test_it_is_not_certain_before(proc: Path, kernel: dict[str, Any]) -> None:
+    assert not ReceiverShutdown(lambda: 100, proc, Kernel(proc, **kernel)).wait(0.03)
 
 
 def test_a_paused_startup_process_has_reread_nothing(proc: Path) -> None:
     process(proc, 7, "postgres: startup", PENDING.format(5))
-    assert not stop_receiving(lambda: None, 0.1, proc, lambda pid, number: None)
+    shutdown = ReceiverShutdown(count().__next__, proc, lambda pid, number: None)
+    assert not any(shutdown.wait(0) for _ in range(50))
+
+
+def test_two_advances_of_the_replay_prove_the_reload_over_many_calls(proc: Path) -> None:
+    kernel, replayed = Kernel(proc, state=None), Mock()
+    shutdown = ReceiverShutdown(replayed, proc, kernel)
+    for lsn, is_certain in ((100, False), (None, False), (200, False), (300, True)):
+        replayed.return_value = lsn
+        assert any(shutdown.wait(0) for _ in range(20)) is is_certain
+    assert kernel.sent == SIGNALS
+
+
+@pytest.mark.parametrize(("told", "lsn"), [({}, 100), ({"note": CLOSED}, None), ({"damage": "a page"}, None)])
+def test_only_sql_tells_the_replayed_lsn(settings: Settings, told: dict[str, Any], lsn: int | None) -> None:
+    sampler = Mock(look=lambda: NodeStatus("postgres-1", "standby", lsn=100, **told))
+    assert Upstream(settings, Mock(), Mock(), Mock(), sampler, Mock(), Mock())._replayed() == lsn
 
 
 class Session:

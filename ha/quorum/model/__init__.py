@@ -16,6 +16,7 @@ prints how each of them loses a write. What is left out, and why nothing is lost
 - Only candidacies that are open ask, and holds end the moment their owner calls them closed: both the
   other way round would only bind more. A stopped primary that does nothing else is like a paused one.
 - A write is acknowledged the moment k standbys have flushed it, if its primary runs (system.py).
+- Replay lags behind the flushed WAL only where a configuration says so (`slow_replay`), and a crash keeps the lag.
 - A file is archived the moment it may leave the cluster (archive.py).
 - Any of the ordinals 0 to 2 may stand with another number of members at any time, as a primary's request may be
   late; with five only once 3 and 4 have a record of this life. A candidate may know the sizes of those that it

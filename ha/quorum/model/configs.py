@@ -23,6 +23,7 @@ UNIT: tuple[Config, ...] = (
     Config("3 instances, a winner dies before its row", 3, 1, Left(elections=1, crashes=1), ALL, split=True),
     Config("5 instances, k=2, a candidacy, a write", 5, 2, Left(1, 1), (1,)),
     Config("5 instances, k=1, a candidacy, a write", 5, 1, Left(1, 1), (1,)),
+    Config("3 instances, slow replay, a candidacy, a write", 3, 1, Left(1, 1), ALL, slow_replay=True),
     *resize_configs.UNIT,
 )
 
@@ -46,6 +47,16 @@ DEEP: tuple[Config, ...] = (
     Config("5 instances, k=2, two candidacies", 5, 2, Left(elections=2), (1, 2)),
     Config("5 instances, k=2, two candidacies, a write", 5, 2, Left(elections=2, writes=1), (1, 2)),
     Config("5 instances, k=1, two candidacies, a write", 5, 1, Left(elections=2, writes=1), (1, 2)),
+    Config(
+        "3 instances, slow replay, a candidacy, two writes, a crash",
+        3,
+        1,
+        Left(1, 2, 1),
+        ALL,
+        slow_replay=True,
+    ),
+    Config("3 instances, slow replay, two candidacies, a write", 3, 1, Left(2, 1), ALL, slow_replay=True),
+    Config("5 instances, k=2, slow replay, a candidacy, a write", 5, 2, Left(1, 1), (1,), slow_replay=True),
     *resize_configs.DEEP,
 )
 
@@ -68,10 +79,15 @@ AFTER_TWO = Config(
     (0, 1),
     prefix=(*_elected(0, 15, 1), *_elected(0, 30, 1)),
 )
+ONE_IS_AHEAD: tuple[Label, ...] = (("write", 0, 0), ("receive", 4, 0), ("start_election", 1, 1))
 OTHERS: Mapping[str, Config] = {
     "LSNs alone are compared": Config("two candidacies, a write", 3, 1, Left(2, 1), (0, 1)),
     "a position is (timeline, LSN)": AFTER_ONE,
     "a promise is not durable": CRASH,
+    "a voter reports its replayed position": replace(ONE, slow_replay=True),
+    "divergence is judged by the replayed position": Config(
+        "5 instances, slow replay", 5, 2, Left(1, 1), (1,), slow_replay=True, prefix=ONE_IS_AHEAD
+    ),
     "a majority of the members is enough": Config("5 instances, k=1", 5, 1, Left(1, 1), (1,)),
     "a candidate grants a higher epoch and still promotes": TWO,
     "a cold start needs no vote": CRASH,

@@ -120,6 +120,7 @@ SAYINGS = {
     "close": "gives epoch {} up",
     "follow": "turns to the primary of epoch {}",
     "finish": "ends its rewind or clone from the primary of epoch {}, and confirms",
+    "replay": "replays a record",
     "receive": "receives a record of epoch {}'s primary, and confirms",
     "reconnect": "reconnects by itself to the same address, where epoch {} leads now",
     "write": "flushes a client's write, as primary of epoch {}",
@@ -172,6 +173,8 @@ def _instance(instance: Instance) -> str:
         words.append(f"primary of {instance.leads}")
     elif instance.upstream != NOBODY:
         words.append(f"receives from {instance.upstream}")
+    if instance.backlog:
+        words.append(f"{instance.backlog} not replayed")
     words += [f"told {epoch}: {position}" for epoch, position in instance.sent]
     words.append(f"log {_log(instance.log)}" if instance.whole else "its data is not whole")
     return ", ".join(words)

@@ -105,7 +105,11 @@ class Healed:
     def __init__(self, system: System, state: State, dead: set[int], mute: set[int]) -> None:
         self.system = system
         self.mute = mute
-        self.instances = list(state.instances)
+        # Every replay ends at some time.
+        self.instances = [
+            (steps.replay(n, n.backlog) if n.backlog else None) or n
+            for steps, n in zip(system.steps, state.instances, strict=True)
+        ]
         self.alive = [i for i in range(len(self.instances)) if i not in dead]
         self._quiet = 0
         self._failed = Counter[int]()

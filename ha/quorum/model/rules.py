@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
+from operator import attrgetter
 
 from ha.quorum import archivable, candidacy, next_action, recovery, timeline, vote
 from ha.quorum.candidacy import EpochState, Verdict
@@ -37,8 +38,9 @@ def _of_its_epoch(quorum: Quorum) -> Quorum:
 class Rules:
     """What decides.
 
-    Two stand for what the agents do. asked: a candidate asks the ordinals below this number. standby_names: whose
-    confirmations a primary waits for, and for how many.
+    Three stand for what the agents do. asked: a candidate asks the ordinals below this number. standby_names: whose
+    confirmations a primary waits for, and for how many. wal_end: the LSN that a standby compares with a new primary's
+    history.
 
     The last five exist only to be weakened. hasty: a primary asks for five before 3 and 4 have joined.
     stored: the upstream that was followed last comes back with the
@@ -67,6 +69,7 @@ class Rules:
     may_leave: Callable[[int, int], bool] = archivable.may_leave
     asked: Callable[[Memory, int], int] = _asked
     standby_names: Callable[[Quorum], Quorum] = _of_its_epoch
+    wal_end: Callable[[Facts], int | None] = attrgetter("wal_end")
     hasty: bool = False
     stored: bool = False
     unbound: bool = False
@@ -138,6 +141,10 @@ def _still_receiving(
 
 def _receiving_or_not(memory: Memory, facts: Facts, epoch: Epoch) -> Answer:
     return vote.answer(memory, replace(facts, receiving=False), epoch)
+
+
+def _replayed_position(memory: Memory, facts: Facts, epoch: Epoch) -> Answer:
+    return vote.answer(memory, replace(facts, flushed=facts.lsn), epoch)
 
 
 def _one_hold(quorum: Quorum, memory: Memory, facts: Facts, request: Request) -> Bound | Refused | Silent:
@@ -246,6 +253,8 @@ WEAKENED: Mapping[str, Rules] = {
     "a promise is not durable": Rules(restart=_forgets_promise),
     "a granter returns on a timer": Rules(release=_timer),
     "a standby goes on receiving after its grant": Rules(consider=_still_receiving, answer=_receiving_or_not),
+    "a voter reports its replayed position": Rules(answer=_replayed_position),
+    "divergence is judged by the replayed position": Rules(wal_end=attrgetter("lsn")),
     "a vote is overwritten by an older decision": Rules(consider=_overwritten, answer=_told_all_the_same),
     "a majority of the visible is enough": Rules(count=_visible),
     "a majority of the members is enough": Rules(count=_majority),

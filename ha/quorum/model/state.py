@@ -50,6 +50,7 @@ class Instance:
 
     sent: votes told to candidacies that are open still. flushed: per epoch, how far this instance ever confirmed
     to its primary. Both are messages under way, which no crash calls back. Equal instances are one object.
+    backlog: how many records at the end of the log are flushed and not replayed.
     """
 
     memory: Memory
@@ -59,6 +60,7 @@ class Instance:
     whole: bool = True
     sent: tuple[tuple[int, Position], ...] = ()
     flushed: tuple[tuple[int, int], ...] = ()
+    backlog: int = 0
 
     # Worked out once, as every instance is kept once and looked at very often.
     leads: int = field(init=False)
@@ -102,6 +104,7 @@ class Instances:
             instance.whole,
             instance.sent,
             instance.flushed,
+            instance.backlog,
         )
         kept = self._kept.setdefault(key, instance)
         if kept is instance:
@@ -178,6 +181,7 @@ class Config:
     split: a winner's end-of-recovery record and its epoch's row are two records, and it may die in between.
     prefix: scripted steps from the healthy cluster, after which all possible ones are looked at.
     outside: the instances beyond the first members. gone: ordinals without which the others must get a primary.
+    slow_replay: a standby replays a record in a step of its own, at any time after it has acknowledged it.
     """
 
     name: str
@@ -190,6 +194,7 @@ class Config:
     prefix: tuple[Label, ...] = ()
     outside: tuple[Volume, ...] = ()
     gone: tuple[tuple[int, ...], ...] = ()
+    slow_replay: bool = False
 
     @property
     def volumes(self) -> tuple[Volume, ...]:

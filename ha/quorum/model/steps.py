@@ -61,7 +61,15 @@ class Steps:
 
     def facts(self, instance: Instance) -> Facts:
         """As the instance's agent sees it. Without confirmations and assurances most is allowed."""
-        return Facts(instance.primary, instance.whole, instance.upstream != NOBODY, lsn=len(instance.log))
+        receiving, end = instance.upstream != NOBODY, len(instance.log)
+        return Facts(
+            instance.primary,
+            instance.whole,
+            receiving,
+            replayed=not instance.backlog,
+            lsn=end - instance.backlog,
+            flushed=end if instance.backlog and not receiving else None,
+        )
 
     @remembered
     def start_election(
@@ -141,7 +149,11 @@ class Steps:
             if isinstance(begun, str):
                 return None
             memory = begun
-        way = self.rules.way_back(memory.history, len(instance.log), leader.memory.history)
+        # A standby with a backlog stops receiving first, to read where its WAL ends.
+        facts = self.facts(replace(instance, upstream=NOBODY) if instance.backlog else instance)
+        end = self.rules.wal_end(facts)
+        assert end is not None
+        way = self.rules.way_back(memory.history, end, leader.memory.history)
         streams = instance.whole and way is Way.STREAM
         history = leader.memory.history if streams else None
         bound = self.rules.follow(memory, Epoch(leader.leads), history, sizes_of(leader.memory))
@@ -154,7 +166,7 @@ class Steps:
             and _is_one_to_pg_rewind(memory, len(instance.log), leader.memory)
         ):
             return replace(after, memory=adopt(bound.record, leader.memory.history))
-        return after if streams else replace(after, whole=False, log=())
+        return after if streams else replace(after, whole=False, log=(), backlog=0)
 
     @remembered
     def finish(self, instance: Instance, leader: Instance) -> Instance | None:
@@ -170,9 +182,15 @@ class Steps:
         return replace(instance, upstream=epoch)
 
     @remembered
-    def receive(self, instance: Instance, record: int) -> Instance | None:
-        """One more record of its upstream's history is flushed, and confirmed."""
-        return self._confirm(replace(instance, log=(*instance.log, record)))
+    def receive(self, instance: Instance, record: int, replays: bool = True) -> Instance | None:
+        """One more record of its upstream's history is flushed and acknowledged. replays: it is replayed at once."""
+        backlog = 0 if replays else instance.backlog + 1
+        return self._confirm(replace(instance, log=(*instance.log, record), backlog=backlog))
+
+    @remembered
+    def replay(self, instance: Instance, records: int) -> Instance | None:
+        """It replays so many records of its backlog."""
+        return replace(instance, backlog=instance.backlog - records)
 
     @remembered
     def write(self, instance: Instance) -> Instance | None:
@@ -204,12 +222,12 @@ class Steps:
     @remembered
     def lose(self, instance: Instance) -> Instance | None:
         """Its volume is gone, and what it once sent is still under way."""
-        return replace(instance, memory=LOST, log=(), primary=False, upstream=NOBODY, whole=False)
+        return replace(instance, memory=LOST, log=(), backlog=0, primary=False, upstream=NOBODY, whole=False)
 
     @remembered
     def discard(self, instance: Instance) -> Instance | None:
         """It drops the record and the data of an earlier life."""
-        return replace(instance, memory=BLANK, log=(), primary=False, upstream=NOBODY, whole=False)
+        return replace(instance, memory=BLANK, log=(), backlog=0, primary=False, upstream=NOBODY, whole=False)
 
     @remembered
     def forget(
@@ -248,4 +266,4 @@ class Steps:
         if epoch not in log and not die:
             log = (*log, epoch)
         noted = noted_timeline(record, 1 + len(written(record.history, record.history[-1].after)))
-        return replace(instance, memory=noted, log=log, primary=not die, upstream=NOBODY)
+        return replace(instance, memory=noted, log=log, backlog=0, primary=not die, upstream=NOBODY)

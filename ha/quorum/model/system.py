@@ -210,6 +210,8 @@ class System:
             yield from self._primary(state, i, instance)
             yield from self._standby(state, i, instance, led)
             yield from self._faults(state, i, instance)
+            if instance.backlog:
+                yield from self._maybe("replay", state, i, self.steps[i].replay(instance, 1), NOBODY)
 
     def broken(self, shared: Shared) -> str | None:
         """What does not hold any more, as a sentence: of the invariants, or of the archive. None when all does."""
@@ -371,7 +373,7 @@ class System:
             torn = self._judge.keep(replace(state.shared, torn=i))
             yield ("receive", i, instance.upstream), state._replace(shared=torn)
         elif len(instance.log) < len(history):
-            after = self.steps[i].receive(instance, history[len(instance.log)])
+            after = self.steps[i].receive(instance, history[len(instance.log)], not self.config.slow_replay)
             yield from self._maybe("receive", state, i, after, instance.upstream)
 
     def _faults(self, state: State, i: int, instance: Instance) -> Iterator[Step]:

@@ -198,3 +198,8 @@ def test_the_record_says_that_an_operator_made_it_lead_until_its_next_epoch() ->
         assert isinstance(bound, Bound)
         assert bound.record.is_forced is forced
         assert Record.from_json(bound.record.to_json()) == bound.record
+
+
+def test_a_candidate_wins_only_after_it_has_replayed_all_its_wal() -> None:
+    verdict = count(QUORUM, CANDIDATE, Facts(replayed=False, lsn=90, flushed=100), {2: granted(100)})
+    assert (verdict.allowed, verdict.lost, verdict.own) == (False, False, True)

@@ -132,6 +132,7 @@ def test_a_half_made_copy_and_a_lost_record_are_silent() -> None:
         pytest.param(replace(DETACHED, receiving=True), id="a walreceiver is left"),
         pytest.param(replace(DETACHED, primary=True), id="its primary is still stopping"),
         pytest.param(replace(DETACHED, replayed=False), id="it still replays"),
+        pytest.param(replace(DETACHED, replayed=False, flushed=200, receiving=True), id="its backlog grows"),
         pytest.param(replace(DETACHED, whole=False), id="a rewind is unfinished"),
     ],
 )
@@ -143,6 +144,11 @@ def test_the_position_names_the_writer_of_the_last_record() -> None:
     record = bound(STANDBY, STREAMING).record
     assert answer(record, DETACHED, SIX) == Granted(SIX, Position(Epoch(3), 150))
     assert answer(record, replace(DETACHED, lsn=100), SIX) == Granted(SIX, Position(Epoch(0), 100))
+
+
+def test_a_voter_with_a_replay_backlog_reports_its_flushed_position() -> None:
+    behind = replace(DETACHED, replayed=False, lsn=90, flushed=150)
+    assert answer(bound(STANDBY, STREAMING).record, behind, SIX) == Granted(SIX, Position(Epoch(3), 150))
 
 
 def test_a_vote_that_a_higher_one_overtook_is_not_told() -> None:
