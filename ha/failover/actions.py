@@ -141,7 +141,7 @@ class Actions:
         last = self.last_facts()
         if not self._server.running:
             return last
-        receiving, now = self.upstream.receiving, self.sampler.look()
+        receiving, now = self.upstream.receiving, self.upstream.look()
         return replace(
             last,
             whole=last.whole and not self._is_unauthorised(now),
@@ -215,6 +215,10 @@ class Actions:
         self._as_primary = False
         self._voter.stopped()
         self._watcher.forget()
+        # A rewind or a clone may come next, and nothing else may write to pg_wal then. If the disk hangs for
+        # good, the liveness probe ends this wait.
+        while not self.upstream.stop_in_agent():
+            log.warning("waiting for the disk to finish a write to pg_wal")
 
     def drop_partial_record(self, lsn: int, why: str) -> None:
         """Stop a standby that has part of a WAL record after `lsn`, and remove that part if the rest has not come."""

@@ -130,9 +130,12 @@ class Rejoin:
         leader = answers[member.name]
         if leader is None or leader.leads is None or not isinstance(leader.memory, Record):
             return False
+        if self._actions.upstream.in_agent:
+            # The end of its WAL is known once nothing can arrive from the former primary.
+            self._actions.detach()
+            return False
         way = way_onto(self._voter.memory, facts, leader, lacks_wal=lacks_wal)
         if way is None and facts.receiving and self._actions.upstream.backlog.is_lasting:
-            # The end of its WAL is known once nothing can arrive from the former primary.
             self._actions.detach()
         if way is None or (way is not Way.STREAM and not self.is_due(leader)):
             return False

@@ -55,6 +55,8 @@ STUCK_S = 30.0
 OUTDATED_S = 2.0
 """The wait before a restart for another number of members: by then the primary has told whether another standby is
 down."""
+BACKLOG_S = 1.0
+"""The agent receives WAL itself when replay has kept the walreceiver from starting this long, and commits wait."""
 NOW_S = 0.3
 """The timeout for asking a peer again that has just answered; it takes 5 ms, and 100 ms under load."""
 
@@ -72,6 +74,7 @@ class Standby:
         self._back_off_until, self._failures = 0.0, 0
         self._rank = 0
         self._outdated, self._damaged, self._able = Since(), Since(), Since()
+        self._backlog = Since()
 
     def tick(self, answers: Answers) -> None:
         """Take at most one action. Its errors pass through, and the next tick tries again."""
@@ -121,6 +124,7 @@ class Standby:
             instance.phases.forget()
         self._let_clients_in(me)
         self._renew_login()
+        self._receive_during_replay(me)
         self._get_missing_wal(me, answers)
         return None
 
@@ -290,6 +294,16 @@ class Standby:
                     log.info("the walreceiver logs in as another role, for a rotation")
                     actions.upstream.log_in_anew()
 
+    def _receive_during_replay(self, me: NodeStatus) -> None:
+        """Acknowledge through the agent while PostgreSQL replays a backlog, if the primary lacks standbys."""
+        instance, actions = self._instance, self._instance.actions
+        is_needed = instance.voter.is_member and instance.watcher.sight.state is PrimaryState.ALONE
+        replays = me.in_recovery and not (me.streaming or me.settled)
+        if self._backlog.update(is_needed and replays) >= BACKLOG_S or actions.upstream.in_agent:
+            with instance.voter.alone():
+                if actions.standby:
+                    actions.upstream.receive_during_replay()
+
     def _gets_wal(self, me: NodeStatus, epoch: Epoch) -> bool:
         """Return whether new WAL has come since the last tick, or streaming lasts.
 
@@ -309,7 +323,10 @@ class Standby:
         leader = next((a for a in answers.values() if a and a.leads == epoch), None)
         next_segment = segment_of(me.lsn) if me.settled else awaited_segment()
         lacks_wal = (
-            epoch is not None and not self._gets_wal(me, epoch) and not instance.actions.sampler.is_silent
+            epoch is not None
+            and not self._gets_wal(me, epoch)
+            and not instance.actions.sampler.is_silent
+            and not instance.actions.upstream.in_agent
         )
         in_vain_s = self._in_vain.update(lacks_wal and leader is not None and next_segment is not None)
         if (

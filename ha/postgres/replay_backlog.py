@@ -49,16 +49,20 @@ class ReplayBacklog:
         if receiving or not self.is_lasting:
             return None
         if self._end is None or self._end < status.lsn:
-            self._end = self._read_end(status)
+            found = self.read_end(status)
+            self._end = found[1] if found else None
         return self._end
 
     def _is_behind(self, status: NodeStatus) -> bool:
         return status.in_recovery and not status.settled and has_record_after(self._pgdata, status.lsn)
 
-    def _read_end(self, status: NodeStatus) -> int | None:
-        """Run pg_waldump. An end that is too low could lose an acknowledged write, so any doubt returns None."""
+    def read_end(self, status: NodeStatus) -> tuple[int, int] | None:
+        """Return the timeline and the end of the last whole record, by pg_waldump. No WAL may arrive meanwhile.
+
+        An end that is too low could lose an acknowledged write, so any doubt returns None.
+        """
         try:
-            _, end = end_of_wal(self._pgdata, status.lsn)
+            timeline, end = end_of_wal(self._pgdata, status.lsn)
             if end < status.received and not partial_record(self._pgdata, end):
                 log.warning("pg_wal is readable only up to %d, and %d was received", end, status.received)
                 return None
@@ -67,4 +71,4 @@ class ReplayBacklog:
             return None
         # A restartpoint may have removed segments during the search, but only those that are replayed.
         after = self._look()
-        return end if after is not None and after.in_recovery and after.lsn <= end else None
+        return (timeline, end) if after is not None and after.in_recovery and after.lsn <= end else None

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import logging
 import re
 import signal
 import time
 from collections.abc import Callable, Iterator
 from contextlib import closing
+from dataclasses import replace
 from itertools import count
 from pathlib import Path
 
@@ -14,6 +16,7 @@ import psycopg2
 import psycopg2.extensions
 
 from ha import twins
+from ha.postgres.backlog_receiver import BacklogReceiver, LocalStandby
 from ha.postgres.data_directory import OWN_SLOT, Volume
 from ha.postgres.deadline import GRACE_S, cursor_with_deadline
 from ha.postgres.health import Sampler
@@ -22,7 +25,8 @@ from ha.postgres.passfile import log_in_with
 from ha.postgres.replay_backlog import ReplayBacklog
 from ha.postgres.server import Admission, Server, conninfo, slot_name, upstream_settings
 from ha.postgres.sql import LISTED
-from ha.postgres.status import CLOSED
+from ha.postgres.status import CLOSED, NodeStatus
+from ha.postgres.wal_end import has_record_after
 from ha.process import process, send
 from ha.quorum.record import Epoch
 from ha.quorum.vote_record import Voter
@@ -44,12 +48,15 @@ __all__ = [
     "write_epoch",
 ]
 
+log = logging.getLogger("ha.node")
 DETACH_S = 0.45
 """How long to wait for the walreceiver to go: less than a candidate waits for one answer."""
 POLL_S = 0.01
 QUERY_EVERY = 5
 """Every so many polls query the replayed LSN. An idle startup process has reread its configuration before the first."""
 SIGHUP_BIT = 1 << (signal.SIGHUP - 1)
+AWAIT_RECYCLING = "SELECT 1 FROM pg_control_system()"
+"""Waits for ControlFileLock, which PostgreSQL holds from finding a free segment name until it has used that name."""
 REFUSED = "authentication failed"
 """In PostgreSQL's answer to a wrong password; psycopg2 has no SQLSTATE for a login."""
 
@@ -78,16 +85,76 @@ class Upstream:
         self._detached = True
         self._shutdown: ReceiverShutdown | None = None
         self._user = ""
+        self._receiver: BacklogReceiver | None = None
+        self._in_agent = False
+        self._agent_flushed = 0
+        """How far stopped BacklogReceivers have filled pg_wal since PostgreSQL started."""
         self.backlog = ReplayBacklog(volume.pgdata, sampler.look)
 
     @property
     def receiving(self) -> bool:
         """Whether WAL may still arrive; False only when it certainly cannot."""
-        return self._voter.following is not None or not self._detached or bool(receivers())
+        return self._voter.following is not None or self._in_agent or not self._detached or bool(receivers())
+
+    @property
+    def in_agent(self) -> bool:
+        """Whether the agent receives WAL in place of the walreceiver, or is about to. This needs no lock."""
+        return self._in_agent
+
+    def look(self) -> NodeStatus | None:
+        """Query PostgreSQL's status, and add the WAL that the agent has received.
+
+        PostgreSQL notices that WAL only at its next poll of pg_wal, and seems to have replayed everything until then.
+        """
+        status = self._sampler.look()
+        if status is None or not status.in_recovery or status.lsn >= self._agent_flushed:
+            return status
+        settled = status.settled and not has_record_after(self._volume.pgdata, status.lsn)
+        return replace(status, settled=settled, received=max(status.received, self._agent_flushed))
+
+    def receive_during_replay(self) -> None:
+        """Take the next step: replace the walreceiver while there is a backlog, and give its job back afterwards."""
+        epoch, status = self._voter.following, self._sampler.look()
+        if epoch is None or status is None or not status.in_recovery:
+            return
+        if status.settled or not has_record_after(self._volume.pgdata, status.lsn):
+            if self._in_agent and self.stop_in_agent():
+                log.info("the replay has caught up: the walreceiver takes over")
+                self._shutdown = None
+                self._set(self._voter.owner(epoch), epoch)
+                self._server.reload()
+        elif self._receiver is None and (self._in_agent or not status.streaming):
+            self._in_agent = True
+            if self._stop_walreceiver():
+                self._start_in_agent(epoch)
+
+    def _start_in_agent(self, epoch: Epoch) -> None:
+        status, primary = self.look(), self._voter.owner(epoch)
+        if status is None or (end := self.backlog.read_end(status)) is None:
+            return
+        log.info("the agent receives from %s while %d bytes are replayed", primary.name, end[1] - status.lsn)
+        standby = LocalStandby(
+            self._volume.pgdata / "pg_wal",
+            status.system_id,
+            *end,
+            replayed=lambda: self._sampler.status.lsn,
+            await_recycling=lambda: self._server.query(AWAIT_RECYCLING),
+        )
+        self._receiver = BacklogReceiver(standby, lambda: upstream_settings(self._settings, primary, epoch))
+        self._receiver.start()
+
+    def stop_in_agent(self, within_s: float = DETACH_S) -> bool:
+        """Stop receiving in the agent, and return whether that is certain. A hung disk can delay it."""
+        if self._receiver is not None:
+            if not self._receiver.stop(within_s):
+                return False
+            self._agent_flushed = max(self._agent_flushed, self._receiver.flushed)
+        self._receiver, self._in_agent = None, False
+        return True
 
     def reset(self) -> None:
         """Note that PostgreSQL is about to start without an upstream."""
-        self._detached, self._shutdown = True, None
+        self._detached, self._shutdown, self._agent_flushed = True, None, 0
         self.backlog.forget()
 
     def detach(self, *, standby: bool) -> None:
@@ -96,7 +163,7 @@ class Upstream:
             return
         self._voter.following = None
         self._changed()
-        if not standby or (self._detached and not receivers()):
+        if not self.stop_in_agent() or not standby or (self._detached and not receivers()):
             return
         self._detached = False
         self._detached = self._stop_walreceiver()
@@ -121,7 +188,7 @@ class Upstream:
         return None if status is None or status.note == CLOSED or status.damage else status.lsn
 
     def connect(self, primary: Member, epoch: Epoch) -> None:
-        """Receive from the primary of this epoch, over a slot that exists for it only."""
+        """Receive from the primary of this epoch, over a slot that exists for it only. Not while `in_agent`."""
         self._detached, self._shutdown = False, None
         self.backlog.forget()
         self._voter.following = epoch
@@ -135,13 +202,12 @@ class Upstream:
     @property
     def has_former_login(self) -> bool:
         """Whether the walreceiver is to log in as another role by now (ha/twins.py). This needs no lock."""
-        return self._voter.following is not None and self._user != twins.user(
-            self._settings.secrets, "repmgr"
-        )
+        has_walreceiver = self._voter.following is not None and not self._in_agent
+        return has_walreceiver and self._user != twins.user(self._settings.secrets, "repmgr")
 
     def log_in_anew(self) -> None:
         """Receive from the same primary as the present role; PostgreSQL starts another walreceiver at once."""
-        if (epoch := self._voter.following) is not None and not self._detached:
+        if (epoch := self._voter.following) is not None and not self._detached and not self._in_agent:
             self._set(self._voter.owner(epoch), epoch)
             self._server.reload()
 

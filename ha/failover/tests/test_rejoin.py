@@ -276,3 +276,21 @@ def test_a_copy_waits_for_a_candidate_this_instance_is_bound_to(
     with pytest.raises(Abandoned, match="postgres-0 leads 7"):
         copying.run()
     assert (copying.data, copying.volume.whole) == ("old", True)
+
+
+@pytest.mark.parametrize(
+    ("in_agent", "facts"),
+    [
+        pytest.param(False, Facts(receiving=True, replayed=False), id="a walreceiver"),
+        pytest.param(True, Facts(receiving=True, lsn=100), id="the agent's receiver"),
+    ],
+)
+def test_a_standby_with_a_backlog_stops_receiving_before_it_compares_histories(
+    world: World, in_agent: bool, facts: Facts
+) -> None:
+    world.remember(MINE)
+    world.instance.voter.following = Epoch(0)
+    world.actions.upstream._in_agent = in_agent
+    world.actions.upstream.backlog._since = world.now - 1
+    assert not world.instance.rejoin.follow(2, {"postgres-2": LEADER}, facts)
+    assert (world.instance.voter.following, world.instance.voter.memory) == (None, MINE)

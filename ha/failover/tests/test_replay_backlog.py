@@ -1,13 +1,15 @@
-"""A real standby whose replay is behind votes, and follows the next primary."""
+"""A real standby whose replay is behind votes, follows the next primary, and acknowledges its commits."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
 
+from ha.failover import standby
 from ha.postgres import replay_backlog
 from ha.postgres.replay_backlog import ReplayBacklog
 from ha.postgres.replication import receivers
@@ -15,7 +17,7 @@ from ha.postgres.status import NodeStatus
 from ha.postgres.tests.test_wal_end import write
 from ha.quorum.record import Epoch, Position
 from ha.settings import Settings
-from ha.tests.local_cluster import Cluster, local_cluster
+from ha.tests.local_cluster import Cluster, local_cluster, until
 
 TWO = Epoch(2)
 
@@ -25,6 +27,7 @@ def cluster(
     settings: Settings, new_database: Callable[[Path], None], monkeypatch: pytest.MonkeyPatch
 ) -> Iterator[Cluster]:
     monkeypatch.setattr(replay_backlog, "LASTING_S", 0.0)
+    monkeypatch.setattr(standby, "BACKLOG_S", 0.01)
     with local_cluster(settings, new_database, monkeypatch) as running:
         yield running
 
@@ -46,9 +49,46 @@ def test_a_standby_votes_with_its_flushed_position_and_follows_before_it_has_rep
     cluster.write(cluster.old, cluster.new)
     cluster.old.crash()
     cluster.promote(cluster.new, TWO)
-    cluster.tick_until(lambda: cluster.instance.voter.following == TWO)
+    commit(cluster)
+    assert not receivers()
+
     cluster.slow.sql("SELECT pg_wal_replay_resume()")
-    cluster.tick_until(lambda: cluster.slow.sql("SELECT count(*) = 2 AND to_regclass('epochs') > 0 FROM t"))
+    cluster.tick_until(lambda: cluster.actions.status().streaming)
+    assert not cluster.actions.upstream.in_agent
+    commit(cluster)
+    until(lambda: cluster.slow.sql("SELECT count(*) = 4 FROM t"))
+
+
+def commit(cluster: Cluster) -> None:
+    """Commit a row on the new primary, whose only standby is the slow one."""
+    pool = ThreadPoolExecutor(1)
+    done = pool.submit(cluster.new.sql, "SET synchronous_commit = on; INSERT INTO t VALUES (1)")
+    pool.shutdown(wait=False)
+    cluster.tick_until(done.done)
+    done.result()
+
+
+def test_what_the_agent_has_acknowledged_counts_in_a_vote_and_survives_a_crash(cluster: Cluster) -> None:
+    cluster.pause_replay()
+    cluster.write(cluster.old, cluster.slow)
+    cluster.instance.watcher.forget()
+    cluster.vote(TWO)
+    # The slow standby lacks the end of a segment of the old timeline, and the segment of the fork.
+    cluster.write(cluster.old, sql="INSERT INTO t VALUES (1); SELECT pg_switch_wal()")
+    cluster.write(cluster.old, cluster.new)
+    cluster.old.crash()
+    cluster.promote(cluster.new, TWO)
+    commit(cluster)
+    cluster.new.sql("SELECT pg_switch_wal()")
+    commit(cluster)
+    acknowledged = cluster.new.sql("SELECT flush_lsn - '0/0' FROM pg_stat_replication")
+
+    assert cluster.vote(Epoch(15)).position >= Position(TWO, acknowledged)
+    until(lambda: not cluster.new.sql("SELECT count(*) FROM pg_stat_replication"))
+    cluster.new.crash()
+    cluster.slow.crash()
+    cluster.slow.start()
+    until(lambda: cluster.slow.sql("SELECT count(*) = 5 FROM t"))
 
 
 LSN = (48 << 20) + 4096
