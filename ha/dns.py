@@ -63,7 +63,7 @@ ADDRESS_WIDTH = 39
 """The longest IPv6 address in text."""
 ABSENT = "255.255.255.255"
 """For a pod that is not there: TCP refuses to connect to a broadcast address at once (ENETUNREACH, tcp_v4_connect).
-With the address that it had, every new session of pgpool would wait until the health check gives up."""
+With the address that it had, every new session of pgpool would wait until the agent detaches it."""
 UNKNOWN = "#"
 BLANK = b" " * 63 + b"\n"
 

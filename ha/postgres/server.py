@@ -218,7 +218,7 @@ class Server(Child):
         """Spawn the postmaster on the data as it stands, once nothing of an old one lives."""
         self._await_orphans()
         self._volume.clear_stale_pid()
-        (self._settings.run / STOPPING).unlink(missing_ok=True)
+        put(self._settings.run / STOPPING, "")
         self.refusal, self._system_id = "", self._volume.system_id()
         clear_stale_socket(self._settings.run, self._settings.port)
         self._volume.pgdata.chmod(0o700)
