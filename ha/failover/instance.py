@@ -61,9 +61,7 @@ class Instance:
         self.failovers = Failovers(settings)
         self.decisions = Decisions()
         self.phases = Phases(self.failovers.won)
-        self.watcher = Watcher(
-            settings.sync_standbys, self._followed, lambda: self.actions.status().streaming, self._unwell
-        )
+        self.watcher = Watcher(settings.sync_standbys, self._followed, self._receives, self._unwell)
         self.actions = actions(
             settings,
             self.voter,
@@ -129,6 +127,10 @@ class Instance:
             damage=self.actions.damage,
             login_s=round(self.actions.login_check.login_s, 3),
         )
+
+    def _receives(self) -> bool:
+        """Return whether WAL arrives from the followed primary, by the walreceiver or by the agent's own receiver."""
+        return self.actions.status().streaming or self.actions.upstream.in_agent
 
     def _unwell(self) -> None:
         self.phases.notice()
