@@ -31,14 +31,30 @@ def unheard(table: str, ports: Collection[int]) -> Iterator[int]:
             yield inode
 
 
+def _retransmitted(proc: Path) -> str | None:
+    """Return how many TCP segments this pod has retransmitted, or None if the kernel does not say."""
+    try:
+        names, values = (
+            row.split() for row in (proc / "net/snmp").read_text().splitlines() if row.startswith("Tcp:")
+        )
+        return values[names.index("RetransSegs")]
+    except (OSError, ValueError):
+        return None
+
+
 class Vanished:
     """Ends the sessions of vanished clients. end: called with the pid that serves one."""
 
     def __init__(self, ports: Collection[int], end: Callable[[int], None], proc: Path = PROC) -> None:
         self._ports, self._end, self._proc = ports, end, proc
+        self._retransmitted: str | None = None
 
     def look(self) -> None:
         """End the sessions whose clients have vanished by now. Raises OSError."""
+        # Reading the table of connections walks the kernel's whole hash table, which takes milliseconds.
+        before, self._retransmitted = self._retransmitted, _retransmitted(self._proc)
+        if before is not None and before == self._retransmitted:
+            return
         tables = [self._proc / "net" / name for name in ("tcp", "tcp6")]
         gone = {inode for one in tables if one.exists() for inode in unheard(one.read_text(), self._ports)}
         if not gone:

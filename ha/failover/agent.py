@@ -18,6 +18,7 @@ from ha.every import Every
 from ha.failover.api import routes
 from ha.failover.dead_walsenders import DeadWalsenders
 from ha.failover.election_timing import DetectionTimes, PrimaryState
+from ha.failover.failovers import ASK_EVERY_S
 from ha.failover.history import History
 from ha.failover.instance import TICK_S, Instance
 from ha.failover.non_members import NonMembers, why_foreign
@@ -139,7 +140,7 @@ class Agent:
             Every("wal_switch", 1.0, WalSwitch(settings, voter, server, sampler).visit, after=began),
         ]
         for_members = [
-            Every("presence", 1.0, self._presence.note, after=ours),
+            Every("presence", 1.0, self._presence.note, after=ours, pace=pace, calm_s=5.0),
             Every("resizing", 1.0, instance.resizing.visit, after=began),
             Every(
                 "non_members", 1.0, NonMembers(instance.wanted, instance.status, server).visit, after=began
@@ -163,7 +164,7 @@ class Agent:
             ),
             Every("prober", 0.25, self._probe, after=ours, pace=pace, calm_s=CALM_POLL_S),
             Every("login", 1.0, actions.login_check.check, after=ours),
-            Every("failovers", 5.0, lambda: instance.failovers.ask(voter.peers), after=ours),
+            Every("failovers", ASK_EVERY_S, lambda: instance.failovers.ask(voter.peers), after=ours),
             Every("certificate", 5.0, self._certificate.look),
             Every("history", 1.0, self._history.keep, after=ours, again_s=30.0),
             Every("vanished", 10.0, vanished.look, after=ours),
@@ -174,8 +175,9 @@ class Agent:
             Every("statistics", 5.0, Statistics(server, instance.status).visit, after=ours),
             Every("upkeep", 1.0, Upkeep(voter, server, sampler, actions.altered).visit, after=began),
             Every("parameters", 1.0, follow.visit, after=began),
-            # For so long a schema change on the primary may wait for a reader here.
-            Every("queries", 0.25, StandbyQueries(settings, voter, server, sampler).look, after=began),
+            Every(
+                "queries", 0.25, StandbyQueries(settings, voter, server, sampler).look, after=began, pace=pace
+            ),
             # For so long consumers may wait for a standby that is lost, after its connection has ended.
             Every("slots", 0.5, slots.visit, after=began, pace=pace),
             Every("slots", 10.0, slots.keep, after=began),

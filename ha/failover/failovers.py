@@ -11,7 +11,6 @@ import math
 import threading
 import time
 from collections.abc import Iterable, Mapping
-from contextlib import closing
 from dataclasses import dataclass
 from typing import Any
 
@@ -19,11 +18,13 @@ from ha.http import Poller
 from ha.quorum.record import Epoch
 from ha.settings import Member, Settings
 
-__all__ = ["Failover", "Failovers", "merged"]
+__all__ = ["ASK_EVERY_S", "Failover", "Failovers", "merged"]
 
 log = logging.getLogger("ha.failovers")
 KEPT = 10
 TIMEOUT_S = 1.0
+ASK_EVERY_S = 4.0
+"""An agent closes a connection that is idle for 5 s, and a new one costs a TLS handshake."""
 
 
 @dataclass(frozen=True)
@@ -64,6 +65,7 @@ class Failovers:
     def __init__(self, settings: Settings) -> None:
         self._settings = settings
         self._lock = threading.Lock()
+        self._pollers: dict[Member, Poller] = {}
         self.known: tuple[Failover, ...] = ()
         self._since = 0.0
         """When the cluster's epochs began (Unix time), or 0. A lineage cannot tell: there is none without backups."""
@@ -101,8 +103,9 @@ class Failovers:
         """
         for peer in peers:
             try:
-                with closing(Poller(self._settings, peer.host, TIMEOUT_S)) as poller:
-                    self.hear(poller.get("failovers"))
+                if peer not in self._pollers:
+                    self._pollers[peer] = Poller(self._settings, peer.host, TIMEOUT_S)
+                self.hear(self._pollers[peer].get("failovers"))
             except (OSError, ValueError, KeyError, TypeError) as error:
                 log.debug("%s tells of no failovers: %s", peer.name, error)
 

@@ -37,6 +37,8 @@ from ha.settings import Member, Settings
 __all__ = ["Reading", "StandbyQueries", "patience_s"]
 
 log = logging.getLogger("ha.readers")
+BUSY_S = 0.25
+"""The pause while tables are locked on the primary or WAL waits for replay: so long a schema change may wait."""
 READING_EVERY_S = 1.0
 LOOK_S = 2.0
 PATIENCE_S = 35.0
@@ -151,13 +153,15 @@ class StandbyQueries:
     _read_at: float = 0.0
     _old_at: float = 0.0
 
-    def look(self) -> None:
-        """Run `visit`, and on an error close all sessions on the primary."""
+    def look(self) -> float | None:
+        """Run `visit`, and on an error close all sessions on the primary. Return the pause if it has to be short."""
         try:
             self.visit()
         except (psycopg2.Error, OSError, CommandFailed) as error:
             log.debug("looked after again in a moment: %s", str(error).strip())
             self._let_go()
+        is_behind = self.sampler.status.role == "standby" and not self.sampler.status.settled
+        return BUSY_S if self._readings or is_behind else None
 
     def visit(self) -> None:
         """Do what is due. Raises psycopg2.Error, OSError and CommandFailed."""

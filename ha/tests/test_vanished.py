@@ -49,3 +49,20 @@ def test_the_process_that_serves_it_ends_and_no_other(tmp_path: Path) -> None:
     (tmp_path / "net" / "tcp").write_text(table(times=0))
     looks.look()
     assert ended == [11]
+
+
+def test_the_connections_are_read_only_after_a_retransmission(tmp_path: Path) -> None:
+    (tmp_path / "net").mkdir()
+    (tmp_path / "net" / "tcp").write_text(table())
+    (tmp_path / "11" / "fd").mkdir(parents=True)
+    (tmp_path / "11" / "fd" / "5").symlink_to("socket:[77]")
+    (tmp_path / "11" / "stat").write_text("11 (postgres) S 1 11 11 0 -1 0\n")
+    ended: list[int] = []
+    looks, counts = Vanished((5432,), ended.append, tmp_path), []
+    for retransmitted in (8, 8, 9):
+        (tmp_path / "net" / "snmp").write_text(
+            f"Ip: Forwarding\nIp: 1\nTcp: OutSegs RetransSegs\nTcp: 50 {retransmitted}\n"
+        )
+        looks.look()
+        counts.append(len(ended))
+    assert counts == [1, 1, 2]

@@ -73,6 +73,7 @@ def test_a_failover_is_known_to_the_others_when_its_winner_is_gone(settings: Set
     other.ask(members[::2])
     server.shutdown()
     server.server_close()
+    other._pollers[members[0]].close()
     other.ask(members[::2])
     assert asked == ["failovers"] * 2
     assert other.known == winner.known
