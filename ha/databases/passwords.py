@@ -117,7 +117,7 @@ USED = """
 SELECT FROM pg_stat_activity WHERE usename = %s AND backend_start > now() - make_interval(secs => %s) LIMIT 1
 """
 LATELY_S = 15.0
-"""Each pooler pod logs in more often than this, for its readiness probe (ha/pgpool)."""
+"""Only a recent login shows that clients know the present password: older sessions outlive a change."""
 
 
 def set_roles(

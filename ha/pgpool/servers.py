@@ -18,7 +18,7 @@ from ha.pgpool.pcp import Pcp, PcpError
 from ha.pgpool.probe import Probe
 from ha.pgpool.status import UNKNOWN_EPOCH, Backend, Node, PoolFacts, view_primary
 from ha.postgres.own_sessions import HOME, TURNED_AWAY, UNMOVED, options
-from ha.postgres.sql import FULL, LISTED, Silence, Talk
+from ha.postgres.sql import FULL, LISTED, WALSENDERS, Silence, Talk
 from ha.settings import MOST_MEMBERS, Member, Settings
 
 __all__ = ["Memory", "Observer", "Servers", "as_pool_agent", "read_node", "recall"]
@@ -41,15 +41,12 @@ VIEW_S = 10.0
 SEARCH_EXTRA_S = 2.0
 """A search ends up to one step late, and its last step may wait a second for a silent server."""
 
-# This query must not wait for a slow disk. So it reads no table (the view pg_stat_replication joins pg_authid), and
-# does not call pg_control_checkpoint(), whose lock is held during an fsync. A standby that receives no WAL therefore
-# reports no timeline. Each CASE avoids pg_current_wal_lsn() in recovery, where it is an error. The instance's name is
-# included because its address may belong to another pod by now.
+# This query must not wait for a slow disk. So it reads no table, and does not call pg_control_checkpoint(), whose lock
+# is held during an fsync. A standby that receives no WAL therefore reports no timeline. Each CASE avoids
+# pg_current_wal_lsn() in recovery, where it is an error. The instance's name is included because its address may belong
+# to another pod by now.
 QUESTION = f"""
-WITH senders AS (
-    SELECT (SELECT application_name FROM pg_stat_get_activity(sender.pid)) AS name, state, replay_lsn
-    FROM pg_stat_get_wal_senders() sender
-)
+WITH senders AS (SELECT application_name AS name, state, replay_lsn FROM {WALSENDERS})
 SELECT current_setting('cluster_name'), coalesce(current_setting('kube_flask.epoch', true), ''),
        pg_is_in_recovery(),
        CASE WHEN pg_is_in_recovery() THEN received_tli

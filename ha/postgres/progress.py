@@ -16,7 +16,7 @@ from typing import Any
 from ha.failpoints import OFF, Failpoints
 from ha.postgres.disk_activity import WriteRate
 from ha.postgres.server import Server
-from ha.postgres.sql import Silence, Talk
+from ha.postgres.sql import WALSENDERS, Silence, Talk
 from ha.postgres.wal_names import parse_lsn
 
 __all__ = ["ADVANCED_FOR_S", "CALM_POLL_S", "FORGIVING_S", "SLOW_DISK_S", "Prober", "Progress", "Walsender"]
@@ -41,9 +41,9 @@ RUN_AHEAD_AT = (1, 2)
 """The failpoint long-branch begins a new segment at these polls in a row without an acknowledging standby: before the
 primary fences itself, and with more WAL than all other writers of an experiment produce."""
 PROBE = "SELECT pg_logical_emit_message(false, 'kube-flask', '', true)"
-POSITIONS = """
+POSITIONS = f"""
 SELECT pg_current_wal_flush_lsn()::text,
-       (SELECT json_agg(json_build_array(application_name, state, flush_lsn, pid, reply_time)) FROM pg_stat_replication)
+       (SELECT json_agg(json_build_array(application_name, state, flush_lsn, pid, reply_time)) FROM {WALSENDERS})
 """
 SWITCH = "SELECT pg_switch_wal()"
 

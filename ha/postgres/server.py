@@ -33,7 +33,7 @@ from ha.postgres.own_sessions import AGENT, HOME, options
 from ha.postgres.passfile import keep_passfile
 from ha.postgres.priorities import BELOW_AGENT, TITLE, put_clients_last, title_of
 from ha.postgres.refusals import is_damage, reason
-from ha.postgres.sql import Silence, Talk
+from ha.postgres.sql import WALSENDERS, Silence, Talk
 from ha.postgres.status import NodeStatus, Replica
 from ha.postgres.wal_end import partial_record
 from ha.postgres.wal_names import parse_lsn
@@ -64,19 +64,19 @@ STOPPING = "stopping.conf"
 """Overrides parameters during a fast stop; kube-flask.conf includes it from the run folder."""
 ORPHANS_S = 2.0
 """Backends notice the death of their postmaster at once unless they are paused or in an uninterruptible call."""
-STATUS = """
+STATUS = f"""
 SELECT pg_is_in_recovery(), pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn(),
        CASE WHEN pg_is_in_recovery() THEN NULL ELSE pg_current_wal_flush_lsn() END,
        CASE WHEN pg_is_in_recovery() THEN NULL ELSE pg_walfile_name(pg_current_wal_lsn()) END,
        coalesce((SELECT to_hex(nullif(received_tli, 0)) FROM pg_stat_wal_receiver WHERE status = 'streaming'),
                 CASE WHEN pg_is_in_recovery() THEN
-                    (SELECT max(substr(name, 1, 8)) FROM pg_ls_waldir() WHERE name ~ '^[0-9A-F]{24}$') END),
-       (SELECT wait_event FROM pg_stat_activity WHERE backend_type = 'startup'),
+                    (SELECT max(substr(name, 1, 8)) FROM pg_ls_waldir() WHERE name ~ '^[0-9A-F]{{24}}$') END),
+       (SELECT wait_event FROM pg_stat_get_activity(NULL) WHERE backend_type = 'startup'),
        (SELECT status FROM pg_stat_wal_receiver), current_setting('primary_conninfo'),
        CASE WHEN NOT pg_is_in_recovery() THEN
            (SELECT json_agg(json_build_array(application_name, state, sync_state,
                 coalesce(pg_wal_lsn_diff(pg_current_wal_lsn(), replay_lsn), 0)::bigint))
-            FROM pg_stat_replication) END
+            FROM {WALSENDERS}) END
 """
 """On a primary or a streaming standby this reads shared memory only. pg_control_system() and its relatives would wait
 for a lock that is held during an fsync, and so make a slow disk look like a hung PostgreSQL."""

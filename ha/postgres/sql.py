@@ -14,12 +14,16 @@ from weakref import WeakKeyDictionary
 import psycopg2
 import psycopg2.extensions
 
-__all__ = ["FULL", "LISTED", "Silence", "Talk", "ask", "prepared", "wait"]
+__all__ = ["FULL", "LISTED", "WALSENDERS", "Silence", "Talk", "ask", "prepared", "wait"]
 
 PATIENCE_S = 60.0
 """How long a login or a query may stay unanswered before its session is closed and another one is opened."""
 LISTED = "regexp_count(current_setting('synchronous_standby_names'), '-[0-9]')"
 """The number of members that a server was started with."""
+WALSENDERS = """(
+SELECT *, (SELECT application_name FROM pg_stat_get_activity(sender.pid)) AS application_name
+FROM pg_stat_get_wal_senders() AS sender) AS walsenders"""
+"""For health checks, in place of pg_stat_replication. That view joins pg_authid, so it waits for locks and disks."""
 FULL = re.compile(r"too many clients already|remaining connection slots are reserved")
 """What a server says that lives and has no room for another session, not even of this role."""
 _PREPARED: WeakKeyDictionary[psycopg2.extensions.connection, dict[str, str]] = WeakKeyDictionary()

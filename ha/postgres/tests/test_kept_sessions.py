@@ -11,7 +11,8 @@ import pytest
 
 from ha.postgres import sql
 from ha.postgres.data_directory import Volume
-from ha.postgres.server import Server
+from ha.postgres.progress import POSITIONS
+from ha.postgres.server import STATUS, Server
 from ha.postgres.sql import Silence, Talk
 from ha.settings import Settings
 from ha.tests.local_postgres import Postgres, local_postgres
@@ -70,6 +71,14 @@ def test_a_session_that_never_answers_is_replaced(
             talk.ask("SELECT pg_sleep(60)", within_s=0.02, **address_of(postgres))
         monkeypatch.setattr(sql, "PATIENCE_S", 0.0)
         assert talk.ask(PID, within_s=30, **address_of(postgres)) != pid
+
+
+@pytest.mark.parametrize("query", [STATUS, POSITIONS], ids=["status", "positions"])
+def test_health_checks_wait_for_no_lock_on_a_shared_catalog(postgres: Postgres, query: str) -> None:
+    with closing(Talk()) as talk, closing(postgres.connect()) as other:
+        talk.ask(query, within_s=30, **address_of(postgres))
+        other.cursor().execute("BEGIN; LOCK pg_authid, pg_database")
+        assert talk.ask(query, within_s=30, **address_of(postgres))
 
 
 def test_polls_share_a_session_until_it_ends(
