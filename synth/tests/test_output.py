@@ -86,7 +86,7 @@ def test_a_release_never_has_a_failpoint(synth: Synth, tmp_path: Path) -> None:
 
 @pytest.mark.parametrize(
     ("given", "named"),
-    [("timing=bitnami", "profile bitnami"), ("timing.reconnect_attempts=5", "profile safe")],
+    [("timing=bitnami", "profile bitnami"), ("timing.wal_sender_timeout_s=1", "profile safe")],
 )
 def test_a_release_never_has_unsafe_timings(synth: Synth, tmp_path: Path, given: str, named: str) -> None:
     out = tmp_path / "dist"
