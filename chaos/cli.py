@@ -8,7 +8,7 @@ import math
 import sys
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext, suppress
 from dataclasses import dataclass
 from functools import partial
 from itertools import count, islice, takewhile
@@ -22,7 +22,16 @@ from chaos.campaign import BASE, SINGLE, SOAK, Campaign, Round, rounds, table
 from chaos.checkers.judge import judge
 from chaos.checkers.verdict import Verdict
 from chaos.clients.process import prefer_this_process
-from chaos.experiment import Experiment, ExperimentError, LoadKind, PgbenchLoad, load, names
+from chaos.experiment import (
+    KIND_ONLY,
+    NEED_LOOP_DEVICES,
+    Experiment,
+    ExperimentError,
+    LoadKind,
+    PgbenchLoad,
+    load,
+    names,
+)
 from chaos.history import stream
 from chaos.mutants.table import MUTANTS
 from chaos.progress import (
@@ -40,7 +49,7 @@ from chaos.progress import (
 from chaos.report.results import ReportError, series_of
 from chaos.run import check, described, run_experiment, served
 from chaos.settings import Settings, SettingsError, alone, from_environment
-from chaos.targets.base import Target, TargetError
+from chaos.targets.base import HasDisks, Target, TargetError
 from kube_flask.typed import typed
 
 INTERRUPTED = 130
@@ -214,8 +223,28 @@ def _as_role(experiment: Experiment, args: argparse.Namespace) -> Experiment:
     return experiment.with_faults(experiment.faults, role.named(experiment.name))
 
 
+def _refuse_faults_of_kind(experiment: Experiment) -> None:
+    """Raise ExperimentError if the experiment has a disk or login fault."""
+    for step in experiment.faults:
+        if step.kind in KIND_ONLY:
+            raise ExperimentError(
+                f"{experiment.name}: the fault {step.kind} works only on the kind cluster of `kube-flask up`."
+            )
+
+
+def _disks(target: Target, experiment: Experiment, progress: Progress) -> AbstractContextManager[None]:
+    """Return what keeps the volumes on loop devices for a whole series, if the experiment needs that."""
+    kinds = {step.kind for step in experiment.faults}
+    if not isinstance(target, HasDisks) or kinds.isdisjoint(NEED_LOOP_DEVICES):
+        return nullcontext()
+    progress.step("moving the volumes onto loop devices, unless they are there; that restarts all instances")
+    return target.on_loop_devices()
+
+
 def _fitting(experiment: Experiment, args: argparse.Namespace, progress: Progress) -> Experiment:
     """Return the experiment as the target can run it. Raises ExperimentError, SettingsError."""
+    if args.dsn or args.on == "gke":
+        _refuse_faults_of_kind(experiment)
     if args.on == "gke":
         from chaos.targets.gke import check_holds
 
@@ -239,10 +268,11 @@ def _run(session: CommandContext, args: argparse.Namespace) -> int:
     if args.experiment == RESTORE:
         from chaos.restoring import run_once
 
-        if args.load:
-            raise SettingsError(f"`run {RESTORE}` has no load; leave out --load.")
+        if args.load or args.load_mb:
+            raise SettingsError(f"`run {RESTORE}` has no load; leave out --load{'' if args.load else '-mb'}.")
         return session.show(*run_once(_target(session, args), session.settings, args, session.progress))
-    experiment = load(args.experiment).under(args.load).slowed(args.share).adjusted(args.hold, args.bound)
+    experiment = load(args.experiment).under(args.load).sized(args.load_mb)
+    experiment = experiment.slowed(args.share).adjusted(args.hold, args.bound)
     return _campaign(session, args, experiment, args.repeats)
 
 
@@ -289,8 +319,9 @@ def _campaign(
             results = build / "results.jsonl" if args.dsn else session.settings.results
             campaign = Campaign(series_of(described(target, experiment)), build, results)
             once = partial(run_experiment, target, experiment, progress=session.progress)
-            for path, verdict in campaign.repeat(once, repeats):
-                codes.append(session.show(verdict, path))
+            with _disks(target, experiment, session.progress):
+                for path, verdict in campaign.repeat(once, repeats):
+                    codes.append(session.show(verdict, path))
     except TargetError as error:
         # After a run that found the platform gone for good, nobody is there to remove the rows of the run.
         if FOUND not in codes:
@@ -378,6 +409,18 @@ def _heal(session: CommandContext, args: argparse.Namespace) -> int:
     return PASSED
 
 
+def _move_volumes(session: CommandContext, args: argparse.Namespace) -> int:
+    """Move the volumes of the kind cluster onto loop devices, or back."""
+    from chaos.targets.kind import KindTarget
+
+    is_attach = args.action == "attach"
+    with alone(session.settings), KindTarget(session.settings.cluster) as target:
+        session.progress.step("moving the volumes; that restarts all instances")
+        target.move_volumes(onto_loop_devices=is_attach)
+    session.say(f"The volumes are {'on loop devices' if is_attach else 'plain directories'}.")
+    return PASSED
+
+
 def _report(session: CommandContext, args: argparse.Namespace) -> int:
     from chaos.report.pages import report
 
@@ -398,5 +441,6 @@ HERE: Mapping[str, Callable[[CommandContext, argparse.Namespace], int]] = {
     "replay": _replay,
     "report": _report,
     "heal": _heal,
+    "disks": _move_volumes,
     "mutants": _mutants,
 }

@@ -29,6 +29,7 @@ run:
   --hold: {type: above 0, metavar: S, help: "seconds until a fault is healed, instead of the experiment's"}
   --bound: {type: above 0, metavar: S, help: "seconds that clients may wait, instead of the experiment's"}
   --load: {choices: LOADS, help: "what the servers are in the middle of when the first fault comes, instead of the experiment's"}
+  --load-mb: {type: count, metavar: MB, help: "the size of a bulk load's table, instead of the experiment's"}
   --share: &share {type: share, default: 1.0, metavar: X,
     help: "of the experiment's clients, for a machine that all of them keep busy; stands in the report"}
 
@@ -74,6 +75,10 @@ report:
 
 heal:
   about: put right whatever any run left broken
+
+disks:
+  about: move the volumes of the kind cluster onto loop devices for several series with disk faults, or back
+  action: {choices: [attach, detach], help: "`kube-flask chaos heal` detaches, too"}
 
 mutants:
   about: take out one safety at a time and see its checker go red

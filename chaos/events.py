@@ -14,6 +14,12 @@ FORMAT = 1
 """Version of the file format; a reader refuses a newer one."""
 Outcome = Literal["ok", "fail", "unknown"]
 OUTCOMES: tuple[Outcome, ...] = get_args(Outcome)
+PATIENT = "-patient"
+"""Suffix of the workloads that can tell whether the platform closed a session."""
+SESSION_ENDED = "session ended: "
+"""Prefix of their error when it did."""
+BULK = "bulk@"
+"""Prefix of the workload of a bulk load's statement."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -13,18 +13,26 @@ import yaml
 from pydantic import BaseModel, ConfigDict, Field, ValidationError, field_validator, model_validator
 
 from chaos.deadlines import DEADLINES
+from chaos.events import PATIENT
 
 FOLDER = Path(__file__).parent / "experiments"
 SHARE_TESTED = 0.15
 """Of an experiment's clients, in tests: all of them saturate two cores, since most log in for each operation, and then
 the machine is measured. Figures against the targets come from `python -m chaos run`."""
-BOUNDS = re.compile(r"(?P<gap>write_gap|read_gap)(\.(?P<workload>.+))?|redundancy|deposed|promotions")
+BOUNDS = re.compile(
+    r"(?P<gap>write_gap|read_gap)(\.(?P<workload>.+))?|redundancy|deposed|promotions|failovers|ended_sessions"
+)
 WRITE_GAP, READ_GAP = "write_gap", "read_gap"
 PAUSES = (WRITE_GAP, READ_GAP)
-LoadKind = Literal["savepoints", "transaction", "prepared", "ddl", "clone"]
-"""What chaos/targets/loads.py has clients do."""
-COUNTED = "promotions"
-"""The one bound that is a number of times, and may be none."""
+BulkKind = Literal["bulk-import", "index-build", "vacuum-full", "import-index-vacuum"]
+"""The loads of chaos/targets/bulk_loads.py."""
+LoadKind = Literal["savepoints", "transaction", "prepared", "ddl", "clone", BulkKind]
+"""Those of chaos/targets/loads.py, and the bulk loads."""
+NEED_LOOP_DEVICES = frozenset({"disk-slow", "disk-stalled", "disk-failed", "power-cut"})
+KIND_ONLY = NEED_LOOP_DEVICES | {"logins-slow", "login-storm"}
+"""The faults that other targets refuse. Named here, because `--dsn` must work without a Kubernetes client."""
+COUNTED = ("promotions", "failovers", "ended_sessions")
+"""The bounds that are counts, and may be 0."""
 KNOWN_DEADLINES = asdict(DEADLINES)
 SOME_DEADLINES = "spared, promoted, cut_off or healthy"
 # What is wrong is said with these words, so they tell what would be right.
@@ -105,7 +113,9 @@ class Experiment(_Strict):
     )
     crowd: PgbenchLoad | None = Field(default=None, description="{clients, through, turns}")
     load: LoadKind | None = Field(default=None, description=f"one of {', '.join(get_args(LoadKind))}")
-    """What the servers are in the middle of when the first fault comes."""
+    """What the servers are in the middle of when the first fault comes. A bulk load runs during the faults."""
+    load_mb: int = Field(default=400, ge=1, description="megabytes, from 1")
+    """The size of a bulk load's table."""
     share: Positive = 1
     """Of the clients that the promise was made for: what `slowed` left of them."""
 
@@ -120,18 +130,28 @@ class Experiment(_Strict):
             for key in keys:
                 match = BOUNDS.fullmatch(key)
                 if not match:
-                    wanted = "write_gap, read_gap, either with .WORKLOAD, redundancy, deposed or promotions"
+                    wanted = "write_gap, read_gap, either with .WORKLOAD, redundancy, deposed, "
+                    wanted += "promotions, failovers or ended_sessions"
                     raise ValueError(f"{where}.{key} is unknown, it must be {wanted}")
                 workload = match["workload"]
                 if workload and workload not in self.workloads:
                     raise ValueError(f"{where}.{key} is about a workload that is not among the workloads")
+        if "ended_sessions" in self.bounds and not any(kind.endswith(PATIENT) for kind in self.workloads):
+            raise ValueError(f"bounds.ended_sessions needs a workload such as pgpool{PATIENT}")
         if self.faults and self.faults[0].then_s is not None:
             raise ValueError(
                 "faults.0.then_s counts from the fault before it, and there is none: say after_s"
             )
-        if nothing := next((key for key, bound in self.bounds.items() if not bound and key != COUNTED), None):
+        if nothing := next(
+            (key for key, bound in self.bounds.items() if not bound and key not in COUNTED), None
+        ):
             raise ValueError(f"bounds.{nothing} is 0, it must be a number above 0")
         return self
+
+    @property
+    def has_bulk_load(self) -> bool:
+        """Whether its load is one that must run to its end."""
+        return self.load in get_args(BulkKind)
 
     def with_faults(self, faults: Iterable[FaultStep], name: str | None = None) -> Experiment:
         """Return the same experiment with another schedule."""
@@ -179,6 +199,16 @@ class Experiment(_Strict):
         if load in (None, self.load):
             return self
         return self.model_copy(update={"load": load, "name": f"{self.name}-{load}"})
+
+    def sized(self, load_mb: int | None) -> Experiment:
+        """Return it with another size of its bulk load, which its name then shows. Raises ExperimentError."""
+        if load_mb and not self.has_bulk_load:
+            raise ExperimentError(
+                f"{self.name} has no bulk load; leave out --load-mb, or add --load bulk-import."
+            )
+        if load_mb in (None, self.load_mb):
+            return self
+        return self.model_copy(update={"load_mb": load_mb, "name": f"{self.name}-{load_mb}mb"})
 
     def slowed(self, share: float) -> Experiment:
         """Return the same experiment with `share` of its clients, and no fewer than one operation a second of each."""

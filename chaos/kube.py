@@ -19,7 +19,16 @@ from lightkube.models.meta_v1 import DeleteOptions, ObjectMeta
 from lightkube.models.policy_v1 import PodDisruptionBudgetStatus
 from lightkube.resources.apps_v1 import Deployment, StatefulSet
 from lightkube.resources.coordination_v1 import Lease
-from lightkube.resources.core_v1 import ConfigMap, Node, Pod, PodEviction, Secret, Service
+from lightkube.resources.core_v1 import (
+    ConfigMap,
+    Node,
+    PersistentVolume,
+    PersistentVolumeClaim,
+    Pod,
+    PodEviction,
+    Secret,
+    Service,
+)
 from lightkube.resources.discovery_v1 import EndpointSlice
 from lightkube.resources.policy_v1 import PodDisruptionBudget
 from lightkube.types import PatchType
@@ -138,6 +147,13 @@ class Kube:
     def annotations(self, kind: str, name: str) -> dict[str, str]:
         """Return the annotations of a `node`, `deployment` or `statefulset`."""
         return dict(self._get(KINDS[kind], name).metadata.annotations or {})
+
+    def local_volume(self, claim: str) -> tuple[str, str]:
+        """Return the node and the directory of a claim's volume."""
+        spec = self._get(PersistentVolume, self._get(PersistentVolumeClaim, claim).spec.volumeName).spec
+        if not (source := spec.hostPath or spec.local) or not spec.nodeAffinity:
+            raise KubeError(f"Cannot use the volume of {claim}: it is not a directory of one node")
+        return spec.nodeAffinity.required.nodeSelectorTerms[0].matchExpressions[0].values[0], source.path
 
     def secret(self, name: str) -> dict[str, str]:
         """Return the decoded values of a Secret."""

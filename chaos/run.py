@@ -23,7 +23,7 @@ from chaos.experiment import Experiment, ExperimentError, FaultStep
 from chaos.history import History, stream
 from chaos.observers.watch import HealthLooks, Running, Watch, troubles_of
 from chaos.progress import HEAL, SILENT, Progress, RunError, unbroken
-from chaos.targets.base import MARK, Fault, Load, Loadable, RunsPgbench, Target, TargetError, insist
+from chaos.targets.base import MARK, BulkWork, Fault, Load, Loadable, RunsPgbench, Target, TargetError, insist
 
 POLL_S = 0.25
 RETRY_S = 1.0
@@ -57,7 +57,7 @@ def run_experiment(
         with under_pgbench(target, experiment, live):
             progress.step(f"every workload is acknowledged; {experiment.steady_s:g} s of it")
             live.hold(experiment.steady_s)
-            if experiment.faults:
+            if experiment.faults or experiment.has_bulk_load:
                 broken(live, experiment)
     progress.step("judging")
     return judge(stream(path))
@@ -187,10 +187,14 @@ def broken(live: Recording, experiment: Experiment) -> None:
     """Break and heal on schedule, under the experiment's load, and recover. Raises RunError, TargetError."""
     load, target = experiment.load, live.target
     with ExitStack() as stack:
+        work = None
         if load and isinstance(target, Loadable):
             live.progress.step(f"the load begins: {load}")
-            stack.enter_context(target.under_load(load, live.run, live.history))
-        live.play(experiment.faults)
+            if experiment.has_bulk_load:
+                work = stack.enter_context(target.bulk_load(load, experiment.load_mb, live.run, live.history))
+            else:
+                stack.enter_context(target.under_load(load, live.run, live.history))
+        live.play(experiment.faults, work)
         recover(live, experiment)
 
 
@@ -250,9 +254,9 @@ class Recording:
         self.faults.heal(fault)
         self._look()
 
-    def play(self, steps: Sequence[FaultStep]) -> None:
+    def play(self, steps: Sequence[FaultStep], work: BulkWork | None = None) -> None:
         """Break and heal on schedule. Raises RunError."""
-        self.faults.play(steps, self._tick)
+        self.faults.play(steps, self._tick, work)
         self._look()
 
     def wait_healthy(self, within: float = DEADLINES.healthy, *, last: bool = False) -> list[str]:
@@ -372,14 +376,26 @@ class Faults:
         if left:
             raise RunError(f"{'; '.join(left)}. {HEAL[self._target.name]} puts right what is still broken.")
 
-    def play(self, steps: Sequence[FaultStep], meanwhile: Callable[[], None]) -> None:
+    def play(
+        self, steps: Sequence[FaultStep], meanwhile: Callable[[], None], work: BulkWork | None = None
+    ) -> None:
         """Break and heal on schedule, and call `meanwhile` again and again. Raises RunError.
 
         Each fault has a thread, so that a slow one (a drain) does not keep another from overlapping it. When
-        one cannot be injected, or on Ctrl-C, all are healed early.
+        one cannot be injected, or on Ctrl-C, all are healed early. `work` starts when all faults are in force, and
+        none is healed before it has ended.
         """
         began, enough = time.monotonic(), threading.Event()
         in_force = [threading.Event() for _ in steps]
+        worked = threading.Event()
+
+        def run_work() -> None:
+            if work:
+                for each in in_force:
+                    each.wait()
+                if not enough.is_set():
+                    work(enough)
+            worked.set()
 
         def one(number: int, step: FaultStep) -> None:
             if step.then_s is not None:
@@ -390,10 +406,12 @@ class Faults:
             fault = self.inject(step.kind, step.on)
             in_force[number].set()
             enough.wait(step.hold_s)
+            worked.wait()
             self.heal(fault)
 
-        with ThreadPoolExecutor(len(steps), "fault", likewise()) as pool:
+        with ThreadPoolExecutor(len(steps) + 1, "fault", likewise()) as pool:
             futures = [pool.submit(one, number, step) for number, step in enumerate(steps)]
+            futures.append(pool.submit(run_work))
             try:
                 while (now := wait(futures, POLL_S, FIRST_EXCEPTION)).not_done:
                     if any(future.exception() for future in now.done):
@@ -401,7 +419,7 @@ class Faults:
                     meanwhile()
             finally:
                 enough.set()
-                for each in in_force:
+                for each in (*in_force, worked):
                     each.set()
         for future in futures:
             future.result()

@@ -4,7 +4,7 @@ from collections.abc import Iterable
 
 import pytest
 
-from chaos.experiment import load, names
+from chaos.experiment import NEED_LOOP_DEVICES, load, names
 from chaos.run import broken
 from chaos.targets.kind import KindTarget
 from e2e.conftest import ANOTHER_NODE, Recorded
@@ -19,14 +19,17 @@ IN_CI = {
     "standby-lost",
 }
 """With test_failover and test_drain the eight most telling ones; the others run with -m full."""
-ELSEWHERE = {"pod-lost", "drain", "saturated", "saturated-pod-lost", "blackout", "command"}
-"""test_failover, test_drain, test_saturated, test_blackout; `command` is for other databases."""
+DISK_EXPERIMENTS = {name for name in names() if NEED_LOOP_DEVICES & {step.kind for step in load(name).faults}}
+ELSEWHERE = {"pod-lost", "drain", "saturated", "saturated-pod-lost", "blackout", "command", *DISK_EXPERIMENTS}
+"""test_failover, test_drain, test_saturated, test_blackout, test_disk_faults; `command` is for other databases."""
 NOBODY_SUCCEEDS = {
     "api-server-stopped",
     "candidate-cut-from-primary",
     "candidate-deaf-to-primary",
     "candidate-unheard-by-primary",
     "dns-stopped",
+    "login-storm",
+    "logins-slow",
     "node-busy",
     "nodes-busy",
     "pgpool-killed",

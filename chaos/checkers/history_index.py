@@ -30,6 +30,8 @@ PHASES = "ha.phases: phases of "
 """How an agent's line about its failover begins."""
 ENDS = ("ha.node WARNING: decision step down: ", "ha.watchdog WARNING: decision end primary: ")
 """How it begins when a primary ends because its agent wants it to, or hangs."""
+ELECTION = ": decision stand "
+"""Part of the line that an agent logs when it starts an election."""
 
 
 @dataclass
@@ -66,7 +68,11 @@ class HistoryIndex:
                 self.by_value.setdefault(event.value, event)
             elif isinstance(event, Present):
                 self._add_rows(event)
-            elif not isinstance(event, Decision) or event.text.startswith((PHASES, *ENDS)):
+            elif (
+                not isinstance(event, Decision)
+                or event.text.startswith((PHASES, *ENDS))
+                or ELECTION in event.text
+            ):
                 others[type(event)].append(event)
 
         def in_time(kind: type[Event]) -> list[Any]:
@@ -86,6 +92,7 @@ class HistoryIndex:
         """What new primaries said of their failovers."""
         self.ends = [line for line in in_time(Decision) if line.text.startswith(ENDS)]
         """Primaries that ended themselves."""
+        self.elections = [line for line in in_time(Decision) if ELECTION in line.text]
         self.acknowledged = values_by_kind(op for op in self.operations if op.outcome == "ok")
         self._zero = min(injections(self.faults), default=self.run.at)
 

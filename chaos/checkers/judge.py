@@ -6,11 +6,11 @@ import gc
 import math
 from collections.abc import Callable, Iterable, Iterator
 
-from chaos.checkers import acknowledged, authority, budget, gaps
+from chaos.checkers import acknowledged, authority, budget, disruption, gaps
 from chaos.checkers.history_index import HistoryIndex, injections, kind_of, last_mark
 from chaos.checkers.verdict import CHECKERS, Finding, Verdict
 from chaos.deadlines import DEADLINES
-from chaos.events import Event
+from chaos.events import PATIENT, Event
 
 __all__ = ["CHECKERS", "Finding", "Verdict", "invalid_because", "judge"]
 
@@ -24,6 +24,9 @@ PLAIN: tuple[Callable[[HistoryIndex], list[Finding]], ...] = (
     acknowledged.convergence,
     authority.outside_newest_history,
     authority.promotion,
+    disruption.failover,
+    disruption.ended_session,
+    disruption.bulk_load,
     budget.budget,
     budget.eviction,
     gaps.health,
@@ -112,6 +115,8 @@ def _unserved(history: HistoryIndex) -> Iterator[str]:
         yield "Nobody wrote anything."
     if "read_gap" in history.run.bounds and not readers:
         yield "It bounds read_gap, and nobody read anything."
+    if "ended_sessions" in history.run.bounds and not any(name.endswith(PATIENT) for name in writers):
+        yield f"It bounds ended_sessions, and no {PATIENT} workload ran."
     for name in history.run.bounds:
         gap, _, workload = name.partition(".")
         if workload and workload not in (writers if gap == "write_gap" else readers):

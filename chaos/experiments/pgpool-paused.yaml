@@ -5,7 +5,7 @@ steady_s: 5
 faults:
   - {kind: pgpool-paused, on: pgpool-a, hold_s: 20}
 # A session that hangs is opened anew, and until Kubernetes notices, every other time through the same pgpool.
-bounds: {write_gap: promoted, write_gap.direct: spared, write_gap.direct-session: spared, read_gap: promoted, redundancy: healthy}
+bounds: {write_gap: promoted, write_gap.direct: spared, write_gap.direct-session: spared, read_gap: promoted, redundancy: healthy, failovers: 0}
 targets:
   write_gap.pgpool: {must: {p50: 1, p95: 2}, aim: {p50: 0.5, p95: 1}}
   write_gap.direct: {must: {p50: 1, p95: 2}, aim: {p50: 0.5, p95: 1}}

@@ -99,10 +99,7 @@ class NodeDrained(ClusterFault):
         Returns the moment of the first eviction. Raises FaultError when pods stay for DEADLINES.drained.
         """
         try:
-            if self.control.node(self.on).schedulable:
-                # The mark first: a cordoned node without it would stay cordoned.
-                self.control.kube.annotate("node", self.on, {CORDONED: "yes"})
-                self.control.kube.cordon(self.on, on=True)
+            cordon(self.control, self.on)
             asked: set[str] = set()
             at = time.monotonic()
             emptied = wait_until(lambda: self._emptied(asked), DEADLINES.drained, self._healed)
@@ -149,6 +146,14 @@ class NodeDrained(ClusterFault):
 def to_evict(pods: Iterable[PodInfo]) -> list[PodInfo]:
     """Return the pods that a drain makes go."""
     return [pod for pod in pods if pod.owner not in STAYING and pod.phase not in FINISHED]
+
+
+def cordon(control: Control, node: str) -> None:
+    """Cordon a node unless it is cordoned, and mark it for `uncordon`. Raises TargetError."""
+    if control.node(node).schedulable:
+        # The mark first: a cordoned node without it would stay cordoned.
+        control.kube.annotate("node", node, {CORDONED: "yes"})
+        control.kube.cordon(node, on=True)
 
 
 def uncordon(control: Control, node: str) -> bool:

@@ -20,6 +20,8 @@ MARK = "chaos"
 """How the names of all runs begin, and so every value that is written."""
 POLL_S = 0.25
 T = TypeVar("T")
+BulkWork = Callable[[threading.Event], object]
+"""Runs a bulk load to its end, or until the event is set."""
 
 
 class TargetError(Exception):
@@ -176,3 +178,16 @@ class Loadable(Protocol):
 
     def under_load(self, load: LoadKind, run: str, history: History) -> AbstractContextManager[None]:
         """Have that work under way while the block runs. Raises TargetError."""
+
+    def bulk_load(
+        self, load: LoadKind, size_mb: int, run: str, history: History
+    ) -> AbstractContextManager[BulkWork]:
+        """Prepare a bulk load, which the block runs. Raises TargetError."""
+
+
+@runtime_checkable
+class HasDisks(Protocol):
+    """A target whose volumes must be prepared for disk faults."""
+
+    def on_loop_devices(self) -> AbstractContextManager[None]:
+        """Have the volumes on loop devices while the block runs. Raises TargetError."""

@@ -19,6 +19,7 @@ import psycopg2
 from chaos.clients import ledger
 from chaos.clients.generator import Workload
 from chaos.clients.ledger import Kind, Ledger, LedgerReads, Probe
+from chaos.clients.patient import PatientLedger
 from chaos.clients.postgres import NAME, Endpoint, Login
 from chaos.clients.todos import KeyedTodos, TodoForms, TodoReads, Todos
 from chaos.clients_in_pod import Plan
@@ -30,7 +31,7 @@ PROBE = "probe"
 POSTS = {"todos": Todos, "todos-form": TodoForms, "todos-keyed": KeyedTodos}
 HTTP = (*POSTS, "todos-read")
 """What the application serves."""
-POOLED = ("pooled", "pooled-session")
+POOLED = ("pooled", "pooled-session", "pooled-patient")
 """What PgBouncer serves."""
 SUMMARIES = {
     "pgpool": "inserts through pgpool, a fresh connection each",
@@ -41,6 +42,9 @@ SUMMARIES = {
     "pooled-session": "inserts through PgBouncer on connections opened before",
     "direct": "inserts without pgpool; the client looks for the primary itself",
     "direct-session": "inserts without pgpool on connections opened before",
+    "pgpool-patient": "inserts through pgpool on open sessions, waiting for slow answers",
+    "pooled-patient": "inserts through PgBouncer on open sessions, waiting for slow answers",
+    "direct-patient": "inserts without pgpool on open sessions, waiting for slow answers",
     "todos": "todos over HTTP",
     "todos-form": "todos by the form of the page",
     "todos-keyed": "todos over HTTP, each sent again with its key until there is an answer",
@@ -168,7 +172,13 @@ class Clients:
             case "pooled" | "pooled-session" if self.pooled:
                 login = replace(writer, options=self.options | ANY_POOL)
                 return Ledger(kind, rate, self.pooled, login, sessions=0 if kind == "pooled" else None)
-            case "pooled" | "pooled-session":
+            case "pgpool-patient" | "direct-patient":
+                return PatientLedger(kind, rate, to, writer)
+            case "pooled-patient" if self.pooled:
+                return PatientLedger(
+                    kind, rate, self.pooled, replace(writer, options=self.options | ANY_POOL)
+                )
+            case "pooled" | "pooled-session" | "pooled-patient":
                 raise TargetError(f"{kind} needs a pool's port 6432, and no pool has an address here.")
             case "pgpool-read":
                 return LedgerReads(kind, rate, to, self.login("todo-ro"), self._of(kind, "pgpool", Ledger))

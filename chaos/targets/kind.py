@@ -18,14 +18,17 @@ from pathlib import Path
 from lightkube.codecs import load_all_yaml
 
 from chaos.clients.generator import LocalLoad, made
-from chaos.clients.postgres import Endpoint, Login
+from chaos.clients.postgres import Endpoint, Login, parameters
 from chaos.clients.process import at_once
 from chaos.deadlines import DEADLINES
 from chaos.events import PoolView, Present
 from chaos.experiment import LoadKind, PgbenchLoad
+from chaos.faults import disks
 from chaos.faults.control import Control, FaultError
 from chaos.faults.heal import heal_all
 from chaos.faults.kind_nodes import DockerNodes
+from chaos.faults.kinds import KINDS, FaultKind
+from chaos.faults.logins import LOGIN_FAULTS, LOGIN_STORM, SLOW_LOGINS, LoginStorm, SlowLogins
 from chaos.history import History
 from chaos.kube import COMPONENT, MANAGER, Kube, KubeError
 from chaos.observers.on_node import Place, in_container
@@ -34,8 +37,19 @@ from chaos.observers.watch import MachineLoad
 from chaos.settings import locked
 from chaos.targets import clients as platform
 from chaos.targets import health, pgbench_load
-from chaos.targets.base import MARK, Fault, Load, Observer, TargetError, TargetFacts, insist
-from chaos.targets.clients import TODO, Addresses, Clients, Role
+from chaos.targets.base import (
+    MARK,
+    BulkWork,
+    Fault,
+    Load,
+    Observer,
+    TargetError,
+    TargetFacts,
+    insist,
+    wait_until,
+)
+from chaos.targets.bulk_loads import BulkLoad, bulk_load
+from chaos.targets.clients import ANY_POOL, TODO, Addresses, Clients, Role
 from chaos.targets.health import APPLICATION, Server
 from chaos.targets.kind_growth import GROWTH, Growth, Members
 from chaos.targets.kubernetes import LABELS, KubernetesTarget, counted, explained, facts_of, password_of
@@ -137,6 +151,7 @@ class KindTarget(KubernetesTarget):
     """Target `kind`: measured through NodePorts on the control plane's node, which carries no pod of ours."""
 
     name = "kind"
+    kinds: Mapping[str, FaultKind] = {**KINDS, **disks.DISK_FAULTS}
 
     def __init__(self, settings: Settings, role: Role = TODO) -> None:
         self._settings, self._role = settings, role
@@ -187,7 +202,7 @@ class KindTarget(KubernetesTarget):
         return facts_of(applied(folder(self._settings)))
 
     def fault_kinds(self) -> Mapping[str, str]:
-        return {**super().fault_kinds(), **GROWTH}
+        return {**super().fault_kinds(), **GROWTH, **LOGIN_FAULTS}
 
     def fault(self, kind: str, on: str) -> Fault:
         if kind in GROWTH:
@@ -195,7 +210,41 @@ class KindTarget(KubernetesTarget):
                 self._settings, self.access.kube, partial(self.access.monitor.line, PGPOOL_PORT)
             )
             return Growth(members, kind, len(self.facts().members))
+        if kind == SLOW_LOGINS:
+            return SlowLogins(parameters(self.access.clients.direct, self._superuser()))
+        if kind == LOGIN_STORM:
+            clients = self.access.clients
+            login = replace(clients.login("todo-rw"), options=clients.options | ANY_POOL)
+            ports = [port for pooled in self.access.pooled() for port in (*clients.pgpool, pooled)]
+            return LoginStorm([parameters([port], login) for port in ports or clients.pgpool])
         return super().fault(kind, on)
+
+    @contextmanager
+    def on_loop_devices(self) -> Iterator[None]:
+        """Have the volumes on loop devices during the block. Raises TargetError.
+
+        Volumes that were on loop devices before stay there.
+        """
+        control = self.access.control
+        disks.heal_disks(control)
+        were_attached = bool(disks.loop_disks(control))
+        try:
+            self.move_volumes(onto_loop_devices=True)
+            yield
+        finally:
+            if not were_attached:
+                self.move_volumes(onto_loop_devices=False)
+
+    def move_volumes(self, *, onto_loop_devices: bool) -> None:
+        """Move the volumes onto loop devices or back, and leave them there. Raises TargetError."""
+        if onto_loop_devices:
+            disks.attach(self.access.control, self.facts().members)
+        else:
+            disks.detach(self.access.control)
+        if not wait_until(lambda: not self.troubles(), DEADLINES.healthy, every_s=1.0):
+            raise TargetError(
+                f"The platform is not healthy after its volumes were moved: {' '.join(self.troubles())}"
+            )
 
     def load(self, rates: Mapping[str, float], run: str) -> Callable[[History], Load]:
         access = self.access
@@ -225,11 +274,21 @@ class KindTarget(KubernetesTarget):
         return pgbench_load.running(image, self.access.clients, load, seconds, history)
 
     def under_load(self, load: LoadKind, run: str, history: History) -> AbstractContextManager[None]:
-        access = self.access
+        return under_load(
+            Superuser(self.access.clients.addresses.direct, self._superuser(), history, run, load)
+        )
+
+    def bulk_load(
+        self, load: LoadKind, size_mb: int, run: str, history: History
+    ) -> AbstractContextManager[BulkWork]:
+        clients = self.access.clients
+        admin = Superuser(clients.addresses.direct, self._superuser(), history, run, load)
+        return bulk_load(BulkLoad(admin, parameters(clients.pgpool, clients.login("todo-rw")), size_mb))
+
+    def _superuser(self) -> Login:
         with explained():
-            password = access.kube.secret(TODO.secret)["postgres-password"]
-        login = Login("postgres", password, self._role.database, options=access.clients.options)
-        return under_load(Superuser(access.clients.addresses.direct, login, history, run, load))
+            password = self.access.kube.secret(TODO.secret)["postgres-password"]
+        return Login("postgres", password, self._role.database, options=self.access.clients.options)
 
     def troubles(self) -> list[str]:
         """Return why it is not healthy, one sentence each. Raises TargetError before the target is entered.
@@ -268,15 +327,18 @@ class KindTarget(KubernetesTarget):
         return platform.present(self.access.clients, run)
 
     def heal(self) -> list[str]:
-        """Undo what any run may have left; when not entered, its node ports and mutants too. Raises TargetError."""
+        """Undo what any run may have left; when not entered, its node ports, loop devices and mutants too.
+
+        Raises TargetError.
+        """
         if self._access is not None:
-            return heal_all(self._access.control)
+            return heal_all(self._access.control) + disks.heal_disks(self._access.control)
         # Imported late: only a heal needs it.
         from chaos.mutants.deploy import DeployError, Platform, RestoreError
 
         with _alone(self._settings), controlled(self._settings) as control:
             left = ["pgbench kept the servers busy and is stopped."] if pgbench_load.stop() else []
-            left += heal_all(control)
+            left += heal_all(control) + disks.detach(control)
             left += [f"The node port {name} was open and is removed." for name in _closed(control.kube)]
             try:
                 log = self._settings.logs / "mutants-restore.log"

@@ -95,6 +95,11 @@ def test_a_run_without_its_fault_in_force_says_nothing(
         (["run", "restore", "--dsn=host=127.0.0.1 user=a"], "`run restore` needs --on kind, where there is"),
         (["run", "restore", "--load=ddl"], "`run restore` has no load; leave out --load."),
         (["run", "quiet"], "No manifest in "),
+        (["run", "power-cut", "--on=gke"], "power-cut: the fault power-cut works only on the kind cluster"),
+        (
+            ["run", "logins-slow", "--dsn=host=127.0.0.1 user=a", "--inject=true"],
+            "logins-slow: the fault logins-slow works only on the kind cluster",
+        ),
         (["heal"], "Cannot use the context kind-kube-flask of"),
     ],
 )

@@ -7,14 +7,17 @@ import yaml
 
 from chaos.deadlines import DEADLINES
 from chaos.experiment import Experiment, ExperimentError, load, names
-from chaos.faults.kinds import KINDS
+from chaos.faults.logins import LOGIN_FAULTS
 from chaos.faults.plan import clash
 from chaos.targets.clients import SUMMARIES
 from chaos.targets.dsn import KIND as COMMAND
 from chaos.targets.dsn import WORKLOADS
 from chaos.targets.health import Server
+from chaos.targets.kind import KindTarget
 from chaos.targets.kubernetes import Snapshot, aim
 
+KINDS = KindTarget.kinds
+UNAIMED = {COMMAND, *LOGIN_FAULTS}
 EVERY = pytest.mark.parametrize("experiment", [load(name) for name in names()], ids=names())
 GOOD: dict[str, Any] = {"name": "x", "promise": "Nothing is lost.", "workloads": {"pgpool": 20}}
 
@@ -75,6 +78,8 @@ def test_a_bound_may_be_a_named_deadline(tmp_path: Path) -> None:
             {"bounds": {"gap": 1}},
             "bounds.gap is unknown, it must be write_gap, read_gap, either with .WORKLOAD",
         ),
+        ({"bounds": {"ended_sessions": 0}}, "bounds.ended_sessions needs a workload such as pgpool-patient."),
+        ({"load_mb": 0}, "load_mb is 0, it must be megabytes, from 1."),
         ({"bounds": {"write_gap.todos": 1}}, "bounds.write_gap.todos is about a workload that is not among"),
         (
             {"targets": {"redundancy": {"must": {"p50": 2}}}},
@@ -86,7 +91,7 @@ def test_a_bound_may_be_a_named_deadline(tmp_path: Path) -> None:
         ),
         (
             {"load": "rain"},
-            "load is 'rain', it must be one of savepoints, transaction, prepared, ddl, clone.",
+            "load is 'rain', it must be one of savepoints, transaction, prepared, ddl, clone, bulk-import, ",
         ),
         ({"targets": {"redundancy": 2}}, "targets.redundancy is 2, it must be {must: {p50, p95}, aim: {p50,"),
     ],
@@ -120,7 +125,7 @@ def test_an_unknown_name_gets_the_nearest_one_or_the_list() -> None:
 def test_every_experiment_uses_kinds_that_there_are(experiment: Experiment) -> None:
     assert set(experiment.workloads) <= {*SUMMARIES, *WORKLOADS}
     for step in experiment.faults:
-        assert step.kind in {*KINDS, COMMAND}
+        assert step.kind in {*KINDS, *UNAIMED}
         assert step.kind == COMMAND or step.hold_s > 0 or KINDS[step.kind].heals_itself
 
 
@@ -130,7 +135,7 @@ def test_every_experiment_hits_roles_that_there_are_on_a_healthy_platform(experi
     homes = {seat.name: f"w{n}" for n, seat in enumerate(seats)}
     cast = Snapshot(seats, homes, {"pgpool-a": "w0", "pgpool-b": "w1"}, ["cp", "w0", "w1", "w2"])
     for step in experiment.faults:
-        if step.kind != COMMAND:
+        if step.kind not in UNAIMED:
             assert aim(cast, KINDS[step.kind].aims_at, step.on)
 
 
@@ -163,6 +168,14 @@ def test_a_hold_and_a_bound_can_be_told_without_a_file() -> None:
     pod_lost = load("pod-lost")
     assert pod_lost.adjusted(None, None) == pod_lost
     assert pod_lost.adjusted(None, 7).bounds == {**pod_lost.bounds, "write_gap": 7, "read_gap": 7}
+
+
+def test_another_size_of_a_bulk_load_stands_in_the_name() -> None:
+    slow = load("disks-slow")
+    assert slow.sized(None) == slow.sized(2048) == slow
+    assert (slow.sized(100).name, slow.sized(100).load_mb) == ("disks-slow-100mb", 100)
+    with pytest.raises(ExperimentError, match="blackout has no bulk load"):
+        load("blackout").sized(100)
 
 
 def test_another_load_stands_in_the_name() -> None:

@@ -213,6 +213,32 @@ def test_one_that_fails_is_healed_too_and_ends_the_others_early(
     assert marks(path) == [("inject", "true"), ("inject", "false"), ("heal", "true"), ("heal", "false")]
 
 
+def test_a_bulk_load_runs_between_the_last_injection_and_the_first_heal(
+    faults: Faults, tmp_path: Path
+) -> None:
+    log = tmp_path / "healed"
+
+    def work(stop: threading.Event) -> None:
+        stop.wait(0.2)
+        with log.open("a") as file:
+            file.write("load\n")
+
+    faults.play([shell("true"), shell(f"sleep 0.3; echo injected >> {log}")], lambda: None, work)
+    assert log.read_text().splitlines()[:2] == ["injected", "load"]
+
+
+def test_an_interrupt_stops_a_bulk_load_and_heals(faults: Faults, tmp_path: Path, path: Path) -> None:
+    stopped = []
+
+    def work(stop: threading.Event) -> None:
+        (tmp_path / "began").write_text("yes")
+        stopped.append(stop.wait(20))
+
+    with pytest.raises(KeyboardInterrupt):
+        faults.play([shell("true")], interrupt_at(tmp_path / "began"), work)
+    assert (stopped, marks(path)) == ([True], [("inject", "true"), ("heal", "true")])
+
+
 def test_an_interrupt_heals_early(faults: Faults, tmp_path: Path) -> None:
     command = f"echo so >{tmp_path}/broken"
     with pytest.raises(KeyboardInterrupt):

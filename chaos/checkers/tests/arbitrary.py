@@ -29,6 +29,8 @@ BOUNDS = {
     "redundancy": (0.0, 2.0),
     "deposed": (0.0, 1.0, 3.0),
     "promotions": (0.0, 2.0),
+    "failovers": (0.0, 1.0),
+    "ended_sessions": (0.0, 1.0),
 }
 
 
@@ -45,14 +47,15 @@ def when(rng: Random) -> float:
 
 
 def operation(rng: Random, value: str) -> Operation:
-    workload = rng.choice(("w", "w", "w", "x", "todos", "probe@a"))
+    workload = rng.choice(("w", "w", "w", "x", "todos", "probe@a", "bulk@import"))
     outcome, server = (
         rng.choice(("ok", "ok", "ok", "unknown", "fail")),
         rng.choice(("", "a", "a", "b", "b", "c", "z")),
     )
     intended, sent, completed = sorted(when(rng) for _ in range(3))
     session = rng.choice(("", "s", "s", "t"))
-    return Operation(workload, value, intended, sent, completed, outcome, "", server, session)  # type: ignore[arg-type]
+    error = "" if outcome == "ok" else rng.choice(("deadline", "session ended: 57P01"))
+    return Operation(workload, value, intended, sent, completed, outcome, error, server, session)  # type: ignore[arg-type]
 
 
 def read(rng: Random) -> Read:

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Sized
 from typing import Any
 
-from chaos.checkers import acknowledged, authority, budget, gaps
+from chaos.checkers import acknowledged, authority, budget, disruption, gaps
 from chaos.checkers.history_index import HistoryIndex
 from chaos.checkers.tests import reference as slow
 from chaos.checkers.tests import reference_time as slow_time
@@ -24,6 +24,9 @@ FAST: dict[str, Callable[[Any], Any]] = {
     "non-monotonic-read": lambda history: acknowledged.non_monotonic_read(history),
     "deposed-answer": lambda history: authority.deposed_answer(history),
     "promotion": lambda history: authority.promotion(history),
+    "failover": lambda history: disruption.failover(history),
+    "ended-session": lambda history: disruption.ended_session(history),
+    "bulk-load": lambda history: disruption.bulk_load(history),
     "write-gap": lambda history: gaps.gaps(history, "write_gap"),
     "read-gap": lambda history: gaps.gaps(history, "read_gap"),
     "redundancy": lambda history: gaps.redundancy(history),
@@ -42,6 +45,9 @@ SLOW: dict[str, Callable[[Events], Any]] = {
     "non-monotonic-read": slow.non_monotonic_read,
     "deposed-answer": slow_time.deposed_answer,
     "promotion": slow_time.promotion,
+    "failover": slow_time.failover,
+    "ended-session": slow_time.ended_session,
+    "bulk-load": slow_time.bulk_load,
     "write-gap": lambda events: slow_time.gaps(events, Operation, "write_gap"),
     "read-gap": lambda events: slow_time.gaps(events, Read, "read_gap"),
     "redundancy": slow.redundancy,

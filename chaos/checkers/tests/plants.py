@@ -164,6 +164,27 @@ def a_primary_ends_itself_once_more(rng: Random, events: Events) -> None:
     events.append(Decision("postgres-0", events[-1].at, text))  # type: ignore[union-attr]
 
 
+@found_by("failover")
+def a_standby_starts_an_election_without_need(rng: Random, events: Events) -> None:
+    bound(events, failovers=0)
+    events.append(Decision("postgres-1", events[-1].at, "ha.node: decision stand with 4.1: alone"))  # type: ignore[union-attr]
+
+
+@found_by("ended-session")
+def the_platform_closes_a_session(rng: Random, events: Events) -> None:
+    bound(events, ended_sessions=0)
+    for op in of(events, Operation):
+        if op.workload == "pgpool":
+            error = "" if op.outcome == "ok" else "session ended: 57P01"
+            change(events, op, replace(op, workload="pgpool-patient", error=error))
+
+
+@found_by("bulk-load")
+def an_import_fails(rng: Random, events: Events) -> None:
+    at = events[-1].at - 20  # type: ignore[union-attr]
+    events.insert(1, Operation("bulk@import", "import", at, at, at + 1, "unknown", "57P01"))
+
+
 @found_by("write-gap")
 def writers_wait_longer_than_promised(rng: Random, events: Events) -> None:
     bound(events, write_gap=0.4)

@@ -116,6 +116,27 @@ def deposed_answer(events: Events) -> tuple[list[tuple[str, float]], dict[str, f
     return [each for each in found if each[1] > bound], {"deposed_s": figure} if known else {}
 
 
+def failover(events: Events) -> list[object]:
+    allowed = run_of(events).bounds.get("failovers", math.inf)
+    samples = sorted((e for e in events if isinstance(e, Sample) and e.role == "primary"), key=lambda s: s.at)
+    epochs = [(s.at, s.epoch) for s in samples if s.epoch is not None]
+    new = [at for n, (at, epoch) in enumerate(epochs) if n and all(epoch > e for _, e in epochs[:n])]
+    stands = [e.at for e in events if isinstance(e, Decision) and "decision stand" in e.text]
+    return [
+        *(at for n, at in enumerate(new) if n >= allowed),
+        *(at for at in stands if sum(done < at for done in new) >= allowed),
+    ]
+
+
+def ended_session(events: Events) -> list[Operation]:
+    ended = [e for e in events if isinstance(e, Operation) and "session ended" in e.error]
+    return ended if len(ended) > run_of(events).bounds.get("ended_sessions", math.inf) else []
+
+
+def bulk_load(events: Events) -> list[Operation]:
+    return [e for e in events if isinstance(e, Operation) and "bulk@" in e.workload and e.outcome != "ok"]
+
+
 def promotion(events: Events) -> list[object]:
     said = [e for e in events if isinstance(e, Decision)]
     ended = [e for e in said if "decision step down" in e.text or "decision end primary" in e.text]

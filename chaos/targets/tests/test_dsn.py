@@ -11,7 +11,7 @@ import pytest
 from chaos.clients.postgres import Endpoint
 from chaos.conftest import Postgres
 from chaos.events import Sample
-from chaos.experiment import Experiment, ExperimentError, load, names
+from chaos.experiment import KIND_ONLY, Experiment, ExperimentError, load, names
 from chaos.history import History, read
 from chaos.observers.sql import node_samples
 from chaos.targets.base import TargetError
@@ -179,7 +179,7 @@ def test_http_alone_cannot_be_asked_of_a_database() -> None:
         for_endpoint(experiment, command=True)
 
 
-@pytest.mark.parametrize("name", names())
+@pytest.mark.parametrize("name", [n for n in names() if KIND_ONLY.isdisjoint(f.kind for f in load(n).faults)])
 def test_every_experiment_can_be_run_on_any_postgresql(name: str) -> None:
     assert for_endpoint(load(name), command=True)[0].workloads
 

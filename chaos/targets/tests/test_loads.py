@@ -14,6 +14,7 @@ from chaos.experiment import LoadKind
 from chaos.history import History, read
 from chaos.targets import loads
 from chaos.targets.base import TargetError, insist
+from chaos.targets.bulk_loads import BULK_LOADS
 from chaos.targets.loads import LOADS, Superuser, under_load
 
 CHECKPOINTER = "SELECT pid FROM pg_stat_activity WHERE backend_type = 'checkpointer'"
@@ -54,7 +55,7 @@ def told(path: Path, outcome: Outcome) -> set[str]:
 
 
 def test_every_load_is_there() -> None:
-    assert set(LOADS) == set(get_args(LoadKind))
+    assert {*LOADS, *BULK_LOADS} == set(get_args(LoadKind))
 
 
 @pytest.mark.parametrize("kind", ["savepoints", "transaction"])

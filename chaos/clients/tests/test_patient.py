@@ -1,0 +1,61 @@
+"""The patient client against a real server."""
+
+import asyncio
+from collections.abc import Callable, Iterator
+from dataclasses import replace
+
+import pytest
+
+from chaos.clients.patient import SESSIONS, PatientLedger
+from chaos.conftest import Postgres
+from chaos.events import SESSION_ENDED, Attempt
+from chaos.observers.recorder import DEADLINE
+
+NAME = "patient-test"
+Make = Callable[..., PatientLedger]
+
+
+@pytest.fixture
+def client(postgres: Postgres) -> Iterator[Make]:
+    made: list[PatientLedger] = []
+
+    def make(user: str = "todo", timeout_s: float = 20) -> PatientLedger:
+        login = replace(postgres.as_user(user), application_name=NAME)
+        made.append(PatientLedger("w", 1, [postgres.endpoint], login, timeout_s))
+        asyncio.run(made[-1].prepare())
+        return made[-1]
+
+    yield make
+    made[-1].close()
+    terminate(postgres)
+
+
+def terminate(postgres: Postgres) -> None:
+    postgres.query("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = %s", NAME)
+    while postgres.query("SELECT FROM pg_stat_activity WHERE application_name = %s", NAME):
+        pass
+
+
+def write(workload: PatientLedger, number: int) -> Attempt:
+    task = workload.task("patient", number)
+    assert task
+    assert workload.task("patient", number) is None, "one write at a time"
+    attempt = asyncio.run(task.start())
+    workload.done(task, attempt)
+    return attempt
+
+
+def test_each_session_that_the_server_closed_is_reported_once(postgres: Postgres, client: Make) -> None:
+    workload = client()
+    terminate(postgres)
+    attempts = [write(workload, number) for number in range(3 * SESSIONS)]
+    assert sum(attempt.error.startswith(SESSION_ENDED) for attempt in attempts) == SESSIONS
+    assert {attempt.outcome for attempt in attempts[-SESSIONS:]} == {"ok"}
+
+
+def test_its_own_timeout_is_not_an_ended_session(client: Make) -> None:
+    assert write(client("waits", timeout_s=0.1), 100).error == DEADLINE
+
+
+def test_an_error_that_leaves_the_session_open_is_not_an_ended_session(client: Make) -> None:
+    assert write(client("reader"), 200).error.startswith("25006")

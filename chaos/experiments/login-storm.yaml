@@ -1,0 +1,7 @@
+name: login-storm
+promise: "While 150 clients log in for every statement there is no election, and no open session ends."
+workloads: {pgpool-patient: 5, pooled-patient: 5, direct-patient: 5}
+steady_s: 5
+faults:
+  - {kind: login-storm, on: cluster, hold_s: 45}
+bounds: {failovers: 0, ended_sessions: 0, write_gap: 15, redundancy: healthy}

@@ -1,0 +1,7 @@
+name: logins-slow
+promise: "While new logins hang for 35 s there is no election, and no open session at port 5432 or 6432 ends or waits."
+workloads: {pgpool-patient: 5, pooled-patient: 5, direct-patient: 5}
+steady_s: 5
+faults:
+  - {kind: logins-slow, on: cluster, hold_s: 35}
+bounds: {failovers: 0, ended_sessions: 0, write_gap: 3, redundancy: healthy}

@@ -1,0 +1,183 @@
+"""Disk faults on kind, and the loop devices that they need; disks.sh does the work on the nodes."""
+
+# ruff: noqa: D102  Fault documents inject and heal.
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass, replace
+from functools import partial
+from pathlib import Path
+
+from chaos.clients.process import at_once
+from chaos.deadlines import DEADLINES
+from chaos.faults.control import ClusterFault, Control, FaultError, moment
+from chaos.faults.kinds import FaultKind
+from chaos.faults.nodes import cordon, uncordon
+from chaos.faults.pods import containers, processes_of
+from chaos.kube import KubeError
+from chaos.targets.base import wait_until
+
+SCRIPT = Path(__file__).with_name("disks.sh").read_text()
+IMAGE_SIZE = "16G"
+"""Sparse. Holds a table of 2 GB with its index twice (VACUUM FULL), all the WAL of that, and a clone beside it."""
+BYTES_PER_S, WRITES_PER_S = 25 * 2**20, 120
+"""A small cloud disk."""
+ACTION_S = 300.0
+"""Deadline of one action on a node; the longest ones copy a volume."""
+STALL_S = 600.0
+"""The node thaws a disk after this time if the runner is gone: processes that wait for it cannot even be killed."""
+
+
+@dataclass(frozen=True)
+class Disk:
+    """The volume of one instance."""
+
+    instance: str
+    node: str
+
+    def do(self, control: Control, action: str, *arguments: str) -> list[str]:
+        """Run an action of disks.sh and return its output. Raises FaultError."""
+        argv = ["sh", "-c", SCRIPT, "sh", action, self.instance, *arguments]
+        return control.nodes.run(self.node, argv, ACTION_S).splitlines()
+
+
+def loop_disks(control: Control) -> dict[Disk, str]:
+    """Return the volumes on loop devices, each with its state: ok, impaired or failed. Raises FaultError."""
+    listed = control.on_every_node(SCRIPT, "list")
+    return {Disk(name, node): state for node in listed for name, state in map(str.split, listed[node])}
+
+
+def attach(control: Control, instances: Sequence[str]) -> list[Disk]:
+    """Move the volumes onto loop devices, which restarts their pods; return those moved. Raises TargetError."""
+    attached = loop_disks(control)
+    places = {name: control.kube.local_volume(f"data-{name}") for name in instances}
+    folders = {Disk(name, node): folder for name, (node, folder) in places.items()}
+    disks = [disk for disk in folders if disk not in attached]
+    with _stopped(control, disks):
+        at_once([partial(disk.do, control, "attach", folders[disk], IMAGE_SIZE) for disk in disks])
+    return disks
+
+
+def detach(control: Control) -> list[str]:
+    """Move all volumes back into their plain directories; return what was done. Raises TargetError."""
+    done = heal_disks(control)
+    disks = list(loop_disks(control))
+    with _stopped(control, disks):
+        at_once([partial(disk.do, control, "detach") for disk in disks])
+    return done + [f"The volume of {disk.instance} was moved back from its loop device." for disk in disks]
+
+
+def heal_disks(control: Control) -> list[str]:
+    """Undo the disk faults of any run; return what was done. Raises TargetError."""
+    broken = {disk: state for disk, state in loop_disks(control).items() if state != "ok"}
+    for disk in broken:
+        disk.do(control, "thaw")
+        disk.do(control, "unthrottle")
+    _remount(control, [disk for disk, state in broken.items() if state == "failed"])
+    return [f"The disk of {disk.instance} was {state} and works again." for disk, state in broken.items()]
+
+
+def _remount(control: Control, disks: Sequence[Disk]) -> None:
+    with _stopped(control, disks, grace_s=1):
+        at_once([partial(disk.do, control, "remount") for disk in disks])
+
+
+@contextmanager
+def _stopped(control: Control, disks: Sequence[Disk], grace_s: int | None = None) -> Iterator[None]:
+    """Keep the instances' pods off their nodes during the block. Raises TargetError."""
+    nodes = {disk.node for disk in disks}
+    try:
+        for node in nodes:
+            cordon(control, node)
+        if not wait_until(lambda: all([_evicted(control, d, grace_s) for d in disks]), DEADLINES.drained):  # noqa: C419  every pod is deleted in the first round
+            names = ", ".join(disk.instance for disk in disks)
+            raise FaultError(f"{names} did not stop within {DEADLINES.drained:g} s; see `kubectl get pods`.")
+        yield
+    finally:
+        for node in nodes:
+            uncordon(control, node)
+
+
+def _evicted(control: Control, disk: Disk, grace_s: int | None) -> bool:
+    """Delete the instance's pod if it is on its node; return whether it has left. Raises KubeError.
+
+    Never with a grace period of 0: the pod object would disappear before its containers have exited.
+    """
+    try:
+        pod = control.kube.pod(disk.instance)
+        if pod.node and not pod.ending:
+            control.kube.delete_pod(disk.instance, grace_s)
+    except KubeError as error:
+        if error.is_missing:
+            return True
+        raise
+    return not pod.node
+
+
+class _DiskFault(ClusterFault):
+    def __post_init__(self) -> None:
+        """Find the instance's node. Raises TargetError."""
+        self._disk = Disk(self.on, self.control.node_of(self.on))
+
+    def _break(self, action: str, *arguments: str) -> float:
+        before = time.monotonic()
+        return moment(self._disk.do(self.control, action, *arguments), before)
+
+
+class DiskSlow(_DiskFault):
+    """Limits the writes of the instance's current container to its volume."""
+
+    def inject(self) -> float:
+        container = self.control.kube.pod(self.on).container_id
+        if not self.breaks(self._disk.node, SCRIPT, "unthrottle", self.on):
+            return time.monotonic()
+        return self._break("throttle", container, str(BYTES_PER_S), str(WRITES_PER_S))
+
+
+class DiskStalled(_DiskFault):
+    """Freezes the file system: every write waits, reads go on."""
+
+    def inject(self) -> float:
+        self.control = replace(self.control, lease_s=STALL_S)
+        if not self.breaks(self._disk.node, SCRIPT, "thaw", self.on):
+            return time.monotonic()
+        return self._break("freeze")
+
+
+class DiskFailed(_DiskFault):
+    """Shuts the file system down under the running instance. The heal replaces the pod and mounts it again."""
+
+    def inject(self) -> float:
+        return self._break("shut_down")
+
+    def heal(self) -> None:
+        if loop_disks(self.control).get(self._disk) == "failed":
+            _remount(self.control, [self._disk])
+        uncordon(self.control, self._disk.node)
+
+
+class PowerCut(DiskFailed):
+    """Kills the instance and discards its unflushed writes. It stays down until the heal."""
+
+    def inject(self) -> float:
+        control, node = self.control, self._disk.node
+        cordon(control, node)
+        pids = [str(first.pid) for first in containers(processes_of(control, node, self.on))]
+        at = self._break("shut_down", *pids)
+        _evicted(control, self._disk, grace_s=1)
+        return at
+
+
+DISK_FAULTS: Mapping[str, FaultKind] = {
+    name: FaultKind(name, summary, "member", make)
+    for name, make, summary in (
+        ("disk-slow", DiskSlow, "the volume takes 25 MB and 120 writes a second"),
+        ("disk-stalled", DiskStalled, "every write to the volume waits"),
+        ("disk-failed", DiskFailed, "the volume returns I/O errors"),
+        ("power-cut", PowerCut, "the instance is killed and its unflushed writes are lost"),
+    )
+}
+"""Not in kinds.yaml: they need loop devices, and a soak's seed must keep its faults."""

@@ -1,0 +1,22 @@
+"""The experiments with slow, stalled and failing disks. The volumes move onto loop devices once for all of them."""
+
+from collections.abc import Iterator
+
+import pytest
+
+from chaos.targets.kind import KindTarget
+from e2e.conftest import ANOTHER_NODE, Recorded
+from e2e.test_experiments import DISK_EXPERIMENTS, played
+
+pytestmark = [pytest.mark.full, ANOTHER_NODE]
+
+
+@pytest.fixture(scope="module", autouse=True)
+def _loop_devices(target: KindTarget) -> Iterator[None]:
+    with target.on_loop_devices():
+        yield
+
+
+@pytest.mark.parametrize("name", sorted(DISK_EXPERIMENTS))
+def test_the_promise_is_kept(recorded: Recorded, name: str) -> None:
+    played(recorded, name)
