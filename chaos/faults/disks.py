@@ -4,6 +4,7 @@
 
 from __future__ import annotations
 
+import secrets
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
@@ -77,7 +78,7 @@ def heal_disks(control: Control) -> list[str]:
         disk.do(control, "thaw")
         disk.do(control, "unthrottle")
     _remount(control, [disk for disk, state in broken.items() if state == "failed"])
-    return [f"The disk of {disk.instance} was {state} and works again." for disk, state in broken.items()]
+    return [f"The disk of {disk.instance} works again." for disk in broken]
 
 
 def _remount(control: Control, disks: Sequence[Disk]) -> None:
@@ -142,9 +143,10 @@ class DiskStalled(_DiskFault):
 
     def inject(self) -> float:
         self.control = replace(self.control, lease_s=STALL_S)
-        if not self.breaks(self._disk.node, SCRIPT, "thaw", self.on):
+        stall = secrets.token_hex(4)
+        if not self.breaks(self._disk.node, SCRIPT, "thaw", self.on, stall):
             return time.monotonic()
-        return self._break("freeze")
+        return self._break("freeze", stall)
 
 
 class DiskFailed(_DiskFault):

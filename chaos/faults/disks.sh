@@ -117,15 +117,18 @@ unthrottle() {
   rm "$base.throttled"
 }
 
+# $1: a name for this stall.
 freeze() {
   require_own_device
-  : > "$base.frozen"
+  echo "$1" > "$base.frozen"
   stamp
   fsfreeze --freeze "$folder"
 }
 
+# $1, optional: end only the stall of that name. The timer that a killed run left must not end a later one.
 thaw() {
   [ -e "$base.frozen" ] || return 0
+  [ $# = 0 ] || [ "$1" = "$(cat "$base.frozen")" ] || return 0
   # EINVAL: it is not frozen.
   if is_mounted && ! error=$(LC_ALL=C fsfreeze --unfreeze "$folder" 2>&1); then
     case $error in *"Invalid argument"*) ;; *) die "$error" ;; esac

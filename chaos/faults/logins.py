@@ -22,7 +22,7 @@ from chaos.faults.control import FaultError
 SLOW_LOGINS, LOGIN_STORM = "logins-slow", "login-storm"
 LOGIN_FAULTS = {
     SLOW_LOGINS: "new logins wait on all instances; open sessions are not affected",
-    LOGIN_STORM: "150 clients log in for every statement, half at port 5432 and half at port 6432",
+    LOGIN_STORM: "150 clients log in for every statement, a third each at pgpool, PgBouncer and the primary",
 }
 LOCK = """
 SET LOCAL lock_timeout = '10s';

@@ -215,8 +215,10 @@ class KindTarget(KubernetesTarget):
         if kind == LOGIN_STORM:
             clients = self.access.clients
             login = replace(clients.login("todo-rw"), options=clients.options | ANY_POOL)
-            ports = [port for pooled in self.access.pooled() for port in (*clients.pgpool, pooled)]
-            return LoginStorm([parameters([port], login) for port in ports or clients.pgpool])
+            [primary] = self.snapshot().named("primary")
+            others = (*clients.pgpool, clients.of(primary))
+            ports = [port for pooled in self.access.pooled() for port in (*others, pooled)]
+            return LoginStorm([parameters([port], login) for port in ports or others])
         return super().fault(kind, on)
 
     @contextmanager

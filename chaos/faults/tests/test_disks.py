@@ -89,15 +89,16 @@ def test_a_shutdown_fails_writes_and_loses_what_was_not_flushed(node: Node) -> N
 
 
 def test_writes_wait_until_the_disk_is_thawed(node: Node) -> None:
-    node.do("freeze")
+    node.do("freeze", "second")
     writer = subprocess.Popen(["touch", node.volume / "new"])
     try:
+        node.do("thaw", "first")
         with pytest.raises(subprocess.TimeoutExpired):
             writer.wait(0.2)
         assert node.do("list") == ["postgres-0 impaired"]
     finally:
         node.do("thaw")
-    node.do("thaw")
+    node.do("thaw", "second")
     assert (writer.wait(20), node.do("list")) == (0, ["postgres-0 ok"])
 
 
