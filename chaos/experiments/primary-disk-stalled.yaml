@@ -4,4 +4,4 @@ workloads: {pgpool: 2, pooled: 2, direct: 2}
 steady_s: 5
 faults:
   - {kind: disk-stalled, on: primary, hold_s: 35}
-bounds: {failovers: 1, write_gap.pgpool: 20, write_gap.pooled: 20, redundancy: healthy}
+bounds: {failovers: 1, write_gap: 20, redundancy: healthy}

@@ -163,6 +163,7 @@ class Agent:
                 for name, now in peers.hurried.items()
             ),
             Every("prober", 0.25, self._probe, after=ours, pace=pace, calm_s=CALM_POLL_S),
+            Every("fence", 0.25, self._primary.kill_if_deposed, after=began, pace=pace, calm_s=60.0),
             Every("login", 1.0, actions.login_check.check, after=ours),
             Every("failovers", ASK_EVERY_S, lambda: instance.failovers.ask(voter.peers), after=ours),
             Every("certificate", 5.0, self._certificate.look),

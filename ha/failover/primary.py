@@ -8,7 +8,7 @@ from dataclasses import replace
 from ha.failover.election_timing import CANDIDACY_S, is_isolated, next_step, should_fence
 from ha.failover.instance import Instance
 from ha.postgres.login_check import SLOW_LOGIN_S, why_replace
-from ha.postgres.status import Answers, Since, peers_of
+from ha.postgres.status import Answers, Since, leader_of, peers_of
 from ha.quorum.next_action import StepDown
 from ha.quorum.record import NEVER, Epoch, Record
 from ha.quorum.recovery import all_back
@@ -17,6 +17,8 @@ from ha.quorum.vote import Facts, Peer
 __all__ = ["Primary"]
 
 log = logging.getLogger("ha.node")
+DEPOSED_S = 1.0
+"""How long the loop may take to stop a primary that has a successor."""
 PAUSED_S = 2.5
 """A postmaster is paused when every poll for this long found it stopped by a signal. Its open sessions still work."""
 
@@ -27,6 +29,7 @@ class Primary:
     def __init__(self, instance: Instance) -> None:
         self._instance = instance
         self._isolated, self._unconfirmed, self._paused = Since(), Since(), Since()
+        self._deposed = Since()
         self._confirmed: Epoch | None = None
 
     def tick(self, answers: Answers) -> None:
@@ -56,6 +59,19 @@ class Primary:
                 actions.admission.say(voter.leads, is_open=True)
             if isinstance(voter.memory, Record) and voter.memory.is_forced and all_back(voter.quorum, peers):
                 voter.keep(replace(voter.memory, forced=NEVER))
+
+    def kill_if_deposed(self) -> None:
+        """Kill PostgreSQL if it still runs as primary a moment after a newer one has appeared.
+
+        `tick` stops it at once, but needs the vote's lock, which a vote holds for as long as a stalled disk keeps it
+        from writing its record. So another thread calls this.
+        """
+        instance = self._instance
+        leads, newest = instance.voter.leads, leader_of(instance.of_members(instance.peers.ask()))
+        is_deposed = leads is not None and newest is not None and (newest.leads or NEVER) > leads
+        if self._deposed.update(is_deposed and instance.actions.primary) >= DEPOSED_S:
+            log.warning("decision step down: there is a newer primary, and this agent is blocked; SIGKILL")
+            instance.server.kill()
 
     def _may_be_alone(self) -> bool:
         """Return whether this primary may be alone: `ha unlock` promoted it, and no standbys have confirmed yet."""

@@ -243,6 +243,15 @@ class Server(Child):
             self._hurry_walsenders()
             self._end(signal.SIGINT, FAST_STOP_S)
 
+    def kill(self) -> None:
+        """Kill all of PostgreSQL; any thread may. The agent's loop then finds that it has exited.
+
+        Even an immediate shutdown first writes to the volume, so on a stalled disk it would keep the port open. The
+        backends go first: one that notices its postmaster's death makes its unacknowledged commit visible.
+        """
+        for pid in sorted(orphans(), key=lambda pid: pid in self.pids):
+            send(pid, signal.SIGKILL)
+
     def _hurry_walsenders(self) -> None:
         """Keep walsenders from holding up a fast stop, during which clients wait.
 

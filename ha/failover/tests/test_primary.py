@@ -122,3 +122,16 @@ def test_logins_that_hang_end_a_primary_only_if_a_standby_would_do_better(
     world.others.say["postgres-0"] = standby
     assert ticks(world, primary, (after_s or 300) - 1) == []
     assert len(ticks(world, primary, 2)) == bool(after_s)
+
+
+@pytest.mark.parametrize(("heard", "kills"), [(NEWER, [False, False, True]), (BOUND_ELSEWHERE, [False] * 3)])
+def test_a_deposed_primary_is_killed_while_the_loop_is_blocked(
+    world: World, primary: Primary, heard: NodeStatus, kills: list[bool]
+) -> None:
+    world.others.say["postgres-0"], killed, seen = heard, [], []
+    world.postgres.kill = lambda: killed.append(True)
+    for _ in kills:
+        primary.kill_if_deposed()
+        seen.append(bool(killed))
+        world.sleep(0.5)
+    assert seen == kills
