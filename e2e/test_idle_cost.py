@@ -19,9 +19,8 @@ from e2e.platform import primary, psql, wait_healthy
 from e2e.test_own_databases import forget, written
 from e2e.waiting import eventually
 
-MOST_CORES = 0.4
-"""The largest part is logins: pgpool and repmgrd check each server every second, and each check forks a backend."""
-MOST_CORES_WITH_DATABASES = 0.5
+MOST_CORES = 0.1
+"""For the database and pooler pods together."""
 MINUTE_S = 60
 """Autovacuum visits each database once in it."""
 MADE_S = 400
@@ -47,6 +46,12 @@ def cores(kubectl: Kubectl) -> dict[str, float]:
         last_s, ended = used(pod)
         shares[pod.removeprefix("pod/")] = round((last_s - first_s) / (ended - began), 4)
     return shares
+
+
+def check(taken: dict[str, float], measured: Measured) -> None:
+    database = sum(share for pod, share in taken.items() if pod.startswith(("postgres", "pgpool")))
+    measured("cores", {"all": round(sum(taken.values()), 3), "database": round(database, 3), **taken})
+    assert 0 < database <= MOST_CORES
 
 
 @pytest.fixture
@@ -83,13 +88,9 @@ def _hundred_databases(
 
 
 def test_an_idle_platform_stays_within_its_share_of_a_core(kubectl: Kubectl, measured: Measured) -> None:
-    taken = cores(kubectl)
-    measured("cores", {"all": round(sum(taken.values()), 3), **taken})
-    assert 0 < sum(taken.values()) <= MOST_CORES
+    check(cores(kubectl), measured)
 
 
 @pytest.mark.usefixtures("_hundred_databases")
 def test_a_hundred_databases_add_little(kubectl: Kubectl, measured: Measured) -> None:
-    taken = cores(kubectl)
-    measured("cores", {"all": round(sum(taken.values()), 3), **taken})
-    assert 0 < sum(taken.values()) <= MOST_CORES_WITH_DATABASES
+    check(cores(kubectl), measured)

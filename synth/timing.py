@@ -44,7 +44,7 @@ class Timing:
     allow_unsafe: Flag = False
     """Whether timings may be taken that are only to be measured; `--allow-unsafe-timing` sets it."""
     monitor_interval_s: Annotated[int, Whole(1, 60, "seconds")] = 1
-    """How often repmgrd looks at its upstream server."""
+    """How often repmgrd checks its upstream. Less than 5 counts as 5, unless `primary_visibility_consensus` is on."""
     reconnect_attempts: Annotated[int, Whole(1, 60)] = PROFILES["safe"]["reconnect_attempts"]
     """Unanswered calls after which repmgrd takes a primary for dead; one more forgives a longer pause."""
     reconnect_interval_s: Annotated[int, Whole(1, 60, "seconds")] = 1
@@ -56,7 +56,7 @@ class Timing:
     primary_visibility_consensus: Flag = False
     """repmgr's own second opinion: a standby that saw the primary lately cancels an election. Our vote asks again."""
     wal_sender_timeout_s: Annotated[int, Whole(1, 120, "seconds")] = PROFILES["safe"]["wal_sender_timeout_s"]
-    """After so much silence a primary drops a standby, and a standby its primary."""
+    """After so much silence a standby disconnects from its primary, and a primary from a standby that is down."""
     child_nodes_disconnect_s: Annotated[int, Whole(1, 60, "seconds")] = 2
     """No effect any more: a primary that nobody hears stops by its agent's own times."""
     pgpool_connect_timeout_ms: Annotated[int, Whole(100, 60_000, "milliseconds")] = 1000

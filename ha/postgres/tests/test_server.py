@@ -254,3 +254,20 @@ def test_a_look_that_gets_no_answer_leaves_the_cause(settings: Settings) -> None
             server.status(cast("Any", Refuses()))
         assert server.refusal == expected
         said.pop(0)
+
+
+@pytest.mark.parametrize(("given", "consensus", "used"), [(1, False, 5), (9, False, 9), (1, True, 1)])
+def test_repmgrd_checks_rarely_unless_its_consensus_needs_fresh_checks(
+    settings: Settings, given: int, consensus: bool, used: int
+) -> None:
+    timing = replace(settings.timing, monitor_interval_s=given, primary_visibility_consensus=consensus)
+    render_config(replace(settings, timing=timing))
+    assert f"monitor_interval_secs = {used}\n" in (settings.run / "repmgr.conf").read_text()
+
+
+def test_the_short_walsender_timeout_applies_only_during_a_fast_stop(settings: Settings) -> None:
+    render_config(settings)
+    text = (settings.run / "kube-flask.conf").read_text()
+    assert f"wal_sender_timeout = '60s'\ninclude_if_exists = '{settings.run}/stopping.conf'\n" in text
+    postgres.Server(settings, Volume(settings.volume), lambda: None)._hurry_walsenders()
+    assert (settings.run / "stopping.conf").read_text() == "wal_sender_timeout = '3s'\n"
