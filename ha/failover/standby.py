@@ -215,11 +215,13 @@ class Standby:
         Else the cause may be here, and this standby would be no better primary.
         """
         sight = self._instance.watcher.sight
-        is_able = self._instance.write_check.is_quick and (me.streaming or me.settled)
-        able_s = self._able.update(is_able)
-        if sight.state is not PrimaryState.ALONE:
-            return sight
-        return Sight(sight.state, min(sight.unwell_s, able_s))
+        is_alone = sight.state is PrimaryState.ALONE
+        able_s = self._able.update(is_alone and self._could_take_wal(me))
+        return Sight(sight.state, min(sight.unwell_s, able_s)) if is_alone else sight
+
+    def _could_take_wal(self, me: NodeStatus) -> bool:
+        is_disk_quick = self._instance.write_check.is_quick and not any(map(waits_for_disk, receivers()))
+        return is_disk_quick and (me.streaming or me.settled)
 
     def _behind_for_room(self, me: NodeStatus, answers: Answers) -> int:
         """Return how many ranks this standby loses as others have more disk space: a full primary hands over again."""

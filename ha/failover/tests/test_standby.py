@@ -132,6 +132,15 @@ def test_a_standby_that_could_take_no_wal_does_not_blame_the_primary(
     assert ticks(world, tested, 5, ME, STALLED) == []
 
 
+def test_nor_does_one_whose_walreceiver_waits_for_the_disk(
+    world: World, tested: Standby, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    own_disk(world, is_quick=True)
+    monkeypatch.setattr(standby, "receivers", lambda: [7])
+    monkeypatch.setattr(standby, "waits_for_disk", lambda pid: pid == 7)
+    assert ticks(world, tested, 60, ME, STALLED) == []
+
+
 def test_one_missed_poll_after_a_long_wait_starts_no_election(
     world: World, tested: Standby, monkeypatch: pytest.MonkeyPatch
 ) -> None:
