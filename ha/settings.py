@@ -41,7 +41,10 @@ MOST_MEMBERS, MOST_READERS = 5, 4
 READER = "-reader"
 """What the readers' StatefulSet and Service have behind the name of the members'."""
 TLS_MODES = ("disable", "prefer", "require")
-RETIRED = {"timing.child_nodes_disconnect_s"}
+RETIRED = {
+    "timing.child_nodes_disconnect_s",
+    *(f"pgpool.health_check_{name}" for name in ("period_s", "timeout_s", "max_retries", "retry_delay_s")),
+}
 """Keys without an effect that the ha.json of a release still has."""
 
 
@@ -102,10 +105,6 @@ class Pgpool:
     num_init_children: int
     pcp_port: int
     connect_timeout_ms: int
-    health_check_period_s: int
-    health_check_timeout_s: int
-    health_check_max_retries: int
-    health_check_retry_delay_s: int
     search_primary_timeout_s: int
 
 

@@ -137,7 +137,7 @@ def _node(node: Account, primaries: Sequence[str]) -> list[str]:
     if is_closed(node):
         return [f"node {name}: {CLOSED}"]
     if node.get("paused"):
-        return [f"node {name} has paused its replay, shows the past and cannot vote"]
+        return [f"node {name} has paused its replay, shows the past and cannot become primary"]
     return []
 
 

@@ -169,7 +169,7 @@ class Actions:
         """Return whether the primary runs with more connections, locks or workers than this standby was started with.
 
         PostgreSQL then pauses the replay for good (RecoveryRequiresIntParameter, xlogrecovery.c): the standby confirms,
-        shows the past and cannot vote. A restart gives it what it needs.
+        shows the past and cannot become primary. A restart gives it what it needs.
         """
         return self.standby and self.admission.lacks(standby_floor(self._volume.pgdata))
 

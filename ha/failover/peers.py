@@ -96,7 +96,7 @@ class Peers:
         return {peer.name: answers[peer.name] for peer in peers if peer.ordinal < known}
 
     def ask_all(self) -> dict[str, NodeStatus | None]:
-        """What every other member, or wanted one, said within the last second; None for silence."""
+        """Return the latest answer of every other voting or wanted instance; None if it is older than FRESH_S."""
         now, latest = time.monotonic(), dict(self._latest)
         since = max(self._since, now - FRESH_S)
         told = {name: answer for name, (answer, at) in latest.items() if at >= since}

@@ -76,8 +76,7 @@ class Sampler:
     def look(self) -> NodeStatus | None:
         """Query PostgreSQL now, and return its status, or None when it does not answer within 2 s.
 
-        A session of the last seconds is reused, so that a failover, which asks again and again, forks no process for
-        it.
+        The session stays open, so that a failover waits for no login.
         """
         try:
             with self._one:

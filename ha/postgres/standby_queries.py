@@ -6,7 +6,7 @@ no setting of PostgreSQL 17 keeps VACUUM from it. But it does not insist: where 
 it leaves the end for the next time. So this agent locks there, in a session that does nothing else, the tables that
 long transactions read here. It lets go as soon as anybody waits for one: no schema change waits for a standby.
 
-**No query keeps a standby from voting.** A vote needs all WAL replayed, and PostgreSQL lets a query hold that up for as
+**No query delays a failover.** A candidate must replay all WAL, and PostgreSQL lets a query hold that up for as
 long as max_standby_streaming_delay says, whoever has set that to what. While this standby receives from nobody, or has
 much to replay, who is in the way ends at once. So does a pause (pg_wal_replay_pause) when there is no primary.
 

@@ -144,7 +144,7 @@ class NodeStatus:
 
     def to_json(self) -> dict[str, Any]:
         """Return the body of GET /status."""
-        # Four times a second for every peer: asdict would copy each value deeply first.
+        # This runs for every poll, and asdict would copy each value deeply first.
         raw = {name: getattr(self, name) for name in self.__dataclass_fields__}
         raw["replicas"] = [vars(replica) for replica in self.replicas]
         raw |= {"memory": memory_to_json(self.memory), "lsn": show_lsn(self.lsn)}

@@ -66,11 +66,10 @@ class Facts:
     whole: no clone or rewind is unfinished. receiving: an upstream is set, or a walreceiver process is left;
     following: the epoch it was set for. replayed: all local WAL is replayed. lsn: the end of the replayed
     WAL, or of a primary's flushed WAL. flushed: the end of the last whole record in pg_wal, where a standby that has
-    stopped receiving has not replayed it yet; else None. confirming: standbys whose confirmation of the last probe is
-    at most 3 s old (a primary). assured: the epoch of the primary that said within the last second that k standbys
-    confirm to it, None once its replication connection was reset (a standby). settling: it has led for so short a time
-    that its standbys may still be on their way. voted_for: the epoch of another candidate that has this instance's vote
-    and may be about to lead.
+    stopped receiving has not replayed it yet; else None. confirming: on a primary, the standbys with which replication
+    has made progress in the last 3 s. assured: on a standby that streams, the epoch of the primary that has just
+    reported progress. settling: it became primary so recently that its standbys may still be connecting. voted_for: the
+    epoch of another candidate that has this instance's vote and may be about to become primary.
     """
 
     primary: bool = False

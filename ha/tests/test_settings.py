@@ -24,10 +24,6 @@ GROUPS: dict[str, Any] = {
         "num_init_children": 32,
         "pcp_port": 9898,
         "connect_timeout_ms": 1000,
-        "health_check_period_s": 1,
-        "health_check_timeout_s": 2,
-        "health_check_max_retries": 2,
-        "health_check_retry_delay_s": 1,
         "search_primary_timeout_s": 30,
     },
 }
@@ -77,6 +73,7 @@ def test_a_missing_setting_is_refused_by_its_name(group: str, key: str) -> None:
 
 def test_a_retired_setting_is_accepted_and_dropped() -> None:
     assert parse(timing=GROUPS["timing"] | {"child_nodes_disconnect_s": 30}) == parse()
+    assert parse(pgpool=GROUPS["pgpool"] | {"health_check_period_s": 1}) == parse()
 
 
 def test_a_file_of_hosts_is_kept_only_where_one_is_named() -> None:

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from ha.settings import Secrets
+from ha.settings import RETIRED, Secrets
 from ha.settings import Settings as AgentSettings
 from synth import derive, reference
 from synth.load import UsageError, load, settings_of
@@ -108,7 +108,8 @@ def test_the_agents_are_told_every_number_of_the_baseline() -> None:
 @pytest.mark.parametrize("group", ["postgres", "timing", "pgpool", "pooled", "backup"])
 def test_the_agents_read_a_group_as_it_is_written(group: str) -> None:
     written = ha_json(load(sets=["backup.kind=volume"]))
-    assert asdict(getattr(AgentSettings.parse(written, Secrets(), "postgres-0"), group)) == written[group]
+    in_effect = {name: value for name, value in written[group].items() if f"{group}.{name}" not in RETIRED}
+    assert asdict(getattr(AgentSettings.parse(written, Secrets(), "postgres-0"), group)) == in_effect
 
 
 @pytest.mark.parametrize("on", [True, False])

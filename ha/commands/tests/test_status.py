@@ -83,7 +83,7 @@ def test_healthy() -> None:
         ),
         (
             [node(0), node(1), node(2, paused=True)],
-            "node postgres-2 has paused its replay, shows the past and cannot vote",
+            "node postgres-2 has paused its replay, shows the past and cannot become primary",
         ),
         (
             [node(0), node(1), node(2, timeline=2)],
