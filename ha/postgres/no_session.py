@@ -16,8 +16,8 @@ from pathlib import Path
 
 from ha.postgres.data_directory import newest_timeline, read_control
 from ha.postgres.replication import awaits_wal, receivers, startup_process, title
-from ha.postgres.server import upstream_name
 from ha.postgres.status import CLOSED, NodeStatus, Since
+from ha.postgres.status_query import upstream_name
 from ha.postgres.wal_end import end_of_wal, received_after, segment_of
 from ha.postgres.wal_names import parse_lsn, segment_named
 from ha.process import CommandFailed

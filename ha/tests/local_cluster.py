@@ -23,9 +23,10 @@ from ha.failover.election import VoteHandler
 from ha.failover.instance import Instance
 from ha.failover.standby import Standby
 from ha.postgres import replication, server
-from ha.postgres.server import STATUS, Server, read_status, slot_name
+from ha.postgres.server import Server, slot_name
 from ha.postgres.sql import Silence, Talk
 from ha.postgres.status import NodeStatus
+from ha.postgres.status_query import STATUS, read_status
 from ha.postgres.wal_end import partial_record
 from ha.postgres.wal_names import parse_lsn
 from ha.quorum.record import GENESIS, NEVER, Epoch, Record, Term

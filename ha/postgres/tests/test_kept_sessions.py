@@ -12,8 +12,9 @@ import pytest
 from ha.postgres import sql
 from ha.postgres.data_directory import Volume
 from ha.postgres.progress import POSITIONS
-from ha.postgres.server import STATUS, Server
+from ha.postgres.server import Server
 from ha.postgres.sql import Silence, Talk
+from ha.postgres.status_query import STATUS
 from ha.settings import Settings
 from ha.tests.local_postgres import Postgres, local_postgres
 

@@ -1,0 +1,61 @@
+"""The query by which the agent reads its own PostgreSQL's status, and the meaning of its result."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from ha.postgres.sql import WALSENDERS
+from ha.postgres.status import NodeStatus, Replica
+from ha.postgres.wal_names import parse_lsn
+
+__all__ = ["STATUS", "read_status", "upstream_name"]
+
+STATUS = f"""
+SELECT pg_is_in_recovery(), pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn(),
+       CASE WHEN pg_is_in_recovery() THEN NULL ELSE pg_current_wal_flush_lsn() END,
+       CASE WHEN pg_is_in_recovery() THEN NULL ELSE pg_walfile_name(pg_current_wal_lsn()) END,
+       coalesce((SELECT to_hex(nullif(received_tli, 0)) FROM pg_stat_wal_receiver WHERE status = 'streaming'),
+                CASE WHEN pg_is_in_recovery() THEN
+                    (SELECT max(substr(name, 1, 8)) FROM pg_ls_waldir() WHERE name ~ '^[0-9A-F]{{24}}$') END),
+       (SELECT wait_event FROM pg_stat_get_activity(NULL) WHERE backend_type = 'startup'),
+       (SELECT status FROM pg_stat_wal_receiver), current_setting('primary_conninfo'),
+       CASE WHEN NOT pg_is_in_recovery() THEN
+           (SELECT json_agg(json_build_array(application_name, state, sync_state,
+                coalesce(pg_wal_lsn_diff(pg_current_wal_lsn(), replay_lsn), 0)::bigint))
+            FROM {WALSENDERS}) END
+"""
+"""On a primary or a streaming standby this reads shared memory only. pg_control_system() and its relatives would wait
+for a lock that is held during an fsync, and so make a slow disk look like a hung PostgreSQL."""
+REPLAYED_ALL = {"RecoveryWalStream", "RecoveryRetrieveRetryInterval"}
+"""What the startup process waits for when it has replayed everything in pg_wal (PostgreSQL 17, xlogrecovery.c)."""
+PAUSED = "RecoveryPause"
+"""What it waits for after pg_wal_replay_pause(), and when its primary has more connections than it has room for."""
+
+
+def read_status(name: str, row: tuple[Any, ...]) -> NodeStatus:
+    """Turn the row of STATUS into a NodeStatus."""
+    in_recovery, received, replayed, flushed, walfile, newest, waiting, receiver, upstream, fed = row
+    if not in_recovery:
+        timeline, lsn, settled = int(walfile[:8], 16), parse_lsn(flushed), True
+    else:
+        timeline, lsn = int(newest or "0", 16), parse_lsn(replayed)
+        # A receiver that was there and left may have flushed more than is replayed yet.
+        settled = waiting in REPLAYED_ALL and parse_lsn(received) <= lsn
+    return NodeStatus(
+        name=name,
+        role="standby" if in_recovery else "primary",
+        timeline=timeline,
+        lsn=lsn,
+        settled=settled,
+        received=parse_lsn(received),
+        paused=waiting == PAUSED,
+        streaming=receiver == "streaming",
+        receiving_from=upstream_name(upstream) if in_recovery else None,
+        replicas=tuple(Replica(*one) for one in fed or ()),
+    )
+
+
+def upstream_name(conninfo: str) -> str | None:
+    """Return the member's name in a primary_conninfo, None when there is no upstream."""
+    hosts = [part.removeprefix("host=") for part in conninfo.split() if part.startswith("host=")]
+    return hosts[0].split(".", 1)[0] if hosts else None
