@@ -21,6 +21,7 @@ __all__ = [
     "Heartbeat",
     "Reaper",
     "Restarts",
+    "await_exit",
     "back_off_s",
     "beating",
     "end_group",
@@ -156,34 +157,36 @@ def ends(child: subprocess.Popen[Any], within_s: float) -> bool:
     """Whether a child of ours ends within the time; told at once (pidfd_open(2)), not at the next look."""
     if child.poll() is not None:
         return True
-    if not _await_end(child.pid, within_s):
-        return True  # another thread has just learned of its end
-    return child.poll() is not None
+    if not await_exit([child.pid], within_s):
+        return False
+    child.wait()
+    return True
 
 
 def on_exit(pid: int, call: Callable[[], None]) -> None:
     """Call this in a separate thread as soon as the process has exited. The process is not reaped."""
 
     def wait() -> None:
-        _await_end(pid, None)
+        await_exit([pid], None)
         call()
 
     threading.Thread(target=wait, name="exit", daemon=True).start()
 
 
-def _await_end(pid: int, within_s: float | None) -> bool:
-    """Wait for the end of a process, at most so long if a time is given; False where there is none to wait for."""
-    try:
-        pidfd = os.pidfd_open(pid)
-    except ProcessLookupError:
-        return False
-    try:
-        end = select.poll()
-        end.register(pidfd, select.POLLIN)
-        end.poll(None if within_s is None else max(0.0, within_s) * 1000)
-    finally:
-        os.close(pidfd)
-    return True
+def await_exit(pids: Iterable[int], within_s: float | None, readable: Iterable[int] = ()) -> bool:
+    """Return True once a process has exited or a descriptor is readable; False when the time, if any, is over."""
+    with contextlib.ExitStack() as opened:
+        exits = select.poll()
+        for descriptor in readable:
+            exits.register(descriptor, select.POLLIN)
+        for pid in pids:
+            try:
+                pidfd = os.pidfd_open(pid)
+            except ProcessLookupError:
+                return True
+            opened.callback(os.close, pidfd)
+            exits.register(pidfd, select.POLLIN)
+        return bool(exits.poll(None if within_s is None else max(0.0, within_s) * 1000))
 
 
 def _ended(child: subprocess.Popen[Any], within_s: float, beat: Callable[[], None]) -> bool:
@@ -224,7 +227,7 @@ def end_group(group: int) -> None:
         with contextlib.suppress(ProcessLookupError):
             os.killpg(group, signal.SIGKILL)
         for pid in running:
-            _await_end(pid, deadline - time.monotonic())
+            await_exit([pid], deadline - time.monotonic())
 
 
 def _group(pid: int) -> int | None:

@@ -32,6 +32,7 @@ from ha.failover.watchdog import BEAT_S, NO_PID, Watchdog
 from ha.http import serve
 from ha.postgres.data_directory import VolumeBusy
 from ha.postgres.progress import CALM_POLL_S
+from ha.postgres.replication import receivers, startup_process
 from ha.postgres.server import render_config
 from ha.postgres.settings_parameters import FollowSettings
 from ha.postgres.standby_queries import StandbyQueries
@@ -39,7 +40,7 @@ from ha.postgres.statistics import Statistics
 from ha.postgres.status import Answers, NodeStatus, is_confirmed, is_steady, leader_of
 from ha.postgres.upkeep import Upkeep
 from ha.postgres.wal_switch import WalSwitch
-from ha.process import CommandFailed, Reaper, on_termination, send
+from ha.process import CommandFailed, Reaper, await_exit, on_termination, send
 from ha.quorum.record import Record
 from ha.quorum.sizes import FEWEST
 from ha.settings import MOST_MEMBERS, Settings
@@ -60,6 +61,8 @@ period is longer."""
 LINGER_S = 5.0
 """How long that member then stays without PostgreSQL: two ending pods would take the CPU just when the pools
 restart."""
+WATCH_S = 10.0
+"""How long the same recovery processes are watched before they are looked up again."""
 STANDBY_AGAIN_S = 0.25
 SERVED_WITHIN_S = 2.0
 """How long an ending primary waits for its successor's first standby. Clients wait for that standby, and Kubernetes'
@@ -162,6 +165,7 @@ class Agent:
                 )
                 for name, now in peers.hurried.items()
             ),
+            Every("recovery", 1.0, self._watch_recovery, after=began, pace=pace, calm_s=60.0),
             Every("prober", 0.25, self._probe, after=ours, pace=pace, calm_s=CALM_POLL_S),
             Every("fence", 0.25, self._primary.kill_if_deposed, after=began, pace=pace, calm_s=60.0),
             Every("login", 1.0, actions.login_check.check, after=ours),
@@ -191,6 +195,21 @@ class Agent:
         prober = self._instance.actions.prober
         prober.probe()
         self._dead_walsenders.terminate(prober.walsenders, self._instance.peers.ask_all())
+
+    def _watch_recovery(self) -> float | None:
+        """Wake a standby's loop when its walreceiver exits, or its startup process, as after a promotion by hand."""
+        instance = self._instance
+        me = instance.actions.status()
+        replayer = startup_process() if me.in_recovery else None
+        if replayer is None:
+            return None
+        if await_exit(
+            [replayer, *(receivers() if me.streaming else ())], WATCH_S if me.streaming else TICK_S
+        ):
+            instance.pace.alert()
+            instance.actions.sampler.look()
+            instance.wake.set()
+        return 0.0
 
     def _check_disk(self) -> None:
         """Check this standby's own disk while its primary reports no progress."""

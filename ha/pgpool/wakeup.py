@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import os
-import select
 from collections.abc import Iterable
-from contextlib import ExitStack, suppress
+from contextlib import suppress
+
+from ha.process import await_exit
 
 __all__ = ["Wakeup"]
 
@@ -27,15 +28,4 @@ class Wakeup:
 
     def wait(self, timeout_s: float, readable: Iterable[int] = (), pids: Iterable[int] = ()) -> bool:
         """Return True once it is set, a descriptor is readable or a process has exited; False at the timeout."""
-        events = select.poll()
-        with ExitStack() as opened:
-            for descriptor in (self._event, *readable):
-                events.register(descriptor, select.POLLIN)
-            for pid in pids:
-                try:
-                    pidfd = os.pidfd_open(pid)
-                except ProcessLookupError:
-                    return True
-                opened.callback(os.close, pidfd)
-                events.register(pidfd, select.POLLIN)
-            return bool(events.poll(max(0.0, timeout_s) * 1000))
+        return await_exit(pids, timeout_s, (self._event, *readable))

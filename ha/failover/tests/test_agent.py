@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+import subprocess
 from dataclasses import replace
 from types import SimpleNamespace
 from typing import NoReturn
@@ -16,6 +18,7 @@ from ha.failover.election import ElectionResult
 from ha.failover.watchdog import Watchdog
 from ha.http import Poller
 from ha.kubernetes import KubernetesApi
+from ha.postgres.status import NodeStatus
 from ha.quorum.record import Epoch
 from ha.settings import Settings
 from ha.tests.test_settings import backup_settings
@@ -62,3 +65,19 @@ def test_all_that_goes_on_beside_the_loop_bears_an_instance_without_postgresql(
     for each in agent._beside():
         assert each.once() > 0
     assert [record.message for record in caplog.records if record.exc_info] == []
+
+
+def test_a_standby_notices_the_end_of_recovery_without_a_poll(
+    settings: Settings, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    agent = Agent(settings)
+    instance = agent._instance
+    monkeypatch.setattr(
+        instance.actions, "status", lambda: NodeStatus("postgres-1", "standby", streaming=True)
+    )
+    monkeypatch.setattr(instance.actions.sampler, "look", lambda: None)
+    monkeypatch.setattr(agent_module, "receivers", lambda: [os.getpid()])
+    with subprocess.Popen(["sleep", "0.05"]) as startup:
+        monkeypatch.setattr(agent_module, "startup_process", lambda: startup.pid)
+        agent._watch_recovery()
+    assert instance.wake.is_set()
