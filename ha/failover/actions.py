@@ -351,4 +351,5 @@ class Actions:
         self._server.start()
         self._as_primary, self._started_at = as_primary, time.monotonic()
         sampler.renew()
+        self.login_check.is_due.set()
         self.began.set()

@@ -138,7 +138,7 @@ class Agent:
             actions.parameters, voter, server, sampler, actions.admission, actions.altered
         )
         for_backups = [
-            Every("archive", 0.5, backups.archiving.tick, after=ours),
+            Every("archive", 0.5, backups.archiving.tick, after=ours, pace=pace),
             Every("backup", 2.0, backups.tick, after=ours),
             Every("wal_switch", 1.0, WalSwitch(settings, voter, server, sampler).visit, after=began),
         ]
@@ -168,7 +168,7 @@ class Agent:
             Every("recovery", 1.0, self._watch_recovery, after=began, pace=pace, calm_s=60.0),
             Every("prober", 0.25, self._probe, after=ours, pace=pace, calm_s=CALM_POLL_S),
             Every("fence", 0.25, self._primary.kill_if_deposed, after=began, pace=pace, calm_s=60.0),
-            Every("login", 1.0, actions.login_check.check, after=ours),
+            Every("login", 1.0, actions.login_check.check, after=ours, sooner=actions.login_check.is_due),
             Every("failovers", ASK_EVERY_S, lambda: instance.failovers.ask(voter.peers), after=ours),
             Every("certificate", 5.0, self._certificate.look),
             Every("history", 1.0, self._history.keep, after=ours, again_s=30.0),

@@ -9,6 +9,7 @@ from __future__ import annotations
 import logging
 import socket
 import struct
+import threading
 import time
 from dataclasses import dataclass
 from pathlib import Path
@@ -20,7 +21,7 @@ from ha.postgres.sql import FULL, Silence, Talk
 __all__ = ["NO_LOGIN_S", "SLOW_LOGIN_S", "LoginCheck", "Logins", "accepts_connections", "why_replace"]
 
 log = logging.getLogger("ha.login")
-PERIOD_S = 5.0
+PRIMARY_PERIOD_S, STANDBY_PERIOD_S = 5.0, 10.0
 """The pause after a successful login. Each login forks a backend."""
 AGAIN_S = 0.5
 WAIT_S = 2.0
@@ -33,7 +34,7 @@ BLOCKED_S = 60.0
 """How long every login may hang after the postmaster has accepted its connection."""
 SSL_REQUEST = struct.pack("!II", 8, 80877103)
 MISSING = """
-SELECT string_agg(datname, ', ' ORDER BY datname) FROM pg_database
+SELECT pg_is_in_recovery(), string_agg(datname, ', ' ORDER BY datname) FROM pg_database
 WHERE dattablespace = 1663 AND datconnlimit <> -2
 AND (pg_stat_file('base/' || oid || '/PG_VERSION', true)).size IS NULL
 """
@@ -90,6 +91,8 @@ class LoginCheck:
         self._server = server
         self._talk = Talk(prepares=False)
         self._postmaster: set[int] = set()
+        self.is_due = threading.Event()
+        """Set when PostgreSQL has started, so that damage is known before the first election."""
         self._reset()
 
     def _reset(self) -> None:
@@ -131,18 +134,18 @@ class LoginCheck:
             return AGAIN_S
         began = self._began = self._began or time.monotonic()
         try:
-            (missing,) = self._server.ask(self._talk, MISSING, WAIT_S)
+            is_standby, missing = self._server.ask(self._talk, MISSING, WAIT_S)
         except Silence as silence:
             # A server without a free connection slot answers at once, and serves the sessions that it has.
             if not FULL.search(str(silence)):
                 self._note_failure(silence)
                 return AGAIN_S
-            missing = None
+            is_standby, missing = False, None
         self._talk.close()
         self._succeeded_at, self._took_s, self._began = time.monotonic(), time.monotonic() - began, None
         self._is_refused = self._is_ignored = False
         self._note_damage(f"the directory of these databases is missing: {missing}" if missing else "")
-        return AGAIN_S if missing else PERIOD_S
+        return AGAIN_S if missing else STANDBY_PERIOD_S if is_standby else PRIMARY_PERIOD_S
 
     def _note_failure(self, silence: Silence) -> None:
         self._is_refused = silence.ended
