@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from ha.settings import NO_BACKUPS, Backup, Secrets, Settings, SettingsError
+from ha.settings import NO_BACKUPS, RETIRED, Backup, Secrets, Settings, SettingsError
 
 GROUPS: dict[str, Any] = {
     "postgres": {"max_connections": 120, "shared_buffers_mb": 64},
@@ -24,6 +24,10 @@ GROUPS: dict[str, Any] = {
         "num_init_children": 32,
         "pcp_port": 9898,
         "connect_timeout_ms": 1000,
+        "health_check_period_s": 1,
+        "health_check_timeout_s": 2,
+        "health_check_max_retries": 2,
+        "health_check_retry_delay_s": 1,
         "search_primary_timeout_s": 30,
     },
 }
@@ -65,7 +69,10 @@ def test_manifests_that_were_moved_to_another_namespace_are_refused(tmp_path: Pa
         Settings.load(file, tmp_path, "postgres-0", namespace)
 
 
-@pytest.mark.parametrize(("group", "key"), [(group, key) for group in GROUPS for key in GROUPS[group]])
+@pytest.mark.parametrize(
+    ("group", "key"),
+    [(group, key) for group in GROUPS for key in GROUPS[group] if f"{group}.{key}" not in RETIRED],
+)
 def test_a_missing_setting_is_refused_by_its_name(group: str, key: str) -> None:
     with pytest.raises(SettingsError, match=rf"{group}\.{key} is missing"):
         parse(**{group: {name: value for name, value in GROUPS[group].items() if name != key}})
@@ -73,7 +80,6 @@ def test_a_missing_setting_is_refused_by_its_name(group: str, key: str) -> None:
 
 def test_a_retired_setting_is_accepted_and_dropped() -> None:
     assert parse(timing=GROUPS["timing"] | {"child_nodes_disconnect_s": 30}) == parse()
-    assert parse(pgpool=GROUPS["pgpool"] | {"health_check_period_s": 1}) == parse()
 
 
 def test_a_file_of_hosts_is_kept_only_where_one_is_named() -> None:
