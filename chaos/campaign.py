@@ -16,7 +16,7 @@ from chaos.experiment import Experiment, FaultStep
 from chaos.progress import Progress, RunError
 from chaos.report.results import Result, Series, add, lines, of_verdict, verdict_path
 from chaos.run import run_experiment
-from chaos.targets.base import Target
+from chaos.targets.target import Target
 
 IN_A_ROW = 3
 """After so many runs that say nothing the machine is too busy, or something stays broken that no heal puts right."""

@@ -21,7 +21,7 @@ from rich.console import Console
 from chaos.campaign import BASE, SINGLE, SOAK, Campaign, Round, rounds, table
 from chaos.checkers.judge import judge
 from chaos.checkers.verdict import Verdict
-from chaos.clients.process import prefer_this_process
+from chaos.clients.scheduling import prefer_this_process
 from chaos.experiment import (
     KIND_ONLY,
     NEED_LOOP_DEVICES,
@@ -49,7 +49,7 @@ from chaos.progress import (
 from chaos.report.results import ReportError, series_of
 from chaos.run import check, described, run_experiment, served
 from chaos.settings import Settings, SettingsError, alone, from_environment
-from chaos.targets.base import HasDisks, Target, TargetError
+from chaos.targets.target import HasDisks, Target, TargetError
 from kube_flask.typed import typed
 
 INTERRUPTED = 130
@@ -58,7 +58,7 @@ BREAKING = ("run", "saturated", "soak", "replay", "heal")
 """Only one of them may be at work on a machine."""
 OPTIONS = Path(__file__).with_name("cli.yaml")
 RESTORE = "restore"
-"""An experiment with a second cluster (chaos/restoring.py)."""
+"""An experiment with a second cluster (chaos/restore_experiment.py)."""
 PGBENCH_CLIENTS = {"fast": (8, 64), "": (64,)}
 """How many clients, by timing profile: `fast` has the shortest timeouts."""
 OF_GKE = ("project", "region", "name", "kubectl", "yes", "dry_run")
@@ -183,7 +183,7 @@ def _target(session: CommandContext, args: argparse.Namespace) -> Target:
         commands = {name: getattr(args, name) for name in ("inject", "heal", "ready")}
         return DsnTarget(args.dsn, **commands, password=settings.pg_password, say=say)
     if args.on == "gke":
-        from chaos.targets.gke import open_gke
+        from chaos.targets.gke.gke_target import open_gke
 
         return open_gke(args, say)
     from chaos.targets.clients import role_of
@@ -246,7 +246,7 @@ def _fitting(experiment: Experiment, args: argparse.Namespace, progress: Progres
     if args.dsn or args.on == "gke":
         _refuse_faults_of_kind(experiment)
     if args.on == "gke":
-        from chaos.targets.gke import check_holds
+        from chaos.targets.gke.gke_target import check_holds
 
         check_holds(experiment)
     if not args.dsn:
@@ -266,7 +266,7 @@ def _fitting(experiment: Experiment, args: argparse.Namespace, progress: Progres
 def _run(session: CommandContext, args: argparse.Namespace) -> int:
     """Run an experiment once more, or until there are as many finished runs as wanted."""
     if args.experiment == RESTORE:
-        from chaos.restoring import run_once
+        from chaos.restore_experiment import run_once
 
         if args.load or args.load_mb:
             raise SettingsError(f"`run {RESTORE}` has no load; leave out --load{'' if args.load else '-mb'}.")
@@ -305,7 +305,7 @@ def _campaign(
 ) -> int:
     experiment = _fitting(experiment, args, session.progress)
     if args.dry_run and args.on == "gke":
-        from chaos.targets.gke_dry_run import dry_run
+        from chaos.targets.gke.dry_run import dry_run
 
         dry_run(args, session.say, experiment)
         return PASSED
@@ -400,7 +400,7 @@ def _readable(path: Path) -> Iterator[None]:
 def _heal(session: CommandContext, args: argparse.Namespace) -> int:
     """Put right whatever any run left broken."""
     if args.dry_run and args.on == "gke":
-        from chaos.targets.gke_dry_run import dry_run
+        from chaos.targets.gke.dry_run import dry_run
 
         dry_run(args, session.say)
         return PASSED
@@ -422,7 +422,7 @@ def _move_volumes(session: CommandContext, args: argparse.Namespace) -> int:
 
 
 def _report(session: CommandContext, args: argparse.Namespace) -> int:
-    from chaos.report.pages import report
+    from chaos.report.results_page import report
 
     return report(session.settings.cluster.root, args)
 

@@ -19,10 +19,10 @@ from psycopg2.extensions import connection
 
 from chaos.clients.ledger import prepare, rows
 from chaos.clients.postgres import Endpoint, Login, alive, parameters
-from chaos.clients_in_pod import ROOT
-from chaos.targets.base import insist
 from chaos.targets.clients import FOLDER
+from chaos.targets.clients_in_pod import ROOT
 from chaos.targets.dsn import DsnTarget
+from chaos.targets.target import insist
 
 Aim = Callable[..., DsnTarget]
 
@@ -132,7 +132,7 @@ def hurried(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("chaos.run.STEADY_S", 0.2)
     monkeypatch.setattr("chaos.run.POLL_S", 0.05)
     monkeypatch.setattr("chaos.observers.watch.HEALTH_S", 0.1)
-    monkeypatch.setattr("chaos.targets.gke_clients.SYNC_S", 0.5)
+    monkeypatch.setattr("chaos.targets.gke.clients.SYNC_S", 0.5)
     # Other tests may keep the machine busy, and these are not about how late the generator is.
     monkeypatch.setattr("chaos.checkers.gaps.LATE_S", 10.0)
 

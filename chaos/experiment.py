@@ -25,9 +25,9 @@ BOUNDS = re.compile(
 WRITE_GAP, READ_GAP = "write_gap", "read_gap"
 PAUSES = (WRITE_GAP, READ_GAP)
 BulkKind = Literal["bulk-import", "index-build", "vacuum-full", "import-index-vacuum"]
-"""The loads of chaos/targets/bulk_loads.py."""
+"""The loads of chaos/targets/loads/bulk.py."""
 LoadKind = Literal["savepoints", "transaction", "prepared", "ddl", "clone", BulkKind]
-"""Those of chaos/targets/loads.py, and the bulk loads."""
+"""Those of chaos/targets/loads/in_flight.py, and the bulk loads."""
 NEED_LOOP_DEVICES = frozenset({"disk-slow", "disk-stalled", "disk-failed", "power-cut"})
 KIND_ONLY = NEED_LOOP_DEVICES | {"logins-slow", "login-storm"}
 """The faults that other targets refuse. Named here, because `--dsn` must work without a Kubernetes client."""

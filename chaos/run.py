@@ -16,14 +16,24 @@ from pathlib import Path
 from chaos.checkers.judge import judge
 from chaos.checkers.verdict import Verdict
 from chaos.clients.ledger import in_words
-from chaos.clients.process import likewise
+from chaos.clients.scheduling import likewise
 from chaos.deadlines import DEADLINES
 from chaos.events import FaultMark, Present, Run
 from chaos.experiment import Experiment, ExperimentError, FaultStep
 from chaos.history import History, stream
 from chaos.observers.watch import HealthLooks, Running, Watch, troubles_of
 from chaos.progress import HEAL, SILENT, Progress, RunError, unbroken
-from chaos.targets.base import MARK, BulkWork, Fault, Load, Loadable, RunsPgbench, Target, TargetError, insist
+from chaos.targets.target import (
+    MARK,
+    BulkWork,
+    Fault,
+    Load,
+    Loadable,
+    RunsPgbench,
+    Target,
+    TargetError,
+    insist,
+)
 
 POLL_S = 0.25
 RETRY_S = 1.0

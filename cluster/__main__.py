@@ -12,9 +12,11 @@ from pathlib import Path
 
 from rich.console import Console
 
-from cluster import appimages, grow, packages, publish, rotate, status, up
 from cluster.gke import cli as gke
+from cluster.images import builder, packages, publish
+from cluster.kind import status, up
 from cluster.offline import sources
+from cluster.operations import grow_volumes, rotate_passwords
 from cluster.settings import IMAGE_SOURCES, PRESETS, Settings, cache_dir, for_preset
 from cluster.shell import StepFailed
 from cluster.steps import run_steps, selected
@@ -157,8 +159,8 @@ def main(arguments: Sequence[str] | None = None, program: str = "python -m clust
         if told.command in ("grow", "rotate"):
             aim = {"kubeconfig": told.kubeconfig, "context": told.context, "namespace": told.namespace}
             if told.command == "rotate":
-                return rotate.run(plain, console, told.role, finish=told.finish, **aim)
-            return grow.run(plain, console, told.size, **aim)
+                return rotate_passwords.run(plain, console, told.role, finish=told.finish, **aim)
+            return grow_volumes.run(plain, console, told.size, **aim)
         settings = _asked(told, for_preset(plain, getattr(told, "preset", "kind")))
         if told.command == "status":
             return status.show(settings, console)
@@ -190,7 +192,7 @@ def _asked(told: argparse.Namespace, settings: Settings) -> Settings:
             f"namespace is {platform.namespace}; the platform of `up` is in {settings.namespace}, where the other "
             f"commands look for it: add --set namespace={settings.namespace}"
         )
-    names = tuple(platform.image(target) for target in appimages.INPUTS) if told.command == "images" else ()
+    names = tuple(platform.image(target) for target in builder.INPUTS) if told.command == "images" else ()
     return replace(settings, packages=platform.postgres.packages, names=names)
 
 

@@ -29,7 +29,7 @@ UNITS |= {unit: Decimal(1000) ** power for power, unit in enumerate("kMGTPE", 1)
 UNITS |= {f"{unit}i": Decimal(1024) ** power for power, unit in enumerate("KMGTPE", 1)}
 QUANTITY = re.compile(r"(\d+\.?\d*|\.\d+)(?:([eE][+-]?\d+)|(" + "|".join(UNITS) + "))")
 SETTING = re.compile(r"[1-9][0-9]*([kMGT]|[KMGT]i)")
-"""What `storage.size` takes (synth/quantity.py), a bare number left out: bytes are never meant."""
+"""What `storage.size` takes (synth/settings/quantity.py), a bare number left out: bytes are never meant."""
 MANAGER = "kube-flask-grow"
 """Who has written what, in `managedFields`."""
 WRITTEN = ("uid", "resourceVersion", "generation", "creationTimestamp", "managedFields", "selfLink")

@@ -13,15 +13,15 @@ from chaos.checkers.judge import judge
 from chaos.experiment import SHARE_TESTED, Experiment, load
 from chaos.history import stream
 from chaos.run import Recording, recording
-from chaos.targets.base import TargetError
 from chaos.targets.kind import KindTarget
+from chaos.targets.target import TargetError
 from cluster.settings import PRESETS, Settings, cache_dir, for_preset
 from cluster.shell import StepFailed
-from e2e.evidence import folder_of, keep
-from e2e.kubectl import Kubectl
-from e2e.onenode import as_documented
-from e2e.platform import crashes, wait_healthy
-from e2e.results import ResultsError, kept, merged, rows, write
+from e2e.support.evidence import folder_of, keep
+from e2e.support.kubectl import Kubectl
+from e2e.support.platform import crashes, wait_healthy
+from e2e.support.results import ResultsError, kept, merged, rows, write
+from e2e.support.single_node import as_documented
 
 ROOT = Path(__file__).parent.parent
 BUILD = ROOT / "build"

@@ -7,9 +7,9 @@ import pytest
 from chaos.deadlines import DEADLINES
 from chaos.targets.kind import KindTarget
 from e2e.conftest import Recorded
-from e2e.kubectl import Kubectl
-from e2e.platform import primary, psql
-from e2e.waiting import eventually
+from e2e.support.kubectl import Kubectl
+from e2e.support.platform import primary, psql
+from e2e.support.waiting import eventually
 
 RELOAD = "SELECT pg_reload_conf()"
 MATCHED = {

@@ -13,18 +13,18 @@ from chaos.experiment import SHARE_TESTED, LoadKind, load
 from chaos.run import broken
 from chaos.targets.kind import KindTarget
 from e2e.conftest import Recorded
-from e2e.kubectl import Kubectl
-from e2e.platform import primary, psql, wait_healthy
-from e2e.small_volume import fill, make_room, small_volume
-from e2e.waiting import eventually
+from e2e.support.kubectl import Kubectl
+from e2e.support.platform import primary, psql, wait_healthy
+from e2e.support.small_volume import fill, make_room, small_volume
+from e2e.support.waiting import eventually
 
 BLACKOUT = load("blackout").slowed(SHARE_TESTED)
 SPARE_MB = 400
 ASKED_FOR = "SELECT max(setting::int) FROM pg_file_settings WHERE name = 'max_prepared_transactions'"
 HISTORY = """
 from ha.__main__ import main
-from ha.http import call
-from ha.settings import Settings
+from ha.net.http import call
+from ha.base.settings import Settings
 settings = Settings.load()
 print(call("GET", settings, settings.self_member.host, "failovers", 2).text.strip())
 raise SystemExit(main(["status", "--decisions", "--json"]))

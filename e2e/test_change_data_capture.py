@@ -14,9 +14,9 @@ from chaos.deadlines import DEADLINES
 from chaos.run import Recording
 from chaos.targets.kind import KindTarget
 from e2e.conftest import Measured, Recorded
-from e2e.kubectl import Kubectl
-from e2e.platform import primary, psql, successor
-from e2e.waiting import UNANSWERED, eventually
+from e2e.support.kubectl import Kubectl
+from e2e.support.platform import primary, psql, successor
+from e2e.support.waiting import UNANSWERED, eventually
 
 NAME = "e2e_changes"
 """Of the slot, and of a database of its own: a slot shows one database's changes."""

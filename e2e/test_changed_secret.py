@@ -9,13 +9,13 @@ from contextlib import contextmanager
 import pytest
 import requests
 
-from chaos.targets.base import MARK
 from chaos.targets.health import WORKLOADS
 from chaos.targets.kind import KindTarget
+from chaos.targets.target import MARK
 from e2e.conftest import Measured
-from e2e.kubectl import Kubectl
-from e2e.platform import primary, psql, wait_healthy
-from e2e.waiting import eventually
+from e2e.support.kubectl import Kubectl
+from e2e.support.platform import primary, psql, wait_healthy
+from e2e.support.waiting import eventually
 
 SECRET = "kube-flask"
 MEMBERS_ONLY = "postgres-password", "repmgr-password", "peer-token"

@@ -9,10 +9,10 @@ import requests
 
 from chaos.targets.kind import KindTarget
 from cluster.settings import Settings
-from e2e.browser import Browser, browser
 from e2e.conftest import BUILD
-from e2e.kubectl import Kubectl
-from e2e.waiting import eventually
+from e2e.support.browser import Browser, browser
+from e2e.support.kubectl import Kubectl
+from e2e.support.waiting import eventually
 
 DESK, PHONE = (1000, 900), (390, 844)
 HEALED_S = 60

@@ -7,7 +7,7 @@ import pytest
 from chaos.deadlines import DEADLINES
 from chaos.targets.kind import KindTarget
 from e2e.conftest import Recorded
-from e2e.platform import nobody_leads, primary
+from e2e.support.platform import nobody_leads, primary
 
 ALONE_S = 20
 """Long enough for a node that would take the lead to do so."""

@@ -15,7 +15,7 @@ from cluster import tools
 from cluster.offline import wheels
 from cluster.settings import Settings
 from cluster.shell import Shell
-from e2e.documented import COMPOSE, LOCAL, Typist, blocks
+from e2e.support.documented import COMPOSE, LOCAL, Typist, blocks
 
 pytestmark = pytest.mark.only_on("kind")
 PROJECT = "kube-flask-e2e"

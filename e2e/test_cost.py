@@ -17,11 +17,11 @@ import pytest
 import yaml
 
 from chaos.kube import COMPONENT
-from chaos.targets.base import MARK
 from chaos.targets.kind import KindTarget
+from chaos.targets.target import MARK
 from e2e.conftest import BUILD, Measured
-from e2e.kubectl import Kubectl
-from e2e.processor_time import processor_s
+from e2e.support.kubectl import Kubectl
+from e2e.support.processor_time import processor_s
 
 NAME, PORT, NODE_PORT = "plain", 8000, 30999
 ROUNDS, ROUND_S, CLIENTS, READS = 6, 6, 4, 4
@@ -46,7 +46,7 @@ def manifests(kubectl: Kubectl) -> str:
         "template": {"metadata": {"labels": labels}, "spec": pod},
     }
     port = {"port": PORT, "nodePort": NODE_PORT}
-    program = Path(__file__).with_name("plain_todo.py").read_text()
+    program = (Path(__file__).parent / "support" / "plain_todo.py").read_text()
     meta = {"metadata": {"name": NAME}}
     return yaml.safe_dump_all(
         [

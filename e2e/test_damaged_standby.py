@@ -4,9 +4,9 @@ import pytest
 
 from chaos.deadlines import DEADLINES
 from chaos.targets.kind import KindTarget
-from e2e.kubectl import Kubectl
-from e2e.platform import primary, psql, successor, wait_healthy
-from e2e.waiting import eventually
+from e2e.support.kubectl import Kubectl
+from e2e.support.platform import primary, psql, successor, wait_healthy
+from e2e.support.waiting import eventually
 
 BASE = "/var/lib/postgresql/pgdata/base"
 CLONED = "decision clone: it cannot open its databases"

@@ -11,8 +11,8 @@ from chaos.targets.kind import KindTarget
 from cluster.deploy import APPLY
 from cluster.manifests import folder
 from cluster.settings import Settings
-from e2e.kubectl import LASTING, Kubectl
-from e2e.platform import wait_healthy
+from e2e.support.kubectl import LASTING, Kubectl
+from e2e.support.platform import wait_healthy
 
 DIST = Path(__file__).parent.parent / "dist"
 MERGED = {

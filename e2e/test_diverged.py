@@ -5,8 +5,8 @@ import pytest
 from chaos.deadlines import DEADLINES
 from chaos.targets.kind import KindTarget
 from e2e.conftest import Recorded
-from e2e.kubectl import Kubectl
-from e2e.platform import primary, psql, successor
+from e2e.support.kubectl import Kubectl
+from e2e.support.platform import primary, psql, successor
 
 # Committed without waiting for a standby: as an unacknowledged write, it is in the old primary's WAL only.
 ALONE = ("SET synchronous_commit = local", "CREATE TABLE only_here AS SELECT 1 AS n")

@@ -10,10 +10,10 @@ import pytest
 from chaos.deadlines import DEADLINES
 from chaos.targets.kind import KindTarget
 from cluster.settings import Settings
-from e2e.kubectl import Kubectl
-from e2e.platform import each_pgpool, each_pooled, primary, status, switch_over, wait_healthy
-from e2e.waiting import eventually
-from e2e.writers import Writers
+from e2e.support.kubectl import Kubectl
+from e2e.support.platform import each_pgpool, each_pooled, primary, status, switch_over, wait_healthy
+from e2e.support.waiting import eventually
+from e2e.support.writers import Writers
 
 CACHE_S = 30.0
 FOLLOWED_S = 10.0

@@ -14,9 +14,9 @@ from cluster.settings import Settings
 from e2e.clients.declared import Declared, declared, namespace
 from e2e.clients.programs import PAGE, PROGRAMS, Running
 from e2e.conftest import BUILD, Measured
-from e2e.kubectl import Kubectl, changed
-from e2e.platform import primary, successor
-from e2e.waiting import eventually
+from e2e.support.kubectl import Kubectl, changed
+from e2e.support.platform import primary, successor
+from e2e.support.waiting import eventually
 
 pytestmark = pytest.mark.only_on("kind")
 

@@ -5,8 +5,8 @@ import pytest
 from chaos.deadlines import DEADLINES
 from chaos.targets.kind import KindTarget
 from e2e.conftest import Measured, Recorded
-from e2e.http_writers import all_served, with_http_writers
-from e2e.platform import primary, successor
+from e2e.support.http_writers import all_served, with_http_writers
+from e2e.support.platform import primary, successor
 
 
 @pytest.mark.only_on("kind")

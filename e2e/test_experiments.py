@@ -8,7 +8,7 @@ from chaos.experiment import NEED_LOOP_DEVICES, load, names
 from chaos.run import broken
 from chaos.targets.kind import KindTarget
 from e2e.conftest import ANOTHER_NODE, Recorded
-from e2e.platform import primary
+from e2e.support.platform import primary
 
 IN_CI = {
     "node-cut",

@@ -10,10 +10,10 @@ from chaos.events import Decision
 from chaos.history import stream
 from chaos.targets.kind import KindTarget
 from e2e.conftest import Measured, Recorded
-from e2e.http_writers import all_served, with_http_writers
-from e2e.kubectl import Kubectl
-from e2e.platform import primary, psql, successor
-from e2e.waiting import eventually
+from e2e.support.http_writers import all_served, with_http_writers
+from e2e.support.kubectl import Kubectl
+from e2e.support.platform import primary, psql, successor
+from e2e.support.waiting import eventually
 
 NODES = "SELECT node_name, type, active FROM repmgr.nodes ORDER BY node_name"
 PROMOTED = "SELECT DISTINCT event, successful FROM repmgr.events WHERE node_id = {} AND event LIKE '%promote'"

@@ -16,9 +16,9 @@ from cluster.settings import Settings
 from e2e.clients.declared import Declared, declared, namespace
 from e2e.clients.page import sections
 from e2e.conftest import Measured
-from e2e.documented import ROOT
-from e2e.kubectl import Kubectl
-from e2e.waiting import eventually
+from e2e.support.documented import ROOT
+from e2e.support.kubectl import Kubectl
+from e2e.support.waiting import eventually
 
 pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
 

@@ -7,10 +7,10 @@ import pytest
 from chaos.deadlines import DEADLINES
 from chaos.targets.kind import KindTarget
 from e2e.conftest import Recorded
-from e2e.kubectl import Kubectl, Refused
-from e2e.platform import primaries, primary, psql, status, successor, wait_healthy
-from e2e.small_volume import fill, free_mb, make_room, small_volume
-from e2e.waiting import eventually
+from e2e.support.kubectl import Kubectl, Refused
+from e2e.support.platform import primaries, primary, psql, status, successor, wait_healthy
+from e2e.support.small_volume import fill, free_mb, make_room, small_volume
+from e2e.support.waiting import eventually
 
 SPARE_MB = 400
 FLOOD = "SELECT count(pg_logical_emit_message(false, 'flood', repeat('x', 10000000), true)) FROM generate_series(1, 60)"

@@ -11,9 +11,9 @@ import pytest
 
 from chaos.deadlines import DEADLINES
 from chaos.targets.kind import KindTarget
-from e2e.kubectl import Kubectl, Refused
-from e2e.platform import each_pgpool, log_in, primary, psql, successor, wait_healthy
-from e2e.waiting import eventually
+from e2e.support.kubectl import Kubectl, Refused
+from e2e.support.platform import each_pgpool, log_in, primary, psql, successor, wait_healthy
+from e2e.support.waiting import eventually
 
 FOR_ALL = {
     "statement_timeout": "'5s'",

@@ -13,13 +13,13 @@ import pytest
 from chaos.kube import COMPONENT
 from chaos.targets.kind import KindTarget
 from cluster.deploy import APPLY
-from cluster.grow import KEPT
 from cluster.manifests import folder
+from cluster.operations.grow_volumes import KEPT
 from cluster.settings import Settings
 from cluster.volumes import Claim, claim_of, number
 from e2e.conftest import Recorded
-from e2e.kubectl import Kubectl
-from e2e.waiting import eventually
+from e2e.support.kubectl import Kubectl
+from e2e.support.waiting import eventually
 
 POSTGRES = f"--selector={COMPONENT}=postgres"
 GROWN_S = 120

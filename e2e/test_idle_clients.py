@@ -13,8 +13,8 @@ import pytest
 from chaos.clients.postgres import Endpoint, parameters
 from chaos.targets.kind import KindTarget
 from e2e.conftest import Measured
-from e2e.kubectl import Kubectl, Refused
-from e2e.platform import CONNECT_S, primary, wait_healthy
+from e2e.support.kubectl import Kubectl, Refused
+from e2e.support.platform import CONNECT_S, primary, wait_healthy
 
 IDLE_S = 25
 """An agent that took a full pool for one that hangs would restart it within 20 s."""

@@ -14,10 +14,10 @@ from cluster.settings import Settings
 from cluster.shell import Shell
 from e2e import test_own_databases
 from e2e.conftest import BUILD, Measured
-from e2e.kubectl import LASTING, Kubectl
-from e2e.platform import primary, psql, wait_healthy
+from e2e.support.kubectl import LASTING, Kubectl
+from e2e.support.platform import primary, psql, wait_healthy
+from e2e.support.waiting import eventually
 from e2e.test_own_databases import forget, written
-from e2e.waiting import eventually
 
 MOST_CORES = 0.1
 """For the database and pooler pods together."""

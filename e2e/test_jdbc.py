@@ -11,7 +11,7 @@ import pytest
 from chaos.targets.kind import KindTarget
 from chaos.targets.kubernetes import LABELS
 from e2e.conftest import BUILD
-from e2e.kubectl import Kubectl
+from e2e.support.kubectl import Kubectl
 
 PROGRAM = Path(__file__).parent / "jdbc" / "Sessions.java"
 PARTICULAR, NEW = "42.7.3", "42.7.7"

@@ -13,9 +13,9 @@ from chaos.clients.postgres import Endpoint
 from chaos.deadlines import DEADLINES
 from chaos.targets.kind import KindTarget
 from e2e.conftest import Recorded
-from e2e.kubectl import Kubectl
-from e2e.platform import log_in, primary, psql, query, successor
-from e2e.waiting import eventually
+from e2e.support.kubectl import Kubectl
+from e2e.support.platform import log_in, primary, psql, query, successor
+from e2e.support.waiting import eventually
 
 TABLE = "chaos_long_query"
 SECONDS = 60

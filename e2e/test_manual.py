@@ -15,14 +15,14 @@ from pathlib import Path
 import pytest
 import yaml
 
-from chaos.restoring import CLOCK, RESTORED_S
-from cluster import appimages
+from chaos.restore_experiment import CLOCK, RESTORED_S
+from cluster.images import builder
 from cluster.settings import Settings
 from e2e.clients.page import sections
 from e2e.conftest import Measured
-from e2e.documented import ROOT
-from e2e.kubectl import Kubectl
-from e2e.newcomer import MY, Newcomer, commands
+from e2e.support.documented import ROOT
+from e2e.support.kubectl import Kubectl
+from e2e.support.manual_session import MY, Newcomer, commands
 
 pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
 
@@ -51,7 +51,7 @@ GUARDS = "validatingadmissionpolicy,validatingadmissionpolicybinding"
 
 def differences(settings: Settings) -> dict[str, str]:
     """Return what the pages say and what is typed here instead, because it differs from machine to machine."""
-    images = {"registry": "kube-flask", "tag": appimages.loaded_tags(settings)}
+    images = {"registry": "kube-flask", "tag": builder.loaded_tags(settings)}
     return {
         "ADDRESS-OF-THIS-REPOSITORY": str(ROOT),
         "make install": "make install BIN=~/bin",
@@ -170,7 +170,7 @@ def test_from_the_readme_to_the_removal(somebody: Newcomer, settings: Settings, 
     somebody.follow(
         CONNECT, OWN, meant=DATABASE, applied=lambda: somebody.until(look, "as shop", within=MADE_S)
     )
-    shop = Application(somebody, f"kube-flask/postgres:{appimages.loaded_tags(settings)['postgres']}")
+    shop = Application(somebody, f"kube-flask/postgres:{builder.loaded_tags(settings)['postgres']}")
     shop.start()
     somebody.run([shop.ask("CREATE TABLE orders AS SELECT 'a lamp' AS item")])
     reached("stored")

@@ -18,10 +18,10 @@ from psycopg2.extensions import connection
 from chaos.clients.postgres import Endpoint
 from chaos.targets.kind import KindTarget
 from e2e.conftest import Measured
-from e2e.kubectl import Kubectl
-from e2e.platform import each_pgpool, each_pooled, log_in, primary
-from e2e.processor_time import TICKS_PER_S, processor_s
-from e2e.writers import Writers, p95
+from e2e.support.kubectl import Kubectl
+from e2e.support.platform import each_pgpool, each_pooled, log_in, primary
+from e2e.support.processor_time import TICKS_PER_S, processor_s
+from e2e.support.writers import Writers, p95
 
 CLIENTS, WORKING = 5000, 50
 EVERY_S, SECONDS = 0.5, 20

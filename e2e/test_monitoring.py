@@ -28,13 +28,13 @@ from cluster.settings import Settings
 from cluster.shell import Shell
 from e2e.clients.page import sections
 from e2e.conftest import BUILD
-from e2e.dashboard_picture import draw
-from e2e.documented import ROOT
-from e2e.kubectl import Kubectl
-from e2e.platform import each_pgpool, each_pooled, primary, psql, successor, wait_healthy
+from e2e.support.dashboard_picture import draw
+from e2e.support.documented import ROOT
+from e2e.support.kubectl import Kubectl
+from e2e.support.platform import each_pgpool, each_pooled, primary, psql, successor, wait_healthy
+from e2e.support.waiting import eventually
+from e2e.support.writers import Writers
 from e2e.test_own_databases import forget, written
-from e2e.waiting import eventually
-from e2e.writers import Writers
 
 pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
 

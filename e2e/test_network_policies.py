@@ -17,11 +17,11 @@ from cluster.deploy import APPLY
 from cluster.settings import Settings
 from cluster.shell import Shell
 from e2e.conftest import Measured, Recorded
-from e2e.enforcer import enforced
-from e2e.http_writers import all_served, with_http_writers
-from e2e.kubectl import Kubectl
-from e2e.platform import primary, successor
-from e2e.waiting import eventually
+from e2e.support.http_writers import all_served, with_http_writers
+from e2e.support.kubectl import Kubectl
+from e2e.support.platform import primary, successor
+from e2e.support.policy_enforcer import enforced
+from e2e.support.waiting import eventually
 
 pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
 

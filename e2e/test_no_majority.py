@@ -7,8 +7,8 @@ import pytest
 from chaos.deadlines import DEADLINES
 from chaos.targets.kind import KindTarget
 from e2e.conftest import Recorded
-from e2e.kubectl import Kubectl, Refused
-from e2e.platform import nobody_leads, primaries, primary
+from e2e.support.kubectl import Kubectl, Refused
+from e2e.support.platform import nobody_leads, primaries, primary
 
 ALONE_S = 30
 """Far beyond the slowest failover there is with a majority."""

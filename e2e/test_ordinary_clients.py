@@ -15,8 +15,8 @@ import pytest
 
 from chaos.targets.kind import KindTarget
 from e2e.conftest import Measured
-from e2e.kubectl import Kubectl
-from e2e.platform import CONNECT_S, each_pgpool, log_in, primary, psql
+from e2e.support.kubectl import Kubectl
+from e2e.support.platform import CONNECT_S, each_pgpool, log_in, primary, psql
 from ha.databases.scram import challenge
 
 NAME = "orders"

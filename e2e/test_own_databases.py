@@ -22,9 +22,9 @@ from cluster.deploy import APPLY
 from cluster.settings import Settings
 from cluster.shell import Shell
 from e2e.conftest import BUILD, Measured
-from e2e.kubectl import Kubectl
-from e2e.platform import each_pgpool, primary, psql, successor, wait_healthy
-from e2e.waiting import eventually
+from e2e.support.kubectl import Kubectl
+from e2e.support.platform import each_pgpool, primary, psql, successor, wait_healthy
+from e2e.support.waiting import eventually
 
 OWN = {
     "databases": {"shop": {"extensions": ["pg_trgm"]}, "blog": {}},

@@ -12,10 +12,10 @@ import pytest
 
 from chaos.experiment import load
 from chaos.run import recover
-from chaos.targets.base import MARK
 from chaos.targets.kind import KindTarget
+from chaos.targets.target import MARK
 from e2e.conftest import ANOTHER_NODE, Measured, Recorded
-from e2e.kubectl import Kubectl
+from e2e.support.kubectl import Kubectl
 
 CLIENTS, READS = 6, 5
 """Each client writes, and reads so often what it wrote."""

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from cluster import appimages
+from cluster.images import builder
 from cluster.offline import sources
 from cluster.settings import Settings
 from cluster.shell import Shell, StepFailed
@@ -26,7 +26,7 @@ def shell(tmp_path: Path) -> Iterator[Shell]:
 
 def build(shell: Shell, settings: Settings, package: str) -> None:
     more = replace(settings, packages=(package,))
-    appimages.build(shell, more, sources.choose(settings), {"postgres": IMAGE}, anew=True)
+    builder.build(shell, more, sources.choose(settings), {"postgres": IMAGE}, anew=True)
 
 
 def test_the_servers_image_has_the_extension_and_starts_as_ever(settings: Settings, shell: Shell) -> None:

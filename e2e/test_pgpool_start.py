@@ -5,10 +5,10 @@ from pathlib import Path
 
 from chaos.deadlines import DEADLINES
 from chaos.targets.kind import KindTarget
-from e2e import second_pgpool
-from e2e.kubectl import Kubectl, Refused
-from e2e.platform import primary, psql
-from e2e.waiting import eventually
+from e2e.support import second_pgpool
+from e2e.support.kubectl import Kubectl, Refused
+from e2e.support.platform import primary, psql
+from e2e.support.waiting import eventually
 
 NAME, FOLDER = "late", "/tmp/late"
 

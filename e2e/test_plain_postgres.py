@@ -10,9 +10,9 @@ import pytest
 from chaos.clients.postgres import parameters
 from chaos.deadlines import DEADLINES
 from chaos.targets.kind import KindTarget
-from e2e.kubectl import Kubectl, Refused
-from e2e.platform import CONNECT_S, primary, psql
-from e2e.waiting import eventually
+from e2e.support.kubectl import Kubectl, Refused
+from e2e.support.platform import CONNECT_S, primary, psql
+from e2e.support.waiting import eventually
 
 DATABASE = "e2e_plain"
 LOCALES = {

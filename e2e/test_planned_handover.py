@@ -17,11 +17,11 @@ from sqlalchemy import Engine, create_engine
 from chaos.clients.postgres import parameters
 from chaos.deadlines import DEADLINES
 from chaos.targets.kind import KindTarget
-from chaos.targets.pgbench_load import environment
+from chaos.targets.loads.pgbench_load import environment
 from e2e.clients import open_sessions
 from e2e.conftest import ANOTHER_NODE, Measured
-from e2e.kubectl import Kubectl
-from e2e.platform import (
+from e2e.support.kubectl import Kubectl
+from e2e.support.platform import (
     CONNECT_S,
     each_pooled,
     primary,
@@ -31,9 +31,9 @@ from e2e.platform import (
     switch_over,
     wait_healthy,
 )
+from e2e.support.waiting import eventually
+from e2e.support.writers import EVERY_S, INSERT, Attempt, Writers, p95, write
 from e2e.test_postgres_parameters import ROLLOUT_S, Apply, apply, pods, rolled, shown  # noqa: F401  A fixture.
-from e2e.waiting import eventually
-from e2e.writers import EVERY_S, INSERT, Attempt, Writers, p95, write
 
 SESSIONS = 200
 DRAINS = 20

@@ -4,7 +4,7 @@ import random
 
 from chaos.targets.kind import KindTarget
 from e2e.conftest import Measured
-from e2e.platform import query
+from e2e.support.platform import query
 
 TIMES = 400
 NAMES = ("todo-rw", "todo-ro")

@@ -11,10 +11,10 @@ import pytest
 
 from chaos.targets.kind import KindTarget
 from e2e.conftest import Measured
-from e2e.kubectl import Kubectl
-from e2e.pgbench import command, rate, share
-from e2e.platform import primary, psql
-from e2e.processor_time import processor_s
+from e2e.support.kubectl import Kubectl
+from e2e.support.pgbench import command, rate, share
+from e2e.support.platform import primary, psql
+from e2e.support.processor_time import processor_s
 
 RUNS = 5
 CLIENTS = 4

@@ -15,10 +15,10 @@ from chaos.targets.kind import KindTarget
 from cluster.settings import Settings
 from e2e import test_planned_handover as handover
 from e2e import test_pooled_sessions as sessions
-from e2e.platform import each_pooled, log_in
+from e2e.support.platform import each_pooled, log_in
+from e2e.support.waiting import eventually
 from e2e.test_planned_handover import busy, writers  # noqa: F401  Fixtures.
 from e2e.test_pooled_sessions import client  # noqa: F401  A fixture.
-from e2e.waiting import eventually
 
 pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
 ENDED = "terminating connection|server closed the connection|server conn crashed"

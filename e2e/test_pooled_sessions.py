@@ -20,10 +20,19 @@ from chaos.clients.postgres import Endpoint
 from chaos.targets.kind import KindTarget
 from cluster.settings import Settings
 from e2e.clients.declared import Declared, declared
-from e2e.kubectl import Kubectl
-from e2e.platform import CONNECT_S, each_pgpool, each_pooled, log_in, primary, psql, query, switch_over
+from e2e.support.kubectl import Kubectl
+from e2e.support.platform import (
+    CONNECT_S,
+    each_pgpool,
+    each_pooled,
+    log_in,
+    primary,
+    psql,
+    query,
+    switch_over,
+)
+from e2e.support.waiting import eventually
 from e2e.test_documented_clients import APPLY, SYNTH
-from e2e.waiting import eventually
 
 NAME = "pooled"
 SERVER_SESSIONS = 20

@@ -15,9 +15,9 @@ from cluster.deploy import APPLY
 from cluster.settings import Settings
 from cluster.shell import Shell
 from e2e.conftest import Recorded
-from e2e.kubectl import Kubectl
-from e2e.platform import primary, psql, wait_healthy
-from e2e.waiting import eventually
+from e2e.support.kubectl import Kubectl
+from e2e.support.platform import primary, psql, wait_healthy
+from e2e.support.waiting import eventually
 
 RELOADED_S = 20
 """Agents ask for the settings, and standbys for what ALTER SYSTEM has set every 5 s; the rest is for a busy machine."""

@@ -3,9 +3,9 @@
 from chaos.deadlines import DEADLINES
 from chaos.targets.kind import KindTarget
 from e2e.conftest import Recorded
-from e2e.kubectl import Kubectl
-from e2e.platform import primary, psql
-from e2e.waiting import eventually
+from e2e.support.kubectl import Kubectl
+from e2e.support.platform import primary, psql
+from e2e.support.waiting import eventually
 
 
 def test_a_standby_promoted_by_hand_is_no_primary(

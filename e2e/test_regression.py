@@ -12,11 +12,11 @@ from cluster import docker
 from cluster.settings import Settings
 from cluster.shell import Shell
 from e2e.conftest import Measured
-from e2e.kubectl import Kubectl
-from e2e.platform import primary, psql
 from e2e.regression.session_state import kept_in_session
 from e2e.regression.suites import ISOLATION, REGRESSION, Runner, Suite, runner
-from e2e.waiting import eventually
+from e2e.support.kubectl import Kubectl
+from e2e.support.platform import primary, psql
+from e2e.support.waiting import eventually
 
 IMAGE = "kube-flask/regression"
 PACK_S = 120

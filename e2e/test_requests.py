@@ -17,10 +17,10 @@ from chaos.run import recover
 from chaos.targets.health import WORKLOADS
 from chaos.targets.kind import KindTarget
 from e2e.conftest import ANOTHER_NODE, Measured, Recorded
-from e2e.http_writers import all_served
-from e2e.kubectl import Kubectl
-from e2e.platform import primary, psql
-from e2e.waiting import eventually
+from e2e.support.http_writers import all_served
+from e2e.support.kubectl import Kubectl
+from e2e.support.platform import primary, psql
+from e2e.support.waiting import eventually
 
 FAULTS = (
     pytest.param("drain", marks=ANOTHER_NODE),

@@ -11,13 +11,13 @@ from pathlib import Path
 import pytest
 
 from chaos.experiment import SHARE_TESTED, load
-from chaos.restoring import CLOCK, EXPERIMENT, POINT, RESTORED_S, Twin, run_restore
+from chaos.restore_experiment import CLOCK, EXPERIMENT, POINT, RESTORED_S, Twin, run_restore
 from chaos.targets.kind import KindTarget
 from cluster.settings import Settings
 from e2e.conftest import Measured
-from e2e.kubectl import Kubectl
-from e2e.platform import primary, psql, status, wait_healthy
-from e2e.waiting import eventually
+from e2e.support.kubectl import Kubectl
+from e2e.support.platform import primary, psql, status, wait_healthy
+from e2e.support.waiting import eventually
 from ha.backup.report import backup_status
 
 BACKED_UP_S = 420

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from cluster.settings import Settings
-from e2e.kubectl import Kubectl, Refused
+from e2e.support.kubectl import Kubectl, Refused
 from e2e.test_second_platform import manifests
 
 THEIRS = "kube-flask-team"

@@ -8,8 +8,8 @@ import pytest
 
 from chaos.clients.postgres import Endpoint
 from chaos.targets.kind import KindTarget
-from e2e.kubectl import Kubectl
-from e2e.platform import each_pgpool, log_in, primary, psql
+from e2e.support.kubectl import Kubectl
+from e2e.support.platform import each_pgpool, log_in, primary, psql
 
 ROLE = "walter o'brien"
 PASSWORD = " :\\'\"%@/ż\t "

@@ -11,9 +11,9 @@ from chaos.deadlines import DEADLINES
 from chaos.targets.health import WORKLOADS
 from chaos.targets.kind import KindTarget
 from e2e.conftest import Recorded
-from e2e.kubectl import Kubectl, Refused
-from e2e.platform import primary, wait_healthy
-from e2e.waiting import eventually
+from e2e.support.kubectl import Kubectl, Refused
+from e2e.support.platform import primary, wait_healthy
+from e2e.support.waiting import eventually
 
 ROLLOUT_S = 600
 """Three nodes one after the other, each with a handover or a restart and the time it must stream before the next."""

@@ -23,14 +23,14 @@ import requests
 from chaos.clients.postgres import Endpoint, Login, parameters
 from chaos.deadlines import DEADLINES
 from chaos.targets.kind import KindTarget
-from cluster.own_rotation import KEYS
+from cluster.operations.rotate_platform_passwords import KEYS
 from cluster.settings import Settings
 from e2e.clients.declared import MADE_S, declared, forget
 from e2e.conftest import BUILD, ROOT, Measured
-from e2e.kubectl import LASTING, Kubectl
-from e2e.platform import each_pgpool, each_pooled, primary, psql, wait_healthy
-from e2e.refused_logins import RefusedLogins
-from e2e.waiting import eventually
+from e2e.support.kubectl import LASTING, Kubectl
+from e2e.support.platform import each_pgpool, each_pooled, primary, psql, wait_healthy
+from e2e.support.refused_logins import RefusedLogins
+from e2e.support.waiting import eventually
 
 pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
 
@@ -50,9 +50,9 @@ SCRAPE = "import urllib.request as u; print(u.urlopen('http://127.0.0.1:9187/met
 TABLE = "CREATE TABLE writes (id uuid PRIMARY KEY, login name DEFAULT session_user, acting name DEFAULT current_user)"
 ASK_AGENTS = """
 import dataclasses, json, sys
-from ha.dns import addresses
-from ha.http import call
-from ha.settings import Secrets, Settings
+from ha.net.hosts_file import addresses
+from ha.net.http import call
+from ha.base.settings import Secrets, Settings
 settings = dataclasses.replace(Settings.load(), secrets=Secrets(**json.load(sys.stdin)))
 members = [member.host for member in settings.members]
 answers = [call("GET", settings, host, "status", 10) for host in members + list(addresses(settings.pools, 8008))]

@@ -6,7 +6,7 @@ from collections import Counter
 from chaos.clients.ledger import LEDGER, rows
 from chaos.targets.kind import KindTarget
 from e2e.conftest import Measured
-from e2e.platform import primary, query
+from e2e.support.platform import primary, query
 
 TIMES = 200
 WHO = "SELECT host(inet_server_addr())"

@@ -6,7 +6,7 @@ from chaos.experiment import PgbenchLoad, load
 from chaos.run import recover, under_pgbench
 from chaos.targets.kind import KindTarget
 from e2e.conftest import Recorded
-from e2e.platform import primary, successor
+from e2e.support.platform import primary, successor
 
 SECONDS = 60
 FEW = PgbenchLoad(clients=8, through="direct")

@@ -24,11 +24,11 @@ from chaos.targets.kind_growth import NEWCOMERS, Members
 from cluster import manifests
 from cluster.settings import Settings
 from e2e.conftest import Measured, Recorded
-from e2e.kubectl import Kubectl, Refused
-from e2e.platform import each_pgpool, psql, query, successor
-from e2e.release import manifests_with
-from e2e.waiting import eventually
-from ha.settings import SECRETS
+from e2e.support.kubectl import Kubectl, Refused
+from e2e.support.platform import each_pgpool, psql, query, successor
+from e2e.support.release import manifests_with
+from e2e.support.waiting import eventually
+from ha.base.settings import SECRETS
 
 pytestmark = pytest.mark.only_on("kind")
 

@@ -11,8 +11,8 @@ import pytest
 
 from chaos.targets.kind import KindTarget
 from cluster.settings import Settings
-from e2e.kubectl import Kubectl, Refused
-from e2e.waiting import eventually
+from e2e.support.kubectl import Kubectl, Refused
+from e2e.support.waiting import eventually
 
 OTHER = "kube-flask-second"
 REHEARSED = ("apply", "--server-side", "--force-conflicts", "--dry-run=server")

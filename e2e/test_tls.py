@@ -24,13 +24,13 @@ from cluster.deploy import APPLY
 from cluster.settings import Settings
 from e2e.clients.page import sections
 from e2e.conftest import ROOT, Measured, Recorded
-from e2e.http_writers import all_served, with_http_writers
-from e2e.kubectl import LASTING, Kubectl, Refused
-from e2e.platform import each_pgpool, each_pooled, log_in, primary, psql, wait_healthy
-from e2e.release import manifests_with
-from e2e.waiting import eventually
-from e2e.writers import Writers, write
-from ha import x509
+from e2e.support.http_writers import all_served, with_http_writers
+from e2e.support.kubectl import LASTING, Kubectl, Refused
+from e2e.support.platform import each_pgpool, each_pooled, log_in, primary, psql, wait_healthy
+from e2e.support.release import manifests_with
+from e2e.support.waiting import eventually
+from e2e.support.writers import Writers, write
+from ha.net import x509
 
 SECRET, NAME = "kube-flask-tls", "pgpool.kube-flask.svc.cluster.local"
 ROLLOUT_S = 420

@@ -11,8 +11,8 @@ import psycopg2.extensions
 from chaos.deadlines import DEADLINES
 from chaos.targets.kind import KindTarget
 from e2e.conftest import Recorded
-from e2e.kubectl import Kubectl, Refused
-from e2e.platform import log_in, primary, psql
+from e2e.support.kubectl import Kubectl, Refused
+from e2e.support.platform import log_in, primary, psql
 
 RECORD = "SELECT pg_logical_emit_message(false, 'chaos', repeat('x', 150000000), true)"
 """One record of 150 MB, flushed: an index build writes up to 256 KB in one, which is harder to hit."""

@@ -5,7 +5,7 @@ import pytest
 from chaos.deadlines import DEADLINES
 from chaos.targets.kind import KindTarget
 from e2e.conftest import Recorded
-from e2e.platform import primary, successor
+from e2e.support.platform import primary, successor
 
 pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
 

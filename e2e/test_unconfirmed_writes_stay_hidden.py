@@ -6,7 +6,7 @@ import pytest
 from chaos.deadlines import DEADLINES
 from chaos.targets.kind import KindTarget
 from e2e.conftest import Recorded
-from e2e.platform import leads_again, primary, query
+from e2e.support.platform import leads_again, primary, query
 
 pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
 

@@ -7,17 +7,17 @@ from pathlib import Path
 import pytest
 
 from chaos.deadlines import DEADLINES
-from chaos.targets.base import TargetError
 from chaos.targets.health import WORKLOADS
 from chaos.targets.kind import KindTarget
+from chaos.targets.target import TargetError
 from cluster import deploy, manifests
 from cluster.settings import Settings
 from cluster.shell import Shell, StepFailed
 from e2e.conftest import Recorded
-from e2e.kubectl import LASTING, Kubectl, Refused
-from e2e.platform import wait_healthy
-from e2e.release import COMMIT, FIRST, SECOND, manifests_of, manifests_with
-from e2e.waiting import eventually
+from e2e.support.kubectl import LASTING, Kubectl, Refused
+from e2e.support.platform import wait_healthy
+from e2e.support.release import COMMIT, FIRST, SECOND, manifests_of, manifests_with
+from e2e.support.waiting import eventually
 
 ROLLOUT_S = 600
 """Three nodes one after the other, each with a handover or a restart and the time it must stream before the next."""

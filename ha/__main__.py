@@ -6,8 +6,8 @@ import argparse
 import sys
 from collections.abc import Sequence
 
-from ha.process import log_to_stdout
-from ha.settings import Settings, SettingsError
+from ha.base.process import log_to_stdout
+from ha.base.settings import Settings, SettingsError
 
 __all__ = ["main"]
 
@@ -77,7 +77,7 @@ def _run(args: argparse.Namespace, settings: Settings) -> int:
     # Each command imports only what it runs: repmgrd waits for the start of its hooks.
     match args.command:
         case "node":
-            from ha.failover.agent import main as node
+            from ha.node.agent import main as node
 
             return node(settings)
         case "pool":
@@ -109,7 +109,7 @@ def _run(args: argparse.Namespace, settings: Settings) -> int:
 
             return done(settings) if args.done else restore(settings, args.at, args.lineage)
         case "prove":
-            from ha.commands.prove import main as prove
+            from ha.commands.restore_test import main as prove
 
             return prove(settings)
         case "store":

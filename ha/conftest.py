@@ -6,8 +6,8 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from ha.settings import Secrets, Settings
-from ha.tests.test_settings import RAW
+from ha.base.settings import Secrets, Settings
+from ha.base.tests.test_settings import RAW
 
 if TYPE_CHECKING:
     from ha.tests.stand_ins import World

@@ -10,10 +10,10 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from kube_flask.typed import typed
-from synth.load import UsageError, load
 from synth.output import write
-from synth.presets import PRESETS
 from synth.settings import Settings
+from synth.settings.load import UsageError, load
+from synth.settings.presets import PRESETS
 from synth.toolchain import ToolchainError
 
 __all__ = ["main"]

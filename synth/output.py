@@ -8,8 +8,8 @@ import tempfile
 from pathlib import Path
 
 from synth import toolchain
-from synth.load import UsageError
 from synth.settings import Settings
+from synth.settings.load import UsageError
 
 __all__ = ["write"]
 
@@ -32,7 +32,7 @@ def write(settings: Settings, out: Path) -> list[str]:
             "`kube-flask images` and the same settings, which says the images.tag.postgres to set"
         )
     toolchain.prepare()
-    from synth.platform import build
+    from synth.constructs.charts import build
 
     with tempfile.TemporaryDirectory(prefix="kube-flask-synth-") as aside:
         build(settings, Path(aside))
@@ -54,8 +54,8 @@ def write(settings: Settings, out: Path) -> list[str]:
 
 def _is_ours(file: Path) -> bool:
     """Other cdk8s projects have file names like ours, and may have a copy of our objects."""
-    from synth.kube import PLATFORM
-    from synth.platform import CHARTS
+    from synth.constructs.charts import CHARTS
+    from synth.constructs.pod import PLATFORM
 
     name = FILE.fullmatch(file.name)
     return name is not None and name[1] in dict(CHARTS) and f"{PLATFORM}: " in file.read_text()

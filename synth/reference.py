@@ -1,4 +1,4 @@
-"""docs/settings.md: every setting with its default, unit and reason, read from synth/settings.py itself."""
+"""docs/settings.md: every setting with its default, unit and reason, read from synth/settings/model.py itself."""
 
 from __future__ import annotations
 
@@ -8,18 +8,18 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import asdict, dataclass, is_dataclass
 from typing import Any, cast, get_args, get_origin
 
-from synth.checks import MEANING, Text, Whole
-from synth.load import load, settings_of
-from synth.presets import PRESETS
 from synth.settings import Settings
-from synth.timing import BASELINE, PROFILES, Timing
+from synth.settings.load import load, settings_of
+from synth.settings.presets import PRESETS
+from synth.settings.timing import BASELINE, PROFILES, Timing
+from synth.settings.value_types import MEANING, Text, Whole
 
 __all__ = ["main", "page"]
 
 HEAD = """\
 # Settings
 
-Written by `kube-flask settings > docs/settings.md`; change the text in [synth/settings.py](../synth/settings.py).
+Written by `kube-flask settings > docs/settings.md`; the text is in `synth/settings/`.
 
 They stand in `my.yaml`, or in a TOML or JSON file, which each `kube-flask synth --settings my.yaml` reads:
 

@@ -24,12 +24,12 @@ from app import create_app
 from app.agents import AgentAnswers
 from app.cluster import SHOWN, Picture, failovers, picture
 from app.settings import Agent, Settings
-from ha.failover.failovers import Failovers
+from ha.base.settings import Secrets
+from ha.base.settings import Settings as AgentSettings
+from ha.base.tests.test_settings import RAW
+from ha.failover.failover_log import Failovers
 from ha.postgres.status import NodeStatus, Replica
 from ha.quorum.record import Epoch
-from ha.settings import Secrets
-from ha.settings import Settings as AgentSettings
-from ha.tests.test_settings import RAW
 
 NAMES = ("postgres-0", "postgres-1", "postgres-2")
 TOOK = {"stood": 0.25, "won": 0.05, "promoted": 0.5, "led": 0.1, "confirmed": 0.1, "total": 1.0}

@@ -22,11 +22,11 @@ from multiprocessing.connection import Connection
 from pathlib import Path
 from typing import Any, Literal
 
-from chaos.clients.process import prefer_this_process, prefer_thread, prefer_threads, release_threads
+from chaos.clients.scheduling import prefer_this_process, prefer_thread, prefer_threads, release_threads
 from chaos.events import Attempt, Operation, Read
 from chaos.history import History
 from chaos.observers.recorder import DEADLINE
-from chaos.targets.base import TargetError
+from chaos.targets.target import TargetError
 
 PREFER_S = 0.5
 SILENT_S = 5.0

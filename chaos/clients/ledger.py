@@ -28,7 +28,7 @@ from chaos.clients.postgres import (
 )
 from chaos.events import Attempt, Present
 from chaos.observers.recorder import DEADLINE, INSERT, explain, outcome_of
-from chaos.targets.base import TargetError, wait_until
+from chaos.targets.target import TargetError, wait_until
 
 UNSETTLED = 64
 """How many writes of unknown outcome are remembered; what is older was looked for often enough."""

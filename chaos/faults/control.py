@@ -14,10 +14,10 @@ from queue import SimpleQueue
 from textwrap import dedent
 from typing import Protocol
 
-from chaos.clients.process import at_once
+from chaos.clients.scheduling import at_once
 from chaos.events import Eviction
 from chaos.kube import Kube, NodeInfo
-from chaos.targets.base import TargetError
+from chaos.targets.target import TargetError
 
 NODE = Path(__file__).with_name("node.sh")
 SCRIPTS = dict(re.findall(r"(?ms)^(\w+)\(\) {\n(.*?)^}\n", NODE.read_text()))

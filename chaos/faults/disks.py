@@ -12,14 +12,14 @@ from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 
-from chaos.clients.process import at_once
+from chaos.clients.scheduling import at_once
 from chaos.deadlines import DEADLINES
 from chaos.faults.control import ClusterFault, Control, FaultError, moment
 from chaos.faults.kinds import FaultKind
 from chaos.faults.nodes import cordon, uncordon
 from chaos.faults.pods import containers, processes_of
 from chaos.kube import KubeError
-from chaos.targets.base import wait_until
+from chaos.targets.target import wait_until
 
 SCRIPT = Path(__file__).with_name("disks.sh").read_text()
 IMAGE_SIZE = "16G"

@@ -17,7 +17,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Literal, NamedTuple
 
-from chaos.clients.process import at_once
+from chaos.clients.scheduling import at_once
 from chaos.faults.control import RUNNING, ClusterFault, Control, FaultError, moment, script
 from chaos.kube import NodeInfo
 

@@ -11,7 +11,7 @@ from chaos.deadlines import DEADLINES
 from chaos.events import Eviction
 from chaos.faults.control import ANEW, PAUSED, RUNNING, ClusterFault, Control, FaultError, moment, script
 from chaos.kube import KubeError, PodInfo
-from chaos.targets.base import wait_until
+from chaos.targets.target import wait_until
 
 HOG, HOG_END = script("hog"), script("hog_end")
 HOG_S = 600

@@ -11,10 +11,10 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from functools import partial
 
-from chaos.clients.process import at_once
+from chaos.clients.scheduling import at_once
 from chaos.faults.control import RUNNING, ClusterFault, Control, FaultError, moment, script
 from chaos.kube import KubeError
-from chaos.targets.base import TargetError, wait_until
+from chaos.targets.target import TargetError, wait_until
 
 PROCESSES, SIGNAL = script("processes"), script("signal")
 FOUND_S = 20.0

@@ -24,8 +24,8 @@ from chaos.mutants.table import (
     rolled,
 )
 from chaos.progress import unbroken
-from chaos.targets.base import TargetError, insist
 from chaos.targets.health import STATUS
+from chaos.targets.target import TargetError, insist
 from cluster import manifests
 from cluster.settings import Settings
 from cluster.shell import Shell, StepFailed

@@ -21,16 +21,16 @@ from rich.table import Table
 
 from chaos.campaign import new_history
 from chaos.checkers.verdict import Verdict
-from chaos.clients.process import prefer_this_process
+from chaos.clients.scheduling import prefer_this_process
 from chaos.experiment import SHARE_TESTED, Experiment, ExperimentError
 from chaos.mutants.deploy import Platform, RestoreError
 from chaos.mutants.table import MUTANTS, Mutant, experiment_of
 from chaos.progress import FOUND, INVALID, PASSED, Progress, RunError, worst
-from chaos.restoring import run_beside
+from chaos.restore_experiment import run_beside
 from chaos.run import run_experiment
 from chaos.settings import Settings, SettingsError, alone
-from chaos.targets.base import TargetError, TargetFacts
 from chaos.targets.kind import KindTarget
+from chaos.targets.target import TargetError, TargetFacts
 from cluster.settings import Settings as ClusterSettings
 
 ORIGINAL = "original"

@@ -16,7 +16,7 @@ from pathlib import Path
 from chaos.deadlines import DEADLINES
 from chaos.events import Decision, Health, Machine
 from chaos.history import History
-from chaos.targets.base import Observer, Target, TargetError
+from chaos.targets.target import Observer, Target, TargetError
 
 SOURCE = "chaos"
 """Of the decisions that the instrument itself writes down."""

@@ -22,10 +22,10 @@ from chaos.clients.ledger import Kind, Ledger, LedgerReads, Probe
 from chaos.clients.patient import PatientLedger
 from chaos.clients.postgres import NAME, Endpoint, Login
 from chaos.clients.todos import KeyedTodos, TodoForms, TodoReads, Todos
-from chaos.clients_in_pod import Plan
 from chaos.events import Present
 from chaos.observers.recorder import SECRETS
-from chaos.targets.base import TargetError, insist
+from chaos.targets.client_plan import Plan
+from chaos.targets.target import TargetError, insist
 
 PROBE = "probe"
 POSTS = {"todos": Todos, "todos-form": TodoForms, "todos-keyed": KeyedTodos}

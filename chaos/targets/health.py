@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from chaos.events import PoolView
-from chaos.targets.base import TargetError
+from chaos.targets.target import TargetError
 
 APPLICATION = "todo"
 """The platform's own application, which need not be installed."""

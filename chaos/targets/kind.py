@@ -19,7 +19,7 @@ from lightkube.codecs import load_all_yaml
 
 from chaos.clients.generator import LocalLoad, made
 from chaos.clients.postgres import Endpoint, Login, parameters
-from chaos.clients.process import at_once
+from chaos.clients.scheduling import at_once
 from chaos.deadlines import DEADLINES
 from chaos.events import PoolView, Present
 from chaos.experiment import LoadKind, PgbenchLoad
@@ -36,8 +36,15 @@ from chaos.observers.sql import QUESTION, Line, Unanswered, look, node_samples, 
 from chaos.observers.watch import MachineLoad
 from chaos.settings import locked
 from chaos.targets import clients as platform
-from chaos.targets import health, pgbench_load
-from chaos.targets.base import (
+from chaos.targets import health
+from chaos.targets.clients import ANY_POOL, TODO, Addresses, Clients, Role
+from chaos.targets.health import APPLICATION, Server
+from chaos.targets.kind_growth import GROWTH, Growth, Members
+from chaos.targets.kubernetes import LABELS, KubernetesTarget, counted, explained, facts_of, password_of
+from chaos.targets.loads import pgbench_load
+from chaos.targets.loads.bulk import BulkLoad, bulk_load
+from chaos.targets.loads.in_flight import Superuser, under_load
+from chaos.targets.target import (
     MARK,
     BulkWork,
     Fault,
@@ -48,12 +55,6 @@ from chaos.targets.base import (
     insist,
     wait_until,
 )
-from chaos.targets.bulk_loads import BulkLoad, bulk_load
-from chaos.targets.clients import ANY_POOL, TODO, Addresses, Clients, Role
-from chaos.targets.health import APPLICATION, Server
-from chaos.targets.kind_growth import GROWTH, Growth, Members
-from chaos.targets.kubernetes import LABELS, KubernetesTarget, counted, explained, facts_of, password_of
-from chaos.targets.loads import Superuser, under_load
 from cluster.manifests import documents, folder
 from cluster.settings import Settings
 from cluster.shell import StepFailed

@@ -12,8 +12,8 @@ from typing import Any
 from chaos.deadlines import DEADLINES
 from chaos.kube import Kube, KubeError
 from chaos.observers.sql import Line, Unanswered
-from chaos.targets.base import TargetError, insist
 from chaos.targets.health import STATUS
+from chaos.targets.target import TargetError, insist
 from cluster.settings import Settings
 from cluster.shell import Shell, StepFailed
 

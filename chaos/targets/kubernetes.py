@@ -13,15 +13,15 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 
 from chaos.clients.postgres import Login
-from chaos.clients.process import at_once
+from chaos.clients.scheduling import at_once
 from chaos.faults.control import Control
 from chaos.faults.kinds import KINDS, TODO_POD_LOST, FaultKind
 from chaos.kube import MANAGER, Kube, KubeError
 from chaos.observers.kubernetes import Budgets, Decisions
 from chaos.observers.on_node import OnNode, Place
-from chaos.targets.base import Fault, Observer, Recorder, Target, TargetError, TargetFacts
 from chaos.targets.clients import HTTP, SUMMARIES, Role
 from chaos.targets.health import APPLICATION, WORKLOADS, Server
+from chaos.targets.target import Fault, Observer, Recorder, Target, TargetError, TargetFacts
 from synth.settings import RELEASE
 
 LABELS = {"app.kubernetes.io/part-of": MANAGER}

@@ -5,7 +5,7 @@ from typing import Literal
 
 import pytest
 
-from e2e.results import ResultsError, Row, kept, merged, rows, write
+from e2e.support.results import ResultsError, Row, kept, merged, rows, write
 
 Outcome = Literal["passed", "failed"]
 

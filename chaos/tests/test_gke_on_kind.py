@@ -23,8 +23,8 @@ import yaml
 from chaos.events import FaultMark, Operation
 from chaos.experiment import Experiment, FaultStep, load
 from chaos.history import read
-from chaos.targets.gke import LEASE_S
-from chaos.targets.tests.test_gke_dry_run import OURS, listed
+from chaos.targets.gke.gke_target import LEASE_S
+from chaos.targets.gke.tests.test_dry_run import OURS, listed
 from cluster.gke.tests.examples import ROOT, SETTINGS
 from cluster.gke.tests.recorded import ON
 from cluster.settings import Settings, cache_dir

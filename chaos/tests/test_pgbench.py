@@ -2,7 +2,7 @@
 
 import pytest
 
-from e2e.pgbench import command, rate, share
+from e2e.support.pgbench import command, rate, share
 
 PRINTED = """transaction type: <builtin: select only>
 number of transactions actually processed: 37466

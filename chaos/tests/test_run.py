@@ -19,8 +19,8 @@ from chaos.history import History, read
 from chaos.observers.watch import Watch
 from chaos.progress import Progress, RunError, interrupted_by_signals
 from chaos.run import Faults, recording, run_experiment
-from chaos.targets.base import Fault, Observer, Target, TargetError
 from chaos.targets.dsn import DsnTarget, ShellFault
+from chaos.targets.target import Fault, Observer, Target, TargetError
 
 WORKLOADS = {"ledger-read": 5.0, "ledger": 5.0}
 """To open a connection costs more than all else."""

@@ -10,11 +10,11 @@ from typing import Any
 
 from rich.console import Console
 
-from cluster import publish
 from cluster.gke import plan, removal, status, tool, waiting
 from cluster.gke.facts import Facts
 from cluster.gke.run import UP, Run
 from cluster.gke.settings import GkeSettings
+from cluster.images import publish
 from cluster.offline import sources
 from cluster.settings import cache_dir
 from cluster.shell import Shell, StepFailed

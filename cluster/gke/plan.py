@@ -3,9 +3,10 @@
 import math
 from collections.abc import Iterator, Mapping, Sequence
 
-from cluster import docker, publish
+from cluster import docker
 from cluster.gke.facts import Cluster, Disk, Facts
 from cluster.gke.settings import LABEL, LEAST_ZONES, GkeSettings
+from cluster.images import publish
 from cluster.shell import StepFailed
 
 Things = Mapping[str, Sequence[object]]
@@ -17,7 +18,7 @@ REACHABLE = frozenset({"RUNNING", "RECONCILING", "DEGRADED"})
 """States of a cluster whose API answers as a rule."""
 EVERYWHERE = "CPUS_ALL_REGIONS"
 VOLUMES_GB = 60
-"""The release's three disks (synth/presets.py)."""
+"""The release's three disks (synth/settings/presets.py)."""
 MORE = "ask for more under IAM & Admin > Quotas in the console"
 
 

@@ -19,7 +19,7 @@ ZONE = re.compile(r"([a-z]+-[a-z]+[0-9]+)-[a-z]")
 """Not `us-central1-ai1a`: such a zone is for machine learning, and goes down with the one that it belongs to."""
 NAME = re.compile(r"[a-z]([-a-z0-9]{0,22}[a-z0-9])?")
 MACHINE = re.compile(r"[a-z][a-z0-9]*-[a-z]+-([2-9]|[1-9][0-9]+)")
-"""A predefined type with the two cores that a node of the preset `gke` needs (synth/presets.py)."""
+"""A predefined type with the two cores that a node of the preset `gke` needs (synth/settings/presets.py)."""
 NO_DISKS = re.compile(r"[a-z]4[a-z]*-")
 """Families that take Hyperdisk only, and no persistent disk."""
 

@@ -3,11 +3,11 @@
 from rich.console import Console
 
 from cluster import deploy
-from cluster import status as platform
 from cluster.gke import plan, removal, waiting
 from cluster.gke.facts import Facts
 from cluster.gke.run import Run
 from cluster.gke.settings import GkeSettings
+from cluster.kind import status as platform
 from cluster.shell import Shell, StepFailed
 from kube_flask.typed import typed
 

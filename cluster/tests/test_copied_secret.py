@@ -5,7 +5,7 @@ from pathlib import Path
 import yaml
 
 from e2e.clients.page import sections
-from e2e.documented import ROOT, Typist
+from e2e.support.documented import ROOT, Typist
 
 SECRET = """apiVersion: v1
 data:

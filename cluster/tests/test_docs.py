@@ -8,12 +8,13 @@ from pathlib import Path
 import pytest
 import requests
 
-from cluster import appimages, kind
+from cluster.images import builder
+from cluster.kind import kind_cluster
 from cluster.settings import Settings, for_preset
 from cluster.tests.collecting import collected
-from e2e.documented import COMPOSE, DOWN, LOCAL, PYTHON, ROOT, UP, Typist, blocks
-from e2e.kubectl import changed
-from e2e.onenode import as_documented, typist
+from e2e.support.documented import COMPOSE, DOWN, LOCAL, PYTHON, ROOT, UP, Typist, blocks
+from e2e.support.kubectl import changed
+from e2e.support.single_node import as_documented, typist
 
 STARTED_S = 120
 PAGE = blocks(LOCAL.read_text())
@@ -69,8 +70,8 @@ def test_one_node_comes_and_goes_in_the_order_of_the_page(
     settings.state.mkdir()
     typed: list[str] = []
     monkeypatch.setattr(Typist, "run", lambda self, commands: typed.extend(map(self.words, commands)))
-    monkeypatch.setattr(kind, "binary", lambda *_: Path("/kind"))
-    monkeypatch.setattr(appimages, "loaded_tags", lambda _: {"todo": "abc"})
+    monkeypatch.setattr(kind_cluster, "binary", lambda *_: Path("/kind"))
+    monkeypatch.setattr(builder, "loaded_tags", lambda _: {"todo": "abc"})
     with as_documented(settings):
         assert typed[0] == settings.words("up")
         assert "delete pod" in " ".join(typed)

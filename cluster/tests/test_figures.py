@@ -10,9 +10,9 @@ import pytest
 import yaml
 
 from cluster.manifests import documents
-from synth.load import load, settings_of
-from synth.quantity import cpu_cores, memory_bytes
 from synth.settings import Settings
+from synth.settings.load import load, settings_of
+from synth.settings.quantity import cpu_cores, memory_bytes
 
 ROOT = Path(__file__).parents[2]
 PAGES = [ROOT / "README.md", *sorted((ROOT / "docs").glob("*.md"))]
@@ -58,7 +58,7 @@ def test_every_port_is_on_the_page() -> None:
 
 def test_every_key_of_the_platforms_secret_is_on_the_page() -> None:
     # cdk8s starts a node when it is imported, and each process of a run would.
-    from synth.secret import keys
+    from synth.constructs.secret_job import keys
 
     assert [key for key in keys(Settings()) if f"`{key}`" not in OPERATIONS] == []
 

@@ -4,8 +4,9 @@ from typing import Any
 
 import pytest
 
-from cluster import appimages, manifests, publish
+from cluster import manifests
 from cluster.deploy import hopeless, resized, unfinished
+from cluster.images import builder, publish
 from cluster.shell import StepFailed
 
 
@@ -42,13 +43,13 @@ def test_an_image_without_a_target_is_named() -> None:
 
 def test_the_committed_manifests_name_only_our_images() -> None:
     names = manifests.image_names(manifests.documents(Path(__file__).parents[2] / "dist"))
-    assert set(publish.references(names, None)) == set(appimages.INPUTS)
+    assert set(publish.references(names, None)) == set(builder.INPUTS)
 
 
 def test_only_nodes_that_lack_an_image_get_it() -> None:
     present = {"a": "docker.io/k/x:1\ndocker.io/k/y:1", "b": "docker.io/k/x:1\nsha256:0"}
-    assert appimages.to_load(["k/x:1", "k/y:1"], present) == {"k/y:1": ["b"]}
-    assert appimages.to_load(["k/x:1"], present) == {}
+    assert builder.to_load(["k/x:1", "k/y:1"], present) == {"k/y:1": ["b"]}
+    assert builder.to_load(["k/x:1"], present) == {}
 
 
 @pytest.mark.parametrize(

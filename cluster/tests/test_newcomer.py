@@ -3,8 +3,8 @@ from pathlib import Path
 
 import pytest
 
-from e2e import newcomer
-from e2e.newcomer import MY, Newcomer, commands
+from e2e.support import manual_session
+from e2e.support.manual_session import MY, Newcomer, commands
 
 PAGE = """\
 # A page
@@ -43,7 +43,7 @@ exit 1
 
 @pytest.fixture
 def somebody(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Newcomer:
-    monkeypatch.setattr(newcomer, "ROOT", tmp_path)
+    monkeypatch.setattr(manual_session, "ROOT", tmp_path)
     monkeypatch.setenv("SECRET", "ours")
     (tmp_path / "page.md").write_text(PAGE)
     (tmp_path / "kubectl").write_text(KUBECTL)

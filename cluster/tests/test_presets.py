@@ -5,10 +5,12 @@ from typing import Any
 
 import pytest
 
-import synth.presets
-from cluster import appimages, deploy, health, kind, manifests, status
+import synth.settings.presets
+from cluster import deploy, manifests
 from cluster.__main__ import _synth, parser
-from cluster.health import Facts
+from cluster.images import builder
+from cluster.kind import health, kind_cluster, status
+from cluster.kind.health import Facts
 from cluster.offline import nodeimage
 from cluster.offline.sources import Source
 from cluster.settings import PRESETS, Settings, for_preset
@@ -40,7 +42,7 @@ class Recorded(Shell):
 def test_two_clusters_share_what_is_costly_and_nothing_that_tells_them_apart() -> None:
     for path in ("kubeconfig", "state", "logs"):
         assert (getattr(FOUR, path) == getattr(ONE, path)) == (path == "logs")
-    for of in (manifests.folder, kind.memory, appimages.memory):
+    for of in (manifests.folder, kind_cluster.memory, builder.memory):
         assert getattr(of(FOUR), "path", of(FOUR)) != getattr(of(ONE), "path", of(ONE))
     assert FOUR.cache == ONE.cache
     assert not set(FOUR.nodes) & set(ONE.nodes)
@@ -73,7 +75,7 @@ def test_every_command_takes_a_preset_and_says_how_it_is_typed(command: str) -> 
 def test_only_our_other_cluster_is_in_the_way(
     standing: tuple[str, ...], settings: Settings, other: str | None
 ) -> None:
-    found = kind.in_the_way(standing, settings)
+    found = kind_cluster.in_the_way(standing, settings)
     assert (found and found.name) == other
 
 
@@ -87,7 +89,7 @@ def test_a_second_cluster_is_refused_before_anything_is_built(
     monkeypatch.setattr(nodeimage, "ensure", built)
     shell = Recorded(tmp_path / "log", answer="kube-flask\nkube-flask")
     with pytest.raises(StepFailed, match="kube-flask stands and holds port 8080") as refused:
-        kind.ensure_image(shell, ONE, Source("build", "x"))
+        kind_cluster.ensure_image(shell, ONE, Source("build", "x"))
     assert refused.value.advice.startswith("kube-flask down")
 
 
@@ -96,12 +98,12 @@ def test_one_node_gets_none_of_the_machinery_of_several(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, workers: int, patched: bool
 ) -> None:
     settings = for_preset(Settings(root=tmp_path, cache=tmp_path), "kind" if workers else "single-node")
-    monkeypatch.setattr(kind, "binary", lambda *_: Path("kind"))
+    monkeypatch.setattr(kind_cluster, "binary", lambda *_: Path("kind"))
     monkeypatch.setattr(health, "settle", lambda *_: (health.Verdict.ABSENT, "there is none"))
     monkeypatch.setattr(nodeimage, "ensure", lambda *_: "")
     monkeypatch.setattr(nodeimage, "name", lambda *_: "node:1")
     shell = Recorded(tmp_path / "log")
-    kind.ensure(shell, settings, Source("build", "x"))
+    kind_cluster.ensure(shell, settings, Source("build", "x"))
     assert settings.workers == workers
     assert any("patch" in command for command in shell.commands) is patched
     assert any("create" in command and settings.name in command for command in shell.commands)
@@ -158,7 +160,7 @@ def test_the_primary_is_looked_for_among_all_postgres_pods(
 
 
 def test_no_preset_is_one_that_synth_does_not_know() -> None:
-    assert set(PRESETS) <= set(synth.presets.PRESETS)
+    assert set(PRESETS) <= set(synth.settings.presets.PRESETS)
 
 
 def test_a_platform_without_the_application_is_up_when_its_workloads_are(tmp_path: Path) -> None:

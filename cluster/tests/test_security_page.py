@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from synth.load import load
+from synth.settings.load import load
 from synth.tests.platform import Doc, Platform
 
 PAGE = (Path(__file__).parents[2] / "docs" / "security.md").read_text()

@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 from rich.console import Console
 
-from cluster import up
 from cluster.__main__ import only_one, parser
+from cluster.kind import up
 from cluster.offline.sources import Source
 from cluster.settings import Settings, cache_dir
 from cluster.shell import Shell, StepFailed, short

@@ -11,7 +11,7 @@ from urllib.parse import quote
 
 from chaos.clients.postgres import Endpoint, Login
 from e2e.clients.programs import PROGRAMS
-from e2e.writers import EVERY_S, INSERT, Writers
+from e2e.support.writers import EVERY_S, INSERT, Writers
 
 __all__ = ["missing", "start"]
 

@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from e2e.clients.page import sections
-from e2e.documented import ROOT
+from e2e.support.documented import ROOT
 
 __all__ = ["PAGE", "PROGRAMS", "Program", "Running"]
 

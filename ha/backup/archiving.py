@@ -17,16 +17,18 @@ from datetime import UTC, datetime
 
 import psycopg2
 
-from ha.atomic_file import put
 from ha.backup.catalog import Backup, Stanza, sound
 from ha.backup.lineage import mint, newest
 from ha.backup.pgbackrest import Tool, failed
 from ha.backup.pushes import KEPT, end_of, histories, kept, segment_at
-from ha.databases.own_tables import ARCHIVE
+from ha.base.atomic_file import put
+from ha.base.process import CommandFailed, back_off_s
+from ha.base.settings import Settings, SettingsError
+from ha.databases.platform_tables import ARCHIVE
 from ha.postgres.server import Server
 from ha.postgres.sql import Silence, Talk
 from ha.postgres.status import Answers, NodeStatus, leader_of
-from ha.postgres.wal_names import (
+from ha.postgres.wal.wal_names import (
     SEGMENT_BYTES,
     Ancestor,
     Segment,
@@ -36,11 +38,9 @@ from ha.postgres.wal_names import (
     segment_named,
     segment_of,
 )
-from ha.process import CommandFailed, back_off_s
 from ha.quorum.archivable import may_leave, released
 from ha.quorum.record import Epoch, Record
 from ha.quorum.vote_record import Voter
-from ha.settings import Settings, SettingsError
 
 __all__ = ["ArchiveTerm", "Archiving"]
 

@@ -15,14 +15,14 @@ from ha.backup.archiving import ArchiveTerm, Archiving
 from ha.backup.catalog import Stanza, sound
 from ha.backup.pgbackrest import SESSION, failed
 from ha.backup.schedule import due
-from ha.databases.own_tables import PROVEN
+from ha.base.process import CommandFailed, back_off_s
+from ha.base.settings import Settings, SettingsError
+from ha.databases.platform_tables import PROVEN
 from ha.postgres.clone import Abandoned, run_copy
 from ha.postgres.server import Server
 from ha.postgres.status import Answers, NodeStatus
-from ha.process import CommandFailed, back_off_s
 from ha.quorum.record import Record
 from ha.quorum.vote_record import Voter
-from ha.settings import Settings, SettingsError
 
 __all__ = ["KINDS", "Backups"]
 

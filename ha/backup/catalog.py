@@ -10,8 +10,8 @@ from datetime import UTC, datetime
 from typing import Any
 
 from ha.backup.failure import failed
-from ha.backup.recovery_point import RecoveryPoint, shown
-from ha.postgres.wal_names import Ancestor, Segment, has_left, parse_lsn, segment_named
+from ha.backup.recovery_target import RecoveryPoint, shown
+from ha.postgres.wal.wal_names import Ancestor, Segment, has_left, parse_lsn, segment_named
 
 __all__ = [
     "Backup",

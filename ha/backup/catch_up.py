@@ -12,11 +12,11 @@ import requests
 
 from ha.backup.archiving import BEAT
 from ha.backup.failure import failed
-from ha.http import call
+from ha.base.settings import Settings
+from ha.net.http import call
 from ha.postgres.clone import Progress
 from ha.postgres.replication import connect_to
-from ha.postgres.wal_names import parse_lsn, segment_named, segment_of
-from ha.settings import Settings
+from ha.postgres.wal.wal_names import parse_lsn, segment_named, segment_of
 
 __all__ = ["STALLED_S", "catch_up", "waiting"]
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-from ha.process import CommandFailed
+from ha.base.process import CommandFailed
 
 __all__ = ["STORE_FULL", "failed"]
 

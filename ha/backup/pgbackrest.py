@@ -19,7 +19,6 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import NamedTuple
 
-from ha.atomic_file import put
 from ha.backup.catalog import (
     Span,
     Stanza,
@@ -33,14 +32,15 @@ from ha.backup.catalog import (
     unbroken_since,
 )
 from ha.backup.failure import failed
-from ha.backup.recovery_point import RecoveryPoint, shown
+from ha.backup.recovery_target import RecoveryPoint, shown
 from ha.backup.signature import Keys
-from ha.credentials import decoded
-from ha.postgres.own_sessions import HOME, options
-from ha.postgres.wal_names import Segment, ancestors, history_name, segment_named
-from ha.process import run
-from ha.settings import Settings, SettingsError
-from ha.tls import authorities
+from ha.base.atomic_file import put
+from ha.base.credentials import decoded
+from ha.base.process import run
+from ha.base.settings import Settings, SettingsError
+from ha.net.tls import authorities
+from ha.postgres.platform_sessions import HOME, options
+from ha.postgres.wal.wal_names import Segment, ancestors, history_name, segment_named
 
 __all__ = [
     "FOLDER",

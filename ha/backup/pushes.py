@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from ha.backup.catalog import Stanza
-from ha.postgres.wal_names import Ancestor, Segment, history_name, segment_of
+from ha.postgres.wal.wal_names import Ancestor, Segment, history_name, segment_of
 
 __all__ = ["KEPT", "end_of", "histories", "kept", "segment_at"]
 

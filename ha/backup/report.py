@@ -8,8 +8,8 @@ from typing import Any
 from prometheus_client import Metric
 from prometheus_client.core import GaugeMetricFamily
 
-from ha.http import PREFIX
-from ha.settings import Backup
+from ha.base.settings import Backup
+from ha.net.http import PREFIX
 
 __all__ = ["age", "backup_status", "families", "line", "warnings"]
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from ha.backup.catalog import Stanza
-from ha.settings import Backup
+from ha.base.settings import Backup
 
 __all__ = ["due"]
 

@@ -7,11 +7,11 @@ import threading
 from pathlib import Path
 
 from ha.backup.pgbackrest import passphrase, store_keys
-from ha.backup.store import Folder, Server
-from ha.certificate import Certificate
-from ha.every import Every
-from ha.process import on_termination
-from ha.settings import Settings
+from ha.backup.s3_server import Folder, Server
+from ha.base.periodic import Every
+from ha.base.process import on_termination
+from ha.base.settings import Settings
+from ha.net.certificate_reload import Certificate
 
 __all__ = ["main"]
 

@@ -13,13 +13,13 @@ from rich.table import Table
 from ha.backup.catalog import Span, Stanza, reachable
 from ha.backup.catch_up import catch_up
 from ha.backup.pgbackrest import Tool, failed
-from ha.backup.recovery_point import shown
+from ha.backup.recovery_target import shown
 from ha.backup.report import backup_status
+from ha.base.process import CommandFailed
+from ha.base.settings import Settings, SettingsError
 from ha.commands.confirm import disagrees
 from ha.commands.status import WIDTH, collect, primary_among
-from ha.http import call
-from ha.process import CommandFailed
-from ha.settings import Settings, SettingsError
+from ha.net.http import call
 
 __all__ = ["backup", "backups", "forget", "reach", "reader"]
 

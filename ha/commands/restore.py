@@ -14,14 +14,14 @@ from ha.backup.catalog import Backup, choose
 from ha.backup.catch_up import catch_up
 from ha.backup.lineage import newest
 from ha.backup.pgbackrest import Tool, failed
-from ha.backup.recovery_point import EXAMPLE, RecoveryPoint, parse_point
+from ha.backup.recovery_target import EXAMPLE, RecoveryPoint, parse_point
 from ha.backup.report import backup_status
+from ha.base.process import CommandFailed
+from ha.base.settings import Member, Settings
 from ha.commands.backup import reader
 from ha.commands.confirm import disagrees
 from ha.commands.status import collect, primary_among
-from ha.http import call
-from ha.process import CommandFailed
-from ha.settings import Member, Settings
+from ha.net.http import call
 
 __all__ = ["done", "restore", "too_small"]
 

@@ -1,4 +1,4 @@
-"""What `kube-flask rotate` (cluster/rotate.py) asks and does inside a server's or a pool's pod.
+"""What `kube-flask rotate` (cluster/operations/rotate_passwords.py) asks and does inside a server's or a pool's pod.
 
 A request is JSON on the standard input, as it may hold a password. The answer is a sentence that says what is not so
 yet, or nothing.
@@ -14,15 +14,15 @@ from typing import Any
 
 import psycopg2
 
-from ha import twins
-from ha.atomic_file import put
-from ha.credentials import SETTLED, TOKENS, fingerprint
-from ha.databases.passwords import ROLES, VERIFIERS, fits_verifier
+from ha.base import twin_logins
+from ha.base.atomic_file import put
+from ha.base.credentials import SETTLED, TOKENS, fingerprint
+from ha.base.settings import Settings, SettingsError
+from ha.databases.platform_passwords import ROLES, VERIFIERS, fits_verifier
 from ha.databases.twin_roles import due
-from ha.postgres.own_sessions import HOME
 from ha.postgres.passfile import has_present_passwords
+from ha.postgres.platform_sessions import HOME
 from ha.postgres.repmgr import USER, configured_user, registered_users
-from ha.settings import Settings, SettingsError
 
 __all__ = ["answer"]
 
@@ -64,16 +64,16 @@ def server_takes(settings: Settings, passwords: Mapping[str, str]) -> str:
 def server_follows(settings: Settings, stage: str) -> str:
     """Whether roles and twins are as this stage wants them, and this pod's programs log in as they should."""
     secrets = settings.secrets
-    if twins.stage(secrets) != stage:
+    if twin_logins.stage(secrets) != stage:
         return NOT_BROUGHT
-    passwords = {role: twins.password(secrets, role) for role in twins.TWINNED}
+    passwords = {role: twin_logins.password(secrets, role) for role in twin_logins.TWINNED}
     if late := [role for role, _ in due(dict(_as_superuser(settings, VERIFIERS)), passwords)]:
         return f"the twin of {', '.join(late)} is not as the Secret says yet"
     if why := server_takes(settings, {role: getattr(secrets, f"{role}_password") for role in ROLES}):
         return why
     if not has_present_passwords(settings):
         return "repmgr has not got the Secret's passwords yet"
-    user = twins.user(secrets, "repmgr")
+    user = twin_logins.user(secrets, "repmgr")
     users = {configured_user(settings), *registered_users(lambda question: _as_superuser(settings, question))}
     users |= {one for (one,) in _as_superuser(settings, REPLICATING) if one}
     return "" if users == {user} else f"repmgr and the replication do not all log in as {user} yet"
@@ -92,10 +92,10 @@ def pool_follows(settings: Settings, stage: str) -> str:
     # Only here: they make a start slow, and servers are asked every few seconds.
     from ha.pgpool.agent import RUN
     from ha.pgpool.config import own_passwords
-    from ha.pgpool.pgbouncer import AUTH_FILE, auth_file
+    from ha.pgpool.pgbouncer_process import AUTH_FILE, auth_file
 
-    secrets, user = settings.secrets, twins.user(settings.secrets, "monitor")
-    if twins.stage(secrets) != stage:
+    secrets, user = settings.secrets, twin_logins.user(settings.secrets, "monitor")
+    if twin_logins.stage(secrets) != stage:
         return NOT_BROUGHT
     if f"health_check_user = '{user}'" not in (RUN / "pgpool.conf").read_text(encoding="utf-8"):
         return f"pgpool does not log in as {user} yet"
@@ -139,7 +139,7 @@ def end_clients(settings: Settings, users: list[str]) -> str:
 
 def _console(settings: Settings, command: str) -> list[dict[str, Any]]:
     from ha.pgpool.agent import RUN
-    from ha.pgpool.pgbouncer import CONSOLE
+    from ha.pgpool.pgbouncer_process import CONSOLE
 
     if settings.pooled is None:
         return []

@@ -20,15 +20,15 @@ from rich.table import Table
 
 from ha.backup.report import line as backup_line
 from ha.backup.report import warnings as backup_warnings
-from ha.http import call
+from ha.base.settings import MOST_MEMBERS, NO_BACKUPS, Backup, Member, Settings
+from ha.net.http import call
+from ha.net.services import missing_services, pool_addresses
 from ha.postgres.disk_space import MB, Room
 from ha.postgres.login_check import SLOW_LOGIN_S
 from ha.postgres.status import CLOSED
-from ha.postgres.wal_names import parse_lsn
+from ha.postgres.wal.wal_names import parse_lsn
 from ha.quorum.record import memory_from_json
 from ha.quorum.sizes import counting
-from ha.services import missing_services, pool_addresses
-from ha.settings import MOST_MEMBERS, NO_BACKUPS, Backup, Member, Settings
 
 __all__ = [
     "WIDTH",

@@ -6,9 +6,9 @@ import sys
 
 import requests
 
+from ha.base.settings import Settings
 from ha.commands.status import collect, primary_among
-from ha.http import call
-from ha.settings import Settings
+from ha.net.http import call
 
 __all__ = ["LIMIT_S", "switchover"]
 

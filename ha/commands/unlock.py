@@ -9,18 +9,18 @@ import requests
 from rich.console import Console
 from rich.table import Table
 
+from ha.base.settings import Settings
 from ha.commands.backup import reach
 from ha.commands.confirm import disagrees
 from ha.commands.status import WIDTH, Account, collect
 from ha.commands.switchover import LIMIT_S
 from ha.failover.unlock import decide_unlock
-from ha.http import call
+from ha.net.http import call
 from ha.postgres.status import NodeStatus
 from ha.quorum.record import Lost
 from ha.quorum.recovery import Unlock
 from ha.quorum.sizes import newest
 from ha.quorum.vote_record import quorum_of
-from ha.settings import Settings
 
 __all__ = ["read_records", "render_records", "unlock"]
 

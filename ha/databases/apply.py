@@ -15,8 +15,10 @@ import psycopg2.errors
 import psycopg2.extensions
 from psycopg2 import sql
 
+from ha.base.process import back_off_s
 from ha.databases.declared import Declared, DeclaredSource
-from ha.databases.due_statements import (
+from ha.databases.extensions import create_extension
+from ha.databases.pending_statements import (
     Catalog,
     Change,
     DatabaseFacts,
@@ -27,12 +29,10 @@ from ha.databases.due_statements import (
     lost,
     refused,
 )
-from ha.databases.extensions import create_extension
-from ha.databases.own_tables import APPLIED
-from ha.databases.passwords import CLIENTS_S, new_verifier
+from ha.databases.platform_passwords import CLIENTS_S, new_verifier
+from ha.databases.platform_tables import APPLIED
 from ha.databases.role_secrets import Problems, RoleSecrets
 from ha.postgres.status import NodeStatus
-from ha.process import back_off_s
 from ha.quorum.record import Epoch
 
 __all__ = ["Databases"]
@@ -104,7 +104,7 @@ class Databases:
         self._problems = Problems()
         self._dumped: set[str] = set()
         self.own_trouble = ""
-        """Why the platform's own roles are not as they must be (ha/databases/own_roles.py)."""
+        """Why the platform's own roles are not as they must be (ha/databases/platform_roles.py)."""
         self.begins = threading.Event()
         """Set when this instance begins to lead: what the settings say now is wanted at once."""
 

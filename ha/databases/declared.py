@@ -10,8 +10,8 @@ from functools import lru_cache
 from pathlib import Path
 from typing import Any
 
-from ha.kubernetes import ApiError, KubernetesApi
-from ha.settings import CONFIG
+from ha.base.settings import CONFIG
+from ha.net.kubernetes import ApiError, KubernetesApi
 
 __all__ = ["TODO", "Database", "Declared", "DeclaredSource", "Role"]
 

@@ -8,10 +8,11 @@ from collections.abc import Callable
 import psycopg2
 import psycopg2.extensions
 
-from ha import twins
+from ha.base import twin_logins
+from ha.base.settings import Settings
 from ha.databases.apply import Databases
-from ha.databases.own_roles import OwnRoles
-from ha.databases.passwords import Passwords
+from ha.databases.platform_passwords import Passwords
+from ha.databases.platform_roles import OwnRoles
 from ha.postgres import repmgr
 from ha.postgres.data_directory import Volume
 from ha.postgres.replication import connect_to
@@ -19,7 +20,6 @@ from ha.postgres.repmgr import Repmgrd
 from ha.postgres.server import Server, render_repmgr_config
 from ha.postgres.status import NodeStatus
 from ha.quorum.sizes import newest
-from ha.settings import Settings
 
 __all__ = ["Maintenance"]
 
@@ -77,7 +77,7 @@ class Maintenance:
             why = error.diag.message_primary or " ".join(str(error).split())
             self._databases.own_trouble = f"the platform's own roles may lack a right or a password: {why}"
             raise
-        self._databases.own_trouble = UNFINISHED if twins.stage(self._settings.secrets) else ""
+        self._databases.own_trouble = UNFINISHED if twin_logins.stage(self._settings.secrets) else ""
         self._databases.follow(self._status())
 
     def keep_repmgr(self) -> None:
@@ -89,7 +89,7 @@ class Maintenance:
             return
         me = self._status()
         self._passwords.choose(me)
-        user = twins.user(self._settings.secrets, "repmgr")
+        user = twin_logins.user(self._settings.secrets, "repmgr")
         if repmgr.configured_user(self._settings) != user:
             render_repmgr_config(self._settings)
         if me.role == "standby" and me.streaming:

@@ -10,10 +10,10 @@ import math
 import urllib.parse
 from collections.abc import Iterable, Mapping
 
-from ha.credentials import decoded
+from ha.base.credentials import decoded
+from ha.base.settings import Secrets, SettingsError
 from ha.databases.declared import Role
-from ha.kubernetes import ApiError, KubernetesApi
-from ha.settings import Secrets, SettingsError
+from ha.net.kubernetes import ApiError, KubernetesApi
 
 __all__ = ["Problems", "RoleSecrets", "filled", "outdated"]
 
@@ -117,7 +117,7 @@ def outdated(keys: Mapping[str, str], values: Mapping[str, bytes], password: str
 
 
 def filled(keys: Mapping[str, str], password: str) -> dict[str, str]:
-    """The keys of a role's Secret with this password (as synth/create_secret.py makes them)."""
+    """The keys of a role's Secret with this password (as synth/constructs/create_secret.py makes them)."""
     quoted = urllib.parse.quote(password, safe="")
     return {
         key: password if text == "{plain}" else text.replace("{password}", quoted)

@@ -7,9 +7,9 @@ from collections.abc import Callable, Iterator, Mapping
 
 import psycopg2.extensions
 
-from ha import twins
-from ha.databases.passwords import ROLES, fits_verifier, new_verifier
-from ha.settings import Secrets
+from ha.base import twin_logins
+from ha.base.settings import Secrets
+from ha.databases.platform_passwords import ROLES, fits_verifier, new_verifier
 
 __all__ = ["due", "keep_twins"]
 
@@ -22,7 +22,7 @@ def due(verifiers: Mapping[str, str | None], passwords: Mapping[str, str]) -> It
     verifiers: of the roles that may log in or have a password.
     """
     for role, password in passwords.items():
-        twin = twins.twin(role)
+        twin = twin_logins.twin(role)
         if not password and twin in verifiers:
             yield role, ""
         elif password and role in verifiers and not fits_verifier(password, verifiers.get(twin)):
@@ -36,8 +36,10 @@ def keep_twins(
     defaults: Callable[[str, str], Iterator[str]],
 ) -> None:
     """Do what is due. defaults: the statements that give a twin those of a role. Raises psycopg2.Error."""
-    for role, password in due(verifiers, {role: twins.password(secrets, role) for role in twins.TWINNED}):
-        twin = f'"{twins.twin(role)}"'
+    for role, password in due(
+        verifiers, {role: twin_logins.password(secrets, role) for role in twin_logins.TWINNED}
+    ):
+        twin = f'"{twin_logins.twin(role)}"'
         with session.cursor() as cursor:
             if not password:
                 # First, as it cannot be dropped if somebody has granted it anything.

@@ -11,35 +11,35 @@ from dataclasses import replace
 
 import psycopg2
 
-from ha.backup.restoring import Restoring
-from ha.databases.own_roles import ensure_roles
+from ha.backup.restore_from_backup import Restoring
+from ha.base.poll_interval import Pace
+from ha.base.process import CommandFailed
+from ha.base.settings import MOST_MEMBERS, Settings
+from ha.databases.platform_roles import ensure_roles
 from ha.failover.election_timing import is_settling
 from ha.failover.peers import Watcher, wake_others
 from ha.failover.phases import Phases
 from ha.failover.start_decision import Bootstrap, Resume, StartStandby
-from ha.pace import Pace
 from ha.postgres import repmgr
 from ha.postgres.alter_system import AlterSystem, Values, read_table, standby_floor
 from ha.postgres.clone import initialise
 from ha.postgres.data_directory import Volume, logical_slots
 from ha.postgres.disk_activity import WriteRate
 from ha.postgres.health import Sampler
-from ha.postgres.logical_slots import LogicalSlots, keep_wal_level
 from ha.postgres.login_check import LoginCheck
-from ha.postgres.no_session import NoSession
 from ha.postgres.progress import FORGIVING_S, Prober
 from ha.postgres.replication import Upstream, ensure_slots, write_epoch
 from ha.postgres.server import Admission, Server
 from ha.postgres.settings_parameters import Parameters
+from ha.postgres.slots.logical_slots import LogicalSlots, keep_wal_level
 from ha.postgres.status import NodeStatus
-from ha.postgres.timeline_files import drop_unreached, find_unreached
-from ha.postgres.wal_end import end_at, partial_record
-from ha.process import CommandFailed
+from ha.postgres.status_from_files import NoSession
+from ha.postgres.wal.timeline_files import drop_unreached, find_unreached
+from ha.postgres.wal.wal_end import end_at, partial_record
 from ha.quorum.record import GENESIS, Epoch, Record
 from ha.quorum.timeline import noted_timeline, opens_at_once
 from ha.quorum.vote import Facts
 from ha.quorum.vote_record import Voter
-from ha.settings import MOST_MEMBERS, Settings
 
 __all__ = ["Actions"]
 

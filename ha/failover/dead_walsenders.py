@@ -13,10 +13,10 @@ import signal
 import time
 from collections.abc import Iterable
 
+from ha.base.process import send
+from ha.base.settings import Settings
 from ha.postgres.progress import Walsender
 from ha.postgres.status import Answers, NodeStatus
-from ha.process import send
-from ha.settings import Settings
 
 __all__ = ["DeadWalsenders", "is_vouched_for"]
 

@@ -13,6 +13,7 @@ from datetime import UTC, datetime
 from typing import Any
 
 from ha.backup.lineage import mint
+from ha.base.settings import Member, Settings
 from ha.failover.actions import Actions
 from ha.failover.election_timing import STICKY_S, has_withdrawn, is_outclassed, rival, sticks_to
 from ha.failover.peers import Peers
@@ -34,7 +35,6 @@ from ha.quorum.vote import (
     request_to_json,
 )
 from ha.quorum.vote_record import Busy, Voter
-from ha.settings import Member, Settings
 
 __all__ = ["AGAIN_S", "Campaign", "ElectionResult", "VoteHandler", "VoteRequests"]
 

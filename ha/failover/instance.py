@@ -6,30 +6,30 @@ import threading
 from dataclasses import replace
 
 from ha.backup.backups import Backups
-from ha.backup.restoring import Restoring
+from ha.backup.restore_from_backup import Restoring
+from ha.base.process import Heartbeat
+from ha.base.settings import Member, Settings
 from ha.databases.apply import Databases
 from ha.databases.declared import DeclaredSource
 from ha.databases.role_secrets import RoleSecrets
 from ha.failover.actions import Actions
+from ha.failover.decision_log import Decisions
 from ha.failover.election import Campaign, VoteHandler
 from ha.failover.election_timing import ElectionBackOff, PrimaryState
-from ha.failover.failovers import Failovers
-from ha.failover.history import Decisions
+from ha.failover.failover_log import Failovers
 from ha.failover.peers import Peers, Watcher, wake_peers
 from ha.failover.phases import Phases
 from ha.failover.rejoin import Rejoin, Resync
-from ha.failover.resetting import Resetting
 from ha.failover.resizing import Resizing
+from ha.failover.restore_in_place import Resetting
 from ha.failover.switchover import RoomGuard, Switchover
-from ha.kubernetes import KubernetesApi
+from ha.net.kubernetes import KubernetesApi
 from ha.postgres.data_directory import Volume
 from ha.postgres.disk_activity import WriteCheck
 from ha.postgres.server import Server
 from ha.postgres.status import Answers, NodeStatus, Once
-from ha.process import Heartbeat
 from ha.quorum.record import Epoch
 from ha.quorum.vote_record import Voter
-from ha.settings import Member, Settings
 
 __all__ = ["TICK_S", "Instance"]
 

@@ -15,15 +15,15 @@ from typing import Any
 
 import requests
 
+from ha.base.poll_interval import CALM_PERIOD_S, Pace
+from ha.base.settings import MOST_MEMBERS, Member, Settings
 from ha.failover.election_timing import PrimaryState, Sight, state_of
-from ha.http import Interrupted, Poller, call
-from ha.pace import CALM_PERIOD_S, Pace
+from ha.net.http import Interrupted, Poller, call
+from ha.net.services import for_each_pool
 from ha.postgres.status import Gone, NodeStatus, is_steady, looked_s
 from ha.quorum.record import Epoch, Lost, Memory
 from ha.quorum.sizes import counting, largest_known
 from ha.quorum.vote_record import quorum_of
-from ha.services import for_each_pool
-from ha.settings import MOST_MEMBERS, Member, Settings
 
 __all__ = ["PERIOD_S", "Heard", "Peers", "Watcher", "wake_others", "wake_peers"]
 
@@ -39,7 +39,7 @@ second to answer."""
 ASSURED_S = 2.0
 """How long a standby refuses votes after its primary has reported progress."""
 GONE_WORDS = ("refused", "reset", "Network is unreachable")
-"""The last is what the address means that the hosts file has for a pod there is not (ha/dns.py)."""
+"""The last is what the address means that the hosts file has for a pod there is not (ha/net/hosts_file.py)."""
 Heard = Callable[[Member, "NodeStatus | Gone | None", float], None]
 """Told of every answer: from whom, what, and when it was asked for (monotonic seconds)."""
 

@@ -13,6 +13,8 @@ import time
 from contextlib import closing
 from dataclasses import dataclass, replace
 
+from ha.base.process import CommandFailed, back_off_s, beating
+from ha.base.settings import Settings
 from ha.failover.actions import Actions
 from ha.failover.election_timing import next_step
 from ha.failover.peers import Peers
@@ -31,15 +33,13 @@ from ha.postgres.data_directory import Volume
 from ha.postgres.disk_space import MB
 from ha.postgres.replication import connect_to
 from ha.postgres.status import Answers, NodeStatus, Once, Since, is_confirmed, peers_of
-from ha.postgres.wal_end import goes_on, partial_record
-from ha.process import CommandFailed, back_off_s, beating
+from ha.postgres.wal.wal_end import goes_on, partial_record
 from ha.quorum.next_action import Release, follow, release, why_not_follow
 from ha.quorum.next_action import adopt as adopted
 from ha.quorum.record import Epoch, Memory, Record, Term
 from ha.quorum.timeline import Way, fork_point, way_back, went_on
 from ha.quorum.vote import Bound, Facts
 from ha.quorum.vote_record import Voter
-from ha.settings import Settings
 
 __all__ = ["NoRoom", "Plan", "Rejoin", "Resync", "Retries", "way_onto", "why_unwanted"]
 

@@ -12,13 +12,13 @@ import time
 from collections.abc import Callable
 from dataclasses import dataclass
 
+from ha.base.settings import Member, Settings
 from ha.failover.peers import Peers
 from ha.failover.switchover import Resize, Switchover
 from ha.postgres.status import Answers, NodeStatus, epochs_seen, is_confirmed, leader_of
 from ha.quorum.next_action import why_not_follow
 from ha.quorum.record import Record
 from ha.quorum.sizes import newest
-from ha.settings import Member, Settings
 
 __all__ = ["Plan", "Resizing", "is_needed", "is_restart_due", "plan"]
 

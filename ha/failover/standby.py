@@ -6,6 +6,7 @@ import logging
 import time
 from contextlib import closing
 
+from ha.base.settings import Member, Settings
 from ha.failover.election_timing import (
     DetectionTimes,
     PrimaryState,
@@ -19,16 +20,15 @@ from ha.failover.instance import Instance
 from ha.failover.resizing import is_restart_due
 from ha.postgres.disk_activity import waits_for_disk
 from ha.postgres.disk_space import is_outroomed
-from ha.postgres.no_session import awaited_segment
 from ha.postgres.replication import awaits_wal, connect_to, receivers, startup_process
 from ha.postgres.status import Answers, NodeStatus, Since, epochs_seen, leader_of, peers_of
-from ha.postgres.wal_end import segment_of, segments
+from ha.postgres.status_from_files import awaited_segment
+from ha.postgres.wal.wal_end import segment_of, segments
 from ha.quorum.next_action import Follow, Release, StartElection, Stay, rank, release
 from ha.quorum.record import NEVER, Epoch, Record
 from ha.quorum.sizes import proposed
 from ha.quorum.timeline import Way, position
 from ha.quorum.vote import Facts
-from ha.settings import Member, Settings
 
 __all__ = ["STUCK_S", "Standby", "oldest_segment"]
 

@@ -9,19 +9,19 @@ from contextlib import closing
 import psycopg2
 
 from ha.backup.pgbackrest import failed
-from ha.backup.restoring import Unreachable
+from ha.backup.restore_from_backup import Unreachable
+from ha.base.process import STABLE_S, CommandFailed, restart_in_s
+from ha.base.settings import SettingsError
 from ha.failover.election_timing import next_step
 from ha.failover.instance import Instance
 from ha.failover.start_decision import Bootstrap, Resume, StartStandby, Wait, decide_start
 from ha.postgres.disk_space import MB
 from ha.postgres.replication import connect_to, members_listed
 from ha.postgres.status import Answers, Since, brief, leader_of, peers_of
-from ha.process import STABLE_S, CommandFailed, restart_in_s
 from ha.quorum.next_action import Follow, Reclone, Release, release
 from ha.quorum.record import Record
 from ha.quorum.sizes import counting, is_majority
 from ha.quorum.vote import Facts
-from ha.settings import SettingsError
 
 __all__ = ["Startup"]
 

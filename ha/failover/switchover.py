@@ -21,20 +21,20 @@ from dataclasses import dataclass
 
 import psycopg2
 
+from ha.base.process import CommandFailed
+from ha.base.settings import Settings
 from ha.failover.actions import Actions
 from ha.failover.election import ElectionResult
 from ha.failover.election_timing import is_election_under_way
+from ha.failover.pause_pgbouncer import PoolHold
 from ha.failover.peers import Peers
-from ha.failover.pool_hold import PoolHold
-from ha.postgres.cores import await_calm
+from ha.postgres.cpu_load import await_calm
 from ha.postgres.data_directory import Volume
 from ha.postgres.disk_space import MB, reliever
 from ha.postgres.server import Server
 from ha.postgres.status import Answers, NodeStatus, Replica, Since
-from ha.process import CommandFailed
 from ha.quorum.record import Epoch, Record
 from ha.quorum.vote_record import Voter
-from ha.settings import Settings
 
 __all__ = [
     "Resize",

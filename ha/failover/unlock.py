@@ -5,10 +5,10 @@ from __future__ import annotations
 import re
 from collections.abc import Collection, Mapping
 
+from ha.base.settings import Settings
 from ha.postgres.status import NodeStatus, as_peer
 from ha.quorum.record import Quorum
 from ha.quorum.recovery import Unlock, may_unlock
-from ha.settings import Settings
 
 __all__ = ["decide_unlock"]
 

@@ -11,11 +11,14 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from ha.certificate import Certificate
+from ha.base.periodic import Every
+from ha.base.process import CommandFailed, Reaper, on_termination
+from ha.base.settings import Settings, SettingsError
 from ha.databases.declared import DeclaredSource
-from ha.every import Every
-from ha.http import serve
-from ha.kubernetes import KubernetesApi
+from ha.net.certificate_reload import Certificate
+from ha.net.dead_clients import Vanished
+from ha.net.http import serve
+from ha.net.kubernetes import KubernetesApi
 from ha.pgpool.api import routes
 from ha.pgpool.config import write
 from ha.pgpool.logins import Logins
@@ -23,9 +26,6 @@ from ha.pgpool.pcp import PcpError
 from ha.pgpool.pool import Pool
 from ha.pgpool.reconcile import PERIOD_S, Action, History, decide, pause_s, remember, troubled
 from ha.pgpool.status import PoolFacts
-from ha.process import CommandFailed, Reaper, on_termination
-from ha.settings import Settings, SettingsError
-from ha.vanished import Vanished
 
 __all__ = ["Agent", "main"]
 

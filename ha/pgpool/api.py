@@ -9,14 +9,14 @@ from typing import Any
 from prometheus_client import Metric
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily
 
-from ha.certificate import expiry
-from ha.http import PREFIX, Answer, Route, metrics_text, registry
+from ha.base.process import CommandFailed
+from ha.net.certificate_reload import expiry
+from ha.net.http import PREFIX, Answer, Route, metrics_text, registry
 from ha.pgpool.children import Usage
+from ha.pgpool.pgbouncer_control import PooledPort
 from ha.pgpool.pool import Pool
-from ha.pgpool.pooled import PooledPort
 from ha.pgpool.status import PoolFacts, view_primary
 from ha.postgres.sql import Silence
-from ha.process import CommandFailed
 
 __all__ = ["families", "routes"]
 
@@ -61,7 +61,7 @@ def routes(pool: Pool, token: str | Callable[[str], bool]) -> list[Route]:
 
 
 def _pooled_routes(pooled: PooledPort, token: str | Callable[[str], bool]) -> list[Route]:
-    """Return what a primary asks before it hands over (ha/failover/pool_hold.py)."""
+    """Return what a primary asks before it hands over (ha/failover/pause_pgbouncer.py)."""
 
     def busy(_: Any) -> Answer:
         """Name the server processes that are in a pooled transaction."""

@@ -23,7 +23,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from ha.process import process, send, socket_owners
+from ha.base.process import process, send, socket_owners
 
 __all__ = [
     "Child",

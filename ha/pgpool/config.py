@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-from ha import twins
-from ha.atomic_file import put
-from ha.certificate import ensure
+from ha.base import twin_logins
+from ha.base.atomic_file import put
+from ha.base.settings import Secrets, Settings, SettingsError
+from ha.base.template import fill
 from ha.databases.saslprep import prepare
+from ha.net.certificate_reload import ensure
 from ha.pgpool.pcp import PCP_USER, md5
-from ha.postgres.own_sessions import HOME
-from ha.settings import Secrets, Settings, SettingsError
-from ha.template import fill
+from ha.postgres.platform_sessions import HOME
 
 __all__ = ["check", "has_password", "own_passwords", "reads_spread", "render", "write"]
 
@@ -55,8 +55,11 @@ def check(key: str, password: str) -> None:
 
 def own_passwords(secrets: Secrets) -> dict[str, str]:
     """Those with which a pool logs in for itself, now or in a rotation's next stage."""
-    of_twin = twins.password(secrets, "monitor")
-    return {"monitor": secrets.monitor_password, **({twins.twin("monitor"): of_twin} if of_twin else {})}
+    of_twin = twin_logins.password(secrets, "monitor")
+    return {
+        "monitor": secrets.monitor_password,
+        **({twin_logins.twin("monitor"): of_twin} if of_twin else {}),
+    }
 
 
 def has_password(run: Path, user: str, password: str) -> bool:
@@ -99,7 +102,7 @@ def render(
             pools=settings.pools,
             avoided=avoided,
             home=HOME,
-            monitor=twins.user(secrets, "monitor"),
+            monitor=twin_logins.user(secrets, "monitor"),
             pool=settings.pgpool,
             write_functions=WRITE_FUNCTIONS,
             reads_spread=reads_spread(settings.sync_standbys, settings.readers),

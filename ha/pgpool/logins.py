@@ -12,19 +12,19 @@ from pathlib import Path
 
 import psycopg2.extensions
 
-from ha import twins
-from ha.atomic_file import put
-from ha.credentials import Accepted
+from ha.base import twin_logins
+from ha.base.atomic_file import put
+from ha.base.credentials import Accepted
+from ha.base.process import back_off_s
+from ha.base.settings import Member, Settings, SettingsError
 from ha.databases.declared import DeclaredSource, Role
-from ha.databases.passwords import fits_verifier
+from ha.databases.platform_passwords import fits_verifier
 from ha.databases.role_secrets import Problems, RoleSecrets
 from ha.databases.scram import ITERATIONS, challenge, verifier_of
 from ha.pgpool.config import check
 from ha.pgpool.servers import as_pool_agent
-from ha.postgres.own_sessions import HOME, LET_IN
+from ha.postgres.platform_sessions import HOME, LET_IN
 from ha.postgres.sql import Silence, ask
-from ha.process import back_off_s
-from ha.settings import Member, Settings, SettingsError
 
 __all__ = ["Logins"]
 
@@ -84,7 +84,7 @@ class Logins:
     def _is_pending(self) -> bool:
         """Whether pgpool logs in for itself with a password that will soon be refused."""
         new = self._mounted.monitor_password
-        if new == self._settings.secrets.monitor_password or twins.are_used(self._mounted):
+        if new == self._settings.secrets.monitor_password or twin_logins.are_used(self._mounted):
             return False
         return _problem("monitor-password", new) is None
 
@@ -108,7 +108,7 @@ class Logins:
         found = self._next(used)
         if self._is_pending and found["monitor"] == used["monitor"]:
             self._open_spare_sessions()
-        twin = twins.password(self._mounted, "monitor"), twins.are_used(self._mounted)
+        twin = twin_logins.password(self._mounted, "monitor"), twin_logins.are_used(self._mounted)
         if found == used and self.verifiers == verifiers and twin == self._twin:
             return False
         self._use(found)

@@ -14,8 +14,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from io import BufferedRWPair
 
+from ha.base.settings import Settings
 from ha.pgpool.status import Backend
-from ha.settings import Settings
 
 __all__ = ["PCP_USER", "Pcp", "PcpError", "md5"]
 

@@ -8,14 +8,14 @@ from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
+from ha.base.process import Heartbeat
+from ha.base.settings import Settings
 from ha.pgpool import children
-from ha.pgpool.pooled import PooledPort
+from ha.pgpool.pgbouncer_control import PooledPort
 from ha.pgpool.process import Pgpool
 from ha.pgpool.servers import Observer
 from ha.pgpool.status import PoolFacts, view_primary
 from ha.pgpool.wakeup import Wakeup
-from ha.process import Heartbeat
-from ha.settings import Settings
 
 __all__ = ["Pool"]
 

@@ -12,11 +12,11 @@ import time
 from math import inf
 from typing import Literal
 
-from ha import twins
-from ha.every import Every
-from ha.postgres.own_sessions import HOME, LET_IN
+from ha.base import twin_logins
+from ha.base.periodic import Every
+from ha.base.settings import Settings
+from ha.postgres.platform_sessions import HOME, LET_IN
 from ha.postgres.sql import FULL, Silence, Talk
-from ha.settings import Settings
 
 __all__ = ["Probe", "accepts_clients"]
 
@@ -106,7 +106,7 @@ class Probe:
                 port=self._settings.port,
                 # An open session in `postgres` would keep users from renaming, copying or dropping that database.
                 dbname=HOME,
-                **twins.login(self._settings.secrets, "monitor"),
+                **twin_logins.login(self._settings.secrets, "monitor"),
                 application_name="pool-probe",
                 sslmode="disable",
             )

@@ -14,9 +14,9 @@ from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 from typing import IO
 
+from ha.base.process import Child, CommandFailed, Heartbeat, Restarts, processes, run, send
+from ha.base.settings import Settings
 from ha.pgpool.children import wake_sleeping
-from ha.process import Child, CommandFailed, Heartbeat, Restarts, processes, run, send
-from ha.settings import Settings
 
 __all__ = ["Pgpool", "has_read_its_files", "orphaned_segments", "pcp_processes"]
 

@@ -44,9 +44,9 @@ from dataclasses import dataclass
 from math import inf
 from typing import Literal
 
-from ha.failpoints import OFF, Failpoints
+from ha.base.failpoints import OFF, Failpoints
+from ha.base.process import back_off_s
 from ha.pgpool.status import Backend, Node, PoolFacts, view_primary
-from ha.process import back_off_s
 
 __all__ = ["Action", "History", "Symptom", "decide", "pause_s", "remember", "symptoms", "troubled"]
 

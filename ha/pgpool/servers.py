@@ -11,15 +11,16 @@ from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
 from dataclasses import dataclass, field, replace
 from typing import Any
 
-from ha import tls, twins
-from ha.dns import Hosts, Names
+from ha.base import twin_logins
+from ha.base.settings import MOST_MEMBERS, Member, Settings
+from ha.net import tls
+from ha.net.hosts_file import Hosts, Names
 from ha.pgpool.children import StuckSessions, is_full, read_children
 from ha.pgpool.pcp import Pcp, PcpError
 from ha.pgpool.probe import Probe
 from ha.pgpool.status import UNKNOWN_EPOCH, Backend, Node, PoolFacts, view_primary
-from ha.postgres.own_sessions import HOME, TURNED_AWAY, UNMOVED, options
+from ha.postgres.platform_sessions import HOME, TURNED_AWAY, UNMOVED, options
 from ha.postgres.sql import FULL, LISTED, WALSENDERS, Silence, Talk
-from ha.settings import MOST_MEMBERS, Member, Settings
 
 __all__ = ["Memory", "Observer", "Servers", "as_pool_agent", "read_node", "recall"]
 
@@ -77,7 +78,7 @@ def as_pool_agent(settings: Settings) -> dict[str, Any]:
     return {
         "port": settings.port,
         "dbname": HOME,
-        **twins.login(settings.secrets, "monitor"),
+        **twin_logins.login(settings.secrets, "monitor"),
         "application_name": "pool-agent",
         "options": OPTIONS,
         **KEEPALIVES,

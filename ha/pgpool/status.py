@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import asdict, dataclass
 from typing import Any
 
-from ha.settings import MOST_MEMBERS
+from ha.base.settings import MOST_MEMBERS
 
 __all__ = ["UNKNOWN_EPOCH", "Backend", "Node", "PoolFacts", "view_primary"]
 

@@ -6,7 +6,7 @@ import os
 from collections.abc import Iterable
 from contextlib import suppress
 
-from ha.process import await_exit
+from ha.base.process import await_exit
 
 __all__ = ["Wakeup"]
 

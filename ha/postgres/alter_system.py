@@ -22,10 +22,10 @@ from pathlib import Path
 
 import psycopg2.extensions
 
-from ha.atomic_file import put
+from ha.base.atomic_file import put
+from ha.base.process import run
+from ha.base.settings import Settings
 from ha.postgres.data_directory import read_control
-from ha.process import run
-from ha.settings import Settings
 
 __all__ = [
     "READ_AT_START",

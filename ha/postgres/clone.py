@@ -19,15 +19,15 @@ from typing import IO, Any
 import psycopg2.errors
 import psycopg2.extensions
 
+from ha.base.process import CommandFailed, beating, end_group, ends, run
+from ha.base.settings import Member, Settings
 from ha.postgres.data_directory import Volume, fresh_spaces
-from ha.postgres.logical_slots import is_awaited
-from ha.postgres.own_sessions import HOME
+from ha.postgres.platform_sessions import HOME
 from ha.postgres.replication import connect_to, ensure_slot, members_listed
 from ha.postgres.server import conninfo, point_at_config, slot_name
-from ha.postgres.wal_names import parse_lsn, segment_named, segment_of
-from ha.process import CommandFailed, beating, end_group, ends, run
+from ha.postgres.slots.logical_slots import is_awaited
+from ha.postgres.wal.wal_names import parse_lsn, segment_named, segment_of
 from ha.quorum.record import Epoch
-from ha.settings import Member, Settings
 
 __all__ = [
     "STALLED_S",

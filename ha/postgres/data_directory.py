@@ -15,10 +15,10 @@ from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 from typing import Any
 
-from ha.atomic_file import AtomicFile, put, sync_folder
+from ha.base.atomic_file import AtomicFile, put, sync_folder
+from ha.base.process import run
 from ha.postgres.disk_space import Reserve, Room, has_no_room, room_of
-from ha.postgres.wal_names import parse_lsn
-from ha.process import run
+from ha.postgres.wal.wal_names import parse_lsn
 
 __all__ = [
     "OWN_SLOT",

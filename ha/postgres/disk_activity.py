@@ -13,8 +13,8 @@ import time
 from collections import deque
 from pathlib import Path
 
+from ha.base.process import all_pids, process
 from ha.postgres.disk_space import has_no_room
-from ha.process import all_pids, process
 
 __all__ = ["WriteCheck", "WriteRate", "agent_waits_for_disk", "waits_for_disk"]
 

@@ -6,8 +6,8 @@ import os
 import tempfile
 from pathlib import Path
 
-from ha import twins
-from ha.settings import Settings
+from ha.base import twin_logins
+from ha.base.settings import Settings
 
 __all__ = ["has_present_passwords", "keep_passfile", "log_in_with", "passfile_line"]
 
@@ -45,8 +45,8 @@ def has_present_passwords(settings: Settings) -> bool:
 
 
 def _text(settings: Settings, password: str) -> str:
-    of_twin = twins.password(settings.secrets, "repmgr")
-    return passfile_line(password) + (passfile_line(of_twin, twins.twin("repmgr")) if of_twin else "")
+    of_twin = twin_logins.password(settings.secrets, "repmgr")
+    return passfile_line(password) + (passfile_line(of_twin, twin_logins.twin("repmgr")) if of_twin else "")
 
 
 def _passfile(run: Path) -> str:

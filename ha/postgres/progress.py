@@ -13,11 +13,11 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import Any
 
-from ha.failpoints import OFF, Failpoints
+from ha.base.failpoints import OFF, Failpoints
 from ha.postgres.disk_activity import WriteRate
 from ha.postgres.server import Server
 from ha.postgres.sql import WALSENDERS, Silence, Talk
-from ha.postgres.wal_names import parse_lsn
+from ha.postgres.wal.wal_names import parse_lsn
 
 __all__ = ["ADVANCED_FOR_S", "CALM_POLL_S", "FORGIVING_S", "SLOW_DISK_S", "Prober", "Progress", "Walsender"]
 

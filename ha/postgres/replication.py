@@ -15,22 +15,22 @@ from pathlib import Path
 import psycopg2
 import psycopg2.extensions
 
-from ha import twins
-from ha.postgres.backlog_receiver import BacklogReceiver, LocalStandby
+from ha.base import twin_logins
+from ha.base.process import process, send
+from ha.base.settings import Member, Settings
 from ha.postgres.data_directory import OWN_SLOT, Volume
 from ha.postgres.deadline import GRACE_S, cursor_with_deadline
 from ha.postgres.health import Sampler
-from ha.postgres.own_sessions import options
 from ha.postgres.passfile import log_in_with
-from ha.postgres.replay_backlog import ReplayBacklog
+from ha.postgres.platform_sessions import options
 from ha.postgres.server import Admission, Server, conninfo, slot_name, upstream_settings
 from ha.postgres.sql import LISTED
 from ha.postgres.status import CLOSED, NodeStatus
-from ha.postgres.wal_end import has_record_after
-from ha.process import process, send
+from ha.postgres.wal.backlog_receiver import BacklogReceiver, LocalStandby
+from ha.postgres.wal.replay_backlog import ReplayBacklog
+from ha.postgres.wal.wal_end import has_record_after
 from ha.quorum.record import Epoch
 from ha.quorum.vote_record import Voter
-from ha.settings import Member, Settings
 
 __all__ = [
     "ReceiverShutdown",
@@ -201,9 +201,9 @@ class Upstream:
 
     @property
     def has_former_login(self) -> bool:
-        """Whether the walreceiver is to log in as another role by now (ha/twins.py). This needs no lock."""
+        """Whether the walreceiver is to log in as another role by now (ha/base/twin_logins.py). This needs no lock."""
         has_walreceiver = self._voter.following is not None and not self._in_agent
-        return has_walreceiver and self._user != twins.user(self._settings.secrets, "repmgr")
+        return has_walreceiver and self._user != twin_logins.user(self._settings.secrets, "repmgr")
 
     def log_in_anew(self) -> None:
         """Receive from the same primary as the present role; PostgreSQL starts another walreceiver at once."""
@@ -213,7 +213,7 @@ class Upstream:
 
     def _set(self, primary: Member, epoch: Epoch) -> None:
         # Read first: if it changes in between, the settings are written once more.
-        user = twins.user(self._settings.secrets, "repmgr")
+        user = twin_logins.user(self._settings.secrets, "repmgr")
         self._volume.set_upstream(upstream_settings(self._settings, primary, epoch))
         self._user = user
 
@@ -353,7 +353,7 @@ def connect_to(
     """
     # The owner of a database can set defaults for it, such as search_path. These options outrank them.
     pinned = options(role="repmgr", synchronous_commit="local", statement_timeout=f"{timeout_s:.0f}s")
-    login = twins.login(settings.secrets, "repmgr")
+    login = twin_logins.login(settings.secrets, "repmgr")
     dsn = psycopg2.extensions.make_dsn(conninfo(settings, member, user=login["user"]), options=pinned)
     is_twin = login["user"] != "repmgr"
     known = [login["password"]] if is_twin else list(settings.secrets.known("repmgr_password")) or [""]

@@ -12,11 +12,11 @@ from contextlib import closing
 
 import psycopg2.extensions
 
+from ha.base.process import POLL_S, Child, CommandFailed, run
+from ha.base.settings import Member, Settings
 from ha.postgres.server import Server, conninfo
 from ha.postgres.sql import Silence, Talk
 from ha.postgres.status import NodeStatus
-from ha.process import POLL_S, Child, CommandFailed, run
-from ha.settings import Member, Settings
 
 __all__ = [
     "USER",

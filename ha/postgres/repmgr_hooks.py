@@ -7,8 +7,8 @@ import sys
 import urllib.error
 import urllib.request
 
-from ha.credentials import bearer
-from ha.settings import Settings
+from ha.base.credentials import bearer
+from ha.base.settings import Settings
 
 __all__ = ["call"]
 

@@ -16,8 +16,12 @@ from typing import Any, TypeVar
 import psycopg2
 import psycopg2.extensions
 
-from ha import certificate, tls, twins
-from ha.atomic_file import put
+from ha.base import twin_logins
+from ha.base.atomic_file import put
+from ha.base.process import IMMEDIATE_STOP_S, POLL_S, Child, on_exit, process, processes, send
+from ha.base.settings import Member, Settings
+from ha.base.template import fill
+from ha.net import certificate_reload, tls
 from ha.postgres.alter_system import (
     AGENTS_OWN,
     FIXED,
@@ -28,19 +32,16 @@ from ha.postgres.alter_system import (
     sizes,
     wal_level,
 )
+from ha.postgres.cpu_priority import BELOW_AGENT, TITLE, put_clients_last, title_of
 from ha.postgres.data_directory import Volume
-from ha.postgres.own_sessions import AGENT, HOME, options
 from ha.postgres.passfile import keep_passfile
-from ha.postgres.priorities import BELOW_AGENT, TITLE, put_clients_last, title_of
+from ha.postgres.platform_sessions import AGENT, HOME, options
 from ha.postgres.refusals import is_damage, reason
 from ha.postgres.sql import Silence, Talk
 from ha.postgres.status import NodeStatus
 from ha.postgres.status_query import STATUS, read_status
-from ha.postgres.wal_end import partial_record
-from ha.process import IMMEDIATE_STOP_S, POLL_S, Child, on_exit, process, processes, send
+from ha.postgres.wal.wal_end import partial_record
 from ha.quorum.record import NEVER, Epoch
-from ha.settings import Member, Settings
-from ha.template import fill
 
 __all__ = [
     "Admission",
@@ -80,7 +81,7 @@ no database could be created from it meanwhile."""
 SHUT_ROLE = re.compile(r'role ".*" (?:does not exist|is not permitted to log in)|authentication failed')
 SHUT_DATABASE = re.compile(r'database ".*" (?:does not exist|is not currently accepting connections)')
 DOOR_S = 10.0
-"""After this long the first login is tried again: the primary repairs it (ha/databases/own_roles.py)."""
+"""After this long the first login is tried again: the primary repairs it (ha/databases/platform_roles.py)."""
 CONSUMER = re.compile(r"walsender \S+ \S.* (\S+\(\d+\)|\[local\])( |$)")
 """Matches the title of a walsender that decodes changes: it alone names a database between user and address."""
 _RENDERING = threading.Lock()
@@ -94,7 +95,7 @@ def conninfo(settings: Settings, member: Member, **extra: str) -> str:
     parts = {
         "host": member.host,
         "port": str(settings.port),
-        "user": twins.user(settings.secrets, "repmgr"),
+        "user": twin_logins.user(settings.secrets, "repmgr"),
         "passfile": str(settings.run / "pgpass"),
         "connect_timeout": str(settings.timing.connect_timeout_s),
         "keepalives": "1",
@@ -167,7 +168,7 @@ def render_repmgr_config(settings: Settings) -> None:
     with _RENDERING:
         login = {
             "conninfo": conninfo(settings, me, dbname="repmgr"),
-            "user": twins.user(settings.secrets, "repmgr"),
+            "user": twin_logins.user(settings.secrets, "repmgr"),
         }
         put(settings.run / "repmgr.conf", fill("repmgr.conf", s=settings, me=me, **login))
 
@@ -415,7 +416,7 @@ class Admission:
         Arguments as `render_config`.
         """
         self._floor, self._wanted, self._said = floor, wanted or {}, (NEVER, False)
-        certificate.ensure(self._settings.run, self._settings.self_member.host)
+        certificate_reload.ensure(self._settings.run, self._settings.self_member.host)
         render_config(self._settings, floor, self._wanted, self._declared)
 
     def take(self, declared: Values) -> bool:

@@ -16,11 +16,11 @@ from contextlib import suppress
 from dataclasses import asdict, dataclass
 from pathlib import Path
 
-from ha.atomic_file import AtomicFile
+from ha.base.atomic_file import AtomicFile
+from ha.base.process import CommandFailed, run
 from ha.postgres.alter_system import READ_AT_START, AlterSystem, Values, contexts
 from ha.postgres.health import Sampler
 from ha.postgres.server import Admission, Server
-from ha.process import CommandFailed, run
 from ha.quorum.vote_record import Voter
 
 __all__ = ["FollowSettings", "Parameters", "given", "problems"]

@@ -24,15 +24,15 @@ from dataclasses import dataclass, field
 import psycopg2
 import psycopg2.extensions
 
+from ha.base.process import CommandFailed
+from ha.base.settings import Member, Settings
 from ha.postgres.alter_system import standby_floor
 from ha.postgres.health import Sampler
 from ha.postgres.replication import connect_to
 from ha.postgres.server import Server
 from ha.postgres.sql import Talk
 from ha.postgres.status import NodeStatus, Since
-from ha.process import CommandFailed
 from ha.quorum.vote_record import Voter
-from ha.settings import Member, Settings
 
 __all__ = ["Reading", "StandbyQueries", "patience_s"]
 

@@ -19,7 +19,7 @@ from typing import Any
 import psycopg2
 import psycopg2.extensions
 
-from ha.postgres.cores import await_calm, is_calm
+from ha.postgres.cpu_load import await_calm, is_calm
 from ha.postgres.server import Server
 from ha.postgres.status import NodeStatus
 

@@ -8,13 +8,13 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
+from ha.base.settings import Settings
 from ha.postgres.disk_space import Room
-from ha.postgres.wal_names import parse_lsn, show_lsn
+from ha.postgres.wal.wal_names import parse_lsn, show_lsn
 from ha.quorum.record import NEVER, Epoch, Lost, Memory, Record, memory_from_json, memory_to_json
 from ha.quorum.record import Position as VotePosition
 from ha.quorum.timeline import position
 from ha.quorum.vote import Peer
-from ha.settings import Settings
 
 __all__ = [
     "CLOSED",

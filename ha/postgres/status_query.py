@@ -6,7 +6,7 @@ from typing import Any
 
 from ha.postgres.sql import WALSENDERS
 from ha.postgres.status import NodeStatus, Replica
-from ha.postgres.wal_names import parse_lsn
+from ha.postgres.wal.wal_names import parse_lsn
 
 __all__ = ["STATUS", "read_status", "upstream_name"]
 

@@ -12,7 +12,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from ha.atomic_file import AtomicFile
+from ha.base.atomic_file import AtomicFile
 
 __all__ = [
     "GENESIS",

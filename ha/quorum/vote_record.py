@@ -7,11 +7,11 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import replace
 
+from ha.base.settings import Member, Settings
 from ha.quorum.record import Epoch, Lost, Memory, Quorum, Record, Store
 from ha.quorum.recovery import without_promises
 from ha.quorum.sizes import largest, newest, sizes_of
 from ha.quorum.timeline import LSN_ONLY
-from ha.settings import Member, Settings
 
 __all__ = ["Busy", "Voter", "quorum_of"]
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
-from ha import x509
-from ha.settings import Settings
+from ha.base.settings import Settings
+from ha.net import x509
 
 NOW = datetime.now(UTC).replace(microsecond=0)
 DAY = timedelta(days=1)

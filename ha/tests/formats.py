@@ -10,7 +10,10 @@ import sys
 from collections.abc import Sequence
 from pathlib import Path
 
-from ha.settings import Settings
+try:
+    from ha.base.settings import Settings
+except ImportError:  # releases up to 0.12
+    from ha.settings import Settings
 
 try:
     try:

@@ -18,6 +18,7 @@ from typing import Any
 import psycopg2
 import pytest
 
+from ha.base.settings import Member, Settings
 from ha.failover import instance as parts
 from ha.failover.election import VoteHandler
 from ha.failover.instance import Instance
@@ -27,11 +28,10 @@ from ha.postgres.server import Server, slot_name
 from ha.postgres.sql import Silence, Talk
 from ha.postgres.status import NodeStatus
 from ha.postgres.status_query import STATUS, read_status
-from ha.postgres.wal_end import partial_record
-from ha.postgres.wal_names import parse_lsn
+from ha.postgres.wal.wal_end import partial_record
+from ha.postgres.wal.wal_names import parse_lsn
 from ha.quorum.record import GENESIS, NEVER, Epoch, Record, Term
 from ha.quorum.vote import Granted, Request
-from ha.settings import Member, Settings
 from ha.tests import local_postgres
 from ha.tests.stand_ins import Others
 

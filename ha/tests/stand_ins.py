@@ -10,6 +10,7 @@ from typing import Any
 import psycopg2
 import pytest
 
+from ha.base.settings import Member, Settings
 from ha.failover import instance as parts
 from ha.failover import standby
 from ha.failover.actions import Actions
@@ -24,7 +25,6 @@ from ha.postgres.server import Server
 from ha.postgres.sql import Talk
 from ha.postgres.status import Gone, NodeStatus
 from ha.quorum.record import Epoch, Record, Term
-from ha.settings import Member, Settings
 
 FIVE = Epoch(5)
 """Led by postgres-2."""

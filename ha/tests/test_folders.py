@@ -10,12 +10,23 @@ from pathlib import Path
 import pytest
 
 HA = Path(__file__).parents[1]
-FOLDERS = ("commands", "failover", "pgpool", "backup", "databases", "postgres", "quorum", "")
-"""From the top down; the last are the files in ha/ itself."""
+FOLDERS = (
+    "commands",
+    "node",
+    "failover",
+    "pgpool",
+    "backup",
+    "databases",
+    "postgres",
+    "quorum",
+    "net",
+    "base",
+)
+"""From the top down."""
 FILES = {
     file: folder
     for folder in FOLDERS
-    for file in (HA / folder).glob("**/*.py" if folder else "*.py")
+    for file in (HA / folder).glob("**/*.py")
     if "tests" not in file.parts and file.name not in ("__main__.py", "conftest.py")
 }
 
@@ -34,7 +45,7 @@ IMPORTS = {file: set(_imported(file)) for file in FILES}
 
 
 def test_every_folder_has_its_place() -> None:
-    assert {file.parts[len(HA.parts)] for file in HA.glob("*/**/*.py")} == {*FOLDERS, "tests"} - {""}
+    assert {file.parts[len(HA.parts)] for file in HA.glob("*/**/*.py")} == {*FOLDERS, "tests"}
 
 
 @pytest.mark.parametrize("folder", FOLDERS)

@@ -7,9 +7,9 @@ from collections.abc import Mapping
 from dataclasses import asdict, replace
 from pathlib import Path
 
+from ha.base.tests.test_settings import RAW, backup_settings
 from ha.quorum.record import GENESIS, Record, Store
 from ha.tests.formats import QUORUM, RECORD
-from ha.tests.test_settings import RAW, backup_settings
 from ha.tests.test_two_versions import told, trees
 
 __all__ = ["trees"]

@@ -16,21 +16,21 @@ from typing import Any
 
 import pytest
 
-from ha.commands import prove
+from ha.base.settings import Settings
+from ha.commands import restore_test
 from ha.databases.apply import Databases
 from ha.databases.declared import Database, Declared, DeclaredSource
-from ha.databases.due_statements import IMPORT, Change, Item, Statement
 from ha.databases.extensions import create_extension
+from ha.databases.pending_statements import IMPORT, Change, Item, Statement
 from ha.databases.role_secrets import RoleSecrets
-from ha.kubernetes import KubernetesApi
-from ha.postgres import own_sessions, replication, upkeep
+from ha.net.kubernetes import KubernetesApi
+from ha.postgres import platform_sessions, replication, upkeep
 from ha.postgres.data_directory import Volume
 from ha.postgres.server import Server
 from ha.postgres.standby_queries import Reading
 from ha.postgres.statistics import Statistics
 from ha.postgres.status import NodeStatus
 from ha.quorum.record import Epoch
-from ha.settings import Settings
 from ha.tests.local_postgres import BINARIES, Postgres, local_postgres
 
 PRIMARY = NodeStatus("postgres-1", "primary", leads=Epoch(4))
@@ -110,8 +110,8 @@ def platform(
     with local_postgres(new_database) as postgres, closing(postgres.connect()) as admin:
         if admin.server_version < 170000:
             for name in ("event_triggers", "transaction_timeout"):
-                monkeypatch.delitem(own_sessions.ALONE, name)
-        monkeypatch.setattr(prove, "SESSION", {"PGOPTIONS": own_sessions.options()})
+                monkeypatch.delitem(platform_sessions.ALONE, name)
+        monkeypatch.setattr(restore_test, "SESSION", {"PGOPTIONS": platform_sessions.options()})
         monkeypatch.setattr(
             replication, "conninfo", lambda *_, user, **__: f"host=127.0.0.1 port={postgres.port} user={user}"
         )
@@ -167,12 +167,12 @@ def run_the_restore_test(platform: Platform) -> None:
     platform.query("CREATE TABLE kube_flask.heartbeat AS SELECT now() AS at", "repmgr")
     # Checking the catalog of another database would only take time.
     platform.query("ALTER DATABASE template1 ALLOW_CONNECTIONS false")
-    prove.Proof(platform.settings).look(platform.postgres.folder, platform.server.connect)
+    restore_test.Proof(platform.settings).look(platform.postgres.folder, platform.server.connect)
 
 
 def test_no_superuser_session_runs_a_users_code(platform: Platform) -> None:
     # Only PostgreSQL 17 can turn event triggers off for a session, and has login triggers.
-    if "event_triggers" in own_sessions.ALONE:
+    if "event_triggers" in platform_sessions.ALONE:
         for event in ("ddl_command_start", "login"):
             platform.query(f"CREATE EVENT TRIGGER on_{event} ON {event} EXECUTE FUNCTION public.on_event()")
     calls = set()

@@ -11,7 +11,7 @@ import pytest
 import yaml
 
 from cluster.shell import Shell, StepFailed
-from e2e.release import COMMIT, FIRST, SECOND, git
+from e2e.support.release import COMMIT, FIRST, SECOND, git
 from ha.quorum.record import Epoch, Store
 from ha.tests import formats
 

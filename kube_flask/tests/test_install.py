@@ -114,7 +114,7 @@ def test_the_same_wheel_comes_from_git_and_from_an_sdist(
 def test_a_wheel_holds_what_git_tracks_and_no_test(wheel: Path) -> None:
     names = zipfile.ZipFile(wheel).namelist()
     assert {name.partition("/")[0].partition("-")[0] for name in names} == {"kube_flask"}
-    assert "kube_flask/platform/synth/settings.py" in names
+    assert "kube_flask/platform/synth/settings/model.py" in names
     assert not [name for name in names for other in (*IGNORED, UNTRACKED, "tests/") if other in name]
 
 

@@ -10,10 +10,10 @@ from typing import Any
 
 import yaml
 
-from synth import rotation
-from synth.load import load
+from synth.constructs import rotation_keys
 from synth.output import write
 from synth.settings import Settings
+from synth.settings.load import load
 
 VARIANTS: dict[str, dict[str, Any]] = {
     "release": {},
@@ -46,9 +46,9 @@ def ha_json(settings: Settings) -> dict[str, Any]:
 
     What imports cdk8s starts a node. Tests import it where they use it: each process of a run imports all of them.
     """
-    from synth import config
+    from synth.constructs import agent_config
 
-    return config.ha_json(settings)
+    return agent_config.ha_json(settings)
 
 
 @dataclass(frozen=True)
@@ -76,7 +76,7 @@ class Pod:
         ]
         sources = [source["secret"] for source in volume["sources"]]
         keys = {item["path"]: source.get("optional", False) for source in sources for item in source["items"]}
-        assert all(keys.pop(key, True) for key in rotation.keys(rotation.TWINNED))
+        assert all(keys.pop(key, True) for key in rotation_keys.keys(rotation_keys.TWINNED))
         return keys
 
     @property

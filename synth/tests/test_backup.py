@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from synth.load import UsageError, load
+from synth.settings.load import UsageError, load
 
 LINEAGE = "20261218-210405-3f9c"
 S3 = "backup: {kind: s3, bucket: acme-db, endpoint: s3.eu-central-1.amazonaws.com}"

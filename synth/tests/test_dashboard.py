@@ -20,8 +20,8 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from app.cluster import PHASES as WORDS
 from ha.backup.report import families as backup_families
-from ha.failover.api import families as node_families
 from ha.failover.phases import PHASES, durations
+from ha.node.api import families as node_families
 from ha.pgpool.api import _pooled_families as pooled_families
 from ha.pgpool.api import families as pool_families
 from ha.pgpool.children import Usage
@@ -43,7 +43,7 @@ numbers.requests.labels("GET", "200").inc()
 print(numbers.text().decode())
 """
 EXPORTER = Path(__file__).with_name("exporter.prom")
-"""Lines that postgres_exporter 0.17.1 served with the options of synth/exporter.py."""
+"""Lines that postgres_exporter 0.17.1 served with the options of synth/constructs/exporter.py."""
 Served = dict[str, set[tuple[str, str]]]
 each_panel = pytest.mark.parametrize("panel", PANELS, ids=lambda panel: panel["title"])
 

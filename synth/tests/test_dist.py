@@ -13,9 +13,9 @@ import kubernetes_validate
 import pytest
 import yaml
 
-from cluster.appimages import INPUTS
+from cluster.images.builder import INPUTS
 from cluster.shell import Shell, StepFailed
-from e2e.release import COMMIT, git
+from e2e.support.release import COMMIT, git
 from synth.settings import RELEASE, Timing
 from synth.tests.platform import Platform
 
@@ -36,7 +36,7 @@ def test_dist_is_current(release: Platform, name: str) -> None:
 
 def test_dist_has_these_files_and_no_other(release: Platform) -> None:
     # It starts a node, which whoever only collects this has no use for.
-    from synth.platform import CHARTS
+    from synth.constructs.charts import CHARTS
 
     charts = [f"{index:04}-{name}.k8s.yaml" for index, (name, _) in enumerate(CHARTS)]
     assert NAMES == sorted(release.files) == charts
@@ -109,5 +109,5 @@ def test_what_has_changed_since_the_release_has_another_number(tmp_path: Path) -
         pytest.skip(str(error))
     assert not changed or project["version"] != RELEASE, (
         f"{len(changed)} files of the images or dist/ are not those of {RELEASE}, such as {changed[0]}: raise RELEASE"
-        " in synth/settings.py and the version in pyproject.toml, then `make synth`"
+        " in synth/settings/model.py and the version in pyproject.toml, then `make synth`"
     )

@@ -8,8 +8,8 @@ from pathlib import Path
 import kubernetes_validate
 import pytest
 
-from synth.load import UsageError, load
-from synth.logins import declared
+from synth.constructs.role_secrets import declared
+from synth.settings.load import UsageError, load
 from synth.tests.platform import Platform
 
 ON = "monitoring.exporter=true"

@@ -2,9 +2,9 @@ from pathlib import Path
 
 import pytest
 
-from synth.extensions import OWN, PACKAGES, lacking
-from synth.load import UsageError, load
 from synth.output import write
+from synth.settings.extensions import OWN, PACKAGES, lacking
+from synth.settings.load import UsageError, load
 
 VECTOR = "postgresql-17-pgvector"
 
@@ -51,7 +51,7 @@ def test_packages_need_an_image_of_their_own(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, sets: tuple[str, ...], refused: bool
 ) -> None:
     monkeypatch.setattr(
-        "synth.platform.build", lambda settings, folder: (folder / "a.k8s.yaml").write_text("new")
+        "synth.constructs.charts.build", lambda settings, folder: (folder / "a.k8s.yaml").write_text("new")
     )
     settings = load(sets=[f"postgres.packages={VECTOR}", *sets])
     if refused:

@@ -5,10 +5,10 @@ from pathlib import Path
 
 import pytest
 
-from synth.load import UsageError, load
-from synth.presets import PRESETS
 from synth.settings import Settings
-from synth.timing import PROFILES
+from synth.settings.load import UsageError, load
+from synth.settings.presets import PRESETS
+from synth.settings.timing import PROFILES
 
 File = Callable[[str], Path]
 

@@ -11,10 +11,10 @@ from typing import Any
 import pytest
 import yaml
 
-from ha.failover.presence import AWAY
-from synth.load import load
+from ha.failover.absent_instances import AWAY
 from synth.output import write
-from synth.quantity import cpu_cores, memory_bytes, memory_mb
+from synth.settings.load import load
+from synth.settings.quantity import cpu_cores, memory_bytes, memory_mb
 from synth.tests.platform import Doc, Platform, Pod
 
 SERVERS = ("postgres", "pgpool", "todo")
@@ -310,7 +310,7 @@ def test_config_maps_exist_and_a_change_of_theirs_rolls_the_pods(platform: Platf
 
 
 def test_the_job_creates_every_key_that_is_mounted(platform: Platform) -> None:
-    from synth.secret import keys
+    from synth.constructs.secret_job import keys
 
     mounted: set[str] = set()
     for pod in platform.pods:
@@ -403,7 +403,7 @@ def test_each_service_account_may_do_what_it_needs_with_what_is_named(platform: 
 
 
 def test_the_guard_is_bound_and_sees_what_carries_the_number(platform: Platform) -> None:
-    from synth.guard import NODES_LABEL
+    from synth.constructs.admission.immutable_settings import NODES_LABEL
 
     assert f"{platform.settings.namespace}-postgres-nodes" in names(platform, "ValidatingAdmissionPolicy")
     labelled = {
@@ -460,7 +460,7 @@ def test_a_rollout_waits_for_members_that_are_away(platform: Platform) -> None:
 def test_every_object_says_whose_it_is_to_the_policy_that_refuses_a_second_platform(
     platform: Platform,
 ) -> None:
-    from synth.kube import PLATFORM
+    from synth.constructs.pod import PLATFORM
 
     settings = platform.settings
     policy = platform.one("ValidatingAdmissionPolicy", f"{settings.namespace}-one-platform")["spec"]

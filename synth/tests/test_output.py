@@ -47,7 +47,9 @@ def synth(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -
 def built(monkeypatch: pytest.MonkeyPatch) -> None:
     """Build one file at no cost, for who asks what becomes of it."""
     file = "0005-todo.k8s.yaml"
-    monkeypatch.setattr("synth.platform.build", lambda settings, folder: (folder / file).write_text("new"))
+    monkeypatch.setattr(
+        "synth.constructs.charts.build", lambda settings, folder: (folder / file).write_text("new")
+    )
 
 
 def test_it_needs_no_environment(tmp_path: Path) -> None:
@@ -135,12 +137,13 @@ def test_wrong_settings_end_with_2_and_leave_the_old_files(
 
 
 def test_a_failure_half_way_leaves_the_old_files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    from synth import output, platform
+    from synth import output
+    from synth.constructs import charts
 
     def broken(*_: object) -> None:
         raise RuntimeError("half way")
 
-    monkeypatch.setattr(platform, "CHARTS", (platform.CHARTS[0], ("broken", broken)))
+    monkeypatch.setattr(charts, "CHARTS", (charts.CHARTS[0], ("broken", broken)))
     (tmp_path / "0000-namespace.k8s.yaml").write_text("old")
     with pytest.raises(RuntimeError, match="half way"):
         output.write(Settings(), tmp_path)

@@ -6,14 +6,23 @@ from contextlib import nullcontext
 
 import pytest
 
+from ha.base.settings import Secrets
+from ha.base.settings import Settings as AgentSettings
 from ha.postgres.alter_system import sizes
-from ha.settings import Secrets
-from ha.settings import Settings as AgentSettings
-from synth.checks import SettingsError
-from synth.load import UsageError, load
-from synth.parameter_values import known
-from synth.parameters import ELSEWHERE, LATER, OWNED, REMOVED, checked, memory_mb, read_at_start, written
 from synth.settings import Settings
+from synth.settings.load import UsageError, load
+from synth.settings.parameter_values import known
+from synth.settings.parameters import (
+    ELSEWHERE,
+    LATER,
+    OWNED,
+    REMOVED,
+    checked,
+    memory_mb,
+    read_at_start,
+    written,
+)
+from synth.settings.value_types import SettingsError
 from synth.tests.platform import ha_json
 
 
@@ -179,12 +188,14 @@ def test_new_pods_for_what_takes_a_restart(parameter: dict[str, str], restarts: 
 
 
 def test_only_servers_are_rolled_for_it() -> None:
-    from synth import config
+    from synth.constructs import agent_config
 
     usual, other = Settings(), given("max_worker_processes=16")
-    assert config.read_at_start(usual, "pgpool") == config.read_at_start(other, "pgpool")
-    assert config.read_at_start(usual, "postgres") != config.read_at_start(other, "postgres")
-    assert config.read_at_start(usual, "postgres") == config.read_at_start(given("jit=on"), "postgres")
+    assert agent_config.read_at_start(usual, "pgpool") == agent_config.read_at_start(other, "pgpool")
+    assert agent_config.read_at_start(usual, "postgres") != agent_config.read_at_start(other, "postgres")
+    assert agent_config.read_at_start(usual, "postgres") == agent_config.read_at_start(
+        given("jit=on"), "postgres"
+    )
 
 
 @pytest.mark.parametrize("nodes", [3, 5])

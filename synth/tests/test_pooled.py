@@ -7,15 +7,16 @@ from collections.abc import Callable
 
 import pytest
 
+from ha.base.settings import Secrets
 from ha.databases.declared import Declared
 from ha.databases.role_secrets import RoleSecrets
 from ha.databases.tests.test_role_secrets import Server
-from ha.settings import Secrets
-from synth import create_secret, derive
-from synth.load import UsageError, load
-from synth.logins import secrets
-from synth.presets import PRESETS
-from synth.quantity import memory_mb
+from synth.constructs import create_secret
+from synth.constructs.role_secrets import secrets
+from synth.settings import derive
+from synth.settings.load import UsageError, load
+from synth.settings.presets import PRESETS
+from synth.settings.quantity import memory_mb
 from synth.tests.platform import Platform, ha_json
 
 LIMIT = "pgpool.resources.memory_limit"
@@ -128,7 +129,7 @@ def test_what_cannot_fit_is_refused_with_a_sentence(sets: list[str], sentence: s
 )
 def test_no_server_restarts_for_its_numbers(change: str, restarted: list[str]) -> None:
     # It starts a node, which whoever only collects this has no use for.
-    from synth.config import read_at_start
+    from synth.constructs.agent_config import read_at_start
 
     before, after = load(), load(sets=[change])
     both = ("postgres", "pgpool")

@@ -9,14 +9,14 @@ from typing import Any
 
 import pytest
 
-from ha.settings import RETIRED, Secrets
-from ha.settings import Settings as AgentSettings
-from synth import derive, reference
-from synth.load import UsageError, load, settings_of
-from synth.quantity import cpu_cores, memory_bytes
-from synth.settings import Settings, SettingsError
+from ha.base.settings import RETIRED, Secrets
+from ha.base.settings import Settings as AgentSettings
+from synth import reference
+from synth.settings import Settings, SettingsError, derive
+from synth.settings.load import UsageError, load, settings_of
+from synth.settings.quantity import cpu_cores, memory_bytes
+from synth.settings.timing import BASELINE, PROFILES, Timing
 from synth.tests.platform import ha_json
-from synth.timing import BASELINE, PROFILES, Timing
 
 PAGE = Path(__file__).parents[2] / "docs" / "settings.md"
 SAFE = [name for name in PROFILES if name != BASELINE]

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from synth.certificates import names, schedule
-from synth.load import UsageError, load
+from synth.constructs.certificates import names, schedule
+from synth.settings.load import UsageError, load
 from synth.tests.platform import Platform
 
 

@@ -12,14 +12,14 @@ import yaml
 
 from app.settings import Settings as Application
 from cluster.gke.settings import GkeSettings
-from ha.certificate import CERTIFICATE, KEY
-from ha.failpoints import FAILPOINTS
-from ha.settings import Secrets
-from ha.settings import Settings as AgentSettings
-from ha.tls import AUTHORITIES, MOUNTED
-from synth.load import load
+from ha.base.failpoints import FAILPOINTS
+from ha.base.settings import Secrets
+from ha.base.settings import Settings as AgentSettings
+from ha.net.certificate_reload import CERTIFICATE, KEY
+from ha.net.tls import AUTHORITIES, MOUNTED
 from synth.output import write
-from synth.quantity import cpu_cores, memory_mb
+from synth.settings.load import load
+from synth.settings.quantity import cpu_cores, memory_mb
 from synth.tests.platform import Platform, ha_json
 
 Variant = Callable[[str], Platform]
@@ -157,7 +157,7 @@ def test_a_node_of_two_cores_has_room_for_all_and_for_a_rollout(variant: Variant
 def test_no_zone_gets_all_and_a_lost_one_keeps_nobody_from_returning(
     nodes: int, there: dict[str, int], fit: str
 ) -> None:
-    from synth import kube
+    from synth.constructs import pod as kube
 
     hard, soft = kube.zone_spread("postgres", hard_for=nodes)
     assert (hard.when_unsatisfiable, hard.node_taints_policy) == ("DoNotSchedule", "Honor")

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from chaos.clients.process import at_once
+from chaos.clients.scheduling import at_once
 from chaos.faults import nodes
 from chaos.faults.control import FaultError
 from chaos.faults.heal import heal_all
@@ -17,7 +17,7 @@ from chaos.faults.kinds import KINDS
 from chaos.faults.nodes import CORDONED, MANIFEST_ASIDE, MANIFEST_BACK, NodeDrained, to_evict
 from chaos.faults.tests.conftest import sh
 from chaos.faults.tests.fakes import FakeCluster, pod
-from chaos.targets.base import TargetError, wait_until
+from chaos.targets.target import TargetError, wait_until
 
 AIMED = {
     "member": "postgres-0",

@@ -11,7 +11,7 @@ from chaos.faults.control import FaultError
 from chaos.faults.disks import DISK_FAULTS
 from chaos.faults.logins import LOGIN_FAULTS, LoginStorm, SlowLogins
 from chaos.observers.sql import Line, Unanswered
-from chaos.targets.base import wait_until
+from chaos.targets.target import wait_until
 
 SESSIONS = "SELECT sessions FROM pg_stat_database WHERE datname = current_database()"
 

@@ -22,8 +22,8 @@ from chaos.mutants.table import (
 )
 from chaos.mutants.tests.platform import ORIGINAL, ROOT
 from chaos.targets.kind_growth import GROWTH
-from ha.settings import Secrets, Settings
-from ha.tests.test_settings import backup_settings
+from ha.base.settings import Secrets, Settings
+from ha.base.tests.test_settings import backup_settings
 
 EVERY = pytest.mark.parametrize("mutant", MUTANTS.values(), ids=MUTANTS)
 GAPS = {

@@ -13,7 +13,7 @@ from chaos.conftest import Postgres, free_port
 from chaos.events import Sample
 from chaos.history import History, read
 from chaos.observers.sql import Line, Unanswered, look, node_samples, view_of
-from chaos.targets.base import Observer
+from chaos.targets.target import Observer
 
 
 @contextmanager

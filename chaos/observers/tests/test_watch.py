@@ -9,7 +9,7 @@ from chaos.clients.tests.driving import eventually
 from chaos.events import Decision, Health, Machine
 from chaos.history import History, read
 from chaos.observers.watch import RESTORED, HealthLooks, KernelLog, MachineLoad, Watch, share, ticks
-from chaos.targets.base import Target
+from chaos.targets.target import Target
 
 
 class Observing:

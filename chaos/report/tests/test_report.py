@@ -8,9 +8,9 @@ import pytest
 from chaos.cli import _parser, main
 from chaos.events import Run
 from chaos.history import History
-from chaos.report import pages
-from chaos.report.pages import report
+from chaos.report import results_page
 from chaos.report.results import lines
+from chaos.report.results_page import report
 from chaos.report.tests.simulator import failover
 
 README = "# x\n<!-- promises:begin -->\n<!-- promises:end -->\n"
@@ -40,7 +40,7 @@ def history(root: Path) -> Path:
 @pytest.fixture
 def _undrawn(monkeypatch: pytest.MonkeyPatch) -> None:
     """Pictures take longer than all else, and one test looks at them."""
-    monkeypatch.setattr(pages, "pictures", lambda *_: [])
+    monkeypatch.setattr(results_page, "pictures", lambda *_: [])
 
 
 def test_a_history_becomes_a_page_a_json_and_what_is_committed(root: Path, history: Path) -> None:
@@ -50,7 +50,7 @@ def test_a_history_becomes_a_page_a_json_and_what_is_committed(root: Path, histo
     assert "| the primary's pod |" in (root / "README.md").read_text()
     assert "| 1 of 1 |" in (root / "docs/results.md").read_text()
     assert (root / "docs/failover.svg").read_text().startswith("<svg")
-    assert [run.series.experiment for run in lines(root / pages.LINES)] == ["pod-lost"]
+    assert [run.series.experiment for run in lines(root / results_page.LINES)] == ["pod-lost"]
     # The pages can be written again where no history is.
     before = (root / "docs/results.md").read_text()
     (root / "docs/results.md").unlink()
@@ -87,5 +87,5 @@ def test_what_was_measured_elsewhere_is_reported_but_not_published(root: Path) -
     page = (root / "out/report.html").read_text()
     assert "<code>reboot</code>" in page
     assert "Not measured yet" not in page
-    assert lines(root / pages.LINES) == []
+    assert lines(root / results_page.LINES) == []
     assert not (root / "docs/failover.svg").exists()

@@ -5,9 +5,9 @@ import pytest
 from chaos.clients.postgres import Endpoint
 from chaos.clients.tests.driving import attempt, drive
 from chaos.conftest import Postgres, free_port
-from chaos.targets.base import TargetError
 from chaos.targets.clients import POOLED, SUMMARIES, Clients, Role
 from chaos.targets.kind import addresses
+from chaos.targets.target import TargetError
 
 MEMBERS = ("postgres-0", "postgres-1")
 

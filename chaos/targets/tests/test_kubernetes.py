@@ -5,10 +5,10 @@ from pathlib import Path
 
 import pytest
 
-from chaos.targets.base import TargetError
 from chaos.targets.health import Server
 from chaos.targets.kind import applied
 from chaos.targets.kubernetes import Snapshot, Together, aim, facts_of
+from chaos.targets.target import TargetError
 
 MANIFEST = """
 apiVersion: v1

@@ -11,7 +11,6 @@ from typing import cast
 import psycopg2.errors
 import pytest
 
-from chaos.clients_in_pod import Plan
 from chaos.conftest import Postgres
 from chaos.events import Operation, Present
 from chaos.experiment import Experiment
@@ -21,12 +20,13 @@ from chaos.history import read
 from chaos.kube import Kube, KubeError
 from chaos.run import run_experiment
 from chaos.targets import clients, kind
-from chaos.targets.base import TargetError
+from chaos.targets.client_plan import Plan
 from chaos.targets.clients import HTTP, TODO, Addresses, Clients, Role, role_of
-from chaos.targets.gke import GkeTarget, job
+from chaos.targets.gke.gke_target import GkeTarget, job
+from chaos.targets.gke.tests.test_run import MEMBER, SETTINGS, Cluster
 from chaos.targets.kind import KindTarget, addresses
 from chaos.targets.kubernetes import counted, password_of
-from chaos.targets.tests.test_gke_run import MEMBER, SETTINGS, Cluster
+from chaos.targets.target import TargetError
 from cluster.settings import Settings as ClusterSettings
 
 SHOP = Role("shop", "shop", "db-shop", "password")
@@ -142,7 +142,7 @@ def has_ledger(postgres: Postgres) -> bool:
 def test_without_the_application_the_sql_clients_judge_alone(
     shop: Postgres, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("chaos.targets.gke.clock_of", lambda settings: 0.0)
+    monkeypatch.setattr("chaos.targets.gke.gke_target.clock_of", lambda settings: 0.0)
     here = f"127.0.0.1:{shop.endpoint.port}"
 
     class Target(GkeTarget):

@@ -12,12 +12,12 @@ from ha.backup import archiving as tested
 from ha.backup.archiving import Archiving, Look
 from ha.backup.catalog import Backup, Stanza
 from ha.backup.pgbackrest import Tool
+from ha.base.process import CommandFailed
+from ha.base.tests.test_settings import backup_settings
 from ha.postgres.status import NodeStatus
-from ha.postgres.wal_names import SEGMENT_BYTES, Segment
-from ha.process import CommandFailed
+from ha.postgres.wal.wal_names import SEGMENT_BYTES, Segment
 from ha.quorum.record import Epoch, Record
 from ha.tests.stand_ins import World
-from ha.tests.test_settings import backup_settings
 
 FOUR, LINEAGE = Epoch(4), "20261218-210405-3f9c"
 

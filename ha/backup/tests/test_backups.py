@@ -14,12 +14,12 @@ from ha.backup.archiving import ArchiveTerm
 from ha.backup.backups import Backups
 from ha.backup.catalog import Backup, Stanza
 from ha.backup.failure import failed
+from ha.base.process import CommandFailed
+from ha.base.tests.test_settings import backup_settings
 from ha.postgres.clone import Abandoned
-from ha.postgres.wal_names import SEGMENT_BYTES, Ancestor, Segment
-from ha.process import CommandFailed
+from ha.postgres.wal.wal_names import SEGMENT_BYTES, Ancestor, Segment
 from ha.quorum.record import Epoch, Record
 from ha.tests.stand_ins import World
-from ha.tests.test_settings import backup_settings
 
 FOUR, LINEAGE = Epoch(4), "20261218-210405-3f9c"
 BEFORE = (Ancestor(1, 5 * SEGMENT_BYTES),)

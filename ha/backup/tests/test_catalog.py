@@ -23,10 +23,10 @@ from ha.backup.catalog import (
     target_timeline,
     unbroken_since,
 )
-from ha.backup.recovery_point import RecoveryPoint
+from ha.backup.recovery_target import RecoveryPoint
 from ha.backup.schedule import due
-from ha.postgres.wal_names import Ancestor, Segment
-from ha.tests.test_settings import backup_settings
+from ha.base.tests.test_settings import backup_settings
+from ha.postgres.wal.wal_names import Ancestor, Segment
 
 LINEAGE = "20261218-210405-3f9c"
 INFO = [

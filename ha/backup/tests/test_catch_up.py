@@ -12,8 +12,8 @@ import requests
 
 from ha.backup import catch_up as tested
 from ha.backup.catch_up import catch_up, waiting
-from ha.postgres.wal_names import Segment
-from ha.settings import Settings
+from ha.base.settings import Settings
+from ha.postgres.wal.wal_names import Segment
 
 
 def status(archived: int, *, broken: bool = False, error: str = "") -> dict[str, Any]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from ha.backup.failure import failed
-from ha.process import CommandFailed
+from ha.base.process import CommandFailed
 
 INFO = "unable to load info file '/kube-flask/archive/20261218-210405-3f9c/archive.info' or '/kube-flask/archive'"
 FORBIDDEN = f"""\

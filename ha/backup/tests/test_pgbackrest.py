@@ -12,10 +12,10 @@ import pytest
 
 from ha.backup.catalog import Backup, Stanza
 from ha.backup.pgbackrest import NEXT, SESSION, Tool, configuration
-from ha.backup.recovery_point import RecoveryPoint
-from ha.postgres.wal_names import SEGMENT_BYTES, Segment, segment_named
-from ha.settings import Settings, SettingsError
-from ha.tests.test_settings import backup_settings
+from ha.backup.recovery_target import RecoveryPoint
+from ha.base.settings import Settings, SettingsError
+from ha.base.tests.test_settings import backup_settings
+from ha.postgres.wal.wal_names import SEGMENT_BYTES, Segment, segment_named
 
 LINEAGE = "20261218-210405-3f9c"
 AWS = backup_settings("s3", host="s3.eu-central-1.amazonaws.com", bucket="acme-db", region="eu-central-1")

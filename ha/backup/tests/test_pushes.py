@@ -6,7 +6,7 @@ import pytest
 
 from ha.backup.catalog import Stanza
 from ha.backup.pushes import KEPT, end_of, histories, kept, segment_at
-from ha.postgres.wal_names import SEGMENT_BYTES, Ancestor, Segment, ancestors, segment_named
+from ha.postgres.wal.wal_names import SEGMENT_BYTES, Ancestor, Segment, ancestors, segment_named
 
 BEFORE = (
     Ancestor(1, 3 * SEGMENT_BYTES + 96),

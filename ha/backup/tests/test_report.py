@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from ha.backup.report import age, families, line, warnings
-from ha.tests.test_settings import backup_settings
+from ha.base.tests.test_settings import backup_settings
 
 NOW = 100 * 86400
 WELL: dict[str, Any] = {

@@ -11,12 +11,12 @@ import pytest
 import requests
 
 from ha.backup.catalog import Backup, Span, Stanza
-from ha.backup.recovery_point import RecoveryPoint
+from ha.backup.recovery_target import RecoveryPoint
+from ha.base.settings import Secrets, Settings
+from ha.base.tests.test_settings import backup_settings
 from ha.commands import restore as tested
 from ha.commands.restore import done, restore, too_small
 from ha.commands.status import Report
-from ha.settings import Secrets, Settings
-from ha.tests.test_settings import backup_settings
 
 LINEAGE = "20261218-210405-3f9c"
 MADE = Backup("F", True, 1000, size=500 << 20)

@@ -11,11 +11,11 @@ from typing import Any
 import pytest
 from rich.console import Console
 
+from ha.base.settings import Member, Secrets, Settings
+from ha.base.tests.test_settings import GROUPS
 from ha.commands.status import Report, collect, decisions, judge, render, status
-from ha.http import Answer, Route, serve
+from ha.net.http import Answer, Route, serve
 from ha.postgres.status import CLOSED
-from ha.settings import Member, Secrets, Settings
-from ha.tests.test_settings import GROUPS
 
 GONE: dict[str, Any] = {"error": "no answer in 2 s"}
 

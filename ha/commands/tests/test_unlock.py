@@ -10,15 +10,15 @@ from typing import Any
 import pytest
 from rich.console import Console
 
+from ha.base.settings import Secrets, Settings
+from ha.base.tests.test_settings import RAW
 from ha.commands import status, unlock
 from ha.failover.unlock import decide_unlock
-from ha.http import Answer, Route, serve
+from ha.net.http import Answer, Route, serve
 from ha.postgres.status import NodeStatus
 from ha.quorum.record import Epoch, Lost, Record
 from ha.quorum.recovery import Unlock
 from ha.quorum.vote_record import quorum_of
-from ha.settings import Secrets, Settings
-from ha.tests.test_settings import RAW
 
 SETTINGS = Settings.parse(RAW, Secrets(read_token="read", peer_token="peer"), me="postgres-0")
 MINE = NodeStatus("postgres-0", "standby", 2, 100, settled=True, memory=Record(Epoch(4), Epoch(4)))

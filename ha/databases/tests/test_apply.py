@@ -12,16 +12,16 @@ import psycopg2
 import psycopg2.extensions
 import pytest
 
+from ha.base.settings import Secrets
 from ha.databases import apply as databases
-from ha.databases import due_statements
+from ha.databases import pending_statements
 from ha.databases.apply import Databases
 from ha.databases.declared import Database, Declared, DeclaredSource, Role
-from ha.databases.own_roles import furnish
+from ha.databases.platform_roles import furnish
 from ha.databases.role_secrets import RoleSecrets
-from ha.kubernetes import KubernetesApi
+from ha.net.kubernetes import KubernetesApi
 from ha.postgres.status import NodeStatus
 from ha.quorum.record import Epoch
-from ha.settings import Secrets
 from ha.tests.local_postgres import Postgres, local_postgres
 
 PRIMARY = NodeStatus("postgres-1", "primary", leads=Epoch(4))
@@ -84,7 +84,7 @@ def postgres(new_database: Callable[[Path], None]) -> Iterator[Postgres]:
 @pytest.fixture
 def world(postgres: Postgres, monkeypatch: pytest.MonkeyPatch) -> Iterator[World]:
     # That of Debian's minimal images, and a PostgreSQL that knows no scram_iterations.
-    monkeypatch.setattr(due_statements, "LOCALE", "C.utf8")
+    monkeypatch.setattr(pending_statements, "LOCALE", "C.utf8")
     monkeypatch.setattr(databases, "new_verifier", verifier)
     world = World(postgres)
     world.query("CREATE DATABASE repmgr")

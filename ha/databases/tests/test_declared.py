@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from ha.databases.declared import TODO, Declared, DeclaredSource
-from ha.kubernetes import ApiError, KubernetesApi
+from ha.net.kubernetes import ApiError, KubernetesApi
 
 
 def said(name: str) -> dict[str, str]:

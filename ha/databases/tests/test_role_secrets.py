@@ -6,10 +6,10 @@ from collections.abc import Mapping
 
 import pytest
 
+from ha.base.settings import Secrets
 from ha.databases.declared import Role
 from ha.databases.role_secrets import RoleSecrets, filled
-from ha.kubernetes import ApiError, KubernetesApi
-from ha.settings import Secrets
+from ha.net.kubernetes import ApiError, KubernetesApi
 
 KEYS = {
     "user": "shop",

@@ -9,10 +9,10 @@ from pathlib import Path
 import psycopg2
 import pytest
 
-from ha.databases.tests.test_passwords import PLAIN
+from ha.base.tests.test_credentials import mounted
+from ha.databases.tests.test_platform_passwords import PLAIN
 from ha.databases.twin_roles import due, keep_twins
 from ha.tests.local_postgres import local_postgres
-from ha.tests.test_credentials import mounted
 
 
 @pytest.mark.parametrize(

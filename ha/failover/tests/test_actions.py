@@ -9,12 +9,12 @@ from typing import Any
 import psycopg2
 import pytest
 
+from ha.base.process import CommandFailed
+from ha.base.settings import Settings
 from ha.failover import actions
 from ha.failover.instance import Instance
 from ha.postgres.status import NodeStatus
-from ha.process import CommandFailed
 from ha.quorum.record import Epoch, Record, Term
-from ha.settings import Settings
 from ha.tests.stand_ins import BOUND, Others, Postgres, World
 
 SEVEN = Epoch(7)
@@ -92,7 +92,7 @@ def test_a_winner_with_the_list_of_another_number_restarts_before_its_promotion(
     acts = promoting.instance.actions
     monkeypatch.setattr(actions, "standby_floor", lambda _: {})
     monkeypatch.setattr(acts.altered, "settle", lambda refused: {})
-    monkeypatch.setattr("ha.certificate.ensure", lambda *_: None)
+    monkeypatch.setattr("ha.net.certificate_reload.ensure", lambda *_: None)
     promoting.instance.voter.keep(replace(WON, sizes=((3, BOUND.floor), (5, SEVEN))))
     acts.next_members = 3
     acts.promote(SEVEN)

@@ -10,12 +10,12 @@ from typing import Any
 
 import pytest
 
+from ha.base.settings import Member
 from ha.failover.election import AGAIN_S, UNCLAIMED_S, UNHEARD_S, VoteRequests
 from ha.failover.election_timing import ELECTING_S
 from ha.postgres.status import NodeStatus
 from ha.quorum.record import Epoch, Position, Record
 from ha.quorum.vote import Granted, Refused, Request, Silent
-from ha.settings import Member
 from ha.tests.stand_ins import BOUND, FIVE, World
 
 PEER = Member("postgres-1.x")

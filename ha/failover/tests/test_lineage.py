@@ -6,6 +6,8 @@ from dataclasses import replace
 
 import pytest
 
+from ha.base.settings import NO_BACKUPS, Backup, Settings
+from ha.base.tests.test_settings import backup_settings
 from ha.failover.election import Campaign
 from ha.postgres import server as postgres
 from ha.postgres.alter_system import command_line
@@ -13,9 +15,7 @@ from ha.postgres.server import render_config
 from ha.postgres.status import NodeStatus
 from ha.quorum.record import Epoch, Record
 from ha.quorum.vote import Facts
-from ha.settings import NO_BACKUPS, Backup, Settings
 from ha.tests.stand_ins import BOUND, FIVE, HISTORY, World
-from ha.tests.test_settings import backup_settings
 
 LINEAGE = "20261218-210405-3f9c"
 ON = backup_settings("volume", lose_at_most_s=30)

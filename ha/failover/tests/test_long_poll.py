@@ -10,15 +10,15 @@ from dataclasses import replace
 
 import pytest
 
-from ha import pace as pace_module
-from ha.every import Every
+from ha.base import poll_interval as pace_module
+from ha.base.periodic import Every
+from ha.base.poll_interval import Pace
+from ha.base.settings import Settings
 from ha.failover import peers as peers_module
 from ha.failover.peers import Peers
-from ha.http import Answer, Poller, Route, serve
-from ha.pace import Pace
+from ha.net.http import Answer, Poller, Route, serve
 from ha.postgres.status import NodeStatus, is_steady
 from ha.quorum.record import Epoch
-from ha.settings import Settings
 from ha.tests.stand_ins import BOUND, FIVE
 
 STANDBY = NodeStatus("postgres-0", "standby", streaming=True, memory=BOUND, following=FIVE)

@@ -10,15 +10,15 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
 
-from ha.dns import ABSENT
+from ha.base.settings import Member, Secrets, Settings
+from ha.base.tests.test_settings import RAW
 from ha.failover.election_timing import PrimaryState, Sight
 from ha.failover.peers import PERIOD_S, Peers, Watcher
 from ha.failover.tests.test_rejoin import SETTINGS
-from ha.http import Poller
+from ha.net.hosts_file import ABSENT
+from ha.net.http import Poller
 from ha.postgres.status import LONGEST_LOOK_S, Gone, NodeStatus
 from ha.quorum.record import Epoch
-from ha.settings import Member, Secrets, Settings
-from ha.tests.test_settings import RAW
 
 
 def heard(host: str, port: int) -> object:

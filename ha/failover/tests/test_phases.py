@@ -6,9 +6,9 @@ import pytest
 from prometheus_client import generate_latest
 from prometheus_client.parser import text_string_to_metric_families
 
-from ha.failover.api import families
 from ha.failover.phases import Phases, durations
-from ha.http import registry
+from ha.net.http import registry
+from ha.node.api import families
 from ha.postgres.status import NodeStatus, Replica
 from ha.quorum.record import GENESIS, Epoch
 

@@ -10,6 +10,9 @@ from typing import Any
 
 import pytest
 
+from ha.base.process import CommandFailed
+from ha.base.settings import Secrets, Settings
+from ha.base.tests.test_settings import RAW
 from ha.failover import rejoin
 from ha.failover.election_timing import next_step
 from ha.failover.rejoin import ALONE_S, UNLED_S, NoRoom, Plan, Retries, way_onto, why_unwanted
@@ -17,17 +20,14 @@ from ha.postgres.clone import Abandoned, Need
 from ha.postgres.data_directory import Volume
 from ha.postgres.disk_space import MB, Room
 from ha.postgres.status import NodeStatus, as_peer, peers_of
-from ha.postgres.tests.test_wal_end import write
-from ha.postgres.wal_end import partial_record
-from ha.process import CommandFailed
+from ha.postgres.wal.tests.test_wal_end import write
+from ha.postgres.wal.wal_end import partial_record
 from ha.quorum.next_action import Follow, StartElection, Stay
 from ha.quorum.record import GENESIS, NEVER, Epoch, Lost, Memory, Position, Record, Term
 from ha.quorum.timeline import Way
 from ha.quorum.vote import Facts
 from ha.quorum.vote_record import quorum_of
-from ha.settings import Secrets, Settings
 from ha.tests.stand_ins import World
-from ha.tests.test_settings import RAW
 
 SETTINGS = Settings.parse(RAW, Secrets(), me="postgres-1")
 FIRST = GENESIS.history

@@ -9,14 +9,14 @@ from unittest.mock import Mock
 
 import pytest
 
+from ha.base.settings import Settings
 from ha.failover import standby
-from ha.postgres import replay_backlog
-from ha.postgres.replay_backlog import ReplayBacklog
 from ha.postgres.replication import receivers
 from ha.postgres.status import NodeStatus
-from ha.postgres.tests.test_wal_end import write
+from ha.postgres.wal import replay_backlog
+from ha.postgres.wal.replay_backlog import ReplayBacklog
+from ha.postgres.wal.tests.test_wal_end import write
 from ha.quorum.record import Epoch, Position
-from ha.settings import Settings
 from ha.tests.local_cluster import Cluster, local_cluster, until
 
 TWO = Epoch(2)

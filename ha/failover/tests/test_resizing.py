@@ -6,11 +6,11 @@ from dataclasses import replace
 
 import pytest
 
-from ha.failover.non_members import why_foreign
+from ha.base.settings import Settings
+from ha.failover.non_voting import why_foreign
 from ha.failover.resizing import LAG_BYTES, is_needed, is_restart_due, plan
 from ha.postgres.status import NodeStatus, Replica
 from ha.quorum.record import Epoch, Record, Term
-from ha.settings import Settings
 from ha.tests.stand_ins import World
 
 LED = Epoch(15)

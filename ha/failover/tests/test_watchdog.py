@@ -15,7 +15,7 @@ from ha.failover.watchdog import NO_PID, MissedBeats, end
 
 AGENT = """
 import sys, time
-from ha.every import Every
+from ha.base.periodic import Every
 from ha.failover.watchdog import BEAT_S, Watchdog
 Every("watchdog", BEAT_S, Watchdog(1.0, lambda: int(sys.argv[1])).beat).start()
 time.sleep(60)

@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 
+from ha.base.settings import Secrets
 from ha.pgpool import agent as agent_module
 from ha.pgpool.agent import Agent
 from ha.pgpool.logins import Logins
@@ -19,7 +20,6 @@ from ha.pgpool.reconcile import SILENT_S, TRUTH_S, Action
 from ha.pgpool.status import PoolFacts
 from ha.pgpool.tests.test_api import SETTINGS
 from ha.pgpool.tests.test_reconcile import nodes, view
-from ha.settings import Secrets
 
 OLD = Secrets(monitor_password="m1", todo_password="t1", pcp_password="p1", read_token="r1")
 

@@ -12,7 +12,9 @@ import pytest
 import requests
 from prometheus_client.parser import text_string_to_metric_families
 
-from ha.http import serve
+from ha.base.settings import Secrets, Settings
+from ha.base.tests.test_settings import GROUPS
+from ha.net.http import serve
 from ha.pgpool import agent as agent_module
 from ha.pgpool.agent import Agent
 from ha.pgpool.api import families, routes
@@ -20,8 +22,6 @@ from ha.pgpool.children import Usage
 from ha.pgpool.status import PoolFacts
 from ha.pgpool.tests.test_reconcile import nodes, view
 from ha.pgpool.tests.test_servers import RAW
-from ha.settings import Secrets, Settings
-from ha.tests.test_settings import GROUPS
 
 SETTINGS = Settings.parse(RAW | {"port": 5432, "agent_port": 1, **GROUPS}, Secrets(), "pool-a")
 HEADERS = {"Authorization": "Bearer tok"}

@@ -14,6 +14,7 @@ from pathlib import Path
 
 import pytest
 
+from ha.base.process import socket_owners
 from ha.pgpool.children import (
     CLOSE_WAIT,
     ESTABLISHED,
@@ -34,7 +35,6 @@ from ha.pgpool.children import (
     read_children,
     wake_sleeping,
 )
-from ha.process import socket_owners
 
 PORT = 5432
 IDLE = Child("pgpool: todo todo 10.0.0.1(40000) idle", waits="do_select")

@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
+from ha.base.settings import Secrets, Settings, SettingsError
+from ha.base.tests.test_settings import GROUPS
 from ha.pgpool.config import render, write
-from ha.settings import Secrets, Settings, SettingsError
-from ha.tests.test_settings import GROUPS
 
 SECRETS = Secrets(monitor_password="m1", pcp_password="p1", read_token="r1")
 TODO = {"todo": "t1"}

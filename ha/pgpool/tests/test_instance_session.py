@@ -13,10 +13,10 @@ from typing import Any
 
 import pytest
 
+from ha.base.settings import Member, Secrets
 from ha.pgpool import servers
 from ha.pgpool.servers import InstanceSession
 from ha.pgpool.tests.test_servers import SETTINGS
-from ha.settings import Member, Secrets
 from ha.tests.local_postgres import Postgres, local_postgres
 
 HERE = "127.0.0.1"

@@ -10,14 +10,14 @@ from types import SimpleNamespace
 
 import pytest
 
+from ha.base.settings import Member, Pooled, Settings
+from ha.base.tests.test_credentials import mounted
 from ha.databases.declared import TODO, Declared, DeclaredSource, Role
 from ha.databases.scram import ITERATIONS, verifier_of
-from ha.kubernetes import ApiError, KubernetesApi
+from ha.net.kubernetes import ApiError, KubernetesApi
 from ha.pgpool import logins as logins_module
 from ha.pgpool.logins import LET_IN, Logins
 from ha.postgres.sql import Silence
-from ha.settings import Member, Pooled, Settings
-from ha.tests.test_credentials import mounted
 
 SHOP = Role("db-shop", databases=("shop",))
 

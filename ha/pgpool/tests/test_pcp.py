@@ -10,10 +10,10 @@ from dataclasses import replace
 
 import pytest
 
+from ha.base.settings import Secrets, Settings
 from ha.pgpool import pcp
 from ha.pgpool.pcp import HEAD, Pcp, PcpError
 from ha.pgpool.status import Backend
-from ha.settings import Secrets, Settings
 
 SALT = b"\xbc\x60\x94\x1c"
 PROOF = b"agent\x000566e632482b1508036fde57c96d563c\0"

@@ -14,10 +14,10 @@ from pathlib import Path
 
 import pytest
 
+from ha.base.process import Heartbeat, restart_in_s
+from ha.base.settings import Secrets, Settings
+from ha.base.tests.test_settings import GROUPS
 from ha.pgpool.process import Pgpool, _forward, orphaned_segments, pcp_processes
-from ha.process import Heartbeat, restart_in_s
-from ha.settings import Secrets, Settings
-from ha.tests.test_settings import GROUPS
 
 # A shell that was started in the background, as of a script, passes on that SIGINT is to be ignored.
 STAND_IN = """#!/usr/bin/env -S --default-signal=INT sh

@@ -12,7 +12,9 @@ from typing import Any
 
 import pytest
 
-from ha.dns import Looked
+from ha.base.settings import Secrets, Settings
+from ha.base.tests.test_settings import GROUPS
+from ha.net.hosts_file import Looked
 from ha.pgpool import servers
 from ha.pgpool.pcp import Pcp
 from ha.pgpool.servers import Memory, Observer, Servers, read_node, recall
@@ -20,8 +22,6 @@ from ha.pgpool.status import Node
 from ha.pgpool.tests.test_reconcile import view
 from ha.pgpool.wakeup import Wakeup
 from ha.postgres.sql import Silence, Talk
-from ha.settings import Secrets, Settings
-from ha.tests.test_settings import GROUPS
 
 AT = {"postgres-0": "10.0.0.1", "postgres-1": "10.0.0.2"}
 SEEN = Memory(None, dict(AT), "postgres-0")

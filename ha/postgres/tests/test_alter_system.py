@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 
+from ha.base.settings import Settings
 from ha.postgres import alter_system
 from ha.postgres.alter_system import (
     AlterSystem,
@@ -18,7 +19,6 @@ from ha.postgres.alter_system import (
     sizes,
 )
 from ha.postgres.server import render_config
-from ha.settings import Settings
 
 FLOOR = {
     "max_connections": 100,

@@ -8,12 +8,12 @@ from pathlib import Path
 
 import pytest
 
+from ha.base.process import CommandFailed, process
 from ha.pgpool.tests.test_servers import SETTINGS
 from ha.postgres import clone
 from ha.postgres.clone import Abandoned, Need, Place, Progress, kept_wal, place, rewind, run_copy
 from ha.postgres.data_directory import Volume
-from ha.postgres.wal_names import SEGMENT_BYTES, Segment
-from ha.process import CommandFailed, process
+from ha.postgres.wal.wal_names import SEGMENT_BYTES, Segment
 
 
 class Primary:

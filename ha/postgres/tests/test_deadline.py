@@ -14,9 +14,9 @@ import psycopg2.errors
 import psycopg2.extensions
 import pytest
 
+from ha.base.settings import Settings
 from ha.postgres import replication
 from ha.postgres.standby_queries import Reading
-from ha.settings import Settings
 from ha.tests.local_postgres import Postgres, local_postgres
 
 

@@ -9,13 +9,13 @@ from pathlib import Path
 import psycopg2.errors
 import pytest
 
+from ha.base.settings import Settings
 from ha.postgres import sql
 from ha.postgres.data_directory import Volume
 from ha.postgres.progress import POSITIONS
 from ha.postgres.server import Server
 from ha.postgres.sql import Silence, Talk
 from ha.postgres.status_query import STATUS
-from ha.settings import Settings
 from ha.tests.local_postgres import Postgres, local_postgres
 
 PID = "SELECT pg_backend_pid()"

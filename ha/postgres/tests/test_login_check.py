@@ -13,12 +13,12 @@ from pathlib import Path
 
 import pytest
 
+from ha.base.settings import Settings
 from ha.postgres import login_check
 from ha.postgres.data_directory import Volume
 from ha.postgres.login_check import LoginCheck, Logins, why_replace
 from ha.postgres.refusals import is_damage, is_recovering
 from ha.postgres.server import Server
-from ha.settings import Settings
 from ha.tests.local_postgres import Postgres, local_postgres
 
 

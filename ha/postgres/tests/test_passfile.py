@@ -4,9 +4,9 @@ from dataclasses import replace
 
 import pytest
 
+from ha.base.settings import Secrets, Settings
+from ha.base.tests.test_credentials import mounted
 from ha.postgres.passfile import keep_passfile, log_in_with, passfile_line
-from ha.settings import Secrets, Settings
-from ha.tests.test_credentials import mounted
 
 
 @pytest.mark.parametrize(

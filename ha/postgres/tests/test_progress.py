@@ -10,7 +10,7 @@ import pytest
 
 from ha.postgres.progress import ADVANCED_FOR_S, FORGIVING_S, PROBE, SLOW_DISK_S, Prober, Progress, Walsender
 from ha.postgres.sql import Silence
-from ha.postgres.wal_names import show_lsn
+from ha.postgres.wal.wal_names import show_lsn
 
 MEMBERS = ("postgres-0", "postgres-1", "postgres-2")
 GB = 1 << 30

@@ -15,6 +15,8 @@ import psycopg2
 import pytest
 from psycopg2.extras import PhysicalReplicationConnection
 
+from ha.base.settings import Settings
+from ha.base.tests.test_credentials import mounted
 from ha.postgres.passfile import passfile_line
 from ha.postgres.replication import (
     ReceiverShutdown,
@@ -25,12 +27,10 @@ from ha.postgres.replication import (
     receivers,
     startup_process,
 )
-from ha.postgres.slot_away import DROP, HOLDS, begin_anew
+from ha.postgres.slots.absent_standby import DROP, HOLDS, begin_anew
 from ha.postgres.status import CLOSED, NodeStatus
 from ha.quorum.record import Epoch
-from ha.settings import Settings
 from ha.tests.local_postgres import local_postgres
-from ha.tests.test_credentials import mounted
 
 SLEEPING = "State:\tS (sleeping)\nSigPnd:\t0000000000000000\nShdPnd:\t0000000000000000\nvoluntary_ctxt_switches:\t{}\n"
 PENDING = "State:\tT (stopped)\nSigPnd:\t0000000000000001\nShdPnd:\t0000000000000000\nvoluntary_ctxt_switches:\t{}\n"

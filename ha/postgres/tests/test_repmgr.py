@@ -6,10 +6,10 @@ from typing import Any
 
 import pytest
 
+from ha.base.process import CommandFailed
+from ha.base.settings import Settings
 from ha.postgres import repmgr
 from ha.postgres.repmgr import promote
-from ha.process import CommandFailed
-from ha.settings import Settings
 
 REFUSED = CommandFailed(["repmgr"], 6, "password authentication failed")
 

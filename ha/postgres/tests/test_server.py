@@ -10,9 +10,10 @@ from typing import Any, cast
 import psycopg2
 import pytest
 
+from ha.base.settings import Settings
 from ha.postgres import server as postgres
 from ha.postgres.data_directory import Volume
-from ha.postgres.own_sessions import AGENT
+from ha.postgres.platform_sessions import AGENT
 from ha.postgres.server import (
     Admission,
     clear_stale_socket,
@@ -22,9 +23,8 @@ from ha.postgres.server import (
     upstream_settings,
 )
 from ha.postgres.sql import Silence
-from ha.postgres.tests.test_wal_end import write
+from ha.postgres.wal.tests.test_wal_end import write
 from ha.quorum.record import Epoch
-from ha.settings import Settings
 
 
 def test_an_acknowledged_write_is_on_k_standbys(settings: Settings) -> None:

@@ -18,6 +18,7 @@ import psycopg2
 import psycopg2.extensions
 import pytest
 
+from ha.base.settings import Member, Settings
 from ha.postgres import standby_queries
 from ha.postgres.data_directory import Volume
 from ha.postgres.health import Sampler
@@ -32,7 +33,6 @@ from ha.postgres.standby_queries import (
 )
 from ha.postgres.status import NodeStatus
 from ha.quorum.vote_record import Voter
-from ha.settings import Member, Settings
 from ha.tests import stand_ins
 from ha.tests.local_postgres import Postgres, local_postgres
 from ha.tests.stand_ins import FIVE

@@ -7,12 +7,12 @@ from typing import Any
 
 import pytest
 
-from ha.failover.api import readiness
 from ha.failover.election_timing import should_fence
+from ha.node.api import readiness
 from ha.postgres.disk_space import Room
 from ha.postgres.status import LONGEST_LOOK_S, NodeStatus, Position, Replica, Since
 from ha.postgres.status_query import read_status
-from ha.postgres.wal_names import parse_lsn, show_lsn
+from ha.postgres.wal.wal_names import parse_lsn, show_lsn
 from ha.quorum.record import GENESIS, Epoch
 
 STREAMING = (

@@ -33,7 +33,7 @@ def stuck(system: System, state: State) -> Iterator[tuple[str, str | None]]:
     And with an instance that nobody can ask: its agent answers, and PostgreSQL will never say what it holds, as it
     lacks WAL or ends at every start. It is cloned from whoever leads. Where another one is gone for good as well, a
     person must be able to make one of the rest lead. One that merely lets nobody in is no exception: its files tell
-    what it holds (ha/postgres/no_session.py).
+    what it holds (ha/postgres/status_from_files.py).
     """
     unfinished = _unfinished(state)
     lost = any(isinstance(state.instances[i].memory, Lost) for i in unfinished)

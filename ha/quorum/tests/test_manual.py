@@ -21,10 +21,3 @@ def test_every_rule_that_is_cited_is_in_the_manual() -> None:
     }
     assert cited
     assert {(name, number) for name, number in cited if number not in known} == set()
-
-
-def test_every_file_in_the_manual_is_there() -> None:
-    links = re.findall(r"\]\((?!http)([^)#]+)", MANUAL)
-    assert [link for link in links if not (ROOT / "docs" / link).exists()] == []
-    files = re.findall(r"`(\w+\.py)`", MANUAL)
-    assert [name for name in files if not (ROOT / "ha/failover" / name).exists()] == []

@@ -3,11 +3,11 @@ from __future__ import annotations
 import threading
 from dataclasses import replace
 
-from ha.failpoints import Failpoints
+from ha.base.failpoints import Failpoints
+from ha.base.settings import Settings
 from ha.quorum.record import Epoch, Lost, Record, Term
 from ha.quorum.timeline import position
 from ha.quorum.vote_record import Busy, Voter
-from ha.settings import Settings
 
 PROMISE = Record(promise=Epoch(7), sizes=((3, Epoch(7)),))
 

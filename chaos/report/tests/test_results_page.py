@@ -1,0 +1,126 @@
+from pathlib import Path
+
+import pytest
+
+from chaos.experiment import load, names
+from chaos.report.results import Measured, ReportError, Result, lines, summarise
+from chaos.report.results_page import (
+    COMMANDS,
+    LINES,
+    SEVERAL,
+    Promise,
+    between_markers,
+    current,
+    headline,
+    known,
+    newest,
+    page,
+)
+from chaos.report.tests.results import EXPERIMENTS, LOST, measured, result
+
+POD = Promise(experiment="pod-lost", lose="the primary's pod")
+ROOT = Path(__file__).parents[3]
+AGAIN = "`kube-flask chaos report --publish` writes it"
+
+
+def row(*results: Result) -> list[str]:
+    text = page(measured(*results), [POD], EXPERIMENTS)
+    table = text[text.index("| promise") : text.index("## Sessions")]
+    return [cell.strip() for cell in table.splitlines()[2].strip("|").split("|")]
+
+
+def test_a_row_says_how_often_it_was_kept_and_how_long_clients_waited() -> None:
+    runs = (result(gap, number=n) for n, gap in enumerate([2.0, 3.0, 9.0]))
+    assert row(*runs) == [
+        "A pod may vanish.",
+        "0.1.0",
+        "3 of 3",
+        "3.0 / 9.0 / 9.0 s",
+        "4 / 6 s, **missed**",
+        "",
+        "",
+        "`kube-flask chaos run pod-lost --repeats 20`",
+    ]
+
+
+def test_a_broken_promise_is_not_hidden() -> None:
+    assert row(result(), result(number=2, findings=(LOST,)))[2] == "**1 of 2** (lost)"
+
+
+@pytest.mark.parametrize("other", [{"cluster": "dsn"}, {"profile": "bitnami"}, {"valid": False}])
+def test_other_clusters_the_baseline_and_invalid_runs_are_no_promise(other: dict[str, object]) -> None:
+    text = page(measured(result(**other)), [POD], EXPERIMENTS)
+    assert "| A pod may vanish. | `kube-flask chaos run pod-lost --repeats 20` |" in text
+
+
+def test_the_newest_series_is_published() -> None:
+    old, new = result(8.0, number=1, release="0.1.0+abc"), result(2.0, number=2, release="0.2.0")
+    assert newest(measured(new, old))["pod-lost"].series.release == "0.2.0"
+    text = page(measured(new, old), [POD], EXPERIMENTS)
+    assert "| pod-lost | 2026-11-24 | fast | 100% | 0% | 1% | 4 ms |  |" in text
+    assert "0.1.0" not in text
+
+
+@pytest.mark.parametrize(("runs", "is_shown"), [(SEVERAL - 1, False), (SEVERAL, True)])
+def test_a_few_runs_of_an_old_release_are_not_shown(runs: int, is_shown: bool) -> None:
+    old = [result(number=n, experiment="drain", release="0.1.0") for n in range(runs)]
+    assert ("drain" in current(measured(result(release="0.2.0"), *old))) == is_shown
+
+
+def test_an_old_release_that_is_measured_again_is_not_published() -> None:
+    new, again = result(2.0, number=1, release="0.10.0"), result(8.0, number=2, release="0.9.0+abc")
+    assert newest(measured(new, again))["pod-lost"].series.release == "0.10.0"
+
+
+def test_what_a_test_measured_stands_in_a_table_of_its_own() -> None:
+    promise = Promise(promise="It is served.", tests=("a.py",), release="0.0.9", measured="6 of 6")
+    assert "| It is served. | 0.0.9 | 6 of 6 | `pytest a.py` |" in page([], [promise], EXPERIMENTS)
+
+
+def test_an_experiment_that_is_not_listed_is_on_the_page() -> None:
+    assert "A pod may vanish." in page(measured(result()), [], EXPERIMENTS)
+
+
+def test_the_headline_has_median_and_p95_and_says_how_it_was_measured() -> None:
+    figures = {"write_gap.pgpool": 2.0, "write_gap.todos": 3.0}
+    text = headline(measured(*(result(number=n, figures=figures) for n in range(2))), [POD])
+    assert "| the primary's pod | 2.0 / 2.0 s | 3.0 / 3.0 s |" in text
+    assert "Release 0.1.0, 2 runs each on kind, 2 cores, profile `fast`, 100% of an" in text
+    assert "**acknowledged writes were lost**" in headline(measured(result(findings=(LOST,))), [POD])
+
+
+def test_only_what_is_between_the_markers_changes() -> None:
+    readme = "a\n<!-- promises:begin -->\nold\n<!-- promises:end -->\nb\n"
+    assert between_markers(readme, "new\n") == readme.replace("old", "new")
+
+
+@pytest.mark.parametrize("readme", ["", "<!-- promises:end --><!-- promises:begin -->"])
+def test_a_readme_without_its_markers_is_refused(readme: str) -> None:
+    with pytest.raises(ReportError, match="promises:begin"):
+        between_markers(readme, "new\n")
+
+
+@pytest.mark.parametrize("promise", known(), ids=lambda promise: promise.experiment or promise.promise)
+def test_what_is_said_to_prove_a_promise_exists(promise: Promise) -> None:
+    assert promise.experiment in {*names(), *COMMANDS, ""}
+    assert promise.experiment or promise.tests or promise.command
+    assert [test for test in promise.tests if not Path(ROOT / test.partition(" ")[0]).exists()] == []
+
+
+@pytest.fixture(scope="module")
+def committed() -> list[Measured]:
+    return summarise(lines(ROOT / LINES), {name: load(name) for name in names()})
+
+
+def test_the_committed_page_is_what_was_measured(committed: list[Measured]) -> None:
+    experiments = {name: load(name) for name in names()}
+    assert (ROOT / "docs/results.md").read_text() == page(committed, known(), experiments), AGAIN
+
+
+def test_the_rows_in_readme_are_what_was_measured(committed: list[Measured]) -> None:
+    readme = (ROOT / "README.md").read_text()
+    assert readme == between_markers(readme, headline(committed, known())), AGAIN
+
+
+def test_only_this_platform_is_published(committed: list[Measured]) -> None:
+    assert {each.series.cluster for each in committed} == {"kind"}

@@ -1,0 +1,221 @@
+"""`chaos run restore`: a primary is lost, a moment is noted, another primary is lost, the moment is restored.
+
+The running cluster is judged as in every experiment, and the restored one by what clients were told around the moment.
+That one is beside it, in a namespace of its own, and begins from the running one's backups.
+"""
+
+from __future__ import annotations
+
+import argparse
+import json
+import sys
+import time
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Any
+
+import yaml
+
+from chaos.campaign import new_history
+from chaos.checkers.history_index import kind_of
+from chaos.checkers.judge import judge
+from chaos.checkers.restored import Call, restored
+from chaos.checkers.verdict import RESTORED, Finding, Verdict
+from chaos.deadlines import DEADLINES
+from chaos.events import Operation
+from chaos.experiment import Experiment, load
+from chaos.history import stream
+from chaos.progress import SILENT, Progress
+from chaos.run import check, recording, recover
+from chaos.settings import Settings, SettingsError
+from chaos.targets.health import STATUS
+from chaos.targets.kind import KindTarget
+from chaos.targets.target import Target, TargetError, Unrestorable, wait_until
+from cluster.images.builder import loaded_tags
+from cluster.settings import Settings as ClusterSettings
+from cluster.shell import Shell, StepFailed
+
+NAME = "restore"
+EXPERIMENT = Path(__file__).parent / f"{NAME}.yaml"
+"""Not among the others: it needs backups, and a second cluster."""
+NAMESPACE = "kube-flask-again"
+SECRET = "kube-flask-backup"
+SUPERUSER = ("psql", "--host=/run/postgresql", "--username=postgres", "-qAt")
+POINT = "SELECT '{name}' FROM pg_create_restore_point('{name}')"
+"""A name of its own each time: a replay stops at the first point that is called so."""
+CLOCK = "SELECT to_char(clock_timestamp() AT TIME ZONE 'UTC', 'YYYY-MM-DD\"T\"HH24:MI:SS.US\"+00:00\"')"
+"""The primary's clock, which also stamps what it commits."""
+BACKED_UP_S = 420.0
+ARCHIVED_S, RESTORED_S = 180.0, 300.0
+"""Of the small database of a test. A store that was away is asked again after a minute."""
+POLL_S, GONE_S = 2.0, 120.0
+ADVICE = "`kube-flask up --set backup.kind=volume` makes backups"
+
+
+def run_once(
+    target: Target, settings: Settings, args: argparse.Namespace, progress: Progress
+) -> tuple[Verdict, Path]:
+    """Run it on a target not entered yet, once: no figure of it is compared over many runs.
+
+    Raises SettingsError for another target than kind, and what `run_restore` does.
+    """
+    if not isinstance(target, KindTarget):
+        raise SettingsError(f"`run {NAME}` needs --on kind, where there is room for a second platform.")
+    experiment = load(str(EXPERIMENT)).slowed(args.share).adjusted(args.hold, args.bound)
+    path = new_history(settings.build / NAME)
+    with target:
+        return run_beside(settings.cluster, target, experiment, path, progress=progress), path
+
+
+def run_beside(
+    settings: ClusterSettings, target: KindTarget, experiment: Experiment, path: Path, *, progress: Progress
+) -> Verdict:
+    """Run it on an entered target, with a second platform on the same cluster. Raises what `run_restore` does."""
+    with Twin(settings, path.with_suffix(".log"), target.control.kube.secret) as twin:
+        return run_restore(target, experiment, path, twin, progress)
+
+
+def run_restore(
+    target: Target, experiment: Experiment, path: Path, twin: Twin, progress: Progress = SILENT
+) -> Verdict:
+    """Run it once on an entered target: the moment is before the last fault. Raises what `run_experiment` does."""
+    check(target, experiment)
+    *before, last = experiment.faults
+    with recording(target, experiment, path, progress=progress) as live:
+        live.wait_steady(DEADLINES.served)
+        live.play(before)
+        live.wait_healthy()
+        begun = time.monotonic()
+        moment = twin.mark()
+        call = Call(begun, time.monotonic())
+        progress.step(f"the moment is {moment}")
+        live.hold(experiment.steady_s)
+        live.play([last])
+        recover(live, experiment)
+    progress.step("restoring it beside the running cluster")
+    began = time.monotonic()
+    verdict = judge(stream(path))
+    try:
+        values = twin.rows(moment, live.run)
+    except Unrestorable as error:
+        return replace(verdict, findings=(*verdict.findings, Finding(RESTORED, str(error), 1, ())))
+    took = time.monotonic() - began
+    written = [op for op in stream(path) if isinstance(op, Operation) and kind_of(op.workload) == "ledger"]
+    findings = (*verdict.findings, *restored(written, call, values))
+    figures = {**verdict.figures, "restored_s": took, "restored_rows": float(len(values))}
+    return replace(verdict, findings=findings, figures=figures)
+
+
+class Twin:
+    """The second platform. Works with kubectl, as an operator would; every method raises TargetError.
+
+    secret: reads one of the first platform's namespace. ask: the SQL that notes a moment and returns its name.
+    """
+
+    def __init__(
+        self,
+        settings: ClusterSettings,
+        log: Path,
+        secret: Callable[[str], Mapping[str, str]],
+        ask: str = POINT,
+    ) -> None:
+        self._settings, self._shell, self._secret, self._ask = settings, Shell(log), secret, ask
+        self._here = (*settings.kubectl, "--namespace", settings.namespace)
+        self._there = (*settings.kubectl, "--namespace", NAMESPACE)
+
+    def __enter__(self) -> Twin:
+        """Make a backup, and a place for the second platform with the passphrase."""
+        # A new one: what an earlier run has done to the archive is not this one's.
+        before = self._until(self._backup, BACKED_UP_S, f"there is no backup; {ADVICE}")["last"]
+        command = [*self._here, "exec", "statefulset/postgres", "--", "ha", "backup", "--full"]
+        self._until(lambda: self._shell.ask(command), BACKED_UP_S, "no backup could begin")
+        self._until(
+            lambda: (status := self._backup()) and status["last"] > before, BACKED_UP_S, "no backup was made"
+        )
+        # What is put into a namespace that ends is gone with it.
+        gone = ("wait", "--for=delete", f"namespace/{NAMESPACE}", f"--timeout={GONE_S:.0f}s")
+        self._shell.ask([*self._settings.kubectl, *gone], timeout_s=GONE_S + 5)
+        password = {"password": self._secret(SECRET).get("password", "")}
+        secret = {"metadata": {"name": SECRET, "namespace": NAMESPACE}, "stringData": password}
+        objects = [{"kind": "Namespace", "metadata": {"name": NAMESPACE}}, {"kind": "Secret", **secret}]
+        # By its standard input, which is in no log.
+        text = yaml.safe_dump_all([{"apiVersion": "v1", **made} for made in objects])
+        self._need([*self._settings.kubectl, "apply", "--server-side", "--filename=-"], text=text)
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        """Remove all of it."""
+        self._shell.ask([*self._settings.kubectl, "delete", "namespace", NAMESPACE, "--wait=false"])
+
+    def mark(self) -> str:
+        """Note a moment on the primary, and return what it is called."""
+        return self._sql(self._ask.replace("{name}", f"chaos-{time.time():.0f}"))
+
+    def rows(self, moment: str, run: str) -> set[str]:
+        """Restore that moment, and return the values of this run that are there. Raises Unrestorable, too."""
+        # What is not archived yet leaves with the next segment.
+        self._sql("SELECT pg_switch_wal()")
+        archived = partial(self._backup, idle=True)
+        if not (backup := wait_until(archived, ARCHIVED_S, every_s=POLL_S)):
+            raise Unrestorable(f"Within {ARCHIVED_S:g} s not all WAL was archived")
+        self._restore(str(backup["lineage"]), moment)
+        # A standby, or one that is starting, refuses the first statement.
+        asked = (
+            "SELECT pg_current_xact_id() IS NULL",
+            f"SELECT value FROM chaos_ledger WHERE value LIKE '{run}%'",
+        )
+        words = [*SUPERUSER, "--dbname=todo", *(f"--command={statement}" for statement in asked)]
+        command = [*self._there, "exec", "postgres-0", "--container=postgres", "--", *words]
+        shown = partial(self._shell.ask, command)
+        if not (output := wait_until(shown, RESTORED_S, every_s=POLL_S)):
+            raise Unrestorable(f"Within {RESTORED_S:g} s {moment} was not restored")
+        return set(output.splitlines()[1:])
+
+    def _restore(self, lineage: str, moment: str) -> None:
+        overrides = {
+            **{f"images.tag.{image}": tag for image, tag in loaded_tags(self._settings).items()},
+            "namespace": NAMESPACE,
+            "backup.kind": "volume",
+            "backup.namespace": self._settings.namespace,
+            "todo.enabled": "false",
+            "backup.test_every_d": "0",
+            "restore.lineage": lineage,
+            "restore.at": moment,
+        }
+        options = [word for name, value in overrides.items() for word in ("--set", f"{name}={value}")]
+        with TemporaryDirectory() as folder:
+            synth = [sys.executable, "-m", "synth", "--preset", self._settings.preset, *options]
+            self._need(["env", "-C", self._settings.root, *synth, "--out", folder])
+            self._need([*self._there, "apply", "--server-side", f"--filename={folder}"])
+
+    def _status(self) -> list[Mapping[str, Any]]:
+        answer = self._shell.ask([*self._here, "exec", "statefulset/postgres", "--", "sh", "-c", STATUS])
+        nodes: list[Mapping[str, Any]] = json.loads(answer)["nodes"] if answer else []
+        return nodes
+
+    def _backup(self, *, idle: bool = False) -> Mapping[str, Any] | None:
+        """What the primary says of its backups, once there is one; idle: once all WAL is archived, too."""
+        status = next((node["backup"] for node in self._status() if node.get("backup")), None)
+        return status if status and status["last"] and not (idle and status["backlog"]) else None
+
+    def _sql(self, statement: str) -> str:
+        def primary() -> str | None:
+            return next((str(node["name"]) for node in self._status() if node.get("leads") is not None), None)
+
+        name = self._until(primary, BACKED_UP_S, "there is no primary")
+        words = ["exec", name, "--container=postgres", "--", *SUPERUSER, f"--command={statement}"]
+        return self._need([*self._here, *words])
+
+    def _need(self, command: Sequence[str | Path], text: str | None = None) -> str:
+        try:
+            return self._shell.need(command, text=text, timeout_s=120)
+        except StepFailed as error:
+            raise TargetError(f"{error}; see {self._shell.log}.") from error
+
+    def _until(self, look: Callable[[], Any], within_s: float, what: str) -> Any:
+        if seen := wait_until(look, within_s, every_s=POLL_S):
+            return seen
+        raise TargetError(f"Within {within_s:g} s {what}; see {self._shell.log}.")

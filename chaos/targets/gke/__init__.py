@@ -1,0 +1,1 @@
+"""Run chaos experiments against the platform on Google Kubernetes Engine."""

@@ -1,0 +1,222 @@
+"""`--on gke --dry-run`: the run itself on a stand-in for the cluster that prints every command, in order."""
+
+# ruff: noqa: D102  What the methods of Printed are for stands at those of Kube and Programs.
+
+from __future__ import annotations
+
+import argparse
+import json
+import shlex
+import time
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
+
+from chaos.experiment import Experiment, FaultStep
+from chaos.faults.pods import PROCESSES, SIGNAL
+from chaos.kube import Kube, NodeInfo, PodInfo
+from chaos.observers import recorder
+from chaos.observers.on_node import command
+from chaos.run import check
+from chaos.targets.clients import role_of
+from chaos.targets.gke.clients import inside, pings
+from chaos.targets.gke.gke_target import GkeTarget, in_a_sentence, settings_of
+from chaos.targets.gke.nodes import CALL_S, SHELLS, Command, Programs, kubectl
+from chaos.targets.target import MARK, Fault
+from cluster.gke.plan import guard, to_remove
+from cluster.gke.run import INSIDE, Run
+from cluster.gke.settings import GkeSettings
+from cluster.shell import Shell
+
+RUN = f"{MARK}-HHMMSS-abcdef"
+MEMBERS = tuple(f"postgres-{number}" for number in range(3))
+REPLICAS = {"statefulset": 3, "deployment": 2}
+Say = Callable[[str], None]
+# As the script for nodes prints them: process, first process of the container, name, parent, command.
+EXAMPLES = (
+    (101, 101, "ha", 1, "python3 /opt/kube-flask/bin/ha node"),
+    (102, 101, "postgres", 101, "postgres -D /var/lib/postgresql/data"),
+    (103, 101, "postgres", 102, "postgres: kube-flask: todo todo 10.0.0.1(5000) INSERT"),
+    (104, 101, "repmgrd", 101, "repmgrd -f /run/postgresql/repmgr.conf"),
+    (105, 101, "pgpool", 101, "pgpool -D"),
+)
+
+
+class Printed(Programs, Kube):
+    """A cluster as `up` makes it: Programs and Kube of a GkeTarget. It prints what would change it, as commands.
+
+    Names in capital letters stand for those of the real cluster.
+    """
+
+    def __init__(self, settings: GkeSettings, say: Say, members: Sequence[str] = MEMBERS) -> None:
+        self._settings, self._say, self._members = settings, say, members
+        homes = [f"NODE-OF-{member.upper()}" for member in members]
+        self._instances = {node: _instance(node) for node in (*homes, "NODE-WITHOUT-POSTGRES")}
+        self._pods = [_pod("postgres", member, node) for member, node in zip(members, homes, strict=True)]
+        self._pods += [
+            _pod(part, f"{part.upper()}-POD-{n}", homes[n % len(homes)])
+            for part in ("pgpool", "todo")
+            for n in range(2)
+        ]
+        self._marks: dict[str, dict[str, str]] = {}
+        ready = {"conditions": [{"type": "Ready", "status": "True"}]}
+        shells = [
+            {"metadata": {"name": f"SHELL-ON-{node}"}, "spec": {"nodeName": node}, "status": ready}
+            for node in self._instances
+        ]
+        nodes = [{"name": member, "role": "standby", "streaming": True} for member in members]
+        nodes[0]["role"] = "primary"
+        self._answers = {
+            PROCESSES: "\n".join(f"{a} {b} {c}) S {d} {'0 ' * 17}{a}000 0|{e}" for a, b, c, d, e in EXAMPLES),
+            SIGNAL: "sent 102",
+            f"={SHELLS},": json.dumps({"items": shells}),
+            "ha status": json.dumps({"nodes": nodes, "why": []}),
+        }
+        """To commands other than gcloud's, by what they contain."""
+
+    def run(self, command: Command, timeout_s: float = CALL_S) -> str:
+        self._say(command.line)
+        words = command.words
+        if command.into:
+            return f"${command.into}"
+        if words[0] == "gcloud":
+            return self._gcloud(words)
+        if PROCESSES in words:
+            self._say("#   the numbers of processes below are examples, this command tells the real ones")
+        line = " ".join(words)
+        return next((answer for part, answer in self._answers.items() if part in line), "")
+
+    def _gcloud(self, words: tuple[str, ...]) -> str:
+        if state := {"stop": "TERMINATED", "start": "RUNNING"}.get(words[3]):
+            self._instances[words[4]]["status"] = state
+        elif words[2] == "instance-groups":
+            for instance in self._instances.values():
+                instance["creationTimestamp"] = "anew"
+        return json.dumps(list(self._instances.values()))
+
+    def _change(self, *words: str, stdin: str = "") -> None:
+        self._say(kubectl(self._settings, *words, stdin=stdin).line)
+
+    def __exit__(self, *error: object) -> None:
+        pass
+
+    def pods(self, component: str | None = None) -> list[PodInfo]:
+        return [pod for pod in self._pods if component in (None, pod.component)]
+
+    def pods_on(self, node: str) -> list[PodInfo]:
+        return [pod for pod in self._pods if pod.node == node]
+
+    def pod(self, name: str) -> PodInfo:
+        return next(pod for pod in self._pods if pod.name == name)
+
+    def node_infos(self) -> list[NodeInfo]:
+        return [
+            NodeInfo(name, f"ADDRESS-OF-{name}", f"POD-CIDR-OF-{name}", True, time.time(), True)
+            for name in self._instances
+        ]
+
+    def config_map(self, name: str) -> dict[str, str]:
+        members = [f"{member}.postgres" for member in self._members]
+        config = {"members": members, "sync_standbys": 1, "timing": {"profile": "default"}}
+        return {"ha.json": json.dumps(config)}
+
+    def secret(self, name: str) -> dict[str, str]:
+        return {"password": f"PASSWORD-IN-{name.upper()}"}
+
+    def images(self, kind: str, name: str) -> list[str]:
+        return [f"{self._settings.registry}/{name}:TAG"]
+
+    def counts(self, kind: str, name: str) -> dict[str, int]:
+        return dict.fromkeys(("wanted", "replicas", "ready", "updated"), REPLICAS[kind])
+
+    def annotations(self, kind: str, name: str) -> dict[str, str]:
+        return self._marks.get(name, {})
+
+    def annotate(self, kind: str, name: str, annotations: Mapping[str, str | None]) -> None:
+        kept = {**self._marks.get(name, {}), **annotations}
+        self._marks[name] = {key: value for key, value in kept.items() if value is not None}
+        arguments = [f"{key}-" if value is None else f"{key}={value}" for key, value in annotations.items()]
+        self._change("annotate", kind, name, *arguments)
+
+    def cordon(self, node: str, on: bool) -> None:
+        self._change("cordon" if on else "uncordon", node)
+
+    def evict(self, pod: str, dry_run: bool = False, namespace: str | None = None) -> int:
+        self._pods = [other for other in self._pods if other.name != pod]
+        place = f"/api/v1/namespaces/{namespace or self._settings.namespace}/pods/{pod}/eviction"
+        body = {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": pod}}
+        self._change("create", f"--raw={place}", "--filename=-", stdin=json.dumps(body))
+        return 201
+
+    def delete_pod(self, name: str, grace_s: int | None = None) -> None:
+        forced = () if grace_s is None else (f"--grace-period={grace_s}", "--force")
+        self._change("delete", "pod", name, *forced, "--wait=false")
+
+
+def _instance(node: str) -> dict[str, object]:
+    group = {"items": [{"key": "created-by", "value": f"GROUP-OF-{node}"}]}
+    return {"name": node, "status": "RUNNING", "zone": f"ZONE-OF-{node}", "metadata": group}
+
+
+def _pod(component: str, name: str, node: str) -> PodInfo:
+    owner = "StatefulSet" if component == "postgres" else "ReplicaSet"
+    address, uid = f"IP-OF-{name}", name
+    return PodInfo(name, node, address, True, False, "", uid, component, "kube-flask", owner, "Running")
+
+
+def dry_run(args: argparse.Namespace, say: Say, experiment: Experiment | None = None) -> None:
+    """Print every command of a run, or without an experiment of a heal. Only asks whose cluster it is.
+
+    Raises SettingsError for a cluster that is not ours, ExperimentError and TargetError as the run would.
+    """
+    settings = settings_of(args)
+    whose = replace(INSIDE[0], title="whose cluster it is", ask=["cluster"])
+    with in_a_sentence():
+        run = Run(settings, to_remove, guard)
+        for line in run.rehearsed([whose], Shell(settings.logs / "rehearsal.log")):
+            say(line)
+    say("#   names in capital letters stand for those of the cluster, which is not asked")
+    printed = Printed(settings, say)
+    role = role_of(args.user, args.database, args.secret)
+    target = GkeTarget(settings, printed, printed, role)
+    if experiment is None:
+        target.heal()
+        return
+    check(target, experiment)
+    say("# what is put into the cluster, and the ledger")
+    with target:
+        say(f"# the clients, on {target.clients_on}; before, their clock is compared with this machine's")
+        say(pings(settings).line)
+        plan = target.plan(RUN, experiment.workloads)
+        printed.run(inside(settings, "start", stdin=plan.to_json()))
+        say("# every other second: how many operations were acknowledged; pgpool's pods are told")
+        printed.run(inside(settings, "sync", RUN, stdin=json.dumps(target.pools())))
+        _play(target, experiment.faults, say)
+        say("# the end of the clients, and their history; then what every member holds of it")
+        printed.run(inside(settings, "stop", RUN))
+        list(target.present(RUN))
+        say("# all of it is removed")
+
+
+def _play(target: GkeTarget, steps: tuple[FaultStep, ...], say: Say) -> None:
+    begin, moments = 0.0, []
+    for step in steps:
+        begin = step.after_s if step.then_s is None else begin + step.then_s
+        moments += [(begin, False, step), (begin + step.hold_s, True, step)]
+    faults: dict[int, Fault] = {}
+    for at, ends, step in sorted(moments, key=lambda moment: moment[:2]):
+        if ends:
+            say(f"# {at:g} s: {step.kind} on {step.on} is healed")
+            faults[id(step)].heal()
+            continue
+        say(f"# {at:g} s after the clients are steady: {step.kind} on {step.on}")
+        fault = faults[id(step)] = target.fault(step.kind, step.on)
+        say(f"#   it hits {fault.on}")
+        for member in fault.isolates:
+            script = recorder.__file__
+            watch = target.container(member)(command(member, RUN, target.writer))
+            say("#   its recorder goes on until this is interrupted")
+            given = (
+                f"cat {script}; echo {target.writer.password}; cat" if target.writer else f"cat {script} -"
+            )
+            say(f"(wc -c < {script}; {given}) | {shlex.join(watch)}")
+        fault.inject()

@@ -1,0 +1,288 @@
+"""GKE's nodes: gcloud stops and starts them, and kubectl runs commands on them through a privileged pod."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import shlex
+import subprocess
+import threading
+import time
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from typing import NoReturn, cast
+
+from chaos.faults.control import RUN_S, RUNNING, ClusterFault, FaultError
+from chaos.faults.kinds import KINDS as ALL
+from chaos.faults.kinds import FaultKind
+from chaos.faults.nodes import wait_ready
+from chaos.kube import COMPONENT
+from chaos.targets.target import wait_until
+from cluster.gke.settings import GkeSettings
+from cluster.gke.tool import PROGRAMS, named
+
+JOB = "kube-flask-chaos"
+"""The Job whose pod carries the clients."""
+SHELLS = "kube-flask-chaos-shells"
+"""The DaemonSet of the privileged pods."""
+RUNNER = "kube-flask.dev/chaos-runner"
+"""Label with the run that made them."""
+# All namespaces of the node's first process: commands are run by the node's own programs, as if on its console.
+NSENTER = ("nsenter", "--target=1", "--mount", "--uts", "--ipc", "--net", "--pid", "--")
+RAN = "command terminated with exit code"
+"""What kubectl says when the command in the pod failed, and not the way there."""
+TAIL = 400
+VARIABLE = re.compile(r"'(\$[A-Z][A-Z0-9_]*)'")
+
+CALL_S = 120.0
+"""Of one command, where nothing else is said."""
+UP_S = 600.0
+"""A stopped instance takes 1 to 2 min to be down, about 1 min to be up; its group may be at work on it meanwhile."""
+MADE_S = 600.0
+POLL_S = 5.0
+SLACK_S = 20.0
+"""The way of a command to its node and back, through Google's API and the kubelet."""
+READY_S = 180.0
+DOWN = ("terminated", "stopped", "suspended")
+ABSENT = ("node-paused", "api-server-stopped")
+"""Instances cannot be paused without telling their system, and the control plane is Google's."""
+
+
+@dataclass(frozen=True)
+class Command:
+    """One command line with its input."""
+
+    words: tuple[str, ...]
+    stdin: str = ""
+    piped: str = ""
+    """The command whose output is the input, where that is no text."""
+    into: str = ""
+    """The shell variable that a person keeps the output in, for the commands after it."""
+
+    @property
+    def line(self) -> str:
+        """The command as it can be pasted into a shell."""
+        # A word that is a variable stays one.
+        line = VARIABLE.sub(r'"\1"', shlex.join(self.words))
+        if self.piped:
+            line = f"{self.piped} | {line}"
+        elif self.stdin:
+            text = self.stdin.rstrip("\n")
+            # A variable of a command before must be filled in, and nothing else.
+            line = f"{line} <<{'EOF' if '$' in text else repr('EOF')}\n{text}\nEOF\n"
+        return f"{self.into}=$({line})" if self.into else line.rstrip("\n")
+
+
+def gcloud(settings: GkeSettings, *words: str) -> Command:
+    """Return a gcloud command about the project, whatever project gcloud is set to."""
+    return Command(("gcloud", "compute", *words, f"--project={settings.project}"))
+
+
+def kubectl(settings: GkeSettings, *words: str, stdin: str = "") -> Command:
+    """Return a kubectl command in the platform's namespace."""
+    return Command((*settings.kubectl, f"--namespace={settings.namespace}", *words), stdin)
+
+
+def into_pod(settings: GkeSettings, pod: str, *argv: str, stdin: str | None = None) -> Command:
+    """Return a command in the first container of a pod, or of a Job's pod; its input is open unless `stdin` is None."""
+    flags = () if stdin is None else ("--stdin",)
+    return kubectl(settings, "exec", *flags, pod, "--", *argv, stdin=stdin or "")
+
+
+class Programs:
+    """Runs the programs on PATH."""
+
+    def run(self, command: Command, timeout_s: float = CALL_S) -> str:
+        """Return what it prints. Raises FaultError with the program's own words."""
+        name = named(shlex.join(command.words))
+        given = command.stdin.encode()
+        if command.piped:
+            # When it fails, the command that reads it says so.
+            given = subprocess.run(command.piped, shell=True, stdout=subprocess.PIPE, check=False).stdout
+        try:
+            done = subprocess.run(
+                command.words,
+                input=given,
+                env=os.environ | {"CLOUDSDK_CORE_DISABLE_PROMPTS": "1"},
+                capture_output=True,
+                timeout=timeout_s,
+                check=False,
+                # Ctrl-C is for the runner, which heals by such commands.
+                start_new_session=True,
+            )
+        except subprocess.TimeoutExpired as error:
+            raise FaultError(f"`{name}` did not end within {timeout_s:g} s.") from error
+        except OSError as error:
+            raise FaultError(f"`{name}` cannot be run ({error}); {PROGRAMS['gcloud']}.") from error
+        if done.returncode:
+            output = (done.stderr or done.stdout).decode(errors="replace")
+            raise FaultError(f"`{name}` failed: {' '.join(output.split())[-TAIL:]}.")
+        return done.stdout.decode(errors="replace")
+
+
+@dataclass(frozen=True)
+class VirtualMachine:
+    """A virtual machine that is a node."""
+
+    state: str
+    """`running`, `stopping`, `terminated`, `provisioning`, ... as Google calls it."""
+    zone: str
+    group: str
+    """The managed instance group that makes it anew."""
+    born: str = ""
+    """When it was made, as Google says it."""
+
+
+def instances_in(text: str) -> dict[str, VirtualMachine]:
+    """Return the instances by name from `gcloud compute instances list --format=json`. Raises ValueError, KeyError."""
+    instances = {}
+    for item in json.loads(text):
+        metadata = {pair["key"]: pair.get("value", "") for pair in item.get("metadata", {}).get("items", ())}
+        zone, group = item["zone"].rpartition("/")[2], str(metadata.get("created-by", "")).rpartition("/")[2]
+        instances[item["name"]] = VirtualMachine(
+            item["status"].lower(), zone, group, item.get("creationTimestamp", "")
+        )
+    return instances
+
+
+def shells_in(text: str) -> dict[str, str]:
+    """Return the ready ones of the privileged pods by node, from `kubectl get pods --output=json`."""
+    return {
+        item["spec"]["nodeName"]: item["metadata"]["name"]
+        for item in json.loads(text)["items"]
+        if "deletionTimestamp" not in item["metadata"]
+        and any(c["type"] == "Ready" and c["status"] == "True" for c in item["status"].get("conditions", ()))
+    }
+
+
+class GkeNodes:
+    """The nodes of one GKE cluster. runner: the run whose privileged pods are used."""
+
+    def __init__(self, tool: Programs, settings: GkeSettings, runner: str = "") -> None:
+        self._tool, self._settings, self._runner = tool, settings, runner
+        self._pods: dict[str, str] = {}
+        self._asking = threading.Lock()
+
+    def run(self, node: str, argv: Sequence[str], timeout_s: float = RUN_S) -> str:
+        """Return what a command prints on a node; a pod that was replaced is looked for anew. Raises FaultError."""
+        known = node in self._pods
+        try:
+            return self._run(node, argv, timeout_s)
+        except FaultError as error:
+            # What has run there must not run twice.
+            if RAN in str(error) or not known:
+                raise
+        self._pods.clear()
+        return self._run(node, argv, timeout_s)
+
+    def _run(self, node: str, argv: Sequence[str], timeout_s: float) -> str:
+        with self._asking:
+            if node not in self._pods and not wait_until(lambda: self._found(node), READY_S, every_s=POLL_S):
+                raise FaultError(
+                    f"No pod of {SHELLS} is ready on {node} after {READY_S:g} s; see `kubectl get pods`."
+                )
+            pod = self._pods[node]
+        return self._tool.run(into_pod(self._settings, pod, *NSENTER, *argv), timeout_s + SLACK_S)
+
+    def _found(self, node: str) -> bool:
+        ours = f"--selector={COMPONENT}={SHELLS},{RUNNER}={self._runner}"
+        listing = kubectl(self._settings, "get", "pods", ours, "--output=json")
+        self._pods |= shells_in(self._tool.run(listing))
+        return node in self._pods
+
+    def instances(self) -> dict[str, VirtualMachine]:
+        """Return the instances of the cluster's nodes by name. Raises FaultError."""
+        s = self._settings
+        ours = f"labels.goog-k8s-cluster-name={s.name} AND labels.goog-k8s-cluster-location={s.region}"
+        if found := instances_in(
+            self._tool.run(gcloud(s, "instances", "list", f"--filter={ours}", "--format=json"))
+        ):
+            return found
+        raise FaultError(f"No instance belongs to {s.place}; see `gcloud compute instances list`.")
+
+    def states(self) -> Mapping[str, str]:
+        """Return the state of every node. Raises FaultError."""
+        return {name: instance.state for name, instance in self.instances().items()}
+
+    def kill(self, node: str) -> None:
+        """Let Google stop it without waiting for the end. Raises FaultError."""
+        self._compute(node, "instances", "stop", node, "--async")
+        # A heal that still saw it running would do nothing.
+        if not wait_until(lambda: self.states().get(node) != RUNNING, CALL_S):
+            raise FaultError(f"{node} still runs {CALL_S:g} s after it was told to stop; see the console.")
+
+    def start(self, node: str) -> None:
+        """Start it when it is down, unless its group does; wait until it runs. Raises FaultError."""
+        deadline = time.monotonic() + UP_S
+        while (state := self.states().get(node, "gone")) != RUNNING:
+            if time.monotonic() > deadline:
+                raise FaultError(f"{node} is {state} and does not run after {UP_S:g} s; see the console.")
+            if state in DOWN:
+                self._compute(node, "instances", "start", node)
+            else:
+                time.sleep(POLL_S)
+
+    def recreate(self, node: str) -> None:
+        """Let its group delete it and make it anew. Raises FaultError."""
+        group = self._instance(node).group
+        if not group:
+            raise FaultError(f"{node} belongs to no managed instance group, so it would not be made anew.")
+        self._compute(node, "instance-groups", "managed", "recreate-instances", group, f"--instances={node}")
+
+    def pause(self, node: str) -> NoReturn:
+        """Raise FaultError."""
+        raise FaultError(f"{node} cannot be paused: Google has no such command.")
+
+    unpause = pause
+
+    def _instance(self, node: str) -> VirtualMachine:
+        found = self.instances()
+        if node not in found:
+            raise FaultError(f"There is no instance {node}; there are {', '.join(found)}.")
+        return found[node]
+
+    def _compute(self, node: str, *words: str) -> None:
+        zone = self._instance(node).zone
+        self._tool.run(gcloud(self._settings, *words, f"--zone={zone}", "--quiet"), UP_S)
+
+
+class NodeRecreated(ClusterFault):
+    """A node that its managed instance group deletes and makes anew under the same name, with an empty boot disk."""
+
+    def __post_init__(self) -> None:
+        # Only the target gke has this fault.
+        self._nodes = cast(GkeNodes, self.control.nodes)
+        self._former: str | None = None
+
+    def inject(self) -> float:
+        """Let the group begin. Raises FaultError."""
+        self._former = self._nodes.instances()[self.on].born
+        at = time.monotonic()
+        self._nodes.recreate(self.on)
+        return at
+
+    def heal(self) -> None:
+        """Wait until the new one runs and is Ready. Raises FaultError."""
+        if self._former is None:
+            return
+        began = time.time()
+        if not wait_until(self._made, MADE_S):
+            raise FaultError(f"{self.on} was not made anew within {MADE_S:g} s; see the console.")
+        wait_ready(self.control, {self.on: began})
+
+    def _made(self) -> bool:
+        found = self._nodes.instances().get(self.on)
+        return found is not None and found.state == RUNNING and found.born != self._former
+
+
+KINDS: Mapping[str, FaultKind] = {
+    **{name: kind for name, kind in ALL.items() if name not in ABSENT},
+    "node-recreated": FaultKind(
+        "node-recreated",
+        "the node's instance is deleted and made anew by its managed group",
+        "node",
+        NodeRecreated,
+    ),
+}
+"""The faults of kind that are possible at Google, and one that is only possible there."""

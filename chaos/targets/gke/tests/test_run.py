@@ -1,0 +1,135 @@
+"""A whole run of the target gke: the clients are real and on this machine, the cluster around them only answers."""
+
+from __future__ import annotations
+
+import time
+from dataclasses import replace
+from pathlib import Path
+from typing import cast
+
+import pytest
+
+from chaos.conftest import Postgres
+from chaos.events import Budget, FaultMark, Operation, PoolView, Present, Sample
+from chaos.experiment import Experiment, FaultStep
+from chaos.faults.control import FaultError
+from chaos.history import read
+from chaos.kube import Kube
+from chaos.run import run_experiment
+from chaos.targets.client_plan import Plan
+from chaos.targets.gke.dry_run import Printed
+from chaos.targets.gke.gke_target import GkeTarget
+from chaos.targets.gke.nodes import CALL_S, Command
+from chaos.targets.gke.tests.test_nodes import Here
+from chaos.targets.target import TargetError
+from cluster.gke.tests.examples import ROOT, made
+
+MEMBER = "postgres-0"
+SETTINGS = made(root=ROOT)
+MOVED = 1000.0
+"""What the clients' clock is behind ours by, as far as the target is told."""
+QUICK = Experiment(
+    name="quick",
+    promise="Nothing is lost.",
+    workloads={"pgpool": 10.0},
+    steady_s=0.5,
+    faults=(FaultStep(kind="pod-lost", on="primary"),),
+)
+
+
+class Cluster(Printed):
+    """One with a single member on this machine, where the clients are too; the rest answers as in a dry run."""
+
+    def __init__(self) -> None:
+        self.lines: list[str] = []
+        super().__init__(SETTINGS, self.lines.append, (MEMBER,))
+        self._pods = [replace(pod, ip="127.0.0.1") for pod in self._pods]
+
+    def run(self, command: Command, timeout_s: float = CALL_S) -> str:
+        if "chaos.targets.clients_in_pod" not in command.words:
+            return super().run(command)
+        self.lines.append(command.line)
+        return Here().run(command, timeout_s)
+
+    def budget(self, name: str) -> Budget:
+        return Budget(name, time.monotonic(), current=1, desired=0, allowed=1, expected=1)
+
+    def evict(self, pod: str, dry_run: bool = False, namespace: str | None = None) -> int:
+        return 201
+
+    def log(self, pod: str, last_s: float, most: int) -> list[str]:
+        return []
+
+
+class Target(GkeTarget):
+    """Everything is reached where it is."""
+
+    port = 0
+
+    def plan(self, run: str, rates: object = None) -> Plan:
+        here = f"127.0.0.1:{self.port}"
+        return Plan(run, QUICK.workloads, {MEMBER: here}, here, here, 60)
+
+
+@pytest.fixture
+def target(postgres: Postgres, passwords: Path, hurried: None, monkeypatch: pytest.MonkeyPatch) -> Target:
+    monkeypatch.setattr(Target, "port", postgres.endpoint.port)
+    monkeypatch.setattr("chaos.targets.gke.gke_target.clock_of", lambda settings: MOVED)
+    todo = replace(postgres, login=replace(postgres.login, database="todo"))
+    todo.query("CREATE TABLE IF NOT EXISTS todos (title text)")
+    cluster = Cluster()
+    return Target(SETTINGS, cast(Kube, cluster), cluster)
+
+
+def test_a_run_is_judged_by_what_the_clients_in_the_cluster_saw(target: Target, tmp_path: Path) -> None:
+    path = tmp_path / "h.jsonl"
+    with target:
+        verdict = run_experiment(target, QUICK, path)
+    events = read(path)
+    assert {type(event) for event in events} >= {Operation, Sample, PoolView, Present, FaultMark, Budget}
+    # All that came from the clients' machine was put on our clock.
+    ours = [event.at for event in events if isinstance(event, FaultMark)]
+    theirs = [event.completed for event in events if isinstance(event, Operation)]
+    assert min(theirs) - max(ours) > MOVED / 2
+    assert verdict.run.target == "gke"
+    assert not verdict.findings
+    lines = "\n".join(cast(Cluster, target._tool).lines)
+    places = [
+        lines.index(word)
+        for word in (
+            "create --filename",
+            "clients_in_pod start",
+            "delete pod",
+            "clients_in_pod stop",
+            "forget",
+        )
+    ]
+    assert places == sorted(places)
+    assert lines.endswith("--wait=false")
+
+
+def test_a_fault_that_would_hit_the_clients_is_refused(target: Target) -> None:
+    with target, pytest.raises(TargetError, match=r"The clients run on .* would hit it"):
+        target.fault("node-killed", target.clients_on)
+
+
+def test_two_runners_at_once_are_one_too_many(target: Target, monkeypatch: pytest.MonkeyPatch) -> None:
+    def there(command: Command, timeout_s: float = CALL_S) -> str:
+        assert "create" in command.words
+        raise FaultError(
+            "`kubectl create` failed: Error from server (AlreadyExists): jobs.batch already exists"
+        )
+
+    monkeypatch.setattr(target._tool, "run", there)
+    with pytest.raises(TargetError, match=r"Somebody else judges cluster kube-flask .* chaos heal --on gke"):
+        target.__enter__()
+
+
+def test_what_was_put_there_goes_when_entering_fails(target: Target, monkeypatch: pytest.MonkeyPatch) -> None:
+    def unequipped() -> None:
+        raise TargetError("there is no pgrep")
+
+    monkeypatch.setattr(target, "check_nodes", unequipped)
+    with pytest.raises(TargetError, match="no pgrep"):
+        target.__enter__()
+    assert "delete jobs,daemonsets,services" in cast(Cluster, target._tool).lines[-1]

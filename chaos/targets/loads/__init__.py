@@ -1,0 +1,1 @@
+"""Background loads that keep the servers busy while a fault is injected."""

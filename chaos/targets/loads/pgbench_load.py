@@ -1,0 +1,116 @@
+"""pgbench keeps the servers busy beside the clients that are watched: a container with the servers' own image."""
+
+from __future__ import annotations
+
+import os
+import re
+import subprocess
+import time
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+
+import psycopg2
+
+from chaos.clients.ledger import ask, in_words
+from chaos.clients.postgres import Endpoint, Login, parameters
+from chaos.events import Decision
+from chaos.experiment import PgbenchLoad
+from chaos.history import History
+from chaos.targets.clients import Clients
+from chaos.targets.target import TargetError
+
+NAME = "kube-flask-chaos-crowd"
+END_S = 30.0
+LONGEST_S = 3600
+"""The container ends by itself after this time, should the runner be gone."""
+BUILTIN = {"read-only": "select-only", "tpc-b": "tpcb-like"}
+VARIABLES = {"dbname": "PGDATABASE", "application_name": "PGAPPNAME"}
+"""Of libpq, where they are not called as its keywords are."""
+SCRIPT = Path(__file__).with_name("pgbench_load.sh")
+RESULT = re.compile(r"transaction type: <builtin: (.+?)>.*?\ntps = ([\d.]+)", re.DOTALL)
+
+TABLES = "pgbench_accounts, pgbench_branches, pgbench_history, pgbench_tellers"
+OURS = "made by python -m chaos"
+WHOSE = (
+    "SELECT to_regclass('pgbench_accounts') IS NULL OR obj_description(to_regclass('pgbench_accounts')) = %s"
+)
+REMOVE = f"DROP TABLE IF EXISTS {TABLES}"
+MAKE = Path(__file__).with_name("pgbench_load.sql")
+
+
+def environment(endpoints: Sequence[Endpoint], login: Login) -> dict[str, str]:
+    """Return libpq's variables for what `parameters` gives as keywords: a password is not for a command line."""
+    keywords = parameters(endpoints, login).items()
+    return {VARIABLES.get(word, f"PG{word.replace('_', '')}".upper()): str(value) for word, value in keywords}
+
+
+def results(output: str) -> list[str]:
+    """Return in words what pgbench measured, turn by turn."""
+    return [f"{what}: {float(tps):.0f} transactions a second" for what, tps in RESULT.findall(output)]
+
+
+@contextmanager
+def running(
+    image: str, clients: Clients, load: PgbenchLoad, seconds: float, history: History
+) -> Iterator[None]:
+    """Run pgbench during the block; afterwards the history has what it measured, as decisions. Raises TargetError."""
+    primary, login = clients.direct, clients.login("todo-rw")
+    to = clients.pgpool if load.through == "pgpool" else clients.direct
+    stop()
+    if not _change(primary, login, WHOSE, OURS):
+        raise TargetError(
+            f"The database {login.database} has tables of pgbench that were not made here and would be changed;"
+            f" remove them first: {REMOVE}."
+        )
+    _change(primary, login, f"{REMOVE}; {MAKE.read_text()}")
+    arguments = [str(load.clients), str(max(1, round(seconds / len(load.turns))))]
+    arguments += [BUILTIN[turn] for turn in load.turns]
+    words = ["timeout", str(LONGEST_S), "sh", "-c", SCRIPT.read_text(), "sh", *arguments]
+    child = _start(image, environment(to, login), words)
+    try:
+        yield
+        if child.poll() is not None:
+            output = " ".join(child.communicate()[0].split())
+            raise TargetError(f"pgbench ended by itself: {output[-300:]}")
+    finally:
+        stop()
+        for measured in results(child.communicate(timeout=END_S)[0]):
+            text = f"{load.clients} clients, {load.through}, {measured}"
+            history.append(Decision("pgbench", time.monotonic(), text))
+        _change(primary, login, REMOVE)
+
+
+def stop() -> bool:
+    """End the pgbench of any run; return whether there was one. Raises TargetError."""
+    try:
+        done = subprocess.run(
+            ["docker", "rm", "--force", NAME], capture_output=True, text=True, timeout=END_S, check=False
+        )
+    except (OSError, subprocess.TimeoutExpired) as error:
+        raise TargetError(f"pgbench cannot be stopped: {error}.") from error
+    return done.stdout.strip() == NAME
+
+
+def _start(image: str, variables: Mapping[str, str], words: Sequence[str]) -> subprocess.Popen[str]:
+    names = [f"--env={name}" for name in variables]
+    place = ["docker", "run", "--rm", f"--name={NAME}", "--network=host", "--entrypoint=", *names, image]
+    try:
+        return subprocess.Popen(
+            [*place, *words],
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            text=True,
+            env={**os.environ, **variables},
+        )
+    except OSError as error:
+        raise TargetError(f"docker cannot be run ({error}); install it, or mend PATH.") from error
+
+
+def _change(primary: Sequence[Endpoint], login: Login, statement: str, *values: str) -> bool:
+    """Run statements in one transaction; return whether the last one has rows, and the first says true."""
+    try:
+        return ask(primary, login, statement, *values) == [(True,)]
+    except psycopg2.Error as error:
+        raise TargetError(f"The tables of pgbench cannot be changed: {in_words(error)}.") from error

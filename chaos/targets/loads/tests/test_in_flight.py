@@ -1,0 +1,109 @@
+"""Each load against a real server that crashes in its middle, with less to write than on the platform."""
+
+import os
+import signal
+from pathlib import Path
+from typing import get_args
+
+import psycopg2
+import pytest
+
+from chaos.conftest import Postgres
+from chaos.events import Operation, Outcome
+from chaos.experiment import LoadKind
+from chaos.history import History, read
+from chaos.targets.loads import in_flight
+from chaos.targets.loads.bulk import BULK_LOADS
+from chaos.targets.loads.in_flight import LOADS, Superuser, under_load
+from chaos.targets.target import TargetError, insist
+
+CHECKPOINTER = "SELECT pid FROM pg_stat_activity WHERE backend_type = 'checkpointer'"
+RECOVERED_S = 20.0
+LEFT = """
+SELECT relname FROM pg_class WHERE relname LIKE 'chaos_load%'
+UNION SELECT datname FROM pg_database WHERE datname LIKE 'kube_flask_chaos%'
+UNION SELECT gid FROM pg_prepared_xacts
+"""
+
+
+@pytest.fixture(autouse=True)
+def _little(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(in_flight, "MANY", 50)
+
+
+def crash(postgres: Postgres) -> None:
+    """Returns when the server runs again: until it has noticed, it lets in whom it then cuts off."""
+    [(pid,)] = postgres.query(CHECKPOINTER)
+    assert isinstance(pid, int)
+    os.kill(pid, signal.SIGKILL)
+
+    def is_back() -> None:
+        if postgres.query(CHECKPOINTER) in ([], [(pid,)]):
+            raise psycopg2.OperationalError("it has not noticed yet")
+
+    insist(is_back, psycopg2.Error, RECOVERED_S, every_s=0.02)
+
+
+def client(postgres: Postgres, history: History, kind: LoadKind) -> Superuser:
+    return Superuser(
+        {"here": postgres.endpoint}, postgres.login, history, f"chaos-{history.path.parent.name}", kind
+    )
+
+
+def told(path: Path, outcome: Outcome) -> set[str]:
+    return {event.value for event in read(path) if isinstance(event, Operation) and event.outcome == outcome}
+
+
+def test_every_load_is_there() -> None:
+    assert {*LOADS, *BULK_LOADS} == set(get_args(LoadKind))
+
+
+@pytest.mark.parametrize("kind", ["savepoints", "transaction"])
+def test_nothing_is_there_that_was_never_committed(
+    postgres: Postgres, tmp_path: Path, kind: LoadKind
+) -> None:
+    path = tmp_path / "h.jsonl"
+    with History(path) as history, under_load(client(postgres, history, kind)):
+        crash(postgres)
+    assert len(told(path, "fail")) == 1
+    assert postgres.stored(f"chaos-{tmp_path.name}") == []
+    assert postgres.query(LEFT) == []
+
+
+@pytest.mark.parametrize(("kind", "least"), [("prepared", 3), ("ddl", 5)])
+def test_what_was_acknowledged_is_there(
+    postgres: Postgres, tmp_path: Path, kind: LoadKind, least: int
+) -> None:
+    path = tmp_path / "h.jsonl"
+    with History(path) as history, under_load(client(postgres, history, kind)):
+        crash(postgres)
+    acknowledged = told(path, "ok")
+    assert len(acknowledged) >= least
+    assert postgres.stored(f"chaos-{tmp_path.name}") == sorted(acknowledged)
+    assert postgres.query(LEFT) == []
+
+
+def test_what_was_acknowledged_and_is_gone_is_missing_in_the_ledger(
+    postgres: Postgres, tmp_path: Path
+) -> None:
+    path, run = tmp_path / "h.jsonl", f"chaos-{tmp_path.name}"
+    with History(path) as history:
+        with under_load(client(postgres, history, "prepared")):
+            postgres.query(f"ROLLBACK PREPARED '{run}-prepared-1'")
+        with under_load(client(postgres, history, "ddl")):
+            postgres.query("DROP DATABASE kube_flask_chaos_kept_0")
+            postgres.query("DROP INDEX chaos_load_0")
+    gone = told(path, "ok") - set(postgres.stored(run))
+    assert gone == {f"{run}-{name}" for name in ("ddl-0", "ddl-2", "prepared-1")}
+
+
+def test_a_load_that_cannot_begin_says_why(
+    postgres: Postgres, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(in_flight, "CAN_PREPARE", "SELECT false")
+    with (
+        History(tmp_path / "h.jsonl") as history,
+        pytest.raises(TargetError, match="No transaction can be prepared here"),
+        under_load(client(postgres, history, "prepared")),
+    ):
+        pass

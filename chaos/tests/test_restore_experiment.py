@@ -1,0 +1,149 @@
+"""A run with a restore, against this machine's own PostgreSQL, and what the second platform is told."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Sequence
+from pathlib import Path
+
+import pytest
+
+from chaos import restore_experiment
+from chaos.checkers.verdict import RESTORED
+from chaos.conftest import Aim, Postgres
+from chaos.experiment import Experiment, FaultStep, load
+from chaos.restore_experiment import CLOCK, EXPERIMENT, NAME, POINT, Twin, run_restore
+from chaos.targets.target import TargetError, Unrestorable
+from cluster.settings import Settings
+from cluster.shell import Shell
+from synth.settings.load import load as synthesised
+
+STEP = FaultStep(kind="command", on="endpoint")
+QUICK = Experiment(
+    name="restore", promise="It comes back.", workloads={"ledger": 10.0}, steady_s=0.3, faults=(STEP, STEP)
+)
+pytestmark = pytest.mark.usefixtures("hurried")
+
+
+class Copied:
+    """The restored cluster: holds what `when` says of the rows at the moment and of those at the end."""
+
+    def __init__(self, postgres: Postgres, when: Callable[[set[str], set[str]], set[str]]) -> None:
+        self._postgres, self._when = postgres, when
+        self._then: set[str] = set()
+
+    def _rows(self) -> set[str]:
+        return {str(value) for (value,) in self._postgres.query("SELECT value FROM chaos_ledger")}
+
+    def mark(self) -> str:
+        self._then = self._rows()
+        return "here"
+
+    def rows(self, moment: str, run: str) -> set[str]:
+        assert moment == "here"
+        return {value for value in self._when(self._then, self._rows()) if value.startswith(run)}
+
+
+@pytest.mark.parametrize(
+    ("when", "wrong"),
+    [
+        pytest.param(lambda then, now: then, [], id="as it was"),
+        pytest.param(lambda then, now: now, ["the restored cluster has later writes"], id="as it is now"),
+    ],
+)
+def test_the_restored_cluster_is_judged_by_the_moment(
+    aim: Aim,
+    postgres: Postgres,
+    tmp_path: Path,
+    when: Callable[[set[str], set[str]], set[str]],
+    wrong: list[str],
+) -> None:
+    with aim("true") as target:
+        verdict = run_restore(target, QUICK, tmp_path / "h.jsonl", Copied(postgres, when))
+    assert verdict.valid, verdict.invalid_because
+    assert [found.what for found in verdict.findings] == wrong
+
+
+def test_what_is_not_restored_is_a_finding(aim: Aim, tmp_path: Path, postgres: Postgres) -> None:
+    class Gone(Copied):
+        def rows(self, moment: str, run: str) -> set[str]:
+            raise Unrestorable("here was not restored")
+
+    with aim("true") as target:
+        verdict = run_restore(target, QUICK, tmp_path / "h.jsonl", Gone(postgres, lambda then, now: now))
+    assert [(found.checker, found.what) for found in verdict.findings] == [
+        (RESTORED, "here was not restored")
+    ]
+
+
+def test_its_experiment_loses_a_primary_before_and_after() -> None:
+    experiment = load(str(EXPERIMENT))
+    assert experiment.name == NAME
+    assert [step.on for step in experiment.faults] == ["primary", "primary"]
+
+
+LINEAGE = "20261218-210405-3f9c"
+BACKUP = {"lineage": LINEAGE, "last": 1, "backlog": 0}
+STATUS = {
+    "nodes": [{"name": "postgres-2", "leads": 5, "backup": BACKUP}, {"name": "postgres-0", "leads": None}]
+}
+
+
+class Typed(Shell):
+    """Answers as a healthy platform, and keeps what was typed."""
+
+    status = STATUS
+    typed: list[str]
+
+    def ask(
+        self, command: Sequence[str | Path], *, timeout_s: float = 60, text: str | None = None
+    ) -> str | None:
+        line = " ".join(map(str, command))
+        self.note(line)
+        self.__dict__.setdefault("typed", []).append(line)
+        if "ha status" in line:
+            made = {**BACKUP, "last": 1 + sum("ha backup" in each for each in self.typed)}
+            nodes = [node | ({"backup": made} if "backup" in node else {}) for node in self.status["nodes"]]
+            return json.dumps({"nodes": nodes})
+        return "f\nchaos-1\nchaos-2" if "chaos_ledger" in line else "here"
+
+
+@pytest.fixture
+def settings(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Settings:
+    monkeypatch.setattr(restore_experiment, "loaded_tags", lambda _: {"postgres": "abc"})
+    monkeypatch.setattr(restore_experiment, "Shell", Typed)
+    return Settings(root=tmp_path, cache=tmp_path)
+
+
+def test_a_moment_of_the_primary_is_restored_elsewhere(settings: Settings, tmp_path: Path) -> None:
+    with Twin(settings, tmp_path / "log", lambda name: {"password": "hidden"}) as second:
+        shell = second._shell
+        assert isinstance(shell, Typed)
+        assert second.mark() == "here"
+        assert "exec postgres-2 " in shell.typed[-1]
+        assert second.rows("here", "chaos-") == {"chaos-1", "chaos-2"}
+    assert "delete namespace kube-flask-again" in shell.typed[-1]
+    assert "hidden" not in (tmp_path / "log").read_text()
+    [made] = [line for line in shell.typed if " synth " in line]
+    sets = [word for word in made.split() if "=" in word and not word.startswith("JSII")]
+    told = synthesised("kind", sets=sets)
+    assert (told.restore.lineage, told.restore.at, told.backup.namespace) == (LINEAGE, "here", "kube-flask")
+
+
+def test_points_have_names_of_their_own(settings: Settings, tmp_path: Path) -> None:
+    for ask, asked in ((POINT, "pg_create_restore_point('chaos-"), (CLOCK, "clock_timestamp()")):
+        twin = Twin(settings, tmp_path / "log", lambda name: {}, ask)
+        twin.mark()
+        assert asked in twin._shell.typed[-1]
+
+
+def test_without_backups_it_says_how_to_have_them(
+    settings: Settings, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(restore_experiment, "BACKED_UP_S", 0)
+    monkeypatch.setattr(Typed, "status", {"nodes": []})
+    with (
+        pytest.raises(TargetError, match=r"kube-flask up --set backup\.kind=volume"),
+        Twin(settings, tmp_path / "log", lambda name: {"password": "hidden"}),
+    ):
+        pass

@@ -1,0 +1,1 @@
+"""Build and publish the project's three container images."""

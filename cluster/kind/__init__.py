@@ -1,0 +1,1 @@
+"""Create, check and delete the local kind cluster."""

@@ -1,0 +1,37 @@
+"""CoreDNS on kind caches the cluster's own names."""
+
+from pathlib import Path
+
+import pytest
+
+from cluster.kind import kind_cluster
+from cluster.kind.dns_cache import with_cache
+from cluster.offline.sources import Source
+from cluster.tests.test_presets import FOUR, Recorded
+
+KUBEADM = """.:53 {
+    cache 30 {
+       disable success cluster.local
+       disable denial cluster.local
+    }
+    loop
+}"""
+
+
+def test_the_exemptions_go_and_the_cache_stays() -> None:
+    cached = with_cache(KUBEADM)
+    assert cached == ".:53 {\n    cache 30 {\n    }\n    loop\n}"
+    assert with_cache(cached) == cached
+
+
+@pytest.mark.parametrize(("corefile", "changed"), [(KUBEADM, True), (with_cache(KUBEADM), False)])
+def test_an_existing_cluster_gets_the_cache_once(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, corefile: str, changed: bool
+) -> None:
+    monkeypatch.setattr(kind_cluster, "_ensure", lambda *_: "reused")
+    monkeypatch.setattr("cluster.kind.cgroup.raise_weights", list)
+    shell = Recorded(tmp_path / "log", corefile)
+    kind_cluster.ensure(shell, FOUR, Source("build", "x"))
+    assert [any(verb in command for command in shell.commands) for verb in ("patch", "restart")] == [
+        changed
+    ] * 2

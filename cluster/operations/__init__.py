@@ -1,0 +1,1 @@
+"""Commands that operators run against a live platform on any cluster."""

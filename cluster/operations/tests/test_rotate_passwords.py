@@ -1,0 +1,231 @@
+"""`rotate` against a stand-in for kubectl that keeps Secrets, and pods that say what they wait for."""
+
+from __future__ import annotations
+
+import base64
+import io
+import json
+import subprocess
+from itertools import pairwise
+from pathlib import Path
+from typing import Any
+
+import pytest
+from rich.console import Console
+
+from cluster.operations import pods, rotate_passwords, rotate_platform_passwords
+from cluster.operations.grow_volumes import Platform
+from cluster.operations.pods import OURS, encoded
+from cluster.shell import StepFailed
+from ha.base import twin_logins
+from ha.commands.rotation import REQUESTS
+from synth.constructs import pod as kube
+from synth.constructs import rotation_keys
+
+VOLUME = {
+    "name": "secrets",
+    "projected": {"sources": [{"secret": {"name": "mine", "items": [{"key": "rotation"}]}}]},
+}
+ROLES = {
+    name: {"secret": secret, "keys": {"user": name, "password": "{plain}", "dbname": "shop"}, **more}
+    for name, secret, more in [
+        ("shop", "db-shop", {}),
+        ("shop_2", "db-shop-2", {"twin_of": "shop"}),
+        ("blog", "db-blog", {}),
+        ("todo", "", {}),
+    ]
+}
+CURRENT = "db-shop-current"
+
+
+class Cluster:
+    """done: what was written and what the pods were asked, in order. waits: what they answer to a request."""
+
+    def __init__(self, logs: Path) -> None:
+        self.logs, self.said = logs, io.StringIO()
+        own = {key: f"former-{key}" for key in (*rotate_platform_passwords.KEYS, "todo-password")}
+        values = {"mine": own, "db-shop": {"password": "former-1"}, "db-shop-2": {"password": "former-2"}}
+        self.objects: dict[str, Any] = {
+            name: {"metadata": {"labels": dict([OURS]), "resourceVersion": "1"}, "data": encoded(one)}
+            for name, one in values.items()
+        }
+        self.objects["postgres"] = {"spec": {"template": {"spec": {"volumes": [VOLUME]}}}}
+        self.objects["ha"] = {"data": {"databases.json": json.dumps({"roles": ROLES})}}
+        self.done: list[str] = []
+        self.waits: dict[str, str] = {}
+        self.volumes = [VOLUME]
+        self.versions = [own]
+        """Of the platform's Secret."""
+
+    def values(self, name: str) -> dict[str, str]:
+        return {key: base64.b64decode(value).decode() for key, value in self.objects[name]["data"].items()}
+
+    def rotate(self, role: str | None = None, *, finish: bool = False) -> int:
+        self.done = []
+        place, console = Platform(("kubectl",), "db", "shop"), Console(file=self.said)
+        return rotate_passwords.rotate(place, role, console, self.logs, finish=finish)
+
+    def run(self, command: list[str], *, input: str, **_: Any) -> subprocess.CompletedProcess[str]:
+        self.said.write(" ".join(command))
+        return subprocess.CompletedProcess(command, 0, self._answer(command[2:], json.loads(input)), "")
+
+    def _answer(self, words: list[str], given: Any) -> str:
+        match words:
+            case ["get", "pods", *_]:
+                pod = {"metadata": {"name": "a-pod"}, "status": {"phase": "Running"}}
+                pod["spec"] = {"containers": [{"name": "c"}], "volumes": self.volumes}
+                return json.dumps({"items": [pod]})
+            case ["get", _, name, *_]:
+                return json.dumps(self.objects[name]) if name in self.objects else ""
+            case ["exec", *_, file] if given is None:
+                return self.values("mine").get(file.removeprefix(f"{kube.SECRETS_DIR}/"), "")
+            case ["exec", *_]:
+                assert given["do"] in REQUESTS
+                self.done.append(given["do"])
+                return self.waits.get(given["do"], "") or self.waits.get(given.get("stage"), "")
+            case ["patch", "secret", name, *_]:
+                data = self.objects[name]["data"] | given["data"]
+                self.objects[name]["data"] = {key: value for key, value in data.items() if value is not None}
+                self.versions += [self.values(name)] * (name == "mine")
+                self.done.append(name)
+            case ["apply", *_]:
+                self.objects[CURRENT] = given
+                self.done.append(CURRENT)
+            case ["annotate", "secret", name, _]:
+                self.objects[name]["metadata"]["annotations"] = {}
+        return ""
+
+
+@pytest.fixture
+def cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Cluster:
+    found = Cluster(tmp_path)
+    monkeypatch.setattr(subprocess, "run", found.run)
+    monkeypatch.setattr(pods, "PATIENCE_S", 0)
+    return found
+
+
+def login(values: dict[str, str], role: str) -> tuple[str, str]:
+    """Return which key a pod with this Secret logs in by, and its value."""
+    key = (
+        rotation_keys.twin_password(role)
+        if values.get("rotation", "").startswith("twins")
+        else f"{role}-password"
+    )
+    return key, values[key]
+
+
+def test_pods_of_neighbouring_stages_let_each_other_in(cluster: Cluster) -> None:
+    assert cluster.rotate() == 0
+    first, *_, last = cluster.versions
+    assert [one.get("rotation", "") for one in cluster.versions[1:]] == list(rotate_platform_passwords.STAGES)
+    assert first.keys() == last.keys()
+    assert not set(first.values()) & set(last.values())
+    for neighbours in pairwise(cluster.versions):
+        for client, server in (neighbours, neighbours[::-1]):
+            for key, password in (login(client, role) for role in ("repmgr", "monitor", "todo")):
+                assert server[key] == password
+            for token in rotation_keys.TOKENS:
+                assert client[token] in (server[token], server.get(rotation_keys.other(token)))
+    assert rotation_keys.TWINNED == twin_logins.TWINNED
+
+
+@pytest.mark.parametrize("stage", rotate_platform_passwords.STAGES[:-1])
+def test_no_stage_begins_before_the_last_one_holds_and_a_second_run_goes_on_there(
+    cluster: Cluster, stage: str
+) -> None:
+    cluster.waits[stage] = "not yet"
+    assert cluster.rotate() == 1
+    assert cluster.values("mine")["rotation"] == stage
+    assert "settle" not in cluster.done
+    cluster.waits.clear()
+    assert cluster.rotate() == 0
+    assert [one.get("rotation", "") for one in cluster.versions[1:]] == list(rotate_platform_passwords.STAGES)
+
+
+@pytest.mark.parametrize("stage", ["weekly", "twins"])
+def test_a_stage_that_is_somebody_elses_or_lacks_its_keys_gets_a_sentence(
+    cluster: Cluster, stage: str
+) -> None:
+    cluster.objects["mine"]["data"] |= encoded({"rotation": stage})
+    with pytest.raises(StepFailed, match="remove that key, and begin anew"):
+        cluster.rotate()
+    assert cluster.done == []
+
+
+def test_pods_that_would_not_follow_are_told_of_before_anything_is_written(cluster: Cluster) -> None:
+    cluster.volumes = [{"name": "tmp", "emptyDir": {}}]
+    with pytest.raises(StepFailed, match="a-pod is of an older release; upgrade the platform first"):
+        cluster.rotate()
+    assert cluster.done == []
+
+
+def test_no_value_is_on_a_command_line_the_screen_or_in_a_log(cluster: Cluster) -> None:
+    shown = ""
+    for role, finish in ((None, False), ("shop", False), ("shop", True)):
+        assert cluster.rotate(role, finish=finish) == 0
+        shown += cluster.said.getvalue() + "".join(log.read_text() for log in cluster.logs.iterdir())
+    values = [
+        *(value for one in cluster.versions for key, value in one.items() if key != "rotation"),
+        *(cluster.values(one)["password"] for one in (CURRENT, "db-shop")),
+    ]
+    for value in (*values, "former-read-token", "former-1"):
+        assert value not in shown
+        assert encoded({"": value})[""] not in shown
+
+
+@pytest.mark.parametrize(
+    ("answer", "sentence"),
+    [
+        ("not yet", "a-pod: not yet"),
+        (f"python3: No module named {pods.HELPER}", "upgrade the platform first"),
+        ("KeyError: 'answers'", "upgrade the platform first"),
+    ],
+)
+def test_nothing_is_written_while_a_pod_is_behind(cluster: Cluster, answer: str, sentence: str) -> None:
+    cluster.waits["answers"] = answer
+    assert cluster.rotate("shop") == 1
+    assert cluster.done == ["answers"]
+    assert sentence in cluster.said.getvalue()
+
+
+def test_two_roles_alternate_and_the_one_in_use_is_never_touched(cluster: Cluster) -> None:
+    for user, its, other in (("shop_2", "db-shop-2", "db-shop"), ("shop", "db-shop", "db-shop-2")):
+        assert cluster.rotate("shop") == 0
+        assert other not in cluster.done
+        assert cluster.done[-4:] == ["pool_takes", "end_clients", "end_sessions", CURRENT]
+        assert cluster.values(CURRENT) == cluster.values(its)
+        assert cluster.values(CURRENT)["user"] == user
+        assert (cluster.rotate("shop"), cluster.done) == (0, []), "its former pods may still run"
+        assert cluster.rotate("shop_2", finish=True) == 0
+        assert [one for one in cluster.done if one.startswith("db-")] == [other]
+
+
+def test_an_application_is_not_sent_to_a_role_that_cannot_log_in_yet(cluster: Cluster) -> None:
+    cluster.waits["pool_takes"] = "not yet"
+    assert cluster.rotate("shop") == 1
+    assert CURRENT not in cluster.objects
+    cluster.waits.clear()
+    assert cluster.rotate("shop") == 0
+    assert cluster.values(CURRENT) == cluster.values("db-shop-2")
+
+
+@pytest.mark.parametrize(
+    ("role", "finish", "metadata", "sentence"),
+    [
+        ("shpo", False, {}, "the settings name no role shpo; there are: shop, "),
+        ("blog", False, {}, "add `roles: {blog_2: {twin_of: blog}}` to the settings"),
+        ("todo", False, {}, "todo has no Secret of its own"),
+        ("shop", True, {}, "there is nothing to finish"),
+        ("shop", False, {"db-shop": {}}, "the Secret db-shop is your own"),
+        (None, False, {"mine": {"ownerReferences": [{"kind": "Vault", "name": "v"}]}}, "written by Vault v"),
+    ],
+)
+def test_what_cannot_be_done_gets_a_sentence_and_changes_nothing(
+    cluster: Cluster, role: str | None, finish: bool, metadata: dict[str, Any], sentence: str
+) -> None:
+    for name, one in metadata.items():
+        cluster.objects[name]["metadata"] = one
+    with pytest.raises(StepFailed) as refused:
+        cluster.rotate(role, finish=finish)
+    assert sentence in str(refused.value)
+    assert cluster.done == []

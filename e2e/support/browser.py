@@ -1,0 +1,78 @@
+"""Chromium, driven by the protocol that chromedriver speaks; Debian's packages are installed where they are missing."""
+
+from __future__ import annotations
+
+import base64
+import os
+import shutil
+import socket
+import subprocess
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+
+import requests
+
+from e2e.support.waiting import eventually
+
+PACKAGES = "chromium", "chromium-driver"
+START_S, ANSWER_S = 60, 60
+OPTIONS = "--headless=new", "--disable-gpu", "--disable-background-networking", "--disable-component-update"
+
+
+class Browser:
+    """A window of the browser."""
+
+    def __init__(self, url: str) -> None:
+        self._url = url
+
+    def do(self, command: str, **told: Any) -> Any:
+        """Send a command of the WebDriver protocol and return what it gives."""
+        answer = requests.post(f"{self._url}/{command}", json=told, timeout=ANSWER_S)
+        assert answer.ok, answer.text
+        return answer.json()["value"]
+
+    def value(self, expression: str) -> Any:
+        """Return the value of a JavaScript expression in the page."""
+        return self.do("execute/sync", script=f"return {expression}", args=[])
+
+    def size(self, width: int, height: int) -> None:
+        """Make the page so large, however narrow Chromium lets a window be."""
+        metrics = {"width": width, "height": height, "deviceScaleFactor": 1, "mobile": width < 500}
+        self.do("goog/cdp/execute", cmd="Emulation.setDeviceMetricsOverride", params=metrics)
+
+    def picture(self, path: Path) -> None:
+        """Write what can be seen as a PNG."""
+        path.parent.mkdir(parents=True, exist_ok=True)
+        seen = requests.get(f"{self._url}/screenshot", timeout=ANSWER_S).json()["value"]
+        path.write_bytes(base64.b64decode(seen))
+
+
+@contextmanager
+def browser() -> Iterator[Browser]:
+    """Start one for a block."""
+    if not all(map(shutil.which, ("chromium", "chromedriver"))):
+        if os.getuid() or not shutil.which("apt-get"):
+            raise AssertionError(f"please install {' and '.join(PACKAGES)}")
+        subprocess.run(["apt-get", "update", "-q"], check=True)
+        subprocess.run(["apt-get", "install", "-qy", "--no-install-recommends", *PACKAGES], check=True)
+    with socket.socket() as free:
+        free.bind(("127.0.0.1", 0))
+        port = free.getsockname()[1]
+    base = f"http://127.0.0.1:{port}"
+    driver = subprocess.Popen(["chromedriver", f"--port={port}"], stdout=subprocess.DEVNULL)
+    try:
+        eventually(lambda: requests.get(f"{base}/status", timeout=1).ok, bool, within=START_S)
+        options = [*OPTIONS, *(["--no-sandbox"] if os.getuid() == 0 else [])]
+        wanted = {"alwaysMatch": {"goog:chromeOptions": {"args": options}}}
+        answer = requests.post(f"{base}/session", json={"capabilities": wanted}, timeout=START_S)
+        assert answer.ok, answer.text
+        session = f"{base}/session/{answer.json()['value']['sessionId']}"
+        try:
+            yield Browser(session)
+        finally:
+            requests.delete(session, timeout=ANSWER_S)
+    finally:
+        driver.terminate()
+        driver.wait()

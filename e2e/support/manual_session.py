@@ -1,0 +1,110 @@
+"""The manual as somebody new follows it: settings go into `my.yaml`, commands are typed, all in one folder."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterator
+from dataclasses import dataclass, fields
+
+import yaml
+
+from e2e.clients.page import Block, sections
+from e2e.support.documented import ROOT, Typist
+from e2e.support.kubectl import changed
+from e2e.support.waiting import eventually
+from synth.settings import Settings
+
+__all__ = ["MY", "Newcomer", "commands"]
+
+MY = "my.yaml"
+DIFF = ROOT / "e2e" / "diff_without_status.sh"
+GOES_ON = ("\\", "|", "&&")
+SETTINGS = {field.name for field in fields(Settings)}
+
+
+def commands(text: str) -> Iterator[str]:
+    """Yield each command of a block, one over several lines as a whole; a comment line is none."""
+    lines = list[str]()
+    for line in text.splitlines():
+        if line.strip() and not line.startswith("#"):
+            lines.append(line)
+            if not line.endswith(GOES_ON):
+                yield "\n".join(lines)
+                lines.clear()
+    if lines:
+        yield "\n".join(lines)
+
+
+@dataclass(frozen=True)
+class Newcomer(Typist):
+    """Has the environment that is given and nothing of this process's own."""
+
+    def surroundings(self) -> dict[str, str]:
+        """Return the environment of every command."""
+        return dict(self.environment)
+
+    def follow(
+        self,
+        page: str,
+        heading: str,
+        *,
+        meant: Collection[str] | None = None,
+        applied: Callable[[], object] = lambda: None,
+    ) -> str:
+        """Do what a section says, in its order, and return what the commands said.
+
+        meant: the objects that its `kubectl apply` is to change; None = all is new. applied: waits for what the page
+        promises after it. Raises AssertionError with the page, the heading and the command that went wrong.
+        """
+        said = list[str]()
+        for block in sections(ROOT / page)[heading]:
+            if block.language == "yaml":
+                self._note(block)
+                continue
+            for command in commands(block.text):
+                try:
+                    said.append(self._typed(command, meant, applied))
+                except AssertionError as error:
+                    raise AssertionError(f'{page}, "{heading}": {error}') from None
+        return "".join(said)
+
+    def until(self, command: str, words: str, *, within: float) -> str:
+        """Type a command again and again until it succeeds and says these words; return all that it says.
+
+        Raises AssertionError with what it said last.
+        """
+
+        def typed() -> tuple[bool, str]:
+            try:
+                return True, self.run([command])[command]
+            except AssertionError as error:
+                return False, str(error)
+
+        return eventually(typed, lambda seen: seen[0] and words in seen[1], within=within)[1]
+
+    def differs(self, apply: str) -> set[str]:
+        """Return what an apply would change; kubectl ends with 1 when there is anything."""
+        diff = apply.replace("kubectl apply", f"KUBECTL_EXTERNAL_DIFF={DIFF} kubectl diff")
+        [said] = self.run([f"{diff}\ntest $? -le 1"]).values()
+        return changed(said)
+
+    def _note(self, block: Block) -> None:
+        """Add settings to the file that the block names, by default to `my.yaml`.
+
+        What is there already stays: of several ways to set something a page shows the usual one first.
+        """
+        file = self.folder / (block.file or MY)
+        before, wanted = file.read_text() if file.exists() else "", yaml.safe_load(block.text)
+        if wanted.keys() <= SETTINGS - (yaml.safe_load(before) or {}).keys():
+            file.write_text(before + self.words(block.text))
+
+    def _typed(self, command: str, meant: Collection[str] | None, applied: Callable[[], object]) -> str:
+        applies = "kubectl apply" in command and "-f -" not in command
+        if applies and meant is not None:
+            assert (seen := self.differs(command)) == set(meant), f"{command} would change {sorted(seen)}"
+        [said] = self.run([command]).values()
+        if applies:
+            applied()
+            assert not (seen := self.differs(command)), (
+                f"after {command}, it would still change {sorted(seen)}"
+            )
+        return said

@@ -1,0 +1,87 @@
+"""Has the kind cluster enforce network policies for a while, which its own network does not.
+
+kube-network-policies, unchanged, judges each new connection. Its own rules need the `queue` of nftables, which some
+kernels lack; it then logs that and listens all the same, and a rule of iptables hands it the packets.
+"""
+
+from __future__ import annotations
+
+import subprocess
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+
+from chaos.deadlines import DEADLINES
+from chaos.faults.control import Control
+from cluster.offline import gobuild
+from cluster.settings import Settings
+from cluster.shell import Shell
+from e2e.support.kubectl import Kubectl
+
+__all__ = ["PROGRAM", "enforced"]
+
+NAME = "kube-network-policies"
+PROGRAM = gobuild.Program(NAME, "netpol", "sigs.k8s.io/kube-network-policies/cmd")
+LIFE_S = 1200
+"""After a test that was killed it ends by itself, and the rule lets everything pass that nobody listens for."""
+COMMON = f"""
+account=/var/run/secrets/kubernetes.io/serviceaccount program=/usr/local/bin/{NAME} pid=/run/{NAME}.pid
+log=/var/log/{NAME}.log
+rule='FORWARD --protocol tcp --syn --jump NFQUEUE --queue-num 100 --queue-bypass'
+listens() {{ grep -q '^ *100 ' /proc/net/netfilter/nfnetlink_queue; }}
+"""
+START = f"""{COMMON}
+set -e
+mkdir -p $account
+cp /etc/kubernetes/pki/ca.crt $account/
+printf %s "$2" > $account/token
+KUBERNETES_SERVICE_HOST=$1 KUBERNETES_SERVICE_PORT=443 setsid timeout {LIFE_S} \\
+  $program --metrics-bind-address=127.0.0.1:9080 --netfilter-bug-1766-fix=false < /dev/null > $log 2>&1 &
+echo $! > $pid
+for _ in $(seq 80); do listens && break; sleep 0.5; done
+listens || {{ tail -n 3 $log >&2; exit 1; }}
+iptables --wait --table mangle --append $rule
+"""
+STOP = f"""{COMMON}
+while iptables --wait --table mangle --delete $rule 2> /dev/null; do :; done
+if [ -f $pid ] && grep -qs {NAME} /proc/$(cat $pid)/cmdline; then kill $(cat $pid); fi
+for _ in $(seq 40); do listens || break; sleep 0.5; done
+nft delete table inet {NAME} 2> /dev/null
+rm -rf $account $program $pid
+! listens
+"""
+
+
+@contextmanager
+def enforced(settings: Settings, kubectl: Kubectl, control: Control) -> Iterator[None]:
+    """Enforce all policies during a block. Raises StepFailed, Refused and FaultError.
+
+    Not on the control plane: it would judge what comes by its node ports before that has the node's address.
+    """
+    program = gobuild.ensure(Shell(settings.logs / f"{NAME}.log"), settings, PROGRAM)
+    api = kubectl.get("service/kubernetes", "--namespace=default")["spec"]["clusterIP"]
+    with ExitStack() as stack:
+        token = stack.enter_context(_account(kubectl))
+        for node in settings.carriers:
+            control.sh(node, STOP)
+            stack.callback(control.sh, node, STOP)
+            copy = ["docker", "cp", "--quiet", str(program), f"{node}:/usr/local/bin/{NAME}"]
+            subprocess.run(copy, check=True, timeout=DEADLINES.api_call)
+            control.nodes.run(node, ["sh", "-c", START, "sh", api, token], DEADLINES.api_call)
+        yield
+
+
+@contextmanager
+def _account(kubectl: Kubectl) -> Iterator[str]:
+    """Give a token that may see what the program judges by."""
+    home, kinds = "--namespace=kube-system", "clusterrolebinding,clusterrole,serviceaccount"
+    remove = ("delete", kinds, NAME, home, "--ignore-not-found")
+    kubectl(*remove)
+    try:
+        kubectl("create", "serviceaccount", NAME, home)
+        seen = "--resource=pods,namespaces,networkpolicies.networking.k8s.io"
+        kubectl("create", "clusterrole", NAME, "--verb=list,watch", seen)
+        whose = f"--serviceaccount=kube-system:{NAME}"
+        kubectl("create", "clusterrolebinding", NAME, f"--clusterrole={NAME}", whose)
+        yield kubectl("create", "token", NAME, home, f"--duration={LIFE_S}s").strip()
+    finally:
+        kubectl(*remove)

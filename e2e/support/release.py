@@ -1,0 +1,98 @@
+"""A release as it was: its sources out of git's history, its images on the nodes, its manifests."""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import Mapping
+from dataclasses import replace
+from pathlib import Path
+
+from cluster import manifests
+from cluster.content import Stamp
+from cluster.images import builder, publish
+from cluster.offline import sources
+from cluster.settings import Settings
+from cluster.shell import Shell, StepFailed
+
+__all__ = ["COMMIT", "FIRST", "SECOND", "git", "manifests_of", "manifests_with", "sources_of"]
+
+COMMIT = "268db31b3c5e0962ee76a8652a05e94828488bfd"
+"""Of the newest release: a new one changes this line and no other."""
+SECOND = "23ec6ff5db4f5ce7901897d3b88edffd3aaaebbc"
+"""Of the last release that cannot change its number of instances."""
+FIRST = "21225d96ffd03f8e1a018954c9786cb1db9fc354"
+"""Of the first one, from which people still come."""
+
+
+def git(shell: Shell, root: Path, *words: str | Path) -> str:
+    """Return what git says about this repository; a shallow clone first gets the rest of its history.
+
+    Raises:
+        StepFailed: a release is not in it and cannot be fetched; or git refuses the command.
+
+    """
+    ask: list[str | Path] = ["env", "GIT_TERMINAL_PROMPT=0", "git", "-C", root]
+    look: list[str | Path] = [*ask, "rev-list", "--no-walk", COMMIT, FIRST]
+    if shell.ask(look) is None and (
+        shell.ask([*ask, "fetch", "--unshallow"]) is None or shell.ask(look) is None
+    ):
+        names = " and ".join(commit[:7] for commit in (COMMIT, FIRST))
+        raise StepFailed(
+            f"the releases {names} are not both in the git history of {root}; `git fetch --unshallow` there brings them"
+        )
+    return shell.need([*ask, *words])
+
+
+def sources_of(shell: Shell, settings: Settings, commit: str = COMMIT) -> Settings:
+    """Return the settings of a release's own tree, which is taken out of git once.
+
+    Raises:
+        StepFailed: as `git` does.
+
+    """
+    place = settings.cache / f"release-{commit[:7]}"
+    tree, stamp = place / "tree", Stamp(place / "tree.key")
+    if not stamp.says(commit):
+        shutil.rmtree(place, ignore_errors=True)
+        tree.mkdir(parents=True)
+        archive = place / "tree.tar"
+        # Modes as a checkout has them: docker's cache then knows the layers that the release shares with today.
+        git(shell, settings.root, "-c", "tar.umask=022", "archive", f"--output={archive}", commit)
+        shell.run(["tar", "-C", tree, "-xf", archive])
+        archive.unlink()
+        stamp.write(commit)
+    return replace(settings, root=tree, cache=place)
+
+
+def manifests_of(shell: Shell, settings: Settings, commit: str = COMMIT) -> Path:
+    """Return the folder of a release's manifests for this cluster, whose nodes have its images by then.
+
+    Raises:
+        StepFailed: as `git` does; or a build, a load or the release's synth failed.
+
+    """
+    release = sources_of(shell, settings, commit)
+    references = images_of(release, commit)
+    builder.build(shell, release, sources.choose(settings), references)
+    builder.load(shell, settings, list(references.values()))
+    sets = [f"images.tag.{image}={reference.partition(':')[2]}" for image, reference in references.items()]
+    manifests.written(shell, release, settings.preset, sets)
+    return manifests.folder(release)
+
+
+def manifests_with(settings: Settings, *more: str) -> Path:
+    """Return the folder of today's manifests for this cluster with some settings more. Raises StepFailed."""
+    tags = [f"images.tag.{image}={tag}" for image, tag in builder.loaded_tags(settings).items()]
+    there = replace(settings, cache=settings.cache / "+".join(more))
+    there.state.mkdir(parents=True, exist_ok=True)
+    manifests.written(Shell(settings.logs / "synth.log"), there, there.preset, [*tags, *more])
+    return manifests.folder(there)
+
+
+def images_of(release: Settings, commit: str) -> Mapping[str, str]:
+    """Return target → reference of the images that its dist/ names, with a tag that no other version has."""
+    named = manifests.image_names(manifests.documents(release.root / "dist"))
+    return {
+        target: f"{name.partition(':')[0]}:release-{commit[:7]}"
+        for target, name in publish.references(named, None).items()
+    }

@@ -1,0 +1,54 @@
+"""The kind cluster of one node, brought up and removed by the commands of docs/install.md."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+from cluster.images import builder
+from cluster.kind import kind_cluster
+from cluster.settings import Settings
+from cluster.shell import Shell
+from e2e.clients.page import sections
+from e2e.support.documented import DOWN, LOCAL, UP, Typist, blocks
+
+__all__ = ["as_documented", "typist"]
+
+
+@contextmanager
+def as_documented(settings: Settings) -> Iterator[None]:
+    """Type the page from the bring-up on, and its removal when the block ends.
+
+    Raises AssertionError for a command that fails, StepFailed when there is no kind.
+    """
+    commands = blocks(LOCAL.read_text())
+    first, own, *others = UP
+    Typist().run(commands[first])
+    [begins, *_] = sections(LOCAL)[own]
+    (settings.state / "my.yaml").write_text(begins.text)
+    program = str(kind_cluster.binary(Shell(settings.logs / "one-node.log"), settings))
+    by_hand = typist(settings, program, builder.loaded_tags(settings))
+    for heading in (own, *others):
+        by_hand.run(commands[heading])
+    yield
+    for heading in DOWN:
+        by_hand.run(commands[heading])
+    by_hand.run([settings.words("down")])
+
+
+def typist(settings: Settings, program: str, tags: dict[str, str]) -> Typist:
+    """Return who types what is meant for a cluster of one's own, with the kind cluster in its place.
+
+    The images are named as the bring-up did, so that applying the page's manifests changes nothing.
+    """
+    sets = " ".join(f"--set images.tag.{image}={tag}" for image, tag in sorted(tags.items()))
+    return Typist(
+        environment={"KUBECONFIG": str(settings.kubeconfig)},
+        folder=settings.state,
+        replaced={
+            "kubectl ": f"kubectl --context={settings.context} ",
+            "minikube image load": f"{program} load docker-image --name {settings.name}",
+            "127.0.0.1:30080": f"127.0.0.1:{settings.host_port}",
+            "kube-flask synth": f"kube-flask synth {sets}",
+        },
+    )

@@ -1,0 +1,97 @@
+"""A member's volume on a file system of its own, which is small: kind's volumes are folders of its nodes."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+from chaos.deadlines import DEADLINES
+from chaos.targets.kind import KindTarget
+from e2e.conftest import LOGS
+from e2e.support.evidence import keep
+from e2e.support.kubectl import Kubectl
+from e2e.support.platform import wait_healthy
+from e2e.support.waiting import eventually
+
+__all__ = ["FOLDER", "fill", "free_mb", "make_room", "small_volume"]
+
+FOLDER = "/var/lib/postgresql"
+BALLAST = f"{FOLDER}/ballast"
+SHRINK = """
+set -e
+held=$(du -sm "$1" | cut -f1)
+rm -rf /var/tmp/kept && cp -a "$1" /var/tmp/kept
+mount -t tmpfs -o "size=$((held + $2))m,mode=0777" tmpfs "$1"
+cp -a /var/tmp/kept/. "$1"/ && rm -rf /var/tmp/kept
+"""
+RESTORE = """
+umount "$1" || umount -l "$1"
+find "$1" -mindepth 1 -delete
+"""
+"""Emptied: an old record of a vote must not come back."""
+
+
+@contextmanager
+def small_volume(target: KindTarget, kubectl: Kubectl, member: str, spare_mb: int) -> Iterator[None]:
+    """Leave so much room beside what the member holds. Afterwards it is cloned onto its real volume."""
+    node = kubectl.get("pod", member)["spec"]["nodeName"]
+    folder = _folder(kubectl, member)
+    _while_down(target, kubectl, member, node, SHRINK, folder, str(spare_mb))
+    try:
+        wait_healthy(target)
+        yield
+    except Exception:
+        # Its pod is replaced next, and what it said goes with it.
+        keep(kubectl, target.facts().members, LOGS / f"small-volume-{member}")
+        raise
+    finally:
+        _while_down(target, kubectl, member, node, RESTORE, folder)
+        wait_healthy(target)
+
+
+def fill(kubectl: Kubectl, member: str) -> None:
+    """Write until there is no room."""
+    _inside(kubectl, member, f"cat /dev/zero > {BALLAST} 2>/dev/null || true")
+
+
+def make_room(kubectl: Kubectl, member: str) -> None:
+    """Take back what `fill` wrote."""
+    _inside(kubectl, member, f"rm -f {BALLAST}")
+
+
+def free_mb(kubectl: Kubectl, member: str) -> int:
+    """What df says inside."""
+    return int(_inside(kubectl, member, f"df --output=avail -m {FOLDER} | tail -1"))
+
+
+def _inside(kubectl: Kubectl, member: str, script: str) -> str:
+    return kubectl("exec", member, "--container=postgres", "--", "sh", "-c", script)
+
+
+def _folder(kubectl: Kubectl, member: str) -> str:
+    """Where the node keeps the volume."""
+    claim = kubectl.get("pvc", f"data-{member}")
+    volume = kubectl.get("pv", claim["spec"]["volumeName"])["spec"]
+    path: str = (volume.get("hostPath") or volume["local"])["path"]
+    return path
+
+
+def _while_down(
+    target: KindTarget, kubectl: Kubectl, member: str, node: str, script: str, *arguments: str
+) -> None:
+    """Run a script on the member's node while nobody uses its volume."""
+    kubectl("cordon", node)
+    try:
+        kubectl("delete", "pod", member, "--wait=false")
+        eventually(lambda: _containers(kubectl, member), lambda left: not left, within=DEADLINES.drained)
+        command = ["sh", "-c", script, "sh", *arguments]
+        target.access.control.nodes.run(node, command, timeout_s=DEADLINES.command)
+    finally:
+        kubectl("uncordon", node)
+
+
+def _containers(kubectl: Kubectl, member: str) -> list[str]:
+    """Those of the member's pod that run; its successor waits for the node."""
+    pods = kubectl.get("pods", f"--field-selector=metadata.name={member}")
+    states = [status for pod in pods for status in pod["status"].get("containerStatuses", [])]
+    return [status["name"] for status in states if "running" in status["state"]]

@@ -1,0 +1,332 @@
+"""Create a cluster's first data from a backup (the setting `restore`) instead of with initdb.
+
+All of it happens beside PGDATA, which is replaced in the last step: interrupted anywhere, it begins again. A target
+that cannot be reached is refused before anything is copied.
+"""
+
+from __future__ import annotations
+
+import json
+import logging
+import re
+import signal
+import subprocess
+import threading
+import time
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import closing, contextmanager
+from dataclasses import asdict, dataclass
+from datetime import UTC, datetime
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+import psycopg2
+import psycopg2.extensions
+
+from ha.backup.catalog import Backup, Stanza, choose
+from ha.backup.lineage import mint
+from ha.backup.pgbackrest import Tool, failed
+from ha.backup.recovery_target import RecoveryPoint, parse_point
+from ha.base.process import CommandFailed, ends, stop
+from ha.base.settings import Settings
+from ha.postgres.alter_system import AlterSystem, command_line, read_table, standby_floor
+from ha.postgres.clone import Abandoned, run_copy
+from ha.postgres.cpu_priority import BELOW_AGENT
+from ha.postgres.data_directory import Volume
+from ha.postgres.disk_space import MB
+from ha.postgres.platform_sessions import HOME, options
+from ha.postgres.server import point_at_config, render_config
+from ha.postgres.wal.wal_names import ancestors, history_name, segment_of
+
+__all__ = [
+    "Connect",
+    "RecoveryTarget",
+    "Restoring",
+    "Unreachable",
+    "is_for_an_older_one",
+    "keep_target",
+    "recovery_options",
+]
+
+log = logging.getLogger("ha.restore")
+LOOK_S = 0.5
+SAY_EVERY_S = 30.0
+LOGIN_S = 120
+"""The timeout of a login after the replay, whose checkpoint saturates the disk. A miss fails the whole restore."""
+STOP_S = 600.0
+"""The timeout of the stop after the replay, which writes a checkpoint."""
+TOO_EARLY = "recovery ended before configured recovery target was reached"
+USELESS = (
+    "WAL ends before end of online backup",
+    "WAL ends before consistent recovery point",
+    "requested recovery stop point is before consistent recovery point",
+    "is not a child of this server's history",
+    "which is before backup lsn",
+)
+"""What PostgreSQL, and last pgBackRest, say of a backup that ends on a lost branch, or after the moment wanted."""
+LAST_LINES = 5
+TARGET = "restore.json"
+STATUS_LINE = 7
+OWN = """
+CREATE TABLE IF NOT EXISTS kube_flask.lineages (
+    lineage text PRIMARY KEY, at timestamptz NOT NULL DEFAULT now());
+ALTER TABLE kube_flask.lineages ADD COLUMN IF NOT EXISTS origin text;
+DELETE FROM kube_flask.epochs;
+DELETE FROM repmgr.nodes;
+INSERT INTO kube_flask.lineages (lineage, origin) VALUES (%s, %s);
+SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots
+"""
+"""Makes the data this cluster's own: the epochs and members in it are those of the cluster it comes from."""
+KNOWN = "SELECT lineage FROM kube_flask.lineages"
+
+
+Connect = Callable[[str], psycopg2.extensions.connection]
+"""A superuser's session in one of the restored databases."""
+
+
+@dataclass(frozen=True)
+class RecoveryTarget:
+    """The lineage to restore, and the moment to restore it to."""
+
+    lineage: str
+    at: str
+
+
+def keep_target(volume: Volume, target: RecoveryTarget) -> None:
+    """Store an operator's target, so that it outlives a restart of the agent and outranks the settings.
+
+    Raises OSError.
+    """
+    (volume.root / TARGET).write_text(json.dumps(asdict(target)))
+
+
+class Unreachable(RuntimeError):
+    """The settings ask for a moment that is not there; the text says which ones are."""
+
+
+def recovery_options(fetch: str, wanted: RecoveryPoint, timeline: str) -> dict[str, str]:
+    """Return PostgreSQL's settings for the replay.
+
+    PostgreSQL takes any exit code of restore_command up to 125 for the end of the archive: a store that does not answer
+    must not look like that.
+    """
+    target = {}
+    if wanted.at is not None:
+        target = {"recovery_target_time": wanted.at.astimezone(UTC).isoformat(sep=" ")}
+    elif wanted.name:
+        target = {"recovery_target_name": wanted.name}
+    return {
+        "restore_command": f"{fetch}; code=$?; [ $code -lt 2 ] || exit 200; exit $code",
+        "recovery_target_timeline": timeline,
+        "recovery_target_action": "promote",
+        **target,
+    }
+
+
+def widest(one: Mapping[str, int], other: Mapping[str, int]) -> dict[str, int]:
+    """Return the larger number of each setting."""
+    return {name: max(one.get(name, 0), value) for name, value in other.items()}
+
+
+def is_for_an_older_one(output: str, wanted: RecoveryPoint) -> bool:
+    """Return whether a replay that failed with these words may succeed from the backup before."""
+    return any(words in output for words in USELESS) or (bool(wanted.name) and TOO_EARLY in output)
+
+
+class Restoring:
+    """Makes the first data of a cluster. Its caller tries again after a failure."""
+
+    def __init__(
+        self,
+        settings: Settings,
+        volume: Volume,
+        beat: Callable[[], None],
+        ending: threading.Event,
+        look: Callable[[Path, Connect], None] = lambda folder, connect: None,
+    ) -> None:
+        self._settings = settings
+        self._volume = volume
+        self._beat = beat
+        self._ending = ending
+        self._look = look
+        """Called with the folder of PostgreSQL's socket, while the restored databases run and nobody else uses them."""
+        self.tool = Tool(settings, beat=beat)
+
+    @property
+    def target(self) -> RecoveryTarget | None:
+        """What is to be restored; None where the data begins with initdb."""
+        try:
+            return RecoveryTarget(**json.loads((self._volume.root / TARGET).read_text()))
+        except FileNotFoundError:
+            backup = self._settings.backup
+            return RecoveryTarget(backup.lineage, backup.at) if backup.lineage else None
+
+    def run(self, target: RecoveryTarget) -> None:
+        """Restore, replay, and swap the data in.
+
+        Raises Unreachable, CommandFailed, Abandoned, SettingsError, psycopg2.Error and OSError.
+        """
+        wanted, tool = self._read(target), self.tool
+        tool.configure_reader()
+        stanza = tool.stanza(target.lineage)
+        chosen = choose(stanza, wanted, tool.spans(stanza, wanted))
+        if isinstance(chosen, str):
+            raise Unreachable(chosen)
+        timeline = tool.timeline(stanza)
+        for number, backup in enumerate(chosen, 1):
+            try:
+                self._copy(stanza, backup)
+                self._replay(stanza, wanted, timeline)
+            except CommandFailed as error:
+                if number == len(chosen) or not is_for_an_older_one(error.output, wanted):
+                    raise
+                log.warning("not from %s, the backup before it is tried: %s", backup.label, failed(error))
+                continue
+            break
+        self._volume.adopt_incoming()
+        (self._volume.root / TARGET).unlink(missing_ok=True)
+
+    def _read(self, target: RecoveryTarget) -> RecoveryPoint:
+        try:
+            return parse_point(target.at)
+        except ValueError as error:
+            raise Unreachable(str(error)) from error
+
+    def _copy(self, stanza: Stanza, backup: Backup) -> None:
+        volume = self._volume
+        volume.clear_incoming(self._beat)
+        room = volume.room()
+        if room is not None and backup.size > room.free:
+            needed, free = backup.size // MB, room.free // MB
+            raise Unreachable(f"{backup.label} needs {needed} MB, and this volume has {free} MB: enlarge it")
+        log.info("decision restore %s of %s", backup.label, stanza.lineage)
+        volume.incoming.mkdir(mode=0o700)
+        command = self.tool.restore(stanza.lineage, backup.label, volume.incoming)
+        run_copy(
+            command, beat=self._beat, unwanted=lambda: "the pod is ending" if self._ending.is_set() else None
+        )
+
+    def _replay(self, stanza: Stanza, wanted: RecoveryPoint, timeline: str) -> None:
+        """Run PostgreSQL alone on the copy until it reaches the target; then make the data this cluster's own."""
+        data = self._volume.incoming
+        # As the source left them; what the platform wants of them is on the command line.
+        for name in ("standby.signal", "recovery.signal", "postmaster.pid"):
+            (data / name).unlink(missing_ok=True)
+        (data / "recovery.signal").touch()
+        point_at_config(data, self._settings.run)
+        room = standby_floor(data)
+        while True:
+            render_config(self._settings, room)
+            try:
+                return self._finish(stanza, wanted, timeline)
+            except CommandFailed:
+                # The source may have got room for more after the backup; its WAL has said so by now (pg_control).
+                if (wider := widest(room, standby_floor(data))) == room:
+                    raise
+            log.info("the source had room for more after the backup, and so the replay goes on with as much")
+            room = wider
+
+    def _finish(self, stanza: Stanza, wanted: RecoveryPoint, timeline: str) -> None:
+        """Attempt the replay once, with the limits that are configured now."""
+        data = self._volume.incoming
+        fetch = self.tool.fetch(stanza.lineage, data)
+        with self._server(recovery_options(fetch, wanted, timeline)) as (folder, connect):
+            with closing(connect(HOME)) as session, session.cursor() as cursor:
+                cursor.execute(KNOWN)
+                lineage = mint(datetime.now(UTC), [name for (name,) in cursor.fetchall()])
+                cursor.execute(OWN, (lineage, f"{stanza.lineage} at {wanted}"))
+                # The file is of the backup; the table was replayed.
+                AlterSystem(data, connect).follow(read_table(session))
+            if str(wanted) == "latest" and self._ends_early(stanza, connect):
+                log.error(
+                    "the archive of %s has a hole: what came after it cannot be restored", stanza.lineage
+                )
+            self._look(folder, connect)
+            log.info(
+                "restored %s as it was at %s; it goes on as %s",
+                stanza.lineage,
+                wanted.spoken,
+                lineage,
+            )
+
+    def _ends_early(self, stanza: Stanza, connect: Connect) -> bool:
+        """Return whether the replay has ended before the last segment: PostgreSQL takes a missing one for the end."""
+        with closing(connect(HOME)) as session, session.cursor() as cursor:
+            cursor.execute("SELECT substr(pg_walfile_name(pg_current_wal_lsn()), 1, 8)")
+            [(timeline,)] = cursor.fetchall()
+        history = self._volume.incoming / "pg_wal" / history_name(int(timeline, 16))
+        end = segment_of(ancestors(history.read_text())[-1].until)
+        return stanza.last is not None and end < stanza.last.number
+
+    @contextmanager
+    def _server(self, target: dict[str, str]) -> Iterator[tuple[Path, Connect]]:
+        """Run a private PostgreSQL on the copy, yield when its recovery has ended, and stop it cleanly."""
+        with TemporaryDirectory(prefix="restore-") as folder:
+            yield from self._alone(Path(folder), target)
+
+    def _alone(self, folder: Path, target: dict[str, str]) -> Iterator[tuple[Path, Connect]]:
+        alone = {
+            **{"listen_addresses": "", "unix_socket_directories": str(folder), "ssl": "off"},
+            # Nobody reads before the end, and so the replay needs no more connections than there are.
+            **{"hot_standby": "off", "archive_mode": "off", "synchronous_standby_names": ""},
+            # What the source receives by subscriptions is its own.
+            **{"max_logical_replication_workers": "0"},
+        }
+        words = [word for name, value in {**alone, **target}.items() for word in ("-c", f"{name}={value}")]
+        command = ["postgres", "-D", str(self._volume.incoming), *command_line(self._settings), *words]
+        log_file = folder / "log"
+        with log_file.open("w") as output:
+            child = subprocess.Popen(
+                ["nice", "-n", str(BELOW_AGENT), *command],
+                stdin=subprocess.DEVNULL,
+                stdout=output,
+                stderr=output,
+            )
+
+        def connect(dbname: str) -> psycopg2.extensions.connection:
+            connection = psycopg2.connect(
+                host=str(folder),
+                port=self._settings.port,
+                user="postgres",
+                dbname=dbname,
+                connect_timeout=LOGIN_S,
+                options=options(),
+            )
+            connection.autocommit = True
+            return connection
+
+        try:
+            self._await_end(child, log_file, command)
+            yield folder, connect
+        except BaseException:
+            stop(child, signal.SIGQUIT, within_s=1.0, beat=self._beat)
+            raise
+        stop(child, signal.SIGINT, within_s=STOP_S, beat=self._beat)
+        if child.returncode:
+            raise CommandFailed(command, child.returncode, log_file.read_text())
+
+    def _await_end(self, child: subprocess.Popen[bytes], log_file: Path, command: list[str]) -> None:
+        logged_at = time.monotonic()
+        while not _is_ready(self._volume.incoming):
+            self._beat()
+            if ends(child, LOOK_S):
+                raise CommandFailed(command, child.returncode, _important(log_file.read_text()))
+            if self._ending.is_set():
+                raise Abandoned("the pod is ending")
+            if time.monotonic() - logged_at > SAY_EVERY_S:
+                logged_at = time.monotonic()
+                log.info("it replays: %s", " ".join(log_file.read_text().splitlines()[-1:]))
+
+
+def _is_ready(data: Path) -> bool:
+    """Return whether postmaster.pid says `ready` (miscadmin.h, LOCK_FILE_LINE_PM_STATUS)."""
+    try:
+        return (data / "postmaster.pid").read_text().splitlines()[STATUS_LINE].strip() == "ready"
+    except (FileNotFoundError, IndexError):
+        return False
+
+
+def _important(text: str) -> str:
+    """Return the lines of PostgreSQL's log that give the cause, rather than those about its shutdown."""
+    fatal = [line for line in text.splitlines() if re.search(r"\b(FATAL|PANIC|ERROR):", line)]
+    return "\n".join((fatal or text.splitlines())[-LAST_LINES:])

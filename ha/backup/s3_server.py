@@ -1,0 +1,417 @@
+"""`ha store`: keeps backups on a volume, and answers pgBackRest as S3 does, so that there is one way to all stores.
+
+The primary's agent starts a backup, and there pgBackRest makes one only when its repository is a store of objects. With
+a server of its own kind it must be started beside that, which would need a way back to every PostgreSQL. An object is a
+file here, whole and on disk before its upload is answered; what pgBackRest sends is encrypted already.
+
+https://docs.aws.amazon.com/AmazonS3/latest/API/API_Operations.html: of these the ones that pgBackRest uses.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import hashlib
+import logging
+import os
+import re
+import shutil
+import socket
+import ssl
+import sys
+import tempfile
+import uuid
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor, wait
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from email.utils import formatdate
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from io import BufferedIOBase
+from pathlib import Path
+from typing import IO, Any
+from urllib.parse import parse_qsl, unquote, urlsplit
+from xml.etree import ElementTree
+from xml.sax.saxutils import escape
+
+from ha.backup.failure import STORE_FULL
+from ha.backup.signature import Keys, is_signed
+from ha.base.atomic_file import sync_folder
+from ha.postgres.disk_space import has_no_room
+
+__all__ = ["Folder", "Server"]
+
+log = logging.getLogger("ha.store")
+BLOCK = 1 << 20
+MOST_XML = 16 << 20
+"""The largest XML body: enough for the parts of an upload, or a thousand names to delete."""
+IDLE_S = 120
+"""pgBackRest keeps its connections while it reads the database."""
+KEEPALIVE_S = 5.0
+"""The longest silence while the parts of an upload are joined. pgBackRest's io-timeout is 20 s."""
+XML_DECLARATION = '<?xml version="1.0" encoding="UTF-8"?>'
+PARTS = ".parts"
+"""The folder beside the buckets for uploads in progress. No bucket's name begins with a dot."""
+LENGTH = re.compile(r"[0-9]{1,18}")
+UPLOAD = re.compile(r"[0-9a-f]{32}")
+RANGE = re.compile(r"bytes=(\d+)-(\d*)")
+
+
+class S3Error(Exception):
+    """An answer that is an error, by S3's own code for it."""
+
+    def __init__(self, status: int, code: str) -> None:
+        super().__init__(code)
+        self.status, self.code = status, code
+
+
+@dataclass(frozen=True)
+class Entry:
+    """One object, or a common beginning of several."""
+
+    key: str
+    size: int = 0
+    at: float = 0.0
+
+
+class Folder:
+    """Objects by bucket and key, as files. A key never is the beginning of another one's path, as in any folder."""
+
+    def __init__(self, root: Path) -> None:
+        self._root = root
+        self._parts = root / PARTS
+        # What a former process had begun nobody can end.
+        shutil.rmtree(self._parts, ignore_errors=True)
+        self._parts.mkdir(parents=True)
+
+    def path(self, bucket: str, key: str) -> Path:
+        """Return an object's file. Raises S3Error for a name that would lead outside its bucket."""
+        parts = [bucket, *key.split("/")]
+        if bucket.startswith(".") or any(part in ("", ".", "..") or "\0" in part for part in parts):
+            raise S3Error(400, "InvalidArgument")
+        return self._root.joinpath(*parts)
+
+    @contextlib.contextmanager
+    def draft(self) -> Iterator[IO[bytes]]:
+        """Yield a temporary file, and remove it unless it was moved away."""
+        with tempfile.NamedTemporaryFile(dir=self._parts, delete=False) as file:
+            try:
+                yield file
+            finally:
+                Path(file.name).unlink(missing_ok=True)
+
+    def keep(self, file: IO[bytes], path: Path) -> None:
+        """Move a draft to `path`, and return only when it is on disk there."""
+        file.flush()
+        os.fsync(file.fileno())
+        made = [folder for folder in path.parents if not folder.exists()]
+        path.parent.mkdir(parents=True, exist_ok=True)
+        Path(file.name).rename(path)
+        for folder in {path.parent, *(each.parent for each in made)}:
+            sync_folder(folder)
+
+    def delete(self, path: Path) -> None:
+        """Remove an object, and the folders that were only there for it."""
+        path.unlink(missing_ok=True)
+        for folder in path.parents:
+            # One that another request has just made again, or filled, stays.
+            if folder.parent == self._root or not _removed(folder):
+                return
+
+    def entries(self, bucket: str, prefix: str, *, deep: bool) -> list[Entry]:
+        """List the objects that begin with `prefix`, by key; unless `deep`, a folder below it is one entry."""
+        above, _, begin = prefix.rpartition("/")
+        folder = self.path(bucket, above) if above else self.path(bucket, "x").parent
+        return sorted(
+            self._walk(folder, f"{above}/" if above else "", begin, deep=deep), key=lambda each: each.key
+        )
+
+    def _walk(self, folder: Path, above: str, begin: str, *, deep: bool) -> Iterator[Entry]:
+        try:
+            entries = list(os.scandir(folder))
+        except (FileNotFoundError, NotADirectoryError):
+            return
+        for each in entries:
+            key = above + each.name
+            if not each.name.startswith(begin):
+                continue
+            if each.is_dir() and deep:
+                yield from self._walk(Path(each.path), f"{key}/", "", deep=True)
+            elif each.is_dir():
+                yield Entry(f"{key}/")
+            else:
+                with contextlib.suppress(FileNotFoundError):
+                    yield Entry(key, each.stat().st_size, each.stat().st_mtime)
+
+    def begin(self) -> str:
+        """Begin a multipart upload, and return its id."""
+        name = uuid.uuid4().hex
+        (self._parts / name).mkdir()
+        return name
+
+    def part(self, upload: str, number: str) -> Path:
+        """Return the file of one part of an upload. Raises S3Error when there is no such upload."""
+        if not UPLOAD.fullmatch(upload) or not number.isdecimal() or not (self._parts / upload).is_dir():
+            raise S3Error(404, "NoSuchUpload")
+        return self._parts / upload / f"{int(number):06}"
+
+    def join(self, upload: str, numbers: list[str], path: Path) -> None:
+        """Make an object of these parts."""
+        parts = [self.part(upload, number) for number in numbers]
+        with self.draft() as whole:
+            for part in parts:
+                with part.open("rb") as file:
+                    shutil.copyfileobj(file, whole, BLOCK)
+            self.keep(whole, path)
+        shutil.rmtree(self._parts / upload, ignore_errors=True)
+
+
+def _removed(folder: Path) -> bool:
+    try:
+        folder.rmdir()
+    except OSError:
+        return False
+    return True
+
+
+class Handler(BaseHTTPRequestHandler):
+    """One connection; `folder` and `keys` are set by the server."""
+
+    protocol_version = "HTTP/1.1"
+    timeout = IDLE_S
+    # Else the second half of each answer waits 40 ms for the client to have acknowledged the first.
+    wbufsize = -1
+    disable_nagle_algorithm = True
+    folder: Folder
+    keys: Keys
+
+    def setup(self) -> None:
+        """Do the TLS handshake in the connection's own thread, so that a stalled client holds up no other."""
+        if isinstance(self.request, ssl.SSLSocket):
+            self.request.settimeout(IDLE_S)
+            self.request.do_handshake()
+        super().setup()
+
+    def _serve(self) -> None:
+        length = self.headers.get("Content-Length", "0").strip()
+        if not LENGTH.fullmatch(length):
+            # Nobody knows where such a request ends: the connection does.
+            return self.send_error(400, "Content-Length must be a whole number")
+        self._left = int(length)
+        try:
+            if "Transfer-Encoding" in self.headers:
+                raise S3Error(411, "MissingContentLength")
+            headers = {name.lower(): value for name, value in self.headers.items()}
+            if not is_signed(self.keys, self.command, self.path, headers):
+                raise S3Error(403, "SignatureDoesNotMatch")
+            self._do()
+        except S3Error as refused:
+            self._say(refused.status, f"<Error><Code>{refused.code}</Code></Error>")
+        except OSError as error:
+            if isinstance(error, ConnectionError | TimeoutError | ssl.SSLError):
+                raise
+            log.error("%s %s: %s", self.command, self.path, error)
+            if has_no_room(error):
+                # pgBackRest asks again for minutes after each 5xx, and tells no more of it than the number.
+                return self._say(413, f"<Error><Code>{STORE_FULL}</Code></Error>")
+            self._say(
+                500, f"<Error><Code>InternalError</Code><Message>{escape(str(error))}</Message></Error>"
+            )
+
+    do_GET = do_HEAD = do_PUT = do_POST = do_DELETE = _serve
+
+    def _do(self) -> None:
+        url = urlsplit(self.path)
+        bucket, _, key = unquote(url.path).lstrip("/").partition("/")
+        query = dict(parse_qsl(url.query, keep_blank_values=True))
+        match self.command:
+            case "GET" if not key:
+                self._list(bucket, query)
+            case "GET" | "HEAD":
+                self._get(self.folder.path(bucket, key))
+            case "PUT" if key and "uploadId" in query:
+                self._put(self.folder.part(query["uploadId"], query.get("partNumber", "")))
+            case "PUT" if key:
+                self._put(self.folder.path(bucket, key))
+            case "POST" if "delete" in query:
+                for path in [self.folder.path(bucket, name) for name in self._texts("Key")]:
+                    self.folder.delete(path)
+                self._say(200, "<DeleteResult/>")
+            case "POST" if key and "uploads" in query:
+                self._say(200, _xml("InitiateMultipartUploadResult", UploadId=self.folder.begin()))
+            case "POST" if key and "uploadId" in query:
+                self._complete(query["uploadId"], self.folder.path(bucket, key))
+            case "DELETE" if key:
+                self.folder.delete(self.folder.path(bucket, key))
+                self._say(204)
+            case _:
+                raise S3Error(405, "MethodNotAllowed")
+
+    def _complete(self, upload: str, path: Path) -> None:
+        """Join the parts of an upload. On a slow disk that takes longer than pgBackRest waits for a silent server.
+
+        So this does what S3 does: it sends status 200, then spaces, and at last the result or an error.
+        """
+        result = _xml("CompleteMultipartUploadResult", ETag='"whole"')
+        with ThreadPoolExecutor(1) as pool:
+            joined = pool.submit(self.folder.join, upload, self._texts("PartNumber"), path)
+            if wait([joined], KEEPALIVE_S).done:
+                joined.result()
+                self._say(200, result)
+                return
+            self.send_response(200)
+            self.send_header("Transfer-Encoding", "chunked")
+            self.end_headers()
+            self._chunk(XML_DECLARATION)
+            while not wait([joined], KEEPALIVE_S).done:
+                self._chunk(" ")
+        if error := joined.exception():
+            log.error("%s %s: %s", self.command, self.path, error)
+            is_full = isinstance(error, OSError) and has_no_room(error)
+            result = _xml("Error", Code=STORE_FULL if is_full else "InternalError")
+        self._chunk(result)
+        self._chunk("")
+
+    def _chunk(self, text: str) -> None:
+        data = text.encode()
+        self.wfile.write(b"%x\r\n%b\r\n" % (len(data), data))
+        self.wfile.flush()
+
+    def _list(self, bucket: str, query: dict[str, str]) -> None:
+        """List all objects in one answer; S3 would stop after a thousand, and say how to go on."""
+        entries = self.folder.entries(bucket, query.get("prefix", ""), deep="delimiter" not in query)
+        lines = [
+            f"<CommonPrefixes>{_xml_text('Prefix', each.key)}</CommonPrefixes>"
+            if each.key.endswith("/")
+            else f"<Contents>{_xml_text('Key', each.key)}<LastModified>{_iso(each.at)}</LastModified>"
+            f"<Size>{each.size}</Size></Contents>"
+            for each in entries
+        ]
+        self._say(
+            200, f"<ListBucketResult><IsTruncated>false</IsTruncated>{''.join(lines)}</ListBucketResult>"
+        )
+
+    def _get(self, path: Path) -> None:
+        try:
+            file = path.open("rb")
+        except (FileNotFoundError, IsADirectoryError, NotADirectoryError):
+            raise S3Error(404, "NoSuchKey") from None
+        with file:
+            about = os.fstat(file.fileno())
+            asked = RANGE.fullmatch(self.headers.get("Range", ""))
+            first = int(asked[1]) if asked else 0
+            last = min(int(asked[2]) if asked and asked[2] else about.st_size, about.st_size - 1)
+            if asked and first > last:
+                raise S3Error(416, "InvalidRange")
+            self._drain()
+            self.send_response(206 if asked else 200)
+            self.send_header("Content-Length", str(last - first + 1))
+            self.send_header("Last-Modified", formatdate(about.st_mtime, usegmt=True))
+            if asked:
+                self.send_header("Content-Range", f"bytes {first}-{last}/{about.st_size}")
+            self.end_headers()
+            if self.command == "GET" and first <= last:
+                file.seek(first)
+                _copy(file, self.wfile, last - first + 1)
+
+    def _put(self, path: Path) -> None:
+        with self.folder.draft() as draft:
+            digest = hashlib.sha256()
+            while block := self._read(BLOCK):
+                digest.update(block)
+                draft.write(block)
+            if digest.hexdigest() != self.headers["x-amz-content-sha256"]:
+                raise S3Error(400, "XAmzContentSHA256Mismatch")
+            self.folder.keep(draft, path)
+        self._say(200, tag=f'"{digest.hexdigest()}"')
+
+    def _read(self, most: int) -> bytes:
+        """Read at most so many bytes of the rest of the body. Raises ConnectionError when it ends too soon."""
+        block = self.rfile.read(min(most, self._left))
+        if self._left and not block:
+            raise ConnectionResetError("the request ended within its body")
+        self._left -= len(block)
+        return block
+
+    def _texts(self, tag: str) -> list[str]:
+        """Return the texts of these elements of the body, in their order."""
+        if self._left > MOST_XML:
+            raise S3Error(400, "EntityTooLarge")
+        body = b"".join(iter(lambda: self._read(BLOCK), b""))
+        if hashlib.sha256(body).hexdigest() != self.headers["x-amz-content-sha256"] or b"<!" in body:
+            raise S3Error(400, "XAmzContentSHA256Mismatch")
+        try:
+            root = ElementTree.fromstring(body)
+        except ElementTree.ParseError:
+            raise S3Error(400, "MalformedXML") from None
+        return [each.text or "" for each in root.iter() if each.tag.rpartition("}")[2] == tag]
+
+    def _drain(self) -> None:
+        while self._read(BLOCK):
+            pass
+
+    def _say(self, status: int, xml: str = "", tag: str = "") -> None:
+        self._drain()
+        body = f"{XML_DECLARATION}{xml}".encode() if xml else b""
+        self.send_response(status)
+        if tag:
+            self.send_header("ETag", tag)
+        if status != 204:
+            self.send_header("Content-Length", str(len(body)))
+        self.end_headers()
+        if self.command != "HEAD":
+            self.wfile.write(body)
+
+    def log_message(self, format: str, *args: Any) -> None:
+        """Log nothing: a line for each WAL segment would be noise."""
+
+
+def _copy(source: IO[bytes], target: BufferedIOBase, count: int) -> None:
+    while count and (block := source.read(min(BLOCK, count))):
+        target.write(block)
+        count -= len(block)
+
+
+def _iso(at: float) -> str:
+    return f"{datetime.fromtimestamp(at, UTC):%Y-%m-%dT%H:%M:%S}.000Z"
+
+
+def _xml_text(tag: str, text: str) -> str:
+    return f"<{tag}>{escape(text)}</{tag}>"
+
+
+def _xml(tag: str, **texts: str) -> str:
+    return f"<{tag}>{''.join(_xml_text(name, text) for name, text in texts.items())}</{tag}>"
+
+
+class Server(ThreadingHTTPServer):
+    """Serves a folder over TLS, to whoever has the keys."""
+
+    daemon_threads = True
+    request_queue_size = 64
+    address_family = socket.AF_INET6 if socket.has_dualstack_ipv6() else socket.AF_INET
+
+    def __init__(
+        self, port: int, folder: Folder, keys: Keys, context: Callable[[], ssl.SSLContext], host: str = ""
+    ) -> None:
+        self._context = context
+        if host:
+            self.address_family = socket.AF_INET
+        super().__init__((host, port), type("Bound", (Handler,), {"folder": folder, "keys": keys}))
+
+    def get_request(self) -> tuple[socket.socket, Any]:
+        """Accept a connection, with the certificate of this moment."""
+        connection, address = super().get_request()
+        return self._context().wrap_socket(
+            connection, server_side=True, do_handshake_on_connect=False
+        ), address
+
+    def server_bind(self) -> None:
+        """Bind the socket, for IPv4 too where it is IPv6."""
+        if self.address_family == socket.AF_INET6:
+            self.socket.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)
+        super().server_bind()
+
+    def handle_error(self, request: Any, client_address: Any) -> None:
+        """Report any error but that of a client that has gone."""
+        if not isinstance(sys.exception(), ConnectionError | TimeoutError | ssl.SSLError):
+            super().handle_error(request, client_address)

@@ -1,0 +1,184 @@
+"""What a cluster begins with where the settings name another one's life; the real thing is in e2e."""
+
+from __future__ import annotations
+
+import subprocess
+from contextlib import nullcontext
+from dataclasses import replace
+from datetime import UTC, datetime
+
+import pytest
+
+from ha.backup import restore_from_backup as tested
+from ha.backup.catalog import Backup, Span, Stanza
+from ha.backup.pgbackrest import Tool
+from ha.backup.recovery_target import RecoveryPoint
+from ha.backup.restore_from_backup import RecoveryTarget, Restoring, Unreachable, recovery_options
+from ha.base.process import CommandFailed
+from ha.base.tests.test_settings import backup_settings
+from ha.failover.start_decision import Bootstrap
+from ha.failover.startup import RESTORE_AGAIN_S, Startup
+from ha.tests.stand_ins import World
+
+AT = datetime(2026, 12, 20, 13, 3, tzinfo=UTC)
+
+
+@pytest.mark.parametrize(
+    ("wanted", "target"),
+    [
+        (RecoveryPoint(), {}),
+        (RecoveryPoint(AT), {"recovery_target_time": "2026-12-20 13:03:00+00:00"}),
+        (RecoveryPoint(name="here"), {"recovery_target_name": "here"}),
+    ],
+)
+def test_the_target_of_the_replay(wanted: RecoveryPoint, target: dict[str, str]) -> None:
+    options = recovery_options("fetch", wanted, "7")
+    assert options["recovery_target_timeline"] == "7"
+    assert {
+        name: value
+        for name, value in options.items()
+        if name in ("recovery_target_time", "recovery_target_name")
+    } == (target)
+
+
+@pytest.mark.parametrize(("code", "seen"), [(0, 0), (1, 1), (2, 200), (103, 200)])
+def test_a_store_that_does_not_answer_is_not_the_end_of_the_archive(code: int, seen: int) -> None:
+    """PostgreSQL goes on without the rest after any code up to 125."""
+    command = recovery_options(f"(exit {code})", RecoveryPoint(), "1")["restore_command"]
+    assert subprocess.run(["sh", "-c", command], check=False).returncode == seen
+
+
+BACKUPS = tuple(Backup(label, True, 1000 + number) for number, label in enumerate(("old", "middle", "new")))
+
+
+class Archive(Tool):
+    """Three backups, and all WAL since the first of them."""
+
+    def configure_reader(self) -> None: ...
+
+    def stanza(self, lineage: str) -> Stanza:
+        return Stanza(lineage, BACKUPS)
+
+    def spans(self, stanza: Stanza, wanted: RecoveryPoint | None = None) -> list[Span]:
+        return [Span(stanza.backups, (), datetime.fromtimestamp(5000, UTC))]
+
+    def timeline(self, stanza: Stanza) -> str:
+        return "7"
+
+
+@pytest.mark.parametrize(
+    ("at", "said", "tried"),
+    [
+        ("latest", "FATAL:  WAL ends before end of online backup", ["new", "middle", "old"]),
+        (
+            "1970-01-01 00:16:41 UTC",
+            "FATAL:  requested recovery stop point is before consistent recovery point",
+            ["middle", "old"],
+        ),
+        (
+            "latest",
+            "ERROR: [058]: target timeline 2 forked at 0/6 which is before backup lsn of 0/7",
+            ["new", "middle", "old"],
+        ),
+        (
+            "here",
+            "FATAL:  recovery ended before configured recovery target was reached",
+            ["new", "middle", "old"],
+        ),
+        ("latest", "ERROR: [103]: unable to find a valid repository", ["new"]),
+        # No backup changes where the WAL ends.
+        (
+            "1970-01-01 00:20 UTC",
+            "FATAL:  recovery ended before configured recovery target was reached",
+            ["new"],
+        ),
+    ],
+)
+def test_a_backup_that_is_worth_nothing_makes_way_for_the_one_before(
+    world: World, monkeypatch: pytest.MonkeyPatch, at: str, said: str, tried: list[str]
+) -> None:
+    instance, seen = world.instance, []
+    restoring = Restoring(instance.settings, instance.volume, lambda: None, instance.ending)
+    restoring.tool = Archive(instance.settings)
+
+    def replay(*_: object) -> None:
+        if seen[-1] != "old":
+            raise CommandFailed(["postgres"], 1, f"2026-12-22 UTC [1] {said}")
+
+    monkeypatch.setattr(restoring, "_copy", lambda stanza, backup: seen.append(backup.label))
+    monkeypatch.setattr(restoring, "_replay", replay)
+    monkeypatch.setattr(instance.volume, "adopt_incoming", lambda: seen.append("adopted"))
+    if tried[-1] == "old":
+        restoring.run(RecoveryTarget("20261218-210405-3f9c", at))
+        assert seen == [*tried, "adopted"]
+    else:
+        with pytest.raises(CommandFailed):
+            restoring.run(RecoveryTarget("20261218-210405-3f9c", at))
+        assert seen == tried
+
+
+@pytest.mark.parametrize(
+    ("told", "seen", "succeeds"),
+    [
+        pytest.param([0, 7], [0, 7], True, id="the WAL says that there was room for more"),
+        pytest.param([0, 7, 3], [0, 7], False, id="and less again"),
+        pytest.param([5, 5], [5], False, id="that is not what it lacks"),
+    ],
+)
+def test_a_replay_goes_on_with_the_room_that_its_source_got_after_the_backup(
+    world: World, monkeypatch: pytest.MonkeyPatch, told: list[int], seen: list[int], succeeds: bool
+) -> None:
+    """Else it ends with "maximum number of prepared transactions reached", each time."""
+    instance, floors, given = world.instance, iter(told), list[int]()
+    restoring = Restoring(instance.settings, instance.volume, lambda: None, instance.ending)
+    instance.volume.incoming.mkdir()
+    last = [0]
+
+    def floor(_: object) -> dict[str, int]:
+        last[0] = next(floors, last[0])
+        return {"max_prepared_transactions": last[0]}
+
+    def finish(*_: object) -> None:
+        if not (succeeds and given[-1] == seen[-1]):
+            raise CommandFailed(["postgres"], 1, "FATAL:  maximum number of prepared transactions reached")
+
+    monkeypatch.setattr(tested, "standby_floor", floor)
+    monkeypatch.setattr(tested, "point_at_config", lambda *_: None)
+    monkeypatch.setattr(
+        tested, "render_config", lambda _, room: given.append(room["max_prepared_transactions"])
+    )
+    monkeypatch.setattr(restoring, "_finish", finish)
+    with nullcontext() if succeeds else pytest.raises(CommandFailed):
+        restoring._replay(Stanza("x"), RecoveryPoint(), "7")
+    assert given == seen
+
+
+def test_a_moment_that_cannot_be_understood_is_said_and_nothing_is_copied(world: World) -> None:
+    instance = world.instance
+    restoring = Restoring(instance.settings, instance.volume, lambda: None, instance.ending)
+    with pytest.raises(Unreachable, match="is no time that can be understood"):
+        restoring.run(RecoveryTarget("20261218-210405-3f9c", "2026-12-32 10:00"))
+
+
+def test_what_cannot_be_restored_is_told_and_tried_again_later(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    instance, tries = world.instance, []
+    instance.settings = replace(
+        instance.settings, backup=backup_settings("volume", lineage="20261218-210405-3f9c")
+    )
+
+    def start(decision: Bootstrap) -> None:
+        tries.append(world.now)
+        raise Unreachable("2020 is not in it, of which can be restored: any moment from a to b")
+
+    monkeypatch.setattr(world.actions, "start", start)
+    startup = Startup(instance)
+    for _ in range(5):
+        startup._restore(Bootstrap())
+        world.sleep(1)
+    assert len(tries) == 1
+    assert instance.once.last.endswith("any moment from a to b")
+    world.sleep(RESTORE_AGAIN_S)
+    startup._restore(Bootstrap())
+    assert len(tries) == 2

@@ -1,0 +1,1 @@
+"""Building blocks for all agents: settings, credentials, processes, files and periodic tasks."""

@@ -1,0 +1,74 @@
+"""Run periodic tasks beside a process's main loop, each in a thread of its own."""
+
+from __future__ import annotations
+
+import logging
+import threading
+from collections.abc import Callable
+
+import psycopg2
+
+from ha.base.poll_interval import CALM_PERIOD_S, Pace
+from ha.base.process import CommandFailed
+
+__all__ = ["Every"]
+
+
+class Every:
+    """Calls `visit`, rests for `period_s` and calls it again, whatever it raises.
+
+    A visit that returns a number rests for so many seconds instead. after: not before this is set. sooner: ends a rest
+    when it is set. again_s: the rest after a failure, if it is another one. pace: while that is calm, the usual rest is
+    at least `calm_s`.
+    """
+
+    def __init__(
+        self,
+        name: str,
+        period_s: float,
+        visit: Callable[[], float | None],
+        *,
+        after: threading.Event | None = None,
+        sooner: threading.Event | None = None,
+        again_s: float | None = None,
+        pace: Pace | None = None,
+        calm_s: float = CALM_PERIOD_S,
+    ) -> None:
+        self._name, self._period_s, self._visit = name, period_s, visit
+        self._after, self._sooner = after, sooner or threading.Event()
+        self._again_s = period_s if again_s is None else again_s
+        self._stopped = False
+        self._pace, self._calm_s = pace, calm_s
+        if pace is not None:
+            pace.wakes(self._sooner)
+        self.log = logging.getLogger(f"ha.{name}")
+
+    def start(self) -> None:
+        """Start the thread."""
+        threading.Thread(target=self._loop, name=self._name, daemon=True).start()
+
+    def stop(self) -> None:
+        """Let no further visit begin."""
+        self._stopped = True
+        self._sooner.set()
+
+    def once(self) -> float:
+        """Run one visit, and return how long to rest after it."""
+        try:
+            rest_s = self._visit()
+        except (CommandFailed, psycopg2.Error, OSError) as error:
+            self.log.warning("tried again in %g s: %s", self._again_s, str(error).strip())
+        except Exception:
+            self.log.exception("tried again in %g s", self._again_s)
+        else:
+            if rest_s is not None:
+                return rest_s
+            return self._pace.pause_s(self._period_s, self._calm_s) if self._pace else self._period_s
+        return self._again_s
+
+    def _loop(self) -> None:
+        if self._after is not None:
+            self._after.wait()
+        while not self._stopped:
+            self._sooner.clear()
+            self._sooner.wait(self.once())

@@ -1,0 +1,356 @@
+"""The one settings object of `ha`: ha.json, the mounted secrets with the tokens among them, and the pod's name.
+
+synth owns every default. A key may be missing from ha.json only where that means "off".
+"""
+
+from __future__ import annotations
+
+import json
+import os
+from dataclasses import MISSING, dataclass, fields, replace
+from functools import cached_property
+from pathlib import Path
+from typing import Any, TypeVar, get_type_hints
+
+from ha.base.credentials import Secrets, SettingsError
+from ha.base.failpoints import OFF, Failpoints
+
+__all__ = [
+    "NO_BACKUPS",
+    "Backup",
+    "Member",
+    "Pgpool",
+    "Pooled",
+    "Postgres",
+    "Secrets",
+    "Settings",
+    "SettingsError",
+    "Timing",
+    "Tls",
+]
+
+T = TypeVar("T")
+
+CONFIG = Path("/etc/kube-flask/config/ha.json")
+SECRETS = Path("/etc/kube-flask/secrets")
+NAMESPACE = Path("/var/run/secrets/kubernetes.io/serviceaccount/namespace")
+"""Of this pod."""
+FIRST_NODE_ID = 1000
+"""repmgr's node_id of ordinal 0; repmgr wants ids above 0 and they must never change."""
+MOST_MEMBERS, MOST_READERS = 5, 4
+READER = "-reader"
+"""What the readers' StatefulSet and Service have behind the name of the members'."""
+TLS_MODES = ("disable", "prefer", "require")
+RETIRED = {
+    "timing.child_nodes_disconnect_s",
+    *(f"pgpool.health_check_{name}" for name in ("period_s", "timeout_s", "max_retries", "retry_delay_s")),
+}
+"""Keys without an effect that the ha.json of a release still has."""
+
+
+@dataclass(frozen=True)
+class Member:
+    """One PostgreSQL node: the address it is known by in repmgr, in PostgreSQL and in pgpool."""
+
+    host: str
+
+    @property
+    def name(self) -> str:
+        """Pod name, which is also repmgr's node_name and the application_name of its walreceiver."""
+        return self.host.split(".", 1)[0]
+
+    @property
+    def is_reader(self) -> bool:
+        """Whether it only ever serves reads."""
+        return self.name.rsplit("-", 1)[0].endswith(READER)
+
+    @cached_property
+    def ordinal(self) -> int:
+        """Position in the StatefulSet, from 0; readers come behind all that can be members."""
+        return int(self.name.rsplit("-", 1)[1]) + MOST_MEMBERS * self.is_reader
+
+    @property
+    def node_id(self) -> int:
+        """repmgr's node_id."""
+        return FIRST_NODE_ID + self.ordinal
+
+
+@dataclass(frozen=True)
+class Postgres:
+    """Sizes of the server, derived by synth from the number of clients and the memory limit."""
+
+    max_connections: int
+    shared_buffers_mb: int
+
+
+@dataclass(frozen=True)
+class Timing:
+    """Detection timings in seconds, from the timing profile."""
+
+    profile: str
+    monitor_interval_s: int
+    reconnect_attempts: int
+    reconnect_interval_s: int
+    connect_timeout_s: int
+    election_rerun_s: int
+    wal_sender_timeout_s: int
+    primary_visibility_consensus: bool = False
+    """Releases up to 0.8 write it only when it is on."""
+
+
+@dataclass(frozen=True)
+class Pgpool:
+    """Knobs of pgpool.conf that synth derives or that belong to the timing profile."""
+
+    num_init_children: int
+    pcp_port: int
+    connect_timeout_ms: int
+    search_primary_timeout_s: int
+
+
+@dataclass(frozen=True)
+class Pooled:
+    """PgBouncer in each pool: its port, how many clients it holds, and its server sessions for each database."""
+
+    port: int
+    clients: int
+    sessions: int
+
+
+@dataclass(frozen=True)
+class Tls:
+    """Whether the parts use TLS among themselves (ha/net/tls.py)."""
+
+    mode: str = "disable"
+
+
+@dataclass(frozen=True)
+class Backup:
+    """Where backups are kept and how often they are made (synth/settings/backup.py); kind `none`: there are none.
+
+    host, port, bucket: of the store, for kind `volume` too. lineage, at: what a cluster without any data begins with.
+    """
+
+    kind: str
+    host: str
+    port: int
+    bucket: str
+    region: str
+    every_h: int
+    full_every_d: int
+    keep_d: int
+    lose_at_most_s: int
+    test_every_d: int
+    lineage: str = ""
+    at: str = "latest"
+
+    @property
+    def on(self) -> bool:
+        """Whether there are any."""
+        return self.kind != "none"
+
+
+NO_BACKUPS = Backup("none", "", 0, "", "", 0, 0, 0, 0, 0)
+"""Stands for an ha.json without the group `backup`."""
+
+
+@dataclass(frozen=True)
+class Settings:
+    """Everything an agent needs to know before it looks at the world.
+
+    members, sync_standbys, readers: as they are wanted. The record of the vote says how many members there are.
+    """
+
+    me: str
+    cluster: str
+    members: tuple[Member, ...]
+    pools: str
+    sync_standbys: int
+    port: int
+    agent_port: int
+    postgres: Postgres
+    timing: Timing
+    pgpool: Pgpool
+    secrets: Secrets
+    failpoints: Failpoints = OFF
+    backup: Backup = NO_BACKUPS
+    read_port: int = 0
+    """pgpool's port for sessions with a standby; 0 where ha.json names none, as that of release 0.1.0."""
+    volume: Path = Path("/var/lib/postgresql")
+    run: Path = Path("/run/postgresql")
+    hosts_file: Path | None = None
+    """/etc/hosts where it is the agent's to write (ha/net/hosts_file.py), else None."""
+
+    readers: int = 0
+    pooled: Pooled | None = None
+    tls: Tls = Tls()
+
+    @property
+    def store_is_ours(self) -> bool:
+        """Whether backups are kept by a pod of this platform, which shows the certificate of all its parts."""
+        return (
+            self.backup.kind == "volume"
+            and self.backup.host.partition(".")[2] == self.pools.partition(".")[2]
+        )
+
+    @cached_property
+    def possible(self) -> tuple[Member, ...]:
+        """Every instance that this cluster can have, by ordinal."""
+        name, *domain = self.members[0].host.split(".")
+        stem, service = name.rsplit("-", 1)[0], [one + READER for one in domain[:1]]
+        more = [[f"{stem}-{i}", *domain] for i in range(len(self.members), MOST_MEMBERS)]
+        more += [[f"{stem}{READER}-{i}", *service, *domain[1:]] for i in range(MOST_READERS)]
+        return (*self.members, *(Member(".".join(parts)) for parts in more))
+
+    @property
+    def instances(self) -> tuple[Member, ...]:
+        """The members, then the readers."""
+        return (*self.members, *self.possible[MOST_MEMBERS:][: self.readers])
+
+    def resized(self, members: int, readers: int | None = None) -> Settings:
+        """Return these settings with another number of members, or of readers."""
+        readers = self.readers if readers is None else readers
+        if (members, readers) == (len(self.members), self.readers):
+            return self
+        return replace(self, members=self.possible[:members], sync_standbys=members // 2, readers=readers)
+
+    @property
+    def self_member(self) -> Member:
+        """The instance this agent runs; raises SettingsError when no instance can have the pod's name."""
+        for member in self.possible:
+            if member.name == self.me:
+                return member
+        names = ", ".join(m.name for m in self.members)
+        raise SettingsError(f"POD_NAME {self.me!r} is not one of the members in ha.json ({names})")
+
+    @property
+    def peers(self) -> tuple[Member, ...]:
+        """Every other member."""
+        return tuple(m for m in self.members if m.name != self.me)
+
+    def member(self, name: str) -> Member:
+        """The member of that name; raises KeyError."""
+        for member in self.possible:
+            if member.name == name:
+                return member
+        raise KeyError(name)
+
+    def member_at(self, ordinal: int) -> Member:
+        """The member of that ordinal; raises KeyError."""
+        for member in self.possible:
+            if member.ordinal == ordinal:
+                return member
+        raise KeyError(ordinal)
+
+    @classmethod
+    def load(
+        cls,
+        config: Path = CONFIG,
+        secrets: Path = SECRETS,
+        me: str | None = None,
+        namespace: Path = NAMESPACE,
+    ) -> Settings:
+        """Read ha.json and the secrets; `me` defaults to POD_NAME. Raises SettingsError."""
+        try:
+            raw = json.loads(config.read_text())
+        except (OSError, ValueError) as error:
+            raise SettingsError(f"{config}: cannot be read as JSON ({error})") from error
+        settings = cls.parse(raw, Secrets.load(secrets), me or os.environ.get("POD_NAME", ""), str(config))
+        if namespace.exists():
+            settings.check_namespace(namespace.read_text().strip())
+        return settings
+
+    def check_namespace(self, here: str) -> None:
+        """Raises SettingsError when the manifests were moved from the namespace that they were made for."""
+        _, _, *there = self.members[0].host.split(".")
+        if there[1:2] == ["svc"] and there[0] != here:
+            raise SettingsError(
+                f"these manifests name the members in the namespace {there[0]} and were applied to {here}: "
+                f"write them with `namespace: {here}` in the settings instead of moving them"
+            )
+
+    @classmethod
+    def parse(cls, raw: Any, secrets: Secrets, me: str, source: str = "ha.json") -> Settings:
+        """Validate the parsed JSON. Raises SettingsError with one sentence."""
+        if not isinstance(raw, dict):
+            raise SettingsError(f"{source}: must be an object, not {type(raw).__name__}")
+        hosts = _get(raw, "members", list, source)
+        try:
+            failpoints = Failpoints.parse(raw)
+        except ValueError as error:
+            raise SettingsError(f"{source}: {error}") from error
+        settings = cls(
+            me=me,
+            cluster=_get(raw, "cluster", str, source),
+            members=tuple(_member(host, source) for host in hosts),
+            pools=_get(raw, "pools", str, source),
+            sync_standbys=_get(raw, "sync_standbys", int, source),
+            port=_get(raw, "port", int, source),
+            read_port=_get(raw, "read_port", int, source) if "read_port" in raw else 0,
+            agent_port=_get(raw, "agent_port", int, source),
+            postgres=_section(Postgres, raw, "postgres", source),
+            timing=_section(Timing, raw, "timing", source),
+            pgpool=_section(Pgpool, raw, "pgpool", source),
+            secrets=secrets,
+            failpoints=failpoints,
+            backup=_section(Backup, raw, "backup", source) if "backup" in raw else NO_BACKUPS,
+            hosts_file=_path(raw, "hosts_file", source),
+            readers=_get(raw, "readers", int, source) if "readers" in raw else 0,
+            pooled=_section(Pooled, raw, "pooled", source) if "pooled" in raw else None,
+            tls=_section(Tls, raw, "tls", source) if "tls" in raw else Tls(),
+        )
+        settings._check(source)
+        return settings
+
+    def _check(self, source: str) -> None:
+        if self.tls.mode not in TLS_MODES:
+            raise SettingsError(f"{source}: tls.mode is {self.tls.mode!r}; known are {', '.join(TLS_MODES)}")
+        count = len(self.members)
+        if count != len({m.name for m in self.members}):
+            raise SettingsError(f"{source}: members names a node twice")
+        if count % 2 == 0:
+            raise SettingsError(
+                f"{source}: members lists {count} nodes; a quorum needs an odd number (3 or 5)"
+            )
+        if not 0 <= self.sync_standbys <= count // 2:
+            raise SettingsError(
+                f"{source}: sync_standbys is {self.sync_standbys}; "
+                f"with {count} members it must be 0..{count // 2}"
+            )
+
+
+def _member(host: Any, source: str) -> Member:
+    """A member from its host name, which must start with NAME-ORDINAL."""
+    name = host.split(".", 1)[0] if isinstance(host, str) else ""
+    if not name.rpartition("-")[2].isdigit():
+        raise SettingsError(f"{source}: members: {host!r} is not a host that begins with NAME-ORDINAL")
+    return Member(host)
+
+
+def _path(raw: dict[str, Any], key: str, source: str) -> Path | None:
+    return Path(_get(raw, key, str, source)) if key in raw else None
+
+
+def _get(raw: dict[str, Any], key: str, kind: type[T], source: str) -> T:
+    value = raw.get(key)
+    if not isinstance(value, kind) or isinstance(value, bool):
+        raise SettingsError(f"{source}: {key} must be a {kind.__name__}, not {value!r}")
+    return value
+
+
+def _section(kind: type[T], raw: dict[str, Any], key: str, source: str) -> T:
+    """Build a dataclass from raw[key]; unknown keys, missing keys and wrong types are refused."""
+    group = _get(raw, key, dict, source)
+    given = {name: value for name, value in group.items() if f"{key}.{name}" not in RETIRED}
+    known = get_type_hints(kind)
+    for name, value in given.items():
+        if name not in known:
+            raise SettingsError(f"{source}: {key}.{name} is not a setting; known are {', '.join(known)}")
+        if type(value) is not known[name]:
+            raise SettingsError(f"{source}: {key}.{name} must be a {known[name].__name__}, not {value!r}")
+    for each in fields(kind):  # type: ignore[arg-type]
+        if each.default is MISSING and each.name not in given:
+            raise SettingsError(
+                f"{source}: {key}.{each.name} is missing; write the manifests again with synth"
+            )
+    return kind(**given)

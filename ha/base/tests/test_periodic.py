@@ -1,0 +1,52 @@
+from __future__ import annotations
+
+import logging
+import threading
+
+import pytest
+
+from ha.base.periodic import Every
+from ha.base.process import CommandFailed, back_off_s
+
+
+@pytest.mark.parametrize(
+    ("error", "said"),
+    [
+        (CommandFailed(["x"], 1, "no"), "tried again in 5 s: x : exit code 1: no"),
+        (KeyError("x"), "KeyError: 'x'"),
+    ],
+)
+def test_a_visit_that_fails_is_told_of_and_tried_again(
+    error: Exception, said: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    outcomes: list[Exception | float | None] = [error, None, 30.0]
+
+    def visit() -> float | None:
+        outcome = outcomes.pop(0)
+        if isinstance(outcome, Exception):
+            raise outcome
+        return outcome
+
+    each = Every("looks", 1.0, visit, again_s=5.0)
+    with caplog.at_level(logging.WARNING):
+        assert [each.once() for _ in range(3)] == [5.0, 1.0, 30.0]
+    assert said in caplog.text
+
+
+def test_it_begins_when_it_may_rests_until_it_is_wanted_and_ends_when_told() -> None:
+    visits = threading.Semaphore(0)
+    after, sooner = threading.Event(), threading.Event()
+    each = Every("looks", 600.0, visits.release, after=after, sooner=sooner)
+    each.start()
+    assert not visits.acquire(timeout=0.05)
+    after.set()
+    assert visits.acquire(timeout=10)
+    sooner.set()
+    assert visits.acquire(timeout=10)
+    each.stop()
+    assert not visits.acquire(timeout=0.05)
+
+
+def test_after_each_failure_it_waits_twice_as_long_up_to_a_bound() -> None:
+    waits = [back_off_s(failures, 5.0, 60.0) for failures in (0, 1, 2, 3, 4, 5, 100_000)]
+    assert waits == [0, 5, 10, 20, 40, 60, 60]

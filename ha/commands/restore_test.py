@@ -1,0 +1,110 @@
+"""`ha prove`: restore the latest state into a place of its own, look at all of it, and tell the primary.
+
+That is what a weekly Job runs. A backup that nobody has restored is a hope.
+"""
+
+from __future__ import annotations
+
+import logging
+import sys
+import threading
+import time
+from contextlib import closing
+from dataclasses import replace
+from pathlib import Path
+
+import psycopg2
+import requests
+
+from ha.backup.pgbackrest import SESSION, failed
+from ha.backup.report import backup_status
+from ha.backup.restore_from_backup import Connect, RecoveryTarget, Restoring, Unreachable
+from ha.base.process import CommandFailed
+from ha.base.settings import Settings
+from ha.commands.status import collect, primary_among
+from ha.net.http import call
+from ha.postgres.clone import run_copy
+from ha.postgres.data_directory import Volume
+from ha.postgres.platform_sessions import HOME
+
+__all__ = ["main"]
+
+log = logging.getLogger("ha.prove")
+LIMIT_S = 10.0
+CHECK_S = 24 * 3600.0
+"""pg_amcheck is idle while the server checks one table or index, however large. This is the deadline of the Job."""
+DATABASES = "SELECT datname FROM pg_database WHERE datallowconn AND datconnlimit <> -2"
+"""The databases that `pg_amcheck --all` checks."""
+HEARTBEAT = "SELECT extract(epoch FROM at) FROM kube_flask.heartbeat"
+
+
+class Proof:
+    """Checks the restored databases, and notes how far they are behind."""
+
+    def __init__(self, settings: Settings) -> None:
+        self._settings = settings
+        self._begun = time.time()
+        self.behind_s = 0
+
+    def look(self, folder: Path, connect: Connect) -> None:
+        """Read every table and index. Raises CommandFailed when one is damaged, and psycopg2.Error."""
+        _secure_amcheck(connect)
+        where = ["--host", str(folder), "--port", str(self._settings.port), "--username", "postgres"]
+        command = ["pg_amcheck", *where, "--all", "--install-missing", "--heapallindexed"]
+        run_copy(command, beat=lambda: None, env=SESSION, stalled_s=CHECK_S)
+        with closing(connect(HOME)) as session, session.cursor() as cursor:
+            cursor.execute(HEARTBEAT)
+            [(at,)] = cursor.fetchall()
+        self.behind_s = max(round(self._begun - float(at)), 0)
+
+    @property
+    def took_s(self) -> int:
+        """Seconds since it began."""
+        return round(time.time() - self._begun)
+
+
+def _secure_amcheck(connect: Connect) -> None:
+    """Move amcheck to pg_catalog in each database of the restored copy that has it.
+
+    pg_amcheck calls its functions as a superuser. In a user's schema it would prefer that user's overloads.
+    """
+    with closing(connect(HOME)) as session, session.cursor() as cursor:
+        cursor.execute(DATABASES)
+        databases = [name for (name,) in cursor.fetchall()]
+    for database in databases:
+        with closing(connect(database)) as session, session.cursor() as cursor:
+            cursor.execute("SELECT FROM pg_extension WHERE extname = 'amcheck'")
+            if cursor.rowcount:
+                cursor.execute("ALTER EXTENSION amcheck SET SCHEMA pg_catalog")
+
+
+def main(settings: Settings) -> int:
+    """Restore, check and report; return 0 when all was there. Raises SettingsError without tokens or passphrase."""
+    settings.secrets.require("read_token", "peer_token")
+    nodes = [dict(node) for node in collect(settings).nodes]
+    primary = primary_among(nodes)
+    status = backup_status(nodes)
+    if primary is None or status is None or not status["lineage"]:
+        return _failed("no primary says where its backups are; `ha status` tells more")
+    lineage = str(status["lineage"])
+    # As the first member would, whose name its configuration needs.
+    here = replace(settings, me=settings.members[0].name)
+    proof = Proof(here)
+    try:
+        Restoring(here, Volume(here.volume), lambda: None, threading.Event(), proof.look).run(
+            RecoveryTarget(lineage, "latest")
+        )
+    except (Unreachable, CommandFailed, psycopg2.Error, OSError) as error:
+        return _failed(failed(error))
+    log.info("%s was restored, and all of it is whole; it ends %d s before now", lineage, proof.behind_s)
+    order = {"lineage": lineage, "behind_s": proof.behind_s, "took_s": proof.took_s}
+    try:
+        answer = call("POST", settings, settings.member(primary).host, "proven", LIMIT_S, order=order)
+    except requests.RequestException as error:
+        return _failed(f"{primary} was not told ({type(error).__name__})")
+    return 0 if answer.ok else _failed(f"{primary} was not told: {answer.text.strip()}")
+
+
+def _failed(why: str) -> int:
+    print(f"ha prove: {why}", file=sys.stderr)
+    return 1

@@ -1,0 +1,290 @@
+"""Work out the statements that bring the databases and roles to what the settings say.
+
+Only what has changed in the settings since it was applied is altered: what a person has changed by SQL stays. Nothing
+is dropped, and what the settings do not name (any more) is left alone.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping
+from dataclasses import dataclass, field
+from functools import lru_cache
+from typing import Any, NamedTuple
+
+from ha.databases.declared import Database, Declared, Role
+from ha.databases.platform_passwords import ITERATIONS, fits_verifier
+
+__all__ = [
+    "BY_CODE_POINT",
+    "Catalog",
+    "Change",
+    "DatabaseFacts",
+    "Item",
+    "RoleFacts",
+    "Statement",
+    "due",
+    "lost",
+    "refused",
+]
+
+LOCALE = "en_US.UTF-8"
+"""The locale of a database for which the settings name none."""
+CREATE_DATABASE = "CREATE DATABASE {} OWNER {} TEMPLATE template0 "
+WITH_LOCALE = CREATE_DATABASE + "LOCALE_PROVIDER libc LOCALE {}"
+BY_CODE_POINT = CREATE_DATABASE + "LOCALE_PROVIDER builtin BUILTIN_LOCALE 'C.UTF-8'"
+"""As the first databases of a cluster sort (ha/postgres/clone.py): no upgrade of the C library changes that."""
+IMPORT = "SELECT pg_import_system_collations('pg_catalog')"
+"""Imports the system's collations, which the templates may not have yet (ha/postgres/upkeep.py)."""
+CLOSE = "REVOKE CONNECT ON DATABASE {} FROM PUBLIC"
+TODO = "todo"
+fits = lru_cache(maxsize=1024)(fits_verifier)
+"""Cached, as the same few passwords are checked every few seconds, and each check takes milliseconds."""
+
+
+class Item(NamedTuple):
+    """One thing that is applied, and then noted in kube_flask.applied.
+
+    Of a role: kind `role`, `password`, `member` of the group `part`, or `twin` of another. Of a database: `database`,
+    `closed` to others, `user` with the role `part`, or `extension` with its name.
+    """
+
+    kind: str
+    name: str
+    part: str = ""
+
+    @property
+    def is_of_role(self) -> bool:
+        """Whether the item belongs to a role; else it belongs to a database."""
+        return self.kind in ("role", "password", "member", "twin")
+
+    def __str__(self) -> str:
+        whole = "role" if self.is_of_role else "database"
+        return f"{whole} {self.name}" + (f", {self.kind} {self.part}" if self.part else "")
+
+
+@dataclass(frozen=True)
+class RoleFacts:
+    """What PostgreSQL knows of a role."""
+
+    oid: int
+    verifier: str | None = field(default=None, repr=False)
+    can_login: bool = True
+    member_of: Collection[str] = ()
+
+
+@dataclass(frozen=True)
+class DatabaseFacts:
+    """What PostgreSQL knows of a database."""
+
+    oid: int
+    owner: str
+    locale: str = LOCALE
+
+
+Said = Mapping[str, Any]
+
+
+@dataclass(frozen=True)
+class Catalog:
+    """The catalogue, and what was applied last: to the object of which oid, and what the settings said of it."""
+
+    roles: Mapping[str, RoleFacts]
+    databases: Mapping[str, DatabaseFacts]
+    applied: Mapping[Item, tuple[int, Said]] = field(default_factory=dict)
+
+    def oid(self, item: Item) -> int | None:
+        """Return the OID of the role or database that an item belongs to."""
+        there = self.roles.get(item.name) if item.is_of_role else self.databases.get(item.name)
+        return there.oid if there else None
+
+    def before(self, item: Item) -> Said | None:
+        """Return what the settings said when the item was applied; None if it never was, or its object is gone."""
+        oid, spec = self.applied.get(item, (None, None))
+        return spec if oid == self.oid(item) else None
+
+
+@dataclass(frozen=True)
+class Statement:
+    """SQL with {} for each name and then for each text. database: where it must run."""
+
+    text: str
+    names: tuple[str, ...] = ()
+    texts: tuple[str, ...] = ()
+    database: str = ""
+
+
+@dataclass(frozen=True)
+class Change:
+    """The statements that bring one item to what the settings say. said: what to note then; None forgets it.
+
+    password: given to the role, and its verifier is noted.
+    """
+
+    item: Item
+    said: Said | None
+    statements: tuple[Statement, ...] = ()
+    password: str = field(default="", repr=False)
+
+
+def lost(seen: Catalog) -> set[Item]:
+    """Return the applied roles and databases that are missing or replaced: somebody may be restoring them."""
+    return {
+        item
+        for item, (oid, _) in seen.applied.items()
+        if item.kind in ("role", "database") and seen.oid(item) != oid
+    }
+
+
+def due(
+    declared: Declared, passwords: Mapping[str, str], seen: Catalog, restoring: Collection[Item] = ()
+) -> list[Change]:
+    """Return the changes possible now; after them more may be due. restoring: the items to leave alone for now."""
+    steps: list[Change] = []
+    for name, role in declared.roles.items():
+        if Item("role", name) not in restoring:
+            steps += _role(name, role, seen)
+            steps += _password(name, passwords.get(name, ""), seen)
+            steps += _memberships(name, role, declared, seen)
+            steps += _twin(name, role, seen)
+    for name, database in declared.databases.items():
+        if Item("database", name) not in restoring and database.owner in seen.roles:
+            users = [user for user, role in declared.roles.items() if name in role.databases]
+            steps += _database(name, database, users, seen)
+            steps += _users(name, users, seen)
+            steps += _extensions(name, database, seen)
+    return steps
+
+
+def refused(declared: Declared, seen: Catalog) -> dict[str, str]:
+    """Return what the settings ask for and PostgreSQL cannot do, keyed by subject."""
+    return {
+        f"locale of {name}": f"database {name}: its locale stays {seen.databases[name].locale}, which PostgreSQL "
+        f"cannot change to {database.locale}; make another database and copy the data"
+        for name, database in declared.databases.items()
+        if name in seen.databases
+        and database.locale
+        and _plain(database.locale) != _plain(seen.databases[name].locale)
+    }
+
+
+def _plain(locale: str) -> str:
+    return locale.lower().replace("-", "")
+
+
+def _role(name: str, role: Role, seen: Catalog) -> Iterator[Change]:
+    item, there = Item("role", name), seen.roles.get(name)
+    before, spec = seen.before(item), {"connections": role.connections, "replication": role.replication}
+    if spec == before:
+        return
+    was = before or {"connections": 0, "replication": False}
+    options = ["LOGIN"] if there is None or (before is None and not there.can_login) else []
+    if role.connections != was["connections"]:
+        options.append(f"CONNECTION LIMIT {int(role.connections) or -1}")
+    if role.replication != was["replication"]:
+        options.append("REPLICATION" if role.replication else "NOREPLICATION")
+    statement = Statement(f"{'ALTER' if there else 'CREATE'} ROLE {{}} {' '.join(options)}", (name,))
+    yield Change(item, spec, (statement,) if options else ())
+
+
+def _password(name: str, password: str, seen: Catalog) -> Iterator[Change]:
+    """Yield a change when the Secret has changed; a password that a person set by SQL stays until then."""
+    item, there = Item("password", name), seen.roles.get(name)
+    if not password or there is None:
+        return
+    before = seen.before(item)
+    if before and fits(password, before["verifier"]):
+        return
+    # One that a former release made for itself has fewer iterations than Java's drivers accept.
+    if fits(password, there.verifier, ITERATIONS):
+        yield Change(item, {"verifier": there.verifier})
+    else:
+        yield Change(item, {}, password=password)
+
+
+def _memberships(name: str, role: Role, declared: Declared, seen: Catalog) -> Iterator[Change]:
+    """Yield the grants and revokes of memberships; those that a person granted are not revoked."""
+    there = seen.roles.get(name)
+    if there is None:
+        return
+    for group in role.member_of:
+        item, oid = Item("member", name, group), seen.oid(Item("role", group))
+        if (before := seen.before(item)) and before["of"] == oid:
+            continue
+        if oid is None and group in declared.roles:
+            # It is made first.
+            continue
+        has = group in there.member_of
+        grant = Statement("GRANT {} TO {}", (group, name))
+        yield Change(item, {"of": oid, "granted": not has}, () if has else (grant,))
+    for item in _left("member", name, role.member_of, seen):
+        before = seen.before(item)
+        is_ours = before is not None and before["granted"] and item.part in there.member_of
+        yield Change(item, None, (Statement("REVOKE {} FROM {}", (item.part, name)),) if is_ours else ())
+
+
+def _twin(name: str, role: Role, seen: Catalog) -> Iterator[Change]:
+    """Yield the change that makes a role's sessions act as another role, so that what they create is that one's."""
+    item, there = Item("twin", name), seen.roles.get(name)
+    before, spec = seen.before(item), {"of": role.twin_of} if role.twin_of else None
+    if there is None or spec == before:
+        return
+    if spec is None:
+        yield Change(item, None, (Statement("ALTER ROLE {} RESET role", (name,)),))
+    elif role.twin_of in there.member_of:
+        yield Change(item, spec, (Statement("ALTER ROLE {} SET role = {}", (name,), (role.twin_of,)),))
+
+
+def _database(name: str, database: Database, users: Collection[str], seen: Catalog) -> Iterator[Change]:
+    """Yield the creation of a database, or its change of owner. `todo` of an earlier release keeps its owner."""
+    item, there = Item("database", name), seen.databases.get(name)
+    before, spec = seen.before(item), {"owner": database.owner}
+    if there is None:
+        yield Change(item, spec, _creation(name, database))
+    elif spec != before:
+        statements = []
+        if there.owner != database.owner and not (name == TODO and before is None):
+            statements.append(Statement("ALTER DATABASE {} OWNER TO {}", (name, database.owner)))
+            # What the former owner was granted goes over to the next one.
+            statements += [_let_in(name, user) for user in users if user in seen.roles]
+        yield Change(item, spec, tuple(statements))
+
+
+def _creation(name: str, database: Database) -> tuple[Statement, ...]:
+    names, collations = (name, database.owner), Statement(IMPORT, database=name)
+    if name == TODO and not database.locale:
+        return Statement(BY_CODE_POINT, names), collations, Statement(CLOSE, (name,))
+    return Statement(WITH_LOCALE, names, (database.locale or LOCALE,)), collations
+
+
+def _users(name: str, users: Collection[str], seen: Catalog) -> Iterator[Change]:
+    """Yield the changes that let only these users connect. `todo` of an earlier release lets in whom it did."""
+    if name not in seen.databases:
+        return
+    for user in users:
+        item, oid = Item("user", name, user), seen.oid(Item("role", user))
+        if oid is not None and seen.before(item) != {"of": oid}:
+            yield Change(item, {"of": oid}, (_let_in(name, user),))
+    for item in _left("user", name, users, seen):
+        takes = item.part in seen.roles and item.part != seen.databases[name].owner
+        revoke = Statement("REVOKE CONNECT ON DATABASE {} FROM {}", (name, item.part))
+        yield Change(item, None, (revoke,) if takes else ())
+    closed = Item("closed", name)
+    if name != TODO and seen.before(closed) is None:
+        yield Change(closed, {}, (Statement(CLOSE, (name,)),))
+
+
+def _let_in(name: str, user: str) -> Statement:
+    return Statement("GRANT CONNECT ON DATABASE {} TO {}", (name, user))
+
+
+def _extensions(name: str, database: Database, seen: Catalog) -> Iterator[Change]:
+    for extension in database.extensions if name in seen.databases else ():
+        item = Item("extension", name, extension)
+        if seen.before(item) is None:
+            text = "CREATE EXTENSION IF NOT EXISTS {} CASCADE"
+            yield Change(item, {}, (Statement(text, (extension,), database=name),))
+
+
+def _left(kind: str, name: str, present: Collection[str], seen: Catalog) -> list[Item]:
+    """Return the items that were applied and have left the settings."""
+    return [item for item in seen.applied if item[:2] == (kind, name) and item.part not in present]

@@ -1,0 +1,206 @@
+"""Give the platform's roles the passwords of the Secret, and follow the Secret when it changes.
+
+PostgreSQL keeps SCRAM verifiers instead of passwords (RFC 5802, RFC 7677).
+"""
+
+from __future__ import annotations
+
+import base64
+import hmac
+import logging
+import re
+import time
+from collections.abc import Callable
+from dataclasses import replace
+from functools import lru_cache
+from typing import Any
+
+import psycopg2.extensions
+from psycopg2 import sql
+
+from ha.base import twin_logins
+from ha.base.settings import Member, Secrets, Settings
+from ha.databases.scram import ITERATIONS, verifier_of
+from ha.postgres.passfile import keep_passfile, log_in_with
+from ha.postgres.status import NodeStatus
+from ha.quorum.record import Epoch
+
+__all__ = [
+    "CLIENTS_S",
+    "ITERATIONS",
+    "VERIFIERS",
+    "Passwords",
+    "fits_verifier",
+    "new_verifier",
+    "set_roles",
+]
+
+log = logging.getLogger("ha.roles")
+VERIFIERS = "SELECT rolname, rolpassword FROM pg_authid WHERE rolcanlogin OR rolpassword IS NOT NULL"
+CLIENTS_S = 60.0
+"""How long clients get to learn a new password: a kubelet updates each pod's files every 60 to 90 s, and this pod's has
+just done so."""
+
+
+class Passwords:
+    """Follows a changed Secret: the primary gives the roles their new passwords, and every member logs in with them.
+
+    The files change at each pod at a time of its own, and a pod that has just started knows only the new ones. So for
+    a minute some know the new password and some the former, and PostgreSQL one of the two. Members do not wait: theirs
+    changes at once. That of clients changes when all of them have had the time to learn it, or are with their twins.
+
+    One thread calls it. query: asks this PostgreSQL. give: gives the roles what the Secret says, clients too or
+    not yet, and returns whether all have it. log_in: opens a session on a member, to find out what password it takes.
+    """
+
+    def __init__(
+        self,
+        settings: Settings,
+        query: Callable[[str], list[tuple[Any, ...]]],
+        give: Callable[[bool], bool],
+        log_in: Callable[[Member], None],
+    ) -> None:
+        self._settings = settings
+        self._query, self._give, self._log_in = query, give, log_in
+        self._wanted: tuple[Epoch, Secrets] | None = None
+        self._since, self._given = 0.0, False
+
+    def follow(self, me: NodeStatus) -> None:
+        """Read the files, and as the primary give the roles what they say. Raises psycopg2.Error."""
+        self._settings.secrets.renew()
+        if me.role != "primary" or me.leads is None:
+            return
+        wanted = me.leads, replace(self._settings.secrets)
+        if self._wanted != wanted:
+            self._wanted, self._since, self._given = wanted, time.monotonic(), False
+        # Once all have it, another one is no former one of ours: somebody has changed it with SQL, or loaded a dump.
+        patient = not self._given and time.monotonic() - self._since < CLIENTS_S
+        patient = patient and not twin_logins.are_used(self._settings.secrets)
+        self._given = self._give(patient) or self._given
+
+    def choose(self, me: NodeStatus) -> None:
+        """Log in with the password that the others take. Raises psycopg2.Error."""
+        keep_passfile(self._settings)
+        known = self._settings.secrets.known("repmgr_password")
+        if len(known) < 2 or me.role not in ("primary", "standby"):
+            return
+        if me.role == "standby" and me.receiving_from and not me.streaming:
+            # What it has replayed may be older than the primary's password.
+            self._log_in(self._settings.member(me.receiving_from))
+            return
+        [(verifier,)] = self._query("SELECT rolpassword FROM pg_authid WHERE rolname = 'repmgr'")
+        valid = (password for password in known if fits_verifier(password, verifier))
+        log_in_with(self._settings, next(valid, known[0]))
+
+
+OPEN = ("LOGIN", "CONNECTION LIMIT -1", "VALID UNTIL 'infinity'")
+ROLES = {
+    "postgres": ("SUPERUSER", *OPEN),
+    "repmgr": ("SUPERUSER", "REPLICATION", *OPEN),
+    "monitor": OPEN,
+}
+"""The platform's own roles and the attributes that each must have; applications' roles are declared (apply.py). A
+`pg_dumpall` of another server may hold roles of the same names."""
+CLIENTS = ["monitor"]
+"""The roles that log in from other pods than the members'."""
+QUICK = ("repmgr", "monitor")
+"""The roles whose programs log in several times a second. `postgres` is for people, with whatever driver their tools
+have."""
+KNOWN = """
+SELECT rolname, rolpassword, array_remove(ARRAY[CASE WHEN rolsuper THEN 'SUPERUSER' END,
+       CASE WHEN rolreplication THEN 'REPLICATION' END, CASE WHEN rolcanlogin THEN 'LOGIN' END,
+       CASE WHEN rolconnlimit < 0 THEN 'CONNECTION LIMIT -1' END,
+       CASE WHEN coalesce(rolvaliduntil = 'infinity', true) THEN $$VALID UNTIL 'infinity'$$ END], NULL)
+FROM pg_authid WHERE rolname = ANY (%s)
+"""
+USED = """
+SELECT FROM pg_stat_activity WHERE usename = %s AND backend_start > now() - make_interval(secs => %s) LIMIT 1
+"""
+LATELY_S = 15.0
+"""Only a recent login shows that clients know the present password: older sessions outlive a change."""
+
+
+def set_roles(
+    connection: psycopg2.extensions.connection, secrets: Secrets, *, spare_clients: bool = False
+) -> bool:
+    """Create the platform's roles, or repair their attributes and passwords. Raises psycopg2.Error.
+
+    spare_clients: a role of CLIENTS keeps a password that clients may still have; then False is returned.
+    """
+    done = True
+    with connection.cursor() as cursor:
+        cursor.execute(KNOWN, (list(ROLES),))
+        known = {name: (verifier, able) for name, verifier, able in cursor.fetchall()}
+        for name, attributes in ROLES.items():
+            password = getattr(secrets, f"{name}_password")
+            verifier, able = known.get(name, (None, []))
+            is_able, is_right = set(attributes) <= set(able), _is_right(name, password, verifier)
+            is_spared = (
+                spare_clients
+                and name in CLIENTS
+                and verifier is not None
+                and not fits_verifier(password, verifier)
+                and (_is_former(secrets, name, verifier) or _is_used(connection, name))
+            )
+            done = done and not is_spared
+            if is_able and (is_right or is_spared):
+                continue
+            verb = sql.SQL("ALTER ROLE" if name in known else "CREATE ROLE")
+            statement = sql.SQL("{} {} " + " ".join(attributes)).format(verb, sql.Identifier(name))
+            if not is_right and not is_spared:
+                secret = new_verifier(connection, name, password, quick=name in QUICK)
+                statement += sql.SQL(" PASSWORD {}").format(sql.Literal(secret))
+                log.info("the role %s has the password of the Secret now", name)
+            if not is_able and name in known:
+                log.warning("the role %s is again: %s", name, ", ".join(attributes))
+            cursor.execute(statement)
+    return done
+
+
+def _is_former(secrets: Secrets, role: str, verifier: str) -> bool:
+    """Return whether the Secret has said this before. Sessions do not tell: pools give up those of a slow server."""
+    return any(fits_verifier(password, verifier) for password in secrets.known(f"{role}_password"))
+
+
+def _is_used(connection: psycopg2.extensions.connection, role: str) -> bool:
+    """Return whether a client still logs in with the role's present password; none knows one that a dump brought."""
+    with connection.cursor() as cursor:
+        cursor.execute(USED, (role, LATELY_S))
+        return cursor.rowcount > 0
+
+
+QUICK_ITERATIONS = 1
+"""The iterations for the roles of QUICK. More would cost each login some 10 to 30 ms of CPU; iterations protect
+passwords that people choose, and these are 48 random characters."""
+VERIFIER = re.compile(r"SCRAM-SHA-256\$(\d+):([^$]+)\$.+")
+
+
+def fits_verifier(password: str, verifier: str | None, least: int = 1) -> bool:
+    """Return whether this is a verifier of the password. least: the iterations that it must have."""
+    match = VERIFIER.fullmatch(verifier or "")
+    if match is None or int(match[1]) < least:
+        return False
+    return hmac.compare_digest(verifier_of(password, base64.b64decode(match[2]), int(match[1])), match[0])
+
+
+@lru_cache(maxsize=16)
+def _is_right(name: str, password: str, verifier: str | None) -> bool:
+    if name not in QUICK:
+        return fits_verifier(password, verifier, ITERATIONS)
+    is_quick = (verifier or "").startswith(f"SCRAM-SHA-256${QUICK_ITERATIONS}:")
+    return is_quick and fits_verifier(password, verifier)
+
+
+def new_verifier(
+    connection: psycopg2.extensions.connection, user: str, password: str, *, quick: bool = False
+) -> str:
+    """Return a new verifier, so that the password itself is in no statement and no log. Raises psycopg2.Error."""
+    least, most = (QUICK_ITERATIONS, QUICK_ITERATIONS) if quick else (ITERATIONS, None)
+    with connection.cursor() as cursor:
+        # libpq goes by what the server says of this session; the settings may ask for more than the least.
+        cursor.execute(
+            "SELECT set_config(name, least(greatest(reset_val::int, %s), %s)::text, false)"
+            " FROM pg_settings WHERE name = 'scram_iterations'",
+            (least, most),
+        )
+    return psycopg2.extensions.encrypt_password(password, user, connection, "scram-sha-256")

@@ -1,0 +1,110 @@
+"""Which statements give the platform's roles back what somebody has taken from them; none where nothing is missing."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import replace
+
+import pytest
+
+from ha.databases.platform_passwords import ROLES
+from ha.databases.platform_roles import GROUPS, Dumps, RoleFacts, due, wanted
+from ha.postgres.platform_sessions import PATIENT
+
+RIGHT = RoleFacts(
+    {(role, ""): [f"{name}={value}" for name, value in wanted(role).items()] for role in ROLES},
+    {"repmgr": (True, -1, True), "postgres": (True, -1, True)},
+    GROUPS,
+    agent=True,
+)
+
+
+def changed(role: str, *values: str, database: str = "") -> RoleFacts:
+    """With these among the defaults of a role."""
+    names = tuple(value.split("=")[0] for value in values)
+    kept = [value for value in RIGHT.defaults.get((role, database), ()) if not value.startswith(names)]
+    return replace(RIGHT, defaults={**RIGHT.defaults, (role, database): [*kept, *values]})
+
+
+def database(name: str, *facts: object) -> RoleFacts:
+    return replace(RIGHT, databases={**RIGHT.databases, name: facts})  # type: ignore[dict-item]
+
+
+@pytest.mark.parametrize(
+    ("facts", "statements"),
+    [
+        (RIGHT, []),
+        (changed("postgres", "statement_timeout=30s"), ["ALTER ROLE postgres SET statement_timeout = '0'"]),
+        (changed("monitor", "search_path=app"), ["ALTER ROLE monitor SET search_path = pg_catalog, pg_temp"]),
+        (changed("repmgr", "event_triggers=on"), ["ALTER ROLE repmgr SET event_triggers = 'off'"]),
+        # People come in as this one, too.
+        (changed("postgres", "search_path=app", "event_triggers=on", "work_mem=64MB"), []),
+        (
+            changed("monitor", "lock_timeout=1s", "work_mem=1MB", database='a "b"'),
+            ['ALTER ROLE monitor IN DATABASE "a ""b""" RESET lock_timeout'],
+        ),
+        (replace(RIGHT, agent=False), ['ALTER ROLE "kube_flask.agent" SUPERUSER LOGIN']),
+        (replace(RIGHT, groups=GROUPS[1:]), ["GRANT pg_monitor TO monitor WITH INHERIT TRUE"]),
+        (
+            database("postgres", True, -1, False),
+            ["GRANT CONNECT ON DATABASE postgres TO monitor, pg_monitor"],
+        ),
+        (database("repmgr", True, 5, True), ["ALTER DATABASE repmgr CONNECTION LIMIT -1"]),
+        (database("repmgr", False, -1, True), ["ALTER DATABASE repmgr ALLOW_CONNECTIONS true"]),
+        # This one is people's, who may close it.
+        (database("postgres", False, 5, True), []),
+    ],
+)
+def test_only_what_is_missing_is_given_back(facts: RoleFacts, statements: list[str]) -> None:
+    assert list(due(facts)) == statements
+
+
+def test_an_exporter_gets_what_nobody_has_set_for_it() -> None:
+    own = {("exporter", ""): ["statement_timeout=3s"], ("exporter", "shop"): ["lock_timeout=1s"]}
+    statements = list(due(replace(RIGHT, defaults={**RIGHT.defaults, **own}, watchers=["exporter"])))
+    assert "ALTER ROLE \"exporter\" SET default_transaction_isolation = 'read committed'" in statements
+    assert len(statements) == len(PATIENT) - 1
+    assert not any("statement_timeout" in each or "DATABASE" in each for each in statements)
+
+
+def test_a_new_server_lacks_everything() -> None:
+    told = {
+        "defaults": [],
+        "databases": {"repmgr": [True, -1, False]},
+        "groups": [],
+        "agent": None,
+        "watchers": [],
+    }
+    statements = list(due(RoleFacts.read(json.dumps(told))))
+    defaults = sum(len(wanted(role)) for role in ROLES)
+    assert len(statements) == len(set(statements)) == defaults + len(GROUPS) + 2
+
+
+OURS = dict.fromkeys(ROLES, "ours")
+
+
+@pytest.mark.parametrize(
+    ("looks", "brought"),
+    [
+        ([{"shop": "by hand"}], set()),
+        ([{"repmgr": "theirs", "shop": "theirs"}], {"shop"}),
+        # The look came when half of them were loaded.
+        ([{"app": "theirs"}, {"app": "theirs", "postgres": "theirs"}], {"app"}),
+        ([{"postgres": "theirs"}, {"shop": "theirs"}], {"shop"}),
+        # Long before.
+        ([{"shop": "by hand"}, {"shop": "by hand"}, {"shop": "by hand", "postgres": "theirs"}], set()),
+    ],
+)
+def test_a_dump_is_told_from_a_person(looks: list[dict[str, str]], brought: set[str]) -> None:
+    dumps, found = Dumps(), set[str]()
+    known = OURS | {"app": "a", "shop": "s"}
+    for changes in ({}, {}, *looks, looks[-1]):
+        new = dumps.look(known | changes)
+        assert not new & found, "it is told once"
+        found |= new
+        dumps.leave(known | changes | OURS)
+    assert found == brought
+
+
+def test_who_begins_to_look_takes_nothing_for_a_dump() -> None:
+    assert Dumps().look(OURS | {"shop": "s"}) == set()

@@ -1,0 +1,68 @@
+"""Serve the instances without a vote (failover.md, rule 20): readers, future members and former members.
+
+The primary keeps replication slots for the wanted ones. One that comes with the volume of an earlier cluster is cloned.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import closing
+
+from ha.base.settings import Member, Settings
+from ha.postgres import repmgr
+from ha.postgres.replication import drop_slots, ensure_slot
+from ha.postgres.server import Server, slot_name
+from ha.postgres.status import NodeStatus, is_confirmed
+from ha.quorum.next_action import why_not_follow
+from ha.quorum.record import Epoch, Record
+
+__all__ = ["NonMembers", "why_foreign"]
+
+
+def why_foreign(member: Member, me: NodeStatus, primary: NodeStatus) -> str | None:
+    """Say why a non-member's record and data do not belong to the cluster of this primary; None when they do.
+
+    Every cluster begins with epoch 0, a restored one too, so that the histories alone would not tell.
+    """
+    mine, theirs = me.memory, primary.memory
+    if not isinstance(mine, Record) or not isinstance(theirs, Record) or primary.leads is None:
+        return None
+    if not 0 < primary.started_with <= member.ordinal or not is_confirmed(primary):
+        return None
+    if me.system_id and primary.system_id and me.system_id != primary.system_id:
+        return "its data has another system identifier"
+    if mine.history and mine.history[:1] != theirs.history[:1]:
+        return "its data is from before a restore"
+    # A lineage is named some seconds after the backups begin, and recorded here while it streams.
+    if mine.lineage != theirs.lineage and (mine.lineage or mine.floor != primary.leads):
+        return "its data is of another lineage"
+    # A reader has promised nothing that anybody relies on.
+    return why_not_follow(mine, primary.leads) if member.is_reader else None
+
+
+class NonMembers:
+    """Keeps the primary's replication slots and repmgr's rows in step with the instances that have no vote."""
+
+    def __init__(
+        self, wanted: Callable[[], Settings], status: Callable[[], NodeStatus], server: Server
+    ) -> None:
+        self._wanted, self._status, self._server = wanted, status, server
+        self._done: tuple[Epoch, list[Member]] | None = None
+
+    def visit(self) -> None:
+        """Update slots and rows, once for each epoch and each change of the settings. Raises psycopg2.Error."""
+        me, wanted = self._status(), self._wanted()
+        if me.leads is None or not is_confirmed(me):
+            self._done = None
+            return
+        outside = [one for one in wanted.possible if one.ordinal >= me.started_with]
+        served = [one for one in outside if one in wanted.instances]
+        if self._done == (me.leads, served):
+            return
+        with closing(self._server.connect("repmgr")) as session:
+            for one in served:
+                ensure_slot(session, slot_name(one, me.leads))
+            repmgr.unregister(session, wanted.self_member, outside)
+            # The slot of an instance that is gone would keep WAL.
+            if drop_slots(session, [slot_name(one, me.leads) for one in outside if one not in served]):
+                self._done = me.leads, served

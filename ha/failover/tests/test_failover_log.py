@@ -1,0 +1,89 @@
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from ha.base.settings import Member, Secrets, Settings
+from ha.failover.failover_log import KEPT, Failover, Failovers, merged
+from ha.failover.phases import Phases
+from ha.net.http import Answer, Route, serve
+from ha.quorum.record import Epoch
+
+TOOK = {"won": 0.25, "total": 0.25}
+
+
+def failover(epoch: int, leader: str = "postgres-2") -> Failover:
+    return Failover(epoch, leader, 1000.0 + epoch, TOOK)
+
+
+@pytest.mark.parametrize(
+    ("known", "told", "epochs"),
+    [
+        ([], [], []),
+        ([4], [], [4]),
+        ([4], [7, 4], [7, 4]),
+        ([9, 4], [7], [9, 7, 4]),
+        (range(8), range(8, 15), range(14, 14 - KEPT, -1)),
+    ],
+)
+def test_the_last_ones_are_kept_the_newest_first(known: Any, told: Any, epochs: Any) -> None:
+    assert [one.epoch for one in merged(map(failover, known), map(failover, told))] == list(epochs)
+
+
+def test_what_is_known_of_an_epoch_stays() -> None:
+    assert merged([failover(4)], [failover(4, "postgres-0")]) == (failover(4),)
+
+
+@pytest.mark.parametrize(
+    "raw",
+    [
+        None,
+        {},
+        {"epoch": 1, "leader": "a", "at": 1, "seconds": []},
+        {"epoch": 1, "leader": "a", "at": float("inf"), "seconds": {}},
+        {"epoch": "x", "leader": "a", "at": 1, "seconds": {}},
+        {"epoch": 1, "leader": "a", "at": 1, "seconds": {"won": float("nan")}},
+    ],
+)
+def test_what_is_no_failover_is_refused(raw: Any) -> None:
+    with pytest.raises(ValueError, match="not a failover"):
+        Failover.from_json(raw)
+
+
+def test_a_failover_is_known_to_the_others_when_its_winner_is_gone(settings: Settings) -> None:
+    winner, other = Failovers(settings), Failovers(settings)
+    phases = Phases(winner.won)
+    for phase in ("stood", "won", "promoted", "led"):
+        phases.stamp(phase)
+    phases.complete(Epoch(4))
+    asked: list[str] = []
+
+    def tell(_: Any) -> Answer:
+        asked.append("failovers")
+        return Answer(200, {"failovers": [one.to_json() for one in winner.known]})
+
+    server = serve(0, [Route("GET", "/failovers", tell, "t")], "127.0.0.1")
+    # Two peers at one address: the second answer changes nothing.
+    members = (Member("127.0.0.1"), settings.self_member, Member("127.0.0.1"))
+    other._settings = replace(
+        settings, members=members, agent_port=server.server_port, secrets=Secrets(read_token="t")
+    )
+    other.ask(members[::2])
+    server.shutdown()
+    server.server_close()
+    other._pollers[members[0]].close()
+    other.ask(members[::2])
+    assert asked == ["failovers"] * 2
+    assert other.known == winner.known
+    assert (other.known[0].epoch, other.known[0].leader) == (4, "postgres-1")
+
+
+def test_an_agent_of_an_earlier_release_has_no_such_path(settings: Settings) -> None:
+    server = serve(0, [], "127.0.0.1")
+    asking = Failovers(replace(settings, members=(Member("127.0.0.1"),), agent_port=server.server_port))
+    asking.ask([Member("127.0.0.1")])
+    server.shutdown()
+    server.server_close()
+    assert asking.known == ()

@@ -1,0 +1,1 @@
+"""Networking for the agents: HTTP, TLS, name resolution and the Kubernetes API."""

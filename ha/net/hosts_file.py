@@ -1,0 +1,379 @@
+"""Keep the instances' addresses in the pod's own /etc/hosts, so that no failover waits for a name server.
+
+An address at which the right instance answers is kept, and nothing is looked up (ha/net/identity.py). Otherwise the
+agent
+asks the Kubernetes API, or DNS if that does not answer, and checks what it is offered (ha/net/address_choice.py).
+
+Every other process reads the file. When a node dies, the name server on it stays one of two endpoints of its Service
+for 40 s, and a walreceiver that waits for a name cannot be ended, so that its instance cannot vote.
+
+dnspython sends each attempt from a socket, and so a port, of its own; glibc's attempts share one, and conntrack takes
+them all to the same dead replica.
+
+The image's nsswitch.conf says `hosts: files dns`, and glibc reads /etc/hosts anew for each question and asks no server
+when the name is in it (nsswitch.conf(5), nss/nss_files): that holds for the walreceiver, repmgrd, pgpool's
+children, libpq and Python alike. The kubelet leaves the file alone where a container has a mount of its own at
+that path (kubelet_pods.go, makeMounts); synth mounts a copy of it there, and the agent writes into that.
+"""
+
+from __future__ import annotations
+
+import logging
+import os
+import socket
+import threading
+import time
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from functools import cache, lru_cache, partial
+from pathlib import Path
+
+import dns.exception
+import dns.inet
+import dns.message
+import dns.name
+import dns.rdatatype
+import dns.resolver
+
+from ha.base.periodic import Every
+from ha.base.settings import Member, Settings
+from ha.net.address_choice import Hint, choose
+from ha.net.identity import IdentityCheck, Reply
+from ha.net.pod_addresses import PODS, PodAddresses
+
+__all__ = ["ABSENT", "TRY_S", "Hosts", "Looked", "Names", "addresses", "lookup"]
+
+log = logging.getLogger("ha.dns")
+
+PERIOD_S = 0.5
+"""Between two lookups of an instance that does not answer."""
+UNEXPECTED_S = 1.0
+API_S = 0.25
+"""How long a lookup waits for the Kubernetes API before it asks DNS."""
+FORMER = 4
+"""How many addresses that were given up are remembered for each instance."""
+SLOW_S = 1.0
+"""A lookup that takes longer has failed; also resolv.conf's timeout in our pods (synth: timeout:1)."""
+TRY_S = 0.25
+"""One attempt: three of them fit in a lookup, and one of two name servers may be dead."""
+BEGIN = "# kube-flask: the members as DNS named them last; the agent writes these lines"
+SIZE = 4096
+"""Bytes; glibc's buffer for the file, so that a reader gets all of it by one read()."""
+ADDRESS_WIDTH = 39
+"""The longest IPv6 address in text."""
+ABSENT = "255.255.255.255"
+"""For a pod that is not there: TCP refuses to connect to a broadcast address at once (ENETUNREACH, tcp_v4_connect).
+With the address that it had, every new session of pgpool would wait until the agent detaches it."""
+UNKNOWN = "#"
+BLANK = b" " * 63 + b"\n"
+
+Resolve = Callable[[str, float], str]
+"""An address of a full host name; the number is the patience of one attempt in seconds. Raises as `resolve` does."""
+
+
+@dataclass(frozen=True)
+class Looked:
+    """What is known of one name: the address in use, and how the newest lookup ended.
+
+    gone: the pod has no known address at which it could answer; silence since then changes nothing.
+    began: when a DNS query that is still running began (monotonic seconds), None when none is.
+    verified: the instance answered at the address when it was last checked.
+    """
+
+    address: str = ""
+    error: str = ""
+    failed: bool = False
+    gone: bool = False
+    began: float | None = None
+    verified: bool = False
+
+
+GONE = Looked(error="no pod is known under its name", gone=True)
+
+
+def doubtful(known: Sequence[Looked], now: float) -> bool:
+    """Whether name servers fail us: a lookup ended without an answer, or is overdue.
+
+    One name is enough: with one of two name servers dead, some lookups fail and some do not.
+    """
+    return any(k.failed or (k.began is not None and now - k.began > SLOW_S) for k in known)
+
+
+def learned(known: Mapping[str, Looked], name: str, found: Looked) -> dict[str, Looked]:
+    """What is known after this lookup: silence takes no address away, only an answer does.
+
+    An address has one owner, or one instance would answer for two: the instance that answers there, else the one for
+    which it was found last.
+    """
+    is_taken = any(k.verified and k.address == found.address for n, k in known.items() if n != name)
+    if is_taken and not found.verified:
+        found = GONE
+    if found.failed:
+        return {**known, name: replace(found, address=known[name].address, gone=known[name].gone)}
+    others = {
+        n: replace(k, address="", verified=False) if found.address and k.address == found.address else k
+        for n, k in known.items()
+    }
+    return {**others, name: found}
+
+
+def resolve(host: str, patience_s: float) -> str:
+    """Ask the name servers of resolv.conf. Raises NXDOMAIN or NoAnswer for no, other DNSException for silence.
+
+    An address is its own answer.
+    """
+    if _is_address(host):
+        return host
+    resolver, deadline = _resolver(patience_s), time.monotonic() + SLOW_S
+    with suppress(OSError, ValueError, dns.exception.DNSException):
+        if address := _first_attempt(resolver, host):
+            return address
+    # Absolute: no search domains.
+    name = dns.name.from_text(host)
+    try:
+        return str(resolver.resolve(name, "A", lifetime=deadline - time.monotonic())[0])
+    except dns.resolver.NoAnswer:
+        return str(resolver.resolve(name, "AAAA")[0])
+
+
+_is_address = cache(dns.inet.is_address)
+
+
+def _first_attempt(resolver: dns.resolver.Resolver, host: str) -> str:
+    """Ask the first name server for an IPv4 address; empty for any other answer.
+
+    Building and parsing messages is most of a lookup's cost, and but for their IDs they are the same all day.
+    """
+    server, query_id = str(resolver.nameservers[0]), os.urandom(2)
+    with socket.socket(socket.AF_INET6 if ":" in server else socket.AF_INET, socket.SOCK_DGRAM) as udp:
+        udp.settimeout(resolver.timeout)
+        udp.connect((server, resolver.port))
+        udp.send(query_id + _query(host))
+        response = udp.recv(512)
+    return _address_in(response[2:], host) if response[:2] == query_id else ""
+
+
+@cache
+def _query(host: str) -> bytes:
+    return dns.message.make_query(host, "A").to_wire()[2:]
+
+
+@lru_cache(maxsize=512)
+def _address_in(response: bytes, host: str) -> str:
+    name, message = dns.name.from_text(host), dns.message.from_wire(bytes(2) + response)
+    return next(
+        (str(one[0]) for one in message.answer if one.name == name and one.rdtype == dns.rdatatype.A), ""
+    )
+
+
+@cache
+def _resolver(patience_s: float) -> dns.resolver.Resolver:
+    # A pod's resolv.conf never changes; to read it for every question took most of a question's time.
+    resolver = dns.resolver.Resolver()
+    resolver.timeout = patience_s
+    resolver.lifetime = SLOW_S
+    return resolver
+
+
+def lookup(host: str, patience_s: float, question: Resolve = resolve) -> Looked:
+    """The outcome of one lookup by itself: an address or an error."""
+    try:
+        return Looked(question(host, patience_s))
+    except (dns.resolver.NXDOMAIN, dns.resolver.NoAnswer):
+        return GONE
+    except (dns.exception.DNSException, OSError) as error:
+        return Looked(error=f"no name server answers: {type(error).__name__}", failed=True)
+
+
+def render_hosts(base: str, addresses: Mapping[str, str]) -> bytes:
+    """The file: `base` as it was, then a line per member, {full host: address}; "" is not known yet.
+
+    Equally long for all addresses, with every member's line at the same place: a reader that gets half of an
+    update gets whole lines all the same. What `base` has already is this pod itself: its name has no second line,
+    and its address is nobody else's.
+    """
+    taken = set(base.split())
+    lines = [base.rstrip("\n"), BEGIN]
+    for host, address in addresses.items():
+        if host not in taken:
+            known = address if address and address not in taken else UNKNOWN
+            lines.append(f"{known:<{ADDRESS_WIDTH}} {host} {host.split('.', 1)[0]}")
+    text = ("\n".join(lines) + "\n").encode()
+    return text + (BLANK * (SIZE // len(BLANK)))[len(text) % SIZE :]
+
+
+def parse_hosts(text: str) -> tuple[str, dict[str, str]]:
+    """Undo `render_hosts`: the base, and the addresses that were known when the file was written."""
+    base, _, block = text.partition(BEGIN)
+    found = (line.split() for line in block.splitlines())
+    return base, {words[1]: words[0] for words in found if len(words) > 1 and words[0] != UNKNOWN}
+
+
+class Hosts:
+    """The file at `path`, None keeps none. What goes wrong is logged once and harms nothing: names come from DNS."""
+
+    def __init__(self, path: Path | None) -> None:
+        self._path = path
+        self._complained = False
+        self._written: dict[str, str] | None = None
+        self.held: frozenset[str] = frozenset()
+        """Hosts that the file resolves now, as far as this agent wrote it."""
+        self._base, self.known = "", dict[str, str]()
+        try:
+            if path is not None:
+                self._base, self.known = parse_hosts(path.read_text())
+        except (OSError, ValueError) as error:
+            self._complain(error)
+
+    def put(self, addresses: Mapping[str, str]) -> None:
+        """Make the file say this; nothing is written when it does. One caller at a time."""
+        if self._path is None or addresses == self._written:
+            return
+        content = render_hosts(self._base, addresses)
+        try:
+            # The same inode, because a mount of one file follows no rename; not truncated and by one write(), because
+            # other processes read at any time. "r+" does not create: without the mount there is nothing to keep.
+            with self._path.open("r+b", buffering=0) as file:
+                if file.write(content) != len(content):
+                    raise OSError(f"{self._path}: written in part")
+        except OSError as error:
+            self.held = frozenset()
+            return self._complain(error)
+        self._written = dict(addresses)
+        self.held = frozenset(parse_hosts(content.decode())[1])
+        log.info("names: %s", ", ".join(f"{h.split('.', 1)[0]} {a or '?'}" for h, a in addresses.items()))
+
+    def _complain(self, error: Exception) -> None:
+        if not self._complained:
+            log.warning("no names in %s: %s", self._path, error)
+        self._complained = True
+
+
+NOWHERE = Hosts(None)
+
+
+class Names:
+    """Tracks each instance's address in a thread of its own; readers see the last outcome.
+
+    hosts: the file to keep, which also has what a former container of this pod knew. changed: called when an outcome
+    differs from the one before. is_expected: whether an instance is to be tracked at present. settings: how to reach
+    the agents; without them no address is verified.
+    """
+
+    def __init__(
+        self,
+        members: Sequence[Member],
+        changed: Callable[[], None],
+        hosts: Hosts = NOWHERE,
+        question: Resolve = resolve,
+        is_expected: Callable[[Member], bool] = lambda member: True,
+        *,
+        settings: Settings | None = None,
+        pods: PodAddresses = PODS,
+    ) -> None:
+        self._checks = {m.name: IdentityCheck(settings, m) for m in members} if settings else {}
+        self._pods = pods
+        self._former: dict[str, tuple[str, ...]] = {m.name: () for m in members}
+        self._is_expected = is_expected
+        self._members = members
+        self._changed = changed
+        self._hosts = hosts
+        self._question = question
+        self._known = {m.name: _restored(hosts.known.get(m.host, "")) for m in members}
+        self._learning = threading.Lock()
+        self._lookups: list[Every] = []
+
+    def start(self) -> None:
+        """Look up every name once (within SLOW_S), then go on in the background."""
+        first = [threading.Event() for _ in self._members]
+        for member, done in zip(self._members, first, strict=True):
+            self._lookups.append(Every("names", PERIOD_S, partial(self._track, member, done)))
+            self._lookups[-1].start()
+        deadline = time.monotonic() + SLOW_S
+        for done in first:
+            done.wait(max(0.0, deadline - time.monotonic()))
+
+    def stop(self) -> None:
+        """Look up no more."""
+        for each in self._lookups:
+            each.stop()
+
+    def of(self, name: str) -> Looked:
+        """What is known of this member."""
+        return self._known[name]
+
+    @property
+    def doubt(self) -> bool:
+        """Whether somebody who looks up a member now may wait in vain; who is in the file is found there."""
+        held, known = self._hosts.held, self._known
+        return doubtful([known[m.name] for m in self._members if m.host not in held], time.monotonic())
+
+    def _track(self, member: Member, done: threading.Event) -> float:
+        """Update one instance's address, and return the seconds until the next update."""
+        before, check = self.of(member.name), self._checks.get(member.name)
+        is_expected, began = self._is_expected(member), time.monotonic()
+        if not is_expected and before == Looked():
+            done.set()
+            return UNEXPECTED_S
+        now = self._end(member.name, self._find(member) if is_expected else Looked())
+        done.set()
+        if is_expected and now != before:
+            self._changed()
+        if check and now.verified:
+            # An agent that closes each connection at once must not make this a busy loop.
+            return 0.0 if check.wait() else max(0.0, began + PERIOD_S - time.monotonic())
+        if check:
+            check.close()
+        return PERIOD_S
+
+    def _find(self, member: Member) -> Looked:
+        current, identity = self.of(member.name).address, self._checks.get(member.name)
+        check = identity.check if identity else lambda _: Reply.NONE
+        reply = check(current) if current else Reply.NONE
+        if reply is Reply.RIGHT:
+            return Looked(current, verified=True)
+        # Only an address in use can delay a failover; without one the API gets more time.
+        address = self._pods.of_pod(member.name, API_S if current else 2 * API_S)
+        found = self._ask_dns(member) if address is None else Looked(address)
+        hint = None if found.failed else Hint(found.address, cached=address is None)
+        choice = choose(current, reply, hint, self._former[member.name], check)
+        if choice is None:
+            return found
+        return Looked(choice.address, verified=choice.verified) if choice.address else GONE
+
+    def _ask_dns(self, member: Member) -> Looked:
+        with self._learning:
+            before = self._known[member.name]
+            self._known = {**self._known, member.name: replace(before, began=time.monotonic())}
+        # On a machine so busy that no quick attempt is answered, one attempt gets all the time.
+        return lookup(member.host, SLOW_S if before.failed else TRY_S, self._question)
+
+    def _end(self, name: str, found: Looked) -> Looked:
+        with self._learning:
+            known = learned(self._known, name, found)
+            for each, before in self._known.items():
+                if before.address not in ("", known[each].address):
+                    earlier = (one for one in self._former[each] if one != before.address)
+                    self._former[each] = (*earlier, before.address)[-FORMER:]
+            # The file first: a reader that sees the new address may resolve the name at once.
+            self._hosts.put({m.host: _line(known[m.name]) for m in self._members})
+            self._known = known
+        return known[name]
+
+
+def _line(known: Looked) -> str:
+    return ABSENT if known.gone else known.address
+
+
+def _restored(address: str) -> Looked:
+    return Looked(gone=True) if address == ABSENT else Looked(address)
+
+
+def addresses(host: str, port: int) -> list[str]:
+    """Every address behind a headless Service's name; none when it does not resolve."""
+    try:
+        found = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
+    except socket.gaierror:
+        return []
+    return sorted({str(address[0]) for *_, address in found})

@@ -1,0 +1,329 @@
+"""HTTP between the agents: a small server (routes to functions, bearer tokens, metrics), and a client for it."""
+
+from __future__ import annotations
+
+import hmac
+import io
+import ipaddress
+import json
+import select
+import socket
+import ssl
+import sys
+import threading
+from collections.abc import Callable, Collection, Iterable, Iterator
+from contextlib import closing, suppress
+from dataclasses import dataclass
+from functools import partial
+from http import HTTPStatus
+from http.client import HTTPException
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from typing import Any
+
+import requests
+from prometheus_client import (
+    CONTENT_TYPE_LATEST,
+    CollectorRegistry,
+    Metric,
+    ProcessCollector,
+    generate_latest,
+)
+from prometheus_client.registry import Collector
+
+from ha.base.credentials import bearer
+from ha.base.settings import Settings
+from ha.net.http_limits import REQUEST_S, Incoming, RequestRefused, body_length
+from ha.net.tls import Connection
+
+__all__ = ["PREFIX", "Answer", "Interrupted", "Poller", "Route", "call", "metrics_text", "registry", "serve"]
+
+PREFIX = "kube_flask_"
+"""Every name of our metrics begins with it."""
+HANDSHAKE = b"\x16"
+"""The first byte of a client that speaks TLS (RFC 8446, 5.1); no method of HTTP begins with it."""
+
+
+@dataclass(frozen=True)
+class Answer:
+    """What a route returns: the HTTP status and a JSON value or a text; `kind` is a text's Content-Type."""
+
+    status: int
+    body: Any
+    kind: str = "text/plain; charset=utf-8"
+
+
+@dataclass(frozen=True)
+class Route:
+    """A function for one method and path; without a `token` open to everybody (probes).
+
+    token: the one that is wanted, or a function that is asked about the header Authorization.
+    hold: delays the answer to a long poll, which is a request with the header `Prefer: wait=SECONDS` (RFC 7240).
+    """
+
+    method: str
+    path: str
+    call: Callable[[Any], Answer]
+    token: str | Callable[[str], bool] | None = None
+    hold: Callable[[], None] | None = None
+
+
+class Interrupted(ConnectionError):
+    """The connection closed during a long poll. Only a new connection shows whether an agent still listens."""
+
+
+class _Handler(BaseHTTPRequestHandler):
+    protocol_version = "HTTP/1.1"
+
+    def __init__(
+        self, routes: Iterable[Route], others: Collection[str], requires_tls: bool, *connection: Any
+    ) -> None:
+        self._requires_tls = requires_tls
+        self._routes = {(route.method, route.path): route for route in routes}
+        self._others = others
+        # It serves the connection in here.
+        super().__init__(*connection)
+
+    def setup(self) -> None:
+        super().setup()
+        self._incoming = Incoming(self.connection)
+        self.rfile = io.BufferedReader(self._incoming)
+
+    def handle_one_request(self) -> None:
+        self._incoming.expect_request()
+        super().handle_one_request()
+
+    def finish(self) -> None:
+        self._incoming.part()
+        super().finish()
+
+    def _serve(self) -> None:
+        try:
+            # Before anything is answered: what is left unread would be taken for the next request.
+            raw = self._body()
+        except RequestRefused as refused:
+            self.close_connection = True
+            self._answer(Answer(refused.status, str(refused)))
+        else:
+            self._answer(self._answered(raw))
+
+    do_GET = do_POST = _serve
+
+    def _body(self) -> bytes:
+        length = body_length(self.headers)
+        self._incoming.expect_body()
+        try:
+            raw = self.rfile.read(length)
+        except TimeoutError:
+            raise RequestRefused(HTTPStatus.REQUEST_TIMEOUT, "the body did not arrive in time") from None
+        if len(raw) < length:
+            raise RequestRefused(HTTPStatus.BAD_REQUEST, "the body is shorter than its Content-Length")
+        return raw
+
+    def _answered(self, raw: bytes) -> Answer:
+        if self.headers.get("Host", "").rpartition(":")[0] in self._others:
+            # RFC 9110, 15.5.20. The caller's address for somebody else is ours by now.
+            self.close_connection = True
+            return Answer(421, "this is somebody else")
+        route = self._routes.get((self.command, self.path))
+        if route is None:
+            return Answer(404, "no such path")
+        if route.token is not None and self._requires_tls and self._is_in_clear():
+            return Answer(403, "this path needs TLS: call it by https")
+        if not self._allowed(route):
+            return Answer(401, "this path needs its bearer token")
+        try:
+            body = json.loads(raw or b"null")
+        except (ValueError, RecursionError):
+            # The last: thousands of opening brackets.
+            return Answer(400, "the body is not JSON")
+        if route.hold is not None and self.headers.get("Prefer", "").startswith("wait="):
+            route.hold()
+        return route.call(body)
+
+    def _is_in_clear(self) -> bool:
+        """Whether the request has crossed the network so; repmgrd's commands come from within the pod."""
+        return not isinstance(self.connection, ssl.SSLSocket) and not _is_local(self.client_address[0])
+
+    def _allowed(self, route: Route) -> bool:
+        if route.token is None:
+            return True
+        given = self.headers.get("Authorization", "")
+        if callable(route.token):
+            return route.token(given)
+        # An empty secret must lock the path, never open it.
+        return bool(route.token) and hmac.compare_digest(given.encode(), f"Bearer {route.token}".encode())
+
+    def _answer(self, answer: Answer) -> None:
+        is_text = isinstance(answer.body, str)
+        payload = ((answer.body if is_text else json.dumps(answer.body)) + "\n").encode(errors="replace")
+        kind = answer.kind if is_text else "application/json; charset=utf-8"
+        head = f"HTTP/1.1 {answer.status} {HTTPStatus(answer.status).phrase}\r\n"
+        head += f"Content-Type: {kind}\r\nContent-Length: {len(payload)}\r\n"
+        if self.close_connection:
+            head += "Connection: close\r\n"
+        # One packet: a second one wakes the caller again, and waits until the first is acknowledged.
+        self.wfile.write(f"{head}\r\n".encode() + payload)
+
+    def log_message(self, format: str, *args: Any) -> None:
+        """Probes every second would drown the decisions in the log."""
+
+
+def _is_local(address: str) -> bool:
+    return ipaddress.ip_address(address.removeprefix("::ffff:")).is_loopback
+
+
+class _Server(ThreadingHTTPServer):
+    daemon_threads = True
+    request_queue_size = 64
+    context: Callable[[], ssl.SSLContext] | None = None
+
+    def finish_request(self, request: Any, client_address: Any) -> None:
+        """One port for both: probes, and the agents of earlier releases, come without TLS."""
+        request.settimeout(REQUEST_S)
+        # Whoever fails here has said nothing that could be answered.
+        with suppress(TimeoutError, ssl.SSLError):
+            if self.context is None or request.recv(1, socket.MSG_PEEK) != HANDSHAKE:
+                return super().finish_request(request, client_address)
+            with self.context().wrap_socket(request, server_side=True) as secured:
+                super().finish_request(secured, client_address)
+        return None
+
+    def handle_error(self, request: Any, client_address: Any) -> None:
+        """A caller that did not wait for the answer is no error of ours; anything else is."""
+        if not isinstance(sys.exception(), ConnectionError):
+            super().handle_error(request, client_address)
+
+
+class _DualStack(_Server):
+    """IPv6, and IPv4 by the same socket."""
+
+    address_family = socket.AF_INET6
+
+    def server_bind(self) -> None:
+        self.socket.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)
+        super().server_bind()
+
+
+def serve(
+    port: int,
+    routes: list[Route],
+    host: str = "",
+    others: Collection[str] = (),
+    context: Callable[[], ssl.SSLContext] | None = None,
+    *,
+    requires_tls: bool = False,
+) -> ThreadingHTTPServer:
+    """Serve the routes in a daemon thread; port 0 picks a free one. Raises OSError when it is taken.
+
+    host: an address to listen on; empty means all of them, of both families where the kernel has both.
+    others: host names of other servers, whose requests are refused: an answer must not count as theirs.
+    context: gives the present one for callers with TLS. requires_tls: no token is taken from others.
+    """
+    kind = _Server if host or not socket.has_dualstack_ipv6() else _DualStack
+    server = kind((host, port), partial(_Handler, routes, others, requires_tls))
+    server.context = context
+    threading.Thread(target=server.serve_forever, name="http", daemon=True).start()
+    return server
+
+
+class _Asked(Collector):
+    """Families made at the scrape: a value that is set in a loop is stale exactly when the loop hangs."""
+
+    def __init__(self, families: Callable[[], Iterable[Metric]]) -> None:
+        self._families = families
+
+    def collect(self) -> Iterator[Metric]:
+        yield from self._families()
+
+
+def registry(families: Callable[[], Iterable[Metric]]) -> CollectorRegistry:
+    """A registry with this process's own figures and whatever `families` returns at each scrape.
+
+    It is called by HTTP threads; counters of the caller may be registered besides.
+    """
+    # Not the global one: two agents in one test process would meet in it, and its platform labels say nothing here.
+    made = CollectorRegistry()
+    ProcessCollector(registry=made)
+    made.register(_Asked(families))
+    return made
+
+
+def metrics_text(made: CollectorRegistry) -> Answer:
+    """The registry in Prometheus' text format."""
+    return Answer(200, generate_latest(made).decode(), CONTENT_TYPE_LATEST)
+
+
+def call(
+    method: str, settings: Settings, host: str, path: str, timeout_s: float, order: Any = None
+) -> requests.Response:
+    """Ask an agent, at a name or an address of either family. Raises requests.RequestException.
+
+    With the read token, or with the peer token where `order`, the body of the request, is given; with the former one,
+    too, where the new one is not known yet.
+    """
+    body = None if order is None else json.dumps(order).encode()
+    answer = requests.Response()
+    for headers in _authorizations(settings, "read_token" if order is None else "peer_token"):
+        # A connection for each: an agent of an earlier release leaves the refused request's body unread.
+        with closing(Connection(settings, host, timeout_s)) as connection:
+            try:
+                connection.request(method, f"/{path}", body, headers | {"Content-Type": "application/json"})
+                reply = connection.getresponse()
+                answer = requests.Response()
+                answer.status_code, answer.reason, answer.url = reply.status, reply.reason, f"{host}/{path}"
+                answer.raw, answer.encoding = io.BytesIO(reply.read()), "utf-8"
+            except TimeoutError as error:
+                raise requests.Timeout(f"{host}: no answer within {timeout_s:g} s") from error
+            except (OSError, HTTPException) as error:
+                raise requests.ConnectionError(f"{host}: {error}") from error
+        if answer.status_code != HTTPStatus.UNAUTHORIZED:
+            break
+    return answer
+
+
+def _authorizations(settings: Settings, token: str) -> list[dict[str, str]]:
+    return [{"Authorization": bearer(one)} for one in settings.secrets.known(token) or [""]]
+
+
+class Poller:
+    """Reads from one agent again and again over one connection, for a fraction of the processor time of `call`."""
+
+    def __init__(self, settings: Settings, host: str, timeout_s: float) -> None:
+        self._settings, self._timeout_s = settings, timeout_s
+        self._connection = Connection(settings, host, timeout_s)
+
+    def close(self) -> None:
+        """End the connection; the next request opens another."""
+        self._connection.close()
+
+    def get(self, path: str, hold_s: float = 0.0) -> Any:
+        """Return the JSON at this path. Raises OSError, and ValueError for any other answer.
+
+        hold_s: make this a long poll, whose answer may take so much longer. An older agent answers at once.
+        """
+        kept = self._connection.sock
+        if kept is not None and select.select([kept], [], [], 0)[0]:
+            # The other side has closed it. Only a new connection tells whether an agent listens there now.
+            self.close()
+        try:
+            return self._get(path, hold_s)
+        except (OSError, ValueError, HTTPException) as error:
+            self.close()
+            if hold_s and isinstance(error, ConnectionResetError | ssl.SSLEOFError):
+                raise Interrupted(f"GET /{path}: {error!r}") from error
+            if isinstance(error, HTTPException):
+                raise ValueError(f"GET /{path}: {error!r}") from error
+            raise
+
+    def _get(self, path: str, hold_s: float) -> Any:
+        prefer = {"Prefer": f"wait={hold_s:.0f}"} if hold_s else {}
+        for headers in _authorizations(self._settings, "read_token"):
+            self._connection.request("GET", f"/{path}", headers=headers | prefer)
+            self._connection.sock.settimeout(self._timeout_s + hold_s)
+            answer = self._connection.getresponse()
+            body = answer.read()
+            if answer.status == HTTPStatus.OK:
+                return json.loads(body)
+            if answer.status != HTTPStatus.UNAUTHORIZED:
+                break
+        raise ValueError(f"GET /{path}: status {answer.status}")

@@ -1,0 +1,114 @@
+"""Read the addresses of the platform's pods from the Kubernetes API, which has no cache as name servers do.
+
+Every query has a short deadline, after which the caller uses DNS: no failover depends on the API server.
+"""
+
+from __future__ import annotations
+
+import logging
+import threading
+import time
+from collections.abc import Callable
+from http import HTTPStatus
+from typing import Any
+
+from ha.net.kubernetes import ApiError, KubernetesApi
+
+__all__ = ["PODS", "PodAddresses"]
+
+log = logging.getLogger("ha.dns")
+FRESH_S = 1.0
+"""For how long an answer that came after its deadline may serve the next caller."""
+IDLE_S = 60.0
+"""An idle connection is not reused after this time: a cloud's load balancer may have dropped it silently."""
+
+
+class _Objects(KubernetesApi):
+    _used_at = 0.0
+
+    def get(self, path: str) -> dict[str, Any]:
+        """Return an object of this namespace, empty if it does not exist. Raises ApiError."""
+        with self._lock:
+            if time.monotonic() - self._used_at > IDLE_S:
+                self._close()
+            self._used_at = time.monotonic()
+        try:
+            return self._call("GET", path)
+        except ApiError as error:
+            if error.status != HTTPStatus.NOT_FOUND:
+                raise
+            return {}
+
+
+class _Request(threading.Thread):
+    """One request in a thread of its own, so that its caller can stop waiting."""
+
+    def __init__(self, get: Callable[[], dict[str, Any] | None]) -> None:
+        super().__init__(name="pod-addresses", daemon=True)
+        self._get = get
+        self.found: dict[str, Any] | None = None
+        self.began, self.ended = time.monotonic(), float("inf")
+
+    def run(self) -> None:
+        try:
+            self.found = self._get()
+        finally:
+            self.ended = time.monotonic()
+
+
+class PodAddresses:
+    """Queries for any thread; each returns None if the API server refuses, or does not answer in time.
+
+    get: returns the object at a path, empty if there is none, and raises ApiError.
+    """
+
+    def __init__(self, get: Callable[[str], dict[str, Any]] | None = None) -> None:
+        self._get = get or _Objects().get
+        self._requests: dict[str, _Request] = {}
+        self._lock = threading.Lock()
+        self._warned = False
+
+    def of_pod(self, name: str, within_s: float) -> str | None:
+        """Return a pod's address; empty if it does not exist, has none yet, or has terminated."""
+        pod = self._read(f"pods/{name}", within_s)
+        if pod is None:
+            return None
+        status = pod.get("status", {})
+        return "" if status.get("phase") in ("Succeeded", "Failed") else str(status.get("podIP", ""))
+
+    def of_service(self, name: str, within_s: float) -> list[str] | None:
+        """Return the addresses behind a Service; none if it does not exist."""
+        # Not its EndpointSlices: they have generated names, so that a Role could not be limited to them.
+        endpoints = self._read(f"endpoints/{name}", within_s)
+        if endpoints is None:
+            return None
+        subsets = endpoints.get("subsets") or ()
+        return sorted({one["ip"] for subset in subsets for one in subset.get("addresses") or ()})
+
+    def _read(self, path: str, within_s: float) -> dict[str, Any] | None:
+        with self._lock:
+            request = self._requests.get(path)
+            if request is None or time.monotonic() - request.ended > FRESH_S:
+                request = self._requests[path] = _Request(lambda: self._fetch(path))
+                request.start()
+        # A request that is already overdue delays no further caller.
+        request.join(max(0.0, request.began + within_s - time.monotonic()))
+        with self._lock:
+            if request.is_alive():
+                return None
+            if self._requests.get(path) is request:
+                del self._requests[path]
+        return request.found
+
+    def _fetch(self, path: str) -> dict[str, Any] | None:
+        try:
+            return self._get(path)
+        except ApiError as error:
+            if error.status == HTTPStatus.FORBIDDEN and not self._warned:
+                log.warning("new addresses come from DNS only, which may cache old ones: %s", error)
+                self._warned = True
+            return None
+
+
+PODS = PodAddresses()
+"""Shared by the whole process, which then needs one connection."""

@@ -1,0 +1,58 @@
+"""Find the pooler pods behind their headless Service, and notice when the instances' Service is missing."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable, Sequence
+
+from ha.base.settings import Member, Settings
+from ha.net.hosts_file import TRY_S, addresses, lookup
+from ha.net.pod_addresses import PODS
+
+__all__ = ["for_each_pool", "missing_services", "pool_addresses"]
+
+API_S = 1.0
+
+
+def pool_addresses(settings: Settings) -> list[str]:
+    """Return the pooler pods' addresses from the Kubernetes API, else from DNS, whose answer may be 30 s old."""
+    return _published(settings) or _resolved(settings)
+
+
+def for_each_pool(settings: Settings, action: Callable[[str], None]) -> None:
+    """Start a thread that runs `action` for each pooler pod's address, as soon as the API or DNS gives it."""
+    started, lock = set[str](), threading.Lock()
+
+    def ask(source: Callable[[Settings], list[str]]) -> None:
+        found = set(source(settings))
+        with lock:
+            for address in found - started:
+                threading.Thread(target=action, args=(address,), name="pools", daemon=True).start()
+            started.update(found)
+
+    for source in (_resolved, _published):
+        threading.Thread(target=ask, args=(source,), name="pools", daemon=True).start()
+
+
+def _published(settings: Settings) -> list[str]:
+    return PODS.of_service(settings.pools.partition(".")[0], API_S) or []
+
+
+def _resolved(settings: Settings) -> list[str]:
+    return addresses(settings.pools, settings.agent_port)
+
+
+def missing_services(answering: Sequence[Member]) -> list[str]:
+    """Return a warning for each Service under which DNS denies the names of all these running instances."""
+    hosts: dict[str, list[str]] = {}
+    for member in answering:
+        _, *domain = member.host.split(".")
+        if domain[2:3] == ["svc"]:
+            hosts.setdefault(domain[0], []).append(member.host)
+    return [
+        f"the names under the Service {service} do not resolve, although its instances answer: "
+        f"check it (kubectl get service {service}) and apply the manifests again"
+        for service, names in hosts.items()
+        # Where the Service has endpoints, a denial is an old one from a cache.
+        if not PODS.of_service(service, API_S) and all(lookup(name, TRY_S).gone for name in names)
+    ]

@@ -1,0 +1,124 @@
+"""Which certificate a pod shows, and whom it trusts, while the Secret changes."""
+
+import ssl
+import stat
+from dataclasses import replace
+from datetime import timedelta
+from pathlib import Path
+
+import pytest
+
+from ha.base.settings import Settings, SettingsError, Tls
+from ha.net import certificate_reload, tls, x509
+from ha.net.certificate_reload import SHOWN_AFTER, TRUSTED_AFTER, Certificate
+from ha.tests.certificates import ANOTHER, DAY, NOW, OURS, mount, names_of
+
+HOST = "postgres-0.postgres.kube-flask.svc.cluster.local"
+DUE = NOW - x509.BACKDATED + SHOWN_AFTER
+SECOND = timedelta(seconds=1)
+
+
+@pytest.fixture
+def mounted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    monkeypatch.setattr(tls, "MOUNTED", tmp_path / "mounted")
+    return tmp_path / "mounted"
+
+
+@pytest.fixture
+def strict(settings: Settings) -> Settings:
+    return replace(settings, tls=Tls("require"))
+
+
+def shows(settings: Settings, leaf: x509.Pair) -> bool:
+    return certificate_reload.files(settings.run)[:2] == [
+        leaf.certificate_pem.encode(),
+        leaf.key_pem.encode(),
+    ]
+
+
+def trusted(settings: Settings) -> list[x509.Pair]:
+    return [one for one in (OURS, ANOTHER) if one.certificate_pem in (settings.run / "ca.crt").read_text()]
+
+
+@pytest.mark.parametrize("name", [HOST, f"postgres-0.postgres.{'n' * 63}.svc.cluster.local"])
+def test_without_a_secret_one_is_made_once(settings: Settings, mounted: Path, name: str) -> None:
+    Certificate(settings, name)
+    first = certificate_reload.files(settings.run)
+    certificate_reload._shake_hands(Certificate(settings, name).context, tls.client_context(first[0]), [name])
+    assert certificate_reload.files(settings.run) == first
+    [metric] = certificate_reload.expiry(settings.run)
+    assert metric.samples[0].value > 3649 * 86400
+
+
+def test_a_secret_that_comes_late_is_taken_at_once(settings: Settings, mounted: Path) -> None:
+    told: list[bool] = []
+    shown = Certificate(settings, HOST, lambda: told.append(True))
+    mount(mounted, leaf := x509.leaf(["db.example.org"], NOW, DAY, OURS))
+    shown.look(NOW)
+    shown.look(NOW)
+    assert shows(settings, leaf)
+    assert told == [True]
+    assert stat.S_IMODE((settings.run / "tls.key").stat().st_mode) == 0o600
+
+
+def test_all_pods_go_over_at_one_moment_and_trust_both_meanwhile(strict: Settings, mounted: Path) -> None:
+    mount(mounted, old := x509.leaf(names_of(strict), NOW - DAY, 2 * DAY, OURS), OURS)
+    shown = Certificate(strict, HOST)
+    mount(mounted, new := x509.leaf(names_of(strict), NOW, DAY, ANOTHER), ANOTHER)
+    assert shown.look(DUE - SECOND) == 1
+    assert (shows(strict, old), trusted(strict)) == (True, [OURS, ANOTHER])
+    shown.look(DUE)
+    assert (shows(strict, new), trusted(strict)) == (True, [OURS, ANOTHER])
+    certificate_reload._shake_hands(
+        shown.context, tls.client_context(ANOTHER.certificate_pem.encode()), [strict.pools]
+    )
+    shown.look(DUE + TRUSTED_AFTER)
+    assert trusted(strict) == [ANOTHER]
+
+
+def test_one_that_ends_before_that_moment_is_replaced_at_once(settings: Settings, mounted: Path) -> None:
+    mount(mounted, x509.leaf([HOST], NOW - DAY, DAY, OURS))
+    shown = Certificate(settings, HOST)
+    mount(mounted, new := x509.leaf([HOST], NOW, DAY, OURS))
+    shown.look(NOW)
+    assert shows(settings, new)
+
+
+@pytest.mark.parametrize(
+    ("wrong", "why"),
+    [
+        ("name", "Hostname mismatch"),
+        ("authority", "unable to get local issuer"),
+        ("no authority", "unable to get local issuer"),
+        ("age", "expired"),
+        ("key", "no certificate with its key"),
+    ],
+)
+def test_one_that_the_others_would_refuse_is_never_shown(
+    strict: Settings, mounted: Path, caplog: pytest.LogCaptureFixture, wrong: str, why: str
+) -> None:
+    names = names_of(strict)
+    bad = x509.leaf(
+        names[: -1 if wrong == "name" else None], NOW - 2 * DAY, DAY if wrong == "age" else 3 * DAY, OURS
+    )
+    bad = replace(bad, key=ANOTHER.key) if wrong == "key" else bad
+    authorities = {"authority": [ANOTHER], "no authority": []}.get(wrong, [OURS])
+    mount(mounted, bad, *authorities)
+    with pytest.raises(SettingsError, match=why):
+        Certificate(strict, HOST)
+
+    mount(mounted, good := x509.leaf(names, NOW, DAY, OURS), OURS)
+    shown = Certificate(strict, HOST)
+    caplog.clear()
+    mount(mounted, bad, *authorities)
+    shown.look(NOW + DAY)
+    shown.look(NOW + DAY)
+    assert (shows(strict, good), trusted(strict)) == (True, [OURS])
+    assert caplog.text.count("cannot be used") == 1
+
+
+def test_a_key_that_is_none_costs_no_start_unless_tls_is_required(settings: Settings, mounted: Path) -> None:
+    mount(mounted, x509.leaf([HOST], NOW, DAY, OURS))
+    (mounted / "tls.key").write_text("no key")
+    Certificate(settings, HOST)
+    ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_cert_chain(*certificate_reload.ensure(settings.run, HOST))

@@ -1,0 +1,309 @@
+"""What a lookup does to a known address, when name servers are not to be trusted, and what /etc/hosts says then."""
+
+from __future__ import annotations
+
+import logging
+import socket
+import threading
+import time
+from collections.abc import Iterator
+from pathlib import Path
+
+import dns.exception
+import dns.message
+import dns.resolver
+import dns.rrset
+import pytest
+
+from ha.base.settings import Member
+from ha.net.hosts_file import (
+    ABSENT,
+    SIZE,
+    Hosts,
+    Looked,
+    Names,
+    _resolver,
+    doubtful,
+    learned,
+    lookup,
+    parse_hosts,
+    render_hosts,
+    resolve,
+)
+
+KNOWN = Looked("10.0.0.1")
+SILENCE = Looked(error="no name server answers", failed=True)
+GONE = Looked(error="its name does not resolve", gone=True)
+MEMBERS = [Member("postgres-0.x"), Member("postgres-1.x")]
+
+
+@pytest.mark.parametrize(
+    ("outcome", "address", "failed"),
+    [
+        (None, "10.0.0.2", False),
+        (dns.resolver.NXDOMAIN, "", False),
+        (dns.exception.Timeout, "", True),
+        (dns.resolver.NoResolverConfiguration, "", True),
+        (OSError, "", True),
+    ],
+)
+def test_no_is_an_answer_and_silence_is_none(
+    outcome: type[Exception] | None, address: str, failed: bool
+) -> None:
+    def question(host: str, patience_s: float) -> str:
+        if outcome:
+            raise outcome
+        return "10.0.0.2"
+
+    found = lookup("postgres-0.x", 1, question)
+    assert (found.address, found.failed, bool(found.error)) == (address, failed, outcome is not None)
+
+
+@pytest.mark.parametrize(
+    ("found", "address"), [(SILENCE, "10.0.0.1"), (GONE, ""), (Looked("10.0.0.2"), "10.0.0.2")]
+)
+def test_only_an_answer_takes_an_address_away(found: Looked, address: str) -> None:
+    after = learned({"a": KNOWN}, "a", found)["a"]
+    assert (after.address, after.error, after.failed) == (address, found.error, found.failed)
+    assert learned({"a": after}, "a", Looked("10.0.0.3"))["a"] == Looked("10.0.0.3")
+
+
+def test_a_pod_that_is_gone_stays_gone_while_name_servers_are_silent() -> None:
+    gone = learned({"a": KNOWN}, "a", GONE)
+    assert learned(gone, "a", SILENCE)["a"].gone
+
+
+def test_an_address_has_one_owner_the_newest() -> None:
+    after = learned({"a": KNOWN, "b": Looked()}, "b", KNOWN)
+    assert (after["a"].address, after["b"].address) == ("", "10.0.0.1")
+    assert learned(after, "a", SILENCE)["b"] == KNOWN, "who was not answered claims nothing"
+
+
+@pytest.mark.parametrize(
+    ("known", "expected"),
+    [
+        ([KNOWN, KNOWN], False),
+        ([KNOWN, SILENCE], True),
+        ([KNOWN, Looked("10.0.0.1", began=99.1)], False),
+        ([KNOWN, Looked("10.0.0.1", began=98.9)], True),
+        ([KNOWN, GONE], False),
+    ],
+)
+def test_one_name_without_an_answer_is_a_doubt(known: list[Looked], expected: bool) -> None:
+    assert doubtful(known, 100) is expected
+
+
+class Dns:
+    """Answers at once, except for who hangs."""
+
+    def __init__(self) -> None:
+        self.addresses = {"postgres-0.x": "10.0.0.2", "postgres-1.x": "10.0.0.3"}
+        self.hangs: set[str] = set()
+        self.ended = threading.Event()
+
+    def __call__(self, host: str, patience_s: float) -> str:
+        if host in self.hangs:
+            self.ended.wait(10)
+        return self.addresses[host]
+
+
+@pytest.fixture
+def servers() -> Iterator[Dns]:
+    made = Dns()
+    yield made
+    made.ended.set()
+
+
+def test_a_lookup_that_hangs_is_a_doubt_and_holds_nobody(servers: Dns) -> None:
+    servers.hangs = {"postgres-1.x"}
+    changed: list[float] = []
+    names = Names(MEMBERS, lambda: changed.append(time.monotonic()), question=servers)
+    began = time.monotonic()
+    names.start()
+    assert time.monotonic() - began < 3
+    assert names.of("postgres-0").address == "10.0.0.2"
+    assert len(changed) == 1, "the answer of the one was told at once"
+    time.sleep(0.1)
+    assert names.doubt
+    names.stop()
+
+
+def test_the_file_follows_and_who_is_in_it_is_in_no_doubt(
+    servers: Dns, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("ha.net.hosts_file.PERIOD_S", 0.05)
+    monkeypatch.setattr("ha.net.hosts_file.SLOW_S", 0.3)
+    path = tmp_path / "hosts"
+    path.touch()
+    names = Names(MEMBERS, lambda: None, Hosts(path), servers)
+    names.start()
+    servers.addresses["postgres-0.x"], servers.hangs = "10.0.0.4", {"postgres-1.x"}
+    deadline = time.monotonic() + 60
+    while names.of("postgres-0").address != "10.0.0.4" or names.of("postgres-1").began is None:
+        assert time.monotonic() < deadline
+        time.sleep(0.01)
+    time.sleep(0.4)
+    assert path.read_text().split("postgres-0.x")[0].split()[-1] == "10.0.0.4"
+    assert (names.of("postgres-1").began is not None, names.doubt) == (True, False)
+    names.stop()
+
+
+def test_a_former_containers_addresses_are_kept_while_dns_is_silent(servers: Dns, tmp_path: Path) -> None:
+    path = tmp_path / "hosts"
+    path.touch()
+    Hosts(path).put({"postgres-0.x": "10.0.0.7", "postgres-1.x": "10.0.0.8"})
+    servers.hangs = {"postgres-1.x"}
+    names = Names(MEMBERS, lambda: None, Hosts(path), servers)
+    names.start()
+    assert Hosts(path).known == {"postgres-0.x": "10.0.0.2", "postgres-1.x": "10.0.0.8"}
+    names.stop()
+
+
+def test_whoever_connects_to_a_pod_that_is_gone_is_refused_at_once(tmp_path: Path) -> None:
+    def question(host: str, patience_s: float) -> str:
+        raise dns.resolver.NXDOMAIN
+
+    path = tmp_path / "hosts"
+    path.touch()
+    names = Names(MEMBERS, lambda: None, Hosts(path), question)
+    names.start()
+    names.stop()
+    assert (Hosts(path).known["postgres-0.x"], names.of("postgres-0").address) == (ABSENT, "")
+    with socket.socket() as client, pytest.raises(OSError, match="unreachable"):
+        client.connect((ABSENT, 5432))
+
+
+def test_an_address_is_not_looked_up() -> None:
+    assert resolve("10.0.0.7", 0.25) == "10.0.0.7"
+
+
+def test_a_lost_question_is_asked_again_from_another_port(monkeypatch: pytest.MonkeyPatch) -> None:
+    ports = []
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as server:
+        server.bind(("127.0.0.1", 0))
+
+        def serve() -> None:
+            for _ in range(2):
+                wire, client = server.recvfrom(512)
+                ports.append(client[1])
+            query = dns.message.from_wire(wire)
+            answer = dns.message.make_response(query)
+            answer.answer.append(dns.rrset.from_text(query.question[0].name, 5, "IN", "A", "10.0.0.5"))
+            server.sendto(answer.to_wire(), client)
+
+        made = dns.resolver.Resolver(configure=False)
+        made.nameservers, made.port = ["127.0.0.1"], server.getsockname()[1]
+        monkeypatch.setattr(dns.resolver, "Resolver", lambda: made)
+        # A busy machine may need more than the second that a failover has.
+        monkeypatch.setattr("ha.net.hosts_file.SLOW_S", 10.0)
+        _resolver.cache_clear()
+        threading.Thread(target=serve, daemon=True).start()
+        assert resolve("postgres-0.x", 0.25) == "10.0.0.5"
+    _resolver.cache_clear()
+    assert ports[0] != ports[1]
+
+
+BASE = "# Kubernetes-managed hosts file.\n127.0.0.1\tlocalhost\n10.0.0.9\tpostgres-2.p.ns.svc\tpostgres-2\n"
+ZERO, ONE, TWO = (f"postgres-{i}.p.ns.svc" for i in range(3))
+ADDRESSES = {ZERO: "10.0.0.1", ONE: "10.0.0.2"}
+
+
+def words(content: bytes) -> list[list[str]]:
+    """What a resolver makes of it."""
+    lines = (line.partition("#")[0].split() for line in content.decode().splitlines())
+    return [line for line in lines if line]
+
+
+@pytest.fixture
+def path(tmp_path: Path) -> Path:
+    file = tmp_path / "hosts"
+    file.write_text(BASE)
+    return file
+
+
+def test_every_member_has_its_full_and_its_short_name() -> None:
+    found = words(render_hosts(BASE, ADDRESSES))
+    assert found[:2] == words(BASE.encode())
+    assert found[2:] == [["10.0.0.1", ZERO, "postgres-0"], ["10.0.0.2", ONE, "postgres-1"]]
+
+
+def test_an_unknown_member_has_no_line_and_is_asked_of_dns() -> None:
+    assert [line[1] for line in words(render_hosts("", {ZERO: "", ONE: "10.0.0.2"}))] == [ONE]
+
+
+def test_the_pod_itself_has_one_line_and_its_address_is_nobody_elses() -> None:
+    assert render_hosts(BASE, {ZERO: "10.0.0.9", TWO: "10.0.0.3"}).count(b"10.0.0.") == 1
+
+
+@pytest.mark.parametrize("base", ["", BASE, BASE + "#" * SIZE + "\n", "x" * (SIZE - 1) + "\n"])
+def test_another_address_changes_neither_length_nor_place(base: str) -> None:
+    longest = "2001:0db8:85a3:0000:0000:8a2e:0370:7334"
+    made = [render_hosts(base, {ZERO: address, ONE: "10.0.0.2"}) for address in ("", "10.0.0.1", longest)]
+    assert {len(content) % SIZE for content in made} == {0}
+    assert len({(len(content), content.index(ONE.encode())) for content in made}) == 1
+    assert {content[-1:] for content in made} == {b"\n"}
+
+
+def test_what_was_written_can_be_read_again() -> None:
+    base, known = parse_hosts(render_hosts(BASE, ADDRESSES | {"postgres-4.p.ns.svc": ""}).decode())
+    assert (base, known) == (BASE, ADDRESSES)
+    assert render_hosts(base, known) == render_hosts(BASE, ADDRESSES)
+
+
+def test_the_file_is_changed_in_place(path: Path) -> None:
+    inode, hosts = path.stat().st_ino, Hosts(path)
+    for address in ("10.0.0.1", "10.0.0.111"):
+        hosts.put({ZERO: address})
+        assert (path.stat().st_ino, path.stat().st_size) == (inode, SIZE)
+        assert words(path.read_bytes())[2][0] == address
+    assert hosts.held == {ZERO}
+
+
+def test_nothing_is_written_when_nothing_changed(path: Path) -> None:
+    hosts = Hosts(path)
+    hosts.put(ADDRESSES)
+    path.write_text("somebody else's\n")
+    hosts.put(ADDRESSES)
+    assert path.read_text() == "somebody else's\n"
+
+
+def test_the_next_container_of_the_pod_knows_what_the_last_one_wrote(path: Path) -> None:
+    Hosts(path).put(ADDRESSES)
+    assert Hosts(path).known == ADDRESSES
+
+
+def test_without_a_path_nothing_is_kept() -> None:
+    hosts = Hosts(None)
+    hosts.put(ADDRESSES)
+    assert (hosts.held, hosts.known) == (frozenset(), {})
+
+
+def test_a_file_that_cannot_be_written_is_told_of_once(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    with caplog.at_level(logging.WARNING):
+        hosts = Hosts(tmp_path / "none")
+        hosts.put(ADDRESSES)
+        hosts.put({ZERO: "10.0.0.3"})
+    assert (len(caplog.records), hosts.held) == (1, frozenset())
+    assert not (tmp_path / "none").exists()
+
+
+def test_every_lookup_asks_once_and_sees_a_new_address(monkeypatch: pytest.MonkeyPatch) -> None:
+    told = ["10.0.0.5", "10.0.0.5", "10.0.0.6"]
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as server:
+        server.bind(("127.0.0.1", 0))
+
+        def serve() -> None:
+            for address in told:
+                wire, client = server.recvfrom(512)
+                answer = dns.message.make_response(dns.message.from_wire(wire))
+                answer.answer.append(dns.rrset.from_text("another.x.", 5, "IN", "A", "10.0.0.9"))
+                answer.answer.append(dns.rrset.from_text("postgres-0.x.", 5, "IN", "A", address))
+                server.sendto(answer.to_wire(), client)
+
+        made = dns.resolver.Resolver(configure=False)
+        made.nameservers, made.port, made.timeout = ["127.0.0.1"], server.getsockname()[1], 10
+        monkeypatch.setattr("ha.net.hosts_file._resolver", lambda patience_s: made)
+        threading.Thread(target=serve, daemon=True).start()
+        assert [resolve("postgres-0.x", 10) for _ in told] == told

@@ -1,0 +1,99 @@
+"""The agents' HTTP server, and who asks it."""
+
+import socket
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+import requests
+
+from ha.base.credentials import Accepted
+from ha.base.settings import Secrets, Settings
+from ha.base.tests.test_credentials import mounted
+from ha.base.tests.test_settings import RAW
+from ha.net.http import Answer, Route, call, serve
+
+ROUTES = [
+    Route("GET", "/open", lambda _: Answer(200, "hello")),
+    Route("GET", "/locked", lambda _: Answer(200, {"a": 1}), token="secret"),
+    Route("GET", "/forgotten", lambda _: Answer(200, "never"), token=""),
+    Route("POST", "/echo", lambda body: Answer(200, body)),
+]
+
+
+@pytest.fixture(scope="module")
+def url() -> Iterator[str]:
+    server = serve(0, ROUTES, host="127.0.0.1", others=["postgres-1.x"])
+    yield f"http://127.0.0.1:{server.server_address[1]}"
+    server.shutdown()
+    server.server_close()
+
+
+@pytest.mark.parametrize(
+    ("path", "token", "status"),
+    [
+        ("/open", None, 200),
+        ("/locked", "secret", 200),
+        ("/locked", "guess", 401),
+        ("/locked", None, 401),
+        ("/forgotten", "", 401),
+        ("/none", None, 404),
+    ],
+)
+def test_paths_and_tokens(url: str, path: str, token: str | None, status: int) -> None:
+    headers = {} if token is None else {"Authorization": f"Bearer {token}"}
+    assert requests.get(url + path, headers=headers, timeout=60).status_code == status
+
+
+@pytest.mark.parametrize(("host", "status"), [("postgres-0.x:8008", 200), ("postgres-1.x:8008", 421)])
+def test_nobody_answers_for_another(url: str, host: str, status: int) -> None:
+    assert requests.get(f"{url}/open", headers={"Host": host}, timeout=60).status_code == status
+
+
+def test_bodies(url: str) -> None:
+    assert requests.post(f"{url}/echo", json={"x": [1]}, timeout=60).json() == {"x": [1]}
+    assert requests.post(f"{url}/echo", data="{", timeout=60).status_code == 400
+    assert requests.post(f"{url}/echo", data="1" * 70_000, timeout=60).status_code == 413
+
+
+def test_it_listens_wherever_the_kernel_does(monkeypatch: pytest.MonkeyPatch) -> None:
+    both = socket.has_dualstack_ipv6()
+    for has_ipv6 in {both, False}:
+        monkeypatch.setattr(socket, "has_dualstack_ipv6", lambda has_ipv6=has_ipv6: has_ipv6)
+        server = serve(0, ROUTES)
+        port = server.server_address[1]
+        for address in ["127.0.0.1", *(["[::1]"] if has_ipv6 else [])]:
+            assert requests.get(f"http://{address}:{port}/open", timeout=60).text == "hello\n"
+        server.shutdown()
+        server.server_close()
+
+
+@pytest.mark.parametrize(("sent", "status"), [("ключ ą🔑", 200), ("ключ ą", 401)])
+def test_a_token_may_have_any_letters(sent: str, status: int) -> None:
+    accepted = Accepted(Secrets(peer_token="ключ ą🔑"), "peer_token")
+    with serve(0, [Route("POST", "/told", lambda body: Answer(200, body), accepted)], "127.0.0.1") as server:
+        settings = Settings.parse({**RAW, "agent_port": server.server_port}, Secrets(peer_token=sent), "p-1")
+        assert call("POST", settings, "127.0.0.1", "told", 5, {"x": 1}).status_code == status
+        server.shutdown()
+
+
+@pytest.mark.parametrize(("order", "token"), [(None, "reads"), ({"x": 1}, "orders")])
+def test_an_agent_is_asked_itself_whatever_proxy_there_is(
+    monkeypatch: pytest.MonkeyPatch, order: object, token: str
+) -> None:
+    monkeypatch.setenv("http_proxy", "http://127.0.0.1:1")
+    with serve(0, [Route("POST", "/told", lambda body: Answer(200, body), token)], "127.0.0.1") as server:
+        secrets = Secrets(read_token="reads", peer_token="orders")
+        settings = Settings.parse({**RAW, "agent_port": server.server_port}, secrets, me="postgres-1")
+        assert call("POST", settings, "127.0.0.1", "told", 5, order).json() == order
+        server.shutdown()
+
+
+def test_who_does_not_know_the_new_token_yet_is_asked_with_the_former(tmp_path: Path) -> None:
+    secrets = mounted(tmp_path, peer_token="old")
+    (tmp_path / "peer-token").write_text("new")
+    secrets.renew()
+    with serve(0, [Route("POST", "/told", lambda body: Answer(200, body), "old")], "127.0.0.1") as server:
+        settings = Settings.parse({**RAW, "agent_port": server.server_port}, secrets, me="postgres-1")
+        assert call("POST", settings, "127.0.0.1", "told", 5, {"x": 1}).json() == {"x": 1}
+        server.shutdown()

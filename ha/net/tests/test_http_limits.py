@@ -1,0 +1,168 @@
+"""What anybody may send to an agent's port: each wrong thing gets a sentence, and no thread is held."""
+
+import socket
+import threading
+import time
+from collections.abc import Callable, Iterator
+
+import pytest
+
+from ha.net import http_limits
+from ha.net.http import Answer, Route, serve
+from ha.net.http_limits import MAX_BODY
+
+POST = b"POST /size HTTP/1.1\r\nHost: x\r\n"
+PATIENCE_S = 30
+"""Of a test's client: the server ends what it waits for, or the test fails."""
+
+
+@pytest.fixture(scope="module")
+def port() -> Iterator[int]:
+    routes = [
+        Route("POST", "/size", lambda body: Answer(200, len(body or ""))),
+        Route("GET", "/open", lambda _: Answer(200, "hello")),
+        Route("POST", "/locked", lambda _: Answer(200, "never"), token="secret"),
+    ]
+    with serve(0, routes, host="127.0.0.1") as server:
+        yield server.server_port
+        server.shutdown()
+
+
+def rest(client: socket.socket) -> str:
+    """All that the server says until it ends the connection."""
+    return b"".join(iter(lambda: client.recv(65536), b"")).decode()
+
+
+def told(port: int, *sent: bytes) -> str:
+    with socket.create_connection(("127.0.0.1", port), timeout=PATIENCE_S) as client:
+        for part in sent:
+            client.sendall(part)
+        return rest(client)
+
+
+def statuses(answer: str) -> list[str]:
+    return [line.split()[1] for line in answer.splitlines() if line.startswith("HTTP/1.1 ")]
+
+
+@pytest.mark.parametrize(
+    ("headers", "status"),
+    [
+        (b"Content-Length: 3", "200"),
+        (b"Content-Length:\t 003 ", "200"),
+        (b"content-length: 0", "200"),
+        (b"X: y", "200"),
+        (b"Content-Length: -1", "400"),
+        (b"Content-Length: +3", "400"),
+        (b"Content-Length: 0x3", "400"),
+        (b"Content-Length: 3_0", "400"),
+        (b"Content-Length: \xb3", "400"),
+        (b"Content-Length: 1 2", "400"),
+        (b"Content-Length: abc", "400"),
+        (b"Content-Length:", "400"),
+        (b"Content-Length:\r\n 3", "400"),
+        (b"Content-Length : 3", "400"),
+        (b"nonsense\r\nContent-Length: 3", "400"),
+        (b"Content-Length: 3\r\nContent-Length: 4", "400"),
+        (b"Content-Length: 3, 3", "400"),
+        (b"Content-Length: %d" % (MAX_BODY + 1), "413"),
+        (b"Content-Length: " + b"9" * 5000, "413"),
+        (b"Transfer-Encoding: chunked", "411"),
+        (b"Transfer-Encoding: chunked\r\nContent-Length: 3", "411"),
+        (b"X: y\r\n" * 101 + b"X: y", "431"),
+        (b"\r\n".join([b"X: " + b"y" * 60_000] * 3), "431"),
+        (b"X: " + b"y" * 70_000, "431"),
+    ],
+    ids=lambda value: str(value)[:50],
+)
+def test_each_length_is_taken_or_refused(
+    port: int, headers: bytes, status: str, capfd: pytest.CaptureFixture[str]
+) -> None:
+    body = b'"x"' if b"3" in headers and status == "200" else b""
+    assert statuses(told(port, POST, b"Connection: close\r\n", headers, b"\r\n\r\n", body)) == [status]
+    assert capfd.readouterr().err == ""
+
+
+@pytest.mark.parametrize("length", [b"-1", b"200000"])
+def test_who_sends_too_much_still_reads_why(port: int, length: bytes) -> None:
+    answer = told(port, POST, b"Content-Length: ", length, b"\r\n\r\n", b"1" * 200_000)
+    assert "Content-Length must be" in answer or "65536 bytes at most" in answer
+
+
+def test_a_body_may_be_as_long_as_the_limit(port: int) -> None:
+    body = b'"' + b"x" * (MAX_BODY - 2) + b'"'
+    answer = told(port, POST, b"Connection: close\r\nContent-Length: %d\r\n\r\n" % MAX_BODY, body)
+    assert answer.endswith(f"\n{MAX_BODY - 2}\n")
+
+
+@pytest.mark.parametrize(
+    ("body", "status"),
+    [(b"[" * 60_000, "400"), (b"\xff", "400"), (b"9" * 5000, "400"), (b'"\\ud800"', "200")],
+)
+def test_a_body_that_cannot_be_read_is_told_so(
+    port: int, body: bytes, status: str, capfd: pytest.CaptureFixture[str]
+) -> None:
+    sent = POST + b"Connection: close\r\nContent-Length: %d\r\n\r\n" % len(body) + body
+    assert statuses(told(port, sent)) == [status]
+    assert capfd.readouterr().err == ""
+
+
+def test_a_refused_request_leaves_nothing_that_counts_as_the_next(port: int) -> None:
+    hidden = b"GET /open HTTP/1.1\r\n\r\n"
+    length = b"Content-Length: %d\r\n\r\n" % len(hidden)
+    refused = [b"POST /locked HTTP/1.1\r\n" + length + hidden, b"POST /none HTTP/1.1\r\n" + length + hidden]
+    last = b"GET /open HTTP/1.1\r\nConnection: close\r\n\r\n"
+    assert statuses(told(port, *refused, last)) == ["401", "404", "200"]
+
+
+def test_half_a_body_is_not_taken_for_the_whole(port: int) -> None:
+    with socket.create_connection(("127.0.0.1", port), timeout=PATIENCE_S) as client:
+        client.sendall(POST + b"Content-Length: 3\r\n\r\n12")
+        client.shutdown(socket.SHUT_WR)
+        assert "shorter than its Content-Length" in rest(client)
+
+
+def dribble(send: Callable[[bytes], object], ended: threading.Event) -> None:
+    """Go on with a header as long as the server listens, and faster than it loses patience with a silent one."""
+    try:
+        while not ended.wait(0.02):
+            send(b"y")
+    except OSError:
+        ended.set()
+
+
+@pytest.mark.parametrize(
+    ("sent", "status"),
+    [(b"", []), (b"GET /op", []), (POST + b"X: ", []), (POST + b"Content-Length: 60000\r\n\r\n", ["408"])],
+)
+@pytest.mark.parametrize("goes_on", [False, True])
+def test_who_never_ends_is_left(
+    port: int, sent: bytes, status: list[str], goes_on: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(http_limits, "REQUEST_S", 0.1)
+    monkeypatch.setattr(http_limits, "PARTING_S", 0.1)
+    ended = threading.Event()
+    with socket.create_connection(("127.0.0.1", port), timeout=PATIENCE_S) as client:
+        client.sendall(sent)
+        if goes_on:
+            threading.Thread(target=dribble, args=(client.sendall, ended), daemon=True).start()
+        assert statuses(rest(client)) == status
+        deadline = time.monotonic() + PATIENCE_S
+        while any("process_request_thread" in thread.name for thread in threading.enumerate()):
+            assert time.monotonic() < deadline
+            time.sleep(0.01)
+        ended.set()
+
+
+def test_what_arrived_while_this_process_was_stopped_is_read(monkeypatch: pytest.MonkeyPatch) -> None:
+    ours, theirs = socket.socketpair()
+    with ours, theirs:
+        received = http_limits.Incoming(ours)
+        received.expect_request()
+        theirs.sendall(b"a")
+        assert received.readinto(memoryview(bytearray(9))) == 1
+        now = time.monotonic()
+        monkeypatch.setattr(time, "monotonic", lambda: now + 60)
+        theirs.sendall(b"b")
+        assert received.readinto(memoryview(bytearray(9))) == 1
+        with pytest.raises(TimeoutError):
+            received.readinto(memoryview(bytearray(9)))

@@ -1,0 +1,90 @@
+"""Agents of each `tls.mode`, and of releases without one, ask each other."""
+
+from __future__ import annotations
+
+import socket
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, closing
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+import requests
+
+from ha.base.settings import Member, Secrets, Settings, Tls
+from ha.net import http, tls, x509
+from ha.net.certificate_reload import Certificate
+from ha.net.http import Answer, Poller, Route, call, serve
+from ha.net.identity import IdentityCheck, Reply
+from ha.tests.certificates import ANOTHER, DAY, NOW, OURS, mount, names_of
+
+ROUTES = [
+    Route("GET", "/status", lambda _: Answer(200, {"a": "ż"}), token="secret"),
+    Route("GET", "/identity", lambda _: Answer(200, {"host": "postgres-0.x"})),
+    Route("GET", "/livez", lambda _: Answer(200, "ok")),
+]
+Pair = Callable[[str, str], Settings]
+
+
+@pytest.fixture
+def pair(settings: Settings, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Pair]:
+    """Starts a server of some kind, and gives the settings of a client of some mode on another node."""
+    monkeypatch.setattr(tls, "MOUNTED", tmp_path / "mounted")
+    monkeypatch.setattr(http, "_is_local", lambda address: False)
+    with ExitStack() as stack:
+
+        def started(client: str, kind: str) -> Settings:
+            names = ["other.example.org"] if kind == "other name" else names_of(settings)
+            mount(tls.MOUNTED, x509.leaf(names, NOW, DAY, ANOTHER if kind == "stranger" else OURS), OURS)
+            shown = Certificate(settings, "")
+            context = None if kind == "release" else lambda: shown.context
+            server = serve(0, ROUTES, "127.0.0.1", context=context, requires_tls=kind == "require")
+            stack.callback(server.server_close)
+            stack.callback(server.shutdown)
+            port, secrets = server.server_address[1], Secrets(read_token="secret")
+            return replace(settings, agent_port=port, secrets=secrets, tls=Tls(client))
+
+        yield started
+
+
+@pytest.mark.parametrize(
+    ("client", "server"),
+    [
+        ("disable", "prefer"),
+        ("prefer", "release"),
+        ("prefer", "stranger"),
+        ("prefer", "require"),
+        ("require", "prefer"),
+        ("require", "require"),
+    ],
+)
+def test_neighbours_in_a_rollout_understand_each_other(pair: Pair, client: str, server: str) -> None:
+    asking = pair(client, server)
+    assert call("GET", asking, "127.0.0.1", "status", 30).json() == {"a": "ż"}
+    with closing(Poller(asking, "127.0.0.1", 30)) as poller:
+        assert [poller.get("status"), poller.get("status")] == [{"a": "ż"}] * 2
+    with closing(IdentityCheck(asking, Member("postgres-0.x"))) as identity:
+        assert identity.check("127.0.0.1") is Reply.RIGHT
+
+
+@pytest.mark.parametrize("server", ["release", "stranger", "other name"])
+def test_who_requires_tls_tells_nobody_else_a_token(pair: Pair, server: str) -> None:
+    with pytest.raises(requests.ConnectionError):
+        call("GET", pair("require", server), "127.0.0.1", "status", 30)
+
+
+def test_who_requires_tls_takes_no_token_without_but_answers_probes(pair: Pair) -> None:
+    plain = pair("disable", "require")
+    assert call("GET", plain, "127.0.0.1", "status", 30).status_code == 403
+    assert call("GET", plain, "127.0.0.1", "livez", 30).ok
+
+
+def test_a_handshake_without_an_answer_ends_in_time(settings: Settings) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        asking = replace(settings, agent_port=silent.getsockname()[1], tls=Tls("prefer"))
+        with pytest.raises(requests.Timeout):
+            call("GET", asking, "127.0.0.1", "status", 0.05)
+
+
+def test_with_tls_required_a_stranger_cannot_claim_to_be_an_instance(pair: Pair) -> None:
+    assert IdentityCheck(pair("require", "stranger"), Member("postgres-0.x")).check("127.0.0.1") is Reply.NONE

@@ -1,0 +1,373 @@
+"""Run the agent, PID 1 of the postgres image. Its loop reads the state, asks pure functions to decide, and acts."""
+
+from __future__ import annotations
+
+import logging
+import signal
+import threading
+import time
+from dataclasses import replace
+from functools import partial
+
+import psycopg2
+
+from ha.base.periodic import Every
+from ha.base.process import CommandFailed, Reaper, await_exit, on_termination, send
+from ha.base.settings import MOST_MEMBERS, Settings
+from ha.databases.maintenance import Maintenance
+from ha.failover.absent_instances import Pods, Presence
+from ha.failover.dead_walsenders import DeadWalsenders
+from ha.failover.decision_log import History
+from ha.failover.election_timing import DetectionTimes, PrimaryState
+from ha.failover.failover_log import ASK_EVERY_S
+from ha.failover.instance import TICK_S, Instance
+from ha.failover.non_voting import NonMembers, why_foreign
+from ha.failover.peers import PERIOD_S
+from ha.failover.primary import Primary
+from ha.failover.resizing import is_needed
+from ha.failover.standby import Standby
+from ha.failover.startup import Startup
+from ha.failover.watchdog import BEAT_S, NO_PID, Watchdog
+from ha.net.certificate_reload import Certificate
+from ha.net.dead_clients import Vanished
+from ha.net.hosts_file import Hosts, Names
+from ha.net.http import serve
+from ha.node.api import routes
+from ha.postgres.data_directory import VolumeBusy
+from ha.postgres.progress import CALM_POLL_S
+from ha.postgres.replication import receivers, startup_process
+from ha.postgres.server import render_config
+from ha.postgres.settings_parameters import FollowSettings
+from ha.postgres.standby_queries import StandbyQueries
+from ha.postgres.statistics import Statistics
+from ha.postgres.status import Answers, NodeStatus, is_confirmed, is_steady, leader_of
+from ha.postgres.upkeep import Upkeep
+from ha.postgres.wal.wal_switch import WalSwitch
+from ha.quorum.record import Record
+from ha.quorum.sizes import FEWEST
+
+__all__ = ["Agent", "main"]
+
+log = logging.getLogger("ha.node")
+BUSY_RETRY_S = 1.0
+LEAVE_WITHIN_S = 20.0
+"""How long an ending pod whose switchover failed still votes for a successor; the pod's grace period is longer."""
+STANDBY_WITHIN_S = 8.0
+"""How long an ending primary waits for a standby to hand over to. Under full CPU load standbys' connections are cut
+after 2 s of silence and return seconds later; without a handover clients wait for an election."""
+STAY_S = 45.0
+"""How long an ending member that the settings leave out waits for a primary that does not need it. The pod's grace
+period is longer."""
+LINGER_S = 5.0
+"""How long that member then stays without PostgreSQL: two ending pods would take the CPU just when the pools
+restart."""
+WATCH_S = 10.0
+"""How long the same recovery processes are watched before they are looked up again."""
+STANDBY_AGAIN_S = 0.25
+SERVED_WITHIN_S = 2.0
+"""How long an ending primary waits for its successor's first standby. Clients wait for that standby, and Kubernetes'
+work on an ended pod would slow it down."""
+
+
+class Agent:
+    """Runs the main loop of one instance, and the periodic tasks beside it."""
+
+    def __init__(self, settings: Settings) -> None:
+        self._settings = settings
+        self._instance = instance = Instance(settings)
+        self._names = Names(
+            [one for one in settings.possible if one.name != settings.me],
+            lambda: None,
+            Hosts(settings.hosts_file),
+            is_expected=lambda one: instance.peers.is_expected(one) or one in instance.wanted().instances,
+            settings=settings,
+        )
+        self._maintenance = Maintenance(
+            settings, instance.volume, instance.server, instance.databases, instance.status
+        )
+        self._startup, self._primary, self._standby = Startup(instance), Primary(instance), Standby(instance)
+        self._watchdog = Watchdog(DetectionTimes.of(settings.timing.profile).silent_s, self._to_watch)
+        self._presence = Presence(settings.me, self._needed_by, Pods())
+        self._certificate = Certificate(settings, settings.self_member.host, instance.server.reload)
+        self._history = History(settings.volume, instance.failovers, instance.decisions)
+        self._dead_walsenders = DeadWalsenders(settings)
+        self._reaper = Reaper()
+        self._stayed = False
+        self._ours = threading.Event()
+        """Set when this agent holds the volume's lock and has read the vote record."""
+
+    def run(self) -> int:
+        """Serve until SIGTERM, and return the exit code."""
+        settings, instance = self._settings, self._instance
+        logging.getLogger("ha").addHandler(instance.decisions)
+        for each in self._beside():
+            each.start()
+        render_config(settings)
+        serve(
+            settings.agent_port,
+            routes(instance),
+            others=[p.host for p in settings.possible if p.name != settings.me],
+            context=lambda: self._certificate.context,
+            requires_tls=settings.tls.mode == "require",
+        )
+        self._take_lock()
+        instance.actions.parameters.prepare()
+        instance.volume.restore_aside()
+        instance.voter.recall(empty=instance.volume.empty)
+        instance.backups.archiving.prepare()
+        self._names.start()
+        self._ours.set()
+        while not instance.ending.is_set():
+            self._round()
+        self._leave()
+        self._history.close()
+        return 0
+
+    def _beside(self) -> list[Every]:
+        """Return every periodic task with its period in seconds.
+
+        Only `Names`, which resolves members, is not listed.
+        """
+        instance, ours, began = self._instance, self._ours, self._instance.actions.began
+        settings, voter, server, peers = self._settings, instance.voter, instance.server, instance.peers
+        actions, databases, backups = instance.actions, instance.databases, instance.backups
+        sampler, slots, pace = actions.sampler, actions.logical_slots, instance.pace
+        # As pg_terminate_backend() does.
+        vanished = Vanished((settings.port,), lambda pid: send(pid, signal.SIGTERM))
+        follow = FollowSettings(
+            actions.parameters, voter, server, sampler, actions.admission, actions.altered
+        )
+        for_backups = [
+            Every("archive", 0.5, backups.archiving.tick, after=ours, pace=pace),
+            Every("backup", 2.0, backups.tick, after=ours),
+            Every("wal_switch", 1.0, WalSwitch(settings, voter, server, sampler).visit, after=began),
+        ]
+        for_members = [
+            Every("presence", 1.0, self._presence.note, after=ours, pace=pace, calm_s=5.0),
+            Every("resizing", 1.0, instance.resizing.visit, after=began),
+            Every(
+                "non_members", 1.0, NonMembers(instance.wanted, instance.status, server).visit, after=began
+            ),
+        ]
+        return [
+            Every("watchdog", BEAT_S, self._watchdog.beat),
+            Every("sampler", 0.25, sampler.sample, pace=pace),
+            # These run in separate threads, so that a hung disk does not look like a hung PostgreSQL.
+            Every("room", 1.0, sampler.gauge),
+            Every("write_check", 0.5, self._check_disk, after=ours, pace=pace, calm_s=60.0),
+            *(
+                Every(
+                    f"ask-{name}",
+                    PERIOD_S,
+                    partial(peers.look, settings.member(name)),
+                    after=ours,
+                    sooner=now,
+                )
+                for name, now in peers.hurried.items()
+            ),
+            Every("recovery", 1.0, self._watch_recovery, after=began, pace=pace, calm_s=60.0),
+            Every("prober", 0.25, self._probe, after=ours, pace=pace, calm_s=CALM_POLL_S),
+            Every("fence", 0.25, self._primary.kill_if_deposed, after=began, pace=pace, calm_s=60.0),
+            Every("login", 1.0, actions.login_check.check, after=ours, sooner=actions.login_check.is_due),
+            Every("failovers", ASK_EVERY_S, lambda: instance.failovers.ask(voter.peers), after=ours),
+            Every("certificate", 5.0, self._certificate.look),
+            Every("history", 1.0, self._history.keep, after=ours, again_s=30.0),
+            Every("vanished", 10.0, vanished.look, after=ours),
+            # Standbys may wait for a password that their primary does not know yet.
+            Every("databases", 1.0, self._maintenance.keep_databases, after=ours, again_s=5.0),
+            Every("declared", 5.0, databases.ask, after=ours, sooner=databases.begins),
+            Every("repmgr", 5.0, self._maintenance.keep_repmgr, after=ours),
+            Every("statistics", 5.0, Statistics(server, instance.status).visit, after=ours),
+            Every("upkeep", 1.0, Upkeep(voter, server, sampler, actions.altered).visit, after=began),
+            Every("parameters", 1.0, follow.visit, after=began),
+            Every(
+                "queries", 0.25, StandbyQueries(settings, voter, server, sampler).look, after=began, pace=pace
+            ),
+            # For so long consumers may wait for a standby that is lost, after its connection has ended.
+            Every("slots", 0.5, slots.visit, after=began, pace=pace),
+            Every("slots", 10.0, slots.keep, after=began),
+            *(() if settings.self_member.is_reader else for_members),
+            *(for_backups if settings.backup.on else ()),
+        ]
+
+    def _probe(self) -> None:
+        """Poll a primary's replication, and terminate the walsenders of standbys that are down."""
+        prober = self._instance.actions.prober
+        prober.probe()
+        self._dead_walsenders.terminate(prober.walsenders, self._instance.peers.ask_all())
+
+    def _watch_recovery(self) -> float | None:
+        """Wake a standby's loop when its walreceiver exits, or its startup process, as after a promotion by hand."""
+        instance = self._instance
+        me = instance.actions.status()
+        replayer = startup_process() if me.in_recovery else None
+        if replayer is None:
+            return None
+        if await_exit(
+            [replayer, *(receivers() if me.streaming else ())], WATCH_S if me.streaming else TICK_S
+        ):
+            instance.pace.alert()
+            instance.actions.sampler.look()
+            instance.wake.set()
+        return 0.0
+
+    def _check_disk(self) -> None:
+        """Check this standby's own disk while its primary reports no progress."""
+        if self._instance.watcher.sight.state is PrimaryState.ALONE:
+            self._instance.write_check.run()
+
+    def end(self, received: signal.Signals) -> None:
+        """Handle SIGTERM: leave the loop; a primary hands over first."""
+        log.info("signal %s: stopping", received.name)
+        self._instance.pace.alert()
+        try:
+            if FEWEST <= self._settings.self_member.ordinal < MOST_MEMBERS:
+                self._stay()
+        finally:
+            self._instance.ending.set()
+            self._instance.wake.set()
+
+    def _stay(self) -> None:
+        """Keep serving until five members have become three (rule 21); Kubernetes ends both pods at once."""
+        instance, deadline = self._instance, time.monotonic() + STAY_S
+        instance.declared.look()
+        ordinal = self._settings.self_member.ordinal
+        while is_needed(ordinal, len(instance.wanted().members), instance.status(), instance.peers.ask()):
+            if time.monotonic() > deadline:
+                return log.warning("leaving, although no primary does without this member yet")
+            self._stayed = True
+            time.sleep(TICK_S)
+        return None
+
+    def _needed_by(self) -> Answers:
+        """Return the answers of the members whose absence obliges this one to stay."""
+        instance = self._instance
+        return instance.of_members(instance.peers.ask()) if instance.voter.is_member else {}
+
+    def _round(self) -> None:
+        instance = self._instance
+        instance.heart.beat()
+        instance.wake.clear()
+        instance.rest_s = TICK_S
+        try:
+            self._tick()
+        except (CommandFailed, psycopg2.Error, RuntimeError, OSError) as error:
+            log.error("tick failed, tried again: %s", str(error).strip())
+        self._reaper.scan(instance.server.pids | self._maintenance.pids | self._watchdog.pids)
+        if instance.ending.is_set() or not is_steady(instance.status()):
+            instance.pace.alert()
+        instance.wake.wait(instance.pace.pause_s(instance.rest_s))
+
+    def _tick(self) -> None:
+        instance = self._instance
+        self._follow_numbers()
+        if not instance.server.running:
+            return self._startup.tick()
+        self._startup.runs()
+        instance.campaign.close_unclaimed()
+        # That may have waited for the vote's lock: what `_follow_numbers` read before it is too old to decide by.
+        answers = instance.peers.ask()
+        return self._primary.tick(answers) if instance.actions.primary else self._standby.tick(answers)
+
+    def _follow_numbers(self) -> None:
+        """Choose which instances to poll, and with how many members PostgreSQL is to start."""
+        instance, me = self._instance, self._instance.status()
+        instance.peers.extend(len(instance.wanted().members), me.memory, me.lsn)
+        answers = instance.peers.ask()
+        if primary := leader_of({**answers, me.name: me}):
+            instance.actions.next_members = primary.resizing_to or primary.started_with
+        if instance.voter.quorum.ordinal >= FEWEST:
+            for one in answers.values():
+                if one and one.leads is not None:
+                    self._compare_with(one)
+
+    def _compare_with(self, primary: NodeStatus) -> None:
+        """Disown record and data if they are of another cluster than this primary's; else record its lineage."""
+        instance, voter = self._instance, self._instance.voter
+        with voter.alone():
+            me = instance.status()
+            if why := why_foreign(self._settings.self_member, me, primary):
+                log.warning("decision clone: %s", why)
+                instance.actions.stop(why, immediate=True)
+                instance.rejoin.planned = None
+                instance.volume.disown()
+                instance.failovers.forget()
+                voter.recall(empty=False)
+            elif (
+                me.following == primary.leads
+                and me.streaming
+                and isinstance(me.memory, Record)
+                and isinstance(primary.memory, Record)
+            ):
+                voter.keep(replace(me.memory, lineage=me.memory.lineage or primary.memory.lineage))
+
+    def _leave(self) -> None:
+        """Stop PostgreSQL for the pod's end. A primary first hands over, and votes until another member leads."""
+        actions = self._instance.actions
+        self._maintenance.stop()
+        if actions.primary:
+            handing = threading.Thread(target=self._hand_over, name="handoff", daemon=True)
+            handing.start()
+            deadline = time.monotonic() + LEAVE_WITHIN_S
+            while handing.is_alive() or (time.monotonic() < deadline and not self._is_led_elsewhere()):
+                self._round()
+            deadline = time.monotonic() + SERVED_WITHIN_S
+            while time.monotonic() < deadline and not self._is_led_elsewhere(confirmed=True):
+                self._round()
+        with self._instance.voter.alone():
+            actions.stop("the pod is ending")
+        if self._stayed and not self._instance.voter.is_member:
+            time.sleep(LINGER_S)
+
+    def _hand_over(self) -> None:
+        """Run a switchover, and repeat it for a while as long as this instance stays primary."""
+        deadline, logged = time.monotonic() + STANDBY_WITHIN_S, ""
+        while self._instance.actions.primary:
+            try:
+                why = self._instance.switchover.run().why
+            except (CommandFailed, OSError) as error:
+                return log.error("the handoff failed: %s", error)
+            if why != logged:
+                log.info("leaving: %s", why)
+            logged = why
+            if time.monotonic() > deadline:
+                return None
+            time.sleep(STANDBY_AGAIN_S)
+        return None
+
+    def _is_led_elsewhere(self, *, confirmed: bool = False) -> bool:
+        """Return whether a peer leads; with `confirmed`, also whether its standbys confirm."""
+        primary = leader_of(self._instance.peers.ask())
+        return primary is not None and (not confirmed or is_confirmed(primary, self._settings.sync_standbys))
+
+    def _to_watch(self) -> int:
+        """Return the pid of the postmaster that the watchdog is to end should this agent hang."""
+        instance = self._instance
+        return next(iter(instance.server.pids), NO_PID) if instance.actions.primary else NO_PID
+
+    def _take_lock(self) -> None:
+        instance = self._instance
+        while not instance.ending.is_set():
+            instance.heart.beat()
+            try:
+                return instance.volume.lock()
+            except VolumeBusy as error:
+                instance.actions.sampler.idle("stopped", str(error))
+                log.warning("%s; waiting for it to end", error)
+                instance.ending.wait(BUSY_RETRY_S)
+
+
+def main(settings: Settings) -> int:
+    """Run the agent as PID 1 until SIGTERM. Raises SettingsError when a secret is missing."""
+    names = (
+        "postgres_password",
+        "repmgr_password",
+        "monitor_password",
+        "read_token",
+        "peer_token",
+    )
+    settings.secrets.require(*names)
+    settings.failpoints.announce()
+    agent = Agent(settings)
+    on_termination(agent.end)
+    return agent.run()

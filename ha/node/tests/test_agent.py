@@ -1,0 +1,83 @@
+"""What the agent does beside its loop, and at its end."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+from dataclasses import replace
+from types import SimpleNamespace
+from typing import NoReturn
+
+import pytest
+import requests
+
+from ha.base.settings import Settings
+from ha.base.tests.test_settings import backup_settings
+from ha.failover import peers
+from ha.failover.election import ElectionResult
+from ha.failover.watchdog import Watchdog
+from ha.net.http import Poller
+from ha.net.kubernetes import KubernetesApi
+from ha.node import agent as agent_module
+from ha.node.agent import Agent
+from ha.postgres.status import NodeStatus
+from ha.quorum.record import Epoch
+
+ALONE = ElectionResult(None, "no standby streams from this node")
+LED = ElectionResult(Epoch(8), "postgres-1 leads 8")
+
+
+class Leaving:
+    """A primary whose pod ends, and what each attempt to hand over comes to."""
+
+    def __init__(self, *outcomes: ElectionResult) -> None:
+        self.outcomes, self.primary = list(outcomes), True
+        self.actions = self.switchover = self
+
+    def run(self) -> ElectionResult:
+        outcome = self.outcomes.pop(0) if len(self.outcomes) > 1 else self.outcomes[0]
+        self.primary = outcome.epoch is None
+        return outcome
+
+
+@pytest.mark.parametrize(("outcomes", "stays"), [([ALONE, ALONE, LED], False), ([ALONE], True)])
+def test_a_primary_that_leaves_waits_for_a_standby_that_has_lost_it(
+    outcomes: list[ElectionResult], stays: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(agent_module, "STANDBY_AGAIN_S", 0.01)
+    monkeypatch.setattr(agent_module, "STANDBY_WITHIN_S", 0.2)
+    instance = Leaving(*outcomes)
+    Agent._hand_over(SimpleNamespace(_instance=instance))  # type: ignore[arg-type]
+    assert instance.primary is stays
+
+
+def test_all_that_goes_on_beside_the_loop_bears_an_instance_without_postgresql(
+    settings: Settings, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    def unreachable(*_: object, **__: object) -> NoReturn:
+        raise requests.ConnectionError("refused")
+
+    monkeypatch.setattr(Poller, "get", unreachable)
+    monkeypatch.setattr(peers, "call", unreachable)
+    monkeypatch.setattr(KubernetesApi, "_call", lambda *_: {})
+    monkeypatch.setattr(Watchdog, "beat", lambda _: None)
+    agent = Agent(replace(settings, backup=backup_settings("volume")))
+    for each in agent._beside():
+        assert each.once() > 0
+    assert [record.message for record in caplog.records if record.exc_info] == []
+
+
+def test_a_standby_notices_the_end_of_recovery_without_a_poll(
+    settings: Settings, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    agent = Agent(settings)
+    instance = agent._instance
+    monkeypatch.setattr(
+        instance.actions, "status", lambda: NodeStatus("postgres-1", "standby", streaming=True)
+    )
+    monkeypatch.setattr(instance.actions.sampler, "look", lambda: None)
+    monkeypatch.setattr(agent_module, "receivers", lambda: [os.getpid()])
+    with subprocess.Popen(["sleep", "0.05"]) as startup:
+        monkeypatch.setattr(agent_module, "startup_process", lambda: startup.pid)
+        agent._watch_recovery()
+    assert instance.wake.is_set()

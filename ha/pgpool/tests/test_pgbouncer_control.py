@@ -1,0 +1,223 @@
+"""When the pooled port holds and where it goes on: the decision as a table, then its steps in order."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import Any, cast
+
+import pytest
+
+from ha.base.settings import Pooled
+from ha.net.http import Answer, Route, serve
+from ha.pgpool import pgbouncer_control
+from ha.pgpool.pgbouncer_control import BUSY_S, LEASE_S, SILENT_S, PooledPort, Upstream, next_upstream
+from ha.pgpool.pgbouncer_process import MOST_PEERS, peer_id
+from ha.pgpool.status import PoolFacts
+from ha.pgpool.tests.test_api import SETTINGS
+from ha.pgpool.tests.test_reconcile import nodes
+from ha.postgres.sql import Silence
+
+HERE = "127.0.0.1"
+FIRST = Upstream("postgres-0", HERE, 3)
+
+
+def facts(words: str, **first: Any) -> PoolFacts:
+    """As `nodes`; who streams does so from postgres-0, and `first` changes that one."""
+    found = [replace(node, address=HERE, upstream="postgres-0") for node in nodes(words)]
+    return PoolFacts(None, (replace(found[0], **first), *found[1:]))
+
+
+@pytest.mark.parametrize(
+    ("seen", "state", "wanted"),
+    [
+        (facts("P1@3 S1@3 S1@3"), "", "postgres-0 3"),
+        (facts("P1@3 S1@3 S1@3"), "held", "postgres-0 3"),
+        (facts("P1@3 S1@3 S1@3"), "held doubted", None),
+        (facts("! P2@4 S2@4"), "held doubted", "postgres-1 4"),
+        (facts("P2@6 S2@6 S2@6"), "held doubted", "postgres-0 6"),
+        (facts("P2@6 S2@6 S2@6", is_open=False), "held", None),
+        (facts("P1@3 P2@4 S2@4"), "", "postgres-1 4"),
+        (facts("P1@3 ? s1@4"), "", None),
+        (facts("! S1@3 S1@3"), "", None),
+        (facts("? S1@3 s1@3"), "", "postgres-0 3"),
+        (facts("? S1@3 S1@3"), "held", None),
+        (facts("? s1@3 s1@3"), "", None),
+        (facts("s1@3 S1@3 S1@3"), "", None),
+        (facts("x x x"), "held", "postgres-0 3"),
+        (facts("x x x"), "held doubted", None),
+        (facts("f ? ?"), "held", "postgres-0 3"),
+        (facts("? ? ?"), "", "postgres-0 3"),
+        (facts("? ? ?"), "held", None),
+    ],
+)
+def test_where_transactions_go(seen: PoolFacts, state: str, wanted: str | None) -> None:
+    found = next_upstream(seen, FIRST, held="held" in state, doubted="doubted" in state)
+    assert (found and f"{found.name} {found.epoch}") == wanted
+
+
+class Console:
+    """Stands for PgBouncer, and notes what changes it."""
+
+    def __init__(self) -> None:
+        self.running = self.is_paused = self.is_silent = self.is_using_cpu = False
+        self.transactions: list[object] = []
+        self.done: list[str] = []
+        self.looks_for_logins = 0
+
+    def start(self, address: str, peers: Sequence[str], now: float) -> None:
+        self.running, self.is_paused = True, False
+
+    def stop(self) -> None:
+        self.running = False
+        self.done.append("stop")
+
+    def point(self, address: str, peers: Sequence[str]) -> None:
+        if self.is_silent:
+            raise Silence("no answer in time")
+
+    def interrupt(self) -> None:
+        self.is_paused = True
+        self.done.append("interrupt")
+
+    def pause(self, logins_s: float) -> None:
+        self.done += [] if self.is_paused else ["pause"]
+        self.is_paused = True
+
+    def resume(self) -> None:
+        self.is_paused = False
+        self.done.append("resume")
+
+    def busy(self) -> list[object]:
+        return self.transactions
+
+    def cut_off(self) -> int:
+        self.done.append("cut off")
+        return len(self.transactions)
+
+    def cut_off_logins(self) -> bool:
+        assert not self.is_paused, "PgBouncer refuses KILL then"
+        self.looks_for_logins += 1
+        return self.looks_for_logins > 1
+
+
+class Pool:
+    """A pooled port that serves postgres-0, whose agent wishes `wish`."""
+
+    def __init__(self, run: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+        self.wish: float | None = None
+        self.leads: int | None = 3
+        self.later_s, clock = 0.0, time.monotonic
+        monkeypatch.setattr(time, "monotonic", lambda: clock() + self.later_s)
+        status = Route(
+            "GET", "/status", lambda _: Answer(200, {"hold_pools_s": self.wish, "leads": self.leads})
+        )
+        self.primary = serve(0, [status], HERE)
+        settings = replace(SETTINGS, agent_port=self.primary.server_port)
+        self.port, self.console = PooledPort(settings, Pooled(6432, 50, 5), run, lambda: None), Console()
+        self.port.pgbouncer = cast(Any, self.console)
+        self.sees("P1@3 S1@3 S1@3")
+
+    def sees(self, words: str) -> list[str]:
+        """One round; returns all that was done so far."""
+        self.port.follow(facts(words), time.monotonic())
+        return self.console.done
+
+
+@pytest.fixture
+def pool(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Pool]:
+    pool = Pool(tmp_path, monkeypatch)
+    yield pool
+    pool.primary.shutdown()
+    pool.primary.server_close()
+
+
+def test_a_hold_lasts_until_the_next_primary(pool: Pool) -> None:
+    pool.wish = 0.05
+    assert pool.port.hold()
+    assert pool.sees("P1@3 S1@3 S1@3") == pool.sees("! s1@3 s1@3") == ["pause"]
+    assert pool.sees("? P2@4 S2@4") == ["pause", "cut off", "resume"]
+    assert not pool.port.is_held
+    assert pool.port.held_s > 0
+
+
+def test_a_request_that_the_primary_does_not_back_holds_nobody(pool: Pool) -> None:
+    assert not pool.port.hold()
+    assert pool.sees("P1@3 S1@3 S1@3") == []
+
+
+def test_an_open_transaction_is_told_and_a_release_cuts_nothing_off(pool: Pool) -> None:
+    pool.wish, pool.console.transactions = 0.02, ["open"]
+    assert not pool.port.hold()
+    pool.wish = None
+    pool.port.hold()
+    assert pool.console.done == ["pause", "resume"]
+
+
+def test_a_late_request_sends_nobody_to_a_primary_that_has_stopped(pool: Pool) -> None:
+    pool.wish = 0.05
+    pool.port.hold()
+    pool.wish = pool.leads = None
+    pool.port.hold()
+    assert pool.console.done == ["pause"]
+
+
+def test_a_hold_that_nobody_ends_runs_out(pool: Pool) -> None:
+    pool.wish = 0.05
+    pool.port.hold()
+    pool.later_s = LEASE_S + 1
+    assert pool.sees("P1@3 S1@3 S1@3") == ["pause", "resume"]
+
+
+def test_a_successor_that_came_between_two_rounds_ends_who_waits(pool: Pool) -> None:
+    pool.console.transactions = ["one", "two"]
+    assert (pool.sees("? P2@4 S2@4"), pool.port.cut_off) == (["interrupt", "cut off", "resume"], 2)
+
+
+def test_logins_at_a_former_primary_are_looked_for_until_none_is_left(pool: Pool) -> None:
+    pool.sees("! s1@3 s1@3")
+    for _ in range(4):
+        pool.sees("? P2@4 S2@4")
+    assert pool.console.looks_for_logins == 2
+
+
+def test_an_ended_session_holds_at_once_and_older_facts_do_not_resume(
+    pool: Pool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(pgbouncer_control.Talk, "ask", lambda *_, **__: ())
+    monkeypatch.setattr(pgbouncer_control.Talk, "stirs_within", lambda *_: True)
+    before = time.monotonic()
+    assert pool.port.watch()
+    pool.port.follow(facts("P1@3 S1@3 S1@3"), before)
+    assert pool.console.done == ["interrupt"]
+    assert pool.sees("P1@3 S1@3 S1@3") == ["interrupt", "resume"]
+
+
+def test_a_pgbouncer_that_stays_silent_is_started_anew(pool: Pool) -> None:
+    pool.console.is_silent = True
+    assert pool.sees("P1@3 S1@3 S1@3") == []
+    pool.later_s = SILENT_S + 1
+    assert pool.sees("P1@3 S1@3 S1@3") == ["stop"]
+    pool.sees("P1@3 S1@3 S1@3")
+    assert pool.console.running
+
+
+def test_a_busy_pgbouncer_gets_longer_but_not_for_ever(pool: Pool) -> None:
+    pool.console.is_silent = pool.console.is_using_cpu = True
+    pool.later_s = BUSY_S - 10
+    assert pool.sees("P1@3 S1@3 S1@3") == []
+    pool.later_s = BUSY_S + 1
+    assert pool.sees("P1@3 S1@3 S1@3") == ["stop"]
+
+
+def test_an_ending_pool_stops_between_transactions(pool: Pool) -> None:
+    pool.port.stop()
+    assert pool.sees("P1@3 S1@3 S1@3") == ["pause", "stop"]
+    assert not pool.console.running
+
+
+@pytest.mark.parametrize("address", ["10.244.1.7", "0.0.63.255", "fd00::3fff", "::"])
+def test_every_address_has_a_number_that_pgbouncer_takes(address: str) -> None:
+    assert 1 <= peer_id(address) <= MOST_PEERS

@@ -1,0 +1,1 @@
+"""Manage replication slots and limit the WAL that they retain."""

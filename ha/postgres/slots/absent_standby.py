@@ -1,0 +1,85 @@
+"""Keep the WAL for a standby that is away, without keeping dead rows for it.
+
+With hot_standby_feedback its slot says from which transaction on the primary must keep them. It goes on saying so while
+the standby is away, for days if need be, and no statement of PostgreSQL takes it back. So the slot is made anew,
+without that, and told where its WAL begins, as its standby would.
+"""
+
+from __future__ import annotations
+
+import logging
+import time
+from collections.abc import Callable, Sequence
+from contextlib import closing
+
+import psycopg2
+from psycopg2.extras import PhysicalReplicationConnection
+
+from ha.base.settings import Settings
+from ha.postgres.data_directory import OWN_SLOT
+from ha.postgres.server import Server, conninfo
+from ha.postgres.wal.wal_names import parse_lsn
+
+__all__ = ["begin_anew", "forget_dead_rows"]
+
+log = logging.getLogger("ha.away")
+TAKEN_S = 5.0
+POLL_S = 0.05
+AWAY = """
+SELECT slot.slot_name::text, coalesce(slot.restart_lsn, aside.restart_lsn)::text
+FROM pg_replication_slots AS slot
+LEFT JOIN pg_replication_slots AS aside ON aside.slot_name = slot.slot_name || '_aside'
+WHERE NOT pg_is_in_recovery() AND slot.slot_name ~ %s AND slot.slot_name !~ '_aside$'
+AND slot.wal_status IS DISTINCT FROM 'lost' AND NOT slot.active AND slot.inactive_since < now() - interval '10 min'
+AND (slot.xmin IS NOT NULL OR aside.slot_name IS NOT NULL)
+"""
+"""Finds the slots of absent standbys, and also those that an agent began to make anew and did not finish."""
+COPY = """
+SELECT pg_copy_physical_replication_slot(%s, %s)
+WHERE NOT EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = %s)
+"""
+ANEW = """
+SELECT pg_drop_replication_slot(%s); SELECT pg_create_physical_replication_slot(%s);
+SELECT pg_current_wal_flush_lsn()::text
+"""
+HOLDS = "SELECT restart_lsn::text FROM pg_replication_slots WHERE slot_name = %s"
+DROP = """
+SELECT pg_drop_replication_slot(aside.slot_name) FROM pg_replication_slots AS aside
+JOIN pg_replication_slots AS slot ON aside.slot_name = slot.slot_name || '_aside'
+WHERE slot.restart_lsn IS NOT NULL AND NOT aside.active AND slot.slot_name ~ %s
+"""
+"""Drops the copy at the next visit, when the slot itself holds the WAL again or its standby is back."""
+Query = Callable[[str, tuple[object, ...]], Sequence[tuple[str, ...]]]
+
+
+def forget_dead_rows(settings: Settings, server: Server) -> None:
+    """On a primary, make anew the slots of members that have long been away. Raises psycopg2.Error and TimeoutError."""
+
+    def receive() -> PhysicalReplicationConnection:
+        dsn = conninfo(settings, settings.self_member)
+        return psycopg2.connect(dsn, connection_factory=PhysicalReplicationConnection)
+
+    own = f"^{OWN_SLOT}$"
+    for slot, begins in server.poll(f"{DROP};{AWAY}", (own, own)):
+        begin_anew(slot, begins, server.query, receive)
+        log.info("%s keeps WAL for its standby, which is away, and no dead rows any more", slot)
+
+
+def begin_anew(
+    slot: str, begins: str, query: Query, receive: Callable[[], PhysicalReplicationConnection]
+) -> None:
+    """Make a physical slot anew that holds the WAL from `begins` on, which a copy holds meanwhile.
+
+    Raises psycopg2.Error, and TimeoutError.
+    """
+    aside = f"{slot}_aside"
+    query(COPY, (slot, aside, aside))
+    [(now,)] = query(ANEW, (slot, slot))
+    with closing(receive()) as session, session.cursor() as cursor:
+        cursor.start_replication(slot_name=slot, start_lsn=parse_lsn(now))
+        cursor.send_feedback(flush_lsn=parse_lsn(begins), force=True)  # type: ignore[no-untyped-call]
+        deadline = time.monotonic() + TAKEN_S
+        while query(HOLDS, (slot,)) != [(begins,)]:
+            if time.monotonic() > deadline:
+                raise TimeoutError(f"{slot} does not hold its WAL yet")
+            time.sleep(POLL_S)

@@ -1,0 +1,115 @@
+"""Which slots of a standby are in the way of copies, and what that costs nobody."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import psycopg2.errors
+import pytest
+
+from ha.base.settings import Settings
+from ha.postgres.data_directory import Volume
+from ha.postgres.slots import slot_copies
+from ha.postgres.slots.slot_copies import Due, Slot, SlotCopies, due
+from ha.tests.stand_ins import Postgres
+
+THERE = Slot("shop", 100, failover=True)
+COPY = Slot("shop", 100, failover=True, is_copy=True)
+NOTHING = Due((), {}, ())
+
+
+@pytest.mark.parametrize(
+    ("mine", "theirs", "expected"),
+    [
+        pytest.param([COPY], [THERE], NOTHING, id="as it should be"),
+        pytest.param([], [THERE], Due((), {}, ("shop",)), id="new"),
+        pytest.param([], [Slot("shop")], NOTHING, id="without failover nobody copies it"),
+        pytest.param([], [Slot("shop", failover=True, is_good=False)], NOTHING, id="nothing is left to copy"),
+        pytest.param(
+            [Slot("shop", 100, failover=True, is_copy=True, is_good=False)],
+            [THERE],
+            Due((), {}, ("shop",)),
+            id="not complete yet",
+        ),
+        pytest.param([THERE], [], Due((THERE,), {}, ()), id="of its time as primary"),
+        pytest.param([THERE], [THERE], Due((THERE,), {}, ("shop",)), id="of its time as primary, in the way"),
+        pytest.param(
+            [Slot("shop")], [THERE], Due((Slot("shop"),), {}, ("shop",)), id="without failover then"
+        ),
+        pytest.param(
+            [Slot("shop", reader=7)], [THERE], Due((), {}, ("shop",)), id="somebody reads from a standby"
+        ),
+        pytest.param([Slot("receivewal")], [THERE], Due((), {}, ("shop",)), id="in nobody's way"),
+        pytest.param(
+            [Slot("shop", 150, failover=True, is_copy=True)],
+            [THERE],
+            Due((), {"shop": 150}, ()),
+            id="its consumer is away since the last primary",
+        ),
+        pytest.param(
+            [Slot("shop", 150, failover=True, is_copy=True)],
+            [Slot("shop", 100, reader=7, failover=True)],
+            NOTHING,
+            id="its consumer is back and catches up",
+        ),
+    ],
+)
+def test_a_standby_gets_what_is_in_the_way_of_copies_out_of_it(
+    mine: list[Slot], theirs: list[Slot], expected: Due
+) -> None:
+    assert due(mine, theirs) == expected
+
+
+class Session:
+    """One server's, with the rows of its slots; notes what else it was asked to do."""
+
+    def __init__(self, *rows: tuple[Any, ...]) -> None:
+        self.rows, self.done = list(rows), list[tuple[Any, ...]]()
+        self.busy = ""
+
+    def __enter__(self) -> Session:
+        return self
+
+    def __exit__(self, *_: object) -> None: ...
+
+    def cursor(self) -> Session:
+        return self
+
+    def close(self) -> None: ...
+
+    def execute(self, statement: str, values: tuple[Any, ...] = ()) -> None:
+        if values:
+            if self.busy in values:
+                raise psycopg2.errors.ObjectInUse("replication slot is active")
+            self.done.append(values)
+
+    def fetchall(self) -> list[tuple[Any, ...]]:
+        return self.rows
+
+
+class Asked(Postgres):
+    session: Session
+
+    def query(
+        self, sql: str, values: tuple[Any, ...] = (), dbname: str = "postgres"
+    ) -> list[tuple[Any, ...]]:
+        self.session.execute(sql, values)
+        return self.session.fetchall()
+
+
+def test_a_slot_that_is_in_use_holds_nobody_else_up(
+    settings: Settings, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    there = Session(*((name, "0/10", None, True, False, True) for name in ("back", "gone", "young")))
+    there.busy = "back"
+    server = Asked(settings, Volume(settings.volume), lambda: None)
+    server.session = Session(
+        *((name, "0/20", None, True, True, True) for name in ("back", "gone")),
+        ("mine", "0/20", 4711, True, False, True),
+    )
+    monkeypatch.setattr(slot_copies, "connect_to", lambda *_: there)
+    copies = SlotCopies(settings, server)
+    copies.look_after(settings.peers[0])
+    assert there.done == [("gone", "0/20")]
+    assert server.session.done == [(4711,), ("mine",)]
+    assert copies.lacking == ("young",)

@@ -1,0 +1,72 @@
+"""How long a consumer may be away, and who hears of one that never comes back."""
+
+from __future__ import annotations
+
+import os
+from typing import Any
+
+import pytest
+
+from ha.base.settings import Settings
+from ha.postgres.data_directory import Volume
+from ha.postgres.disk_space import Room
+from ha.postgres.slots import wal_limit
+from ha.postgres.slots.wal_limit import GB, SlotRoom, allowed, idle_slots
+from ha.tests.stand_ins import Postgres
+
+
+@pytest.mark.parametrize(
+    ("room", "now", "expected"),
+    [
+        pytest.param(9 * GB, 0, 4 * GB, id="a volume of 10 GB"),
+        pytest.param(500 * GB, 0, 128 * GB, id="a large one"),
+        pytest.param(GB // 2, 0, GB, id="a full one: a standby may still be away for a moment"),
+        pytest.param(GB // 2, GB, GB, id="which changes nothing"),
+        pytest.param(11 * GB, 4 * GB, 4 * GB, id="a little more"),
+        pytest.param(23 * GB, 4 * GB, 4 * GB, id="as much as nearly nothing changes for"),
+        pytest.param(24 * GB, 4 * GB, 8 * GB, id="much more"),
+        pytest.param(7 * GB, 4 * GB, 2 * GB, id="less"),
+    ],
+)
+def test_half_of_the_room_is_the_slots(room: int, now: int, expected: int) -> None:
+    assert allowed(room, now) == expected
+
+
+def test_what_slots_hold_back_is_room(settings: Settings, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Else the limit would fall as a slot comes nearer to it."""
+    segments = settings.volume / "pgdata" / "pg_wal"
+    os.makedirs(segments)
+    free = [9 * GB]
+    monkeypatch.setattr(wal_limit, "room_of", lambda _: Room(free[0], 10 * GB))
+    reloads = []
+
+    class Server(Postgres):
+        def reload(self) -> None:
+            reloads.append(free[0])
+
+        def poll(self, sql: str, values: tuple[Any, ...] = (), dbname: str = "postgres") -> list[Any]:
+            return []
+
+    slots = SlotRoom(settings, Server(settings, Volume(settings.volume), lambda: None))
+    slots.begin()
+    said = settings.run / "slot-room.conf"
+    assert said.read_text() == "max_slot_wal_keep_size = '4096MB'\n"
+    for number in range(192):
+        (segments / f"{number:024X}").touch()
+    free[0] -= 3 * GB
+    slots.visit()
+    assert not reloads
+    free[0] -= 4 * GB
+    slots.visit()
+    assert said.read_text() == "max_slot_wal_keep_size = '2048MB'\n"
+    assert len(reloads) == 1
+
+
+def test_a_consumer_that_never_comes_is_told() -> None:
+    rows = [("near", False, 4 * GB, GB - 1), ("far", False, 4 * GB, 3 * GB), ("lost", True, 4 * GB, None)]
+    far, lost = idle_slots("postgres-0", rows)
+    assert (
+        "replication slot far on postgres-0, and it holds back 3.0 GB of WAL, which is given up at 4.0 GB"
+        in far
+    )
+    assert "replication slot lost on postgres-0 has lost its WAL: drop it" in lost

@@ -1,0 +1,94 @@
+"""Limit the WAL that replication slots hold back, so that a consumer or standby may be away while there is room.
+
+Where there are backups a primary fills a segment a minute although nobody writes (archive_timeout), so that a fixed
+limit would be one of time. Half of what the volume has room for is the slots'; the rest is for data, and for a clone.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
+
+from ha.base.atomic_file import put
+from ha.base.settings import Settings
+from ha.postgres.data_directory import OWN_SLOT
+from ha.postgres.disk_space import MB, room_of
+from ha.postgres.server import Server
+from ha.postgres.wal.wal_names import SEGMENT_BYTES
+
+__all__ = ["SlotRoom", "allowed", "idle_slots"]
+
+FILE = "slot-room.conf"
+"""In the run folder; kube-flask.conf includes it."""
+GB = 1 << 30
+LEAST = GB
+"""With less a standby that is replaced on a busy day would be cloned."""
+MUCH = GB
+"""The operator is warned of a slot that holds back this much WAL while nobody reads it."""
+IDLE = """
+SELECT slot_name::text, wal_status = 'lost', pg_size_bytes(current_setting('max_slot_wal_keep_size')),
+       pg_wal_lsn_diff(CASE WHEN pg_is_in_recovery() THEN pg_last_wal_receive_lsn() ELSE pg_current_wal_lsn() END,
+                       restart_lsn)::bigint
+FROM pg_replication_slots
+WHERE NOT active AND NOT temporary AND NOT (synced AND pg_is_in_recovery()) AND slot_name !~ %s
+"""
+"""Finds the slots that nobody reads, but for a standby's copies, which follow those of its primary."""
+
+
+def allowed(room: int, now: int) -> int:
+    """Return how many bytes slots may hold back. room: the free bytes plus those of WAL; now: the present limit.
+
+    A change makes all processes read their configuration again: it is a power of two, and stays while it nearly fits.
+    """
+    half = room // 2
+    if now <= half < 3 * now or now == LEAST > half:
+        return now
+    return max(1 << max(half.bit_length() - 1, 0), LEAST)
+
+
+def idle_slots(member: str, rows: Iterable[tuple[str, bool, int, int | None]]) -> Iterator[str]:
+    """Yield a warning for each unread slot that is lost or holds much WAL. rows: as IDLE gives them."""
+    for name, is_lost, most, held in rows:
+        if is_lost:
+            yield f"the replication slot {name} on {member} has lost its WAL: drop it, and begin anew with another one"
+        elif held is not None and held >= MUCH:
+            until = f", which is given up at {most / GB:.1f} GB" if most > 0 else ""
+            yield (
+                f"nobody reads from the replication slot {name} on {member}, and it holds back {held / GB:.1f} GB of "
+                f"WAL{until}: drop it if nobody will"
+            )
+
+
+class SlotRoom:
+    """Keeps one member's max_slot_wal_keep_size in step with its free space."""
+
+    def __init__(self, settings: Settings, server: Server) -> None:
+        self._settings = settings
+        self._server = server
+        self._allowed = 0
+        self.idle: tuple[str, ...] = ()
+        """The latest warnings of `idle_slots`."""
+
+    def begin(self) -> None:
+        """Write the limit before PostgreSQL starts, which then need not reload for it."""
+        self._allowed = 0
+        with suppress(OSError):
+            self._tell()
+
+    def visit(self) -> None:
+        """Update the limit and the warnings of a server that answers. Raises psycopg2.Error and OSError."""
+        if self._tell():
+            self._server.reload()
+        self.idle = tuple(idle_slots(self._settings.me, self._server.poll(IDLE, (f"^{OWN_SLOT}$",))))
+
+    def _tell(self) -> bool:
+        """Write the limit if it has changed, and return whether it had."""
+        volume = self._settings.volume
+        held = sum(1 for _ in os.scandir(volume / "pgdata" / "pg_wal")) * SEGMENT_BYTES
+        most = allowed(room_of(volume).free + held, self._allowed)
+        if most == self._allowed:
+            return False
+        put(self._settings.run / FILE, f"max_slot_wal_keep_size = '{most // MB}MB'\n")
+        self._allowed = most
+        return True

@@ -1,0 +1,1 @@
+"""Read, write and name PostgreSQL's write-ahead log (WAL) files."""

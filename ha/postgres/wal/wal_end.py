@@ -1,0 +1,201 @@
+"""Read the WAL files to find which segments there are, and whether the last record is whole.
+
+A primary sends what is flushed, up to the middle of a record. When it dies then, its standbys hold the beginning of a
+record that never came whole. They replay what is before it, and the rest will never come.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import struct
+from bisect import bisect
+from collections.abc import Iterable, Iterator
+from pathlib import Path
+
+from ha.base.process import CommandFailed, run
+from ha.postgres.wal.wal_names import SEGMENT_BYTES, SEGMENTS_PER_LOG, segment_named, segment_of, show_lsn
+
+__all__ = [
+    "end_at",
+    "end_of_wal",
+    "goes_on",
+    "has_record_after",
+    "partial_record",
+    "received_after",
+    "segment_of",
+    "segments",
+]
+
+PAGE_BYTES = 8192
+PAGE_HEADER = struct.Struct("<HHIQI")
+"""XLogPageHeaderData: magic number, flags, timeline, address of the page, what is left of a record."""
+CONTINUES = 1
+"""XLP_FIRST_IS_CONTRECORD"""
+HEADER_BYTES, FIRST_HEADER_BYTES = 24, 40
+"""The size of a page's header, and of the first page's in a segment."""
+RECORD = struct.Struct("<IIQ")
+"""How a record begins (XLogRecord): its length, a transaction, and where the one before it begins."""
+ALIGNED = 8
+READ = re.compile(r"WAL statistics between \S+ and ([0-9A-F]+)/([0-9A-F]+):")
+"""Matches the range of records that pg_waldump has found."""
+READ_S = 10.0
+
+
+def segments(names: Iterable[str]) -> list[int]:
+    """Return the segment numbers in these file names; other files are left out."""
+    return [segment.number for name in names if (segment := segment_named(name))]
+
+
+def end_of_wal(pgdata: Path, known: int) -> tuple[int, int]:
+    """Return the newest timeline of the WAL here, and the LSN at which its last whole record ends.
+
+    Up to there PostgreSQL replays when nothing more comes: pg_waldump reads WAL with the same code. known: where a
+    record begins that is here for certain. Raises CommandFailed where none is found.
+    """
+    last = segment_of(known)
+    while _headers(pgdata, (last + 1) * SEGMENT_BYTES):
+        last += 1
+    # Without an end pg_waldump waits 5 s for a next segment that is missing.
+    limit = f"--end={show_lsn((last + 1) * SEGMENT_BYTES)}"
+    while True:
+        start = max(last * SEGMENT_BYTES, known)
+        timeline = max((int(file.name[:8], 16) for file in _files(pgdata, start)), default=0)
+        where = [f"--path={pgdata / 'pg_wal'}", f"--timeline={timeline}", f"--start={show_lsn(start)}"]
+        command = ["pg_waldump", "--stats", *where, limit]
+        try:
+            output = run(command, timeout_s=READ_S, env={"LC_ALL": "C"})
+        except CommandFailed as error:
+            # It usually ends with an error: there is no further record.
+            output = error.output
+        if match := READ.search(output):
+            return timeline, (int(match[1], 16) << 32) + int(match[2], 16)
+        if start == known:
+            raise CommandFailed(command, 1, output)
+        # One record may fill the last segments.
+        last -= 1
+
+
+def received_after(pgdata: Path, lsn: int) -> int:
+    """Return how far the pages of an incomplete record after `lsn` have arrived; they arrive in order."""
+    files = [number for file in (pgdata / "pg_wal").glob("*") if (number := segments([file.name]))]
+    end = (max(number for [number] in files) + 1) * SEGMENT_BYTES if files else lsn
+    pages = range(lsn + PAGE_BYTES - lsn % PAGE_BYTES, end, PAGE_BYTES)
+    come = bisect(pages, False, key=lambda page: not _headers(pgdata, page))
+    return pages[come - 1] + PAGE_BYTES if come else lsn
+
+
+def partial_record(pgdata: Path, lsn: int) -> list[Path]:
+    """Return the files in which a record begins after `lsn`, the end of another one, and has not arrived whole.
+
+    Then nothing more can be replayed. Pages count on any timeline, and one that does not continue the record shows that
+    its primary went on without it: where anything may follow, there is no partial record.
+    """
+    begun = {file: length for file in _files(pgdata, lsn) if (length := _length_after(pgdata, file, lsn))}
+    return list(begun) if all(_is_partial(pgdata, lsn, length) for length in begun.values()) else []
+
+
+def has_record_after(pgdata: Path, lsn: int) -> bool:
+    """Return whether a whole record follows the one that ends at `lsn`. This reads a few headers only."""
+    is_begun = any(_length_after(pgdata, file, lsn) for file in _files(pgdata, lsn))
+    return is_begun and not partial_record(pgdata, lsn)
+
+
+def goes_on(pgdata: Path, file: Path, lsn: int) -> bool:
+    """Return whether the record that begins there after `lsn` ends in a later segment."""
+    pages = _continued(_begin(lsn), _length_after(pgdata, file, lsn))
+    return bool(pages) and segment_of(pages[-1][0]) > segment_of(lsn)
+
+
+def end_at(file: Path, lsn: int) -> None:
+    """Zero a segment after `lsn`, while PostgreSQL is down."""
+    offset = lsn % SEGMENT_BYTES
+    with file.open("r+b") as segment:
+        segment.seek(offset)
+        segment.write(bytes(SEGMENT_BYTES - offset))
+        segment.flush()
+        os.fsync(segment.fileno())
+
+
+def _files(pgdata: Path, lsn: int) -> Iterator[Path]:
+    """Return each timeline's file of the segment that holds `lsn`."""
+    log, segment = divmod(segment_of(lsn), SEGMENTS_PER_LOG)
+    return (pgdata / "pg_wal").glob(f"{'[0-9A-F]' * 8}{log:08X}{segment:08X}")
+
+
+def _begin(lsn: int) -> int:
+    """Return where the record after `lsn` begins: behind the header of its page."""
+    if lsn % PAGE_BYTES:
+        return lsn
+    return lsn + (HEADER_BYTES if lsn % SEGMENT_BYTES else FIRST_HEADER_BYTES)
+
+
+def _length_after(pgdata: Path, file: Path, lsn: int) -> int:
+    """Return how long the record after `lsn` is; 0 when none begins there.
+
+    Behind what has come there may be old content of a file that is used again: only a record knows where the one before
+    it begins.
+    """
+    begin = _begin(lsn)
+    length, _, before = _record(file, begin)
+    if not length or _page(file, begin - begin % PAGE_BYTES) is None:
+        return 0
+    # After a switch of segments the rest of the old one is empty; and the page may end before it says what was before.
+    follows = lsn % SEGMENT_BYTES == 0 or PAGE_BYTES - begin % PAGE_BYTES < RECORD.size
+    follows = follows or any(_end(before, _record(old, before)[0]) == lsn for old in _files(pgdata, before))
+    return length if follows else 0
+
+
+def _continued(begin: int, length: int) -> list[tuple[int, int]]:
+    """Return the further pages of a record, and how much of it is left where each begins."""
+    pages, at, left = [], begin, length
+    while left > (room := PAGE_BYTES - at % PAGE_BYTES):
+        left -= room
+        pages.append((at + room, left))
+        at = _begin(at + room)
+    return pages
+
+
+def _end(begin: int, length: int) -> int:
+    """Return where the next record may begin, the headers of this one's pages counted."""
+    pages = _continued(begin, length)
+    end = _begin(pages[-1][0]) + pages[-1][1] if pages else begin + length
+    return -(-end // ALIGNED) * ALIGNED
+
+
+def _is_partial(pgdata: Path, lsn: int, length: int) -> bool:
+    """Return whether the last page that arrived continues this record and does not end it; pages arrive in order."""
+    pages = _continued(_begin(lsn), length)
+    come = bisect(pages, False, key=lambda page: not _headers(pgdata, page[0]))
+    if come in (0, len(pages)):
+        return come < len(pages)
+    page, left = pages[come - 1]
+    return any(flags & CONTINUES and rest == left for flags, rest in _headers(pgdata, page))
+
+
+def _headers(pgdata: Path, page: int) -> list[tuple[int, int]]:
+    return [header for file in _files(pgdata, page) if (header := _page(file, page))]
+
+
+def _record(file: Path, begin: int) -> tuple[int, int, int]:
+    found = _read(file, begin, RECORD.size)
+    return RECORD.unpack(found) if len(found) == RECORD.size else (0, 0, 0)
+
+
+def _page(file: Path, lsn: int) -> tuple[int, int] | None:
+    """Return the flags of the page that begins there, and what is left of a record; None when it has not come."""
+    found = _read(file, lsn, PAGE_HEADER.size)
+    if len(found) < PAGE_HEADER.size:
+        return None
+    _, flags, _, address, left = PAGE_HEADER.unpack(found)
+    return (flags, left) if address == lsn else None
+
+
+def _read(file: Path, lsn: int, size: int) -> bytes:
+    """Read bytes at `lsn`; return none where the file is gone, as PostgreSQL removes and renames segments."""
+    try:
+        with file.open("rb") as segment:
+            segment.seek(lsn % SEGMENT_BYTES)
+            return segment.read(size)
+    except FileNotFoundError:
+        return b""

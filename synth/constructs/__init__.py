@@ -1,0 +1,1 @@
+"""The cdk8s constructs that turn settings into Kubernetes objects."""

@@ -1,0 +1,1 @@
+"""Admission policies with which the API server denies changes that would lose data or availability."""

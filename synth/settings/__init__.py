@@ -1,0 +1,41 @@
+"""The platform's settings: their model, defaults and validation, and how they are loaded."""
+
+from synth.settings.model import (
+    RELEASE,
+    Backup,
+    Failpoints,
+    Images,
+    Pgpool,
+    Pods,
+    Postgres,
+    Resources,
+    Restore,
+    Settings,
+    SettingsError,
+    Storage,
+    Tags,
+    Timing,
+    Tls,
+    Todo,
+    Toleration,
+)
+
+__all__ = [
+    "RELEASE",
+    "Backup",
+    "Failpoints",
+    "Images",
+    "Pgpool",
+    "Pods",
+    "Postgres",
+    "Resources",
+    "Restore",
+    "Settings",
+    "SettingsError",
+    "Storage",
+    "Tags",
+    "Timing",
+    "Tls",
+    "Todo",
+    "Toleration",
+]

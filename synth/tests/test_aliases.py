@@ -1,0 +1,59 @@
+"""Every import path and public name of `synth`, `chaos.checkers` and `chaos.events` in a release still works."""
+
+import ast
+import importlib
+import io
+import subprocess
+import tarfile
+from pathlib import Path
+
+import pytest
+
+from e2e.support.release import COMMIT, SECOND
+from synth.aliases import MODULES
+from synth.toolchain import prepare
+
+ROOT = Path(__file__).parents[2]
+PROMISED = ("synth", "chaos/checkers", "chaos/events.py")
+
+
+def public_names(commit):
+    """Return module → the names in its `__all__` at that commit."""
+    archive = subprocess.run(
+        ["git", "-C", ROOT, "archive", commit, *PROMISED], capture_output=True, check=False
+    )
+    if archive.returncode:
+        pytest.skip(f"{commit[:7]} is not in the git history")
+    found = {}
+    with tarfile.open(fileobj=io.BytesIO(archive.stdout)) as files:
+        for file in files:
+            if file.name.endswith(".py") and "/tests/" not in file.name:
+                module = file.name.removesuffix(".py").removesuffix("/__init__").replace("/", ".")
+                found[module] = declared(ast.parse(files.extractfile(file).read()))
+    return found
+
+
+def declared(tree):
+    for node in tree.body:
+        if isinstance(node, ast.Assign) and ast.unparse(node.targets[0]) == "__all__":
+            return ast.literal_eval(node.value)
+    return []
+
+
+@pytest.mark.parametrize("commit", [COMMIT, SECOND], ids=lambda commit: commit[:7])
+def test_released_names_can_be_imported(commit):
+    prepare()
+    missing = [
+        f"{module}.{name}"
+        for module, names in public_names(commit).items()
+        for name in names
+        if not hasattr(importlib.import_module(module), name)
+    ]
+    assert missing == []
+
+
+@pytest.mark.parametrize(("released", "present"), MODULES.items())
+def test_an_alias_is_the_module_itself(released, present):
+    prepare()
+    assert importlib.import_module(released) is importlib.import_module(present)
+    assert importlib.import_module(present).__name__ == present

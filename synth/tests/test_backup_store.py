@@ -1,0 +1,139 @@
+"""Backups in the manifests: without the setting nothing is there, with it all parts meet."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import kubernetes_validate
+import pytest
+import yaml
+
+from ha.backup.pgbackrest import MOUNTED, PASSPHRASE
+from ha.base.settings import Secrets
+from ha.base.settings import Settings as AgentSettings
+from synth.output import write
+from synth.settings.load import load
+from synth.tests.platform import Platform, ha_json
+
+Docs = list[dict[str, Any]]
+Made = Callable[..., Docs]
+LINEAGE = "20261218-210405-3f9c"
+S3 = ("backup.kind=s3", "backup.bucket=acme-db", "backup.endpoint=s3.eu-central-1.amazonaws.com")
+
+
+@pytest.fixture(scope="module")
+def volume(tmp_path_factory: pytest.TempPathFactory) -> Docs:
+    return made(tmp_path_factory.mktemp("volume"), "backup.kind=volume", "backup.size=50Gi")
+
+
+def made(folder: Path, *sets: str) -> Docs:
+    names = write(load(sets=list(sets)), folder)
+    return [doc for name in names for doc in yaml.load_all((folder / name).read_text(), yaml.CSafeLoader)]
+
+
+def one(docs: Docs, kind: str, name: str) -> dict[str, Any]:
+    (found,) = [doc for doc in docs if (doc["kind"], doc["metadata"]["name"]) == (kind, name)]
+    return found
+
+
+def agents(*sets: str) -> AgentSettings:
+    return AgentSettings.parse(ha_json(load(sets=list(sets))), Secrets(), "postgres-0")
+
+
+def test_without_the_setting_nothing_speaks_of_it(release: Platform) -> None:
+    # The network policies and the certificate's names are the same whichever pods there are.
+    others = [
+        doc for doc in release.docs if not re.match("kube-flask-|certificates", doc["metadata"]["name"])
+    ]
+    assert "backup" not in str(others)
+    assert agents().backup.on is False
+
+
+@pytest.mark.parametrize("version", ["1.33", "1.37"])
+def test_every_object_is_valid(volume: Docs, version: str) -> None:
+    for doc in volume:
+        kubernetes_validate.validate(doc, version, strict=True)
+
+
+def test_the_agents_find_the_store_where_it_listens(volume: Docs) -> None:
+    told = agents("backup.kind=volume").backup
+    service = one(volume, "Service", "backup")
+    (port,) = service["spec"]["ports"]
+    assert (told.host, told.port) == ("backup.kube-flask.svc.cluster.local", port["port"])
+    pod = one(volume, "StatefulSet", "backup")["spec"]["template"]
+    assert service["spec"]["selector"].items() <= pod["metadata"]["labels"].items()
+    (container,) = pod["spec"]["containers"]
+    assert (container["command"], container["ports"][0]["containerPort"]) == (["ha", "store"], told.port)
+
+
+def test_both_sides_mount_the_passphrase_that_the_job_makes(volume: Docs) -> None:
+    logins = json.loads(one(volume, "ConfigMap", "create-secret")["data"]["logins.json"])
+    assert logins["kube-flask-backup"][PASSPHRASE] == "{plain}"
+    for name in ("postgres", "backup"):
+        pod = one(volume, "StatefulSet", name)["spec"]["template"]["spec"]
+        (mount,) = (each for each in pod["containers"][0]["volumeMounts"] if each["name"] == "backup")
+        assert Path(mount["mountPath"]) == MOUNTED
+        (source,) = next(each for each in pod["volumes"] if each["name"] == "backup")["projected"]["sources"]
+        assert source["secret"] == {"name": "kube-flask-backup", "optional": True}
+
+
+def test_the_volume_outlives_the_platform(volume: Docs) -> None:
+    spec = one(volume, "StatefulSet", "backup")["spec"]
+    assert spec["persistentVolumeClaimRetentionPolicy"]["whenDeleted"] == "Retain"
+    assert spec["volumeClaimTemplates"][0]["spec"]["resources"]["requests"]["storage"] == "50Gi"
+
+
+def test_a_restore_is_tried_every_week_into_a_volume_of_its_own(volume: Docs) -> None:
+    spec = one(volume, "CronJob", "restore-test")["spec"]
+    assert spec["schedule"] == "17 3 */7 * *"
+    pod = spec["jobTemplate"]["spec"]["template"]["spec"]
+    (scratch,) = (each["ephemeral"] for each in pod["volumes"] if each["name"] == "scratch")
+    servers = one(volume, "StatefulSet", "postgres")["spec"]["volumeClaimTemplates"][0]["spec"]
+    assert scratch["volumeClaimTemplate"]["spec"]["resources"] == servers["resources"]
+
+
+def test_it_can_be_left_out(tmp_path: Path) -> None:
+    docs = made(tmp_path, "backup.kind=volume", "backup.test_every_d=0")
+    assert [doc["metadata"]["name"] for doc in docs if doc["kind"] == "CronJob"] == ["certificates"]
+
+
+def test_pools_are_told_nothing_that_they_could_read(volume: Docs) -> None:
+    pod = one(volume, "Deployment", "pgpool")["spec"]["template"]["spec"]
+    assert not [each for each in pod["volumes"] if each["name"] == "backup"]
+
+
+def test_another_platforms_volume_is_used_with_its_passphrase(tmp_path: Path) -> None:
+    sets = (
+        "namespace=again",
+        "backup.kind=volume",
+        "backup.namespace=kube-flask",
+        f"restore.lineage={LINEAGE}",
+    )
+    docs = made(tmp_path, *sets)
+    assert not [doc for doc in docs if doc["metadata"]["name"] == "backup"]
+    # A copy beside its source is thrown away with its namespace.
+    assert not [doc for doc in docs if doc["metadata"]["name"].endswith("keeps-data")]
+    assert json.loads(one(docs, "ConfigMap", "create-secret")["data"]["logins.json"]) == {}
+    told = agents(*sets).backup
+    assert (told.host, told.lineage, told.at) == ("backup.kube-flask.svc.cluster.local", LINEAGE, "latest")
+
+
+def test_a_bucket_and_who_may_use_it(tmp_path: Path) -> None:
+    identity = "backup.identity.eks.amazonaws.com/role-arn=arn:aws:iam::1:role/db"
+    docs = made(tmp_path, *S3, "backup.credentials=store-keys", identity)
+    account = one(docs, "ServiceAccount", "postgres")
+    assert account["metadata"]["annotations"]["eks.amazonaws.com/role-arn"] == "arn:aws:iam::1:role/db"
+    pod = one(docs, "StatefulSet", "postgres")["spec"]["template"]["spec"]
+    sources = next(each for each in pod["volumes"] if each["name"] == "backup")["projected"]["sources"]
+    assert [each["secret"]["name"] for each in sources] == ["kube-flask-backup", "store-keys"]
+    told = agents(*S3).backup
+    assert (told.region, told.port, told.bucket) == ("eu-central-1", 443, "acme-db")
+
+
+def test_another_server_may_have_a_port_and_no_region() -> None:
+    told = agents("backup.kind=s3", "backup.bucket=acme-db", "backup.endpoint=minio.corp:9000").backup
+    assert (told.host, told.port, told.region) == ("minio.corp", 9000, "us-east-1")
