@@ -20,10 +20,10 @@ install: $(PROGRAM) ## the program kube-flask, to be typed in any folder [BIN=wh
 	    *) echo "$$link is another program: remove it, or choose a folder for this one with make install BIN=..."; exit 1;; esac; fi; \
 	  mkdir -p "$$bin" && ln -sfn "$(CURDIR)/$(PROGRAM)" "$$link" && echo "$$link runs the sources in $(CURDIR)"; \
 	  case :$$PATH: in *:"$$bin":*) ;; *) echo "$$bin is not on PATH: export PATH=\"$$bin:\$$PATH\", and the same in your shell's profile";; esac
-	@echo "next: kube-flask up makes a cluster on this machine; for one of your own read docs/install.md"
+	@echo "next: kube-flask up makes a cluster on this machine; for one of your own read docs/how-to/install.md"
 up: $(PROGRAM) ## a cluster with the platform on it, ready to use [IMAGES=auto|pull|build]
 	@$(PY) -m cluster up --images $(IMAGES)
-gke: $(PROGRAM) ## the same on Google Kubernetes Engine, see docs/gke.md [PROJECT=id REGION=us-central1]
+gke: $(PROGRAM) ## the same on Google Kubernetes Engine, see docs/how-to/gke.md [PROJECT=id REGION=us-central1]
 	@$(PY) -m cluster up --on gke --project "$(PROJECT)" $(if $(REGION),--region $(REGION))
 down: $(PROGRAM) ## delete the cluster and its data
 	@$(PY) -m cluster down
@@ -42,8 +42,8 @@ deep: $(PROGRAM) .make/node ## the same with many more examples, and the vote ex
 	@$(PY) -m ha.quorum.model --deep
 e2e: up ## break the running platform and see it keep its promises
 	@$(PY) -m pytest e2e
-e2e-full: up ## the rest of it: hours, not minutes; each test's last result is kept in docs/ [ARGS='-k quiet' runs a part]
-	@$(PY) -m pytest e2e -m full --results docs/e2e-full.json $(ARGS)
+e2e-full: up ## the rest of it: hours, not minutes; each test's last result is kept in results/ [ARGS='-k quiet' runs a part]
+	@$(PY) -m pytest e2e -m full --results results/e2e-full.json $(ARGS)
 mutants: up ## take three safeties away, one after the other, and see the suite notice
 	@$(PY) -m chaos mutants --ci
 single: $(PROGRAM) .make/node ## the same on a kind cluster of one node, which comes for it and goes after it

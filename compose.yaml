@@ -1,4 +1,4 @@
-# The application with one PostgreSQL, without Kubernetes and without failover: `docker compose up`, docs/install.md.
+# The application with one PostgreSQL, without Kubernetes and without failover: `docker compose up`, docs/how-to/install.md.
 # Nothing newer than docker-compose 1.29 knows; no password is in here, the database makes one at its first start.
 services:
   postgres:

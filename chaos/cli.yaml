@@ -70,7 +70,7 @@ report:
     help: where report.html and report.json go; default build/chaos/report}
   --again: {action: store_true, help: judge every history anew instead of trusting its verdict}
   --publish: {action: store_true,
-    help: "also write docs/results.md and README's rows from docs/results.jsonl, after adding the lines of runs that have
+    help: "also write docs/reference/results.md and README's rows from results/results.jsonl, after adding the lines of runs that have
       none there"}
 
 heal:

@@ -34,7 +34,7 @@ class Settings:
     @property
     def results(self) -> Path:
         """A line of figures for each run on this platform; committed."""
-        return self.cluster.root / "docs" / "results.jsonl"
+        return self.cluster.root / "results" / "results.jsonl"
 
     @property
     def lock(self) -> Path:

@@ -83,13 +83,13 @@ def kubectl(settings: Settings) -> Kubectl:
 
 @pytest.fixture(scope="session")
 def _stands(settings: Settings) -> Iterator[None]:
-    """The cluster of `make up` is there and stays; that of one node comes and goes as docs/install.md says."""
+    """The cluster of `make up` is there and stays; that of one node comes and goes as docs/how-to/install.md says."""
     with ExitStack() as stack:
         if settings.preset == "single-node":
             try:
                 stack.enter_context(as_documented(settings))
             except (AssertionError, StepFailed) as error:
-                pytest.exit(f"docs/install.md does not bring up one node: {error}", 1)
+                pytest.exit(f"docs/how-to/install.md does not bring up one node: {error}", 1)
         yield
 
 

@@ -1,4 +1,4 @@
-"""Two platforms in one Prometheus: promtool says which alerts of docs/monitoring.md ring."""
+"""Two platforms in one Prometheus: promtool says which alerts of docs/how-to/monitoring.md ring."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""docs/install.md, docker compose: the page, todos that outlive containers, a password that nobody can read."""
+"""docs/how-to/install.md, docker compose: the page, todos that outlive containers, a password that nobody can read."""
 
 import json
 import socket

@@ -1,4 +1,4 @@
-"""The examples of docs/connect.md work as they stand there, each on a database of its own, and outlive a primary."""
+"""The examples of docs/how-to/connect.md work as they stand there, each on a database of its own, and outlive a primary."""
 
 import shlex
 from collections.abc import Iterator

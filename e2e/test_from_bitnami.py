@@ -1,4 +1,4 @@
-"""A database moves here from Bitnami's chart, and back, by the commands of docs/bitnami.md as they stand there."""
+"""A database moves here from Bitnami's chart, and back, by the commands of docs/how-to/bitnami.md as they stand there."""
 
 import json
 import time
@@ -22,7 +22,7 @@ from e2e.support.waiting import eventually
 
 pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
 
-PAGE = sections(ROOT / "docs" / "bitnami.md")
+PAGE = sections(ROOT / "docs" / "how-to" / "bitnami.md")
 DECLARE, PASSWORDS, BETWEEN, REHEARSE, MOVE, CHECK, START = (h for h in PAGE if h[0].isdigit())
 BACK = "The way back"
 LAYOUT = Path(__file__).parent / "clients" / "bitnami.yaml"

@@ -26,7 +26,12 @@ from e2e.support.manual_session import MY, Newcomer, commands
 
 pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
 
-README, INSTALL, CONNECT, BACKUPS = "README.md", "docs/install.md", "docs/connect.md", "docs/backups.md"
+README, INSTALL, CONNECT, BACKUPS = (
+    "README.md",
+    "docs/how-to/install.md",
+    "docs/how-to/connect.md",
+    "docs/how-to/backups.md",
+)
 OWN = "A database of your own"
 BESIDE, PLACE = "Restore beside the cluster", "Restore in place"
 APPLY = "kubectl apply --server-side -f dist"
@@ -93,7 +98,7 @@ def somebody(settings: Settings, kubectl: Kubectl, tmp_path: Path) -> Iterator[N
 
 @dataclass(frozen=True)
 class Application:
-    """The container of docs/connect.md with the variables of its Secret, in a namespace of its own."""
+    """The container of docs/how-to/connect.md with the variables of its Secret, in a namespace of its own."""
 
     somebody: Newcomer
     image: str

@@ -1,4 +1,4 @@
-"""Prometheus with the configuration and the rules of docs/monitoring.md sees every pod, and alerts when it should.
+"""Prometheus with the configuration and the rules of docs/how-to/monitoring.md sees every pod, and alerts when it should.
 
 It also answers every query of the dashboard, for which the exporters run while these tests do.
 """
@@ -38,7 +38,7 @@ from e2e.test_own_databases import forget, written
 
 pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
 
-PAGE = sections(ROOT / "docs" / "monitoring.md")
+PAGE = sections(ROOT / "docs" / "how-to" / "monitoring.md")
 MONITOR, SCRAPE = (yaml.safe_load(block.text) for block in PAGE["Collect"])
 [RULES] = (yaml.safe_load(block.text)["spec"] for block in PAGE["Alerts"])
 NAME, EXPORTER = "prometheus", "exporter"
@@ -50,7 +50,7 @@ ONE_SHOT = ("backup", "certificates", "create-secret", "migrate", "restore-test"
 """Pods without metrics."""
 PROVEN = "kube_flask_restore_proven_age_seconds"
 """Told from the first weekly test on."""
-DASHBOARD = json.loads((ROOT / "docs" / "dashboard.json").read_text())
+DASHBOARD = json.loads((ROOT / "monitoring" / "dashboard.json").read_text())
 PANELS = {panel["title"]: panel["targets"] for panel in DASHBOARD["panels"] if panel["type"] != "row"}
 MAY_BE_EMPTY = {
     "Last failover": "only a primary that won one, and has not restarted since, tells it",

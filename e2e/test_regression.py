@@ -23,9 +23,9 @@ PACK_S = 120
 FOLLOWED_S = 60
 KEEPING = "SELECT count(xmin) FROM pg_replication_slots"
 EVERYWHERE = {"collate.linux.utf8"}
-"""It names a locale without its encoding (docs/postgresql.md)."""
+"""It names a locale without its encoding (docs/reference/postgresql.md)."""
 POOLED = {"event_trigger_login"}
-"""A client's login opens no session with the server (docs/connect.md)."""
+"""A client's login opens no session with the server (docs/how-to/connect.md)."""
 
 pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
 

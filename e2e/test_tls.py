@@ -212,7 +212,7 @@ def test_the_way_back_from_short_certificates_leaves_none_to_end(kubectl: Kubect
 @pytest.fixture
 def own(kubectl: Kubectl, tmp_path: Path) -> Iterator[Callable[[x509.Pair], None]]:
     """Writes the Secret that the manual has cert-manager write: a certificate of this signer, and `ca.crt` of OURS."""
-    [manual] = sections(ROOT / "docs" / "tls.md")["Your own certificate, or cert-manager's"]
+    [manual] = sections(ROOT / "docs" / "how-to" / "tls.md")["Your own certificate, or cert-manager's"]
     spec = yaml.safe_load(manual.text)["spec"]
 
     def issued(signer: x509.Pair) -> None:

@@ -453,7 +453,9 @@ def main(argv: Sequence[str] | None = None) -> int:
     parser = argparse.ArgumentParser(
         prog="python -m synth.dashboard", description="Write the Grafana dashboard."
     )
-    parser.add_argument("--out", type=Path, default=Path("docs"), metavar="DIR", help="default: docs")
+    parser.add_argument(
+        "--out", type=Path, default=Path("monitoring"), metavar="DIR", help="default: monitoring"
+    )
     out = parser.parse_args(argv).out
     try:
         out.mkdir(parents=True, exist_ok=True)

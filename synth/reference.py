@@ -1,4 +1,4 @@
-"""docs/settings.md: every setting with its default, unit and reason, read from synth/settings/model.py itself."""
+"""docs/reference/settings.md: every setting with its default, unit and reason, read from synth/settings/model.py itself."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ __all__ = ["main", "page"]
 HEAD = """\
 # Settings
 
-Written by `kube-flask settings > docs/settings.md`; the text is in `synth/settings/`.
+Written by `kube-flask settings > docs/reference/settings.md`; the text is in `synth/settings/`.
 
 They stand in `my.yaml`, or in a TOML or JSON file, which each `kube-flask synth --settings my.yaml` reads:
 

@@ -1,7 +1,7 @@
 """`kube-flask chaos mutants`: which mutants the suite notices.
 
 Each is tried in turn: the original with the fault, the mutant without it and with it, then the original is put back.
-The results stand in docs/mutants.md for people and in build/chaos/mutants.json for programs.
+The results stand in docs/reference/mutants.md for people and in build/chaos/mutants.json for programs.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ from cluster.settings import Settings as ClusterSettings
 ORIGINAL = "original"
 TRIES = 3
 """Runs until one is valid: the machine may be too busy once."""
-DOCS = Path("docs/mutants.md")
+DOCS = Path("docs/reference/mutants.md")
 JSON = Path("build/chaos/mutants.json")
 PAGE = Path(__file__).with_name("page.md")
 """What the page says around its rows."""

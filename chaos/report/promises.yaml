@@ -1,4 +1,4 @@
-# What users may rely on, in the order of docs/results.md. An experiment's promise stands in its own file.
+# What users may rely on, in the order of docs/reference/results.md. An experiment's promise stands in its own file.
 # lose: what one loses in it, for README's headline rows. measured: what a test measured in that release, as it leaves no line.
 - experiment: pod-lost
   lose: the primary's pod

@@ -1,6 +1,6 @@
 """One line of figures for each judged run, and what the runs of one series say together.
 
-docs/results.jsonl holds the lines of this platform. A series may go on later and on another machine: the line is all
+results/results.jsonl holds the lines of this platform. A series may go on later and on another machine: the line is all
 that it needs, a history is only needed to judge a run again or to draw it.
 """
 

@@ -1,6 +1,6 @@
 """`kube-flask chaos report`: one HTML file and one JSON of stored histories, and the committed pages.
 
-docs/results.md and README's headline rows are written from docs/results.jsonl and nothing else that was measured.
+docs/reference/results.md and README's headline rows are written from results/results.jsonl and nothing else that was measured.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ from chaos.report.results import (
     summarise,
 )
 
-BUILD, LINES = Path("build", "chaos"), Path("docs", "results.jsonl")
+BUILD, LINES = Path("build", "chaos"), Path("results", "results.jsonl")
 """Where campaigns put their runs, and a line of each."""
 FILE = Path(__file__).parent / "promises.yaml"
 BEGIN, END = "<!-- promises:begin -->", "<!-- promises:end -->"
@@ -124,7 +124,7 @@ def _command(promise: Promise) -> str:
 def page(
     measured: Sequence[Measured], promises: Sequence[Promise], experiments: Mapping[str, Experiment]
 ) -> str:
-    """Return docs/results.md."""
+    """Return docs/reference/results.md."""
     shown = current(measured)
     listed = {promise.experiment for promise in promises}
     more = [Promise(name) for name in newest(measured) if name not in listed]
@@ -230,13 +230,13 @@ def publish(results: Sequence[Result], experiments: Mapping[str, Experiment], ro
     between_markers(readme.read_text(), "")
     add((each for each in results if each.series.cluster == OWN), root / LINES)
     shown = summarise(lines(root / LINES), experiments)
-    _replace(root / "docs" / "results.md", page(shown, known(), experiments))
+    _replace(root / "docs" / "reference" / "results.md", page(shown, known(), experiments))
     _replace(readme, between_markers(readme.read_text(), headline(shown, known())))
     for each in html.newest(summarise(results, experiments)):
         pictured = (each.series.experiment, each.series.cluster) == (PICTURED, OWN)
         if pictured and (run := typical(each)):
             [picture] = pictures([("typical", run)], "failover", most=1, alone=True)
-            _replace(root / "docs" / "failover.svg", picture.svg)
+            _replace(root / "docs" / "images" / "failover.svg", picture.svg)
 
 
 def _replace(path: Path, text: str) -> None:

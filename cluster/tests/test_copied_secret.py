@@ -1,4 +1,4 @@
-"""The command of docs/connect.md that copies a Secret, against an API server that is as strict as a real one."""
+"""The command of docs/how-to/connect.md that copies a Secret, against an API server that is as strict as a real one."""
 
 from pathlib import Path
 
@@ -35,7 +35,7 @@ esac
 def test_a_secret_can_be_copied_again_when_its_password_has_changed(tmp_path: Path) -> None:
     [copy] = [
         block.text
-        for block in sections(ROOT / "docs" / "connect.md")["A database of your own"]
+        for block in sections(ROOT / "docs" / "how-to" / "connect.md")["A database of your own"]
         if "get secret db-shop -o yaml" in block.text
     ]
     kubectl = tmp_path / "kubectl"

@@ -15,9 +15,11 @@ from synth.settings.load import load, settings_of
 from synth.settings.quantity import cpu_cores, memory_bytes
 
 ROOT = Path(__file__).parents[2]
-PAGES = [ROOT / "README.md", *sorted((ROOT / "docs").glob("*.md"))]
+PAGES = [ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md"))]
 YAML = re.compile(r"^```yaml\n(.*?)^```", re.MULTILINE | re.DOTALL)
-INSTALL, OPERATIONS = ((ROOT / "docs" / page).read_text() for page in ("install.md", "operations.md"))
+INSTALL, OPERATIONS = (
+    (ROOT / "docs" / "how-to" / page).read_text() for page in ("install.md", "operations.md")
+)
 OBJECTS = documents(ROOT / "dist")
 SERVING = {"StatefulSet", "Deployment"}
 GIB = 1024**3

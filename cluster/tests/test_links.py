@@ -8,7 +8,7 @@ import pytest
 from synth.settings import RELEASE
 
 ROOT = Path(__file__).parents[2]
-PAGES = [ROOT / "README.md", *sorted((ROOT / "docs").glob("*.md"))]
+PAGES = [ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md"))]
 LINK = re.compile(r"""\]\(([^)\s]+)\)|src="([^"]+)\"""")
 
 
@@ -32,5 +32,5 @@ def test_links(page: Path) -> None:
 
 
 def test_the_page_on_installing_names_the_images_of_this_release() -> None:
-    named = re.findall(r"kube-flask/\w+:(\S+)", (ROOT / "docs/install.md").read_text())
+    named = re.findall(r"kube-flask/\w+:(\S+)", (ROOT / "docs/how-to/install.md").read_text())
     assert set(named) == {RELEASE}

@@ -1,4 +1,4 @@
-"""The tables of Secrets and of rights in docs/security.md say what synth writes, no more and no less."""
+"""The tables of Secrets and of rights in docs/reference/security.md say what synth writes, no more and no less."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ import pytest
 from synth.settings.load import load
 from synth.tests.platform import Doc, Platform
 
-PAGE = (Path(__file__).parents[2] / "docs" / "security.md").read_text()
+PAGE = (Path(__file__).parents[2] / "docs" / "reference" / "security.md").read_text()
 EVERYTHING = ["databases.shop=", "postgres.readers=1", "monitoring.exporter=true", "tls.mode=require"]
 STORES = (
     ["backup.kind=volume"],

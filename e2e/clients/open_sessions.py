@@ -1,4 +1,4 @@
-"""The clients of docs/connect.md as open sessions at the pooled port, without whatever would hide an ended one."""
+"""The clients of docs/how-to/connect.md as open sessions at the pooled port, without whatever would hide an ended one."""
 
 from __future__ import annotations
 

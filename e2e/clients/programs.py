@@ -1,4 +1,4 @@
-"""The examples of docs/connect.md with the small programs that use them: laid into one folder, made ready, started."""
+"""The examples of docs/how-to/connect.md with the small programs that use them: laid into one folder, made ready, started."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from e2e.support.documented import ROOT
 
 __all__ = ["PAGE", "PROGRAMS", "Program", "Running"]
 
-PAGE = sections(ROOT / "docs" / "connect.md")
+PAGE = sections(ROOT / "docs" / "how-to" / "connect.md")
 HERE = Path(__file__).parent
 BUILD = ROOT / "build" / "clients"
 INSTALL_S = 600

@@ -1,4 +1,4 @@
-"""Tells from a test's text whether it counts on something that docs/connect.md says the pooled port does not keep."""
+"""Tells from a test's text whether it counts on something that docs/how-to/connect.md says the pooled port does not keep."""
 
 from __future__ import annotations
 

@@ -12,11 +12,11 @@ from pathlib import Path
 __all__ = ["COMPOSE", "DOWN", "LOCAL", "PYTHON", "ROOT", "UP", "Typist", "blocks"]
 
 ROOT = Path(__file__).parents[2]
-LOCAL = ROOT / "docs" / "install.md"
+LOCAL = ROOT / "docs" / "how-to" / "install.md"
 PYTHON, COMPOSE = "Only Python", "docker compose"
 UP = "One node on kind", "One node of your own", "Break it"
 DOWN = ("Remove it",)
-"""The headings of docs/install.md: run by cluster/tests/test_docs.py, e2e/test_compose.py and
+"""The headings of docs/how-to/install.md: run by cluster/tests/test_docs.py, e2e/test_compose.py and
 e2e/support/single_node.py."""
 FENCE = re.compile(r"^```(\w*)$")
 LONGEST_S = 1200

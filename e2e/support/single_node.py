@@ -1,4 +1,4 @@
-"""The kind cluster of one node, brought up and removed by the commands of docs/install.md."""
+"""The kind cluster of one node, brought up and removed by the commands of docs/how-to/install.md."""
 
 from __future__ import annotations
 

@@ -3,7 +3,7 @@
 pgBackRest keeps both (`tool`). What it lacks is a judgement of who writes: two standbys that are promoted from one
 parent, one after the other, make the same timeline. Of the second one's files one would silently replace the first
 one's, and the next one would be refused for ever. Four rules keep the archive a single line of history. They are
-numbered as in docs/backups.md.
+numbered as in docs/how-to/backups.md.
 
   B1 `gate`     Only what k standbys of this epoch have flushed leaves the cluster. Then a later winner has it, too: it
                 has the votes of N-k members, one of whom is among those k+1. So it takes a higher number for its own

@@ -1,6 +1,6 @@
 """Decide when an instance starts an election, votes, waits and steps down. These are pure functions and their times.
 
-Nothing here makes a promotion safe: the vote does that (docs/failover.md). These rules make a failover short. Two
+Nothing here makes a promotion safe: the vote does that (docs/design/failover.md). These rules make a failover short. Two
 candidates at a time undo each other's votes, and a second winner deposes the first while clients wait. So eleven rules
 see to it that there is one candidate at a time:
 

@@ -42,7 +42,7 @@ def reads_spread(sync_standbys: int, readers: int = 0) -> bool:
 
     A row that a standby shows is there and on its primary. That is k+1 nodes for k = 1 and too few for k = 2, so with
     five nodes a new primary may lack what a client has read. A standby cannot hold back what it has replayed.
-    Whoever asks for readers has chosen to do without that (docs/scaling.md).
+    Whoever asks for readers has chosen to do without that (docs/how-to/scaling.md).
     """
     return sync_standbys <= 1 or readers > 0
 

@@ -1,6 +1,6 @@
 """The promotion vote: why no acknowledged write is lost when links fail one way. Pure decisions and one durable file.
 
-docs/failover.md has the numbered rules, the invariants I0 to I6 and the words used here.
+docs/design/failover.md has the numbered rules, the invariants I0 to I6 and the words used here.
 
 Comparing positions is not enough. Between the candidate's look and its promotion, a sibling that still
 hears the old primary goes on confirming to it. So a vote is more than an opinion: an instance that grants

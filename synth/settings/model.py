@@ -1,6 +1,6 @@
 """Every setting of the platform with its reason; a Settings object that exists is a valid one.
 
-The text below a setting is its reason in docs/settings.md, too (`synth.reference`).
+The text below a setting is its reason in docs/reference/settings.md, too (`synth.reference`).
 """
 
 from __future__ import annotations
@@ -296,7 +296,7 @@ class Settings:
     """Where everything is put; another one makes a second platform, beside the first."""
     cluster_scoped: Flag = True
     """false = only what is in the namespace, which must exist: for who has no rights beyond it. The API server then
-    refuses nothing that would harm the data, such as deleting it with the namespace: docs/delivery.md says what."""
+    refuses nothing that would harm the data, such as deleting it with the namespace: docs/how-to/delivery.md says what."""
     cluster: Annotated[str, label("the database cluster")] = "kube-flask"
     """Name that repmgr and the agents know the database cluster by."""
     secret: Annotated[str, name("a Secret")] = "kube-flask"

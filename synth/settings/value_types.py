@@ -65,7 +65,7 @@ def require(holds: bool, setting: str, why: str) -> None:
 def group(kind: type[Kind]) -> type[Kind]:
     """Make a frozen dataclass of settings, which raises SettingsError for a value that it does not accept.
 
-    The text below a setting is its description, which docs/settings.md shows.
+    The text below a setting is its description, which docs/reference/settings.md shows.
     """
     made = dataclass(frozen=True, config=CONFIG)(kind)
     validate = made.__init__

@@ -69,7 +69,7 @@ class Pod:
     def secret_keys(self) -> dict[str, bool]:
         """The keys of the platform's Secret that are mounted, and whether it also starts without.
 
-        Not those of a rotation, which must be optional; docs/security.md says who has them, and is tested.
+        Not those of a rotation, which must be optional; docs/reference/security.md says who has them, and is tested.
         """
         (volume,) = [v["projected"] for v in self.spec["volumes"] if v["name"] == "secrets"] or [
             {"sources": ()}

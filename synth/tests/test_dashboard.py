@@ -129,8 +129,10 @@ def test_the_config_map_holds_the_file_and_has_the_label_of_the_sidecar() -> Non
 def test_the_committed_files_are_current(tmp_path: Path) -> None:
     assert dashboard.main(["--out", str(tmp_path)]) == 0
     for name in dashboard.files():
-        committed = (ROOT / "docs" / name).read_text()
-        assert committed == (tmp_path / name).read_text(), "run `python -m synth.dashboard` and commit docs/"
+        committed = (ROOT / "monitoring" / name).read_text()
+        assert committed == (tmp_path / name).read_text(), (
+            "run `python -m synth.dashboard` and commit monitoring/"
+        )
 
 
 def test_a_file_is_no_folder(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:

@@ -18,7 +18,7 @@ from synth.settings.quantity import cpu_cores, memory_bytes
 from synth.settings.timing import BASELINE, PROFILES, Timing
 from synth.tests.platform import ha_json
 
-PAGE = Path(__file__).parents[2] / "docs" / "settings.md"
+PAGE = Path(__file__).parents[2] / "docs" / "reference" / "settings.md"
 SAFE = [name for name in PROFILES if name != BASELINE]
 EDGES: dict[str, tuple[dict[str, Any], dict[str, Any], str, str]] = {
     "one late report drops no standby": (
@@ -165,7 +165,7 @@ def test_no_cpu(text: str) -> None:
 
 
 def test_the_page_about_the_settings_is_current() -> None:
-    assert PAGE.read_text() == reference.page(), "run `kube-flask settings > docs/settings.md`"
+    assert PAGE.read_text() == reference.page(), "run `kube-flask settings > docs/reference/settings.md`"
 
 
 def test_every_setting_has_its_reason_on_the_page() -> None:

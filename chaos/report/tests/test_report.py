@@ -48,14 +48,14 @@ def test_a_history_becomes_a_page_a_json_and_what_is_committed(root: Path, histo
     assert "pod-lost on postgres-0: longest gap" in (root / "out/report.html").read_text()
     assert json.loads((root / "out/report.json").read_text())["measured"]
     assert "| the primary's pod |" in (root / "README.md").read_text()
-    assert "| 1 of 1 |" in (root / "docs/results.md").read_text()
-    assert (root / "docs/failover.svg").read_text().startswith("<svg")
+    assert "| 1 of 1 |" in (root / "docs/reference/results.md").read_text()
+    assert (root / "docs/images/failover.svg").read_text().startswith("<svg")
     assert [run.series.experiment for run in lines(root / results_page.LINES)] == ["pod-lost"]
     # The pages can be written again where no history is.
-    before = (root / "docs/results.md").read_text()
-    (root / "docs/results.md").unlink()
+    before = (root / "docs/reference/results.md").read_text()
+    (root / "docs/reference/results.md").unlink()
     assert report(root, told("--publish")) == 0
-    assert (root / "docs/results.md").read_text() == before
+    assert (root / "docs/reference/results.md").read_text() == before
 
 
 def test_bad_input_is_one_sentence(root: Path, capsys: pytest.CaptureFixture[str]) -> None:
@@ -88,4 +88,4 @@ def test_what_was_measured_elsewhere_is_reported_but_not_published(root: Path) -
     assert "<code>reboot</code>" in page
     assert "Not measured yet" not in page
     assert lines(root / results_page.LINES) == []
-    assert not (root / "docs/failover.svg").exists()
+    assert not (root / "docs/images/failover.svg").exists()

@@ -79,8 +79,8 @@ def test_a_line_tells_what_the_series_needs(tmp_path: Path) -> None:
         result(math.inf, 2, findings=(LOST,)),
         result(3.0, 3, valid=False, invalid_because=("The generator was late.",)),
     ]
-    add(runs, tmp_path / "docs/results.jsonl")
-    found = lines(tmp_path / "docs/results.jsonl")
+    add(runs, tmp_path / "results/results.jsonl")
+    found = lines(tmp_path / "results/results.jsonl")
     assert [(r.series, r.run, r.began, r.valid, r.failed, r.invalid_because) for r in found] == [
         (r.series, r.run, r.began, r.valid, r.failed, r.invalid_because) for r in runs
     ]

@@ -114,7 +114,7 @@ def committed() -> list[Measured]:
 
 def test_the_committed_page_is_what_was_measured(committed: list[Measured]) -> None:
     experiments = {name: load(name) for name in names()}
-    assert (ROOT / "docs/results.md").read_text() == page(committed, known(), experiments), AGAIN
+    assert (ROOT / "docs/reference/results.md").read_text() == page(committed, known(), experiments), AGAIN
 
 
 def test_the_rows_in_readme_are_what_was_measured(committed: list[Measured]) -> None:

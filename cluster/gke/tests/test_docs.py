@@ -1,4 +1,4 @@
-"""docs/gke.md: its commands are taken, and its table tells the defaults."""
+"""docs/how-to/gke.md: its commands are taken, and its table tells the defaults."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from cluster.__main__ import parser as cluster
 from cluster.gke.settings import GkeSettings
 from cluster.gke.tests.examples import ROOT
 
-DOCS = (ROOT / "docs" / "gke.md").read_text()
+DOCS = (ROOT / "docs" / "how-to" / "gke.md").read_text()
 COMMANDS = [shlex.split(line) for line in re.findall(r"^ {4}kube-flask ((?!synth).+)$", DOCS, re.MULTILINE)]
 
 

@@ -1,10 +1,10 @@
-"""What the code cites of docs/failover.md is there, and so is what the page names."""
+"""What the code cites of docs/design/failover.md is there, and so is what the page names."""
 
 import re
 from pathlib import Path
 
 ROOT = Path(__file__).parents[3]
-MANUAL = (ROOT / "docs/failover.md").read_text()
+MANUAL = (ROOT / "docs/design/failover.md").read_text()
 CITED = re.compile(r"\brules?\s+\d+(?:(?:, | and | to )\d+)*|\bI\d\b")
 
 

@@ -101,7 +101,9 @@ def test_a_role_of_ones_own_is_in_all_that_logs_in(tools: Tools, capsys: Out) ->
 
 
 def test_the_experiment_of_the_document(tools: Tools, capsys: Out, tmp_path: Path) -> None:
-    (text,) = re.findall(r"```yaml\n(name: .*?)```", (ROOT / "docs" / "gke.md").read_text(), re.DOTALL)
+    (text,) = re.findall(
+        r"```yaml\n(name: .*?)```", (ROOT / "docs" / "how-to" / "gke.md").read_text(), re.DOTALL
+    )
     (tmp_path / "node-recreated.yaml").write_text(text)
     code, said = called(capsys, "run", str(tmp_path / "node-recreated.yaml"), "--dry-run")
     group = "recreate-instances GROUP-OF-NODE-OF-POSTGRES-0 --instances=NODE-OF-POSTGRES-0"
