@@ -1,4 +1,4 @@
-"""Somebody promotes a standby by hand: nobody voted for it, so it ends at once and comes back as a standby."""
+"""A standby that is promoted by hand has won no election, so its agent stops it and restarts it as a standby."""
 
 from chaos.deadlines import DEADLINES
 from chaos.targets.kind import KindTarget
@@ -7,17 +7,22 @@ from e2e.support.kubectl import Kubectl
 from e2e.support.platform import primary, psql
 from e2e.support.waiting import eventually
 
+# Not pg_promote(): the agent may stop the server before that session has received its result.
+PROMOTE = ("pg_ctl", "promote", "--no-wait", "--pgdata=/var/lib/postgresql/pgdata")
+STATE = ("SELECT extract(epoch FROM pg_postmaster_start_time())", "SELECT pg_is_in_recovery()")
+
 
 def test_a_standby_promoted_by_hand_is_no_primary(
     target: KindTarget, kubectl: Kubectl, recorded: Recorded
 ) -> None:
     old = primary(target)
     standby = next(member for member in target.facts().members if member != old.name)
+    started, _ = psql(kubectl, standby, *STATE)
     with recorded("standbys-restarted") as live:
-        psql(kubectl, standby, "SELECT pg_promote()")
+        kubectl("exec", standby, "--container=postgres", "--", *PROMOTE)
         eventually(
-            lambda: {server.name: server.role for server in target.access.monitor.servers()},
-            lambda roles: roles.get(standby) == "standby",
+            lambda: psql(kubectl, standby, *STATE),
+            lambda state: state[0] != started and state[1] == "t",
             within=DEADLINES.healthy,
         )
         live.wait_steady(DEADLINES.promoted)
