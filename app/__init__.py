@@ -1,4 +1,4 @@
-"""A todo list on PostgreSQL: the application that the platform keeps available."""
+"""A Flask todo list on PostgreSQL: the example application that keeps serving through a failover."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from app.settings import Settings, SettingsError
 __all__ = ["create_app"]
 
 MAX_BODY = 256 * 1024
-"""Bytes of a request body: the longest text, every character as an escaped surrogate pair, and some room."""
+"""Largest request body in bytes: the longest text with every character an escaped surrogate pair, plus a margin."""
 HEADERS = {
     "Content-Security-Policy": "default-src 'none'; style-src 'self'; img-src 'self'; form-action 'self'; "
     "base-uri 'none'; frame-ancestors 'none'",
@@ -23,7 +23,7 @@ HEADERS = {
 
 
 def create_app(settings: Settings | None = None) -> Flask:
-    """Return the application; without settings those of the environment, a wrong one of which exits."""
+    """Create the application. Without `settings`, read them from the environment and exit if one is invalid."""
     try:
         settings = settings or Settings.from_env()
         engine = db.make_engine(settings)
@@ -31,18 +31,18 @@ def create_app(settings: Settings | None = None) -> Flask:
         sys.exit(f"app: {error}")
     app = Flask(__name__)
     app.config.update(MAX_CONTENT_LENGTH=MAX_BODY, MAX_FORM_MEMORY_SIZE=MAX_BODY)
-    # The page of the cluster refreshes itself every second: it must not lose its looks with a pod that goes meanwhile.
+    # /cluster reloads every second. A cached stylesheet keeps it styled while the pod that served it terminates.
     app.config["SEND_FILE_MAX_AGE_DEFAULT"] = 60
     app.json.sort_keys = False  # type: ignore[attr-defined]
     if engine.dialect.name == "sqlite":
-        # A first try needs no other command; on PostgreSQL a Job migrates, before and once for all replicas. Those
-        # start without Alembic.
+        # Migrate SQLite here, so that a first try needs no second command. On PostgreSQL a Job migrates once for all
+        # replicas, which then start without importing Alembic.
         from app.migrate import upgrade
 
         upgrade(engine)
-    app.before_request(_want_all)
+    app.before_request(_require_whole_body)
     db.init_app(app, engine)
-    retry.init_app(app, settings.deadline_s, settings.writers, settings.waiting, settings.kept)
+    retry.init_app(app, settings.deadline_s, settings.writers, settings.waiting, settings.key_retention)
     reads.init_app(app, db.make_reader(settings), stale=settings.stale_reads == 1)
     seen.init_app(app)
     errors.init_app(app)
@@ -55,17 +55,17 @@ def create_app(settings: Settings | None = None) -> Flask:
     return app
 
 
-def _want_all() -> None:
-    """Refuse a body that ends before its Content-Length: half a text would be stored in place of the whole."""
+def _require_whole_body() -> None:
+    """Refuse a body that is shorter than its Content-Length, which would otherwise be stored truncated."""
     if request.content_length is not None:
-        # gunicorn says that the end of its stream is the body's, which holds for chunks only.
+        # gunicorn sets this flag for every request, and Werkzeug then skips its length check.
         request.environ.pop("wsgi.input_terminated", None)
 
 
 def _headers(response: Response) -> Response:
     response.headers.update(HEADERS)
     if response.location and response.location.startswith(("http://", "https://")):
-        # Werkzeug's own redirects (//) name scheme and host, which need not be those that the browser knows.
+        # Werkzeug's own redirects (for `//`) are absolute. Behind a proxy their scheme and host may be wrong.
         response.location = "/" + response.location.split("/", 3)[3].lstrip("/")
     if request.endpoint != "static":
         response.headers["Cache-Control"] = "no-store"

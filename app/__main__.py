@@ -16,7 +16,7 @@ GUNICORN = ["gunicorn", "--config", "python:app.gunicorn_conf"]
 
 
 def main(argv: Sequence[str] | None = None) -> int:
-    """Run a command; returns the exit code: 1 for a database that stayed away, 2 for a wrong setting."""
+    """Run a command and return the exit code: 1 if the database stayed down, 2 for an invalid setting."""
     parser = argparse.ArgumentParser(prog="python -m app", description=__doc__)
     parser.add_argument("command", choices=["migrate", "serve"])
     command = parser.parse_args(argv).command
@@ -31,14 +31,14 @@ def main(argv: Sequence[str] | None = None) -> int:
 
 
 def _serve() -> NoReturn:
-    # In this process, which has imported the application already. gunicorn reads its options from there only.
+    # Run gunicorn in this process, which has already imported the application. It reads its options from sys.argv.
     sys.argv = GUNICORN
     WSGIApplication().run()
     raise AssertionError("gunicorn ends the process")
 
 
 def _migrate(settings: Settings) -> int:
-    # Not with the imports above: a server starts without Alembic.
+    # Imported here, so that `serve` starts without Alembic.
     from app.migrate import migrate
 
     done = migrate(make_engine(settings), settings.migrate_wait_s, lambda line: print(line, flush=True))

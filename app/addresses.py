@@ -1,7 +1,7 @@
-"""Where the database's host is: asked of DNS before each new connection, remembered while DNS is silent.
+"""Resolve the database's host name before each new connection, and keep the last answer while DNS is down.
 
-libpq would ask through glibc, whose attempts share one socket: when a name server dies with its node, conntrack takes
-them all to it, and a request waited 6 s for a 503. dnspython sends each attempt from a socket of its own.
+libpq would resolve through glibc, whose attempts share one socket. When a name server dies with its node, conntrack
+sends all of them to the dead server, and a request waits 6 s for a 503. dnspython uses a new socket for each attempt.
 """
 
 from __future__ import annotations
@@ -13,33 +13,33 @@ from dns.resolver import NXDOMAIN, NoAnswer, Resolver
 __all__ = ["Addresses"]
 
 TRY_S = 0.25
-"""One attempt; one of two name servers may be dead."""
+"""Timeout of one attempt. It is short because one of two name servers may be down."""
 LOOKUP_S = 1.0
-"""All attempts together."""
+"""Timeout of all attempts together."""
 
 
 class Addresses:
-    """The addresses of one host name; resolver: whom to ask, the servers of resolv.conf unless given."""
+    """The addresses of one host name. `resolver` defaults to the name servers in resolv.conf."""
 
     def __init__(self, host: str, resolver: Resolver | None = None) -> None:
         self._host = host
         self._resolver = resolver
         self._known: tuple[str, ...] = ()
 
-    def look(self) -> tuple[str, ...]:
-        """Return what DNS says now, else what it said last; nothing when it knows no such name (/etc/hosts may)."""
+    def lookup(self) -> tuple[str, ...]:
+        """Return the current addresses, or the last ones if DNS is down. A name that DNS does not know has none."""
         if self._host.startswith("/") or is_address(self._host):
             return ()
         try:
-            self._known = self._ask(self._resolver or Resolver())
+            self._known = self._query(self._resolver or Resolver())
         except (NXDOMAIN, NoAnswer):
             self._known = ()
         except (DNSException, OSError):
-            # Silence takes no address away.
+            # Keep the known addresses when no name server answers.
             pass
         return self._known
 
-    def _ask(self, resolver: Resolver) -> tuple[str, ...]:
+    def _query(self, resolver: Resolver) -> tuple[str, ...]:
         resolver.timeout, resolver.lifetime = TRY_S, LOOKUP_S
         try:
             records = resolver.resolve(self._host, "A", search=True)

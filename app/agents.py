@@ -1,6 +1,7 @@
-"""What the platform's agents say: asked once a second while somebody looks, however many do.
+"""Poll the platform's agents for the /cluster page, once a second while the page has visitors.
 
-Nothing in here waits for the database, and a visitor waits for no agent but at the first look.
+The number of visitors does not change the load on the agents. Nothing here uses the database, and a request waits only
+for the first poll.
 """
 
 from __future__ import annotations
@@ -25,35 +26,35 @@ __all__ = ["AgentAnswers", "Agents"]
 
 Key = TypeVar("Key")
 Value = TypeVar("Value")
-Question = tuple[Agent, str, str]
-"""Whom, which path, and at which address."""
+Query = tuple[Agent, str, str]
+"""The agent, the URL path, and the IP address to connect to."""
 PERIOD_S = 1.0
-NAMES_S = 0.3
-"""Longest wait for name servers; an answer that comes later serves the next look."""
+DNS_S = 0.3
+"""Longest wait for DNS. A later answer is used by the next poll."""
 ANSWER_S = 0.8
 """Longest wait for the agents."""
-FIRST_S = NAMES_S + ANSWER_S + 0.4
+FIRST_S = DNS_S + ANSWER_S + 0.4
 FRESH_S = 1.5
-"""How long an answer is the present: one question without an answer is no silence yet, on a busy machine."""
+"""How long an answer stays valid. On a busy machine, one missed poll must not show an agent as down."""
 LINGER_S = 10.0
-"""The last visitor may come again."""
-MOST = 1 << 20
-"""Bytes of an answer."""
+"""How long polling continues after the last request for the page."""
+MAX_BYTES = 1 << 20
+"""Largest answer that is read, in bytes."""
 
 
 @dataclass(frozen=True)
 class AgentAnswers:
-    """One look (Unix time): each agent's answer as the JSON it is, None for silence."""
+    """The result of one poll at Unix time `at`: each agent's JSON, or None if the agent did not answer."""
 
     at: float
     members: Mapping[str, Any]
     pools: Sequence[Any] = ()
     failovers: Sequence[Any] = ()
-    """What each member tells of the last ones."""
+    """Each instance's list of recent failovers."""
 
 
 class Agents:
-    """The agents of the members and of the pools. Its thread begins with the first visitor and ends after the last."""
+    """Polls the agents of the instances and the pooler pods, in a thread that runs only while the page has visitors."""
 
     def __init__(
         self, members: Sequence[Agent], pools: Sequence[Agent], token_file: str, tls: Tls = PLAIN
@@ -62,49 +63,47 @@ class Agents:
         self._members, self._pools, self._token_file = members, pools, token_file
         self._names = {agent.host: Addresses(agent.host) for agent in (*members, *pools)}
         self._known: dict[str, tuple[str, ...]] = {}
-        self._answers: dict[Question, tuple[Any, float]] = {}
-        self._news = threading.Condition()
+        self._answers: dict[Query, tuple[Any, float]] = {}
+        self._changed = threading.Condition()
         self._thread: threading.Thread | None = None
-        self._asked_at = 0.0
-        self._seen: AgentAnswers | None = None
+        self._visited_at = 0.0
+        self._latest: AgentAnswers | None = None
 
-    def seen(self) -> AgentAnswers:
-        """Return the last look, which is about a second old at most."""
-        with self._news:
-            self._asked_at = time.monotonic()
+    def latest(self) -> AgentAnswers:
+        """Return the latest poll, which is at most about a second old."""
+        with self._changed:
+            self._visited_at = time.monotonic()
             if self._thread is None or not self._thread.is_alive():
-                self._seen = None
-                self._thread = threading.Thread(target=self._keep_looking, name="agents", daemon=True)
+                self._latest = None
+                self._thread = threading.Thread(target=self._poll_while_visited, name="agents", daemon=True)
                 self._thread.start()
-            self._news.wait_for(lambda: self._seen is not None, FIRST_S)
-            return self._seen or AgentAnswers(time.time(), {})
+            self._changed.wait_for(lambda: self._latest is not None, FIRST_S)
+            return self._latest or AgentAnswers(time.time(), {})
 
-    def _keep_looking(self) -> None:
+    def _poll_while_visited(self) -> None:
         while True:
             began = time.monotonic()
-            seen = self.look()
-            with self._news:
-                self._seen = seen
-                self._news.notify_all()
-                if began - self._asked_at > LINGER_S:
+            seen = self.poll()
+            with self._changed:
+                self._latest = seen
+                self._changed.notify_all()
+                if began - self._visited_at > LINGER_S:
                     self._thread = None
                     return
             time.sleep(max(0.0, PERIOD_S - (time.monotonic() - began)))
 
-    def look(self) -> AgentAnswers:
-        """Ask all of them at once."""
-        self._known |= _together({host: names.look for host, names in self._names.items()}, NAMES_S)
+    def poll(self) -> AgentAnswers:
+        """Query all agents in parallel."""
+        self._known |= _in_parallel({host: names.lookup for host, names in self._names.items()}, DNS_S)
         token = _bearer(self._token_file)
-        asked = [(agent, "/status") for agent in (*self._members, *self._pools)]
-        asked += [(agent, "/failovers") for agent in self._members]
-        questions = [
-            (*one, where) for one in asked for where in self._known.get(one[0].host) or (one[0].host,)
-        ]
+        paths = [(agent, "/status") for agent in (*self._members, *self._pools)]
+        paths += [(agent, "/failovers") for agent in self._members]
+        queries = [(*one, where) for one in paths for where in self._known.get(one[0].host) or (one[0].host,)]
         now = time.monotonic()
-        answers = _together({one: partial(_ask, *one, token, self._tls) for one in questions}, ANSWER_S)
+        answers = _in_parallel({one: partial(_query, *one, token, self._tls) for one in queries}, ANSWER_S)
         fresh = {one: recent for one, recent in self._answers.items() if now - recent[1] <= FRESH_S}
         self._answers = fresh | {one: (answer, now) for one, answer in answers.items()}
-        recent = [(*one[:2], self._answers.get(one, (None, now))[0]) for one in questions]
+        recent = [(*one[:2], self._answers.get(one, (None, now))[0]) for one in queries]
         return AgentAnswers(
             at=time.time(),
             members={
@@ -117,43 +116,43 @@ class Agents:
         )
 
 
-def _together(tasks: Mapping[Key, Callable[[], Value]], within_s: float) -> dict[Key, Value]:
-    """Return what these give, each in a thread of its own, without those that take longer or time out."""
-    given: dict[Key, Value] = {}
+def _in_parallel(tasks: Mapping[Key, Callable[[], Value]], within_s: float) -> dict[Key, Value]:
+    """Run each task in its own thread, and return the results of those that finish within `within_s`."""
+    results: dict[Key, Value] = {}
 
     def run(key: Key, task: Callable[[], Value]) -> None:
         with suppress(TimeoutError):
-            given[key] = task()
+            results[key] = task()
 
-    # No executor: it would keep a worker that ends until the last one is done.
+    # Not ThreadPoolExecutor: it would delay the gunicorn worker's exit until the last task has finished.
     threads = [threading.Thread(target=run, args=each, daemon=True) for each in tasks.items()]
     deadline = time.monotonic() + within_s
     for thread in threads:
         thread.start()
     for thread in threads:
         thread.join(max(0.0, deadline - time.monotonic()))
-    return given.copy()
+    return results.copy()
 
 
-def _ask(agent: Agent, path: str, address: str, token: str, tls: Tls) -> Any:
-    """Return the agent's JSON, None for anything else. Raises TimeoutError."""
+def _query(agent: Agent, path: str, address: str, token: str, tls: Tls) -> Any:
+    """Return the agent's JSON, or None for an error or an invalid answer. Raises TimeoutError."""
     with closing(HTTPConnection(address, agent.port, timeout=ANSWER_S)) as connection:
         try:
             tls.connect(connection, agent.host)
             connection.request("GET", path, headers={"Authorization": token})
             answer = connection.getresponse()
-            return json.loads(answer.read(MOST)) if answer.status == HTTPStatus.OK else None
+            return json.loads(answer.read(MAX_BYTES)) if answer.status == HTTPStatus.OK else None
         except TimeoutError:
             raise
         except (OSError, HTTPException, ValueError, RecursionError):
-            # The last: thousands of opening brackets in an answer.
+            # RecursionError comes from deeply nested JSON.
             return None
 
 
 def _bearer(file: str) -> str:
-    """Return the header Authorization; without a token the agents refuse it, and are silent to this page."""
+    """Return the Authorization header. If the token is unreadable, the agents refuse and are shown as down."""
     try:
-        # As the agents compare it: a header is latin-1, the token in it UTF-8.
+        # The agents compare the token as UTF-8 bytes, and http.client encodes headers as latin-1.
         return f"Bearer {Path(file).read_text('utf-8').strip()}".encode().decode("latin-1")
     except (OSError, UnicodeDecodeError):
         return ""

@@ -29,12 +29,12 @@ def _body() -> dict[str, Any]:
     if request.mimetype != "application/json":
         abort(415, "Send the todo as JSON, with the header Content-Type: application/json.")
     raw = request.get_data()
-    # A chunked body is cut off at the limit without a word, a declared length was refused before.
+    # Werkzeug silently truncates a chunked body at the limit. It has already refused a larger Content-Length.
     if len(raw) >= (request.max_content_length or 0):
         abort(413)
     try:
         body = json.loads(raw)
-    # Thousands of opening brackets end the parser with a RecursionError.
+    # Deeply nested JSON makes the parser raise RecursionError.
     except (ValueError, RecursionError):
         abort(400, "The body is not valid JSON.")
     if not isinstance(body, dict):
@@ -43,7 +43,7 @@ def _body() -> dict[str, Any]:
 
 
 def _key() -> str:
-    """Return the client's key, or one of this request alone."""
+    """Return the client's idempotency key, or a new one for this request."""
     key = request.headers.get("Idempotency-Key")
     if key is None:
         return uuid.uuid4().hex

@@ -1,7 +1,7 @@
-"""/cluster: who is primary, who streams from whom, what each pgpool believes, and the last failovers.
+"""The /cluster page: the primary, its standbys, where each pooler pod sends writes, and the last failovers.
 
-From the agents' answers to what is shown. The page is public: of an answer only numbers, known words and the names of
-the settings get onto it.
+The page is public. Only numbers, known state names and the configured instance names are taken from the agents'
+answers.
 """
 
 from __future__ import annotations
@@ -25,30 +25,36 @@ bp = Blueprint("cluster", __name__)
 
 REFRESH_S = 1
 SHOWN = 5
-"""Failovers; a phone shows the whole page then."""
+"""Number of failovers shown. With more, the page would not fit on a phone."""
 POOLS = 2
-"""A platform has as many at least, also while name servers know fewer."""
-NOBODY = -1
-"""Below every epoch."""
-PHASES = {"stood": "notice", "won": "vote", "promoted": "promote", "led": "record", "confirmed": "confirm"}
-"""What a failover's time went into: what the agents call the end of each phase, and what people read."""
+"""The minimum number of pooler pods. Those missing from DNS are shown as down."""
+NO_EPOCH = -1
+"""Stands for "no epoch", and is lower than every real one."""
+PHASES = {
+    "stood": "detect",
+    "won": "elect",
+    "promoted": "promote",
+    "led": "record",
+    "confirmed": "acknowledge",
+}
+"""The phases of a failover: the agents' name for the end of each phase, and its label on the page."""
 STATES = {
     "primary": "primary",
-    "promoted": "takes over",
+    "promoted": "being promoted",
     "deposed": "deposed",
     "standby": "standby",
     "starting": "starting",
     "stopped": "stopped",
     "empty": "empty",
-    "gone": "gone",
+    "gone": "down",
 }
-"""data-role of a member, and what people read."""
+"""An instance's `data-role` attribute, and its label on the page."""
 POD = re.compile(r"[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?")
 
 
 @dataclass(frozen=True)
-class MemberStatus:
-    """What counts here of a member's own account. source: whom it streams from. lags: bytes, by standby."""
+class InstanceStatus:
+    """The part of an instance's /status that the page uses. `source` is its upstream; `lags` are bytes per standby."""
 
     role: str
     leads: int
@@ -60,7 +66,7 @@ class MemberStatus:
 
 @dataclass(frozen=True)
 class Box:
-    """A member or a pool. target: whom a pool sends writes to, or whom a member streams from."""
+    """An instance or a pooler pod. `target` is the instance that it streams from or sends writes to."""
 
     name: str
     role: str
@@ -72,7 +78,7 @@ class Box:
 
 @dataclass(frozen=True)
 class Wire:
-    """What joins a box and its target; their places are in percent of the picture's width."""
+    """An arrow between a box and its target. Positions are in percent of the diagram's width."""
 
     name: str
     target: str
@@ -94,7 +100,7 @@ class PhaseBar:
 
 @dataclass(frozen=True)
 class Failover:
-    """One bar."""
+    """One failover, drawn as a bar."""
 
     epoch: int
     leader: str
@@ -105,11 +111,11 @@ class Failover:
 
 @dataclass(frozen=True)
 class Picture:
-    """All that the template draws."""
+    """Everything that the template draws."""
 
     at: datetime
     good: bool
-    sentence: str
+    summary: str
     primary: str
     pools: Sequence[Box]
     members: Sequence[Box]
@@ -119,23 +125,25 @@ class Picture:
 
 
 def picture(names: Sequence[str], seen: AgentAnswers) -> Picture:
-    """Decide what is shown. names: the possible members, in the order of their places."""
+    """Build the diagram from the agents' answers. `names` lists all possible instances, from left to right."""
     names = names[: max(map(_number, seen.members.values()), default=0) or None]
     statuses = {name: _status(name, seen.members.get(name)) for name in names}
     heard = {name: one for name, one in statuses.items() if one is not None}
-    newest = max((max(one.leads, one.follows) for one in heard.values()), default=NOBODY)
-    leading = (name for name, one in heard.items() if one.role == "primary" and one.leads == newest > NOBODY)
+    newest = max((max(one.leads, one.follows) for one in heard.values()), default=NO_EPOCH)
+    leading = (
+        name for name, one in heard.items() if one.role == "primary" and one.leads == newest > NO_EPOCH
+    )
     primary = next(leading, "")
     members = [_member(name, statuses, primary) for name in names]
     pool_answers = [*seen.pools, *[None] * (POOLS - len(seen.pools))]
     pools = sorted(
         (_pool(one, names) for one in pool_answers), key=lambda pool: (pool.role == "gone", pool.name)
     )
-    good, sentence = _sentence(heard, members, pools, primary)
+    good, summary = _summary(heard, members, pools, primary)
     return Picture(
         at=datetime.fromtimestamp(seen.at, UTC),
         good=good,
-        sentence=sentence,
+        summary=summary,
         primary=primary,
         pools=pools,
         members=members,
@@ -145,16 +153,16 @@ def picture(names: Sequence[str], seen: AgentAnswers) -> Picture:
     )
 
 
-def _status(name: str, raw: Any) -> MemberStatus | None:
-    """Read a member's /status; None for silence, for somebody else's, and for what is none."""
+def _status(name: str, raw: Any) -> InstanceStatus | None:
+    """Parse an instance's /status. Return None if it is missing, malformed or from another instance."""
     try:
         if raw["name"] != name or raw["role"] not in STATES:
             return None
         streaming = [one for one in raw["replicas"] if one["state"] == "streaming"]
-        return MemberStatus(
+        return InstanceStatus(
             role=raw["role"],
-            leads=NOBODY if raw["leads"] is None else int(raw["leads"]),
-            follows=NOBODY if raw["following"] is None else int(raw["following"]),
+            leads=NO_EPOCH if raw["leads"] is None else int(raw["leads"]),
+            follows=NO_EPOCH if raw["following"] is None else int(raw["following"]),
             confirming=int(raw["confirming"]),
             source=str(raw["receiving_from"]) if raw["streaming"] else "",
             lags={str(one["name"]): max(0, int(one["lag_bytes"])) for one in streaming},
@@ -164,38 +172,37 @@ def _status(name: str, raw: Any) -> MemberStatus | None:
 
 
 def _number(raw: Any) -> int:
-    """Read how many members there are or are to be; 0 where a /status does not tell."""
+    """Return the current or the configured number of instances, whichever is larger, or 0 if /status lacks both."""
     try:
         return max(int(raw["wanted"]["members"]), 0 if raw["leads"] is None else int(raw["started_with"]))
     except (KeyError, TypeError, ValueError, OverflowError):
         return 0
 
 
-def _member(name: str, statuses: Mapping[str, MemberStatus | None], primary: str) -> Box:
+def _member(name: str, statuses: Mapping[str, InstanceStatus | None], primary: str) -> Box:
     me, leader = statuses[name], statuses.get(primary)
     lag = leader.lags.get(name) if leader else None
     if me is None and lag is not None:
-        # Its PostgreSQL is well: the primary says so.
-        return Box(name, "standby", STATES["standby"], "its agent is silent", primary, lag)
+        # The primary reports that this standby streams, so only its agent is down.
+        return Box(name, "standby", STATES["standby"], "its agent does not answer", primary, lag)
     if me is None:
         return Box(name, "gone", STATES["gone"], "no answer")
     if name == primary:
-        few = {0: "no standby confirms", 1: "1 standby confirms"}
-        return Box(
-            name, "primary", STATES["primary"], few.get(me.confirming, f"{me.confirming} standbys confirm")
-        )
+        few = {0: "no standby acknowledges", 1: "1 standby acknowledges"}
+        detail = few.get(me.confirming, f"{me.confirming} standbys acknowledge")
+        return Box(name, "primary", STATES["primary"], detail)
     if me.role == "primary":
-        role = "promoted" if me.leads == NOBODY else "deposed"
+        role = "promoted" if me.leads == NO_EPOCH else "deposed"
         return Box(name, role, STATES[role], "")
     if me.role != "standby":
         return Box(name, me.role, STATES[me.role], "")
     target = me.source if me.source in statuses and me.source != name else ""
-    behind = "streams" if lag is None else f"{_size(lag)} behind"
-    return Box(name, "standby", STATES["standby"], behind if target else "looks for a primary", target, lag)
+    behind = "streaming" if lag is None else f"{_size(lag)} behind"
+    return Box(name, "standby", STATES["standby"], behind if target else "waiting for a primary", target, lag)
 
 
 def _pool(raw: Any, names: Sequence[str]) -> Box:
-    """Read a pool's /status."""
+    """Parse a pooler pod's /status."""
     try:
         name, believed = raw["name"], raw["primary"]
         if not POD.fullmatch(name):
@@ -204,31 +211,32 @@ def _pool(raw: Any, names: Sequence[str]) -> Box:
         return Box("", "gone", STATES["gone"], "no answer")
     if believed in names:
         return Box(name, "pool", "", f"writes to {believed}", believed)
-    return Box(name, "pool", "", "looks for a primary")
+    return Box(name, "pool", "", "waiting for a primary")
 
 
-def _sentence(
-    heard: Mapping[str, MemberStatus], members: Sequence[Box], pools: Sequence[Box], primary: str
+def _summary(
+    heard: Mapping[str, InstanceStatus], members: Sequence[Box], pools: Sequence[Box], primary: str
 ) -> tuple[bool, str]:
-    """Say in a line whether writes go through, and what is missing."""
+    """Return whether writes succeed, and a one-line summary of the cluster's state."""
     if not heard:
-        return False, "No member answers."
+        return False, "No instance answers."
     if not primary:
         if any(one.role == "promoted" for one in members):
-            return False, "A standby takes over."
+            return False, "A standby is being promoted."
         if len(heard) <= len(members) // 2:
-            return False, "Too few members are left to elect a primary."
-        return False, "There is no primary. The others elect one."
+            return False, "Too few instances are left to elect a primary."
+        return False, "There is no primary. The standbys are electing one."
     if heard[primary].confirming < (len(members) - 1) // 2:
-        return False, f"{primary} is primary and waits for its standbys."
+        return False, f"{primary} is primary and is waiting for its standbys."
     if not any(pool.target == primary for pool in pools):
-        return False, f"{primary} is primary. The pools turn to it."
+        return False, f"{primary} is primary. The poolers are switching to it."
     settled = all(primary in (one.name, one.target) for one in (*members, *pools))
-    return True, f"{primary} is primary. " + ("All is well." if settled else "What was lost comes back.")
+    state = "The cluster is healthy." if settled else "Writes succeed. Not every pod has rejoined yet."
+    return True, f"{primary} is primary. {state}"
 
 
 def failovers(names: Sequence[str], answers: Iterable[Any]) -> list[Failover]:
-    """Merge what the members tell: the newest first, all bars to one scale."""
+    """Merge the instances' lists of failovers, newest first, with all bars on one scale."""
     known: dict[int, tuple[str, datetime, dict[str, float]]] = {}
     for one in (one for answer in answers for one in _list(answer)):
         try:
@@ -273,12 +281,12 @@ def _wires(row: Sequence[Box], names: Sequence[str], primary: str) -> list[Wire]
 
 
 def _size(size: int) -> str:
-    """Return a size of the same unit as long as it is small: what moves every second is hard to read."""
+    """Format bytes in kB up to about 1 MB, so that the unit does not change with every refresh."""
     return f"{size / 1024:.0f} kB" if size < 1000 * 1024 else f"{size / 1024**2:.0f} MB"
 
 
 class Page:
-    """The page as HTML, made once for each look."""
+    """Renders the page once per poll, however many visitors request it."""
 
     def __init__(self, settings: Settings) -> None:
         self._names = [member.name for member in settings.cluster_members]
@@ -291,8 +299,8 @@ class Page:
         self._made: dict[bool, tuple[AgentAnswers, str]] = {}
 
     def html(self, *, live: bool) -> str:
-        """Return the newest; live: it says that it refreshes itself."""
-        seen = self._agents.seen()
+        """Return the page for the latest poll. `live` is false while the visitor has paused the refresh."""
+        seen = self._agents.latest()
         made = self._made.get(live)
         if made is None or made[0] is not seen:
             shown = render_template("cluster.html", now=picture(self._names, seen), phases=PHASES, live=live)
@@ -301,7 +309,7 @@ class Page:
 
 
 def init_app(app: Flask, settings: Settings) -> None:
-    """Add the page and the link to it, where the settings name members."""
+    """Add the page and its link, if the settings name any instances."""
     if settings.cluster_members:
         app.extensions["cluster"] = Page(settings)
         app.jinja_env.globals["has_cluster"] = True
@@ -310,8 +318,8 @@ def init_app(app: Flask, settings: Settings) -> None:
 
 @bp.get("/cluster")
 def show() -> ResponseReturnValue:
-    """Show the cluster now. It never asks the database."""
+    """Show the cluster's current state, without using the database."""
     live = "pause" not in request.args
     page: Page = current_app.extensions["cluster"]
-    # With its address, or a browser that is at #main would stay there and load nothing.
+    # Name the URL: a browser at the anchor #main would otherwise only scroll, and not reload.
     return page.html(live=live), {"Refresh": f"{REFRESH_S}; url={url_for('cluster.show')}"} if live else {}

@@ -1,4 +1,4 @@
-"""The engine, and one transaction per request."""
+"""Create the SQLAlchemy engines, and run one transaction per request."""
 
 from __future__ import annotations
 
@@ -18,24 +18,24 @@ from app.settings import Settings, SettingsError
 
 __all__ = [
     "KNOWN",
-    "STANDBY_SAYS",
+    "STANDBY_ERRORS",
     "code",
     "committed",
     "init_app",
     "make_engine",
     "make_reader",
-    "sentence",
     "transaction",
+    "user_message",
 ]
 
 CONNECT_ARGS: dict[str, Any] = {
-    # pgpool sends this name to the primary.
+    # pgpool routes sessions with this name to the primary.
     "application_name": "todo-rw",
-    # pgpool's Service is headless: libpq (>= 16) takes a random address first, the others when it fails.
+    # pgpool's Service is headless. libpq 16 and later tries its addresses in random order.
     "load_balance_hosts": "random",
     "connect_timeout": 2,
-    # A peer that vanished without a reset is given up after 2 to 3 s, with or without data on its way: the request that
-    # meets it still has time for the other pgpool.
+    # Give up on a peer that vanished without a TCP reset after 2 to 3 s, whether or not data is in flight. The request
+    # then still has time to try the other pooler pod.
     "keepalives": 1,
     "keepalives_idle": 1,
     "keepalives_interval": 1,
@@ -45,20 +45,22 @@ CONNECT_ARGS: dict[str, Any] = {
 POOL_TIMEOUT_S = 2
 """Longest wait for a free connection of the pool."""
 POOL_RECYCLE_S = 300
-"""A restarted pgpool gets its share of the connections back within this time."""
+"""Connections are replaced at this age, so that a restarted pooler pod gets its share of them again."""
 
 BEGINS, KNOWN = "begins", "known"
-"""Notes on a connection: a transaction begins with the next statement; what the server has shown (app/seen.py)."""
+"""Keys of `connection.info`: the next statement must begin a transaction; the server's last known WAL position."""
 BEGIN = "BEGIN READ WRITE; "
-"""Also to read: a pgpool that has just lost the primary may have turned to a standby, which shows what is no longer
-true, and refuses this."""
+"""Also used for reads, because a standby refuses it.
+
+A pgpool that has just lost the primary may route to a standby, which would return stale data.
+"""
 COMMIT = "COMMIT; "
 
 UNREACHABLE = "The database cannot be reached right now; please try again in a moment."
 NO_TABLES = "The tables are missing; run `python -m app migrate` once."
 UNDEFINED_TABLE = "42P01"
-STANDBY_SAYS = ("25006", "0A000")
-"""SQLSTATE of a standby's answer to a write, and of its answer to BEGIN READ WRITE."""
+STANDBY_ERRORS = ("25006", "0A000")
+"""The SQLSTATEs with which a standby refuses a write, and BEGIN READ WRITE."""
 
 
 def make_engine(settings: Settings) -> Engine:
@@ -80,7 +82,7 @@ def make_engine(settings: Settings) -> Engine:
 
 
 def make_reader(settings: Settings) -> Engine | None:
-    """Return an engine whose connections lead to standbys; None where there is no port for that."""
+    """Return an engine that connects to the standbys, or None if no read port is configured."""
     if not settings.readers:
         return None
     url = settings.url.set(port=settings.read_port)
@@ -94,37 +96,37 @@ def make_reader(settings: Settings) -> Engine | None:
 def _pool(settings: Settings, url: URL, size: int, **options: Any) -> Engine:
     return create_engine(
         url,
-        # An error is logged, and its parameters are what users write.
+        # Errors are logged, and statement parameters contain users' text.
         hide_parameters=True,
         pool_size=size,
-        # A login costs more than what most requests do: a connection that was made stays.
+        # A login costs more than most requests, so keep every connection open.
         max_overflow=0,
         pool_use_lifo=True,
-        # Who tries again needs no question before each transaction whether the connection is still there.
+        # Skip the pre-ping when requests retry: a dead connection then costs only one retry.
         pool_pre_ping=settings.deadline_s == 0,
         pool_timeout=POOL_TIMEOUT_S,
         pool_recycle=POOL_RECYCLE_S,
-        # On a busy cluster each round trip costs three processes a turn: reads need no transaction, and `committed`
-        # begins with the first statement.
+        # Save round trips, each of which wakes the application, the pooler and PostgreSQL. Reads need no transaction,
+        # and `committed` sends BEGIN together with the first statement.
         isolation_level="AUTOCOMMIT",
         **options,
     )
 
 
 def _leave_standby(context: ExceptionContext) -> None:
-    # A former primary still answers the pool's ping; without this the pool would keep writing to it.
-    if code(context.original_exception) in STANDBY_SAYS:
+    # A former primary still answers SQLAlchemy's ping. Discard the connection, or writes would keep going to it.
+    if code(context.original_exception) in STANDBY_ERRORS:
         context.is_disconnect = True
 
 
 def code(error: BaseException | None) -> str | None:
-    """Return the five-character SQLSTATE of PostgreSQL's answer, None when there was no answer."""
+    """Return the error's five-character SQLSTATE, or None if PostgreSQL did not answer."""
     sqlstate = getattr(error, "pgcode", None)
     return sqlstate if isinstance(sqlstate, str) else None
 
 
 def init_app(app: Flask, engine: Engine) -> None:
-    """Give the application its engine."""
+    """Register the engine with the application."""
     app.extensions["db"] = sessionmaker(engine, expire_on_commit=False)
 
 
@@ -138,9 +140,9 @@ def transaction() -> Iterator[Session]:
 
 @contextmanager
 def committed(connection: Connection) -> Iterator[Session]:
-    """Open a session for one transaction; afterwards connection.info[KNOWN] says what that has shown or written.
+    """Open a session for one transaction. After the commit, `connection.info[KNOWN]` holds the server's WAL position.
 
-    An exception of the commit leaves open whether it was done.
+    If the commit raises, the transaction may or may not have been committed.
     """
     sessions: sessionmaker[Session] = current_app.extensions["db"]
     connection.info[BEGINS] = True
@@ -170,7 +172,7 @@ def _commit(connection: Connection, session: Session) -> None:
 
 
 def _roll_back(connection: Connection) -> None:
-    """End what PostgreSQL has begun; SQLAlchemy knows of nothing to end."""
+    """Roll back on the server. SQLAlchemy runs in autocommit mode and does not know of the open transaction."""
     if connection.dialect.name == "sqlite" or connection.invalidated or connection.info.pop(BEGINS, False):
         return
     try:
@@ -179,8 +181,8 @@ def _roll_back(connection: Connection) -> None:
         connection.invalidate()
 
 
-def sentence(error: SQLAlchemyError) -> str:
-    """Say to a user what an error of the database means to them; its details belong into the log."""
+def user_message(error: SQLAlchemyError) -> str:
+    """Return the message that a user sees for a database error. The details go to the log."""
     origin = getattr(error, "orig", None)
     if code(origin) == UNDEFINED_TABLE or "no such table" in str(origin):
         return NO_TABLES

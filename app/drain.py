@@ -1,4 +1,4 @@
-"""A shutdown nobody notices: SIGTERM first makes /readyz say no, the server stops a little later."""
+"""Graceful shutdown: SIGTERM first makes /readyz fail, and the server stops only after a delay."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ _flag = mmap.mmap(-1, 1)
 
 
 def begun() -> bool:
-    """Say whether this server has been told to stop."""
+    """Return whether this server has received SIGTERM."""
     return _flag[0] == 1
 
 
@@ -29,7 +29,7 @@ def reset() -> None:
 
 
 def delay_sigterm(seconds: float) -> None:
-    """Put the wait before the handler SIGTERM has now; a second SIGTERM does not wait."""
+    """Delay the current SIGTERM handler by `seconds`. A second SIGTERM takes effect at once."""
     stop = signal.getsignal(signal.SIGTERM)
 
     def terminate(signum: int, frame: FrameType | None) -> None:
@@ -38,7 +38,7 @@ def delay_sigterm(seconds: float) -> None:
     def wait(signum: int, frame: FrameType | None) -> None:
         begin()
         signal.signal(signal.SIGTERM, stop)
-        # A timer signal and not a thread: the arbiter may still have to fork.
+        # Use a timer signal, not a thread, because gunicorn's arbiter may still have to fork.
         signal.signal(signal.SIGALRM, terminate)
         signal.setitimer(signal.ITIMER_REAL, max(seconds, 0.001))
 

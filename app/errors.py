@@ -1,4 +1,4 @@
-"""Every error answered with a sentence: JSON below /api, a page elsewhere, never a stack trace."""
+"""Answer every error with a short message: JSON below /api, a page elsewhere, never a stack trace."""
 
 from __future__ import annotations
 
@@ -23,11 +23,11 @@ from app.todos import Invalid
 __all__ = ["RETRY", "init_app", "report"]
 
 RETRY = {"Retry-After": "1"}
-"""Header of every 503: a failover is a matter of seconds."""
-UNKNOWN = "The database was lost on the way; please look whether your change was saved before you try again."
+"""Sent with every 503, because a failover takes only seconds."""
+UNKNOWN = "The connection to the database was lost. Check whether your change was saved before you try again."
 EXPECTED = (OperationalError, InterfaceError, TimeoutError, NotSupportedError)
-"""What a failover brings; the last is a standby's answer to BEGIN READ WRITE. One line in the log each."""
-SENTENCES = {
+"""Errors that a failover causes, logged in one line each. NotSupportedError is a standby refusing BEGIN READ WRITE."""
+MESSAGES = {
     404: "There is nothing here.",
     405: "This address does not answer that method.",
     413: "The request is too large.",
@@ -44,7 +44,7 @@ def init_app(app: Flask) -> None:
 
 
 def report(error: SQLAlchemyError) -> str:
-    """Log an error of the database and return the sentence for the user."""
+    """Log a database error and return the message for the user."""
     log_line = f"database: {type(error).__name__}: {_without_users_texts(error)}"
     if isinstance(error, EXPECTED):
         current_app.logger.warning(log_line)
@@ -52,21 +52,21 @@ def report(error: SQLAlchemyError) -> str:
         where = "".join(format_tb(error.__traceback__))
         statement = getattr(error, "statement", None)
         current_app.logger.error("%s\n%s\nTraceback (most recent call last):\n%s", log_line, statement, where)
-    message = db.sentence(error)
-    # Lost in the middle of a statement is not the same as never begun: a commit may have gone through.
+    message = db.user_message(error)
+    # If the connection was lost during a statement, the commit may have succeeded.
     lost = (
         getattr(error, "connection_invalidated", False)
-        and db.code(getattr(error, "orig", None)) not in db.STANDBY_SAYS
+        and db.code(getattr(error, "orig", None)) not in db.STANDBY_ERRORS
     )
-    # Whoever has a key may send the same again: it is done once.
+    # A request with an idempotency key is safe to send again.
     keyed = "Idempotency-Key" in request.headers or "key" in request.form
     return UNKNOWN if lost and not keyed and request.method not in ("GET", "HEAD") else message
 
 
 def _without_users_texts(error: SQLAlchemyError) -> str:
-    """Return what the server says first. Below that it shows the row or the statement, which hold what users wrote."""
+    """Return only the error's first line. The later lines quote the row or statement, which contain users' text."""
     if isinstance(error, DataError):
-        # "invalid input syntax for …" quotes it at once.
+        # A message such as "invalid input syntax for …" quotes the value in its first line.
         return f"SQLSTATE {db.code(error.orig)}"
     return next(iter(str(error).splitlines()), "")
 
@@ -86,9 +86,9 @@ def _reused(error: Reused) -> ResponseReturnValue:
 def _http(error: HTTPException) -> ResponseReturnValue:
     # Flask answers redirects itself, so this is an error and has a code.
     response, status = error.get_response(), error.code or 500
-    # A text of our own (abort(404, "…")) is kept, werkzeug's paragraph is not.
+    # Keep our own text (abort(404, "…")), but replace Werkzeug's default paragraph.
     own = error.description if error.description != type(error).description else None
-    text = own or SENTENCES.get(status, error.name + ".")
+    text = own or MESSAGES.get(status, error.name + ".")
     allowed = {"Allow": response.headers["Allow"]} if "Allow" in response.headers else {}
     return _answer(text, status, allowed)
 

@@ -12,8 +12,8 @@ from app.settings import Settings
 settings = Settings.from_env()
 
 wsgi_app = "app:create_app()"
-# Imported once and not by every worker: where a node is drained, its pods start while the primary hands over, on the
-# same processors.
+# Import once instead of in every worker. During a node drain, new pods start on the same CPUs that the switchover
+# needs.
 preload_app = True
 bind = [settings.listen]
 if settings.metrics_port:
@@ -23,7 +23,7 @@ worker_class = "app.worker.Worker"
 threads = settings.threads
 keepalive = settings.keepalive_s
 graceful_timeout = settings.graceful_s
-# The heartbeat file: in memory where there is such a place, else in /tmp (the root may be read-only).
+# Keep the heartbeat file in memory if possible, else in /tmp. The root file system may be read-only.
 worker_tmp_dir = "/dev/shm" if os.access("/dev/shm", os.W_OK) else None
 control_socket_disable = True
 accesslog = "-"
@@ -31,33 +31,33 @@ access_log_format = '%(t)s %(h)s %({x-forwarded-for}i)s "%(r)s" %(s)s %(b)s %(M)
 
 
 def when_ready(server: Any) -> None:
-    """Called in the arbiter, whose signal handlers are in place."""
+    """Delay SIGTERM. gunicorn calls this in the arbiter, after it has installed its signal handlers."""
     drain.delay_sigterm(settings.drain_s)
 
 
 def pre_request(worker: Any, request: Any) -> None:
-    """Called in the worker; what it sets counts for this request, too."""
+    """Turn keep-alive off during shutdown. gunicorn calls this in the worker before each request."""
     if drain.begun():
-        # Who keeps a connection to a server that is about to stop shall make another, elsewhere.
+        # Make clients reconnect to another pod before this one stops.
         worker.cfg.set("keepalive", 0)
 
 
 def quiet(record: logging.LogRecord) -> bool:
-    """Keep all lines but those of probes that were content, which come every second."""
+    """Drop the access log lines of successful probes, which arrive every second."""
     atoms: Any = record.args
     return not (atoms["U"] in ("/healthz", "/readyz", "/metrics") and atoms["s"] == "200")
 
 
 def plain(record: logging.LogRecord) -> bool:
-    """Write an IPv4 client's address as that, whichever socket it came by."""
+    """Log an IPv4 client's address as IPv4, even if it arrived on the dual-stack socket."""
     atoms: Any = record.args
     atoms["h"] = atoms["h"].removeprefix("::ffff:")
     return True
 
 
 def post_fork(server: Any, worker: Any) -> None:
-    """Called in each new worker."""
-    # What the arbiter's engine has open (SQLite's migration) is the arbiter's.
+    """Prepare a new worker process."""
+    # Do not share the connections that the arbiter opened for SQLite's migration.
     worker.app.wsgi().extensions["db"].kw["bind"].dispose(close=False)
     worker.waits_s = settings.deadline_s
     worker.log.access_log.addFilter(quiet)

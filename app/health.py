@@ -1,4 +1,4 @@
-"""/healthz: the process answers. /readyz: it can do its work, and is not about to stop."""
+"""The liveness probe /healthz, and the readiness probe /readyz, which needs the database and fails at shutdown."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ TEXT = {"Content-Type": "text/plain; charset=utf-8"}
 
 @bp.get("/healthz")
 def healthz() -> ResponseReturnValue:
-    """Answer without the database: restarting this process would not heal a database."""
+    """Answer without using the database, because restarting this process would not repair it."""
     return "ok\n", TEXT
 
 

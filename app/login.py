@@ -1,4 +1,4 @@
-"""How a new connection is made: at the addresses that DNS says now, with the password that its file has now."""
+"""Open each new database connection with the current DNS addresses and the password file's current content."""
 
 from __future__ import annotations
 
@@ -18,22 +18,22 @@ from app.settings import Settings, SettingsError, read_password
 __all__ = ["Password", "attempts", "log_in"]
 
 REFUSED = "authenti"
-"""In every sentence of PostgreSQL and pgpool about a wrong password; libpq has no SQLSTATE for a login."""
-SILENT = "timeout expired"
+"""Part of every wrong-password message of PostgreSQL and pgpool. libpq reports no SQLSTATE for a failed login."""
+TIMED_OUT = "timeout expired"
 MADE_WITH = "made with"
-"""A note on a connection: the login that the files had when it was made."""
+"""Key of `connection.info`: the user and password that were current when the connection was opened."""
 
 
 class Password:
-    """The file of a mounted Secret changes under a running process."""
+    """Follows the password in a mounted Secret, which can change while the process runs."""
 
     def __init__(self, file: str, password: str | None) -> None:
         self._file = file
         self._known: tuple[str | None, ...] = (password,)
 
     def known(self) -> Sequence[str | None]:
-        """The password that the file has now, and the one that it had before in this process's life."""
-        # What cannot be read now may be tomorrow.
+        """Return the file's current password, followed by the previous one if it has changed since the start."""
+        # If the file is unreadable at the moment, keep the known passwords.
         with suppress(SettingsError):
             now = read_password(self._file)
             if now != self._known[0]:
@@ -41,7 +41,7 @@ class Password:
         return self._known
 
     def login(self, user: str | None) -> tuple[str | None, Sequence[str | None]]:
-        """As whom to log in, and with what: as the role's twin while `kube-flask rotate` changes its password."""
+        """Return the user and the passwords to try. During `kube-flask rotate` that is the role's temporary twin."""
         if self._file:
             folder = Path(self._file).parent
             with suppress(OSError, SettingsError):
@@ -53,10 +53,10 @@ class Password:
 def attempts(
     addresses: Sequence[str], known: Sequence[str | None]
 ) -> Iterator[tuple[Sequence[str], str | None]]:
-    """What to try one after the other while the password is refused: addresses, and a password.
+    """Yield the addresses and the password for each login attempt, in the order in which to try them.
 
-    The files change at each pod at a time of its own: for a minute one pgpool may take the new password only, and
-    another the former.
+    The kubelet updates a mounted Secret at a different time in each pod. For a minute, one pooler pod may accept only
+    the new password and another only the old one.
     """
     yield addresses, known[0]
     if len(known) > 1:
@@ -65,7 +65,7 @@ def attempts(
 
 
 def log_in(engine: Engine, settings: Settings, pooled_port: int = 0) -> None:
-    """Have the engine make its connections so: at the pooled port, and at its URL's while that one refuses."""
+    """Make the engine connect at the PgBouncer port, and at the URL's port if that connection is refused."""
     host = settings.url.host or ""
     where = Addresses(host) if host else None
     password = Password(settings.password_file, settings.url.password)
@@ -77,26 +77,31 @@ def log_in(engine: Engine, settings: Settings, pooled_port: int = 0) -> None:
         options = {**options, "user": user} if user else options
         if pooled_port:
             try:
-                return _prove(dialect, args, {**options, "port": pooled_port}, known)
+                return _try_passwords(dialect, args, {**options, "port": pooled_port}, known)
             except psycopg2.OperationalError as error:
-                # Pools of an older release have no such port. One that is silent waits for a primary.
-                if SILENT in str(error):
+                # Fall back, because pooler pods of older releases have no PgBouncer port. A timeout is no reason to: it
+                # means that PgBouncer is waiting for a primary.
+                if TIMED_OUT in str(error):
                     raise
-        return _prove(dialect, args, options, known)
+        return _try_passwords(dialect, args, options, known)
 
     @event.listens_for(engine, "checkout")
     def _leave_former_login(connection: Any, record: Any, proxy: Any) -> None:
         user, known = password.login(settings.url.username)
         if record.info[MADE_WITH] != (user, known[0]):
-            raise DisconnectionError("its login is a former one, whose sessions a rotation ends")
+            raise DisconnectionError(
+                "the connection uses outdated credentials, and the rotation will close it"
+            )
 
-    def _prove(dialect: Any, args: Any, options: Mapping[str, Any], known: Sequence[str | None]) -> Any:
+    def _try_passwords(
+        dialect: Any, args: Any, options: Mapping[str, Any], known: Sequence[str | None]
+    ) -> Any:
         refused = []
-        for addresses, secret in attempts(where.look() if where else (), known):
-            # A copy: other threads are given the same options.
+        for addresses, secret in attempts(where.lookup() if where else (), known):
+            # Copy the options, because other threads share them.
             chosen = dict(options) if secret is None else {**options, "password": secret}
             if addresses:
-                # libpq takes a random one of them, and wants as many names as addresses.
+                # libpq picks one address at random, and requires one host name per address.
                 chosen |= {"host": ",".join([host] * len(addresses)), "hostaddr": ",".join(addresses)}
             try:
                 return dialect.connect(*args, **chosen)

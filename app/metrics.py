@@ -1,4 +1,4 @@
-"""What Prometheus is told, on a port of its own: requests, waits for the database, tries again, reads by standbys."""
+"""Prometheus metrics on a separate port: requests, waits for the database, retries, and reads from standbys."""
 
 from __future__ import annotations
 
@@ -16,50 +16,46 @@ SECONDS = (0.01, 0.03, 0.1, 0.3, 1, 3, 10, 30)
 
 
 def init_app(app: Flask, port: int) -> None:
-    """Count, and answer /metrics to who asks at this port; without one there is neither."""
+    """Collect metrics and serve /metrics at `port`. Port 0 disables both."""
     if port:
         _serve(app, Numbers(), str(port))
 
 
 def count(name: str, label: str) -> None:
-    """Add one to a counter of Numbers."""
+    """Increment the counter `name` of Numbers."""
     if numbers := current_app.extensions.get("metrics"):
         getattr(numbers, name).labels(label).inc()
 
 
 def waited(seconds: float) -> None:
-    """Note how long a request tried again before it had its answer."""
+    """Record how long a request retried before it succeeded."""
     if numbers := current_app.extensions.get("metrics"):
         numbers.waits.observe(seconds)
 
 
 class Numbers:
-    """All that is counted, added up over the workers of this server."""
+    """All metrics, summed over this server's workers."""
 
     def __init__(self) -> None:
-        # Read when the library is imported, which is why that happens here.
+        # prometheus_client reads this variable at import, so the import must follow it.
         os.environ.setdefault("PROMETHEUS_MULTIPROC_DIR", tempfile.mkdtemp(prefix="todo-metrics-"))
         from prometheus_client import CollectorRegistry, Counter, Histogram, generate_latest
         from prometheus_client.multiprocess import MultiProcessCollector
 
-        nowhere: dict[str, Any] = {"registry": None}
+        unregistered: dict[str, Any] = {"registry": None}
         self.requests = Counter(
-            "todo_requests", "Answers by method and status.", ["method", "status"], **nowhere
+            "todo_requests", "Responses by method and status.", ["method", "status"], **unregistered
         )
-        self.seconds = Histogram(
-            "todo_request_seconds", "From request to answer.", buckets=SECONDS, **nowhere
-        )
+        self.seconds = Histogram("todo_request_seconds", "Response time.", buckets=SECONDS, **unregistered)
         self.waits = Histogram(
             "todo_wait_seconds",
-            "Of requests that tried again: until they had an answer.",
+            "Time that retried requests took to succeed.",
             buckets=SECONDS,
-            **nowhere,
+            **unregistered,
         )
-        self.retries = Counter(
-            "todo_retries", "Transactions tried again, by what ended them.", ["reason"], **nowhere
-        )
+        self.retries = Counter("todo_retries", "Retried transactions by error.", ["reason"], **unregistered)
         self.reads = Counter(
-            "todo_reads", "Reads by who answered, and why no standby did.", ["by"], **nowhere
+            "todo_reads", "Reads by whether a standby or the primary served them.", ["by"], **unregistered
         )
         registry = CollectorRegistry()
         MultiProcessCollector(registry)  # type: ignore[no-untyped-call]
@@ -75,7 +71,7 @@ def _serve(app: Flask, numbers: Numbers, port: str) -> None:
 
     @app.after_request
     def _count(response: Response) -> Response:
-        # Neither probes nor Prometheus itself.
+        # Do not count probes and scrapes.
         if request.blueprint != "health" and request.endpoint != "metrics":
             numbers.requests.labels(request.method, str(response.status_code)).inc()
             numbers.seconds.observe(time.monotonic() - g.began)
@@ -83,7 +79,7 @@ def _serve(app: Flask, numbers: Numbers, port: str) -> None:
 
     @app.get("/metrics")
     def metrics() -> Response:
-        # The other port is open to everybody.
+        # The application's main port is public.
         if request.environ.get("SERVER_PORT") != port:
             abort(404)
         return Response(numbers.text(), content_type="text/plain; version=0.0.4; charset=utf-8")

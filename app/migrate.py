@@ -1,4 +1,4 @@
-"""Brings the tables to the newest revision: safe to repeat, and safe for two at once."""
+"""Migrate the tables to the newest revision. It is safe to repeat, and to run in two processes at once."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from app.models import Base
 __all__ = ["config", "migrate", "upgrade"]
 
 LOCK = 0x6B756265
-"""Key of the advisory lock ("kube"): any number nobody else in this database uses."""
+"""Key of the advisory lock that serializes migrations ("kube" in ASCII)."""
 PAUSE_S = 2.0
 
 
@@ -31,7 +31,7 @@ def config(connection: Connection) -> Config:
 
 
 @contextmanager
-def _alone(engine: Engine) -> Iterator[Connection]:
+def _locked(engine: Engine) -> Iterator[Connection]:
     """Yield a connection in a transaction that only one process at a time gets."""
     if engine.dialect.name == "sqlite":
         with engine.connect().execution_options(isolation_level="AUTOCOMMIT") as connection:
@@ -49,14 +49,15 @@ def _alone(engine: Engine) -> Iterator[Connection]:
 
 
 def upgrade(engine: Engine) -> tuple[str | None, str | None]:
-    """Run what is missing in one transaction; return the revision before and after."""
-    with _alone(engine) as connection:
+    """Run the pending migrations in one transaction, and return the revisions before and after."""
+    with _locked(engine) as connection:
         before = _revision(connection)
         command.upgrade(config(connection), "head")
-        # No revision of its own: after a rollback the former release's migration would not know it and fail.
+        # Create added tables without a new revision: after a rollback, the older release's Alembic would fail on a
+        # revision that it does not know.
         Base.metadata.create_all(connection)
-        # An earlier run's commit may have been lost on its way to a standby; this write's commit waits for
-        # one that has both, so that "done" means done on two nodes.
+        # An earlier run's commit may not have reached a standby. This write waits for a standby's acknowledgement,
+        # which covers that earlier commit too.
         connection.execute(text("UPDATE alembic_version SET version_num = version_num"))
         return before, _revision(connection)
 
@@ -66,7 +67,7 @@ def _revision(connection: Connection) -> str | None:
 
 
 def migrate(engine: Engine, wait_s: float, say: Callable[[str], None], pause_s: float = PAUSE_S) -> bool:
-    """Upgrade; while the database refuses, try again for `wait_s` seconds. False when that was too short."""
+    """Run `upgrade`, and retry for up to `wait_s` seconds while the database is down. Return whether it succeeded."""
     began = time.monotonic()
     while True:
         try:

@@ -1,4 +1,4 @@
-"""The tables: todos, with the columns of the original kube-flask, and the outcomes of what was asked."""
+"""The tables: `todos`, and `outcomes`, which stores the result of each write under its idempotency key."""
 
 from __future__ import annotations
 
@@ -15,17 +15,17 @@ TITLE_LENGTH = 200
 TEXT_LENGTH = 10_000
 KEY_LENGTH = 200
 MAX_ID = 2**31 - 1
-"""Largest value of PostgreSQL's integer; asked for a larger one, a database may answer with an error."""
+"""Largest value of PostgreSQL's `integer`. A query with a larger id may raise an error."""
 
 
 class Utc(TypeDecorator[datetime]):
-    """A point in time: timestamptz on PostgreSQL; SQLite stores UTC and forgets that it is."""
+    """A UTC timestamp: `timestamptz` on PostgreSQL, and a value without a time zone on SQLite."""
 
     impl = DateTime(timezone=True)
     cache_ok = True
 
     def process_result_value(self, value: datetime | None, dialect: Dialect) -> datetime | None:
-        """Return UTC whatever the database's session says."""
+        """Return the value in UTC, whatever the session's time zone is."""
         if value is not None:
             value = value.replace(tzinfo=UTC) if value.tzinfo is None else value.astimezone(UTC)
         return value
@@ -38,7 +38,7 @@ class Base(DeclarativeBase):
 
 
 class Todo(Base):
-    """Something to do; `done` says whether it was."""
+    """One todo item."""
 
     __tablename__ = "todos"
 
@@ -62,14 +62,14 @@ class Todo(Base):
 
 
 class Outcome(Base):
-    """What was done under a key; written in the same transaction (app/retry.py)."""
+    """The result of a write, stored under its idempotency key in the same transaction as the write."""
 
     __tablename__ = "outcomes"
 
     key: Mapped[str] = mapped_column(String(KEY_LENGTH), primary_key=True)
     asked: Mapped[str] = mapped_column(String(64))
-    """SHA-256 of what the key stands for."""
+    """SHA-256 of the request, to detect a key that is reused for a different one."""
     answer: Mapped[str] = mapped_column(Text)
-    """JSON."""
+    """The result as JSON."""
     tries: Mapped[int]
     at: Mapped[datetime] = mapped_column(Utc, index=True)

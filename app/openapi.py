@@ -36,14 +36,14 @@ SCHEMAS = {
     },
     "Error": {
         "type": "object",
-        "properties": {"error": {"type": "string", "description": "One sentence."}},
+        "properties": {"error": {"type": "string", "description": "The error message."}},
         "required": ["error"],
     },
 }
 KEY = {
     "name": "Idempotency-Key",
     "in": "header",
-    "description": "Sent again with the same key, a request is done once and answered as before.",
+    "description": "A request that is repeated with the same key runs only once and gets the same response.",
     "schema": {"type": "string", "minLength": 1, "maxLength": KEY_LENGTH},
 }
 QUERY = {

@@ -47,13 +47,13 @@ def _new_key() -> str:
 
 
 def _key() -> str:
-    """Return the form's hidden key: sent twice it does the same as once."""
+    """Return the form's hidden idempotency key, or a new one if it is missing or invalid."""
     key = request.form.get("key", "")
     return key if 0 < len(key) <= KEY_LENGTH and key.isascii() and key.isprintable() else _new_key()
 
 
 def _here() -> dict[str, Any]:
-    """Return the part of the list a visitor looks at, as far as the address is sound."""
+    """Return the list's filter and page from the query string, ignoring invalid values."""
     show, after = request.args.get("show"), request.args.get("after", type=int)
     return {
         "show": show if show in ("open", "done") else None,
@@ -84,7 +84,7 @@ def _form(
 
 @bp.get("/")
 def index() -> ResponseReturnValue:
-    """Show a page of todos, newest first, with what was just done to them."""
+    """Show a page of todos, newest first, with a notice about the last change."""
     here = _here()
     done = SHOW[here["show"] or "all"]
     (rows, following), (n_open, n_done) = read(
@@ -123,7 +123,7 @@ def edit(todo_id: int) -> ResponseReturnValue:
 
 @bp.post("/<int:todo_id>/edit")
 def save(todo_id: int) -> ResponseReturnValue:
-    """Store the form over a todo."""
+    """Save the form's values to an existing todo."""
     return _store(todo_id, "saved")
 
 
@@ -136,10 +136,11 @@ def _store(todo_id: int | None, notice: str) -> ResponseReturnValue:
     except todos.Invalid as error:
         return _form(todo_id, values, error.errors), 400
     except Reused:
-        # Somebody went back and wrote something else into the same form.
+        # The user went back in the browser and sent the same form with other values.
         return _form(todo_id, values, trouble=AGAIN), 422
     except SQLAlchemyError as error:
-        # Not the plain error page: what was typed must not be lost. The key stays: it may have been saved.
+        # Show the form again, so that the user's input is not lost. Keep the key, because the write may have been
+        # saved.
         return _form(todo_id, values, trouble=report(error), key=key), 503, RETRY
     return _back(notice) if found else abort(404, ABSENT)
 
@@ -153,7 +154,7 @@ def _stored(session: Session, todo_id: int | None, cleaned: dict[str, Any]) -> b
 
 @bp.post("/<int:todo_id>/done")
 def toggle(todo_id: int) -> ResponseReturnValue:
-    """Mark as done or open, as the form says: sent twice it does the same as once."""
+    """Mark the todo as done or open. The form names the new state, so sending it twice is harmless."""
     done = {"1": True, "0": False}.get(request.form.get("done", ""))
     if done is None:
         abort(400, "The field done must be 1 or 0.")

@@ -1,4 +1,4 @@
-"""Reads are answered by a standby that has all that this client has seen, and by the primary else."""
+"""Read-your-writes routing: read from a standby that has everything the client has seen, else from the primary."""
 
 from __future__ import annotations
 
@@ -21,38 +21,38 @@ __all__ = ["Standbys", "init_app", "read"]
 
 Result = TypeVar("Result")
 ANSWER_S = 0.5
-"""For a standby; then the primary is asked."""
-AWAY_S = 1.0
-"""Standbys that did not answer are left alone for so long."""
+"""Timeout for a read on a standby. After it, the primary serves the read."""
+BACKOFF_S = 1.0
+"""After a standby has failed to answer, all reads go to the primary for this long."""
 
 
 class Standbys:
-    """Sessions on standbys, over the port for reading."""
+    """Reads from the standbys through pgpool's read port."""
 
     def __init__(self, engine: Engine, *, stale: bool) -> None:
         self.engine, self._stale = engine, stale
-        self._away_until = 0.0
+        self._skip_until = 0.0
         self._lock = threading.Lock()
 
     def read(self, seen: WalPosition, work: Callable[[Session], Result]) -> tuple[Result, WalPosition] | None:
-        """Do it on a standby, and say what that showed; None when it is behind, or does not answer."""
-        if time.monotonic() < self._away_until:
+        """Run `work` on a standby and return its result and WAL position, or None if the standby is behind or down."""
+        if time.monotonic() < self._skip_until:
             return None
         deadlines = current_app.extensions["deadlines"]
         try:
             with self.engine.connect() as connection:
                 descriptor = cast("Any", connection.connection.dbapi_connection).fileno()
                 with deadlines.closing(descriptor, time.monotonic() + ANSWER_S):
-                    return self._ask(connection, seen, work)
+                    return self._read_if_current(connection, seen, work)
         except SQLAlchemyError:
             with self._lock:
-                self._away_until = time.monotonic() + AWAY_S
+                self._skip_until = time.monotonic() + BACKOFF_S
             return None
 
-    def _ask(
+    def _read_if_current(
         self, connection: Connection, seen: WalPosition, work: Callable[[Session], Result]
     ) -> tuple[Result, WalPosition] | None:
-        # A connection stays with one server, which never goes back: often it is known that it has enough.
+        # A connection stays with one standby, whose position only advances. The cached position often suffices.
         known: WalPosition | None = connection.info.get(KNOWN)
         if known is None or not known.includes(seen):
             known = connection.info[KNOWN] = position(connection)
@@ -60,23 +60,23 @@ class Standbys:
                 return None
         with current_app.extensions["db"](bind=connection) as session:
             result = work(session)
-        # It may have shown more than at the look before.
+        # The standby may have replayed more in the meantime, and the client may now have seen that.
         connection.info[KNOWN] = position(connection)
         return result, connection.info[KNOWN]
 
 
 def init_app(app: Flask, engine: Engine | None, *, stale: bool) -> None:
-    """Read from standbys by this engine, or from the primary alone.
+    """Read from the standbys through `engine`, or only from the primary if it is None.
 
-    stale: clients may be shown less than they have seen.
+    With `stale`, a client may be shown older data than it has already seen.
     """
     app.extensions["standbys"] = Standbys(engine, stale=stale) if engine else None
 
 
 def read(work: Callable[[Session], Result]) -> Result:
-    """Read for this request. Raises SQLAlchemyError at its deadline.
+    """Run a read for this request. Raises SQLAlchemyError at the request's deadline.
 
-    Who has seen nothing yet is shown the newest: it may know of a write by other ways.
+    A client without a recorded position reads from the primary, because it may have learned of a write in another way.
     """
     standbys: Standbys | None = current_app.extensions["standbys"]
     if standbys and g.seen:

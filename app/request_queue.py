@@ -1,7 +1,8 @@
-"""Admits as many requests to the database as there are connections; the others wait in their order.
+"""Admit as many requests to the database as there are connections, and queue the others first in, first out.
 
-The pooled port holds transactions while there is no primary, but it refuses nobody early when there are too many, and
-holds nothing when its own pod ends. Without an order, new requests would pass those that have waited since then.
+PgBouncer holds transactions during a failover, but that is not enough. It does not refuse early under overload, and it
+cannot hold anything when its own pod terminates. Without this queue, new requests would overtake those that have been
+waiting.
 """
 
 from __future__ import annotations
@@ -13,41 +14,43 @@ from collections import deque
 __all__ = ["HEALS_S", "Queue", "pause_s"]
 
 PAUSE_S, PAUSE_MAX_S = 0.05, 0.4
-"""Between two tries: soon at first, and well within the second that a request may wait longer than the database is
-away."""
-LATELY, LATELY_S = 50, 3.0
-"""How long the database takes is known from so many of the last ones: fewer, and one slow moment sends others away. But
-where they are slow, only from what each place did in so many seconds: else too many wait before it is known."""
+"""First and longest pause between two attempts. A request thus ends well within a second of the database's return."""
+RECENT, RECENT_S = 50, 3.0
+"""The service time is estimated from this many recent requests; with fewer, one slow moment would cause refusals.
+
+When requests are slow, the sample is limited to this many seconds of work per connection, so that the estimate adapts
+before too many requests are queued.
+"""
 HEALS_S = 30.0
-"""After the database was away nobody is sent away for so long: it is slow at first, and then catches up."""
+"""For this long after an outage, a long expected wait refuses no request: the database is slow until it catches up."""
 
 
 def pause_s(tries: int) -> float:
-    """How long a request waits that has tried so often."""
+    """Return the pause before the next attempt, after `tries` retries."""
     return min(PAUSE_S * 2.0**tries, PAUSE_MAX_S)
 
 
 class Queue:
-    """places: how many ask at once. most: how many may be here in all; more are sent away.
+    """Admits `slots` requests at a time and holds at most `capacity`, running and waiting together.
 
-    So is, at once, whoever would wait longer than patience_s by what the database took for the last ones: else all
-    would wait until their deadline, and the database would work for clients that have gone.
+    A request is also refused at once if its expected wait exceeds `patience_s`. Otherwise, under overload, all requests
+    would wait until their deadline, and the database would work for clients that have given up.
     """
 
-    def __init__(self, places: int, most: int, patience_s: float = float("inf")) -> None:
-        self._places, self._free, self._room, self._patience_s = places, places, most, patience_s
+    def __init__(self, slots: int, capacity: int, patience_s: float = float("inf")) -> None:
+        self._slots, self._free, self._capacity_left, self._patience_s = slots, slots, capacity, patience_s
         self._lock = threading.Lock()
         self._waiting: deque[threading.Event] = deque()
-        self._lately, self._healed_at = deque[float](), 0.0
+        self._recent, self._healed_at = deque[float](), 0.0
         self._epoch: int | None = None
 
     def enter(self, until: float) -> bool:
-        """Wait for a place until a monotonic second; False when there is no room, or no time left."""
+        """Wait for a slot until the monotonic time `until`. Return False if the request is refused or times out."""
         turn = threading.Event()
         with self._lock:
-            if not self._room or self._wait_s() > self._patience_s:
+            if not self._capacity_left or self._wait_s() > self._patience_s:
                 return False
-            self._room -= 1
+            self._capacity_left -= 1
             if self._free:
                 self._free -= 1
                 return True
@@ -55,43 +58,42 @@ class Queue:
         if turn.wait(max(0.0, until - time.monotonic())):
             return True
         with self._lock:
-            # Its turn may have come just now.
+            # The slot may have been granted just after the timeout.
             if turn.is_set():
                 return True
             self._waiting.remove(turn)
-            self._room += 1
+            self._capacity_left += 1
             return False
 
     def leave(self, took_s: float | None = None) -> None:
-        """Give the place to the next one. took_s: how long the database worked for this one, if it did its work."""
+        """Pass the slot to the next request. `took_s` is the service time, if the transaction succeeded."""
         with self._lock:
             if took_s is not None:
-                self._lately.append(took_s)
+                self._recent.append(took_s)
                 while (
-                    len(self._lately) > LATELY
-                    or sum(self._lately) - self._lately[0] > LATELY_S * self._places
+                    len(self._recent) > RECENT or sum(self._recent) - self._recent[0] > RECENT_S * self._slots
                 ):
-                    self._lately.popleft()
-            self._room += 1
+                    self._recent.popleft()
+            self._capacity_left += 1
             if self._waiting:
                 self._waiting.popleft().set()
             else:
                 self._free += 1
 
-    def away(self) -> None:
-        """Note that the database is away."""
+    def record_outage(self) -> None:
+        """Record a database outage."""
         self._healed_at = time.monotonic() + HEALS_S
 
     def answered_in(self, epoch: int) -> None:
-        """Note whose answer has come: where a pool holds transactions, only a new epoch tells of a failover."""
+        """Record the epoch of the primary that answered. A new one reveals a failover that PgBouncer has hidden."""
         if self._epoch not in (None, epoch):
-            self.away()
+            self.record_outage()
         self._epoch = epoch
 
     def _wait_s(self) -> float:
-        """How long one more would wait."""
+        """Estimate how long a new request would wait."""
         if time.monotonic() < self._healed_at:
             return 0.0
-        # The slowest, one for each place, may have been held up when the database went away.
-        usual = sorted(self._lately)[: -self._places]
-        return len(self._waiting) / self._places * sum(usual) / max(1, len(usual))
+        # Ignore the slowest request of each slot, which an outage may have held up.
+        usual = sorted(self._recent)[: -self._slots]
+        return len(self._waiting) / self._slots * sum(usual) / max(1, len(usual))

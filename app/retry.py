@@ -1,8 +1,8 @@
-"""A request waits for the database: it tries again until its deadline, and what it writes is written once.
+"""Retry a request's transaction until its deadline, and apply each write exactly once.
 
-While there is no primary, each transaction fails at once or after a moment, and nobody knows whether a lost COMMIT was
-done. So every write has a key, the client's or one of its own, and stands with its outcome in one row that is
-written in the same transaction. Whoever comes again with the key gets that outcome.
+During a failover, transactions fail, and the outcome of a COMMIT whose connection was lost is unknown. So every write
+has an idempotency key, from the client or generated here. The key and the write's result are stored in the same
+transaction as the write. A repeated request with that key gets the stored result.
 """
 
 from __future__ import annotations
@@ -28,33 +28,33 @@ from app.deadline import Deadlines
 from app.models import Outcome
 from app.request_queue import Queue, pause_s
 
-__all__ = ["Reused", "init_app", "once", "passes", "run"]
+__all__ = ["Reused", "init_app", "is_transient", "once", "run"]
 
 Result = TypeVar("Result")
-FORGET_EVERY, FORGOTTEN = 50, 100
-"""One of so many writes removes so many old outcomes at most: more than are added, so that they never pile up."""
-PASSING = ("57P01", "57P02", "57P03", "53300", *db.STANDBY_SAYS)
-"""SQLSTATEs of a server that ends, starts, is full for a moment, or is no primary any more."""
+PRUNE_EVERY, PRUNE_LIMIT = 50, 100
+"""On average one write in 50 deletes up to 100 expired outcomes, so they are deleted faster than they are added."""
+TRANSIENT = ("57P01", "57P02", "57P03", "53300", *db.STANDBY_ERRORS)
+"""SQLSTATEs of a server that is shutting down, starting, out of connections, or no longer primary."""
 ATTEMPT_S = 3.0
-"""For a transaction. A connection whose other end hangs is closed then: its work is done again, and once."""
-NOTE = text(
+"""Timeout of one attempt. After it, the connection is closed and the transaction is retried under the same key."""
+INSERT_OUTCOME = text(
     "INSERT INTO outcomes (key, asked, answer, tries, at) VALUES (:key, :asked, :answer, 1, :at) ON CONFLICT DO NOTHING"
 ).bindparams(bindparam("at", type_=Outcome.at.type))
-"""As text: it is built for each write."""
+"""Written as SQL text, because building it with SQLAlchemy for every write would be slow."""
 REFUSED = "authenti"
-"""In every sentence about a wrong password: nothing that waiting would mend."""
+"""Part of every wrong-password message. Retrying would not help with those."""
 
 
 class Reused(ValueError):
-    """The key has been used for something else."""
+    """The idempotency key has already been used for a different request."""
 
 
-def init_app(app: Flask, deadline_s: float, places: int, most: int, kept: timedelta) -> None:
-    """Let requests wait for so long, and keep outcomes for who comes again; see Queue for the others."""
-    app.extensions["kept"] = kept
+def init_app(app: Flask, deadline_s: float, slots: int, capacity: int, retention: timedelta) -> None:
+    """Set the requests' deadline, the size of their queue, and how long outcomes are kept."""
+    app.extensions["retention"] = retention
     app.extensions["deadlines"] = Deadlines()
-    # The rest of the deadline is for a database that is away.
-    app.extensions["queue"] = Queue(places, most, max(deadline_s * 2 / 3, db.POOL_TIMEOUT_S))
+    # A request may queue for two thirds of its deadline. The rest is reserved for a failover.
+    app.extensions["queue"] = Queue(slots, capacity, max(deadline_s * 2 / 3, db.POOL_TIMEOUT_S))
 
     @app.before_request
     def _begin() -> None:
@@ -63,9 +63,9 @@ def init_app(app: Flask, deadline_s: float, places: int, most: int, kept: timede
 
 
 def run(work: Callable[[Session], Result], *, writes: bool = False) -> Result:
-    """Do it in a transaction on the primary, again while there is none.
+    """Run `work` in a transaction on the primary, and retry while there is no primary.
 
-    Raises SQLAlchemyError at the deadline, and at once when too many requests wait already.
+    Raises SQLAlchemyError at the deadline, or at once if too many requests are already waiting.
     """
     queue: Queue = current_app.extensions["queue"]
     began = time.monotonic()
@@ -79,11 +79,11 @@ def run(work: Callable[[Session], Result], *, writes: bool = False) -> Result:
                 result = _try(work, writes=writes)
             except SQLAlchemyError as error:
                 pause = pause_s(tries)
-                if not passes(error) or time.monotonic() + pause > g.until:
+                if not is_transient(error) or time.monotonic() + pause > g.until:
                     raise
                 if isinstance(error, DBAPIError) and time.monotonic() - tried < ATTEMPT_S:
-                    # Else it may be there, and just slow.
-                    queue.away()
+                    # Only a quick failure indicates an outage. After a timeout, the database may just be slow.
+                    queue.record_outage()
                 metrics.count("retries", db.code(getattr(error, "orig", None)) or type(error).__name__)
             else:
                 took_s = time.monotonic() - tried
@@ -117,32 +117,33 @@ def _deadline(connection: Connection) -> Iterator[None]:
         yield
 
 
-def passes(error: SQLAlchemyError) -> bool:
-    """Tell whether waiting may help: the connection is lost, cannot be had, or leads to no primary."""
+def is_transient(error: SQLAlchemyError) -> bool:
+    """Return whether a retry may help: the connection was lost, was unavailable, or did not reach a primary."""
     if isinstance(error, TimeoutError):
-        # A probe has the connection that this request was to have.
+        # SQLAlchemy's pool was exhausted, because a readiness probe took this request's connection.
         return True
     if not isinstance(error, DBAPIError) or not hasattr(error.orig, "pgcode"):
         return False
     code = db.code(error.orig)
     if code is not None:
-        return code in PASSING or code.startswith("08")
+        return code in TRANSIENT or code.startswith("08")
     lost = error.connection_invalidated or isinstance(error, (OperationalError, InterfaceError))
     return lost and REFUSED not in str(error.orig)
 
 
-def once(key: str, asked: Any, work: Callable[[Session], Any]) -> Any:
-    """Do it, or return what it gave the last time; what it gives must be JSON.
+def once(key: str, operation: Any, work: Callable[[Session], Any]) -> Any:
+    """Run the write `work` once per key, and return its result, which must be JSON-serializable.
 
-    asked: what the key stands for. Raises Reused when that was something else, and SQLAlchemyError as `run` does.
+    `operation` describes the request. Raises Reused if the key was used for a different operation, and
+    SQLAlchemyError as `run` does.
     """
-    if not current_app.extensions["kept"]:
+    if not current_app.extensions["retention"]:
         return run(work, writes=True)
-    digest = hashlib.sha256(json.dumps(asked, sort_keys=True).encode()).hexdigest()
+    digest = hashlib.sha256(json.dumps(operation, sort_keys=True).encode()).hexdigest()
 
     def write(session: Session) -> Any:
         result = work(session)
-        _note(session, key, digest, result)
+        _store_outcome(session, key, digest, result)
         return result
 
     while True:
@@ -151,39 +152,40 @@ def once(key: str, asked: Any, work: Callable[[Session], Any]) -> Any:
         except _Known:
             known = run(partial(_known, key=key), writes=True)
         if known is not None:
-            was_asked, answer = known
-            if was_asked != digest:
-                raise Reused("This key was used for something else; take a new one.")
+            stored_digest, answer = known
+            if stored_digest != digest:
+                raise Reused("This key was used for a different request. Use a new key.")
             return json.loads(answer)
 
 
 class _Known(Exception):
-    """The key has an outcome: what was just done again is rolled back."""
+    """The key already has an outcome. Raising this rolls back the repeated write."""
 
 
-def _note(session: Session, key: str, digest: str, result: Any) -> None:
-    """Write the outcome. A concurrent request with the same key waits here until the first is done."""
+def _store_outcome(session: Session, key: str, digest: str, result: Any) -> None:
+    """Store the outcome. A concurrent request with the same key blocks here until the first one has finished."""
     row = {"key": key, "asked": digest, "answer": json.dumps(result), "at": datetime.now(UTC)}
-    noted: Any = session.execute(NOTE, row)
+    noted: Any = session.execute(INSERT_OUTCOME, row)
     if not noted.rowcount:
         raise _Known
-    if random.randrange(FORGET_EVERY) == 0:
-        _forget(session)
+    if random.randrange(PRUNE_EVERY) == 0:
+        _prune(session)
 
 
 def _known(session: Session, key: str) -> tuple[str, str] | None:
-    """Return what was asked and answered; None when that was forgotten by now.
+    """Return the stored request digest and result, or None if the outcome has expired in the meantime.
 
-    It writes: the commit then waits for a standby, which has what an earlier, lost commit wrote, too.
+    This is an UPDATE on purpose. Its commit waits for a standby's acknowledgement, which also covers the earlier commit
+    whose connection was lost.
     """
     again = update(Outcome).where(Outcome.key == key).values(tries=Outcome.tries + 1)
     row = session.execute(again.returning(Outcome.asked, Outcome.answer)).one_or_none()
     return None if row is None else (row.asked, row.answer)
 
 
-def _forget(session: Session) -> None:
-    kept: timedelta = current_app.extensions["kept"]
-    old = select(Outcome.key).where(Outcome.at < datetime.now(UTC) - kept).order_by(Outcome.at)
-    # Whoever is at it already does it alone.
-    gone = delete(Outcome).where(Outcome.key.in_(old.limit(FORGOTTEN).with_for_update(skip_locked=True)))
+def _prune(session: Session) -> None:
+    retention: timedelta = current_app.extensions["retention"]
+    old = select(Outcome.key).where(Outcome.at < datetime.now(UTC) - retention).order_by(Outcome.at)
+    # Skip rows that another request is already deleting.
+    gone = delete(Outcome).where(Outcome.key.in_(old.limit(PRUNE_LIMIT).with_for_update(skip_locked=True)))
     session.execute(gone, execution_options={"synchronize_session": False})

@@ -1,7 +1,8 @@
-"""What a client has seen of the database: a primary's epoch, and an LSN of it.
+"""Track the newest WAL position that a client has seen, in a header or in cookies, for read-your-writes.
 
-A standby shows that and more when it follows this epoch or a later one and has replayed that far: whatever was
-acknowledged is in all later histories, at the same LSN.
+A position is a primary's epoch (its election term) and an LSN. A standby has everything up to a position if it follows
+that epoch or a later one and has replayed that LSN. This holds because every acknowledged write has the same LSN on all
+later timelines.
 """
 
 from __future__ import annotations
@@ -20,10 +21,12 @@ __all__ = ["HEADER", "POSITION", "WalPosition", "init_app", "newest", "parse", "
 
 HEADER = "Todo-Seen"
 COOKIES = [f"seen{number}" for number in range(8)]
-"""Answers to one browser may arrive in another order than they were given; each write takes one of these, so that an
-older one seldom replaces it. The first one is for reads."""
+"""The first cookie is for reads, and each write sets one of the others at random.
+
+Responses may reach a browser out of order. With several cookies, an older position rarely overwrites a newer one.
+"""
 KEPT_S = 3600
-"""A standby that is further behind than that is none that anybody reads from."""
+"""Lifetime of the cookies. A standby that lags by more than this is not used for reads."""
 
 
 POSITION = """
@@ -42,18 +45,18 @@ class WalPosition(NamedTuple):
         return f"{self.epoch}-{self.lsn:X}"
 
     def includes(self, other: WalPosition) -> bool:
-        """Whether who has replayed this has all of the other."""
+        """Return whether a server at this position has everything up to `other`."""
         return self.epoch >= other.epoch and self.lsn >= other.lsn
 
 
 def parse(text: str) -> WalPosition | None:
-    """Read what was handed out; None for anything else."""
+    """Parse a position from a header or cookie. Return None if it is malformed."""
     match = re.fullmatch(r"([0-9]{1,19})-([0-9A-F]{1,16})", text, re.ASCII)
     return WalPosition(int(match[1]), int(match[2], 16)) if match else None
 
 
 def newest(texts: Iterable[str]) -> WalPosition | None:
-    """What includes all of them; None when none is known."""
+    """Return the lowest position that includes all valid ones, or None if there is none."""
     positions = [seen for text in texts if (seen := parse(text))]
     return (
         WalPosition(max(one.epoch for one in positions), max(one.lsn for one in positions))
@@ -63,9 +66,9 @@ def newest(texts: Iterable[str]) -> WalPosition | None:
 
 
 def position(connection: Connection) -> WalPosition:
-    """Ask PostgreSQL what it shows by now, between two transactions. Raises SQLAlchemyError."""
+    """Query the server's current position, outside a transaction. Raises SQLAlchemyError."""
     try:
-        # By SQLAlchemy's ways it would cost as much again as the question itself.
+        # Use the driver directly: going through SQLAlchemy would double the cost of this query.
         server: Any = connection.connection.dbapi_connection
         with server.cursor() as cursor:
             cursor.execute(POSITION)
@@ -76,27 +79,27 @@ def position(connection: Connection) -> WalPosition:
 
 
 def seen(row: Any) -> WalPosition:
-    """Read the answer to POSITION."""
+    """Convert a result row of the POSITION query."""
     epoch, lsn = row
     return WalPosition(int(epoch), int(lsn))
 
 
 def init_app(app: Flask) -> None:
-    """Read it from each request, and hand it out with each answer."""
+    """Read the position from each request, and send the new one with each response."""
 
     @app.before_request
     def _read() -> None:
         header = request.headers.get(HEADER)
-        g.told_by_header = header is not None
+        g.uses_header = header is not None
         texts = [header] if header is not None else [request.cookies.get(name, "") for name in COOKIES]
         g.seen, g.wrote = newest(texts), False
 
     @app.after_request
-    def _tell(response: Response) -> Response:
+    def _send(response: Response) -> Response:
         now: Any = g.get("now")
         if now is not None:
             response.headers[HEADER] = str(now)
-        if now is not None and not g.told_by_header:
+        if now is not None and not g.uses_header:
             name = random.choice(COOKIES[1:]) if g.wrote else COOKIES[0]
             response.set_cookie(name, str(now), max_age=KEPT_S, httponly=True, samesite="Lax")
         return response

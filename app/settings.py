@@ -1,4 +1,4 @@
-"""The one settings object of the application, read from the environment and validated once."""
+"""The application's settings, read from the environment and validated once."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ INSTANCE = Path(__file__).resolve().parent.parent / "instance"
 
 SQLITE = make_url(f"sqlite:///{INSTANCE / 'todo.sqlite3'}")
 EVERYWHERE = "[::]:8000" if socket.has_dualstack_ipv6() else "0.0.0.0:8000"
-"""By IPv6 and IPv4 where the kernel has both."""
+"""Listen on IPv6 and IPv4 if the kernel supports both."""
 
 
 class SettingsError(ValueError):
@@ -30,7 +30,7 @@ class SettingsError(ValueError):
 
 
 class Agent(NamedTuple):
-    """Where an agent of the platform answers, and the name that people are told."""
+    """The display name and the address of one of the platform's agents."""
 
     name: str
     host: str
@@ -39,67 +39,70 @@ class Agent(NamedTuple):
 
 @dataclass(frozen=True)
 class Settings:
-    """Every knob of the application. The variables are the names in capitals behind `TODO_`.
+    """The application's settings. Each environment variable is the field's name in capitals, prefixed with `TODO_`.
 
-    There is no `TODO_PORT` on purpose: Kubernetes sets that one itself for a Service named `todo`.
+    There is no `TODO_PORT`, because Kubernetes sets that variable itself for a Service named `todo`.
     """
 
     url: URL = SQLITE
     """TODO_DSN with the password of TODO_PASSWORD_FILE put in; its repr hides the password."""
     pooled_port: int = 0
-    """Where the same host pools transactions, which it holds during a handover; 0 = the DSN's port alone is used."""
+    """The PgBouncer port of the same host, which holds transactions during a switchover. 0 uses only the DSN's port."""
     read_port: int = 0
-    """Where the same host leads to standbys; 0 = all reads are answered by the primary."""
+    """The port of the same host that routes to the standbys. 0 sends all reads to the primary."""
     stale_reads: int = 0
-    """1 = a standby is asked without a look whether it has what this client has seen."""
+    """1 reads from a standby without checking that it has everything the client has seen."""
     keys_kept_h: int = 24
-    """Hours for which the outcome of a write is known to who sends it again; 0 = not at all."""
+    """Hours for which a write's outcome is kept under its idempotency key. 0 disables idempotency keys."""
     password_file: str = ""
-    """Read again for each new connection: a mounted Secret changes under a running process."""
+    """Read again for each new connection, because a mounted Secret can change while the process runs."""
     listen: str = EVERYWHERE
     metrics_port: int = 0
-    """Where Prometheus asks for /metrics, at the same address; 0 = not at all."""
+    """The port for /metrics, on the same address. 0 disables metrics."""
     workers: int = 2
     threads: int = 256
-    """Threads of a worker. Requests that wait for the database hold one each; they are started as they are needed."""
+    """Threads per worker, started on demand. Each request that waits for the database holds one."""
     keepalive_s: int = 620
-    """Seconds that an idle connection stays open: longer than any proxy before us keeps it (Google's 600, others 60 to
-    120), or the proxy may send a form into one that ends just then, and answer 502."""
+    """Seconds for which an idle HTTP connection stays open.
+
+    This must exceed the idle timeout of any proxy in front (Google's is 600, most others' 60 to 120). Otherwise the
+    proxy may send a request into a connection that is just closing, and answer 502.
+    """
     pool_size: int = 6
-    """Connections of a worker at most; replicas * workers * pool_size must fit into one pgpool (32)."""
+    """Database connections per worker. replicas * workers * pool_size must fit into one pooler pod (32)."""
     drain_s: int = 8
-    """Seconds between SIGTERM and the last accepted request: endpoints take that long to catch up."""
+    """Seconds between SIGTERM and the last accepted request, during which Kubernetes removes the pod's endpoint."""
     deadline_s: int = 20
-    """Seconds that a request waits for the database before it is answered 503; 0 = not at all."""
+    """Seconds for which a request retries the database before it gets a 503. 0 disables retries."""
     graceful_s: int = 20
-    """Seconds a request may still run after that; with drain_s below Kubernetes' 30 s of grace."""
+    """Seconds for running requests to finish at shutdown. With drain_s it must stay below the pod's 30 s of grace."""
     migrate_wait_s: int = 300
     """Seconds `python -m app migrate` waits for a database that accepts writes."""
     cluster_members: tuple[Agent, ...] = ()
-    """Whom the page /cluster asks, as `postgres-0=HOST:8008,postgres-1=HOST:8008`; empty = no such page."""
+    """The instances that /cluster shows, as `postgres-0=HOST:8008,postgres-1=HOST:8008`. Empty disables the page."""
     cluster_pools: tuple[Agent, ...] = ()
-    """The same for pgpool: each address behind a host is a pool."""
+    """The same for the pooler pods. Each address of a host counts as one pod."""
     cluster_token_file: str = ""
-    """With the agents' read token; read again for each look."""
+    """The file with the agents' read-only token. It is read again for each poll."""
 
     @property
-    def kept(self) -> timedelta:
-        """How long an outcome is known to who comes again."""
+    def key_retention(self) -> timedelta:
+        """Return how long a write's outcome is kept."""
         return timedelta(hours=self.keys_kept_h)
 
     @property
     def readers(self) -> int:
-        """How many of a worker's connections lead to standbys."""
+        """Return how many of a worker's connections go to the standbys."""
         return self.pool_size // 2 if self.read_port and self.url.drivername != "sqlite" else 0
 
     @property
     def writers(self) -> int:
-        """How many requests of a worker may ask the primary at once: one connection is kept free for /readyz."""
+        """Return how many requests per worker may use the primary at once. One connection is left for /readyz."""
         return max(1, self.pool_size - self.readers - 1)
 
     @property
     def waiting(self) -> int:
-        """How many requests of a worker may wait for the database: all but an eighth, which answers probes."""
+        """Return how many requests per worker may wait for the database. An eighth of the threads serves probes."""
         return self.threads - max(1, self.threads // 8)
 
     @classmethod
@@ -155,7 +158,7 @@ def _url(environ: Mapping[str, str]) -> URL:
 
 
 def read_password(file: str) -> str | None:
-    """Return the file's text without the line ends behind it; None without a file. Raises SettingsError."""
+    """Return the file's text without trailing newlines, or None if no file is named. Raises SettingsError."""
     if not file:
         return None
     try:

@@ -1,4 +1,4 @@
-"""The agents are asked with TLS as the database is: by `sslmode` and `sslrootcert` of its URL."""
+"""Connect to the agents with the same TLS settings as to the database: its URL's `sslmode` and `sslrootcert`."""
 
 from __future__ import annotations
 
@@ -13,24 +13,24 @@ __all__ = ["PLAIN", "Tls"]
 
 @dataclass(frozen=True)
 class Tls:
-    """libpq's `sslmode`, and the file with the authorities for those of its values that check."""
+    """libpq's `sslmode`, and the CA file that the verifying modes use."""
 
     mode: str = "disable"
-    authorities: str = ""
+    ca_file: str = ""
 
     @classmethod
     def of(cls, url: URL) -> Tls:
-        """Read both from a URL; one that says nothing of TLS asks for none here."""
+        """Read both from a database URL. Without `sslmode`, TLS is disabled."""
         return cls(str(url.query.get("sslmode", cls.mode)), str(url.query.get("sslrootcert", "")))
 
     def connect(self, connection: HTTPConnection, name: str) -> None:
-        """Open the connection to the agent of this host name. Raises OSError."""
+        """Open the connection, and verify the agent's certificate against `name` if the mode asks. Raises OSError."""
         connection.connect()
         if self.mode in ("disable", "allow"):
             return
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         if self.mode.startswith("verify"):
-            context.load_verify_locations(self.authorities)
+            context.load_verify_locations(self.ca_file)
         else:
             context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
         try:

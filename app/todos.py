@@ -1,4 +1,4 @@
-"""What may be stored, and the queries that pages and API share."""
+"""Validate todos, and run the queries that the pages and the API share."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ KNOWN = ("title", "text", "done")
 
 
 class Invalid(ValueError):
-    """Values that cannot be stored: `errors` maps a field (empty for the whole) to a sentence."""
+    """Values that cannot be stored. `errors` maps a field name (empty for the whole todo) to an error message."""
 
     def __init__(self, errors: dict[str, str]) -> None:
         super().__init__(next(iter(errors.values())))
@@ -55,7 +55,7 @@ def _error(name: str, value: object) -> str | None:
     most = TITLE_LENGTH if name == "title" else TEXT_LENGTH
     if len(value) > most:
         return f"The {name} must have at most {most} characters; this one has {len(value)}."
-    # PostgreSQL stores neither NUL nor half a surrogate pair; other control characters serve nobody.
+    # PostgreSQL cannot store NUL or a lone surrogate. Other control characters have no use in a todo.
     allowed = "" if name == "title" else "\n\t"
     if any(unicodedata.category(char) in ("Cc", "Cs") and char not in allowed for char in value):
         return f"The {name} must not contain control characters{'' if allowed else ' or line breaks'}."
@@ -65,7 +65,7 @@ def _error(name: str, value: object) -> str | None:
 def page(
     session: Session, *, limit: int, after: int | None = None, done: bool | None = None
 ) -> tuple[list[Todo], int | None]:
-    """Return up to `limit` todos, newest first, from behind the id `after`; and the next page's `after`."""
+    """Return up to `limit` todos with ids below `after`, newest first, and the `after` of the next page."""
     query = select(Todo).order_by(Todo.todo_id.desc()).limit(limit + 1)
     if after is not None:
         query = query.where(Todo.todo_id < after)
@@ -96,8 +96,8 @@ def add(session: Session, values: Mapping[str, Any]) -> Todo:
 
 
 def change(session: Session, todo_id: int, values: Mapping[str, Any]) -> Todo | None:
-    """Set the cleaned values and return the todo, or None when there is no such one."""
-    # One statement, not read-then-write: two people who edit different fields both keep theirs.
+    """Set the cleaned values and return the todo, or None if it does not exist."""
+    # Use one UPDATE instead of read-then-write, so that concurrent edits of different fields are both kept.
     if todo_id > MAX_ID:
         return None
     query = update(Todo).where(Todo.todo_id == todo_id).values(**values).returning(Todo)

@@ -1,4 +1,4 @@
-"""gunicorn's worker with threads, none of which a client holds for ever."""
+"""gunicorn's threaded worker with a deadline per request, so that no client can hold a thread for ever."""
 
 from __future__ import annotations
 
@@ -12,21 +12,21 @@ from app.deadline import Deadlines
 __all__ = ["Worker"]
 
 CLIENT_S = 60.0
-"""For a client to send its request and to take the answer. One that has vanished would never end."""
+"""Time for a client to send its request and read the response."""
 
 
 class Worker(ThreadWorker):  # type: ignore[misc]
     """Closes the connection of a client that is too slow."""
 
     waits_s = 0.0
-    """What the application may take besides."""
+    """Additional time for the application to handle the request."""
 
     def init_process(self) -> None:
-        """Called in the worker's process."""
+        """Set up the deadlines in the worker's own process."""
         self.deadlines = Deadlines()
         super().init_process()
 
     def handle(self, conn: Any) -> Any:
-        """Serve one request, or find that none has come yet; called in a thread."""
+        """Serve one request of a connection, in a worker thread."""
         with self.deadlines.closing(conn.sock.fileno(), time.monotonic() + self.waits_s + CLIENT_S):
             return super().handle(conn)

@@ -1,4 +1,4 @@
-"""Alembic's entry: runs the scripts on the connection that app.migrate locked."""
+"""Alembic's entry point: run the migration scripts on the connection that app.migrate has locked."""
 
 from __future__ import annotations
 

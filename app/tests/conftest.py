@@ -1,4 +1,4 @@
-"""The application on SQLite, and on a PostgreSQL of this machine's own where there is one."""
+"""Fixtures that run the application on SQLite, and on a local PostgreSQL if one is installed."""
 
 import os
 import shutil
@@ -34,14 +34,14 @@ def server(new_database: New) -> Iterator[str]:
 
 @pytest.fixture(scope="session")
 def standby(new_database: New) -> Iterator[str]:
-    """A server in recovery, as a standby is whose primary has gone."""
+    """A server in recovery, like a standby whose primary is down."""
     with running(new_database, "standby.signal") as url:
         yield url
 
 
 @contextmanager
 def running(new_database: New, *signals: str) -> Iterator[str]:
-    # PostgreSQL refuses to run as root, and pytest's own folders are closed to everybody else.
+    # PostgreSQL refuses to run as root, and other users cannot read pytest's temporary folders.
     user = "postgres" if os.getuid() == 0 else None
     folder = Path(tempfile.mkdtemp(prefix="todo-pg-"))
     data, binaries = folder / "data", BINARIES[-1].parent
@@ -122,7 +122,7 @@ def on_postgresql(server: str) -> Callable[[], Flask]:
 
 @pytest.fixture(params=ENGINES)
 def app(request: pytest.FixtureRequest) -> Iterator[Flask]:
-    """One application for all tests, as making it takes longer than they do: what they change they put back."""
+    """One application for all tests, because creating it is slow. Tests must undo their changes."""
     app = request.getfixturevalue(f"on_{request.param}")()
     yield app
     engine(app).dispose()
@@ -146,7 +146,7 @@ def lost(away: Flask) -> FlaskClient:
 
 @pytest.fixture
 def stranded(standby: str) -> Iterator[FlaskClient]:
-    """A client of an application whose pgpool has turned to a standby."""
+    """A client of an application whose pgpool routes to a standby."""
     app = create_app(Settings(url=make_url(standby), deadline_s=0))
     yield app.test_client()
     engine(app).dispose()

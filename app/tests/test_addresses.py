@@ -1,4 +1,4 @@
-"""Each new connection goes where DNS says, and where it said last while it is silent."""
+"""Each new connection uses the current DNS answer, or the last one while DNS is down."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ HOST = "pgpool.test"
 
 
 class NameServer:
-    """A name server on loopback that says `found`, NXDOMAIN when that is empty, and nothing to the first `deaf`."""
+    """A name server on loopback. It answers `found` (NXDOMAIN if empty) and ignores the first `deaf` queries."""
 
     def __init__(self) -> None:
         self.found: tuple[str, ...] = ("10.0.0.5", "10.0.0.6")
@@ -62,25 +62,25 @@ def server() -> Iterator[NameServer]:
 
 
 def test_a_name_has_all_its_addresses(server: NameServer) -> None:
-    assert sorted(Addresses(HOST, server.resolver()).look()) == ["10.0.0.5", "10.0.0.6"]
+    assert sorted(Addresses(HOST, server.resolver()).lookup()) == ["10.0.0.5", "10.0.0.6"]
 
 
-def test_a_question_that_was_lost_is_asked_again_from_another_port(server: NameServer) -> None:
+def test_a_lost_query_is_repeated_from_another_port(server: NameServer) -> None:
     server.deaf = 1
-    assert Addresses(HOST, server.resolver()).look()
+    assert Addresses(HOST, server.resolver()).lookup()
     assert len(set(server.ports)) == 2
 
 
-def test_silence_takes_no_address_away_and_an_answer_does(server: NameServer) -> None:
+def test_addresses_survive_a_dns_outage_but_not_nxdomain(server: NameServer) -> None:
     addresses = Addresses(HOST, server.resolver())
-    before = addresses.look()
+    before = addresses.lookup()
     server.deaf = 1000
-    assert addresses.look() == before
+    assert addresses.lookup() == before
     server.deaf, server.found = 0, ()
-    assert addresses.look() == ()
+    assert addresses.lookup() == ()
 
 
 @pytest.mark.parametrize("host", ["127.0.0.1", "::1", "/run/postgresql"])
-def test_an_address_is_asked_of_nobody(host: str, server: NameServer) -> None:
-    assert Addresses(host, server.resolver()).look() == ()
+def test_an_ip_address_is_not_resolved(host: str, server: NameServer) -> None:
+    assert Addresses(host, server.resolver()).lookup() == ()
     assert not server.ports

@@ -25,7 +25,7 @@ def test_a_todo_round_trips(client: FlaskClient) -> None:
     assert client.get(URL).get_json() == {"todos": [todo], "next": None}
 
 
-def test_created_says_where(client: FlaskClient) -> None:
+def test_created_sets_the_location_header(client: FlaskClient) -> None:
     answer = client.post(URL, json={"title": "Buy milk"})
     assert answer.location == "/api/todos/1"
     assert answer.get_json()["text"] == ""
@@ -66,7 +66,7 @@ def test_pages_follow_each_other_without_gap_or_repeat(client: FlaskClient) -> N
 
 
 @pytest.mark.parametrize(
-    ("values", "sentence"),
+    ("values", "message"),
     [
         ({}, "The title is missing."),
         ({"title": ""}, "The title must not be empty."),
@@ -86,10 +86,10 @@ def test_pages_follow_each_other_without_gap_or_repeat(client: FlaskClient) -> N
         ({"title": "x", "todo_id": 5}, "There is no field 'todo_id'"),
     ],
 )
-def test_bad_values_get_a_sentence(client: FlaskClient, values: dict[str, Any], sentence: str) -> None:
+def test_bad_values_get_an_error_message(client: FlaskClient, values: dict[str, Any], message: str) -> None:
     answer = client.post(URL, json=values)
     assert answer.status_code == 400
-    assert sentence in answer.get_json()["error"]
+    assert message in answer.get_json()["error"]
     assert client.get(URL).get_json()["todos"] == []
 
 
@@ -101,7 +101,7 @@ def test_a_bad_change_changes_nothing(client: FlaskClient, values: dict[str, Any
 
 
 @pytest.mark.parametrize(
-    ("body", "kind", "status", "sentence"),
+    ("body", "kind", "status", "message"),
     [
         (b"", "application/json", 400, "not valid JSON"),
         (b'{"title": "x"', "application/json", 400, "not valid JSON"),
@@ -114,12 +114,12 @@ def test_a_bad_change_changes_nothing(client: FlaskClient, values: dict[str, Any
         (b'{"title": "x"}' + b" " * 2**18, "application/json", 413, "too large"),
     ],
 )
-def test_a_bad_body_gets_a_sentence(
-    client: FlaskClient, body: bytes, kind: str, status: int, sentence: str
+def test_a_bad_body_gets_an_error_message(
+    client: FlaskClient, body: bytes, kind: str, status: int, message: str
 ) -> None:
     answer = client.post(URL, data=body, content_type=kind)
     assert answer.status_code == status
-    assert sentence in answer.get_json()["error"]
+    assert message in answer.get_json()["error"]
 
 
 def test_the_longest_todo_fits(client: FlaskClient) -> None:
@@ -131,20 +131,20 @@ def test_the_longest_todo_fits(client: FlaskClient) -> None:
     "query",
     ["limit=0", "limit=501", "limit=x", "limit=1_0", "after=0", "after=99999999999", "done=1", "offset=3"],
 )
-def test_bad_parameters_get_a_sentence(client: FlaskClient, query: str) -> None:
+def test_bad_parameters_get_an_error_message(client: FlaskClient, query: str) -> None:
     answer = client.get(f"{URL}?{query}")
     assert answer.status_code == 400
     assert query.split("=")[0] in answer.get_json()["error"]
 
 
 @pytest.mark.parametrize("path", [f"{URL}/7", f"{URL}/{10**25}", f"{URL}/x", f"{URL}/-1", "/api/nowhere"])
-def test_what_is_not_there_gets_404_and_json(client: FlaskClient, path: str) -> None:
+def test_a_missing_resource_gets_404_as_json(client: FlaskClient, path: str) -> None:
     for answer in (client.get(path), client.patch(path, json={"done": True}), client.delete(path)):
         assert answer.status_code == 404
         assert answer.get_json()["error"].startswith("There is no")
 
 
-def test_a_wrong_method_says_which_are_right(client: FlaskClient) -> None:
+def test_a_wrong_method_lists_the_allowed_ones(client: FlaskClient) -> None:
     answer = client.put(f"{URL}/1", json={})
     assert answer.status_code == 405
     assert "PATCH" in answer.headers["Allow"]
@@ -152,7 +152,7 @@ def test_a_wrong_method_says_which_are_right(client: FlaskClient) -> None:
 
 
 def test_the_document_names_every_route(app: Flask) -> None:
-    told = {
+    reported = {
         (path, method)
         for path, item in document()["paths"].items()
         for method in item.keys() & {"get", "post", "patch", "delete"}
@@ -163,6 +163,6 @@ def test_the_document_names_every_route(app: Flask) -> None:
         for method in (rule.methods or set()) - {"HEAD", "OPTIONS"}
         if rule.endpoint.startswith("api.")
     }
-    assert routes - told == {("/api/openapi.json", "get")}
-    assert told <= routes
+    assert routes - reported == {("/api/openapi.json", "get")}
+    assert reported <= routes
     assert app.test_client().get("/api/openapi.json").get_json() == document()

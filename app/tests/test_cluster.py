@@ -1,4 +1,4 @@
-"""The page /cluster: what is shown of which answers, and that it costs the agents nothing to be looked at."""
+"""The /cluster page shows the agents' answers, and more visitors cause no more load on the agents."""
 
 from __future__ import annotations
 
@@ -36,9 +36,15 @@ TOOK = {"stood": 0.25, "won": 0.05, "promoted": 0.5, "led": 0.1, "confirmed": 0.
 
 
 def member(name: str, role: str = "standby", source: str | None = None, **more: Any) -> dict[str, Any]:
-    """Return the /status of a member; source: whom it streams from."""
-    told = {"name": name, "role": role, "leads": None, "following": 4 if source else None, "confirming": 0}
-    return told | {"streaming": bool(source), "receiving_from": source, "replicas": []} | more
+    """Return the /status of an instance that streams from `source`."""
+    reported = {
+        "name": name,
+        "role": role,
+        "leads": None,
+        "following": 4 if source else None,
+        "confirming": 0,
+    }
+    return reported | {"streaming": bool(source), "receiving_from": source, "replicas": []} | more
 
 
 def leader(name: str, *standbys: str, epoch: int = 4) -> dict[str, Any]:
@@ -56,6 +62,7 @@ def failover(epoch: int, **more: Any) -> dict[str, Any]:
     return {"epoch": epoch, "leader": "postgres-1", "at": 1.8e9 + epoch, "seconds": TOOK} | more
 
 
+HEALTHY = "postgres-0 is primary. The cluster is healthy."
 WELL = {
     "postgres-0": leader("postgres-0", "postgres-1", "postgres-2"),
     "postgres-1": member("postgres-1", source="postgres-0"),
@@ -71,83 +78,83 @@ def look(members: Mapping[str, Any], pools: Sequence[Any] = POOLS) -> Picture:
 
 
 @pytest.mark.parametrize(
-    ("members", "pools", "roles", "sentence"),
+    ("members", "pools", "roles", "message"),
     [
-        pytest.param(WELL, POOLS, "primary standby standby", "postgres-0 is primary. All is well.", id="well"),
+        pytest.param(WELL, POOLS, "primary standby standby", HEALTHY, id="well"),
         pytest.param(
             WAITING | {"postgres-0": None},
             POOLS,
             "gone standby standby",
-            "There is no primary. The others elect one.",
+            "There is no primary. The standbys are electing one.",
             id="the primary is gone",
         ),
         pytest.param(
             WAITING | {"postgres-0": None, "postgres-1": member("postgres-1", "primary")},
             POOLS,
             "gone promoted standby",
-            "A standby takes over.",
+            "A standby is being promoted.",
             id="promoted",
         ),
         pytest.param(
             WAITING | {"postgres-0": None, "postgres-1": leader("postgres-1", epoch=7)},
             POOLS,
             "gone primary standby",
-            "postgres-1 is primary and waits for its standbys.",
+            "postgres-1 is primary and is waiting for its standbys.",
             id="not confirmed yet",
         ),
         pytest.param(
             WAITING | {"postgres-0": None, "postgres-1": leader("postgres-1", "postgres-2", epoch=7)},
             POOLS,
             "gone primary standby",
-            "postgres-1 is primary. The pools turn to it.",
+            "postgres-1 is primary. The poolers are switching to it.",
             id="pools believe in the old one",
         ),
         pytest.param(
             WELL | {"postgres-1": leader("postgres-1", "postgres-2", epoch=7)},
             (pool("aaaaa", "postgres-0"), pool("bbbbb", "postgres-1")),
             "deposed primary standby",
-            "postgres-1 is primary. What was lost comes back.",
+            "postgres-1 is primary. Writes succeed. Not every pod has rejoined yet.",
             id="two say that they lead",
         ),
         pytest.param(
-            WELL | {"postgres-2": None}, POOLS, "primary standby standby", "postgres-0 is primary. All is well.",
+            WELL | {"postgres-2": None}, POOLS, "primary standby standby", HEALTHY,
             id="an agent is silent",
         ),
         pytest.param(
             WELL | {"postgres-0": leader("postgres-0", "postgres-1"), "postgres-2": member("postgres-2", "starting")},
             POOLS,
             "primary standby starting",
-            "postgres-0 is primary. What was lost comes back.",
+            "postgres-0 is primary. Writes succeed. Not every pod has rejoined yet.",
             id="one comes back",
         ),
         pytest.param(
             {"postgres-2": WAITING["postgres-2"]}, (), "gone gone standby",
-            "Too few members are left to elect a primary.", id="too few",
+            "Too few instances are left to elect a primary.", id="too few",
         ),
-        pytest.param({}, (), "gone gone gone", "No member answers.", id="nobody"),
-        pytest.param(dict.fromkeys(NAMES, HOSTILE), (None,), "gone gone gone", "No member answers.", id="nonsense"),
+        pytest.param({}, (), "gone gone gone", "No instance answers.", id="nobody"),
+        pytest.param(dict.fromkeys(NAMES, HOSTILE), (None,), "gone gone gone", "No instance answers.", id="nonsense"),
         pytest.param(
-            {"postgres-0": WELL["postgres-1"]}, (), "gone gone gone", "No member answers.", id="somebody else answers"
+            {"postgres-0": WELL["postgres-1"]}, (), "gone gone gone", "No instance answers.", id="somebody else answers"
         ),
     ],
 )  # fmt: skip
-def test_what_is_shown(members: dict[str, Any], pools: Sequence[Any], roles: str, sentence: str) -> None:
+def test_roles_and_summary(members: dict[str, Any], pools: Sequence[Any], roles: str, message: str) -> None:
     shown = look(members, pools)
     assert " ".join(one.role for one in shown.members) == roles
-    assert shown.sentence == sentence
+    assert shown.summary == message
     assert len(shown.pools) == 2
 
 
-def test_it_reads_what_the_agents_write() -> None:
+def test_the_page_parses_the_agents_real_output() -> None:
     replicas = (Replica("postgres-1", "streaming", "quorum", 2048),)
-    told = [
+    reported = [
         NodeStatus("postgres-0", "primary", leads=Epoch(3), confirming=1, replicas=replicas),
         NodeStatus("postgres-1", "standby", following=Epoch(3), streaming=True, receiving_from="postgres-0"),
         NodeStatus("postgres-2", "empty"),
     ]
     won = Failovers(AgentSettings.parse(RAW, Secrets(), "postgres-0"))
     won.won(Epoch(3), TOOK)
-    answers = json.loads(json.dumps([one.to_json() for one in (*told, *won.known)]))
+    answers = json.loads(json.dumps([one.to_json() for one in (*reported, *won.known)]))
     shown = picture(
         NAMES,
         AgentAnswers(1.8e9, dict(zip(NAMES, answers, strict=False)), POOLS, [{"failovers": answers[3:]}]),
@@ -157,26 +164,26 @@ def test_it_reads_what_the_agents_write() -> None:
     assert [(one.epoch, one.leader) for one in shown.failovers] == [(3, "postgres-0")]
 
 
-def test_arrows_lead_from_the_pools_to_the_primary_and_on_to_the_standbys() -> None:
+def test_arrows_go_from_the_poolers_to_the_primary_and_on_to_the_standbys() -> None:
     shown = look(WELL)
     assert [(one.here, one.there, one.good) for one in shown.writes] == [(25, 16.67, True), (75, 16.67, True)]
     assert [(one.name, one.target) for one in shown.streams] == [(name, "postgres-0") for name in NAMES[1:]]
-    assert [one.detail for one in shown.members] == ["2 standbys confirm", "2 kB behind", "2 kB behind"]
+    assert [one.detail for one in shown.members] == ["2 standbys acknowledge", "2 kB behind", "2 kB behind"]
 
 
-def test_a_pool_that_believes_in_the_old_primary_is_seen() -> None:
+def test_a_pooler_that_still_uses_the_old_primary_is_marked() -> None:
     members = WAITING | {"postgres-0": None, "postgres-1": leader("postgres-1", "postgres-2", epoch=7)}
     shown = look(members, (pool("bbbbb", "postgres-0"), pool("aaaaa", "postgres-1"), None))
     assert [(one.target, one.good) for one in shown.writes] == [("postgres-1", True), ("postgres-0", False)]
     assert [one.role for one in shown.pools] == ["pool", "pool", "gone"]
 
 
-def test_failovers_of_all_members_are_merged_the_newest_first_to_one_scale() -> None:
+def test_failovers_of_all_instances_are_merged_newest_first_on_one_scale() -> None:
     slow = failover(9, seconds={"won": 1.0, "promoted": 1.0, "total": 2.0})
     found = failovers(NAMES, [{"failovers": [failover(4)]}, None, {"failovers": [slow, failover(4)]}])
     assert [(one.epoch, one.total) for one in found] == [(9, 2.0), (4, pytest.approx(1.0))]
     assert [(step.word, step.start, step.width) for step in found[0].steps] == [
-        ("vote", 0, 50),
+        ("elect", 0, 50),
         ("promote", 50, 50),
     ]
     assert sum(step.width for step in found[1].steps) == pytest.approx(50)
@@ -184,7 +191,7 @@ def test_failovers_of_all_members_are_merged_the_newest_first_to_one_scale() -> 
 
 
 @pytest.mark.parametrize(
-    "told",
+    "reported",
     [
         None,
         [],
@@ -196,12 +203,12 @@ def test_failovers_of_all_members_are_merged_the_newest_first_to_one_scale() -> 
         {"failovers": [failover(4, seconds={HOSTILE: 1}), failover(float("inf"))]},
     ],
 )
-def test_what_is_no_failover_is_left_out(told: Any) -> None:
-    assert failovers(NAMES, [told]) == []
+def test_malformed_failovers_are_skipped(reported: Any) -> None:
+    assert failovers(NAMES, [reported]) == []
 
 
 class Platform:
-    """Agents on loopback, one for each path's answer; a missing one is a server that accepts and says nothing."""
+    """Fake agents on loopback. An agent without an answer accepts the connection and never responds."""
 
     def __init__(self, folder: Path) -> None:
         self.asked: Counter[str] = Counter()
@@ -224,7 +231,7 @@ class Platform:
                 self.send_response(200 if self.path in answers else 404)
                 self.send_header("Content-Length", str(len(body)))
                 self.end_headers()
-                # On a busy machine the page may have given it up.
+                # On a busy machine, the application may already have closed the connection.
                 with suppress(ConnectionError):
                     self.wfile.write(body)
 
@@ -235,12 +242,12 @@ class Platform:
         threading.Thread(target=self.servers[-1].serve_forever, daemon=True).start()
         return Agent(name, "127.0.0.1", self.servers[-1].server_port)
 
-    def visitor(self, members: Mapping[str, Any], pools: Sequence[Any], told: Any = None) -> FlaskClient:
+    def visitor(self, members: Mapping[str, Any], pools: Sequence[Any], reported: Any = None) -> FlaskClient:
         """Return a client of an application whose database refuses every connection."""
         settings = Settings(
             url=make_url("postgresql+psycopg2://todo@127.0.0.1:1/todo"),
             cluster_members=tuple(
-                self.agent(name, said and {"/status": said, "/failovers": told})
+                self.agent(name, said and {"/status": said, "/failovers": reported})
                 for name, said in members.items()
             ),
             cluster_pools=tuple(
@@ -262,7 +269,7 @@ def platform(tmp_path: Path) -> Iterator[Platform]:
 
 
 def until(text: str, visitor: FlaskClient, times: int = 1) -> TestResponse:
-    """Return the first page that has the text so often: on a busy machine an agent may miss a look."""
+    """Reload the page until it contains the text often enough. On a busy machine, an agent may miss a poll."""
     deadline = time.monotonic() + 60
     while (answer := visitor.get("/cluster")).text.count(text) < times:
         assert time.monotonic() < deadline, answer.text
@@ -283,7 +290,7 @@ def test_the_page_shows_what_the_agents_say_and_refreshes_itself(platform: Platf
     assert platform.tokens == {"Bearer the-token"}
 
 
-def test_nothing_is_on_it_that_is_not_for_everybody(platform: Platform) -> None:
+def test_the_page_reveals_nothing_private(platform: Platform) -> None:
     members = WELL | {"postgres-1": WELL["postgres-1"] | {"note": HOSTILE, "receiving_from": HOSTILE}}
     answer = until("postgres-0 is primary", platform.visitor(members, (pool(HOSTILE, HOSTILE), POOLS[0])))
     for secret in ("alert", "127.0.0.1", "10.0.0", "the-token", "refused", "style=", "<script"):
@@ -291,7 +298,7 @@ def test_nothing_is_on_it_that_is_not_for_everybody(platform: Platform) -> None:
     assert "default-src 'none'" in answer.headers["Content-Security-Policy"]
 
 
-def test_many_visitors_cost_the_agents_as_much_as_one_and_wait_for_no_silent_one(platform: Platform) -> None:
+def test_many_visitors_share_one_poll_and_do_not_wait_for_a_hung_agent(platform: Platform) -> None:
     visitor = platform.visitor(WELL | {"postgres-0": None}, (POOLS[0], None))
     until('data-member="postgres-0" data-role="gone"', visitor)
     began, before = time.monotonic(), platform.asked["postgres-1/status"]
@@ -301,24 +308,24 @@ def test_many_visitors_cost_the_agents_as_much_as_one_and_wait_for_no_silent_one
     assert platform.asked["postgres-1/status"] - before <= took + 2
 
 
-def test_a_page_that_pauses_stays_as_it_is(platform: Platform) -> None:
+def test_a_paused_page_does_not_refresh(platform: Platform) -> None:
     answer = platform.visitor(WELL, POOLS).get("/cluster?pause=1")
     assert "Refresh" not in answer.headers
-    assert 'href="/cluster">Go on' in answer.text
+    assert 'href="/cluster">Resume' in answer.text
 
 
-def test_the_link_is_there_with_the_page(platform: Platform, lost: FlaskClient) -> None:
+def test_the_link_exists_only_with_the_page(platform: Platform, lost: FlaskClient) -> None:
     assert 'href="/cluster"' in platform.visitor(WELL, POOLS).get("/nowhere").text
     assert 'href="/cluster"' not in lost.get("/nowhere").text
     assert lost.get("/cluster").status_code == 404
 
 
-def test_a_lost_token_is_silence(platform: Platform) -> None:
+def test_without_the_token_all_agents_are_shown_as_down(platform: Platform) -> None:
     platform.token.unlink()
     assert platform.visitor(WELL, POOLS).get("/cluster").status_code == 200
 
 
-def test_it_is_set_by_the_environment() -> None:
+def test_the_environment_configures_the_page() -> None:
     environ = {
         "TODO_CLUSTER_MEMBERS": "postgres-0=postgres-0.postgres:8008,postgres-1=[::1]:8009",
         "TODO_CLUSTER_POOLS": "pgpool=pgpool:8008",

@@ -25,7 +25,7 @@ def execute(*statements: str) -> str:
     ("method", "path"),
     [("GET", "/api/todos"), ("GET", "/api/todos/1"), ("PATCH", "/api/todos/1"), ("DELETE", "/api/todos/1")],
 )
-def test_without_a_database_the_api_says_when_to_come_back(lost: FlaskClient, method: str, path: str) -> None:
+def test_without_a_database_the_api_sends_retry_after(lost: FlaskClient, method: str, path: str) -> None:
     answer = lost.open(path, method=method, json={"done": True} if method == "PATCH" else None)
     assert (answer.status_code, answer.headers["Retry-After"]) == (503, "1")
     assert answer.get_json() == {"error": UNREACHABLE}
@@ -45,16 +45,18 @@ def test_without_a_database_a_form_keeps_what_was_typed(lost: FlaskClient) -> No
     assert 'value="Buy milk"' in answer.text
 
 
-@pytest.mark.parametrize(("method", "told"), [("POST", UNKNOWN), ("GET", UNREACHABLE)])
-def test_a_connection_lost_on_the_way_may_have_saved(app: Flask, method: str, told: str) -> None:
+@pytest.mark.parametrize(("method", "reported"), [("POST", UNKNOWN), ("GET", UNREACHABLE)])
+def test_a_connection_lost_during_a_write_reports_an_unknown_outcome(
+    app: Flask, method: str, reported: str
+) -> None:
     error = OperationalError(
         "COMMIT", None, Exception("server closed the connection"), connection_invalidated=True
     )
     with app.test_request_context(method=method):
-        assert report(error) == told
+        assert report(error) == reported
 
 
-def test_a_read_only_server_is_left_and_saved_nothing(app: Flask) -> None:
+def test_a_connection_to_a_read_only_server_is_discarded(app: Flask) -> None:
     with app.test_request_context(method="POST"):
         engine = app.extensions["db"].kw["bind"]
         begin = (
@@ -67,7 +69,7 @@ def test_a_read_only_server_is_left_and_saved_nothing(app: Flask) -> None:
 
 
 @pytest.mark.parametrize("method", ["GET", "POST"])
-def test_a_standby_is_left_even_by_readers(
+def test_reads_also_discard_a_connection_to_a_standby(
     stranded: FlaskClient, method: str, caplog: pytest.LogCaptureFixture
 ) -> None:
     opened: list[object] = []
@@ -93,7 +95,7 @@ def test_a_connection_that_died_idle_is_not_noticed(client: FlaskClient, app: Fl
     assert client.get("/api/todos").status_code == 200
 
 
-def test_a_mistake_of_ours_is_logged_whole_and_told_short(
+def test_an_internal_error_is_logged_in_full_and_reported_briefly(
     client: FlaskClient, app: Flask, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setitem(app.view_functions, "api.index", lambda: str(1 / 0))
@@ -116,7 +118,7 @@ def test_an_unexpected_error_of_the_database_is_503_and_logged_whole(
 SECRET = "my secret wish"
 NULL = "INSERT INTO todos (title, text, done, pub_date) VALUES (:wish, :wish, NULL, NULL)"
 NO_NUMBER = "SELECT abs(CAST(:wish AS bigint) - 9223372036854775807 - 1)"
-"""SQLite takes it for 0, and then refuses the result."""
+"""SQLite treats it as 0, and then refuses the result."""
 MISTAKEN = "SELEC :wish"
 
 

@@ -1,4 +1,4 @@
-"""The password of the database role changes under the running application, here and there at different times."""
+"""The role's password changes while the application runs, and each pod sees the change at a different time."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def test_the_former_password_is_tried_at_each_pgpool_once_the_new_one_is_refused
 
 @pytest.fixture
 def change(server: str) -> Iterator[Callable[[str], None]]:
-    """Gives the role `app` of a real server another password, which its login is asked for."""
+    """Changes the password of the role `app` on a real server that requires it."""
     engine = create_engine(server, isolation_level="AUTOCOMMIT")
 
     def give(password: str) -> None:
@@ -49,7 +49,7 @@ def change(server: str) -> Iterator[Callable[[str], None]]:
 
 
 def who(engine: Engine) -> str:
-    """Return who a new connection is, or why there is none."""
+    """Return the user of a new connection, or the error with which it failed."""
     engine.dispose()
     try:
         with engine.connect() as session:
@@ -78,7 +78,7 @@ def test_each_new_connection_has_the_password_of_the_file_or_the_former(
     assert who(engine) == "app"
 
 
-def test_kept_connections_give_way_to_the_twin_of_a_rotation_and_back(
+def test_open_connections_switch_to_the_twin_role_of_a_rotation_and_back(
     server: str, change: Callable[[str], None], tmp_path: Path
 ) -> None:
     def ask(engine: Engine, statement: str = "SELECT session_user || pg_backend_pid()") -> str:
@@ -106,7 +106,7 @@ def test_kept_connections_give_way_to_the_twin_of_a_rotation_and_back(
     assert len(set(sessions)) == 3
 
 
-def test_the_pooled_port_is_taken_unless_it_refuses(server: str) -> None:
+def test_the_pgbouncer_port_is_used_unless_it_refuses(server: str) -> None:
     url = make_url(server)
     port, nobody = int(url.port or url.query.get("port", 5432)), 1
     wrong = url.difference_update_query(["port"]).set(port=nobody)
@@ -115,7 +115,7 @@ def test_the_pooled_port_is_taken_unless_it_refuses(server: str) -> None:
     assert "failed" in who(make_engine(Settings(url=wrong, pooled_port=nobody)))
 
 
-def test_a_pooled_port_that_holds_a_login_is_waited_for(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_login_that_pgbouncer_holds_does_not_fall_back(monkeypatch: pytest.MonkeyPatch) -> None:
     asked = []
 
     def connect(*_: object, port: int, **__: object) -> None:

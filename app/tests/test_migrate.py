@@ -18,25 +18,25 @@ def engine(empty: Settings) -> Iterator[Engine]:
     engine.dispose()
 
 
-def test_twice_is_as_good_as_once(engine: Engine) -> None:
+def test_a_second_migration_changes_nothing(engine: Engine) -> None:
     assert upgrade(engine) == (None, "0001")
     assert upgrade(engine) == ("0001", "0001")
     assert set(inspect(engine).get_table_names()) == {"todos", "outcomes", "alembic_version"}
 
 
-def test_four_at_once_are_as_good_as_one(engine: Engine) -> None:
+def test_four_concurrent_migrations_succeed(engine: Engine) -> None:
     with ThreadPoolExecutor(4) as pool:
         befores = [before for before, _ in pool.map(upgrade, [engine] * 4)]
     assert sorted(befores, key=str) == ["0001", "0001", "0001", None]
 
 
-def test_the_scripts_make_what_the_models_say(engine: Engine) -> None:
+def test_the_migrations_match_the_models(engine: Engine) -> None:
     upgrade(engine)
     with engine.connect() as connection:
         command.check(config(connection))
 
 
-def test_down_takes_the_table_away(engine: Engine) -> None:
+def test_downgrade_drops_the_table(engine: Engine) -> None:
     upgrade(engine)
     with engine.begin() as connection:
         command.downgrade(config(connection), "base")
@@ -51,7 +51,7 @@ def test_the_title_alone_makes_a_todo_in_plain_sql(engine: Engine) -> None:
     assert tuple(row) == ("", False, True)
 
 
-def test_a_database_that_stays_away_ends_the_wait() -> None:
+def test_migrate_gives_up_when_the_database_stays_down() -> None:
     engine = db.make_engine(Settings(url=make_url("postgresql+psycopg2://todo@127.0.0.1:1/todo")))
     said: list[str] = []
     assert not migrate(engine, 0.2, said.append, pause_s=0.1)
@@ -71,7 +71,7 @@ def test_the_command_migrates_from_any_folder(
     ]
 
 
-def test_a_wrong_setting_ends_the_command(
+def test_the_command_fails_on_an_invalid_setting(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setenv("TODO_DSN", "nonsense")
@@ -79,7 +79,7 @@ def test_a_wrong_setting_ends_the_command(
     assert capsys.readouterr().err.startswith("app: TODO_DSN is not a database URL")
 
 
-def test_a_database_that_stays_away_ends_the_command(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_command_fails_when_the_database_stays_down(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("TODO_DSN", "postgresql://todo@127.0.0.1:1/todo")
     monkeypatch.setenv("TODO_MIGRATE_WAIT_S", "0")
     assert main(["migrate"]) == 1

@@ -20,7 +20,7 @@ from app.origin import foreign
         ("PATCH", None, None, False),
     ],
 )
-def test_who_may_change_something(method: str, site: str | None, origin: str | None, refused: bool) -> None:
+def test_which_requests_are_refused(method: str, site: str | None, origin: str | None, refused: bool) -> None:
     assert foreign(method, "todo.example:8080", site, origin) is refused
 
 
@@ -42,7 +42,7 @@ def test_who_may_change_something(method: str, site: str | None, origin: str | N
         ("", "", True),
     ],
 )
-def test_our_own_form_can_and_no_other_whatever_the_hosts_name(
+def test_only_our_own_form_is_accepted_under_any_host_name(
     client: FlaskClient, host: str, origin: str, refused: bool
 ) -> None:
     headers = {"Host": host, "Origin": origin}
@@ -56,6 +56,6 @@ def test_another_site_cannot_post(client: FlaskClient, path: str) -> None:
     assert "another site" in answer.text
 
 
-def test_our_own_form_can(client: FlaskClient) -> None:
+def test_our_own_form_can_post(client: FlaskClient) -> None:
     answer = client.post("/new", data={"title": "x"}, headers={"Origin": "http://localhost"})
     assert answer.status_code == 303

@@ -18,7 +18,7 @@ def test_the_form_for_a_new_todo_is_empty(client: FlaskClient) -> None:
     assert "error" not in page
 
 
-def test_a_new_todo_is_listed_and_said_once(client: FlaskClient) -> None:
+def test_a_new_todo_is_listed_and_its_notice_is_shown_once(client: FlaskClient) -> None:
     page = client.post("/new", data={"title": "Buy milk", "text": "two"}, follow_redirects=True).text
     assert "Buy milk" in page
     assert "Todo added." in page
@@ -33,7 +33,7 @@ def test_what_people_type_is_escaped(client: FlaskClient) -> None:
 
 
 @pytest.mark.parametrize("path", ["/new", "/1/edit"])
-def test_an_error_stands_at_its_field_and_keeps_the_rest(client: FlaskClient, path: str) -> None:
+def test_an_error_is_shown_at_its_field_and_the_input_is_kept(client: FlaskClient, path: str) -> None:
     add(client, "Buy milk")
     answer = client.post(path, data={"title": " ", "text": "kept\r\nline"})
     assert answer.status_code == 400
@@ -61,7 +61,7 @@ def test_done_sent_twice_is_done_once(client: FlaskClient) -> None:
     assert 'class="done"' not in page
 
 
-def test_done_must_say_what(client: FlaskClient) -> None:
+def test_done_requires_a_valid_state(client: FlaskClient) -> None:
     add(client, "Buy milk")
     assert "must be 1 or 0" in client.post("/1/done").text
 
@@ -100,21 +100,21 @@ def test_older_todos_are_on_the_next_page(client: FlaskClient) -> None:
 
 
 @pytest.mark.parametrize("query", ["?after=x", "?after=-1", "?after=99999999999", "?show=%00", "?after=1"])
-def test_a_strange_address_shows_a_list(client: FlaskClient, query: str) -> None:
+def test_an_invalid_query_string_still_shows_the_list(client: FlaskClient, query: str) -> None:
     assert client.get("/" + query).status_code == 200
 
 
 @pytest.mark.parametrize(
     "path", ["/0/edit", "/7/edit", "/7/delete", "/7/done", f"/{10**25}/edit", "/nowhere"]
 )
-def test_what_is_not_there_gets_404(client: FlaskClient, path: str) -> None:
+def test_a_missing_todo_gets_404(client: FlaskClient, path: str) -> None:
     answers = [client.get(path), client.post(path, data={"title": "x", "done": "1"})]
     assert {answer.status_code for answer in answers} <= {404, 405}
     assert answers[1].status_code == 404
     assert "There is no" in answers[1].text or "There is nothing" in answers[1].text
 
 
-def test_a_forged_notice_says_nothing(client: FlaskClient) -> None:
+def test_a_forged_notice_is_not_shown(client: FlaskClient) -> None:
     client.set_cookie("notice", "<b>you won")
     page = client.get("/").text
     assert 'role="status"' not in page

@@ -1,4 +1,4 @@
-"""A standby answers who has seen nothing that it lacks; here one server plays both parts."""
+"""A standby serves a read only if it has everything the client has seen. One server plays both roles here."""
 
 from __future__ import annotations
 
@@ -32,12 +32,12 @@ def reading(server: str, on_postgresql: Callable[[], Flask]) -> Iterator[Flask]:
 
 @pytest.fixture
 def answered(monkeypatch: pytest.MonkeyPatch) -> list[bool]:
-    """Whether a standby did, for each read that was brought to one."""
+    """For each read that was sent to a standby, whether the standby served it."""
     found: list[bool] = []
     read: Callable[..., Any] = Standbys.read
 
-    def watched(*told: Any) -> Any:
-        result = read(*told)
+    def watched(*reported: Any) -> Any:
+        result = read(*reported)
         found.append(result is not None)
         return result
 
@@ -54,20 +54,20 @@ def test_a_browser_reads_from_a_standby_what_it_wrote(reading: Flask, answered: 
     assert answered == [True] * 3
 
 
-def test_a_standby_that_is_behind_is_not_asked_for_rows(reading: Flask, answered: list[bool]) -> None:
+def test_a_lagging_standby_does_not_serve_the_read(reading: Flask, answered: list[bool]) -> None:
     client = reading.test_client()
     where = client.post(URL, json=MILK).location
     assert client.get(where, headers={HEADER: str(AHEAD)}).status_code == 200
     assert answered == [False]
 
 
-def test_who_has_seen_nothing_is_shown_the_newest(reading: Flask, answered: list[bool]) -> None:
+def test_a_client_without_a_position_reads_from_the_primary(reading: Flask, answered: list[bool]) -> None:
     answer = reading.test_client().get(URL)
     assert answered == []
     assert parse(answer.headers[HEADER])
 
 
-def test_standbys_that_are_away_are_left_alone_for_a_moment(
+def test_a_standby_that_is_down_is_skipped_for_a_while(
     reading: Flask, answered: list[bool], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     client = reading.test_client()
@@ -88,16 +88,16 @@ def test_standbys_that_are_away_are_left_alone_for_a_moment(
 @pytest.mark.parametrize(
     ("epoch", "lsn", "has_it"), [(5, 100, True), (6, 101, True), (5, 99, False), (4, 200, False)]
 )
-def test_who_includes_a_write(epoch: int, lsn: int, has_it: bool) -> None:
+def test_which_positions_include_a_write(epoch: int, lsn: int, has_it: bool) -> None:
     assert WalPosition(epoch, lsn).includes(WalPosition(5, 100)) is has_it
 
 
 @pytest.mark.parametrize("text", ["", "5", "5-", "-1F", "5-1f", "5-1F ", "5-" + "F" * 17, "5-1F;x"])
-def test_what_was_never_handed_out_is_nothing(text: str) -> None:
+def test_a_malformed_position_is_ignored(text: str) -> None:
     assert parse(text) is None
 
 
-def test_of_several_all_count() -> None:
+def test_the_newest_position_includes_all_others() -> None:
     assert newest(["5-1F", "x", "4-2F"]) == WalPosition(5, 0x2F)
     assert newest(["", "x"]) is None
 

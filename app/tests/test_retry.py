@@ -1,4 +1,4 @@
-"""What is sent twice is done once, and a request waits for a database that is away."""
+"""A repeated request is applied once, and a request waits while the database is down."""
 
 import re
 import socket
@@ -45,25 +45,25 @@ def test_a_key_is_served_once_and_answered_as_before(client: FlaskClient) -> Non
 
 
 @pytest.mark.parametrize("method", ["PATCH", "DELETE"])
-def test_a_change_and_a_deletion_too(client: FlaskClient, method: str) -> None:
+def test_repeated_changes_and_deletions_are_applied_once(client: FlaskClient, method: str) -> None:
     client.post(URL, json=MILK)
-    told = {"json": {"done": True}} if method == "PATCH" else {}
-    first, again = (client.open(f"{URL}/1", method=method, headers=KEY, **told) for _ in range(2))
+    reported = {"json": {"done": True}} if method == "PATCH" else {}
+    first, again = (client.open(f"{URL}/1", method=method, headers=KEY, **reported) for _ in range(2))
     assert first.status_code == again.status_code < 300
     assert first.data == again.data
 
 
-def test_a_key_stands_for_one_thing(client: FlaskClient) -> None:
+def test_a_key_cannot_be_reused_for_another_request(client: FlaskClient) -> None:
     client.post(URL, json=MILK, headers=KEY)
     answer = client.post(URL, json={"title": "Buy bread"}, headers=KEY)
     assert answer.status_code == 422
-    assert "take a new one" in answer.get_json()["error"]
+    assert "Use a new key" in answer.get_json()["error"]
     assert client.delete(f"{URL}/1", headers=KEY).status_code == 422
     assert stored(client.application) == 1
 
 
 @pytest.mark.parametrize("key", ["", "x" * (KEY_LENGTH + 1), "\xe9"])
-def test_a_bad_key_gets_a_sentence(client: FlaskClient, key: str) -> None:
+def test_a_bad_key_gets_an_error_message(client: FlaskClient, key: str) -> None:
     answer = client.post(URL, json=MILK, headers={"Idempotency-Key": key})
     assert answer.status_code == 400
     assert "Idempotency-Key" in answer.get_json()["error"]
@@ -75,7 +75,7 @@ def test_a_form_that_is_sent_twice_is_stored_once(client: FlaskClient) -> None:
     assert stored(client.application) == 1
 
 
-def test_a_form_with_other_values_keeps_them_and_asks(client: FlaskClient) -> None:
+def test_a_form_resent_with_other_values_is_shown_again(client: FlaskClient) -> None:
     form = {**MILK, "key": hidden(client.get("/new").text)}
     client.post("/new", data=form)
     answer = client.post("/new", data={**form, "title": "Buy bread"})
@@ -86,7 +86,7 @@ def test_a_form_with_other_values_keeps_them_and_asks(client: FlaskClient) -> No
 
 
 class Lost(psycopg2.OperationalError):
-    """The server went away."""
+    """The error of a lost connection."""
 
 
 def lost() -> OperationalError:
@@ -124,8 +124,8 @@ def test_a_request_waits_until_there_is_a_database_again(
     assert time.monotonic() > back_at
 
 
-def test_old_outcomes_are_forgotten(client: FlaskClient, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(retry, "FORGET_EVERY", 1)
+def test_expired_outcomes_are_deleted(client: FlaskClient, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(retry, "PRUNE_EVERY", 1)
 
     def post(key: str) -> None:
         assert client.post(URL, json=MILK, headers={"Idempotency-Key": key}).status_code == 201
@@ -133,7 +133,7 @@ def test_old_outcomes_are_forgotten(client: FlaskClient, monkeypatch: pytest.Mon
     for number in range(3):
         post(f"old {number}")
     with client.application.app_context(), transaction() as session:
-        session.execute(update(Outcome).values(at=datetime.now(UTC) - 2 * Settings().kept))
+        session.execute(update(Outcome).values(at=datetime.now(UTC) - 2 * Settings().key_retention))
     post("new")
     post("newer")
     with client.application.app_context(), transaction() as session:
@@ -154,8 +154,8 @@ def test_a_socket_is_closed_at_its_deadline_and_not_after_its_work() -> None:
             assert theirs.recv(1) == b""
 
 
-def test_they_ask_in_their_order_and_as_many_at_once_as_there_are_places() -> None:
-    queue, until = Queue(places=1, most=10), time.monotonic() + 30
+def test_requests_are_admitted_in_order_up_to_the_number_of_slots() -> None:
+    queue, until = Queue(slots=1, capacity=10), time.monotonic() + 30
     order: list[int] = []
 
     def ask(number: int) -> None:
@@ -179,16 +179,16 @@ def eventually(holds: Callable[[], bool]) -> None:
         time.sleep(0.01)
 
 
-def test_who_has_waited_long_enough_goes_and_leaves_no_gap() -> None:
-    queue = Queue(places=1, most=2)
+def test_a_request_that_times_out_frees_its_place_in_the_queue() -> None:
+    queue = Queue(slots=1, capacity=2)
     assert queue.enter(0)
     assert not queue.enter(time.monotonic() + 0.05)
     queue.leave()
     assert queue.enter(0)
 
 
-def test_more_than_there_is_room_for_are_sent_away_at_once() -> None:
-    began, queue = time.monotonic(), Queue(places=1, most=1)
+def test_requests_beyond_the_capacity_are_refused_at_once() -> None:
+    began, queue = time.monotonic(), Queue(slots=1, capacity=1)
     assert [queue.enter(began + 30) for _ in range(2)] == [True, False]
     assert time.monotonic() < began + 5
 
@@ -196,14 +196,14 @@ def test_more_than_there_is_room_for_are_sent_away_at_once() -> None:
 @pytest.mark.parametrize(
     ("took_s", "let_in"),
     [
-        pytest.param([], True, id="nobody knows yet"),
-        pytest.param([0.3] * 5, False, id="the second one that waits would do so for 0.6 s"),
-        pytest.param([0.2] * 5, True, id="for 0.4 s"),
-        pytest.param([*[0.2] * 4, 30.0], True, id="one was held up, as when the database goes away"),
+        pytest.param([], True, id="no estimate yet"),
+        pytest.param([0.3] * 5, False, id="expected wait 0.6 s"),
+        pytest.param([0.2] * 5, True, id="expected wait 0.4 s"),
+        pytest.param([*[0.2] * 4, 30.0], True, id="one request was held up by an outage"),
     ],
 )
-def test_nobody_begins_a_wait_that_would_take_too_long(took_s: list[float], let_in: bool) -> None:
-    queue, until = Queue(places=1, most=10, patience_s=0.5), time.monotonic() + 30
+def test_a_request_is_refused_if_its_expected_wait_is_too_long(took_s: list[float], let_in: bool) -> None:
+    queue, until = Queue(slots=1, capacity=10, patience_s=0.5), time.monotonic() + 30
     for seconds in took_s:
         assert queue.enter(until)
         queue.leave(seconds)
@@ -219,15 +219,13 @@ def test_nobody_begins_a_wait_that_would_take_too_long(took_s: list[float], let_
 
 
 def waits(queue: Queue) -> bool:
-    """Tell whether one more is let in to wait, while all places are taken."""
+    """Return whether one more request may wait while all slots are taken."""
     began = time.monotonic()
     assert not queue.enter(began + 0.05)
     return time.monotonic() >= began + 0.05
 
 
-def test_whoever_is_not_let_in_is_told_when_to_come_again(
-    client: FlaskClient, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setitem(client.application.extensions, "queue", Queue(places=1, most=0))
+def test_a_refused_request_gets_retry_after(client: FlaskClient, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(client.application.extensions, "queue", Queue(slots=1, capacity=0))
     answer = client.post(URL, json=MILK)
     assert (answer.status_code, "Retry-After" in answer.headers) == (503, True)

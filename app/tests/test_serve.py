@@ -43,16 +43,16 @@ class Server:
     metrics: str
 
     def numbers(self) -> dict[str, float]:
-        """What Prometheus is told."""
-        told = requests.get(self.metrics, timeout=60)
-        assert told.headers["Content-Type"].startswith("text/plain")
-        lines = [line.rsplit(" ", 1) for line in told.text.splitlines() if not line.startswith("#")]
+        """Return the server's /metrics."""
+        reported = requests.get(self.metrics, timeout=60)
+        assert reported.headers["Content-Type"].startswith("text/plain")
+        lines = [line.rsplit(" ", 1) for line in reported.text.splitlines() if not line.startswith("#")]
         return {name: float(value) for name, value in lines}
 
 
 @contextmanager
 def serving(folder: Path) -> Iterator[Server]:
-    """The server as the image starts it, from a folder that is not the program's."""
+    """Start the server as the image does, from another folder than the application's."""
     url, metrics_port = f"http://127.0.0.1:{free_port()}", free_port()
     environ = os.environ | {
         "PYTHONPATH": str(ROOT),
@@ -71,15 +71,15 @@ def serving(folder: Path) -> Iterator[Server]:
 
 
 def status(url: str, path: str) -> int:
-    """The HTTP status, 0 when nobody listens."""
+    """Return the HTTP status, or 0 if the connection is refused."""
     try:
         return requests.get(url + path, timeout=60).status_code
     except requests.ConnectionError:
         return 0
 
 
-def test_a_server_counts_refuses_and_ends_as_it_should(tmp_path: Path) -> None:
-    # One for all, as its start costs more than what is asked of it.
+def test_a_server_serves_metrics_refuses_bad_bodies_and_shuts_down(tmp_path: Path) -> None:
+    # One server for all these checks, because starting it takes longer than they do.
     with serving(tmp_path) as server:
         prometheus_is_told_what_all_workers_answered_on_a_port_of_its_own(server)
         a_huge_body_of_unknown_length_is_refused(server)
@@ -110,7 +110,7 @@ def a_huge_body_of_unknown_length_is_refused(server: Server) -> None:
 
 
 def half_a_form_is_refused(server: Server) -> None:
-    """Its sender has lost the network; the text that is there would be replaced by half of the new one."""
+    """A client that loses its network mid-request must not replace the stored text with half of the new one."""
     form = b"title=half&text=a+long"
     head = f"POST /new HTTP/1.1\r\nHost: x\r\nContent-Length: {len(form) + 9}\r\n"
     with socket.create_connection(("127.0.0.1", int(server.url.rpartition(":")[2])), timeout=60) as client:
@@ -133,7 +133,7 @@ def sigterm_is_unready_first_and_serves_until_it_stops(server: Server) -> None:
 @pytest.mark.parametrize(
     ("path", "code", "kept"), [("/readyz", "200", False), ("/readyz", "503", True), ("/", "200", True)]
 )
-def test_only_content_probes_are_left_out_of_the_log(path: str, code: str, kept: bool) -> None:
+def test_only_successful_probes_are_left_out_of_the_log(path: str, code: str, kept: bool) -> None:
     record = logging.LogRecord("gunicorn.access", logging.INFO, "", 0, "%(U)s", None, None)
     record.args = {"U": path, "s": code}
     assert quiet(record) is kept

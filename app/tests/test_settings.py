@@ -15,7 +15,7 @@ def secret(tmp_path: Path) -> str:
     return str(file)
 
 
-def test_the_defaults_are_those_of_no_environment() -> None:
+def test_an_empty_environment_gives_the_defaults() -> None:
     settings = Settings.from_env({})
     assert settings == Settings()
     assert settings.url.drivername == "sqlite"
@@ -43,7 +43,7 @@ def test_what_kubernetes_sets_for_a_service_named_todo_is_no_setting() -> None:
 
 
 @pytest.mark.parametrize(
-    ("environ", "sentence"),
+    ("environ", "message"),
     [
         ({"TODO_DSN": "pgpool:5432"}, "TODO_DSN is not a database URL"),
         ({"TODO_DSN": "mysql://x/y"}, "TODO_DSN must begin with postgresql"),
@@ -68,10 +68,10 @@ def test_what_kubernetes_sets_for_a_service_named_todo_is_no_setting() -> None:
         ({"TODO_CLUSTER_POOLS": "pgpool=x:99999"}, "TODO_CLUSTER_POOLS must be a list like"),
     ],
 )
-def test_a_wrong_setting_is_refused_with_a_sentence(environ: dict[str, str], sentence: str) -> None:
+def test_an_invalid_setting_is_refused_with_a_message(environ: dict[str, str], message: str) -> None:
     with pytest.raises(SettingsError) as caught:
         Settings.from_env(environ)
-    assert sentence in str(caught.value)
+    assert message in str(caught.value)
     assert "\n" not in str(caught.value)
 
 
@@ -81,13 +81,13 @@ def test_a_password_that_is_not_text_is_refused(tmp_path: Path) -> None:
         Settings.from_env({"TODO_DSN": DSN, "TODO_PASSWORD_FILE": str(tmp_path / "pw")})
 
 
-def test_the_application_ends_with_the_sentence(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_application_exits_with_the_message(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("TODO_WORKERS", "x")
     with pytest.raises(SystemExit, match="app: TODO_WORKERS must be"):
         create_app()
 
 
-def test_a_folder_that_cannot_be_made_is_said() -> None:
+def test_a_folder_that_cannot_be_created_is_reported() -> None:
     settings = Settings.from_env({"TODO_DSN": "sqlite:////dev/null/x/todo.sqlite3"})
     with pytest.raises(
         SystemExit, match="TODO_DSN must name a PostgreSQL or a writable place: /dev/null/x/todo"

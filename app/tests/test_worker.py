@@ -10,7 +10,7 @@ from app.worker import Worker
 
 
 class Connection:
-    """As gunicorn has it."""
+    """The part of gunicorn's connection object that the worker uses."""
 
     def __init__(self, sock: socket.socket) -> None:
         self.sock = sock

@@ -12,7 +12,7 @@ depends_on = None
 
 
 def upgrade() -> None:
-    """Create it; the defaults let a plain `INSERT INTO todos (title)` work."""
+    """Create the table. The defaults let a plain `INSERT INTO todos (title)` work."""
     op.create_table(
         "todos",
         sa.Column("todo_id", sa.Integer(), nullable=False),
@@ -25,5 +25,5 @@ def upgrade() -> None:
 
 
 def downgrade() -> None:
-    """Drop it, with every todo."""
+    """Drop the table and all todos in it."""
     op.drop_table("todos")
