@@ -15,15 +15,15 @@ if TYPE_CHECKING:
 
 @pytest.fixture
 def settings(tmp_path: Path) -> Settings:
-    """Of postgres-1, with its volume and its run folder in the test's own."""
+    """The settings of postgres-1, with its volume and run folder in the test's temporary folder."""
     parsed = Settings.parse(RAW, Secrets(repmgr_password="hidden"), me="postgres-1")
     return replace(parsed, run=tmp_path, volume=tmp_path)
 
 
 @pytest.fixture
 def world(settings: Settings, monkeypatch: pytest.MonkeyPatch) -> World:
-    """postgres-1 with everything that it talks to."""
-    # It imports the whole agent.
+    """postgres-1 with stand-ins for everything that it talks to."""
+    # Imported here, because this imports the whole agent.
     from ha.tests.stand_ins import World
 
     return World(settings, monkeypatch)

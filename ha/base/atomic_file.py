@@ -9,11 +9,11 @@ from pathlib import Path
 __all__ = ["AtomicFile", "put", "sync_folder"]
 
 LEAST_BYTES = 8192
-"""Two blocks: the record of a vote after two hundred failovers."""
+"""The smallest reservation: two disk blocks, which hold the vote record after two hundred failovers."""
 
 
 def put(file: Path, text: str | bytes) -> None:
-    """Give a file this content, which only this user can read. Raises OSError. A power cut may undo it."""
+    """Replace a file's content, readable only by this user. Not durable across a power cut. Raises OSError."""
     draft = file.with_name(f"{file.name}.new")
     draft.unlink(missing_ok=True)
     with os.fdopen(os.open(draft, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as opened:
@@ -31,10 +31,10 @@ def sync_folder(folder: Path) -> None:
 
 
 class AtomicFile:
-    """One file that no power cut undoes, and that needs no new room on its disk for its next content.
+    """A file whose updates survive a power cut and succeed on a full disk.
 
-    The former content's blocks are kept under a second name, and the next content is written over them: a full disk
-    takes what is written in place. It may end with empty lines, which fill its blocks.
+    The previous content's blocks are kept as a spare file, and the next content overwrites them, which needs no free
+    space. The file may end with newlines that pad it to the size of those blocks.
     """
 
     def __init__(self, path: Path) -> None:
@@ -43,10 +43,10 @@ class AtomicFile:
         self._former = path.with_suffix(".old")
 
     def write(self, text: str) -> None:
-        """Return only when the text is on disk under the file's name. Raises OSError; then the former one stands."""
+        """Write the text durably under the file's name. If this raises OSError, the previous content remains."""
         self.prepare()
         _fill(self._next, text.encode())
-        # Linked, as a plain rename would free the blocks of the former content for other files.
+        # Keep a hard link, because the rename alone would free the previous content's blocks.
         with contextlib.suppress(OSError):
             os.link(self._path, self._former)
         self._next.rename(self._path)
@@ -56,7 +56,7 @@ class AtomicFile:
         self.prepare()
 
     def prepare(self) -> None:
-        """Reserve blocks for the next content, twice the size of the present one, where there is room for them."""
+        """Reserve blocks for the next content, twice the size of the present one, if there is free space."""
         self._claim()
         with contextlib.suppress(OSError):
             wanted = max(LEAST_BYTES, 2 * self._used())
@@ -64,9 +64,9 @@ class AtomicFile:
                 _fill(self._next, b"", wanted)
 
     def _claim(self) -> None:
-        """Put the spare file back under its own name: after a crash it may have either.
+        """Move the spare file back to its usual name. After a crash it may have either of two names.
 
-        A file with two names is the present content, and must never be written over.
+        A spare with two links is also the present content, and must never be overwritten.
         """
         for spare in (self._former, self._next):
             if spare.exists() and spare.stat().st_nlink > 1:
@@ -79,7 +79,7 @@ class AtomicFile:
 
 
 def _fill(path: Path, data: bytes, least: int = 0) -> None:
-    """Write over the file, which never becomes shorter: what is cut off would lose its blocks."""
+    """Overwrite the file without shortening it, because truncating would free its blocks."""
     file = os.open(path, os.O_WRONLY | os.O_CREAT, 0o666)
     try:
         left = memoryview(data.ljust(max(least, os.fstat(file).st_size), b"\n"))

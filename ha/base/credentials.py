@@ -1,4 +1,4 @@
-"""Passwords and tokens in the mounted files of a Secret: what counts as a value, and which former ones still hold."""
+"""Read passwords and tokens from a mounted Secret, follow their changes, and decide which old ones stay valid."""
 
 from __future__ import annotations
 
@@ -15,22 +15,22 @@ __all__ = ["SETTLED", "TOKENS", "Accepted", "Secrets", "SettingsError", "bearer"
 
 log = logging.getLogger("ha.settings")
 LONGEST_SECRET = 1000
-"""Bytes, as pgpool takes (ha/pgpool/config.py); a token must fit into a line of an HTTP request."""
+"""The longest value in bytes. pgpool takes no longer password, and a token must fit into an HTTP header."""
 TOKENS = ("read_token", "peer_token")
 SETTLED = Path("/tmp/settled-tokens")
-"""The fingerprints of tokens that every pod is known to have; `kube-flask rotate` has it written."""
+"""Lists the fingerprints of tokens that every pod is known to have. `kube-flask rotate` has it written."""
 
 
 class SettingsError(ValueError):
-    """A setting is missing or wrong; the text says which, where, and what would be right."""
+    """A setting is missing or invalid. The message names the setting, its source and a valid value."""
 
 
 @dataclass
 class Secrets:
-    """Passwords and tokens, read from one file each; what a pod was not given is empty.
+    """Passwords and tokens, each read from its own file. A value that is not mounted in this pod is empty.
 
-    The files of a mounted Secret change under a running pod, about a minute after the Secret. Whoever keeps this object
-    sees the present values once `renew` has read them.
+    The kubelet updates the files about a minute after the Secret changes. `renew` reads the new values into this
+    object.
     """
 
     postgres_password: str = field(default="", repr=False)
@@ -49,22 +49,22 @@ class Secrets:
 
     @classmethod
     def load(cls, folder: Path) -> Secrets:
-        """Read `folder/<name-with-hyphens>` for every field; a file that is not there stays empty.
+        """Read `folder/<name-with-hyphens>` for every field. A missing file gives an empty value.
 
-        Raises SettingsError, which names the key, for one that cannot be used.
+        Raises SettingsError, with the key's name, for an invalid value.
         """
         secrets = cls(**{each.name: _read_secret(folder, each.name) for each in fields(cls)})
         secrets._folder = folder
         return secrets
 
     def copy(self) -> Secrets:
-        """Another object of the same files, for who keeps these values while those change."""
+        """Return a copy that reads the same files, and keeps its values until it is renewed itself."""
         secrets = replace(self)
         secrets._folder = self._folder
         return secrets
 
     def renew(self, *names: str) -> None:
-        """Read these files again, or all. What cannot be used changes nothing, and the log says so once."""
+        """Read the named files again, or all. An invalid value is logged once and leaves the previous one in use."""
         if self._folder is None:
             return
         with self._lock:
@@ -84,19 +84,19 @@ class Secrets:
                     setattr(self, name, value)
 
     def in_rotation(self, name: str) -> str:
-        """A value that the Secret has during a rotation only, as its file says now; else nothing."""
+        """Read a value that the Secret has only during a rotation. Return "" if it is absent or invalid."""
         try:
             return _read_secret(self._folder, name) if self._folder else ""
         except SettingsError:
             return ""
 
     def known(self, name: str) -> tuple[str, ...]:
-        """The present value of a field, then what it was before in this process's life, the newest first.
+        """Return a field's present value, then its earlier values since this process started, newest first.
 
-        Last comes what release 0.1.0 takes it for, without the blanks around it.
+        The last entry is the present value without surrounding blanks, which is how release 0.1.0 reads it.
         """
         if name in TOKENS:
-            # Pools and commands never renew these values, and the others may have forgotten the former token.
+            # Pooler agents and commands do not call `renew`, and other agents may no longer accept the old token.
             self.renew(name)
         return self._known(name)
 
@@ -116,14 +116,15 @@ class Secrets:
 
 
 def fingerprint(value: str) -> str:
-    """What tells two values apart without being one."""
+    """Return a hash that identifies a value without revealing it."""
     return hashlib.sha256(value.encode()).hexdigest()
 
 
 def _back_to_settled(tokens: tuple[str, ...]) -> tuple[str, ...]:
-    """These tokens, the newest first, without those from before one that all pods have had.
+    """Drop the tokens that are older than one which all pods have. `tokens` is sorted newest first.
 
-    Not after some time: a pod whose kubelet is cut off keeps the former token, and must still be able to vote.
+    Old tokens do not expire by time: a pod whose kubelet is cut off keeps its old token, and must still be able to
+    vote.
     """
     try:
         settled = SETTLED.read_text(encoding="utf-8").split()
@@ -134,12 +135,12 @@ def _back_to_settled(tokens: tuple[str, ...]) -> tuple[str, ...]:
 
 
 def _key(name: str) -> str:
-    """The key of the Secret, and its file, that a field is read from."""
+    """Return the Secret's key, and so the file name, for a field."""
     return name.replace("_", "-")
 
 
 def _read_secret(folder: Path, name: str) -> str:
-    """One file without the line ends that editors and `echo` put behind the text. Raises SettingsError."""
+    """Read one value from its file, or "" if the file is missing. Raises SettingsError."""
     key = _key(name)
     try:
         return decoded(key, (folder / key).read_bytes())
@@ -150,11 +151,11 @@ def _read_secret(folder: Path, name: str) -> str:
 
 
 def decoded(key: str, raw: bytes) -> str:
-    """The text of one value of a Secret, without the line ends behind it. Raises SettingsError with the key's name."""
+    """Decode a Secret's value and strip trailing newlines. Raises SettingsError with the key's name."""
     try:
         value = raw.decode().rstrip("\r\n")
     except UnicodeDecodeError:
-        # Its text would have a part of the secret in it.
+        # Do not chain the error, because its text contains part of the secret.
         raise SettingsError(f"secret {key}: is not text in UTF-8") from None
     if re.search(r"[\x00-\x08\x0a-\x1f\x7f-\x9f]", value):
         raise SettingsError(f"secret {key}: has a line end or another control character within its text")
@@ -164,29 +165,30 @@ def decoded(key: str, raw: bytes) -> str:
 
 
 def bearer(token: str) -> str:
-    """The value of the header Authorization.
+    """Return the Authorization header for a token.
 
-    HTTP libraries send a text as latin-1: this one arrives as the token's UTF-8. Blanks at the end of a header are lost
-    (RFC 9110, 5.5), so that those around a token do not count.
+    HTTP libraries encode headers as latin-1, so the token is converted to arrive as UTF-8. Blanks around it are
+    stripped, because HTTP drops those at the end of a header (RFC 9110, 5.5).
     """
     return f"Bearer {token.strip()}".encode().decode("latin-1")
 
 
 class Accepted:
-    """The tokens of one name: the present one, and those that others may still send, or already."""
+    """Checks a request's token against the present one, and those that are still or already valid in a rotation."""
 
     def __init__(self, secrets: Secrets, name: str) -> None:
         self._secrets = secrets
         self._name = name
 
     def __call__(self, header: str) -> bool:
-        """Whether a request with this header Authorization is let in."""
-        # An empty secret must lock the path, never open it: it is not among the known ones.
+        """Return whether this Authorization header is valid."""
+        # An empty secret is never a known token, so it refuses every request instead of admitting them.
         given = header.encode()
         return any(hmac.compare_digest(given, bearer(token).encode()) for token in self._tokens())
 
     def _tokens(self) -> Iterator[str]:
         yield from self._secrets.known(self._name)
-        # The next one before it changes, and the former one after: a pod that has just started knows no other.
+        # During a rotation the Secret also has the next token, and later the previous one. A pod that has just started
+        # knows them only from there.
         if other := self._secrets.in_rotation(f"other_{self._name}").strip():
             yield other

@@ -1,7 +1,7 @@
-"""Failpoints: named places where a safety can be switched off or a window held open, to see the suite go red.
+"""Failpoints: named switches that disable a safeguard or widen a race, to show that the chaos suite detects it.
 
-They are compiled in and off. An agent takes them from ha.json only, and only when that also says
-`"failpoints_enabled": true`; what is active stands in the first lines of its log and in its /status.
+All are off by default. An agent takes them only from ha.json, and only if that also has `"failpoints_enabled": true`.
+Active failpoints appear at the start of its log and in its /status.
 """
 
 from __future__ import annotations
@@ -20,14 +20,14 @@ STEP_S = 0.1
 
 @dataclass(frozen=True)
 class Failpoint:
-    """One place. `most_s` is 0 for a switch (value true) and the longest hold for a window (value seconds)."""
+    """One failpoint: a switch (value true) if `most_s` is 0, else a delay of up to `most_s` seconds."""
 
     name: str
     does: str
     most_s: float = 0
 
-    def right(self, value: Any) -> bool:
-        """Whether this may be its value in ha.json."""
+    def is_valid(self, value: Any) -> bool:
+        """Return whether `value` is allowed for this failpoint in ha.json."""
         if not self.most_s:
             return value is True
         return isinstance(value, int | float) and not isinstance(value, bool) and 0 < value <= self.most_s
@@ -36,46 +36,46 @@ class Failpoint:
 FAILPOINTS: Mapping[str, Failpoint] = {
     point.name: point
     for point in (
-        Failpoint("gate-open", "node: every promotion is allowed, whoever answered and whatever they hold"),
-        Failpoint("promise-volatile", "node: what it promised in a vote is gone when its agent starts again"),
-        Failpoint("lock-off", "node: two decisions about it do not wait for each other"),
-        Failpoint("lineage-off", "node: a vote compares LSNs, whoever wrote what is below them"),
+        Failpoint("gate-open", "instance: every promotion is allowed, whatever the vote says"),
+        Failpoint("promise-volatile", "instance: the agent forgets its votes when it restarts"),
+        Failpoint("lock-off", "instance: concurrent decisions do not take the vote's lock"),
+        Failpoint("lineage-off", "instance: a vote compares only LSNs, and ignores which primary wrote them"),
+        Failpoint("fence-off", "instance: an isolated primary keeps running until it learns of a newer one"),
+        Failpoint("sync-off", "instance: a write is acknowledged before any standby has it"),
+        Failpoint("sync-of-three", "instance: one standby's acknowledgement suffices among five instances"),
+        Failpoint("newcomers-confirm", "instance: acknowledgements of non-voting instances count"),
+        # At most 15 s: with repmgr's own promotion (40 s), the delay must fit into the 60 s of repmgrd's hook.
+        Failpoint("hold-before-promote", "instance: delay between winning an election and the promotion", 15),
+        Failpoint("hold-before-follow", "instance: delay before the choice of a primary is recorded", 15),
+        Failpoint("long-branch", "instance: a primary without acknowledgements writes two more WAL segments"),
+        Failpoint("archive-gate-open", "instance: WAL is archived before any standby has acknowledged it"),
+        Failpoint("archive-refill-off", "instance: a new primary skips WAL that the old one did not archive"),
         Failpoint(
-            "fence-off", "node: a primary goes on until it learns of a newer one, heard by nobody or not"
+            "archive-holds-stop", "instance: PostgreSQL archives WAL itself, which delays its shutdown"
         ),
-        Failpoint("sync-off", "node: a write is acknowledged before any standby has it"),
-        Failpoint("sync-of-three", "node: one standby's confirmation is enough among five members, too"),
-        Failpoint("newcomers-confirm", "node: the confirmation of an instance without a vote counts"),
-        # 15 s: the hook that repmgrd waits for and repmgr's own promotion (40 s) must still fit into 60 s.
-        Failpoint("hold-before-promote", "node: so many seconds between the gate and the promotion", 15),
+        Failpoint("hold-off", "instance: a switchover does not pause PgBouncer"),
+        Failpoint("hold-once", "instance: a switchover pauses PgBouncer once, and aborts what is still open"),
+        Failpoint("pooled-logins-go-on", "pooler: PgBouncer opens server connections until it is paused"),
+        Failpoint("pooled-loss-unheld", "pooler: PgBouncer is not paused when the primary fails"),
         Failpoint(
-            "hold-before-follow", "node: so many seconds between the decision to follow and its record", 15
+            "pooled-cut-off-off", "pooler: clients that wait for a former primary are not disconnected"
         ),
-        Failpoint("long-branch", "node: a primary to which nobody confirms runs two WAL segments ahead"),
-        Failpoint("archive-gate-open", "node: WAL is archived before any standby has confirmed it"),
-        Failpoint("archive-refill-off", "node: a new primary archives nothing that the last one left"),
-        Failpoint("archive-holds-stop", "node: PostgreSQL archives itself, and stops only when it is done"),
-        Failpoint("hold-off", "node: a primary hands over without asking the pools to hold"),
-        Failpoint("hold-once", "node: the pools hold once, and what is still open then is cut off"),
-        Failpoint("pooled-logins-go-on", "pool: PgBouncer begins server logins until it is paused"),
-        Failpoint("pooled-loss-unheld", "pool: pooled transactions do not wait after a lost primary"),
-        Failpoint("pooled-cut-off-off", "pool: who waits for a former primary goes on waiting"),
-        Failpoint("pooled-reset-off", "pool: what one client of the pooled port has set holds for the next"),
-        Failpoint("reconciler-off", "pool: the agent looks and decides nothing; pgpool is on its own"),
-        Failpoint("reconciler-late", "pool: the agent acts so many seconds later than it would", 60),
+        Failpoint("pooled-reset-off", "pooler: one PgBouncer client's session state leaks to the next"),
+        Failpoint("reconciler-off", "pooler: the agent never corrects pgpool's view of the instances"),
+        Failpoint("reconciler-late", "pooler: delay before the agent corrects pgpool's view", 60),
     )
 }
 
 
 @dataclass(frozen=True)
 class Failpoints:
-    """Those that are active, by name."""
+    """The active failpoints, by name."""
 
     active: Mapping[str, bool | float] = field(default_factory=dict)
 
     @classmethod
     def parse(cls, raw: Mapping[str, Any]) -> Failpoints:
-        """Take `failpoints` and `failpoints_enabled` out of the parsed ha.json. Raises ValueError, one sentence."""
+        """Read `failpoints` and `failpoints_enabled` from the parsed ha.json. Raises ValueError."""
         enabled, wanted = raw.get("failpoints_enabled", False), raw.get("failpoints", {})
         if not isinstance(enabled, bool):
             raise ValueError(f"failpoints_enabled must be true or false, not {enabled!r}")
@@ -85,7 +85,7 @@ class Failpoints:
             point = FAILPOINTS.get(name)
             if point is None:
                 raise ValueError(f"failpoints.{name} is not a failpoint; there are {', '.join(FAILPOINTS)}")
-            if not point.right(value):
+            if not point.is_valid(value):
                 right = f"more than 0 and at most {point.most_s:g} seconds" if point.most_s else "true"
                 raise ValueError(f"failpoints.{name} must be {right}, not {value!r}; leave it out to be safe")
         if wanted and not enabled:
@@ -96,15 +96,15 @@ class Failpoints:
         return cls(dict(wanted))
 
     def on(self, name: str) -> bool:
-        """Whether a switch is on. Raises KeyError for a name there is not, so that a typo is no safety."""
+        """Return whether a switch is on. An unknown name raises KeyError, so that a typo cannot go unnoticed."""
         return FAILPOINTS[name].name in self.active
 
     def seconds(self, name: str) -> float:
-        """How long a window is to be, 0 by default. Raises KeyError as `on`."""
+        """Return a delay's length, or 0 if it is not active. Raises KeyError for an unknown name."""
         return float(self.active[name]) if self.on(name) else 0.0
 
     def hold(self, name: str, beat: Callable[[], None]) -> None:
-        """Keep a window open for as long as it was given, not at all by default. Raises KeyError as `on`."""
+        """Wait for the delay if it is active, calling `beat` meanwhile. Raises KeyError for an unknown name."""
         seconds = self.seconds(name)
         if seconds:
             log.warning("failpoint %s: holding for %g s", name, seconds)
@@ -114,10 +114,10 @@ class Failpoints:
             time.sleep(min(STEP_S, left))
 
     def announce(self) -> None:
-        """Say in the log, once at the start, which safeties are off."""
+        """Log the active failpoints. An agent calls this once at its start."""
         for name, value in self.active.items():
             log.warning("failpoint %s = %s is ACTIVE: %s", name, value, FAILPOINTS[name].does)
 
 
 OFF = Failpoints()
-"""What everybody has who was told nothing."""
+"""The default: no failpoint is active."""

@@ -15,18 +15,21 @@ __all__ = ["Every"]
 
 
 class Every:
-    """Calls `visit`, rests for `period_s` and calls it again, whatever it raises.
+    """Calls `task` in its own thread every `period_s` seconds, and logs any exception instead of ending.
 
-    A visit that returns a number rests for so many seconds instead. after: not before this is set. sooner: ends a rest
-    when it is set. again_s: the rest after a failure, if it is another one. pace: while that is calm, the usual rest is
-    at least `calm_s`.
+    If `task` returns a number, that is the next pause in seconds. The options are:
+
+    - after: an event that must be set before the first run.
+    - sooner: an event that ends the current pause.
+    - again_s: the pause after a failure, if it differs from `period_s`.
+    - pace: while it reports a healthy, quiet cluster, the pause is at least `calm_s`.
     """
 
     def __init__(
         self,
         name: str,
         period_s: float,
-        visit: Callable[[], float | None],
+        task: Callable[[], float | None],
         *,
         after: threading.Event | None = None,
         sooner: threading.Event | None = None,
@@ -34,7 +37,7 @@ class Every:
         pace: Pace | None = None,
         calm_s: float = CALM_PERIOD_S,
     ) -> None:
-        self._name, self._period_s, self._visit = name, period_s, visit
+        self._name, self._period_s, self._task = name, period_s, task
         self._after, self._sooner = after, sooner or threading.Event()
         self._again_s = period_s if again_s is None else again_s
         self._stopped = False
@@ -48,21 +51,21 @@ class Every:
         threading.Thread(target=self._loop, name=self._name, daemon=True).start()
 
     def stop(self) -> None:
-        """Let no further visit begin."""
+        """Let the current run finish, and start no further one."""
         self._stopped = True
         self._sooner.set()
 
     def once(self) -> float:
-        """Run one visit, and return how long to rest after it."""
+        """Run the task once, and return the seconds until its next run."""
         try:
-            rest_s = self._visit()
+            pause = self._task()
         except (CommandFailed, psycopg2.Error, OSError) as error:
-            self.log.warning("tried again in %g s: %s", self._again_s, str(error).strip())
+            self.log.warning("retrying in %g s: %s", self._again_s, str(error).strip())
         except Exception:
-            self.log.exception("tried again in %g s", self._again_s)
+            self.log.exception("retrying in %g s", self._again_s)
         else:
-            if rest_s is not None:
-                return rest_s
+            if pause is not None:
+                return pause
             return self._pace.pause_s(self._period_s, self._calm_s) if self._pace else self._period_s
         return self._again_s
 

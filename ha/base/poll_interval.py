@@ -18,7 +18,7 @@ ALERT_S = 3.0
 
 
 class Pace:
-    """Knows whether an agent is calm, and wakes its periodic tasks when that ends."""
+    """Tracks whether the agent is calm (no event for ALERT_S), and wakes its periodic tasks at the next event."""
 
     def __init__(self) -> None:
         self._alert_until = time.monotonic() + ALERT_S
@@ -35,7 +35,7 @@ class Pace:
         self._sleepers.append(sleeper)
 
     def alert(self) -> None:
-        """Note that something has happened, or is still not in order."""
+        """Record an event or a continuing problem, which makes polls frequent."""
         with self._changed:
             was_calm, self._alert_until = self.is_calm, time.monotonic() + ALERT_S
             self._changed.notify_all()

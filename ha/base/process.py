@@ -1,4 +1,4 @@
-"""What a PID 1 does: log, run a command with a deadline, stop a child politely, reap orphans, and hear SIGTERM."""
+"""Process handling for an agent that is PID 1: run commands, stop children, reap orphans, and handle SIGTERM."""
 
 from __future__ import annotations
 
@@ -39,26 +39,26 @@ __all__ = [
 log = logging.getLogger("ha.process")
 POLL_S = 0.05
 STABLE_S = 10.0
-"""What lived this long is started again at once."""
+"""A program that ran for this long before it exited is restarted without a delay."""
 PAUSE_MAX_S = 10.0
 MOST_DOUBLINGS = 30
-"""More would be no number any more, after a day of failures."""
+"""Caps the exponent of the back-off, which would otherwise overflow after a day of failures."""
 IMMEDIATE_STOP_S = 1.0
-"""A postmaster needs milliseconds for it (SIGQUIT); one that is paused, or whose disk hangs, gets SIGKILL."""
+"""Time for an immediate shutdown (SIGQUIT), which takes milliseconds. A frozen postmaster then gets SIGKILL."""
 KILLED_S = 5.0
-"""A killed process ends at once, unless it waits for a disk that does not answer."""
+"""Longest wait for a killed process. It exits at once unless it is blocked on a stalled disk."""
 ENDS = (signal.SIGTERM, signal.SIGINT)
 
 
 def log_to_stdout() -> None:
-    """Log lines on stdout, which Kubernetes keeps. To be called once, by a program's entry."""
+    """Send log lines to stdout, where Kubernetes collects them. Each entry point calls this once."""
     logging.basicConfig(
         level=logging.INFO, stream=sys.stdout, format="%(asctime)s %(levelname)s %(name)s %(message)s"
     )
 
 
 class CommandFailed(RuntimeError):
-    """A command ended with an error or was not done in time; carries its last output lines."""
+    """A command failed or timed out. The message has the last lines of its output."""
 
     def __init__(self, command: Sequence[str], code: int | None, output: str) -> None:
         tail = " | ".join(output.strip().splitlines()[-4:])
@@ -68,28 +68,28 @@ class CommandFailed(RuntimeError):
 
 
 def back_off_s(failures: int, first_s: float, most_s: float) -> float:
-    """Seconds to wait after so many failures in a row: twice as long after each."""
+    """Return the exponential back-off in seconds after `failures` consecutive failures."""
     return min(first_s * 2.0 ** min(failures - 1, MOST_DOUBLINGS), most_s) if failures > 0 else 0.0
 
 
 def restart_in_s(deaths: int) -> float:
-    """Seconds until the next start of a program that has ended so often soon after its start; at first at once."""
+    """Return the delay before restarting a program that has crashed `deaths` times in a row. The first is 0."""
     return back_off_s(deaths - 1, 0.5, PAUSE_MAX_S)
 
 
 class Heartbeat:
-    """When the agent last showed that it is alive; the liveness probe asks only this."""
+    """Records when the agent last made progress. The liveness probe checks only this."""
 
     def __init__(self) -> None:
         self._last = time.monotonic()
 
     def beat(self) -> None:
-        """The loop, or a long step of it, is moving."""
+        """Record that the main loop, or a long step in it, is making progress."""
         self._last = time.monotonic()
 
     @property
     def age_s(self) -> float:
-        """Seconds since the last sign of life."""
+        """Seconds since the last beat."""
         return time.monotonic() - self._last
 
 
@@ -119,9 +119,9 @@ def run(
     beat: Callable[[], None] = lambda: None,
     env: Mapping[str, str] | None = None,
 ) -> str:
-    """Run to the end and return stdout and stderr together; calls `beat` while it waits.
+    """Run a command and return its stdout and stderr together. `beat` is called while it runs.
 
-    Raises CommandFailed on a non-zero exit and when timeout_s is over (the command is killed).
+    Raises CommandFailed on a non-zero exit code, or after killing the command at `timeout_s`.
     """
     child = subprocess.Popen(
         command,
@@ -140,7 +140,7 @@ def run(
     if late:
         child.kill()
         child.wait()
-    # A grandchild may hold the pipe open (pg_ctl start does): what was read so far has to do.
+    # A grandchild may keep the pipe open, as after `pg_ctl start`, so do not wait for its end.
     reader.join(timeout=1)
     output = "".join(chunks)
     if late or child.returncode:
@@ -154,7 +154,7 @@ def _drain(pipe: IO[str], chunks: list[str]) -> None:
 
 
 def ends(child: subprocess.Popen[Any], within_s: float) -> bool:
-    """Whether a child of ours ends within the time; told at once (pidfd_open(2)), not at the next look."""
+    """Wait up to `within_s` for a child to exit, and return whether it did. It uses a pidfd, not polling."""
     if child.poll() is not None:
         return True
     if not await_exit([child.pid], within_s):
@@ -174,7 +174,7 @@ def on_exit(pid: int, call: Callable[[], None]) -> None:
 
 
 def await_exit(pids: Iterable[int], within_s: float | None, readable: Iterable[int] = ()) -> bool:
-    """Return True once a process has exited or a descriptor is readable; False when the time, if any, is over."""
+    """Return True when one of the processes exits or a descriptor becomes readable, or False on timeout."""
     with contextlib.ExitStack() as opened:
         exits = select.poll()
         for descriptor in readable:
@@ -190,7 +190,7 @@ def await_exit(pids: Iterable[int], within_s: float | None, readable: Iterable[i
 
 
 def _ended(child: subprocess.Popen[Any], within_s: float, beat: Callable[[], None]) -> bool:
-    """Wait for a child and call `beat` meanwhile; False when the time is over and it still runs."""
+    """Wait for a child and call `beat` meanwhile. Return False if it still runs after `within_s`."""
     deadline = time.monotonic() + within_s
     while not ends(child, min(POLL_S, deadline - time.monotonic())):
         if time.monotonic() >= deadline:
@@ -202,27 +202,27 @@ def _ended(child: subprocess.Popen[Any], within_s: float, beat: Callable[[], Non
 def stop(
     child: subprocess.Popen[bytes], sig: signal.Signals, *, within_s: float, beat: Callable[[], None]
 ) -> None:
-    """Send `sig`, wait, and kill what does not end within the time."""
+    """Send `sig` to a child and wait for it. Kill it if it has not exited after `within_s`."""
     if child.poll() is None:
         child.send_signal(sig)
     if not _ended(child, within_s, beat):
-        log.warning("pid %d did not end within %.0f s of %s: SIGKILL", child.pid, within_s, sig.name)
+        log.warning("pid %d did not exit within %.0f s of %s: SIGKILL", child.pid, within_s, sig.name)
         child.kill()
         child.wait()
 
 
 def send(pid: int, sig: int) -> None:
-    """Send a signal to a process that may have ended meanwhile."""
+    """Send a signal to a process that may already have exited."""
     with contextlib.suppress(ProcessLookupError):
         os.kill(pid, sig)
 
 
 def end_group(group: int) -> None:
-    """SIGKILL every process of a group and wait until none runs: a killed one may be in the middle of a write."""
+    """SIGKILL a process group and wait until all have exited, because a killed process may still finish a write."""
     deadline = time.monotonic() + KILLED_S
     while running := [pid for pid, state, *_ in processes() if state != "Z" and _group(pid) == group]:
         if time.monotonic() >= deadline:
-            log.warning("process group %d: %s does not end, though killed", group, running)
+            log.warning("process group %d: %s did not exit after SIGKILL", group, running)
             return
         with contextlib.suppress(ProcessLookupError):
             os.killpg(group, signal.SIGKILL)
@@ -238,7 +238,7 @@ def _group(pid: int) -> int | None:
 
 
 class Child:
-    """At most one process at a time, of a program that is to go on running."""
+    """Base class for a long-running program of which the agent runs at most one process."""
 
     def __init__(self, beat: Callable[[], None]) -> None:
         self._beat = beat
@@ -246,54 +246,54 @@ class Child:
 
     @property
     def running(self) -> bool:
-        """Whether the process lives."""
+        """Whether the process is running."""
         return self._child is not None and self._child.poll() is None
 
     @property
     def pids(self) -> set[int]:
-        """The child's pid, which the reaper must leave alone."""
+        """The child's pid, which the Reaper must not wait for."""
         return {self._child.pid} if self._child else set()
 
     def forget(self) -> int | None:
-        """After it ended by itself: its exit code; None when there was no child."""
+        """Forget a child that has exited, and return its exit code, or None if there was no child."""
         code = self._child.poll() if self._child else None
         self._child = None
         return code
 
     def _spawn(self, command: Sequence[str], *, below: int = 0, **options: Any) -> subprocess.Popen[bytes]:
-        """below: by how many steps of nice(1) it and all its children come after this process."""
+        """Start the program. `below` is the nice(1) increment for it and all its children."""
         if below:
-            # By a program, because Python runs nothing safely between fork and exec where there are threads.
+            # Use the program `nice`, because preexec_fn is unsafe in a process with threads.
             command = ["nice", "-n", str(below), *command]
         self._child = subprocess.Popen(command, stdin=subprocess.DEVNULL, **options)
         return self._child
 
     def _end(self, sig: signal.Signals, within_s: float) -> None:
-        """Send `sig` and wait; SIGKILL when the time is over. Harmless without a child."""
+        """Stop the child with `sig`, and with SIGKILL after `within_s`. Does nothing if there is no child."""
         if self._child is not None:
             stop(self._child, sig, within_s=within_s, beat=self._beat)
         self._child = None
 
 
 class Restarts:
-    """When a program that has ended may start again: the sooner after its start it keeps ending, the later."""
+    """Restart back-off for a program: the delay grows while it keeps exiting soon after its start."""
 
     def __init__(self) -> None:
         self.started_at = self.not_before = float("-inf")
         self.deaths = 0
 
     def ended(self, now: float) -> float:
-        """Note that it has ended by itself; returns the seconds until its next start."""
+        """Record an unexpected exit, and return the seconds until the next start."""
         self.deaths = 0 if now - self.started_at > STABLE_S else self.deaths + 1
         self.not_before = now + restart_in_s(self.deaths)
         return restart_in_s(self.deaths)
 
 
 class Reaper:
-    """Waits for orphans that the kernel gave to PID 1 (backends of a killed postmaster, repmgrd's shells).
+    """Reaps the orphans that PID 1 inherits, such as the backends of a killed postmaster and repmgrd's shells.
 
-    Our own children are waited for by whoever started them, promptly; a zombie of ours that is seen in two
-    scans and is not in `owned` is therefore an orphan.
+    The code that starts a child waits for it promptly. So a zombie that appears in two scans and is not in `owned` is
+    an orphan.
     """
 
     def __init__(self, proc: Path = Path("/proc")) -> None:
@@ -301,7 +301,7 @@ class Reaper:
         self._seen: set[int] = set()
 
     def scan(self, owned: set[int]) -> list[int]:
-        """Reap the orphans among our zombies; returns their pids. Call once in a while."""
+        """Reap the orphaned zombies and return their pids. Call this periodically."""
         zombies = set(self._zombies()) - owned if _has_zombies() else set()
         orphans = sorted(zombies & self._seen)
         self._seen = zombies
@@ -318,7 +318,7 @@ class Reaper:
 
 
 def _has_zombies() -> bool:
-    """Whether any child of ours has ended and was not waited for: one call, and it leaves it a zombie."""
+    """Return whether any child is a zombie, with one system call that does not reap it."""
     try:
         return os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT) is not None
     except ChildProcessError:
@@ -326,9 +326,9 @@ def _has_zombies() -> bool:
 
 
 def process(pid: int, proc: str | Path = "/proc") -> tuple[int, str, int, str] | None:
-    """(pid, state letter, parent pid, command name) of one process in this PID namespace, if there is one (proc(5))."""
+    """Return a process's pid, state letter, parent pid and command name from /proc, or None if it is gone."""
     try:
-        # Four times a second for dozens of processes: pathlib would take a noticeable part of a core.
+        # This runs four times a second for dozens of processes, where pathlib would cost noticeable CPU time.
         file = os.open(f"{proc}/{pid}/stat", os.O_RDONLY)
     except FileNotFoundError:
         return None
@@ -349,23 +349,23 @@ def all_pids(proc: str | Path = "/proc") -> list[int]:
 
 
 def processes(proc: str | Path = "/proc") -> list[tuple[int, str, int, str]]:
-    """What `process` tells of every process in this PID namespace."""
+    """Return the result of `process` for every process in this PID namespace."""
     stats = (process(pid, proc) for pid in all_pids(proc))
     return [one for one in stats if one]
 
 
 def on_termination(call: Callable[[signal.Signals], None]) -> None:
-    """Call this for each SIGTERM and SIGINT from now on, in a thread of its own. To be said once, by the main thread.
+    """Run `call` in a separate thread for each SIGTERM and SIGINT. The main thread must install this, once.
 
-    Python runs a signal's handler inside whatever its main thread does just then. A handler that sets an Event waits
-    for a lock that its own thread may hold, for ever. So the signal's number goes into a pipe, and nothing runs in the
+    Python runs a signal handler in the middle of whatever the main thread is doing. A handler that sets an Event could
+    deadlock on a lock that the main thread holds. So the signal number is written to a pipe, and no code runs in the
     main thread.
     """
     read_end, write_end = os.pipe()
     os.set_blocking(write_end, False)
     signal.set_wakeup_fd(write_end, warn_on_full_buffer=False)
     for number in ENDS:
-        # Without a handler of Python's the kernel would end the process.
+        # Without a Python handler, the signal's default action would apply and the pipe would not be written.
         signal.signal(number, _nothing)
     threading.Thread(target=_listen, args=(read_end, call), name="signals", daemon=True).start()
 
@@ -381,7 +381,7 @@ def _listen(read_end: int, call: Callable[[signal.Signals], None]) -> None:
 
 
 def socket_owners(pids: Iterable[int], proc: Path = Path("/proc")) -> dict[int, int]:
-    """Inode of a socket → the process of `pids` that holds it."""
+    """Map the inode of each socket to the process in `pids` that holds it."""
     owners = {}
     for pid in pids:
         with contextlib.suppress(OSError):

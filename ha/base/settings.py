@@ -1,6 +1,6 @@
-"""The one settings object of `ha`: ha.json, the mounted secrets with the tokens among them, and the pod's name.
+"""The agents' settings, read from ha.json, the mounted Secret and the pod's name.
 
-synth owns every default. A key may be missing from ha.json only where that means "off".
+All defaults are in synth. A key may be missing from ha.json only where that means "off".
 """
 
 from __future__ import annotations
@@ -34,23 +34,23 @@ T = TypeVar("T")
 CONFIG = Path("/etc/kube-flask/config/ha.json")
 SECRETS = Path("/etc/kube-flask/secrets")
 NAMESPACE = Path("/var/run/secrets/kubernetes.io/serviceaccount/namespace")
-"""Of this pod."""
+"""The file with this pod's namespace."""
 FIRST_NODE_ID = 1000
 """repmgr's node_id of ordinal 0; repmgr wants ids above 0 and they must never change."""
 MOST_MEMBERS, MOST_READERS = 5, 4
 READER = "-reader"
-"""What the readers' StatefulSet and Service have behind the name of the members'."""
+"""The suffix that the read replicas' StatefulSet and Service add to the name of the voting instances' ones."""
 TLS_MODES = ("disable", "prefer", "require")
 RETIRED = {
     "timing.child_nodes_disconnect_s",
     *(f"pgpool.health_check_{name}" for name in ("period_s", "timeout_s", "max_retries", "retry_delay_s")),
 }
-"""Keys without an effect that the ha.json of a release still has."""
+"""Keys without an effect that the ha.json of an older release still contains."""
 
 
 @dataclass(frozen=True)
 class Member:
-    """One PostgreSQL node: the address it is known by in repmgr, in PostgreSQL and in pgpool."""
+    """One PostgreSQL instance, identified by the host name under which repmgr, PostgreSQL and pgpool know it."""
 
     host: str
 
@@ -61,12 +61,12 @@ class Member:
 
     @property
     def is_reader(self) -> bool:
-        """Whether it only ever serves reads."""
+        """Whether this is a read replica, which never votes or becomes primary."""
         return self.name.rsplit("-", 1)[0].endswith(READER)
 
     @cached_property
     def ordinal(self) -> int:
-        """Position in the StatefulSet, from 0; readers come behind all that can be members."""
+        """The position in the StatefulSet, from 0. Read replicas are numbered after all possible voting instances."""
         return int(self.name.rsplit("-", 1)[1]) + MOST_MEMBERS * self.is_reader
 
     @property
@@ -95,12 +95,12 @@ class Timing:
     election_rerun_s: int
     wal_sender_timeout_s: int
     primary_visibility_consensus: bool = False
-    """Releases up to 0.8 write it only when it is on."""
+    """Optional, because releases up to 0.8 write it only when it is on."""
 
 
 @dataclass(frozen=True)
 class Pgpool:
-    """Knobs of pgpool.conf that synth derives or that belong to the timing profile."""
+    """The parameters of pgpool.conf that synth derives or takes from the timing profile."""
 
     num_init_children: int
     pcp_port: int
@@ -110,7 +110,7 @@ class Pgpool:
 
 @dataclass(frozen=True)
 class Pooled:
-    """PgBouncer in each pool: its port, how many clients it holds, and its server sessions for each database."""
+    """PgBouncer's port, its client limit per pooler pod, and its number of server connections per database."""
 
     port: int
     clients: int
@@ -119,16 +119,17 @@ class Pooled:
 
 @dataclass(frozen=True)
 class Tls:
-    """Whether the parts use TLS among themselves (ha/net/tls.py)."""
+    """Whether the platform's components use TLS among themselves: `disable`, `prefer` or `require`."""
 
     mode: str = "disable"
 
 
 @dataclass(frozen=True)
 class Backup:
-    """Where backups are kept and how often they are made (synth/settings/backup.py); kind `none`: there are none.
+    """The backup repository and schedule. Kind `none` disables backups.
 
-    host, port, bucket: of the store, for kind `volume` too. lineage, at: what a cluster without any data begins with.
+    `host`, `port` and `bucket` locate the repository, also for kind `volume`. `lineage` and `at` name the backup
+    history and the recovery target from which a cluster without data is restored.
     """
 
     kind: str
@@ -146,19 +147,20 @@ class Backup:
 
     @property
     def on(self) -> bool:
-        """Whether there are any."""
+        """Whether backups are enabled."""
         return self.kind != "none"
 
 
 NO_BACKUPS = Backup("none", "", 0, "", "", 0, 0, 0, 0, 0)
-"""Stands for an ha.json without the group `backup`."""
+"""The value for an ha.json without the group `backup`."""
 
 
 @dataclass(frozen=True)
 class Settings:
-    """Everything an agent needs to know before it looks at the world.
+    """An agent's complete configuration.
 
-    members, sync_standbys, readers: as they are wanted. The record of the vote says how many members there are.
+    `members`, `sync_standbys` and `readers` are the desired values. The number of voting instances that is in effect is
+    in the vote record.
     """
 
     me: str
@@ -175,11 +177,11 @@ class Settings:
     failpoints: Failpoints = OFF
     backup: Backup = NO_BACKUPS
     read_port: int = 0
-    """pgpool's port for sessions with a standby; 0 where ha.json names none, as that of release 0.1.0."""
+    """pgpool's port for read-only sessions on a standby, or 0 if ha.json has none, as in release 0.1.0."""
     volume: Path = Path("/var/lib/postgresql")
     run: Path = Path("/run/postgresql")
     hosts_file: Path | None = None
-    """/etc/hosts where it is the agent's to write (ha/net/hosts_file.py), else None."""
+    """The path of /etc/hosts if the agent maintains it, else None."""
 
     readers: int = 0
     pooled: Pooled | None = None
@@ -187,7 +189,7 @@ class Settings:
 
     @property
     def store_is_ours(self) -> bool:
-        """Whether backups are kept by a pod of this platform, which shows the certificate of all its parts."""
+        """Whether the backup repository is a pod of this platform, which presents the platform's certificate."""
         return (
             self.backup.kind == "volume"
             and self.backup.host.partition(".")[2] == self.pools.partition(".")[2]
@@ -204,11 +206,11 @@ class Settings:
 
     @property
     def instances(self) -> tuple[Member, ...]:
-        """The members, then the readers."""
+        """The voting instances, followed by the read replicas."""
         return (*self.members, *self.possible[MOST_MEMBERS:][: self.readers])
 
     def resized(self, members: int, readers: int | None = None) -> Settings:
-        """Return these settings with another number of members, or of readers."""
+        """Return these settings with another number of voting instances or read replicas."""
         readers = self.readers if readers is None else readers
         if (members, readers) == (len(self.members), self.readers):
             return self
@@ -216,7 +218,7 @@ class Settings:
 
     @property
     def self_member(self) -> Member:
-        """The instance this agent runs; raises SettingsError when no instance can have the pod's name."""
+        """The instance that this agent runs. Raises SettingsError if the pod's name is not an instance's."""
         for member in self.possible:
             if member.name == self.me:
                 return member
@@ -225,18 +227,18 @@ class Settings:
 
     @property
     def peers(self) -> tuple[Member, ...]:
-        """Every other member."""
+        """The other voting instances."""
         return tuple(m for m in self.members if m.name != self.me)
 
     def member(self, name: str) -> Member:
-        """The member of that name; raises KeyError."""
+        """Return the instance with that name. Raises KeyError."""
         for member in self.possible:
             if member.name == name:
                 return member
         raise KeyError(name)
 
     def member_at(self, ordinal: int) -> Member:
-        """The member of that ordinal; raises KeyError."""
+        """Return the instance with that ordinal. Raises KeyError."""
         for member in self.possible:
             if member.ordinal == ordinal:
                 return member
@@ -261,17 +263,17 @@ class Settings:
         return settings
 
     def check_namespace(self, here: str) -> None:
-        """Raises SettingsError when the manifests were moved from the namespace that they were made for."""
+        """Raise SettingsError if the manifests were generated for another namespace than `here`."""
         _, _, *there = self.members[0].host.split(".")
         if there[1:2] == ["svc"] and there[0] != here:
             raise SettingsError(
-                f"these manifests name the members in the namespace {there[0]} and were applied to {here}: "
+                f"these manifests were generated for the namespace {there[0]} and were applied to {here}: "
                 f"write them with `namespace: {here}` in the settings instead of moving them"
             )
 
     @classmethod
     def parse(cls, raw: Any, secrets: Secrets, me: str, source: str = "ha.json") -> Settings:
-        """Validate the parsed JSON. Raises SettingsError with one sentence."""
+        """Validate the parsed ha.json and build the settings. Raises SettingsError."""
         if not isinstance(raw, dict):
             raise SettingsError(f"{source}: must be an object, not {type(raw).__name__}")
         hosts = _get(raw, "members", list, source)
@@ -307,10 +309,10 @@ class Settings:
             raise SettingsError(f"{source}: tls.mode is {self.tls.mode!r}; known are {', '.join(TLS_MODES)}")
         count = len(self.members)
         if count != len({m.name for m in self.members}):
-            raise SettingsError(f"{source}: members names a node twice")
+            raise SettingsError(f"{source}: members names an instance twice")
         if count % 2 == 0:
             raise SettingsError(
-                f"{source}: members lists {count} nodes; a quorum needs an odd number (3 or 5)"
+                f"{source}: members lists {count} instances; a quorum needs an odd number (3 or 5)"
             )
         if not 0 <= self.sync_standbys <= count // 2:
             raise SettingsError(
@@ -320,7 +322,7 @@ class Settings:
 
 
 def _member(host: Any, source: str) -> Member:
-    """A member from its host name, which must start with NAME-ORDINAL."""
+    """Build an instance from its host name, which must start with NAME-ORDINAL."""
     name = host.split(".", 1)[0] if isinstance(host, str) else ""
     if not name.rpartition("-")[2].isdigit():
         raise SettingsError(f"{source}: members: {host!r} is not a host that begins with NAME-ORDINAL")

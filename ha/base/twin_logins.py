@@ -1,8 +1,8 @@
-"""As whom the platform logs in: its own roles, or their twins while `kube-flask rotate` changes their passwords.
+"""Choose the role with which the platform logs in: its usual one, or a temporary twin during `kube-flask rotate`.
 
-PostgreSQL keeps one password for a role, and pods learn of a new one at different times. So a password changes while
-nobody uses it. The Secret says how far that is (cluster/operations/rotate_platform_passwords.py); a pod needs no
-memory to do its part.
+PostgreSQL stores one password per role, and pods see a changed Secret at different times. So the rotation moves all
+logins to twin roles, changes the passwords while they are unused, and moves the logins back. The Secret records the
+current stage, so a pod needs no state of its own.
 """
 
 from __future__ import annotations
@@ -15,12 +15,12 @@ TWINNED = ("repmgr", "monitor", "todo", "exporter")
 
 
 def twin(role: str) -> str:
-    """Return the name of a role's twin. No role of the settings can have it."""
+    """Return the name of a role's twin. Roles in the settings cannot have such a name."""
     return f"{role}.twin"
 
 
 def stage(secrets: Secrets) -> str:
-    """Return how far a rotation is; nothing without one."""
+    """Return the stage of the running rotation, or "" if there is none."""
     return secrets.in_rotation("rotation")
 
 
@@ -30,7 +30,7 @@ def are_used(secrets: Secrets) -> bool:
 
 
 def password(secrets: Secrets, role: str) -> str:
-    """Return the password of a role's twin; nothing while there is to be none."""
+    """Return the password of a role's twin, or "" if the twin should not exist."""
     return secrets.in_rotation(f"{role}_twin_password")
 
 
@@ -42,5 +42,5 @@ def login(secrets: Secrets, role: str) -> dict[str, str]:
 
 
 def user(secrets: Secrets, role: str) -> str:
-    """Return the name of that login."""
+    """Return the user name with which the programs of this role log in at present."""
     return login(secrets, role)["user"]

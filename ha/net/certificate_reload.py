@@ -1,7 +1,7 @@
-"""Keep the TLS certificate that a pod shows, and the authorities that it trusts, in its run folder.
+"""Copy the pod's TLS certificate and trusted CAs from the mounted Secret to its run folder, and follow renewals.
 
-The certificate is that of the mounted Secret, else a self-signed one. It is copied, because PostgreSQL refuses a key
-that its group can read.
+Without a Secret, the pod uses a self-signed certificate. The files are copied because PostgreSQL refuses a key that its
+group can read.
 """
 
 from __future__ import annotations
@@ -31,16 +31,19 @@ log = logging.getLogger("ha.certificate")
 CERTIFICATE, KEY = "tls.crt", "tls.key"
 SELF_SIGNED = timedelta(days=3650)
 SHOWN_AFTER = x509.BACKDATED + timedelta(minutes=3)
-"""From the beginning of a renewed certificate to the moment at which all pods go over to it. Kubelets bring the files
-up to 90 s apart, and a login that pgpool passes on works only while it and the server show the same one."""
+"""All pods switch to a renewed certificate at the same time: this long after its notBefore.
+
+Kubelets deliver the files up to 90 s apart, and a login that pgpool passes through works only while pgpool and
+PostgreSQL present the same certificate (SCRAM channel binding).
+"""
 TRUSTED_AFTER = timedelta(minutes=1)
-"""For so long after that moment an authority that has left the Secret is still trusted."""
-LOOK_S = 5.0
+"""A CA that was removed from the Secret stays trusted for this long after the switch."""
+CHECK_S = 5.0
 BLOCK = re.compile(rb"-----BEGIN CERTIFICATE-----.*?-----END CERTIFICATE-----", re.DOTALL)
 
 
 def ensure(run: Path, name: str) -> tuple[Path, Path]:
-    """Return the certificate and its key in `run`; where there is none, one for the host `name` is made."""
+    """Return the paths of the certificate and key in `run`. If there are none, create a self-signed pair for `name`."""
     if not (run / CERTIFICATE).exists():
         made = x509.leaf([name], datetime.now(UTC), SELF_SIGNED)
         put(run / KEY, made.key_pem)
@@ -49,18 +52,18 @@ def ensure(run: Path, name: str) -> tuple[Path, Path]:
 
 
 def expiry(run: Path) -> list[Metric]:
-    """Return the metric that says how long the shown certificate is still valid."""
+    """Return the metric for the remaining validity of the certificate that this pod presents."""
     with suppress(OSError, ValueError):
         left = _parsed(run).not_valid_after_utc - datetime.now(UTC)
-        told = "Until the TLS certificate of this pod ends"
-        return [GaugeMetricFamily(f"{PREFIX}certificate_expires_seconds", told, left.total_seconds())]
+        text = "Seconds until this pod's TLS certificate expires"
+        return [GaugeMetricFamily(f"{PREFIX}certificate_expires_seconds", text, left.total_seconds())]
     return []
 
 
 class Certificate:
-    """Follows the mounted Secret. `changed` is called when the servers of this pod must read their files again.
+    """Follows the mounted Secret, and calls `changed` when this pod's servers must reload their TLS files.
 
-    Raises SettingsError where TLS is required and there is no certificate that the others would take.
+    Raises SettingsError if TLS is required and there is no certificate that the other pods would accept.
     """
 
     def __init__(self, settings: Settings, name: str, changed: Callable[[], None] = lambda: None) -> None:
@@ -68,15 +71,15 @@ class Certificate:
         self._refused = ""
         self._follow(datetime.now(UTC))
         ensure(self._run, name)
-        if settings.tls.mode == "require" and (why := self._objection(self._run)):
+        if settings.tls.mode == "require" and (why := self._rejection(self._run)):
             raise SettingsError(
                 f"tls.mode is require, and the certificate cannot be used: {self._refused or why}"
             )
         self.context = _server_context(self._run)
-        """For this pod's own servers; another one after each renewal."""
+        """The context for this pod's HTTP servers. It is replaced after each renewal."""
 
     def look(self, now: datetime | None = None) -> float:
-        """Take over what is due, and return the seconds until the next look. Raises OSError."""
+        """Install the changes that are due, and return the seconds until the next check. Raises OSError."""
         before = files(self._run)
         wait_s = self._follow(now or datetime.now(UTC))
         if files(self._run) != before:
@@ -85,16 +88,16 @@ class Certificate:
         return wait_s
 
     def _follow(self, now: datetime) -> float:
-        # The kubelet replaces all files at once, by this link.
+        # Resolve the link once: the kubelet replaces all files atomically by switching it.
         mounted = (tls.MOUNTED / CERTIFICATE).resolve().parent
         new, old = files(mounted), files(self._run)
         if not new[0] or new == old:
-            return LOOK_S
-        if why := self._objection(mounted):
+            return CHECK_S
+        if why := self._rejection(mounted):
             if why != self._refused:
-                log.warning("%s and %s cannot be used and are left out: %s", CERTIFICATE, KEY, why)
+                log.warning("%s and %s cannot be used and are ignored: %s", CERTIFICATE, KEY, why)
             self._refused = why
-            return LOOK_S
+            return CHECK_S
         self._refused = ""
         offered = _parsed(mounted)
         due = offered.not_valid_before_utc + SHOWN_AFTER
@@ -102,39 +105,39 @@ class Certificate:
         if trusted != old[2]:
             put(self._run / tls.AUTHORITIES, trusted)
         if new[:2] == old[:2]:
-            return LOOK_S
+            return CHECK_S
         if old[0] and now < due and _lasts(_parsed(self._run), due):
-            return min(LOOK_S, (due - now).total_seconds())
-        # pgpool reads both when the certificate has changed.
+            return min(CHECK_S, (due - now).total_seconds())
+        # Write the key first, because pgpool reloads both files when the certificate changes.
         put(self._run / KEY, new[1])
         put(self._run / CERTIFICATE, new[0])
         log.info(
-            "certificate %x is shown now; it ends %s", offered.serial_number, offered.not_valid_after_utc
+            "certificate %x is now in use; it expires %s", offered.serial_number, offered.not_valid_after_utc
         )
-        return LOOK_S
+        return CHECK_S
 
-    def _objection(self, folder: Path) -> str:
-        """Return why the files there are of no use, as the other parts would find; empty when they are."""
+    def _rejection(self, folder: Path) -> str:
+        """Return why the other pods would reject the files in `folder`, or "" if they would accept them."""
         settings = self._settings
         try:
             server = _server_context(folder)
             if settings.tls.mode == "require":
-                _shake_hands(server, tls.client_context(files(folder)[2]), _names(settings))
+                _handshake(server, tls.client_context(files(folder)[2]), _names(settings))
         except ssl.SSLCertVerificationError as error:
             return f"checked by {tls.AUTHORITIES}, {error.verify_message}"
         except (OSError, ValueError) as error:
-            return f"they are no certificate with its key ({error})"
+            return f"they are not a certificate and its key ({error})"
         return ""
 
 
 def _names(settings: Settings) -> list[str]:
-    """Return the names by which the parts call each other."""
+    """Return the host names by which the platform's components connect to each other."""
     store = [settings.backup.host] if settings.store_is_ours else []
     return [settings.pools, *(member.host for member in settings.instances), *store]
 
 
 def _lasts(shown: X509, until: datetime) -> bool:
-    """Return whether the others show it, too, and can do so until then."""
+    """Return whether the certificate is the shared one (not self-signed) and is valid until `until`."""
     return shown.issuer != shown.subject and shown.not_valid_after_utc > until
 
 
@@ -143,7 +146,7 @@ def _others(old: bytes, new: bytes) -> bytes:
 
 
 def files(folder: Path) -> list[bytes]:
-    """Return certificate, key and authorities; what is not there is empty."""
+    """Return the contents of the certificate, key and CA files. A missing file gives empty bytes."""
     each = [folder / name for name in (CERTIFICATE, KEY, tls.AUTHORITIES)]
     return [file.read_bytes() if file.exists() else b"" for file in each]
 
@@ -154,15 +157,15 @@ def _parsed(folder: Path) -> X509:
 
 def _server_context(folder: Path) -> ssl.SSLContext:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    # Nobody would type the passphrase of a key that has one.
+    # An empty password makes an encrypted key fail instead of prompting for a passphrase.
     context.load_cert_chain(folder / CERTIFICATE, folder / KEY, password="")
-    # No session is ever resumed, and a ticket would look like an answer to who polls the socket.
+    # Sessions are never resumed, and a client that polls the socket would mistake a ticket for a response.
     context.num_tickets = 0
     return context
 
 
-def _shake_hands(server: ssl.SSLContext, client: ssl.SSLContext, names: Sequence[str]) -> None:
-    """Let both meet in memory, once for each name. Raises ssl.SSLError."""
+def _handshake(server: ssl.SSLContext, client: ssl.SSLContext, names: Sequence[str]) -> None:
+    """Run an in-memory TLS handshake for each host name. Raises ssl.SSLError."""
     for name in names:
         up, down = ssl.MemoryBIO(), ssl.MemoryBIO()
         ends = client.wrap_bio(down, up, server_hostname=name), server.wrap_bio(up, down, server_side=True)

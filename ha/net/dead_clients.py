@@ -1,7 +1,8 @@
-"""End the sessions of clients whose machine vanished during an answer: their locks would stay for 15 minutes.
+"""Terminate the sessions of clients whose machine died while they were being sent a result.
 
-A kernel asks after a client that is silent (keepalive), but not while it has something to send to it: that it repeats,
-ever more rarely. TCP_USER_TIMEOUT would end it sooner, and with it everybody who reads a long answer slowly.
+Such a session would keep its locks for 15 minutes. TCP keepalive detects a dead client only on an idle connection; with
+unacknowledged data, the kernel retransmits instead, at growing intervals. TCP_USER_TIMEOUT would end that sooner, but
+it would also disconnect healthy clients that read a long result slowly.
 """
 
 from __future__ import annotations
@@ -12,19 +13,18 @@ from pathlib import Path
 
 from ha.base.process import processes, socket_owners
 
-__all__ = ["Vanished", "unheard"]
+__all__ = ["Vanished", "unacknowledged"]
 
 log = logging.getLogger("ha.clients")
 PROC = Path("/proc")
 REPEATED = 9
-"""The retransmissions after which a client has vanished. They come after 0.2, 0.6, 1.4 s and so on: some 100 s without
-any sign, if a round trip takes less than that."""
+"""A client is dead after this many retransmissions, which take about 100 s (0.2, 0.6, 1.4 s and so on)."""
 RETRANSMITS = "01"
-"""The code of the retransmission timer (proc(5)). A client that is there and reads slowly has another one."""
+"""The code of the retransmission timer in /proc/net/tcp. A slow reader has the zero window probe timer instead."""
 
 
-def unheard(table: str, ports: Collection[int]) -> Iterator[int]:
-    """Yield the inodes of connections to these ports whose peer acknowledges nothing. table: /proc/net/tcp."""
+def unacknowledged(table: str, ports: Collection[int]) -> Iterator[int]:
+    """Yield the inodes of the connections to `ports` whose peer acknowledges nothing. `table` is /proc/net/tcp."""
     for row in (line.split() for line in table.splitlines()[1:]):
         timer, repeated, inode = row[5][:2], int(row[6], 16), int(row[9])
         if timer == RETRANSMITS and repeated >= REPEATED and int(row[1].rpartition(":")[2], 16) in ports:
@@ -43,23 +43,25 @@ def _retransmitted(proc: Path) -> str | None:
 
 
 class Vanished:
-    """Ends the sessions of vanished clients. end: called with the pid that serves one."""
+    """Finds the processes that serve dead clients, and calls `end` with the pid of each."""
 
     def __init__(self, ports: Collection[int], end: Callable[[int], None], proc: Path = PROC) -> None:
         self._ports, self._end, self._proc = ports, end, proc
         self._retransmitted: str | None = None
 
     def look(self) -> None:
-        """End the sessions whose clients have vanished by now. Raises OSError."""
+        """Terminate the sessions whose clients are dead. Raises OSError."""
         # Reading the table of connections walks the kernel's whole hash table, which takes milliseconds.
         before, self._retransmitted = self._retransmitted, _retransmitted(self._proc)
         if before is not None and before == self._retransmitted:
             return
         tables = [self._proc / "net" / name for name in ("tcp", "tcp6")]
-        gone = {inode for one in tables if one.exists() for inode in unheard(one.read_text(), self._ports)}
+        gone = {
+            inode for one in tables if one.exists() for inode in unacknowledged(one.read_text(), self._ports)
+        }
         if not gone:
             return
         owners = socket_owners([pid for pid, *_ in processes(self._proc)], self._proc)
         for pid in sorted({owners[inode] for inode in gone if inode in owners}):
-            log.warning("the client of process %d has vanished: its session ends", pid)
+            log.warning("the client of process %d is unreachable: terminating its session", pid)
             self._end(pid)

@@ -1,19 +1,16 @@
-"""Keep the instances' addresses in the pod's own /etc/hosts, so that no failover waits for a name server.
+"""Keep the instances' addresses in the pod's own /etc/hosts, so that no failover waits for DNS.
 
-An address at which the right instance answers is kept, and nothing is looked up (ha/net/identity.py). Otherwise the
-agent
-asks the Kubernetes API, or DNS if that does not answer, and checks what it is offered (ha/net/address_choice.py).
+When a node dies, the name server on it remains an endpoint of the DNS Service for 40 s. A walreceiver that is blocked
+in a lookup cannot be stopped, so its instance could not vote.
 
-Every other process reads the file. When a node dies, the name server on it stays one of two endpoints of its Service
-for 40 s, and a walreceiver that waits for a name cannot be ended, so that its instance cannot vote.
+While the right instance answers at its known address, the agent keeps that address and looks nothing up. Otherwise it
+queries the Kubernetes API, or DNS if the API does not answer, and verifies the result. It uses dnspython, which sends
+each attempt from a new port. glibc's attempts share one socket, so conntrack would send them all to the same dead name
+server.
 
-dnspython sends each attempt from a socket, and so a port, of its own; glibc's attempts share one, and conntrack takes
-them all to the same dead replica.
-
-The image's nsswitch.conf says `hosts: files dns`, and glibc reads /etc/hosts anew for each question and asks no server
-when the name is in it (nsswitch.conf(5), nss/nss_files): that holds for the walreceiver, repmgrd, pgpool's
-children, libpq and Python alike. The kubelet leaves the file alone where a container has a mount of its own at
-that path (kubelet_pods.go, makeMounts); synth mounts a copy of it there, and the agent writes into that.
+All other processes in the pod (the walreceiver, repmgrd, pgpool, libpq and Python) use the file. The image's
+nsswitch.conf says `hosts: files dns`, and glibc reads /etc/hosts for every lookup. The kubelet does not manage the file
+if a container has its own mount at that path, so synth mounts a copy there for the agent to write.
 """
 
 from __future__ import annotations
@@ -54,31 +51,33 @@ API_S = 0.25
 FORMER = 4
 """How many addresses that were given up are remembered for each instance."""
 SLOW_S = 1.0
-"""A lookup that takes longer has failed; also resolv.conf's timeout in our pods (synth: timeout:1)."""
+"""A lookup that takes longer has failed. The pods' resolv.conf has the same timeout."""
 TRY_S = 0.25
-"""One attempt: three of them fit in a lookup, and one of two name servers may be dead."""
+"""Timeout of one attempt. Three attempts fit into a lookup, because one of two name servers may be down."""
 BEGIN = "# kube-flask: the members as DNS named them last; the agent writes these lines"
 SIZE = 4096
-"""Bytes; glibc's buffer for the file, so that a reader gets all of it by one read()."""
+"""The file is padded to glibc's buffer size in bytes, so that a reader gets all of it with one read()."""
 ADDRESS_WIDTH = 39
 """The longest IPv6 address in text."""
 ABSENT = "255.255.255.255"
-"""For a pod that is not there: TCP refuses to connect to a broadcast address at once (ENETUNREACH, tcp_v4_connect).
-With the address that it had, every new session of pgpool would wait until the agent detaches it."""
+"""The address written for a pod that does not exist. TCP refuses to connect to it at once (ENETUNREACH).
+
+With the pod's old address, every new pgpool session would hang until the agent detaches that instance.
+"""
 UNKNOWN = "#"
 BLANK = b" " * 63 + b"\n"
 
 Resolve = Callable[[str, float], str]
-"""An address of a full host name; the number is the patience of one attempt in seconds. Raises as `resolve` does."""
+"""Resolves a full host name, with a timeout per attempt in seconds. It raises the same errors as `resolve`."""
 
 
 @dataclass(frozen=True)
 class Looked:
-    """What is known of one name: the address in use, and how the newest lookup ended.
+    """The address in use for one instance, and the outcome of its latest lookup.
 
-    gone: the pod has no known address at which it could answer; silence since then changes nothing.
-    began: when a DNS query that is still running began (monotonic seconds), None when none is.
-    verified: the instance answered at the address when it was last checked.
+    - gone: the pod has no address at which it could answer. A later DNS timeout does not change that.
+    - began: the monotonic start time of a DNS query that is still running, else None.
+    - verified: the instance answered at the address when it was last checked.
     """
 
     address: str = ""
@@ -92,19 +91,19 @@ class Looked:
 GONE = Looked(error="no pod is known under its name", gone=True)
 
 
-def doubtful(known: Sequence[Looked], now: float) -> bool:
-    """Whether name servers fail us: a lookup ended without an answer, or is overdue.
+def dns_is_failing(known: Sequence[Looked], now: float) -> bool:
+    """Return whether DNS is failing: a lookup got no answer, or is overdue.
 
-    One name is enough: with one of two name servers dead, some lookups fail and some do not.
+    One name is enough, because only some lookups fail when one of two name servers is down.
     """
     return any(k.failed or (k.began is not None and now - k.began > SLOW_S) for k in known)
 
 
-def learned(known: Mapping[str, Looked], name: str, found: Looked) -> dict[str, Looked]:
-    """What is known after this lookup: silence takes no address away, only an answer does.
+def merge_lookup(known: Mapping[str, Looked], name: str, found: Looked) -> dict[str, Looked]:
+    """Return the known addresses after one lookup. A timeout keeps the old address; only an answer removes it.
 
-    An address has one owner, or one instance would answer for two: the instance that answers there, else the one for
-    which it was found last.
+    An address belongs to only one instance, or one agent could answer for two. It belongs to the instance that answers
+    there, else to the one for which it was found last.
     """
     is_taken = any(k.verified and k.address == found.address for n, k in known.items() if n != name)
     if is_taken and not found.verified:
@@ -119,9 +118,9 @@ def learned(known: Mapping[str, Looked], name: str, found: Looked) -> dict[str, 
 
 
 def resolve(host: str, patience_s: float) -> str:
-    """Ask the name servers of resolv.conf. Raises NXDOMAIN or NoAnswer for no, other DNSException for silence.
+    """Query the name servers of resolv.conf. An IP address is returned as it is.
 
-    An address is its own answer.
+    Raises NXDOMAIN or NoAnswer for an unknown name, and another DNSException if no name server answers.
     """
     if _is_address(host):
         return host
@@ -129,7 +128,7 @@ def resolve(host: str, patience_s: float) -> str:
     with suppress(OSError, ValueError, dns.exception.DNSException):
         if address := _first_attempt(resolver, host):
             return address
-    # Absolute: no search domains.
+    # The name is absolute, so no search domains are tried.
     name = dns.name.from_text(host)
     try:
         return str(resolver.resolve(name, "A", lifetime=deadline - time.monotonic())[0])
@@ -141,9 +140,10 @@ _is_address = cache(dns.inet.is_address)
 
 
 def _first_attempt(resolver: dns.resolver.Resolver, host: str) -> str:
-    """Ask the first name server for an IPv4 address; empty for any other answer.
+    """Query the first name server for an IPv4 address, and return "" for any other answer.
 
-    Building and parsing messages is most of a lookup's cost, and but for their IDs they are the same all day.
+    This is a fast path. Building and parsing messages is most of a lookup's cost, and they differ only in their IDs, so
+    both are cached.
     """
     server, query_id = str(resolver.nameservers[0]), os.urandom(2)
     with socket.socket(socket.AF_INET6 if ":" in server else socket.AF_INET, socket.SOCK_DGRAM) as udp:
@@ -169,7 +169,7 @@ def _address_in(response: bytes, host: str) -> str:
 
 @cache
 def _resolver(patience_s: float) -> dns.resolver.Resolver:
-    # A pod's resolv.conf never changes; to read it for every question took most of a question's time.
+    # A pod's resolv.conf never changes, and reading it would take most of each lookup's time.
     resolver = dns.resolver.Resolver()
     resolver.timeout = patience_s
     resolver.lifetime = SLOW_S
@@ -177,7 +177,7 @@ def _resolver(patience_s: float) -> dns.resolver.Resolver:
 
 
 def lookup(host: str, patience_s: float, question: Resolve = resolve) -> Looked:
-    """The outcome of one lookup by itself: an address or an error."""
+    """Look up one name, and return its address or the error as a value."""
     try:
         return Looked(question(host, patience_s))
     except (dns.resolver.NXDOMAIN, dns.resolver.NoAnswer):
@@ -187,11 +187,10 @@ def lookup(host: str, patience_s: float, question: Resolve = resolve) -> Looked:
 
 
 def render_hosts(base: str, addresses: Mapping[str, str]) -> bytes:
-    """The file: `base` as it was, then a line per member, {full host: address}; "" is not known yet.
+    """Render /etc/hosts: `base` unchanged, then one line per instance. An empty address is commented out.
 
-    Equally long for all addresses, with every member's line at the same place: a reader that gets half of an
-    update gets whole lines all the same. What `base` has already is this pod itself: its name has no second line,
-    and its address is nobody else's.
+    Every line has a fixed position and length, so a reader that sees half of an update still gets whole lines. A name
+    or address that is already in `base` is this pod's own, and is not written again.
     """
     taken = set(base.split())
     lines = [base.rstrip("\n"), BEGIN]
@@ -211,14 +210,14 @@ def parse_hosts(text: str) -> tuple[str, dict[str, str]]:
 
 
 class Hosts:
-    """The file at `path`, None keeps none. What goes wrong is logged once and harms nothing: names come from DNS."""
+    """Maintains the hosts file at `path`, if there is one. An error is logged once, and lookups then use DNS."""
 
     def __init__(self, path: Path | None) -> None:
         self._path = path
         self._complained = False
         self._written: dict[str, str] | None = None
         self.held: frozenset[str] = frozenset()
-        """Hosts that the file resolves now, as far as this agent wrote it."""
+        """The host names for which this agent has written an address into the file."""
         self._base, self.known = "", dict[str, str]()
         try:
             if path is not None:
@@ -227,13 +226,13 @@ class Hosts:
             self._complain(error)
 
     def put(self, addresses: Mapping[str, str]) -> None:
-        """Make the file say this; nothing is written when it does. One caller at a time."""
+        """Write the addresses unless they are unchanged. Not thread-safe."""
         if self._path is None or addresses == self._written:
             return
         content = render_hosts(self._base, addresses)
         try:
-            # The same inode, because a mount of one file follows no rename; not truncated and by one write(), because
-            # other processes read at any time. "r+" does not create: without the mount there is nothing to keep.
+            # Write in place, because a single-file mount does not follow a rename. Use one write() without truncating,
+            # because other processes read at any time. "r+" does not create the file if the mount is missing.
             with self._path.open("r+b", buffering=0) as file:
                 if file.write(content) != len(content):
                     raise OSError(f"{self._path}: written in part")
@@ -254,11 +253,12 @@ NOWHERE = Hosts(None)
 
 
 class Names:
-    """Tracks each instance's address in a thread of its own; readers see the last outcome.
+    """Tracks each instance's address, in one thread per instance.
 
-    hosts: the file to keep, which also has what a former container of this pod knew. changed: called when an outcome
-    differs from the one before. is_expected: whether an instance is to be tracked at present. settings: how to reach
-    the agents; without them no address is verified.
+    - hosts: the file to maintain. It also has the addresses that this pod knew before its container restarted.
+    - changed: called when a lookup's outcome differs from the previous one.
+    - is_expected: whether an instance should be tracked at present.
+    - settings: how to reach the agents. Without it, no address is verified.
     """
 
     def __init__(
@@ -285,7 +285,7 @@ class Names:
         self._lookups: list[Every] = []
 
     def start(self) -> None:
-        """Look up every name once (within SLOW_S), then go on in the background."""
+        """Look up every name once, waiting at most SLOW_S, and then continue in the background."""
         first = [threading.Event() for _ in self._members]
         for member, done in zip(self._members, first, strict=True):
             self._lookups.append(Every("names", PERIOD_S, partial(self._track, member, done)))
@@ -295,19 +295,19 @@ class Names:
             done.wait(max(0.0, deadline - time.monotonic()))
 
     def stop(self) -> None:
-        """Look up no more."""
+        """Stop the lookups."""
         for each in self._lookups:
             each.stop()
 
     def of(self, name: str) -> Looked:
-        """What is known of this member."""
+        """Return the latest outcome for this instance."""
         return self._known[name]
 
     @property
     def doubt(self) -> bool:
-        """Whether somebody who looks up a member now may wait in vain; who is in the file is found there."""
+        """Whether DNS is failing for an instance that is not in /etc/hosts."""
         held, known = self._hosts.held, self._known
-        return doubtful([known[m.name] for m in self._members if m.host not in held], time.monotonic())
+        return dns_is_failing([known[m.name] for m in self._members if m.host not in held], time.monotonic())
 
     def _track(self, member: Member, done: threading.Event) -> float:
         """Update one instance's address, and return the seconds until the next update."""
@@ -346,17 +346,17 @@ class Names:
         with self._learning:
             before = self._known[member.name]
             self._known = {**self._known, member.name: replace(before, began=time.monotonic())}
-        # On a machine so busy that no quick attempt is answered, one attempt gets all the time.
+        # After a failure, give one attempt the whole time: the machine may be too busy to answer a short one.
         return lookup(member.host, SLOW_S if before.failed else TRY_S, self._question)
 
     def _end(self, name: str, found: Looked) -> Looked:
         with self._learning:
-            known = learned(self._known, name, found)
+            known = merge_lookup(self._known, name, found)
             for each, before in self._known.items():
                 if before.address not in ("", known[each].address):
                     earlier = (one for one in self._former[each] if one != before.address)
                     self._former[each] = (*earlier, before.address)[-FORMER:]
-            # The file first: a reader that sees the new address may resolve the name at once.
+            # Write the file first, because a thread that sees the new address may resolve the name at once.
             self._hosts.put({m.host: _line(known[m.name]) for m in self._members})
             self._known = known
         return known[name]
@@ -371,7 +371,7 @@ def _restored(address: str) -> Looked:
 
 
 def addresses(host: str, port: int) -> list[str]:
-    """Every address behind a headless Service's name; none when it does not resolve."""
+    """Return all addresses of a headless Service, or an empty list if its name does not resolve."""
     try:
         found = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
     except socket.gaierror:

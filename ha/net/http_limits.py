@@ -17,14 +17,14 @@ MAX_BODY = 64 * 1024
 MAX_HEAD = 2 * MAX_BODY
 """The most bytes of request line and headers; the request line alone may take half of them."""
 REQUEST_S = 5.0
-"""From a request's first byte to its last one; and how long a connection may wait for the next request."""
+"""The time limit for receiving one request, and the idle timeout between two requests on a connection."""
 LEAST_S = 0.001
-"""The shortest timeout, so that bytes that have arrived are still read: this process may have been paused."""
+"""The shortest timeout. It is above 0, so that bytes that arrived while this process was paused are still read."""
 PARTING_S = 1.0
 
 
 class RequestRefused(Exception):
-    """A request that is not served; its body may still be on its way."""
+    """The server refuses the request. Its body may not have been read yet."""
 
     def __init__(self, status: HTTPStatus, why: str) -> None:
         super().__init__(why)
@@ -32,9 +32,9 @@ class RequestRefused(Exception):
 
 
 def body_length(headers: Message) -> int:
-    """Return how many bytes follow the headers. Raises RequestRefused when they do not say it as RFC 9112 wants it."""
+    """Return the body's length. Raises RequestRefused if the headers do not state it as RFC 9112 requires."""
     if headers.defects:
-        # What stands behind such a line would be taken for the body, or for another request.
+        # The lines after a malformed header would be mistaken for the body or for the next request.
         raise RequestRefused(HTTPStatus.BAD_REQUEST, "the headers cannot be read")
     if "Transfer-Encoding" in headers:
         raise RequestRefused(HTTPStatus.LENGTH_REQUIRED, "send the body with a Content-Length")
@@ -63,7 +63,7 @@ class Incoming(io.RawIOBase):
         self._left, self._until = MAX_HEAD, None
 
     def expect_body(self) -> None:
-        """Go on with the body; the request's time goes on, too."""
+        """Reset the size limit for the body. The request's time limit keeps running."""
         self._left = MAX_BODY
 
     def readable(self) -> bool:
@@ -79,7 +79,7 @@ class Incoming(io.RawIOBase):
         try:
             size = self._connection.recv_into(buffer[: self._left])
         finally:
-            # An answer has its own time.
+            # The response gets its own timeout.
             self._connection.settimeout(REQUEST_S)
         if self._until is None:
             self._until = time.monotonic() + REQUEST_S
@@ -87,7 +87,7 @@ class Incoming(io.RawIOBase):
         return size
 
     def part(self) -> None:
-        """End the connection so that the answer arrives: the kernel takes it back when it finds unread bytes."""
+        """Close gracefully by draining the input. With unread bytes, the kernel would reset and drop the response."""
         until, left = time.monotonic() + PARTING_S, 4 * MAX_BODY
         with suppress(OSError):
             self._connection.shutdown(socket.SHUT_WR)

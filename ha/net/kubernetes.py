@@ -1,4 +1,4 @@
-"""Call the API server, as far as our pods' rights go: a ConfigMap, some Secrets and Jobs. No failover asks it."""
+"""A minimal Kubernetes API client for the ConfigMap, Secrets and Jobs of the platform. No failover needs it."""
 
 from __future__ import annotations
 
@@ -21,9 +21,9 @@ ANSWER_S = 5.0
 
 
 class ApiError(OSError):
-    """The API server did not answer, or said no; the text says what was asked.
+    """A request to the API server failed.
 
-    answered: it said no. status: with which code.
+    `answered` is true if the server refused it, and `status` is then the HTTP status.
     """
 
     def __init__(self, text: str, *, answered: bool = False, status: int = 0) -> None:
@@ -32,7 +32,7 @@ class ApiError(OSError):
 
 
 class KubernetesApi:
-    """Sends requests over one connection, one at a time, for any thread. Every call raises ApiError."""
+    """Sends requests over one shared connection, one at a time. Every method raises ApiError on failure."""
 
     def __init__(self, account: Path = ACCOUNT) -> None:
         self._account = account
@@ -50,11 +50,11 @@ class KubernetesApi:
         return _values(reply), labels.get("app.kubernetes.io/part-of") == "kube-flask"
 
     def change_secret(self, name: str, values: Mapping[str, str]) -> None:
-        """Give these keys of a Secret these values; the others stay."""
+        """Set these keys of a Secret, and leave its other keys unchanged."""
         self._call("PATCH", f"secrets/{name}", {"stringData": dict(values)})
 
     def versioned_secret(self, name: str) -> tuple[dict[str, bytes], str]:
-        """Return the values of a Secret and its version; both are empty where there is none."""
+        """Return a Secret's values and resourceVersion. Both are empty if it does not exist."""
         try:
             reply = self._call("GET", f"secrets/{name}")
         except ApiError as error:
@@ -64,7 +64,7 @@ class KubernetesApi:
         return _values(reply), reply["metadata"]["resourceVersion"]
 
     def replace_tls_secret(self, name: str, values: Mapping[str, str], version: str) -> None:
-        """Write a Secret with a certificate; the status is 409 unless it still has that version."""
+        """Create or update a TLS Secret. The update fails with status 409 if its version has changed."""
         if version:
             self._call(
                 "PATCH", f"secrets/{name}", {"metadata": {"resourceVersion": version}, "stringData": values}
@@ -77,7 +77,7 @@ class KubernetesApi:
         )
 
     def delete_finished_jobs(self, labels: str) -> None:
-        """Delete those with these labels that have succeeded, and their pods."""
+        """Delete the succeeded Jobs with these labels, and their pods."""
         query = {"labelSelector": labels, "fieldSelector": "status.successful=1"}
         self._call(
             "DELETE", f"jobs?{urlencode(query | {'propagationPolicy': 'Background'})}", api="apis/batch"
@@ -97,7 +97,7 @@ class KubernetesApi:
         return reply
 
     def _answer(self, method: str, url: str, body: Any) -> tuple[int, dict[str, Any]]:
-        """Ask once more where a kept connection has ended meanwhile."""
+        """Send the request, and retry once on a new connection if the open one has been closed."""
         if self._connection is not None:
             try:
                 return self._exchange(self._connection, method, url, body)
@@ -109,7 +109,7 @@ class KubernetesApi:
     def _exchange(
         self, connection: http.client.HTTPConnection, method: str, url: str, body: Any
     ) -> tuple[int, dict[str, Any]]:
-        # The kubelet replaces it every hour.
+        # Read the token each time, because the kubelet replaces it every hour.
         token = (self._account / "token").read_text().strip()
         kind = "merge-patch+json" if method == "PATCH" else "json"
         headers = {"Authorization": f"Bearer {token}", "Content-Type": f"application/{kind}"}

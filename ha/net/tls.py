@@ -1,7 +1,8 @@
-"""How the platform's parts ask each other for TLS, by `tls.mode`: libpq's keywords, and the same for HTTP.
+"""Apply `tls.mode` to the connections between the platform's components, for libpq and for HTTP.
 
-disable: in clear text. prefer: with TLS, unchecked, and in clear text with who has none. require: with TLS, to who has
-a certificate of the platform's authorities for its name.
+- disable: no TLS.
+- prefer: TLS without verification, or plain text if the server has no TLS.
+- require: TLS, with the server's name and certificate verified against the platform's CAs.
 """
 
 from __future__ import annotations
@@ -21,13 +22,13 @@ AUTHORITIES = "ca.crt"
 
 
 def authorities(settings: Settings) -> Path:
-    """Return the file of those that are trusted: the agent's own, in a pod without one the Secret's."""
+    """Return the CA file: the agent's copy, or the mounted Secret's in a pod without an agent."""
     own = settings.run / AUTHORITIES
     return own if own.exists() else MOUNTED / AUTHORITIES
 
 
 def keywords(settings: Settings) -> dict[str, str]:
-    """Return what libpq is told for a connection to a server, whose name must be its `host`."""
+    """Return libpq's TLS keywords. With verification, the connection's `host` must be the server's name."""
     if settings.tls.mode != "require":
         return {"sslmode": settings.tls.mode}
     return {"sslmode": "verify-full", "sslrootcert": str(settings.run / AUTHORITIES)}
@@ -35,7 +36,7 @@ def keywords(settings: Settings) -> dict[str, str]:
 
 @lru_cache(maxsize=2)
 def client_context(trusted: bytes | None) -> ssl.SSLContext:
-    """Return a context that checks by these authorities, or checks nothing. Raises OSError."""
+    """Return a context that verifies against the CAs in `trusted`, or nothing if that is None. Raises OSError."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     if trusted is None:
         context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
@@ -45,21 +46,21 @@ def client_context(trusted: bytes | None) -> ssl.SSLContext:
 
 
 class Connection(HTTPConnection):
-    """To an agent, at a name or an address."""
+    """An HTTP connection to an agent, by host name or IP address."""
 
     def __init__(self, settings: Settings, host: str, timeout_s: float) -> None:
         super().__init__(host, settings.agent_port, timeout=timeout_s)
         self._settings = settings
 
     def connect(self) -> None:
-        """Connect as `tls.mode` says; nothing has been sent when this fails. Raises OSError."""
+        """Connect according to `tls.mode`. If this raises OSError, no request has been sent."""
         mode = self._settings.tls.mode
         context = client_context(authorities(self._settings).read_bytes() if mode == "require" else None)
         super().connect()
         if mode == "disable":
             return
         try:
-            # All parts show one certificate, so this name stands for those that are called by their address, too.
+            # All components present the same certificate, so this name also verifies those reached by IP address.
             self.sock = context.wrap_socket(self.sock, server_hostname=self._settings.pools)
         except (ssl.SSLError, ConnectionError):
             self.sock = None

@@ -14,7 +14,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 __all__ = ["BACKDATED", "Pair", "authority", "leaf"]
 
 BACKDATED = timedelta(minutes=1)
-"""A certificate is valid from so long before it is made: the nodes' clocks differ."""
+"""A certificate's validity starts this long before its creation, because the nodes' clocks may differ."""
 COMMON_NAME_MAX = 64
 """RFC 5280, ub-common-name. Clients go by the subjectAltName, which has no such limit."""
 
@@ -28,18 +28,18 @@ class Pair:
 
     @property
     def certificate_pem(self) -> str:
-        """The certificate as in a file."""
+        """The certificate as PEM."""
         return self.certificate.public_bytes(serialization.Encoding.PEM).decode()
 
     @property
     def key_pem(self) -> str:
-        """The key as in a file, without a passphrase."""
+        """The key as PEM, without a passphrase."""
         form = serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8
         return self.key.private_bytes(*form, serialization.NoEncryption()).decode()
 
 
 def authority(name: str, now: datetime, life: timedelta) -> Pair:
-    """Return a new authority, which signs leaves only."""
+    """Create a CA that can sign only leaf certificates."""
     key = ec.generate_private_key(ec.SECP256R1())
     no = ("digital_signature", "content_commitment", "key_encipherment", "data_encipherment", "key_agreement")
     usage = x509.KeyUsage(
@@ -55,7 +55,7 @@ def authority(name: str, now: datetime, life: timedelta) -> Pair:
 
 
 def leaf(names: Sequence[str], now: datetime, life: timedelta, signer: Pair | None = None) -> Pair:
-    """Return a new certificate of a server with these host names; without a signer it signs itself."""
+    """Create a server certificate for these host names. Without a `signer` it is self-signed."""
     key = ec.generate_private_key(ec.SECP256R1())
     signing = signer.key if signer else key
     draft = _draft(names[0], key, now, life)

@@ -1,4 +1,4 @@
-"""A Secret with a certificate, as the kubelet brings it."""
+"""Write a TLS Secret's files in the way that the kubelet mounts them."""
 
 from __future__ import annotations
 

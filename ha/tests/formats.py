@@ -1,8 +1,9 @@
-"""What agents tell one another and find on their volumes, written or read by the version that runs this program.
+"""Write and read the agents' messages and stored files, with whichever release's code runs this program.
 
-`write FOLDER` or `read FOLDER`; both print what is in there, in words that every version has. `settings FOLDER` prints
-some of what its ha.json says. `rewrite FOLDER N` reads vote.json as one of N members, and writes it again.
-`epochs FOLDER N` prints the epochs that each of N members takes.
+- `write FOLDER` and `read FOLDER` print the folder's content in a form that is the same in every release.
+- `settings FOLDER` prints some values of its ha.json.
+- `rewrite FOLDER N` reads vote.json as one of N instances, and writes it again.
+- `epochs FOLDER N` prints the epochs that each of N instances would use.
 """
 
 import json
@@ -18,7 +19,7 @@ except ImportError:  # releases up to 0.12
 try:
     try:
         from ha.postgres.status import ROLES, NodeStatus, Replica
-    except ImportError:  # the newest release
+    except ImportError:  # release 23ec6ff
         from ha.instance.status import ROLES, NodeStatus, Replica
     from ha.quorum.record import Epoch, Lost, Memory, Position, Quorum, Record, Store
     from ha.quorum.vote import (
@@ -56,7 +57,7 @@ STATUSES = [
     for role in ROLES
     for memory in MEMORIES
 ]
-# The last ones are made from JSON, so that they have sizes in the versions that know them.
+# The last requests are built from JSON, so that they have `sizes` only in the releases that know it.
 REQUESTS = (
     Request(Epoch(8)),
     Request(Epoch(8), handoff=Epoch(7)),
@@ -83,7 +84,7 @@ def write(folder: Path) -> None:
 
 
 def understood(folder: Path) -> list[str]:
-    """Return one line for each thing in there. Raises ValueError for what is none."""
+    """Return one line per file and message in the folder. Raises ValueError for one that cannot be parsed."""
     told = json.loads((folder / "told.json").read_text())
     statuses = [NodeStatus.from_json(raw) for raw in told["statuses"]]
     return [
@@ -104,7 +105,7 @@ def rewrite(folder: Path, members: int) -> str:
 
 
 def epochs(members: int) -> list[list[int]]:
-    """Return for each ordinal the epoch that it takes above each of the first hundred."""
+    """Return, for each ordinal, the next epoch that it would use after each of the first hundred."""
     quorums = [Quorum(ordinal, members, members // 2) for ordinal in range(members)]
     return [[Epoch.above([Epoch(known)], quorum) for known in range(100)] for quorum in quorums]
 
@@ -127,7 +128,7 @@ def _answer(answer: Answer) -> str:
 
 
 def main(words: Sequence[str]) -> str:
-    """Do what the command line says; return what it prints."""
+    """Run the command, and return its output."""
     verb, folder = words[0], Path(words[1])
     if verb == "settings":
         told = Settings.load(folder / "ha.json", folder, "postgres-1")

@@ -1,4 +1,4 @@
-"""A PostgreSQL of this machine's own, for what only a real one shows."""
+"""Run a local PostgreSQL for the tests that need a real server."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ START_S = 20
 
 @dataclass(frozen=True)
 class Postgres:
-    """The superuser comes over the socket, everybody else needs a password."""
+    """A running server. The superuser connects over the Unix socket, and other roles need a password."""
 
     folder: Path
     port: int
@@ -39,8 +39,8 @@ class Postgres:
 
 @contextmanager
 def local_postgres(new_database: Callable[[Path], None]) -> Iterator[Postgres]:
-    """Run one in a folder of its own."""
-    # PostgreSQL refuses to run as root, and pytest's own folders are closed to everybody else.
+    """Run a server in a new temporary folder."""
+    # PostgreSQL refuses to run as root, and other users cannot read pytest's temporary folders.
     user = "postgres" if os.getuid() == 0 else None
     folder, binaries = Path(tempfile.mkdtemp(prefix="ha-pg-")), BINARIES[-1].parent
     if user:

@@ -1,4 +1,4 @@
-"""An instance without PostgreSQL, network and waiting: the real parts, with stand-ins for what reaches outside."""
+"""Run the agent's real logic with stand-ins for PostgreSQL, the network and the clock."""
 
 from __future__ import annotations
 
@@ -27,14 +27,14 @@ from ha.postgres.status import Gone, NodeStatus
 from ha.quorum.record import Epoch, Record, Term
 
 FIVE = Epoch(5)
-"""Led by postgres-2."""
+"""The epoch in which postgres-2 is primary."""
 HISTORY = (Term(Epoch(0), 0, timeline=1), Term(FIVE, 50, timeline=2))
 BOUND = Record(FIVE, FIVE, history=HISTORY)
-"""What a standby of that primary has on record."""
+"""The vote record of a standby that follows that primary."""
 
 
 class Postgres(Server):
-    """Runs, and answers with `says`."""
+    """A running PostgreSQL whose status is `says`."""
 
     says: NodeStatus
     up = True
@@ -65,7 +65,7 @@ class Postgres(Server):
 
 
 class Others(Peers):
-    """The other members' agents: `say` is their status, `reply` what they answer to a POST."""
+    """The other instances' agents. `say` holds their statuses, and `reply` their answer to a POST."""
 
     def __init__(self, settings: Settings, *_: Any) -> None:
         super().__init__(settings)
@@ -85,7 +85,7 @@ class Others(Peers):
 
 
 class Confirmed(Prober):
-    """Tells what it is told to: how many standbys confirm."""
+    """Reports the number of acknowledging standbys that the test has set."""
 
     standbys = 1
 
@@ -98,7 +98,7 @@ class Confirmed(Prober):
 
 
 class Noted(Actions):
-    """Notes in `done` what would be done to PostgreSQL."""
+    """Records in `done` what the agent would do to PostgreSQL."""
 
     def __init__(
         self, settings: Settings, voter: Any, phases: Any, volume: Any, server: Any, *more: Any
@@ -134,7 +134,7 @@ class Noted(Actions):
 
 
 class World:
-    """postgres-1, its PostgreSQL, the other members and the time."""
+    """postgres-1 with its PostgreSQL, the other instances and the clock."""
 
     def __init__(self, settings: Settings, monkeypatch: pytest.MonkeyPatch) -> None:
         self.now = 1000.0
@@ -163,11 +163,11 @@ class World:
         self.instance.voter.keep(record)
 
     def hear(self, name: str, said: NodeStatus | Gone | None) -> None:
-        """One member's agent has just answered, or not."""
+        """Record that another instance's agent has just answered, or failed to."""
         self.others.say[name] = said if isinstance(said, NodeStatus) else None
         self.instance.watcher.heard(self.instance.settings.member(name), said, self.now)
 
     def look(self, says: NodeStatus) -> None:
-        """PostgreSQL here was just asked."""
+        """Record a new status of the local PostgreSQL."""
         self.postgres.says = says
         self.actions.sampler.look()

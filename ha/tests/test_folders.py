@@ -22,7 +22,7 @@ FOLDERS = (
     "net",
     "base",
 )
-"""From the top down."""
+"""The folders, from the highest layer to the lowest."""
 FILES = {
     file: folder
     for folder in FOLDERS
@@ -32,7 +32,7 @@ FILES = {
 
 
 def _imported(file: Path) -> Iterator[Path]:
-    """Files of ha/; also what a function imports when it is called."""
+    """Yield the files of ha/ that a file imports, including imports inside functions."""
     for node in ast.walk(ast.parse(file.read_text())):
         if isinstance(node, ast.ImportFrom) and node.module and node.module.partition(".")[0] == "ha":
             module = HA.parent / node.module.replace(".", "/")
@@ -44,7 +44,7 @@ def _imported(file: Path) -> Iterator[Path]:
 IMPORTS = {file: set(_imported(file)) for file in FILES}
 
 
-def test_every_folder_has_its_place() -> None:
+def test_every_folder_is_assigned_a_layer() -> None:
     assert {file.parts[len(HA.parts)] for file in HA.glob("*/**/*.py")} == {*FOLDERS, "tests"}
 
 
@@ -56,5 +56,5 @@ def test_a_folder_uses_only_those_below_it(folder: str) -> None:
     assert [f"{file} -> {other}" for file in files for other in IMPORTS[file] if FILES[other] in above] == []
 
 
-def test_no_file_needs_itself() -> None:
+def test_there_is_no_import_cycle() -> None:
     TopologicalSorter(IMPORTS).prepare()

@@ -1,4 +1,4 @@
-"""Agents of the last release beside a cluster with backups: they read its records and settings."""
+"""Agents of the last release can read the vote record and the settings of a cluster with backups."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ LINEAGE = "20261218-210405-3f9c"
 WITH = replace(RECORD, lineage=LINEAGE)
 
 
-def test_without_backups_the_record_is_what_it_was() -> None:
+def test_without_backups_the_record_format_is_unchanged() -> None:
     assert "lineage" not in GENESIS.to_json()
     assert Record.from_json(GENESIS.to_json()) == GENESIS
 

@@ -1,4 +1,4 @@
-"""In a rolling upgrade agents of a release and today's read one another's words, records and settings."""
+"""During a rolling upgrade, old and new agents read each other's messages, vote records and settings."""
 
 import json
 import subprocess
@@ -34,7 +34,7 @@ def trees(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFacto
 
 
 def told(trees: Mapping[str, Path], version: str, *words: str | Path) -> str:
-    """Return what this version's formats.py says: today's in this process, the release's in one of its own."""
+    """Run formats.py with one version's code: today's in this process, a release's in a subprocess."""
     if version == "today":
         return formats.main([str(word) for word in words]) + "\n"
     done = subprocess.run(
@@ -49,7 +49,7 @@ def told(trees: Mapping[str, Path], version: str, *words: str | Path) -> str:
 
 
 @pytest.mark.parametrize(("writer", "reader"), [("release", "today"), ("today", "release")])
-def test_what_one_says_the_other_understands(
+def test_each_version_reads_what_the_other_writes(
     trees: Mapping[str, Path], tmp_path: Path, writer: str, reader: str
 ) -> None:
     meant = told(trees, writer, "write", tmp_path)
@@ -60,7 +60,7 @@ def test_what_one_says_the_other_understands(
 
 
 @WITHOUT_SIZES
-def test_after_a_change_the_release_reads_the_record_and_its_seat_keeps_the_number(
+def test_after_a_resize_the_release_reads_the_record_and_keeps_the_size(
     trees: Mapping[str, Path], tmp_path: Path
 ) -> None:
     store = Store(tmp_path / "vote.json", formats.QUORUM)
@@ -72,7 +72,7 @@ def test_after_a_change_the_release_reads_the_record_and_its_seat_keeps_the_numb
 
 @pytest.mark.parametrize("members", ["3", "5"])
 @WITHOUT_SIZES
-def test_while_two_numbers_count_the_record_is_lost_for_the_release(
+def test_during_a_resize_the_release_treats_the_record_as_lost(
     trees: Mapping[str, Path], tmp_path: Path, members: str
 ) -> None:
     record = replace(formats.RECORD, sizes=((3, Epoch(7)), (5, Epoch(8))))

@@ -1,4 +1,4 @@
-"""A file that is replaced as a whole, in blocks that it already has."""
+"""AtomicFile replaces its content as a whole, in blocks that it has reserved."""
 
 import errno
 import os
@@ -27,7 +27,7 @@ def full_disk(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("os.write", limited)
 
 
-def test_a_full_disk_takes_one_text_after_the_other(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_repeated_writes_succeed_on_a_full_disk(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     file = AtomicFile(path)
     file.write("first\n")
     full_disk(monkeypatch)
@@ -36,9 +36,7 @@ def test_a_full_disk_takes_one_text_after_the_other(path: Path, monkeypatch: pyt
         assert path.read_text().rstrip("\n") == f"text {number}"
 
 
-def test_a_file_of_an_older_agent_gets_its_room_when_it_is_read(
-    path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_file_from_an_older_agent_gets_reserved_blocks(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     path.write_text("old\n")
     AtomicFile(path).prepare()
     full_disk(monkeypatch)
@@ -46,7 +44,9 @@ def test_a_file_of_an_older_agent_gets_its_room_when_it_is_read(
     assert path.read_text().rstrip("\n") == "new" * 1000
 
 
-def test_what_does_not_fit_leaves_the_former_text(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_write_that_does_not_fit_leaves_the_previous_text(
+    path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     file = AtomicFile(path)
     file.write("kept\n")
     full_disk(monkeypatch)
@@ -58,10 +58,10 @@ def test_what_does_not_fit_leaves_the_former_text(path: Path, monkeypatch: pytes
 
 
 @pytest.mark.parametrize("at", range(6))
-def test_a_crash_anywhere_leaves_one_of_both_texts(
+def test_a_crash_at_any_point_leaves_the_old_or_the_new_text(
     path: Path, monkeypatch: pytest.MonkeyPatch, at: int
 ) -> None:
-    """Each call that changes the disk is the last one once."""
+    """Simulate a crash after each call that changes the disk, one per run."""
     AtomicFile(path).write("before")
     AtomicFile(path).write("old")
     with monkeypatch.context() as patched:

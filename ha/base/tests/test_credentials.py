@@ -1,4 +1,4 @@
-"""The mounted files of a Secret: what counts as a value, how a change is seen, which tokens are taken."""
+"""Reading a mounted Secret: which values are valid, how changes are followed, and which tokens are accepted."""
 
 import logging
 from pathlib import Path
@@ -10,7 +10,7 @@ from ha.base.settings import Secrets, SettingsError
 
 
 def mounted(folder: Path, **values: str) -> Secrets:
-    """What an agent reads from files with these values."""
+    """Return the Secrets that an agent loads from files with these values."""
     for name, value in values.items():
         (folder / name.replace("_", "-")).write_text(value, encoding="utf-8", newline="")
     return Secrets.load(folder)
@@ -27,7 +27,7 @@ def mounted(folder: Path, **values: str) -> Secrets:
         ("x" * 200, "x" * 200),
     ],
 )
-def test_only_line_ends_behind_the_text_are_not_part_of_it(tmp_path: Path, written: str, meant: str) -> None:
+def test_only_trailing_newlines_are_stripped(tmp_path: Path, written: str, meant: str) -> None:
     assert mounted(tmp_path, repmgr_password=written).repmgr_password == meant
 
 
@@ -40,7 +40,7 @@ def test_only_line_ends_behind_the_text_are_not_part_of_it(tmp_path: Path, writt
         (b"x" * 1001, "secret todo-password: has 1001 bytes; at most 1000"),
     ],
 )
-def test_what_cannot_be_used_is_refused_by_the_name_of_its_key(
+def test_an_invalid_value_is_refused_with_the_name_of_its_key(
     tmp_path: Path, content: bytes, why: str
 ) -> None:
     (tmp_path / "todo-password").write_bytes(content)
@@ -48,12 +48,12 @@ def test_what_cannot_be_used_is_refused_by_the_name_of_its_key(
         Secrets.load(tmp_path)
 
 
-def test_a_secret_of_blanks_is_none(tmp_path: Path) -> None:
+def test_a_secret_of_only_blanks_counts_as_missing(tmp_path: Path) -> None:
     with pytest.raises(SettingsError, match="secret peer-token: empty or missing"):
         mounted(tmp_path, peer_token=" \n").require("peer_token")
 
 
-def test_who_keeps_the_object_sees_the_present_values_and_the_former(tmp_path: Path) -> None:
+def test_renew_gives_the_present_and_the_previous_values(tmp_path: Path) -> None:
     secrets = mounted(tmp_path, read_token="1", peer_token="p")
     for value in ("2", "3", "1"):
         (tmp_path / "read-token").write_text(value)
@@ -64,7 +64,7 @@ def test_who_keeps_the_object_sees_the_present_values_and_the_former(tmp_path: P
     assert secrets.known("pcp_password") == ()
 
 
-def test_a_change_that_cannot_be_used_changes_nothing_and_is_told_once(
+def test_an_invalid_change_is_ignored_and_logged_once(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     secrets = mounted(tmp_path, todo_password="hidden-1", read_token="old")
@@ -105,7 +105,7 @@ def test_the_former_token_is_accepted_and_a_new_one_at_once(tmp_path: Path) -> N
     ]
 
 
-def test_tokens_from_before_a_settled_one_are_refused_for_good(
+def test_tokens_older_than_one_that_all_pods_have_are_refused(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     settled = tmp_path / "settled"
@@ -125,7 +125,7 @@ def test_tokens_from_before_a_settled_one_are_refused_for_good(
     assert let_in() == "3"
 
 
-def test_who_never_renews_sends_the_present_token_and_keeps_its_passwords(tmp_path: Path) -> None:
+def test_without_renew_the_token_is_current_and_passwords_are_unchanged(tmp_path: Path) -> None:
     secrets = mounted(tmp_path, read_token="old", monitor_password="old")
     mounted(tmp_path, read_token="new", monitor_password="new")
     assert secrets.known("read_token") == ("new", "old")
@@ -133,7 +133,7 @@ def test_who_never_renews_sends_the_present_token_and_keeps_its_passwords(tmp_pa
 
 
 @pytest.mark.parametrize("header", ["", "Bearer", "Bearer ", "Basic abc"])
-def test_without_a_secret_the_path_is_locked(header: str) -> None:
+def test_an_empty_token_refuses_every_request(header: str) -> None:
     assert not Accepted(Secrets(), "read_token")(header)
 
 

@@ -1,4 +1,4 @@
-"""Off unless ha.json names them and says that it means it; each switches off what it says and nothing else."""
+"""Failpoints are off unless ha.json names and enables them, and each disables only its own safeguard."""
 
 from __future__ import annotations
 
@@ -45,12 +45,12 @@ def test_nothing_is_active_unless_asked_for() -> None:
         (["gate-open"], True, "failpoints must be an object"),
     ],
 )
-def test_a_wrong_failpoint_is_refused_with_a_sentence(failpoints: Any, enabled: Any, says: str) -> None:
+def test_an_invalid_failpoint_is_refused_with_a_message(failpoints: Any, enabled: Any, says: str) -> None:
     with pytest.raises(SettingsError, match=rf"ha\.json: .*{says}"):
         parse(failpoints, enabled)
 
 
-def test_a_name_there_is_not_is_no_safety() -> None:
+def test_an_unknown_name_raises() -> None:
     with pytest.raises(KeyError):
         OFF.on("gate-opn")
 
@@ -77,7 +77,7 @@ def test_a_late_reconciler_does_the_same_later() -> None:
     assert [reconcile(facts, since, History(), at, late).do for at in (19.9, 20)] == ["nothing", "detach"]
 
 
-def test_a_window_is_held_open_while_the_heart_beats() -> None:
+def test_a_delay_keeps_the_heartbeat_going() -> None:
     beats: list[float] = []
     began = time.monotonic()
     Failpoints({"hold-before-promote": 0.15}).hold(
@@ -87,16 +87,16 @@ def test_a_window_is_held_open_while_the_heart_beats() -> None:
     assert beats
 
 
-def test_no_window_is_held_by_default() -> None:
+def test_there_is_no_delay_by_default() -> None:
     beats: list[float] = []
     OFF.hold("hold-before-promote", lambda: beats.append(time.monotonic()))
     assert not beats
 
 
-def test_the_log_begins_with_what_is_off(caplog: pytest.LogCaptureFixture) -> None:
+def test_active_failpoints_are_logged(caplog: pytest.LogCaptureFixture) -> None:
     OFF.announce()
     assert not caplog.records
     parse({"gate-open": True}).failpoints.announce()
     (record,) = caplog.records
     assert record.levelno == logging.WARNING
-    assert "gate-open = True is ACTIVE: node: every promotion is allowed" in record.getMessage()
+    assert "gate-open = True is ACTIVE: instance: every promotion is allowed" in record.getMessage()

@@ -12,11 +12,11 @@ from ha.base.process import CommandFailed, back_off_s
 @pytest.mark.parametrize(
     ("error", "said"),
     [
-        (CommandFailed(["x"], 1, "no"), "tried again in 5 s: x : exit code 1: no"),
+        (CommandFailed(["x"], 1, "no"), "retrying in 5 s: x : exit code 1: no"),
         (KeyError("x"), "KeyError: 'x'"),
     ],
 )
-def test_a_visit_that_fails_is_told_of_and_tried_again(
+def test_a_failed_run_is_logged_and_retried(
     error: Exception, said: str, caplog: pytest.LogCaptureFixture
 ) -> None:
     outcomes: list[Exception | float | None] = [error, None, 30.0]
@@ -33,7 +33,7 @@ def test_a_visit_that_fails_is_told_of_and_tried_again(
     assert said in caplog.text
 
 
-def test_it_begins_when_it_may_rests_until_it_is_wanted_and_ends_when_told() -> None:
+def test_a_task_waits_for_its_start_event_can_be_woken_and_stops() -> None:
     visits = threading.Semaphore(0)
     after, sooner = threading.Event(), threading.Event()
     each = Every("looks", 600.0, visits.release, after=after, sooner=sooner)
@@ -47,6 +47,6 @@ def test_it_begins_when_it_may_rests_until_it_is_wanted_and_ends_when_told() -> 
     assert not visits.acquire(timeout=0.05)
 
 
-def test_after_each_failure_it_waits_twice_as_long_up_to_a_bound() -> None:
+def test_the_back_off_doubles_up_to_its_maximum() -> None:
     waits = [back_off_s(failures, 5.0, 60.0) for failures in (0, 1, 2, 3, 4, 5, 100_000)]
     assert waits == [0, 5, 10, 20, 40, 60, 60]

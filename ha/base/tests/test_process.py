@@ -20,14 +20,14 @@ def test_a_failure_carries_the_last_lines() -> None:
         run([sys.executable, "-c", "print('last words'); raise SystemExit(3)"], timeout_s=10)
 
 
-def test_a_command_that_is_late_is_killed_while_the_heart_beats() -> None:
+def test_a_command_is_killed_at_its_timeout_and_the_heartbeat_continues() -> None:
     beats: list[float] = []
     with pytest.raises(CommandFailed, match="not done in time"):
         run(["sleep", "60"], timeout_s=0.3, beat=lambda: beats.append(time.monotonic()))
     assert len(beats) > 1
 
 
-def test_the_end_of_a_child_is_told_when_it_comes() -> None:
+def test_the_exit_of_a_child_is_noticed_at_once() -> None:
     with subprocess.Popen(["sleep", "0.2"]) as child:
         assert not ends(child, 0.01)
         began = time.monotonic()
@@ -56,7 +56,7 @@ def test_a_child_is_known_while_it_runs_and_forgotten_with_its_code() -> None:
     assert (child.forget(), child.pids) == (3, set())
 
 
-def test_a_child_that_is_ended_is_gone() -> None:
+def test_a_stopped_child_is_forgotten() -> None:
     child = Child(lambda: None)
     process = child._spawn(["sleep", "60"])
     assert child.running
@@ -64,7 +64,7 @@ def test_a_child_that_is_ended_is_gone() -> None:
     assert (process.returncode, child.running, child.pids) == (-signal.SIGTERM, False, set())
 
 
-def test_an_orphan_is_reaped_at_the_second_look_and_our_own_never() -> None:
+def test_an_orphan_is_reaped_at_the_second_scan_and_an_own_child_never() -> None:
     mine, orphan = os.fork(), 0
     if mine == 0:
         os._exit(0)
@@ -82,7 +82,7 @@ def test_an_orphan_is_reaped_at_the_second_look_and_our_own_never() -> None:
         assert os.waitpid(mine, 0)[0] == mine
 
 
-# Signals come again and again to a main thread that is busy with the very Event that they set.
+# Signals keep arriving while the main thread uses the same Event that their handler sets.
 BUSY = """
 import os, signal, threading, time
 from ha.base.process import on_termination
@@ -108,7 +108,7 @@ print(set(told), len(told) > 1000)
 """
 
 
-def test_no_signal_stops_the_main_thread_for_ever() -> None:
+def test_signals_do_not_deadlock_the_main_thread() -> None:
     root = Path(__file__).parents[3]
     ran = subprocess.run([sys.executable, "-c", BUSY], cwd=root, timeout=60, capture_output=True, text=True)
     assert (ran.stdout, ran.stderr) == ("{'SIGTERM'} True\n", "")
@@ -125,7 +125,7 @@ ending.wait(30)
 """
 
 
-def test_the_end_is_told_at_once_while_the_main_thread_waits() -> None:
+def test_termination_is_handled_while_the_main_thread_waits() -> None:
     root = Path(__file__).parents[3]
     with subprocess.Popen(
         [sys.executable, "-c", ENDING], cwd=root, stdout=subprocess.PIPE, text=True

@@ -1,4 +1,4 @@
-"""ha.json: what it says, and what is refused."""
+"""Loading ha.json, and refusing invalid values."""
 
 import json
 from dataclasses import replace
@@ -52,7 +52,7 @@ def parse(**changes: object) -> Settings:
     return Settings.parse({**RAW, **changes}, Secrets(), me="postgres-1")
 
 
-def test_members_carry_their_names_and_node_ids() -> None:
+def test_instances_have_their_names_and_node_ids() -> None:
     settings = parse()
     assert settings.self_member.node_id == 1001
     assert [m.name for m in settings.peers] == ["postgres-0", "postgres-2"]
@@ -82,7 +82,7 @@ def test_a_retired_setting_is_accepted_and_dropped() -> None:
     assert parse(timing=GROUPS["timing"] | {"child_nodes_disconnect_s": 30}) == parse()
 
 
-def test_a_file_of_hosts_is_kept_only_where_one_is_named() -> None:
+def test_the_hosts_file_is_maintained_only_if_it_is_named() -> None:
     assert (parse().hosts_file, parse(hosts_file="/etc/hosts").hosts_file) == (None, Path("/etc/hosts"))
 
 
@@ -109,12 +109,12 @@ def test_a_file_of_hosts_is_kept_only_where_one_is_named() -> None:
         ({"pgpool": []}, "pgpool must be a dict"),
     ],
 )
-def test_a_wrong_setting_is_refused_with_a_sentence(changes: dict[Any, Any], says: str) -> None:
+def test_an_invalid_setting_is_refused_with_a_message(changes: dict[Any, Any], says: str) -> None:
     with pytest.raises(SettingsError, match=says):
         parse(**changes)
 
 
-def test_a_stranger_is_no_member() -> None:
+def test_an_unknown_pod_name_is_refused() -> None:
     with pytest.raises(SettingsError, match="POD_NAME 'web-0'"):
         _ = Settings.parse(RAW, Secrets(), me="web-0").self_member
 
@@ -142,7 +142,7 @@ def test_a_whole_file_loads(tmp_path: Path) -> None:
     assert Settings.load(file, tmp_path, me="postgres-0").self_member.ordinal == 0
 
 
-def test_the_hosts_of_further_members_and_readers_follow_from_the_first() -> None:
+def test_the_hosts_of_further_instances_and_read_replicas_derive_from_the_first() -> None:
     more = Settings.parse({**RAW, "readers": 1}, Secrets(), me="postgres-reader-0").resized(5)
     hosts = [one.host.removesuffix(".kube-flask.svc.cluster.local") for one in more.instances]
     assert hosts[3:] == ["postgres-3.postgres", "postgres-4.postgres", "postgres-reader-0.postgres-reader"]

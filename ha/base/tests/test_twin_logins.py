@@ -1,4 +1,4 @@
-"""What a server's and a pool's programs log in with, in each stage of a rotation."""
+"""The login that the programs of an instance and of a pooler pod use in each stage of a rotation."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ TWINS = {"repmgr_twin_password": "r2", "monitor_twin_password": "m2"}
         ({"rotation": "twins", **TWINS}, ".twin"),
         ({"rotation": "twins-changed", **TWINS}, ".twin"),
         ({"rotation": "after", **TWINS}, ""),
-        # Somebody has taken keys out of the Secret.
+        # An operator has removed keys from the Secret.
         ({"rotation": "twins"}, ""),
     ],
 )
@@ -43,7 +43,7 @@ def test_all_programs_of_a_pod_agree(settings: Settings, keys: dict[str, str], s
         assert f"{check}_user = 'monitor{suffix}'" in files["pgpool.conf"]
     login = as_pool_agent(settings)
     assert (login["user"], login["password"]) == (f"monitor{suffix}", "m2" if suffix else "m")
-    # Both passwords, for those who are a stage behind or ahead.
+    # Both passwords are listed, for pods that are one stage behind or ahead.
     passwords = (
         (settings.run / "pgpass").read_text(),
         files["pool_passwd"],

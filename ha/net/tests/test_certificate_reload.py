@@ -1,4 +1,4 @@
-"""Which certificate a pod shows, and whom it trusts, while the Secret changes."""
+"""Which certificate a pod presents, and which CAs it trusts, while the Secret changes."""
 
 import ssl
 import stat
@@ -41,10 +41,12 @@ def trusted(settings: Settings) -> list[x509.Pair]:
 
 
 @pytest.mark.parametrize("name", [HOST, f"postgres-0.postgres.{'n' * 63}.svc.cluster.local"])
-def test_without_a_secret_one_is_made_once(settings: Settings, mounted: Path, name: str) -> None:
+def test_without_a_secret_a_self_signed_certificate_is_created_once(
+    settings: Settings, mounted: Path, name: str
+) -> None:
     Certificate(settings, name)
     first = certificate_reload.files(settings.run)
-    certificate_reload._shake_hands(Certificate(settings, name).context, tls.client_context(first[0]), [name])
+    certificate_reload._handshake(Certificate(settings, name).context, tls.client_context(first[0]), [name])
     assert certificate_reload.files(settings.run) == first
     [metric] = certificate_reload.expiry(settings.run)
     assert metric.samples[0].value > 3649 * 86400
@@ -61,7 +63,7 @@ def test_a_secret_that_comes_late_is_taken_at_once(settings: Settings, mounted: 
     assert stat.S_IMODE((settings.run / "tls.key").stat().st_mode) == 0o600
 
 
-def test_all_pods_go_over_at_one_moment_and_trust_both_meanwhile(strict: Settings, mounted: Path) -> None:
+def test_all_pods_switch_at_the_same_time_and_trust_both_meanwhile(strict: Settings, mounted: Path) -> None:
     mount(mounted, old := x509.leaf(names_of(strict), NOW - DAY, 2 * DAY, OURS), OURS)
     shown = Certificate(strict, HOST)
     mount(mounted, new := x509.leaf(names_of(strict), NOW, DAY, ANOTHER), ANOTHER)
@@ -69,14 +71,16 @@ def test_all_pods_go_over_at_one_moment_and_trust_both_meanwhile(strict: Setting
     assert (shows(strict, old), trusted(strict)) == (True, [OURS, ANOTHER])
     shown.look(DUE)
     assert (shows(strict, new), trusted(strict)) == (True, [OURS, ANOTHER])
-    certificate_reload._shake_hands(
+    certificate_reload._handshake(
         shown.context, tls.client_context(ANOTHER.certificate_pem.encode()), [strict.pools]
     )
     shown.look(DUE + TRUSTED_AFTER)
     assert trusted(strict) == [ANOTHER]
 
 
-def test_one_that_ends_before_that_moment_is_replaced_at_once(settings: Settings, mounted: Path) -> None:
+def test_a_certificate_that_expires_before_the_switch_is_replaced_at_once(
+    settings: Settings, mounted: Path
+) -> None:
     mount(mounted, x509.leaf([HOST], NOW - DAY, DAY, OURS))
     shown = Certificate(settings, HOST)
     mount(mounted, new := x509.leaf([HOST], NOW, DAY, OURS))
@@ -91,10 +95,10 @@ def test_one_that_ends_before_that_moment_is_replaced_at_once(settings: Settings
         ("authority", "unable to get local issuer"),
         ("no authority", "unable to get local issuer"),
         ("age", "expired"),
-        ("key", "no certificate with its key"),
+        ("key", "not a certificate and its key"),
     ],
 )
-def test_one_that_the_others_would_refuse_is_never_shown(
+def test_a_certificate_that_other_pods_would_reject_is_never_used(
     strict: Settings, mounted: Path, caplog: pytest.LogCaptureFixture, wrong: str, why: str
 ) -> None:
     names = names_of(strict)
@@ -117,7 +121,7 @@ def test_one_that_the_others_would_refuse_is_never_shown(
     assert caplog.text.count("cannot be used") == 1
 
 
-def test_a_key_that_is_none_costs_no_start_unless_tls_is_required(settings: Settings, mounted: Path) -> None:
+def test_an_invalid_key_prevents_the_start_only_if_tls_is_required(settings: Settings, mounted: Path) -> None:
     mount(mounted, x509.leaf([HOST], NOW, DAY, OURS))
     (mounted / "tls.key").write_text("no key")
     Certificate(settings, HOST)

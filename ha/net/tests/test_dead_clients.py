@@ -1,4 +1,4 @@
-"""Whose client has vanished in the middle of an answer, as the kernel's table of connections shows it."""
+"""Detecting, from the kernel's table of connections, a client that died while it was being sent a result."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from ha.net.dead_clients import Vanished, unheard
+from ha.net.dead_clients import Vanished, unacknowledged
 
 HEAD = "  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode\n"
 LINE = " 0: 0A00000A:{port:04X} 0B00000A:9C40 01 {unsent:08X}:00000000 {timer}:00000A3C {times:08X} 999 0 {inode} 1\n"
@@ -23,19 +23,19 @@ def table(port: int = 5432, unsent: int = 90, timer: str = "01", times: int = 9,
         (table(port=5433, times=12), [77]),
         # A network that loses packets for a while.
         (table(times=5), []),
-        # It is there, and reads no further: a pager, a cursor. The kernel asks whether there is room again.
+        # A live client that has stopped reading, such as a pager. The kernel sends zero window probes.
         (table(timer="04", times=30), []),
-        # It is silent, which keepalive is for.
+        # An idle client, which TCP keepalive covers.
         (table(unsent=0, timer="02", times=0), []),
-        # A server of ours, or somebody else's port.
+        # A connection to a port that is not watched.
         (table(port=40000), []),
     ],
 )
-def test_who_takes_nothing_for_long(text: str, found: list[int]) -> None:
-    assert list(unheard(text, (5432, 5433))) == found
+def test_which_connections_count_as_dead(text: str, found: list[int]) -> None:
+    assert list(unacknowledged(text, (5432, 5433))) == found
 
 
-def test_the_process_that_serves_it_ends_and_no_other(tmp_path: Path) -> None:
+def test_only_the_process_that_serves_the_dead_client_is_terminated(tmp_path: Path) -> None:
     (tmp_path / "net").mkdir()
     (tmp_path / "net" / "tcp").write_text(table())
     for pid, inode in ((10, 76), (11, 77)):

@@ -1,4 +1,4 @@
-"""What a lookup does to a known address, when name servers are not to be trusted, and what /etc/hosts says then."""
+"""How lookups change the known addresses, when DNS counts as failing, and what is written to /etc/hosts."""
 
 from __future__ import annotations
 
@@ -23,9 +23,9 @@ from ha.net.hosts_file import (
     Looked,
     Names,
     _resolver,
-    doubtful,
-    learned,
+    dns_is_failing,
     lookup,
+    merge_lookup,
     parse_hosts,
     render_hosts,
     resolve,
@@ -47,7 +47,7 @@ MEMBERS = [Member("postgres-0.x"), Member("postgres-1.x")]
         (OSError, "", True),
     ],
 )
-def test_no_is_an_answer_and_silence_is_none(
+def test_nxdomain_is_an_answer_and_a_timeout_is_not(
     outcome: type[Exception] | None, address: str, failed: bool
 ) -> None:
     def question(host: str, patience_s: float) -> str:
@@ -63,20 +63,20 @@ def test_no_is_an_answer_and_silence_is_none(
     ("found", "address"), [(SILENCE, "10.0.0.1"), (GONE, ""), (Looked("10.0.0.2"), "10.0.0.2")]
 )
 def test_only_an_answer_takes_an_address_away(found: Looked, address: str) -> None:
-    after = learned({"a": KNOWN}, "a", found)["a"]
+    after = merge_lookup({"a": KNOWN}, "a", found)["a"]
     assert (after.address, after.error, after.failed) == (address, found.error, found.failed)
-    assert learned({"a": after}, "a", Looked("10.0.0.3"))["a"] == Looked("10.0.0.3")
+    assert merge_lookup({"a": after}, "a", Looked("10.0.0.3"))["a"] == Looked("10.0.0.3")
 
 
-def test_a_pod_that_is_gone_stays_gone_while_name_servers_are_silent() -> None:
-    gone = learned({"a": KNOWN}, "a", GONE)
-    assert learned(gone, "a", SILENCE)["a"].gone
+def test_a_deleted_pod_stays_gone_while_dns_is_down() -> None:
+    gone = merge_lookup({"a": KNOWN}, "a", GONE)
+    assert merge_lookup(gone, "a", SILENCE)["a"].gone
 
 
-def test_an_address_has_one_owner_the_newest() -> None:
-    after = learned({"a": KNOWN, "b": Looked()}, "b", KNOWN)
+def test_an_address_belongs_to_the_instance_for_which_it_was_found_last() -> None:
+    after = merge_lookup({"a": KNOWN, "b": Looked()}, "b", KNOWN)
     assert (after["a"].address, after["b"].address) == ("", "10.0.0.1")
-    assert learned(after, "a", SILENCE)["b"] == KNOWN, "who was not answered claims nothing"
+    assert merge_lookup(after, "a", SILENCE)["b"] == KNOWN, "who was not answered claims nothing"
 
 
 @pytest.mark.parametrize(
@@ -89,12 +89,12 @@ def test_an_address_has_one_owner_the_newest() -> None:
         ([KNOWN, GONE], False),
     ],
 )
-def test_one_name_without_an_answer_is_a_doubt(known: list[Looked], expected: bool) -> None:
-    assert doubtful(known, 100) is expected
+def test_one_unanswered_name_marks_dns_as_failing(known: list[Looked], expected: bool) -> None:
+    assert dns_is_failing(known, 100) is expected
 
 
 class Dns:
-    """Answers at once, except for who hangs."""
+    """A resolver that answers at once, except for the names that hang."""
 
     def __init__(self) -> None:
         self.addresses = {"postgres-0.x": "10.0.0.2", "postgres-1.x": "10.0.0.3"}
@@ -114,7 +114,7 @@ def servers() -> Iterator[Dns]:
     made.ended.set()
 
 
-def test_a_lookup_that_hangs_is_a_doubt_and_holds_nobody(servers: Dns) -> None:
+def test_a_hung_lookup_marks_dns_as_failing_and_blocks_no_other(servers: Dns) -> None:
     servers.hangs = {"postgres-1.x"}
     changed: list[float] = []
     names = Names(MEMBERS, lambda: changed.append(time.monotonic()), question=servers)
@@ -128,7 +128,7 @@ def test_a_lookup_that_hangs_is_a_doubt_and_holds_nobody(servers: Dns) -> None:
     names.stop()
 
 
-def test_the_file_follows_and_who_is_in_it_is_in_no_doubt(
+def test_dns_failures_do_not_matter_for_names_in_the_file(
     servers: Dns, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("ha.net.hosts_file.PERIOD_S", 0.05)
@@ -148,7 +148,7 @@ def test_the_file_follows_and_who_is_in_it_is_in_no_doubt(
     names.stop()
 
 
-def test_a_former_containers_addresses_are_kept_while_dns_is_silent(servers: Dns, tmp_path: Path) -> None:
+def test_addresses_from_before_a_restart_are_kept_while_dns_is_down(servers: Dns, tmp_path: Path) -> None:
     path = tmp_path / "hosts"
     path.touch()
     Hosts(path).put({"postgres-0.x": "10.0.0.7", "postgres-1.x": "10.0.0.8"})
@@ -159,7 +159,7 @@ def test_a_former_containers_addresses_are_kept_while_dns_is_silent(servers: Dns
     names.stop()
 
 
-def test_whoever_connects_to_a_pod_that_is_gone_is_refused_at_once(tmp_path: Path) -> None:
+def test_a_connection_to_a_deleted_pod_is_refused_at_once(tmp_path: Path) -> None:
     def question(host: str, patience_s: float) -> str:
         raise dns.resolver.NXDOMAIN
 
@@ -177,7 +177,7 @@ def test_an_address_is_not_looked_up() -> None:
     assert resolve("10.0.0.7", 0.25) == "10.0.0.7"
 
 
-def test_a_lost_question_is_asked_again_from_another_port(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_lost_query_is_repeated_from_another_port(monkeypatch: pytest.MonkeyPatch) -> None:
     ports = []
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as server:
         server.bind(("127.0.0.1", 0))
@@ -194,7 +194,7 @@ def test_a_lost_question_is_asked_again_from_another_port(monkeypatch: pytest.Mo
         made = dns.resolver.Resolver(configure=False)
         made.nameservers, made.port = ["127.0.0.1"], server.getsockname()[1]
         monkeypatch.setattr(dns.resolver, "Resolver", lambda: made)
-        # A busy machine may need more than the second that a failover has.
+        # A busy machine may need longer than the production timeout of one second.
         monkeypatch.setattr("ha.net.hosts_file.SLOW_S", 10.0)
         _resolver.cache_clear()
         threading.Thread(target=serve, daemon=True).start()
@@ -209,7 +209,7 @@ ADDRESSES = {ZERO: "10.0.0.1", ONE: "10.0.0.2"}
 
 
 def words(content: bytes) -> list[list[str]]:
-    """What a resolver makes of it."""
+    """Parse the file as a resolver would."""
     lines = (line.partition("#")[0].split() for line in content.decode().splitlines())
     return [line for line in lines if line]
 
@@ -221,17 +221,17 @@ def path(tmp_path: Path) -> Path:
     return file
 
 
-def test_every_member_has_its_full_and_its_short_name() -> None:
+def test_every_instance_has_its_full_and_its_short_name() -> None:
     found = words(render_hosts(BASE, ADDRESSES))
     assert found[:2] == words(BASE.encode())
     assert found[2:] == [["10.0.0.1", ZERO, "postgres-0"], ["10.0.0.2", ONE, "postgres-1"]]
 
 
-def test_an_unknown_member_has_no_line_and_is_asked_of_dns() -> None:
+def test_an_instance_without_an_address_is_left_to_dns() -> None:
     assert [line[1] for line in words(render_hosts("", {ZERO: "", ONE: "10.0.0.2"}))] == [ONE]
 
 
-def test_the_pod_itself_has_one_line_and_its_address_is_nobody_elses() -> None:
+def test_the_pods_own_name_and_address_are_not_written_again() -> None:
     assert render_hosts(BASE, {ZERO: "10.0.0.9", TWO: "10.0.0.3"}).count(b"10.0.0.") == 1
 
 
@@ -272,15 +272,13 @@ def test_the_next_container_of_the_pod_knows_what_the_last_one_wrote(path: Path)
     assert Hosts(path).known == ADDRESSES
 
 
-def test_without_a_path_nothing_is_kept() -> None:
+def test_without_a_path_no_file_is_written() -> None:
     hosts = Hosts(None)
     hosts.put(ADDRESSES)
     assert (hosts.held, hosts.known) == (frozenset(), {})
 
 
-def test_a_file_that_cannot_be_written_is_told_of_once(
-    tmp_path: Path, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_a_write_error_is_logged_once(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     with caplog.at_level(logging.WARNING):
         hosts = Hosts(tmp_path / "none")
         hosts.put(ADDRESSES)
@@ -289,7 +287,7 @@ def test_a_file_that_cannot_be_written_is_told_of_once(
     assert not (tmp_path / "none").exists()
 
 
-def test_every_lookup_asks_once_and_sees_a_new_address(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_every_lookup_sends_one_query_and_sees_a_new_address(monkeypatch: pytest.MonkeyPatch) -> None:
     told = ["10.0.0.5", "10.0.0.5", "10.0.0.6"]
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as server:
         server.bind(("127.0.0.1", 0))

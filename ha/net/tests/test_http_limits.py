@@ -1,4 +1,4 @@
-"""What anybody may send to an agent's port: each wrong thing gets a sentence, and no thread is held."""
+"""Malformed, oversized and endless requests to an agent get an error message, and hold no thread."""
 
 import socket
 import threading
@@ -13,7 +13,7 @@ from ha.net.http_limits import MAX_BODY
 
 POST = b"POST /size HTTP/1.1\r\nHost: x\r\n"
 PATIENCE_S = 30
-"""Of a test's client: the server ends what it waits for, or the test fails."""
+"""The test client's timeout. The test fails if the server has not closed the connection by then."""
 
 
 @pytest.fixture(scope="module")
@@ -29,7 +29,7 @@ def port() -> Iterator[int]:
 
 
 def rest(client: socket.socket) -> str:
-    """All that the server says until it ends the connection."""
+    """Return everything that the server sends until it closes the connection."""
     return b"".join(iter(lambda: client.recv(65536), b"")).decode()
 
 
@@ -83,7 +83,7 @@ def test_each_length_is_taken_or_refused(
 
 
 @pytest.mark.parametrize("length", [b"-1", b"200000"])
-def test_who_sends_too_much_still_reads_why(port: int, length: bytes) -> None:
+def test_a_client_that_sends_too_much_still_gets_the_error(port: int, length: bytes) -> None:
     answer = told(port, POST, b"Content-Length: ", length, b"\r\n\r\n", b"1" * 200_000)
     assert "Content-Length must be" in answer or "65536 bytes at most" in answer
 
@@ -98,7 +98,7 @@ def test_a_body_may_be_as_long_as_the_limit(port: int) -> None:
     ("body", "status"),
     [(b"[" * 60_000, "400"), (b"\xff", "400"), (b"9" * 5000, "400"), (b'"\\ud800"', "200")],
 )
-def test_a_body_that_cannot_be_read_is_told_so(
+def test_an_unreadable_body_gets_an_error(
     port: int, body: bytes, status: str, capfd: pytest.CaptureFixture[str]
 ) -> None:
     sent = POST + b"Connection: close\r\nContent-Length: %d\r\n\r\n" % len(body) + body
@@ -122,7 +122,7 @@ def test_half_a_body_is_not_taken_for_the_whole(port: int) -> None:
 
 
 def dribble(send: Callable[[bytes], object], ended: threading.Event) -> None:
-    """Go on with a header as long as the server listens, and faster than it loses patience with a silent one."""
+    """Keep sending one header until the server closes, often enough not to trigger its idle timeout."""
     try:
         while not ended.wait(0.02):
             send(b"y")
@@ -135,7 +135,7 @@ def dribble(send: Callable[[bytes], object], ended: threading.Event) -> None:
     [(b"", []), (b"GET /op", []), (POST + b"X: ", []), (POST + b"Content-Length: 60000\r\n\r\n", ["408"])],
 )
 @pytest.mark.parametrize("goes_on", [False, True])
-def test_who_never_ends_is_left(
+def test_an_endless_request_is_closed(
     port: int, sent: bytes, status: list[str], goes_on: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(http_limits, "REQUEST_S", 0.1)

@@ -16,7 +16,7 @@ import pytest
 
 from ha.base.settings import Member, Secrets, Settings
 from ha.base.tests.test_settings import parse
-from ha.net.hosts_file import ABSENT, GONE, Hosts, Looked, Names, learned
+from ha.net.hosts_file import ABSENT, GONE, Hosts, Looked, Names, merge_lookup
 from ha.net.http import Answer, Route, serve
 from ha.net.identity import IdentityCheck, Reply, identity_route
 from ha.net.kubernetes import ApiError
@@ -31,7 +31,7 @@ class Agents(ExitStack):
 
     def __init__(self) -> None:
         super().__init__()
-        # Bound and not listening: it reserves the port's number.
+        # Bind without listening, to reserve the port number.
         reserved = self.enter_context(socket.socket())
         reserved.bind(("127.0.0.1", 0))
         self.settings = replace(
@@ -101,12 +101,12 @@ def test_a_frozen_agent_is_slow(agents: Agents, monkeypatch: pytest.MonkeyPatch)
 
 def test_an_unverified_address_is_not_taken_from_the_instance_that_answers_there() -> None:
     known = {"a": Looked(OLD, verified=True), "b": Looked()}
-    assert learned(known, "b", Looked(OLD)) == {**known, "b": GONE}
-    assert learned(known, "b", Looked(OLD, verified=True))["a"] == Looked()
+    assert merge_lookup(known, "b", Looked(OLD)) == {**known, "b": GONE}
+    assert merge_lookup(known, "b", Looked(OLD, verified=True))["a"] == Looked()
 
 
 class Cluster:
-    """What DNS and the API say of postgres-0: an address, or empty for none. An API with None hangs."""
+    """The address of postgres-0 according to DNS and to the API. Empty means none, and None makes the API hang."""
 
     def __init__(self, agents: Agents, hosts: Path) -> None:
         self.dns, self.queries = OLD, 0

@@ -1,4 +1,4 @@
-"""One connection to the API server is kept, and another one begun where it has ended."""
+"""The client keeps one connection to the API server, and reconnects when it has been closed."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ SECRET = {
 
 
 class Handler(BaseHTTPRequestHandler):
-    """Answers one question over each connection, and says nothing of ending it."""
+    """Answers one request per connection, and then closes it without notice."""
 
     protocol_version = "HTTP/1.1"
     seen: list[tuple[str, str, str]] = []
@@ -45,7 +45,7 @@ class Handler(BaseHTTPRequestHandler):
 
 
 class Plain(_Objects):
-    """Without TLS, to a server of this test's own."""
+    """A client without TLS for the test's own server."""
 
     port = 0
 
@@ -67,7 +67,7 @@ def api(tmp_path: Path) -> Iterator[Plain]:
         server.shutdown()
 
 
-def test_a_connection_that_has_ended_is_replaced(api: Plain) -> None:
+def test_a_closed_connection_is_replaced(api: Plain) -> None:
     for _ in range(3):
         assert api.secret("db-shop") == ({"password": b"x"}, True)
     api.change_secret("db-shop", {"uri": "u"})
@@ -78,13 +78,13 @@ def test_a_connection_that_has_ended_is_replaced(api: Plain) -> None:
     )
 
 
-def test_a_refusal_is_told_from_silence(api: Plain) -> None:
+def test_a_refusal_is_distinguished_from_no_answer(api: Plain) -> None:
     with pytest.raises(ApiError, match="said 404: not found") as refused:
         api.secret("db-blog")
     assert refused.value.answered
     api._close()
     with socket.socket() as deaf:
-        # Bound, so that it is nobody else's, and not listening.
+        # Bind without listening, so that the port is reserved and refuses connections.
         deaf.bind(("127.0.0.1", 0))
         api.port = deaf.getsockname()[1]
         with pytest.raises(ApiError, match="does not answer") as silent:
