@@ -1,1 +1,1 @@
-"""Run one PostgreSQL server: its data, its configuration, its replication, and the upkeep beside it."""
+"""Manage the local PostgreSQL: its data directory, configuration, replication and routine maintenance."""

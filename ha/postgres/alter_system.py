@@ -1,11 +1,12 @@
-"""Carry ALTER SYSTEM from member to member, and keep it from changing what safety depends on.
+"""Replicate ALTER SYSTEM settings between instances, and keep them from overriding safety-critical parameters.
 
-What ALTER SYSTEM sets on the primary also holds on the next one. The primary copies its postgresql.auto.conf into a
-small table, and a standby applies that table's changes to its own file. Both note inside the data what they know of the
-table, so that a clone takes file and note together.
+A parameter set with ALTER SYSTEM on the primary survives a failover. The primary copies its postgresql.auto.conf into
+the table kube_flask.parameters, and each standby applies that table's changes to its own file. Each instance records
+the last table content it saw in a state file inside PGDATA, so that a clone gets both files together.
 
-The platform's `postgres.parameters` wins over ALTER SYSTEM. Its value follows in a second line of that file: of two
-lines PostgreSQL takes the last, and the next ALTER SYSTEM of this parameter removes both.
+The kube-flask setting `postgres.parameters` (the "declared" parameters) overrides ALTER SYSTEM. The declared value is
+written as a second line in postgresql.auto.conf: PostgreSQL uses the last line, and the next ALTER SYSTEM of that
+parameter removes both.
 """
 
 from __future__ import annotations
@@ -46,7 +47,7 @@ __all__ = [
 
 log = logging.getLogger("ha.alter_system")
 Values = Mapping[str, str]
-"""Settings by name, as postgresql.auto.conf quotes them."""
+"""Parameter values by name, escaped as in postgresql.auto.conf."""
 AGENTS_OWN = ("primary_conninfo", "primary_slot_name", "kube_flask.epoch", "kube_flask.open")
 LINE = re.compile(r"([\w.]+) = '(.*)'")
 MATCHED = {
@@ -66,17 +67,18 @@ FIXED = (
     *("synchronous_commit", "synchronous_standby_names", "restart_after_crash"),
     *("pre_auth_delay", "post_auth_delay", "update_process_title"),
 )
-"""These go on the command line, which outranks every file, so that no acknowledged write and no election depends on
-ALTER SYSTEM. Their values already include the limits and libraries that ALTER SYSTEM asks for."""
+"""Parameters passed on the command line, which overrides every file, so that ALTER SYSTEM cannot endanger acknowledged
+writes or elections. Their values already include the limits and libraries requested with ALTER SYSTEM.
+"""
 ARCHIVING = ("archive_mode", "archive_command", "archive_library", "archive_timeout")
-"""Fixed, too, where backups are on: a gap in the archive would show only on the day of a restore."""
+"""Also passed on the command line if backups are on: a gap in the WAL archive would be noticed only at a restore."""
 COPYING_SLOTS = {"sync_replication_slots": "on", "hot_standby_feedback": "on"}
-"""Fixed, too, where WAL is logical: without them consumers of changes find no slot after a failover."""
+"""Also passed on the command line if wal_level is logical: without them, logical slots do not survive a failover."""
 READ_AT_START = ("postmaster", "sighup")
 """The contexts of the parameters that can keep PostgreSQL from starting."""
 NOTE = "kube-flask.json"
 OLD_DEFAULTS = {"default_text_search_config": "pg_catalog.simple"}
-"""The defaults for data without a note: its text search vectors were made with them."""
+"""Defaults for data from an older release, which has no state file: its text search vectors were built with them."""
 TABLE = """
 CREATE SCHEMA IF NOT EXISTS kube_flask;
 CREATE TABLE IF NOT EXISTS kube_flask.parameters (name text PRIMARY KEY, setting text NOT NULL);
@@ -87,7 +89,7 @@ THERE = "SELECT to_regclass('kube_flask.parameters') IS NOT NULL"
 
 
 def command_line(settings: Settings) -> list[str]:
-    """Return options of `postgres` that fix what ALTER SYSTEM must not change, as kube-flask.conf has it."""
+    """Return the `postgres -c` options that pin the protected parameters to their values in kube-flask.conf."""
     text = (settings.run / "kube-flask.conf").read_text()
     found = dict(re.findall(r"^(\w+) = (.*)$", text, re.MULTILINE))
     names = [*FIXED, *(name for name in ARCHIVING if name in found)]
@@ -97,19 +99,19 @@ def command_line(settings: Settings) -> list[str]:
 
 
 def altered_settings(pgdata: Path) -> dict[str, str]:
-    """Return what ALTER SYSTEM has set in this data, without the agents' own parameters."""
+    """Return the parameters set with ALTER SYSTEM in this data directory, except those that the agent manages."""
     found: dict[str, str] = {}
     for name, value in _auto_conf(pgdata):
         if name not in AGENTS_OWN:
-            # Of two lines the second is what outranks it.
+            # A second line for the same parameter is the override from `postgres.parameters`.
             found.setdefault(name, value)
     return found
 
 
 def set_altered(pgdata: Path, values: Values, declared: Values | None = None) -> None:
-    """Replace what ALTER SYSTEM has set. The caller holds the vote's lock, under which upstreams are set, too.
+    """Replace the ALTER SYSTEM settings in postgresql.auto.conf, and add the overrides from `declared`.
 
-    declared: the platform's `postgres.parameters`, which win.
+    The caller must hold the vote lock, which also guards the primary_conninfo line in the same file.
     """
     own = [(name, value) for name, value in _auto_conf(pgdata) if name in AGENTS_OWN]
     auto = pgdata / "postgresql.auto.conf"
@@ -118,7 +120,7 @@ def set_altered(pgdata: Path, values: Values, declared: Values | None = None) ->
 
 
 def _outranked(altered: Values, declared: Values) -> list[tuple[str, str]]:
-    """Return the lines of ALTER SYSTEM, each followed by the declared value that outranks it."""
+    """Return the ALTER SYSTEM lines, each followed by the declared value that overrides it, if there is one."""
     wins = {name.lower(): value for name, value in declared.items()}
     lines = []
     for name, value in altered.items():
@@ -129,7 +131,7 @@ def _outranked(altered: Values, declared: Values) -> list[tuple[str, str]]:
 
 
 def merged(mine: Values, known: Values, incoming: Values) -> dict[str, str]:
-    """Return a member's settings after the primary's changed from `known` to `incoming`; what is only here stays."""
+    """Apply the primary's changes (from `known` to `incoming`) to the local settings. Local-only settings are kept."""
     changed = {name: value for name, value in incoming.items() if known.get(name) != value}
     return {
         name: value for name, value in {**mine, **changed}.items() if name in incoming or name not in known
@@ -138,7 +140,7 @@ def merged(mine: Values, known: Values, incoming: Values) -> dict[str, str]:
 
 @cache
 def contexts() -> dict[str, str]:
-    """Return each parameter's context: `postmaster` (read at a start), `sighup` (at a reload). Raises CommandFailed."""
+    """Return each parameter's context, as in pg_settings (`postmaster`, `sighup`, ...). Raises CommandFailed."""
     rows = (line.split("\t") for line in run(["postgres", "--describe-config"], timeout_s=10).splitlines())
     return {row[0].lower(): row[1] for row in rows if len(row) > 1}
 
@@ -152,20 +154,20 @@ def read_at_start() -> set[str]:
 
 
 def standby_floor(pgdata: Path) -> dict[str, int]:
-    """Return the limits of the primary that wrote this data; with lower ones it does not start as a standby."""
+    """Return the minimum limits to start this data as a standby: those of its primary, as recorded in pg_control."""
     control = read_control(pgdata)
     return {name: int(control[f"{word} setting"]) for name, word in MATCHED.items()}
 
 
 def sizes(settings: Settings, floor: Mapping[str, int], wanted: Values) -> dict[str, int]:
-    """Return the limits to start PostgreSQL with: the highest that any setting asks for or the data needs.
+    """Return the limits to start PostgreSQL with: for each, the highest of the default, `wanted` and `floor`.
 
-    floor: as `standby_floor` says. PostgreSQL refuses to start a standby with less than its primary ran with, so a
-    lowered setting waits for a cluster that begins with it.
+    `floor` holds the primary's limits. PostgreSQL refuses to start a standby with lower ones, so lowering a limit takes
+    effect only in a new cluster.
     """
     members = len(settings.members)
     least = {
-        # The settings' number is for three members; the agent of each further one may ask here.
+        # The configured number assumes three instances. The agent of each additional instance connects too.
         "max_connections": settings.postgres.max_connections + 2 * max(0, members - 3),
         "max_worker_processes": 8,
         "max_wal_senders": members + 7,
@@ -177,12 +179,12 @@ def sizes(settings: Settings, floor: Mapping[str, int], wanted: Values) -> dict[
 
 
 def wal_level(wanted: Values) -> str:
-    """Return `logical` where that is wanted, for consumers of changes; else `replica`, which standbys need."""
+    """Return `logical` if it was requested, and otherwise `replica`, the minimum for standbys."""
     return "logical" if wanted.get("wal_level", "").lower() == "logical" else "replica"
 
 
 def preloaded(wanted: Values) -> str:
-    """Return shared_preload_libraries: those that the platform needs, and those that are wanted besides."""
+    """Return shared_preload_libraries: the libraries that kube-flask needs, followed by the requested ones."""
     more = _unquoted(wanted.get("shared_preload_libraries", "")).split(",")
     return ", ".join(dict.fromkeys([*PRELOADED, *(name.strip() for name in more if name.strip())]))
 
@@ -205,32 +207,36 @@ def _unquoted(value: str) -> str:
 
 @dataclass(frozen=True)
 class Note:
-    """known: the table as this member read or wrote it last. ran: the settings that PostgreSQL last came up with."""
+    """The content of the state file.
+
+    known: the table kube_flask.parameters as this instance last read or wrote it. ran: the ALTER SYSTEM settings of the
+    last successful start.
+    """
 
     known: Values
     ran: Values
 
 
 class AlterSystem:
-    """Manages the ALTER SYSTEM settings of one member's data. Callers change them under the vote's lock."""
+    """Manages the ALTER SYSTEM settings of one instance. Callers hold the vote lock while they change them."""
 
     def __init__(self, pgdata: Path, connect: Callable[[str], psycopg2.extensions.connection]) -> None:
         self._pgdata = pgdata
         self._connect = connect
         self._tried: Values | None = None
-        """The settings of the last start, until PostgreSQL has been seen to answer."""
+        """The settings of the last start, until PostgreSQL has answered a query."""
         self._telling = threading.Lock()
         self._declared: Values = {}
 
     def begin(self) -> None:
-        """Write the first note into data that has just been created."""
+        """Write an empty state file into a newly created data directory."""
         self._keep(Note({}, {}))
 
     def settle(self, *, refused: bool) -> Values:
-        """Return the parameters for a start, ALTER SYSTEM's and the declared ones. refused: the last start failed.
+        """Return the parameters for the next start: those of ALTER SYSTEM, overridden by the declared ones.
 
-        Then what has been set since PostgreSQL came up last is taken back: a library that is not there, or more memory
-        than the pod has, would keep every member from starting, one after the other.
+        If the last start failed (`refused`), revert the changes since the last successful start that can have caused
+        it. Otherwise a missing library, or more memory than the pod has, would take down one instance after another.
         """
         note, now = self._note, altered_settings(self._pgdata)
         if note is None:
@@ -241,7 +247,9 @@ class AlterSystem:
             names = read_at_start()
             kept = {name: value for name, value in now.items() if name not in names}
             ran = kept | {name: value for name, value in note.ran.items() if name in names}
-            log.warning("PostgreSQL did not start; taken back from ALTER SYSTEM: %s", _changes(ran, now))
+            log.warning(
+                "PostgreSQL did not start; reverted these ALTER SYSTEM changes: %s", _changes(ran, now)
+            )
             set_altered(self._pgdata, ran, self._declared)
             now = ran
         self._tried = now
@@ -249,14 +257,14 @@ class AlterSystem:
 
     @property
     def is_outranked(self) -> bool:
-        """Whether the platform's settings win over all that ALTER SYSTEM has set."""
+        """Whether postgresql.auto.conf has exactly the override lines that the declared parameters call for."""
         return sorted(self._lines()) == sorted(_outranked(altered_settings(self._pgdata), self._declared))
 
     def _lines(self) -> list[tuple[str, str]]:
         return [line for line in _auto_conf(self._pgdata) if line[0] not in AGENTS_OWN]
 
     def outrank(self, declared: Values) -> bool:
-        """Let the declared parameters outrank ALTER SYSTEM, and return whether PostgreSQL must reload."""
+        """Write the declared parameters as overrides of ALTER SYSTEM, and return whether PostgreSQL must reload."""
         self._declared = declared
         if self.is_outranked:
             return False
@@ -264,12 +272,12 @@ class AlterSystem:
         new = [line for line in _outranked(altered, declared) if line not in now]
         wins = {name: value for name, value in new if altered[name] != value}
         if wins:
-            log.warning("postgres.parameters of the settings wins over ALTER SYSTEM: %s", _changes({}, wins))
+            log.warning("postgres.parameters wins over ALTER SYSTEM: %s", _changes({}, wins))
         set_altered(self._pgdata, altered, declared)
         return True
 
     def came_up(self) -> None:
-        """Note that PostgreSQL answers, which proves the settings that it was started with."""
+        """Record the settings of the last start as working. Call this once PostgreSQL answers."""
         note, tried, self._tried = self._note, self._tried, None
         if note is not None and tried is not None and note.ran != tried:
             self._keep(replace(note, ran=tried))
@@ -282,7 +290,7 @@ class AlterSystem:
                 return
             with closing(self._connect("repmgr")) as session, session.cursor() as cursor:
                 cursor.execute(TABLE, (json.dumps(now),))
-            log.info("ALTER SYSTEM, for all members: %s", _changes(note.known, now))
+            log.info("published ALTER SYSTEM changes to all instances: %s", _changes(note.known, now))
             self._keep(replace(note, known=now))
 
     def follow(self, incoming: Values | None) -> bool:
@@ -292,7 +300,7 @@ class AlterSystem:
             return False
         after = merged(now, note.known, incoming)
         if after != now:
-            log.info("ALTER SYSTEM, as on the primary: %s", _changes(now, after))
+            log.info("applied the primary's ALTER SYSTEM changes: %s", _changes(now, after))
             set_altered(self._pgdata, after, self._declared)
         self._keep(replace(note, known=incoming))
         return after != now
@@ -304,7 +312,7 @@ class AlterSystem:
         except FileNotFoundError:
             return None
         except ValueError:
-            # Torn by a power cut: what is set here is told, or followed, once more.
+            # A power failure left the file incomplete. With an empty state, the settings are synchronized again.
             raw = {}
         return Note(raw.get("known", {}), raw.get("ran", {}))
 

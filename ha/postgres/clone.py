@@ -1,4 +1,7 @@
-"""Create or repair the data: the first initdb, a clone beside the old data, a rewind. Each may be interrupted."""
+"""Create the data directory with initdb, or clone it with pg_basebackup. Both are safe to interrupt.
+
+The `beat` callbacks are the agent's heartbeat, which keeps the liveness probe passing during long operations.
+"""
 
 from __future__ import annotations
 
@@ -50,14 +53,15 @@ __all__ = [
 log = logging.getLogger("ha.provision")
 CONFIRMED_WITHIN_S = 3.0
 RECOVERY_S = 3600.0
-"""pg_rewind waits for a single-user server that replays what the data has, and does nothing meanwhile."""
+"""The stall timeout for pg_rewind, which is idle while it waits for crash recovery in single-user mode."""
 POLL_S = 0.1
 LOOK_S = 0.2
 RELEASED_S = 10.0
-"""How long to wait for the primary to release the slot; it sees within a second that this instance has stopped."""
+"""How long to wait for the primary to remove this instance's slot from synchronized_standby_slots.
+The primary notices within a second that this instance has stopped.
+"""
 STALLED_S = 600.0
-"""A copy has stalled when it neither read nor wrote for this long: more than its first checkpoint or any fsync
-takes."""
+"""A copy counts as stalled after this long without I/O. That is longer than its initial checkpoint or any fsync."""
 NEED = """
 SELECT sum(pg_tablespace_size(oid)), pg_size_bytes(current_setting('max_wal_size')) FROM pg_tablespace
 """
@@ -74,7 +78,7 @@ PARTED = re.compile(r"diverged at WAL location (\S+) on")
 
 
 def initialise(settings: Settings, volume: Volume, beat: Callable[[], None]) -> None:
-    """Run initdb into a folder of its own and move it in place when it is whole."""
+    """Run initdb in a temporary directory, and rename that to PGDATA when it is complete."""
     shutil.rmtree(volume.incoming, ignore_errors=True)
     options = ["-U", "postgres", "-k", "-E", "UTF8", "--locale-provider=builtin", "--builtin-locale=C.UTF-8"]
     options += ["--locale=en_US.UTF-8", "--auth-local=peer", "--auth-host=scram-sha-256"]
@@ -85,14 +89,14 @@ def initialise(settings: Settings, volume: Volume, beat: Callable[[], None]) -> 
 
 @dataclass(frozen=True)
 class Need:
-    """The bytes that a copy of the primary needs: for its data with tablespaces, and for the WAL it will hold."""
+    """The bytes that a clone of the primary needs: for the data including tablespaces, and for WAL."""
 
     data: int
     wal: int
 
 
 class Place(Enum):
-    """Where a copy goes."""
+    """Where a clone is written."""
 
     BESIDE = "beside the old data, which is kept until the copy streams"
     INSTEAD = "in place of the old data, which is removed first"
@@ -100,7 +104,10 @@ class Place(Enum):
 
 
 def place(need: Need, free: int, old: int, *, cramped: bool = False) -> Place:
-    """Decide where a copy goes. old: bytes of the data that is here; cramped: the last copy beside it had no room."""
+    """Decide whether a clone fits beside the old data, only in its place, or not at all.
+
+    old: the bytes of the existing data. cramped: the last attempt to clone beside it ran out of space.
+    """
     if need.data + need.wal <= free and not cramped:
         return Place.BESIDE
     if need.data > free + old:
@@ -109,7 +116,7 @@ def place(need: Need, free: int, old: int, *, cramped: bool = False) -> Place:
 
 
 def need(source: psycopg2.extensions.connection) -> Need:
-    """Ask a primary how much room a copy needs; 0 if it has too many files to add up in time. Raises psycopg2.Error."""
+    """Query how much space a clone of the primary needs; 0 if the query times out. Raises psycopg2.Error."""
     with source.cursor() as cursor:
         try:
             cursor.execute(NEED)
@@ -122,11 +129,11 @@ def need(source: psycopg2.extensions.connection) -> Need:
 def is_held_by_others(
     settings: Settings, source: psycopg2.extensions.connection, epoch: Epoch, beat: Callable[[], None]
 ) -> bool:
-    """Return whether the local data may go, because the primary of `epoch` and its quorum hold all that counts.
+    """Return whether the local data can be deleted, because other instances have every acknowledged write.
 
-    An elected primary holds every write that was acknowledged before. Its present WAL must be flushed on as many other
-    standbys as must confirm a write. While they confirm to this primary no newer one was elected either. Raises
-    psycopg2.Error.
+    The elected primary of `epoch` has every write that was acknowledged before its election. Its current WAL must also
+    be flushed on as many other standbys as a commit needs. As long as those standbys acknowledge this primary's WAL, no
+    newer primary can have been elected. Raises psycopg2.Error.
     """
     settings = settings.resized(members_listed(source) or len(settings.members))
     others = [peer.name for peer in settings.peers]
@@ -154,10 +161,10 @@ def fetch(
     beat: Callable[[], None],
     unwanted: Callable[[], str | None] = lambda: None,
 ) -> None:
-    """Copy the data of the primary of `epoch` into a folder beside the data; `adopt` swaps it in.
+    """Clone the primary of `epoch` into a directory beside PGDATA, which is left untouched. `adopt` swaps it in.
 
-    pg_basebackup's application_name is its own, so a half-made copy never counts as a confirming standby. Raises
-    CommandFailed, Abandoned, psycopg2.Error; what is in the data's own folder is untouched.
+    pg_basebackup uses its own application_name, so an unfinished clone never counts as a synchronous standby. Raises
+    CommandFailed, Abandoned and psycopg2.Error.
     """
     volume.clear_incoming(beat)
     slot = slot_name(settings.self_member, epoch)
@@ -165,7 +172,7 @@ def fetch(
         ensure_slot(connection, slot)
         _await_release(connection, slot, beat)
         spaces = fresh_spaces(volume.spaces, _locations(connection))
-    # The patience of the platform's walsenders is that of a failover, shorter than many an fsync.
+    # The configured wal_sender_timeout is tuned for failover, and an fsync during a clone can take longer.
     options = f"'-c wal_sender_timeout={STALLED_S:.0f}s'"
     server = conninfo(settings, source, connect_timeout="30", options=options)
     command = ["pg_basebackup", "-D", str(volume.incoming), "-d", server, "-S", slot]
@@ -185,17 +192,21 @@ def fetch(
 
 
 def _await_release(source: psycopg2.extensions.connection, slot: str, beat: Callable[[], None]) -> None:
-    """Wait until no consumer relies on the slot: a copy moves it, and cannot vote (logical_slots.py)."""
+    """Wait until the primary has removed the slot from synchronized_standby_slots.
+
+    pg_basebackup advances the slot, which would release changes to logical consumers. But an unfinished clone cannot
+    vote, so those changes could be lost in a failover.
+    """
     deadline = time.monotonic() + RELEASED_S
     while is_awaited(source, slot):
         if time.monotonic() > deadline:
-            raise TimeoutError("the primary still takes this node for a standby that streams")
+            raise TimeoutError("the primary still lists this instance in synchronized_standby_slots")
         beat()
         time.sleep(POLL_S)
 
 
 def adopt(volume: Volume) -> None:
-    """Swap the finished copy in, marked as unfinished until the caller has recorded whose history it has."""
+    """Make the finished clone PGDATA. It stays marked as unfinished until the caller has recorded its history."""
     volume.note(rewinding=True)
     volume.adopt_incoming()
 
@@ -214,16 +225,16 @@ def _escaped(path: str) -> str:
 def rewind(
     settings: Settings, volume: Volume, source: Member, beat: Callable[[], None], fork: int | None = None
 ) -> None:
-    """Undo what this data has and the primary's history lacks; the volume is left marked as unfinished, as by `clone`.
+    """Run pg_rewind against the primary. The data stays marked as unfinished until the caller clears the mark.
 
-    fork: where the two histories have parted. Raises CommandFailed, psycopg2.Error; also when pg_rewind takes them for
-    one, or finds that they have parted later.
+    fork: the LSN at which the two histories diverged. Raises psycopg2.Error and CommandFailed. It is also a failure if
+    pg_rewind finds no divergence, or one after `fork`: WAL that the primary lacks would then remain.
     """
     with closing(connect_to(settings, source, timeout_s=STALLED_S)) as connection, beating(beat):
         # pg_rewind reads the primary's control file: it must already show the new timeline.
         connection.cursor().execute("CHECKPOINT")
     volume.note(rewinding=True)
-    # pg_rewind recovers unclean data in single-user mode, which refuses standby mode.
+    # pg_rewind runs crash recovery in single-user mode, which refuses to start with standby.signal.
     volume.make_primary()
     server = conninfo(settings, source, dbname=HOME)
     command = ["pg_rewind", "-D", str(volume.pgdata), "--source-server", server]
@@ -239,9 +250,9 @@ def rewind(
 
 @contextmanager
 def kept_wal(volume: Volume, fork: int | None) -> Iterator[None]:
-    """Give the data its own WAL from before the fork back after a rewind, which leaves only what the primary has.
+    """Restore the local WAL segments from before the fork, which pg_rewind deletes if the primary lacks them.
 
-    The replay begins at the last common checkpoint, and the primary may have removed its WAL since (pg_rewind.c).
+    Replay after a rewind begins at the last common checkpoint, and the primary may have removed that WAL (pg_rewind.c).
     """
     wal, kept = volume.pgdata / "pg_wal", volume.incoming
     volume.clear_incoming()
@@ -260,24 +271,24 @@ def kept_wal(volume: Volume, fork: int | None) -> Iterator[None]:
 
 
 class Abandoned(RuntimeError):
-    """The copy is not wanted any more, and the text says why. This is no failure."""
+    """The copy was cancelled because it is no longer needed; the message says why. This is not a failure."""
 
 
 class Progress:
-    """Measures how long a counter has stood still."""
+    """Detects a stall by measuring how long a counter has not changed."""
 
     def __init__(self, now: float) -> None:
         self._count, self._since = -1, now
 
     def stalled_s(self, count: int, now: float) -> float:
-        """Take the counter's value at the monotonic second `now`, and return for how long it has not changed."""
+        """Record the counter's value at the monotonic time `now`, and return the seconds since it last changed."""
         if count != self._count:
             self._count, self._since = count, now
         return now - self._since
 
 
 def switches(pid: int, proc: Path = Path("/proc")) -> int:
-    """Return a process's context switches, which grow with whatever it reads, writes or syncs (proc(5))."""
+    """Return a process's count of context switches, which grows as long as it does I/O (proc(5))."""
     try:
         lines = (proc / str(pid) / "status").read_text().splitlines()
     except OSError:
@@ -293,9 +304,10 @@ def run_copy(
     env: Mapping[str, str] | None = None,
     stalled_s: float = STALLED_S,
 ) -> str:
-    """Run a command to its end and return what it said; `beat` and `unwanted` are called all the while.
+    """Run a long command without a total time limit, and return its output.
 
-    Raises CommandFailed when it fails or stands still, and Abandoned with what `unwanted` returned.
+    `beat` and `unwanted` are called repeatedly meanwhile. Raises Abandoned if `unwanted` returns a reason, and
+    CommandFailed if the command fails or does no I/O for `stalled_s`.
     """
     with tempfile.TemporaryFile("w+", errors="replace") as log_file:
         child = subprocess.Popen(
@@ -304,7 +316,7 @@ def run_copy(
             stdout=log_file,
             stderr=subprocess.STDOUT,
             env={**os.environ, "LC_ALL": "C", **(env or {})},
-            # pg_basebackup receives WAL in a process of its own, which ends with it.
+            # pg_basebackup forks a WAL receiver. With a separate process group, both can be killed together.
             start_new_session=True,
         )
         progress = Progress(time.monotonic())
@@ -314,9 +326,7 @@ def run_copy(
                 if why := unwanted():
                     raise Abandoned(why)
                 if progress.stalled_s(switches(child.pid), time.monotonic()) > stalled_s:
-                    raise CommandFailed(
-                        command, None, f"{_read(log_file)}\nnothing has moved for {stalled_s:g} s"
-                    )
+                    raise CommandFailed(command, None, f"{_read(log_file)}\nno progress for {stalled_s:g} s")
         finally:
             _end(child)
         output = _read(log_file)

@@ -1,4 +1,4 @@
-"""Measure how busy the machine's cores are, so that work that is not urgent can wait for a calm moment."""
+"""Measure the node's CPU load, so that work that is not urgent can wait until the load is low ("calm")."""
 
 from __future__ import annotations
 
@@ -10,14 +10,13 @@ from pathlib import Path
 __all__ = ["Cores", "await_calm", "busy_share", "cores", "is_calm"]
 
 CALM_WITHIN_S = 12.0
-"""The longest wait. Evicted pods keep two slow cores busy for 6 to 10 s, and a switchover slow."""
+"""The longest wait. Evicted pods keep two slow cores busy for 6 to 10 s, which slows down a switchover."""
 LOOK_EVERY_S = 0.3
 """With 2 cores this is 60 of the kernel's ticks (10 ms each), so that one tick is less than 2 %."""
 CALM_BELOW = 0.8
-"""The share of all cores' time that leaves room for a switchover; the platform under load alone takes 0.5 to 0.65."""
+"""The CPU utilization below which a switchover is fast. kube-flask under client load uses 0.5 to 0.65."""
 CALM_LOOKS = 5
-"""The machine must be calm for 1.5 s: Kubernetes works for a second on an ended pod's container, network and
-Services."""
+"""The load must be low for 1.5 s: Kubernetes takes a second to clean up a pod's container, network and Services."""
 STAT = Path("/proc/stat")
 IDLE_FIELDS = slice(3, 5)
 """idle and iowait (proc(5)); guest times, fields 8 and 9, are part of user and nice already."""
@@ -48,9 +47,9 @@ def busy_share(before: Cores, after: Cores) -> float:
 
 
 def is_calm(shares: list[float]) -> bool:
-    """Return whether the machine has been calm for as long as it was busy, and for CALM_LOOKS samples at least.
+    """Return whether the load has been low for as many samples as it was high, and for at least CALM_SAMPLES.
 
-    A drain's work comes in waves: evicted pods end 5 to 10 s after their successors have started.
+    The load of a node drain comes in waves: evicted pods exit 5 to 10 s after their replacements have started.
     """
     needed = max(CALM_LOOKS, sum(share >= CALM_BELOW for share in shares))
     return len(shares) >= needed and max(shares[-needed:]) < CALM_BELOW
@@ -61,9 +60,9 @@ def await_calm(
     within_s: float = CALM_WITHIN_S,
     sleep: Callable[[float], None] = time.sleep,
 ) -> list[float]:
-    """Return when the machine is calm, at the latest after `within_s`, with the shares that were seen.
+    """Wait until the CPU load is low, for at most `within_s`, and return the utilization samples.
 
-    Raises OSError and ValueError where there is no /proc/stat of the usual form.
+    Raises OSError or ValueError if /proc/stat is missing or has an unknown format.
     """
     shares: list[float] = []
     before = look()

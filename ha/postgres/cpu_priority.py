@@ -1,11 +1,11 @@
-"""Keep the agent ahead of PostgreSQL, and PostgreSQL's own processes ahead of clients' backends, on the CPU.
+"""Set CPU priorities: the agent first, then PostgreSQL's own processes, then the clients' backends.
 
-Agent, PostgreSQL and clients' backends share one container, and with it one share of the machine. An agent of the same
-priority as 64 busy backends may answer after seconds, which is what a dead one looks like. A process may lower its
-priority without any privilege and never raise it again: so PostgreSQL is started below the agent, which then puts the
-backends that clients keep busy below the rest, so that walsenders and the agent's own queries get their turn.
+All of them share one container and its CPU share. At the same priority as 64 busy backends, the agent can take seconds
+to answer, and the other agents would consider it dead. An unprivileged process can lower a priority but never raise it.
+So PostgreSQL starts below the agent, and the agent then lowers busy client backends further, so that walsenders and the
+agent's own queries still get CPU time.
 
-An idle backend keeps its priority: a fast stop waits for the end of each, which at the lowest one takes seconds.
+An idle backend keeps its priority: a fast shutdown waits for every backend, which takes seconds at low priority.
 """
 
 from __future__ import annotations
@@ -22,10 +22,9 @@ from ha.postgres.platform_sessions import AGENT
 __all__ = ["BELOW_AGENT", "TITLE", "is_for_clients", "is_idle", "put_clients_last", "title_of"]
 
 BELOW_AGENT = 5
-"""How much nicer PostgreSQL is than the agent. Each step shifts a tenth of the time that two busy processes share: a
-process of 5 gets a third of what one of 0 gets."""
+"""PostgreSQL's nice value relative to the agent's. At +5 a process gets a third of the CPU time of one at 0."""
 BELOW_SERVER = 10
-"""How much nicer clients' backends are than the server's own processes: they get one tenth of the time."""
+"""The nice value of client backends relative to PostgreSQL's own processes. At +10 they get a tenth of the CPU time."""
 PRIORITY_EVERY_S = 1.0
 TITLE = "postgres: "
 SERVER_PROCESSES = {
@@ -38,14 +37,13 @@ SERVER_PROCESSES = {
     "archiver",
     "slotsync",
 }
-"""The first words in the titles of the server's own processes that others wait for (ps_status.c)."""
+"""The first word in the titles of the PostgreSQL processes that other processes wait for (ps_status.c)."""
 AGENT_ROLES = {"postgres", "repmgr", "monitor", twin("repmgr"), twin("monitor"), AGENT}
-"""The roles of sessions that check the server's health. `postgres` comes in over the socket only: it is this agent, or
-an operator."""
+"""The roles of health check sessions. `postgres` can log in only over the socket, so it is the agent or an operator."""
 
 
 def is_for_clients(title: str, cluster: str) -> bool | None:
-    """Return whether a server process works for clients, by its title; None while it has none of its own yet."""
+    """Return whether a process title belongs to work done for clients; None if the process has no title yet."""
     if not title.startswith(TITLE):
         return None
     kind = title.removeprefix(TITLE).removeprefix(f"{cluster}: ")
@@ -53,7 +51,7 @@ def is_for_clients(title: str, cluster: str) -> bool | None:
 
 
 def title_of(pid: int) -> str:
-    """Return a process's title, or an empty text when it has ended."""
+    """Return a process's title, or an empty string if it has exited."""
     try:
         return Path(f"/proc/{pid}/cmdline").read_bytes().split(b"\0", 1)[0].decode(errors="replace")
     except (FileNotFoundError, ProcessLookupError):
@@ -61,9 +59,9 @@ def title_of(pid: int) -> str:
 
 
 def put_clients_last(postmaster: int, cluster: str) -> None:
-    """Lower the priority of clients' backends, in a thread that ends with their postmaster."""
+    """Start a thread that lowers the priority of client backends until the postmaster exits."""
     try:
-        # Never by waitpid(2): how it ended is for the agent's loop to learn.
+        # Use a pidfd, not waitpid(2): the agent's main loop must be the one to collect the exit status.
         life = os.pidfd_open(postmaster)
     except ProcessLookupError:
         return
@@ -87,12 +85,12 @@ def _keep_priorities(postmaster: int, life: int, cluster: str) -> None:
 
 
 def is_idle(title: str, state: str) -> bool:
-    """Return whether a backend sleeps between two transactions; one that waits for a core has the state R."""
+    """Return whether a backend is sleeping between transactions. One that waits for a CPU has state R, not S."""
     return state == "S" and title.rstrip().endswith(" idle")
 
 
 def _prioritised(pid: int, state: str, cluster: str, rank: int) -> bool:
-    """Lower a process's priority if it works for clients; return False if it is to be looked at again."""
+    """Lower a process's priority if it works for clients. Return False if it must be checked again later."""
     title = title_of(pid)
     yields = is_for_clients(title, cluster)
     if yields and is_idle(title, state):

@@ -1,4 +1,4 @@
-"""Manage PGDATA and what lies beside it on the volume: the lock, the record of unfinished work, copies, tablespaces."""
+"""Manage PGDATA and the rest of the volume: the lock file, the "unfinished" mark, clones and tablespaces."""
 
 from __future__ import annotations
 
@@ -40,17 +40,18 @@ log = logging.getLogger("ha.volume")
 SPACE_FOLDER = "PG_*"
 """PostgreSQL's own folder in a tablespace's location; the location itself belongs to the user."""
 OWN_SLOT = r"node_[0-9]+_epoch_[0-9]+(_aside)?"
-"""The name of a physical replication slot that the agents have made; all others belong to users."""
+"""Matches the names of the agents' physical replication slots. All other slots belong to users."""
 SLOT = struct.Struct("<80xIi")
-"""How a replication slot's file begins (slot.c, ReplicationSlotOnDisk): its database, 0 for a physical slot, then 0 for
-one that outlives a restart."""
+"""Two fields of a replication slot's state file (slot.c, ReplicationSlotOnDisk).
+They are the database OID (0 for a physical slot) and the persistency (0 for a slot that survives a restart).
+"""
 
 
 @dataclass(frozen=True)
 class LocalData:
-    """What the volume holds.
+    """Describes the data on the volume.
 
-    damaged: a rewind was begun and did not end; timeline: the newest it has WAL of.
+    damaged: a rewind or clone was started and not finished. timeline: the newest timeline for which there is WAL.
     """
 
     present: bool
@@ -65,16 +66,16 @@ class VolumeBusy(RuntimeError):
 
 @dataclass(frozen=True)
 class VolumeRecord:
-    """What must survive a crash of the agent beside the record of the vote.
+    """The content of node.json, which must survive a crash of the agent.
 
-    rewinding: the data is being brought onto another history and is of neither until that is done.
+    rewinding: the "unfinished" mark. A rewind or clone is in progress, and the data is unusable until it completes.
     """
 
     rewinding: bool = False
 
 
 class Volume:
-    """One instance's persistent folder: `pgdata`, the copies beside it, the lock and the record."""
+    """One instance's persistent volume: `pgdata`, the clones and old data beside it, the lock file and node.json."""
 
     def __init__(self, root: Path) -> None:
         self.root = root
@@ -91,9 +92,9 @@ class Volume:
         self._lock: Any = None
 
     def lock(self) -> None:
-        """Take the flock that PostgreSQL's own pid file cannot replace. Raises VolumeBusy.
+        """Take an exclusive flock on the volume. Raises VolumeBusy.
 
-        A force-deleted pod may still run on this volume in another PID namespace, where its pid means nothing.
+        postmaster.pid is not enough: a force-deleted pod may still be running on this volume in another PID namespace.
         """
         handle = (self.root / "node.lock").open("a")
         try:
@@ -104,14 +105,14 @@ class Volume:
         self._lock = handle
 
     def release(self) -> None:
-        """Give the lock back."""
+        """Release the lock."""
         if self._lock is not None:
             self._lock.close()
         self._lock = None
 
     @property
     def record(self) -> VolumeRecord:
-        """The durable record; all defaults when none was ever written. Read once: only this agent writes it."""
+        """The content of node.json, or the defaults. It is read once, because only this agent writes it."""
         if self._known is None:
             exists = self._record.exists()
             self._known = VolumeRecord(**json.loads(self._record.read_text())) if exists else VolumeRecord()
@@ -124,28 +125,31 @@ class Volume:
         self._known = record
 
     def room(self) -> Room | None:
-        """Return the disk space, or None when the volume does not say. Under the lock, also refill the reserve."""
+        """Return the free space and size, or None if unknown. If the volume is locked, refill the reserve file."""
         try:
             room = room_of(self.root)
             if self._lock is not None:
                 self.reserve.keep(room)
         except OSError as error:
-            log.debug("no look at the room: %s", error)
+            log.debug("cannot check free space: %s", error)
             return None
         return room
 
     def _write(self, write: Callable[[], None]) -> None:
-        """Run a write that a start or a vote needs; on a full disk give the reserve up for it. Raises OSError."""
+        """Run a write that a start or a vote needs. If the disk is full, delete the reserve file and retry.
+
+        Raises OSError.
+        """
         try:
             write()
         except OSError as error:
             if not has_no_room(error) or not self.reserve.spend(last=True):
                 raise
-            log.warning("the volume is full: gave the reserve up")
+            log.warning("the volume is full: deleted the reserve file")
             write()
 
     def adopt_incoming(self) -> None:
-        """Make the finished copy the data, and keep the old data aside until the copy streams."""
+        """Rename the finished clone to PGDATA. The old data is kept in pgdata.aside until the clone streams."""
         if self.pgdata.exists():
             self.drop_aside()
             self.pgdata.rename(self.aside)
@@ -159,12 +163,12 @@ class Volume:
             sync_folder(self.root)
 
     def drop_aside(self, beat: Callable[[], None] = lambda: None) -> None:
-        """Remove the old data that a copy has replaced."""
+        """Remove the old data that a clone has replaced."""
         if self.aside.exists():
             discard_data(self.aside, beat, live=self.pgdata)
 
     def set_aside(self, beat: Callable[[], None] = lambda: None) -> None:
-        """Leave the volume as if it had never been used, but for the former data. Safe to repeat. Raises OSError."""
+        """Move PGDATA to pgdata.before and reset the volume's other state. Idempotent. Raises OSError."""
         if self.pgdata.exists():
             self.drop_before(beat)
             self.pgdata.rename(self.before)
@@ -173,7 +177,7 @@ class Volume:
         self._remove_vote()
 
     def disown(self) -> None:
-        """Mark the data as one that a clone replaces, and remove the record of the vote. Raises OSError."""
+        """Mark the data as unfinished, so that a clone replaces it, and remove the vote record. Raises OSError."""
         self.note(rewinding=True)
         self._remove_vote()
 
@@ -187,16 +191,19 @@ class Volume:
         discard_data(self.before, beat, live=self.pgdata)
 
     def clear_incoming(self, beat: Callable[[], None] = lambda: None) -> None:
-        """Remove what an unfinished copy has left."""
+        """Remove the remains of an unfinished clone."""
         remove_folder(self.incoming, beat)
         sweep_spaces(self.spaces, [self.pgdata, self.aside], beat)
 
     def old_bytes(self, beat: Callable[[], None] = lambda: None) -> int:
-        """Return how many bytes the present data and the data kept aside take."""
+        """Return the total size of PGDATA and pgdata.aside in bytes."""
         return sum(bytes_in(data, beat) for data in (self.pgdata, self.aside))
 
     def remove_data(self, beat: Callable[[], None] = lambda: None) -> None:
-        """Remove the data for a copy. Raises VolumeBusy unless it is marked unfinished, so a crash ends in a clone."""
+        """Delete the data to free space for a clone.
+
+        Raises VolumeBusy unless the data is marked as unfinished. The mark ensures a clone after a crash in between.
+        """
         if not self.record.rewinding:
             raise VolumeBusy("data is removed only when the volume is marked as unfinished")
         for data in (self.aside, self.pgdata):
@@ -204,11 +211,11 @@ class Volume:
         sync_folder(self.root)
 
     def inspect(self) -> LocalData:
-        """Read what the data says about itself; only while PostgreSQL is stopped."""
+        """Read the data's timeline and system identifier. Call this only while PostgreSQL is stopped."""
         if self.empty:
             return LocalData(present=False)
         if self.record.rewinding:
-            # Half of it may be gone.
+            # Files may be missing, so do not read pg_control.
             return LocalData(present=True, damaged=True)
         control = read_control(self.pgdata)
         return LocalData(
@@ -239,23 +246,23 @@ class Volume:
         return not self.empty and not self.record.rewinding
 
     def make_standby(self) -> None:
-        """Make this data start in recovery and without an upstream.
+        """Configure the data to start as a standby without an upstream.
 
-        The agents' slots from its time as primary go, too: through one of them a receiver of that epoch would find its
-        way back in. Users' slots stay, as this instance may lead again (logical_slots.py).
+        The agents' slots from this instance's time as primary are removed: a walreceiver of that old epoch could
+        reconnect through them. Users' slots are kept, because this instance may be elected primary again.
         """
         (self.pgdata / "standby.signal").touch()
         self.set_upstream({})
         kept = _slots(self.pgdata)
         for slot in (self.pgdata / "pg_replslot").glob("*"):
-            # One that a crash has torn would keep PostgreSQL from starting.
+            # A slot whose state file was truncated by a crash would keep PostgreSQL from starting.
             if slot.name not in kept or re.fullmatch(OWN_SLOT, slot.name):
                 shutil.rmtree(slot)
 
     def set_upstream(self, upstream: Mapping[str, str]) -> None:
-        """Replace the stored upstream settings; they live in postgresql.auto.conf, where repmgr looks for them.
+        """Replace primary_conninfo and primary_slot_name in postgresql.auto.conf, where repmgr expects them.
 
-        Always rewritten before a start: a stored upstream must not reconnect by itself.
+        They are rewritten before every start, so that PostgreSQL never reconnects to a stale upstream.
         """
         auto = self.pgdata / "postgresql.auto.conf"
         lines = auto.read_text().splitlines() if auto.exists() else []
@@ -269,7 +276,7 @@ class Volume:
         (self.pgdata / "standby.signal").unlink(missing_ok=True)
 
     def clear_stale_pid(self) -> None:
-        """Remove postmaster.pid, only under the lock: a killed container leaves a pid of another namespace in it."""
+        """Remove the postmaster.pid that a killed container left behind. The volume must be locked."""
         if self._lock is None:
             raise VolumeBusy("postmaster.pid is removed only under the volume's lock")
         (self.pgdata / "postmaster.pid").unlink(missing_ok=True)
@@ -281,7 +288,7 @@ def logical_slots(pgdata: Path) -> list[str]:
 
 
 def _slots(pgdata: Path) -> dict[str, int]:
-    """Return the replication slots that outlive a restart, each with its database; that of a physical one is 0."""
+    """Return the persistent replication slots with their database OIDs (0 for a physical slot)."""
     found = {}
     for state in sorted((pgdata / "pg_replslot").glob("*/state")):
         begin = state.read_bytes()[: SLOT.size]
@@ -299,7 +306,7 @@ def read_control(pgdata: Path) -> dict[str, str]:
 
 @functools.lru_cache(maxsize=1)
 def _control(pgdata: Path, content: bytes) -> dict[str, str]:
-    """Run pg_controldata once for each content of pg_control: a stopped node asks several times a second."""
+    """Run pg_controldata, cached by file content: while PostgreSQL is stopped, it is needed several times a second."""
     output = run(["pg_controldata", str(pgdata)], timeout_s=10, env={"LC_ALL": "C"})
     return dict(re.findall(r"^([^:]+):\s+(.*)$", output, re.MULTILINE))
 
@@ -331,9 +338,9 @@ def bytes_in(data: Path, beat: Callable[[], None] = lambda: None) -> int:
 
 
 def fresh_spaces(root: Path, locations: Mapping[str, int]) -> dict[str, Path]:
-    """Map the source's tablespace locations to new folders for a copy, as the same locations here may be in use.
+    """Map the primary's tablespace locations to new directories for a clone, since the old data may use the same paths.
 
-    locations: each with its OID.
+    locations: the OID of each tablespace, by location.
     """
     taken = [int(folder.name) for folder in root.glob("*") if folder.name.isdigit()]
     home = root / str(max(taken, default=0) + 1)
@@ -341,7 +348,7 @@ def fresh_spaces(root: Path, locations: Mapping[str, int]) -> dict[str, Path]:
 
 
 def remove_folder(folder: Path, beat: Callable[[], None] = lambda: None) -> None:
-    """Remove a folder with all that is in it, if it is there. Raises OSError."""
+    """Remove a directory recursively if it exists, calling `beat` for each subdirectory. Raises OSError."""
     for at, folders, names in os.walk(folder, topdown=False):
         beat()
         for name in names:
@@ -354,7 +361,7 @@ def remove_folder(folder: Path, beat: Callable[[], None] = lambda: None) -> None
 
 
 def discard_data(data: Path, beat: Callable[[], None] = lambda: None, live: Path | None = None) -> None:
-    """Remove a folder of data with its tablespaces, except for those that `live` data uses. Raises OSError."""
+    """Remove a data directory and its tablespaces, except those that `live` also uses. Raises OSError."""
     used = spaces_of(live) if live is not None else []
     for space in spaces_of(data):
         if space not in used:
@@ -364,7 +371,7 @@ def discard_data(data: Path, beat: Callable[[], None] = lambda: None, live: Path
 
 
 def sweep_spaces(root: Path, kept: list[Path], beat: Callable[[], None] = lambda: None) -> None:
-    """Remove what copies have left in `root`, except for the tablespaces of the data in `kept`. Raises OSError."""
+    """Remove the tablespace directories in `root` that no data directory in `kept` uses. Raises OSError."""
     used = {space for data in kept for space in spaces_of(data)}
     for home in [folder for folder in root.glob("*") if folder.name.isdigit()]:
         for space in home.iterdir():

@@ -1,4 +1,4 @@
-"""Tell a slow disk from a stalled one.
+"""Distinguish a slow disk from a stalled one.
 
 On a slow disk a single fsync can wait for a minute behind a checkpoint, so the time since the last WAL flush does not
 show whether the disk works. The kernel's count of completed writes does.
@@ -24,9 +24,9 @@ WINDOW_S = 2.0
 LEAST_BYTES_PER_S = 128 * 1024
 """A disk that writes less is stalled: a file system's journal alone may write a few blocks now and then."""
 QUICK_S = 1.0
-"""A disk that needs longer for one small fsync would make no better primary."""
+"""A standby whose disk needs longer for one small fsync would be no better as primary."""
 CURRENT_S = 3.0
-"""How long the result of a write check counts."""
+"""How long the result of a write check stays valid."""
 
 
 class WriteRate:
@@ -37,7 +37,7 @@ class WriteRate:
         self._samples: deque[tuple[float, int]] = deque()
 
     def is_writing(self, now: float) -> bool:
-        """Take a sample, and return whether the device has been writing since those of the last seconds.
+        """Take a sample, and return whether the device has been writing during the last WINDOW_S seconds.
 
         A volume without a block device, such as NFS, never counts as writing.
         """
@@ -73,7 +73,7 @@ class WriteCheck:
         return time.monotonic() - self._quick_at <= CURRENT_S
 
     def run(self) -> None:
-        """Write and fsync one block in a file without a name."""
+        """Write and fsync one block in an anonymous temporary file."""
         began = time.monotonic()
         try:
             with tempfile.TemporaryFile(dir=self._volume, buffering=0) as file:
@@ -81,7 +81,7 @@ class WriteCheck:
                 os.fsync(file.fileno())
         except OSError as error:
             log.debug("the write check failed: %s", error)
-            # A full disk answers. Whether it has enough free space for a primary is decided separately.
+            # A full disk is still responsive. Free space is checked separately.
             if not has_no_room(error):
                 began = float("-inf")
         self._quick_at = began if time.monotonic() - began <= QUICK_S else float("-inf")

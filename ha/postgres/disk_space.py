@@ -1,4 +1,4 @@
-"""Judge the free space on a volume, find the member that has more, and keep a reserve for when it runs out."""
+"""Define the free space thresholds, choose a standby with more space, and keep a reserve file for a full disk."""
 
 from __future__ import annotations
 
@@ -12,54 +12,55 @@ __all__ = ["Reserve", "Room", "has_no_room", "is_outroomed", "reliever", "room_o
 
 MB = 1 << 20
 FULL_BYTES = 64 * MB
-"""Four WAL segments. If PostgreSQL exits with less free, lack of space is taken for the cause."""
+"""Four WAL segments. If PostgreSQL exits with less free space, a full disk is assumed to be the cause."""
 LEAD_BYTES = 20 * MB
-"""A promotion writes a new segment, and a few small files."""
+"""The free space that a promotion needs for a new WAL segment and a few small files."""
 SHORT_BYTES = (128 * MB, 2048 * MB)
 SHORT_PART = 20
-"""A volume is short below this part of its size: a handover takes 1 to 20 s, in which clients go on writing, and a
-checkpoint."""
+"""The switchover threshold is 1/20 of the volume's size, clamped to SHORT_BYTES.
+It must cover a checkpoint and a switchover of 1 to 20 s, during which clients keep writing.
+"""
 RESERVE_BYTES = (48 * MB, 64 * MB)
 RESERVE_PART = 64
 LAST_BYTES = 16 * MB
-"""What is left of the reserve for a standby that only has to vote."""
+"""The part of the reserve that is held back so that a standby can still start and vote."""
 
 
 @dataclass(frozen=True)
 class Room:
-    """Bytes that PostgreSQL may still write, and the size of the file system."""
+    """The free space and the total size of a file system, in bytes."""
 
     free: int
     size: int
 
     @property
     def bound(self) -> int:
-        """The free bytes below which a primary hands over, if another instance has more."""
+        """The threshold of free bytes below which a primary switches over to a standby with more space."""
         return min(max(self.size // SHORT_PART, SHORT_BYTES[0]), SHORT_BYTES[1])
 
     @property
     def is_full(self) -> bool:
-        """Whether PostgreSQL ends here soon, or cannot start."""
+        """Whether there is so little space that PostgreSQL will soon exit or cannot start."""
         return self.free < FULL_BYTES
 
     @property
     def can_lead(self) -> bool:
-        """Whether a primary could start here. Where all are full it serves readers, and lets users drop tables."""
+        """Whether a primary could start here. If all volumes are full, it still serves reads and DROP TABLE."""
         return self.free >= LEAD_BYTES
 
     @property
     def is_short(self) -> bool:
-        """Whether a primary here should hand over."""
+        """Whether free space is below the switchover threshold."""
         return self.free < self.bound
 
     @property
     def is_ample(self) -> bool:
-        """Whether a new primary could stay here. That takes twice the bound, or two would hand over to one another."""
+        """Whether this volume suits a switchover target. Twice the threshold prevents switching back and forth."""
         return self.free >= 2 * self.bound
 
     @property
     def is_ending(self) -> bool:
-        """Whether to warn the operator, which comes before any automatic handover."""
+        """Whether to warn the operator. The warning comes before any automatic switchover."""
         return self.free < 3 * self.bound
 
     @property
@@ -75,7 +76,7 @@ def room_of(folder: Path) -> Room:
 
 
 def reliever(mine: Room | None, others: Mapping[str, Room | None]) -> str | None:
-    """Return who of the streaming standbys should be primary instead of this one, if this one is short of room."""
+    """Return the standby to switch over to if the primary is low on space: the one with the most, if it has enough."""
     if mine is None or not mine.is_short:
         return None
     able = {name: room.free for name, room in others.items() if room is not None and room.is_ample}
@@ -83,20 +84,20 @@ def reliever(mine: Room | None, others: Mapping[str, Room | None]) -> str | None
 
 
 def is_outroomed(mine: Room | None, others: Mapping[str, Room | None]) -> bool:
-    """Return whether this member is short of room and another one is not, which should then be the candidate."""
+    """Return whether this instance is low on space and another is not. The other should then be the candidate."""
     return mine is not None and mine.is_short and any(room and not room.is_short for room in others.values())
 
 
 def has_no_room(error: OSError) -> bool:
-    """Return whether it failed only because the disk, or a quota on it, is full."""
+    """Return whether an error means that the disk is full or its quota is exceeded."""
     return error.errno in (errno.ENOSPC, errno.EDQUOT)
 
 
 class Reserve:
-    """A file that only takes up space, and is given up in two steps when PostgreSQL has none left.
+    """A placeholder file that is released in two steps when the disk is full.
 
-    The first step is for going on: a checkpoint after a crash often frees more, as old WAL goes. The second one is for
-    a standby, which needs a file or two to start and to vote.
+    The first step lets PostgreSQL restart: the checkpoint after a crash often frees more space by removing old WAL. The
+    second step lets a standby write the few files that it needs to start and to vote.
     """
 
     def __init__(self, path: Path) -> None:
@@ -108,7 +109,7 @@ class Reserve:
         return self._path.stat().st_size if self._path.exists() else 0
 
     def keep(self, room: Room) -> None:
-        """Refill the reserve once there is room for it above the bound. Raises OSError."""
+        """Refill the reserve if free space then stays above the switchover threshold. Raises OSError."""
         missing = room.reserve - self.size
         if missing <= 0 or room.free < room.bound + missing:
             return
@@ -119,7 +120,7 @@ class Reserve:
             os.close(file)
 
     def spend(self, *, last: bool = False) -> int:
-        """Give up the first step, or all of it; returns how many bytes became free. Raises OSError."""
+        """Release the first step of the reserve, or all of it if `last`. Return the bytes freed. Raises OSError."""
         held, kept = self.size, 0 if last else LAST_BYTES
         if held <= kept:
             return 0

@@ -18,14 +18,14 @@ __all__ = ["Sampler"]
 
 log = logging.getLogger("ha.sampler")
 STALE_S = 3.0
-"""A status older than this says nothing about the present: PostgreSQL hangs or is paused."""
+"""A status older than this is discarded: PostgreSQL is hung or paused."""
 REPLAY_S = 1.0
 """How long a standby gets to replay the last records that a stopped primary has sent."""
 POLL_S = 0.02
 
 
 class Sampler:
-    """Polls the local PostgreSQL over one kept session."""
+    """Polls the local PostgreSQL over a persistent session, and caches the latest status."""
 
     def __init__(self, server: Server, name: str) -> None:
         self._server = server
@@ -59,7 +59,7 @@ class Sampler:
 
     @property
     def is_silent(self) -> bool:
-        """Whether PostgreSQL runs and nothing is known of it: it neither answers nor says that it is recovering."""
+        """Whether PostgreSQL is running but neither answers queries nor reports that it is recovering."""
         is_stale = time.monotonic() - self._taken >= STALE_S
         return self._server.running and is_stale and not is_recovering(self._server.refusal)
 
@@ -89,7 +89,7 @@ class Sampler:
         return now
 
     def _ask(self, talk: Talk) -> NodeStatus:
-        """Return the status from SQL, else from PostgreSQL's files. Raises Silence where neither tells.
+        """Query the status with SQL, or else read it from PostgreSQL's files. Raises Silence if both fail.
 
         The WAL of a standby with damaged databases is still valid, so it can vote. Its status names the damage.
         """
@@ -103,7 +103,7 @@ class Sampler:
             return replace(seen, note="", damage=refusal) if is_damage(refusal) else seen
 
     def replays(self, checkpoint: int, beat: Callable[[], None], within_s: float = REPLAY_S) -> bool:
-        """Wait until this standby has replayed a record that begins at an LSN, and all else that it has."""
+        """Wait until this standby has replayed all its WAL, including the record at `checkpoint`; False on timeout."""
         deadline = time.monotonic() + within_s
         while True:
             now = self.look()
@@ -115,21 +115,21 @@ class Sampler:
             time.sleep(POLL_S)
 
     def renew(self) -> NodeStatus:
-        """Forget the last sample: after a start or a promotion it describes the past."""
+        """Discard the last sample, which is out of date after a start or a promotion."""
         self._taken, self._changed = 0.0, time.monotonic()
         return self.status
 
     def move(self, upstream: str | None) -> None:
-        """Note the new upstream (None for none), and keep the rest of the last sample until the next one.
+        """Record the new upstream (or None), and keep the rest of the last sample until the next one.
 
-        If the instance said "starting" instead, it could not vote for a while, and a primary that handed over would
-        start again beside the promotion.
+        Discarding the sample would report the role "starting". The instance could then not vote for a while, and during
+        a switchover the old primary would restart while the promotion is in progress.
         """
         self._latest = replace(self._latest, streaming=False, receiving_from=upstream)
         self._changed = time.monotonic()
 
     def _take(self, seen: NodeStatus, begun: float) -> None:
-        """Keep a sample, unless it was begun before the last change and may describe the time before it."""
+        """Store a sample, unless its query began before the last start, promotion or change of upstream."""
         if begun >= self._changed:
             self._latest, self._taken = seen, begun
 

@@ -1,7 +1,7 @@
-"""Log in to the local PostgreSQL now and then, to learn what open sessions do not show.
+"""Log in to the local PostgreSQL periodically, to detect problems that open sessions do not show.
 
-A new login shows how long clients wait for one, whether the postmaster still accepts connections, and whether the
-files of the databases are still there.
+A new login shows how long clients wait for one, whether the postmaster still accepts connections, and whether the files
+of the databases are still there.
 """
 
 from __future__ import annotations
@@ -45,8 +45,8 @@ AND (pg_stat_file('base/' || oid || '/PG_VERSION', true)).size IS NULL
 class Logins:
     """The outcome of the latest logins.
 
-    failing_s: the time since one succeeded. is_refused: the last one ended with an error. is_ignored: the postmaster
-    has not even accepted a connection.
+    failing_s: the seconds since the last successful login. is_refused: the last login failed with an error. is_ignored:
+    the postmaster has not even accepted a connection.
     """
 
     failing_s: float = 0.0
@@ -55,17 +55,17 @@ class Logins:
 
 
 def why_replace(logins: Logins, *, others_accept: bool) -> str | None:
-    """Return why a primary must step down for its logins, or None.
+    """Return the reason why a primary must step down because logins fail, or None.
 
-    A restart cures a postmaster that ignores connections. Other causes, such as a locked catalog or a saturated
-    machine, may affect every instance. They count only if enough standbys accept logins quickly (`others_accept`).
+    A restart fixes a postmaster that ignores connections. Other causes, such as a locked catalog or a saturated node,
+    may affect every instance. They count only if enough standbys accept logins quickly (`others_accept`).
     """
     if logins.failing_s <= NO_LOGIN_S:
         return None
     if logins.is_ignored:
         return f"its postmaster has accepted no connection for {logins.failing_s:.0f} s"
     if others_accept and (logins.is_refused or logins.failing_s > BLOCKED_S):
-        return f"it has let nobody in for {logins.failing_s:.0f} s"
+        return f"it has accepted no login for {logins.failing_s:.0f} s"
     return None
 
 
@@ -85,7 +85,7 @@ def accepts_connections(path: Path, within_s: float) -> bool:
 
 
 class LoginCheck:
-    """Makes one login at a time, and waits for it patiently. One thread calls `check`; any may read the results."""
+    """Attempts one login at a time, however long it takes. One thread calls `check`; any may read the results."""
 
     def __init__(self, server: Server) -> None:
         self._server = server
@@ -151,7 +151,7 @@ class LoginCheck:
         self._is_refused = silence.ended
         refusal = reason(silence)
         if is_recovering(refusal):
-            # The time that recovery takes says nothing about logins, and must not count after a promotion.
+            # Time spent in recovery is not a login failure, and must not count after a promotion.
             return self._reset()
         if silence.answered:
             self._note_damage(refusal if is_damage(refusal) else "")

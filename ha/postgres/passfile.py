@@ -1,4 +1,7 @@
-"""Write the file `pgpass`, with which this instance's programs log in to the members as repmgr, or as its twin."""
+"""Write the password file `pgpass`, with which this pod's programs log in to the instances as repmgr.
+
+The file also has a line for `repmgr.twin`, the second login that is used during a password rotation.
+"""
 
 from __future__ import annotations
 
@@ -15,17 +18,17 @@ PASSFILE = "pgpass"
 
 
 def passfile_line(password: str, user: str = "repmgr") -> str:
-    """Return a role's line; the password ends at the first ':' that has no backslash (libpq-pgpass)."""
+    """Return a role's line for the password file, with ':' and backslashes escaped (libpq-pgpass)."""
     escaped = password.replace("\\", "\\\\").replace(":", "\\:")
     return f"*:*:*:{user}:{escaped}\n"
 
 
 def log_in_with(settings: Settings, password: str) -> None:
-    """Log in as repmgr with this password from now on."""
+    """Write this password for repmgr into the password file."""
     text = _text(settings, password)
     if _passfile(settings.run) == text:
         return
-    # For this user only, and in one step: it may be read meanwhile.
+    # mkstemp creates the file with mode 0600. The rename is atomic, because libpq may read the file at any time.
     handle, draft = tempfile.mkstemp(prefix=f"{PASSFILE}.", dir=settings.run)
     with os.fdopen(handle, "w", encoding="utf-8") as file:
         file.write(text)
@@ -33,14 +36,14 @@ def log_in_with(settings: Settings, password: str) -> None:
 
 
 def keep_passfile(settings: Settings) -> None:
-    """Log in with the present password, unless a former one was chosen: the members may not know the new one yet."""
+    """Write the Secret's current password, unless the file has a known previous one that instances may still need."""
     written, secrets = _passfile(settings.run), settings.secrets
     chosen = (each for each in secrets.known("repmgr_password") if written.startswith(passfile_line(each)))
     log_in_with(settings, next(chosen, secrets.repmgr_password))
 
 
 def has_present_passwords(settings: Settings) -> bool:
-    """Return whether the file says what the Secret says."""
+    """Return whether the file has the Secret's current passwords."""
     return _passfile(settings.run) == _text(settings, settings.secrets.repmgr_password)
 
 

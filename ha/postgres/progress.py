@@ -1,8 +1,8 @@
-"""Judge on a primary whether replication makes progress (failover.md, rule 6).
+"""Check on the primary whether replication makes progress (docs/design/failover.md, rule 6).
 
-That a standby is connected says nothing, as a hung disk on either side keeps the connection. How far it is behind says
-nothing either, as a bulk load leaves healthy standbys far behind. What counts is whether the position that it has
-flushed advances. While no client writes, the agent writes a probe record, so that there is always something to flush.
+A connected standby proves nothing, because the connection survives a hung disk on either side. Lag proves nothing
+either, because a bulk load leaves healthy standbys far behind. What counts is whether the standby's flush LSN advances.
+While no client writes, the agent writes a probe record, so that there is always something to flush.
 """
 
 from __future__ import annotations
@@ -25,10 +25,13 @@ log = logging.getLogger("ha.prober")
 CALM_POLL_S = 0.5
 """The pause between two polls in a healthy cluster."""
 ADVANCED_FOR_S = 1.5
-"""How long an advance counts: two polls in a row may find none."""
+"""How long a standby counts as advancing after its flush LSN last moved. Two polls in a row may see no change."""
 FORGIVING_S = 3.0
-"""How long an advance lets the primary refuse votes. A primary that grants a vote stops at once, and a standby that has
-not heard of it yet asks for votes too. Refusing is always safe."""
+"""How long after a standby's last advance the primary refuses to vote.
+
+A primary that votes stops at once, and a standby that has not yet heard of this primary also requests votes. Refusing
+is always safe.
+"""
 SLOW_DISK_S = 120.0
 """How long a WAL flush may wait behind other writes to the same disk. A checkpoint fsyncs files of up to 1 GB, which
 takes 40 s at 25 MB/s."""
@@ -38,8 +41,9 @@ QUERY_S = 1.0
 PROBE_S = 0.2
 """How long one poll waits for the probe's flush. The next poll goes on waiting."""
 RUN_AHEAD_AT = (1, 2)
-"""The failpoint long-branch begins a new segment at these polls in a row without an acknowledging standby: before the
-primary fences itself, and with more WAL than all other writers of an experiment produce."""
+"""For the failpoint long-branch: switch WAL segments after this many consecutive polls without an acknowledgement.
+That is before the primary fences itself, and it produces more WAL than all other writers of an experiment.
+"""
 PROBE = "SELECT pg_logical_emit_message(false, 'kube-flask', '', true)"
 POSITIONS = f"""
 SELECT pg_current_wal_flush_lsn()::text,
@@ -62,7 +66,7 @@ class Walsender:
 class Progress:
     """Tracks when each voting standby last advanced during one run of the primary. Times are monotonic seconds.
 
-    first: the primary's flushed LSN at the beginning. A standby that has flushed that has all the data that the primary
+    first: the primary's flush LSN when tracking began. A standby that has reached it has all the data that the primary
     started with.
     """
 
@@ -145,7 +149,7 @@ class Prober:
         return progress.advancing(time.monotonic(), within_s) if (progress := self._current) else 0
 
     def probe(self) -> None:
-        """Poll once."""
+        """Poll the replication positions once, and write a probe record if needed."""
         self.walsenders = ()
         if self._current is None:
             self._progress, self._unconfirmed = None, None
@@ -178,9 +182,9 @@ class Prober:
             raise
 
     def _run_ahead(self, confirming: int) -> None:
-        """Switch WAL segments for the failpoint long-branch, but only after a standby has acknowledged.
+        """Switch WAL segments for the failpoint long-branch, once standbys have stopped acknowledging.
 
-        A new primary's first standbys must not get the long branch too.
+        Nothing is switched before the first acknowledgement, or a new primary's first standbys would get that WAL too.
         """
         if confirming:
             self._unconfirmed = 0

@@ -26,5 +26,5 @@ def is_recovering(refusal: str) -> bool:
 
 
 def is_damage(refusal: str) -> bool:
-    """Return whether a login failed on missing or corrupt files. A lack of memory, slots or rights is no damage."""
+    """Return whether a login failed on missing or corrupt files, rather than on memory, connections or privileges."""
     return DAMAGE.search(refusal) is not None

@@ -1,4 +1,4 @@
-"""Set this instance's upstream, make certain that it stops receiving WAL, and keep slots and epoch rows."""
+"""Set this standby's upstream, reliably stop it from receiving WAL, and manage the agents' replication slots."""
 
 from __future__ import annotations
 
@@ -50,19 +50,22 @@ __all__ = [
 
 log = logging.getLogger("ha.node")
 DETACH_S = 0.45
-"""How long to wait for the walreceiver to go: less than a candidate waits for one answer."""
+"""How long to wait for the walreceiver to exit. It is less than a candidate's timeout for a vote request."""
 POLL_S = 0.01
 QUERY_EVERY = 5
-"""Every so many polls query the replayed LSN. An idle startup process has reread its configuration before the first."""
+"""Query the replay LSN on every fifth poll. An idle startup process has reloaded before the first query."""
 SIGHUP_BIT = 1 << (signal.SIGHUP - 1)
 AWAIT_RECYCLING = "SELECT 1 FROM pg_control_system()"
 """Waits for ControlFileLock, which PostgreSQL holds from finding a free segment name until it has used that name."""
 REFUSED = "authentication failed"
-"""In PostgreSQL's answer to a wrong password; psycopg2 has no SQLSTATE for a login."""
+"""Part of PostgreSQL's error for a wrong password. psycopg2 provides no SQLSTATE for failed logins."""
 
 
 class Upstream:
-    """Connects to an upstream or detaches from it, and knows when that is certain. Callers hold the vote's lock."""
+    """Connects the standby to a primary or detaches it, and tracks whether WAL can still arrive.
+
+    Callers hold the vote lock.
+    """
 
     def __init__(
         self,
@@ -81,7 +84,7 @@ class Upstream:
         self._sampler = sampler
         self._admission = admission
         self._changed = changed
-        """Called when the upstream changes, so that what was seen of the former one is forgotten."""
+        """Called when the upstream changes, so that observations of the previous primary are discarded."""
         self._detached = True
         self._shutdown: ReceiverShutdown | None = None
         self._user = ""
@@ -113,7 +116,7 @@ class Upstream:
         return replace(status, settled=settled, received=max(status.received, self._agent_flushed))
 
     def receive_during_replay(self) -> None:
-        """Take the next step: replace the walreceiver while there is a backlog, and give its job back afterwards."""
+        """Receive WAL in the agent during a replay backlog, then switch back to the walreceiver. Call repeatedly."""
         epoch, status = self._voter.following, self._sampler.look()
         if epoch is None or status is None or not status.in_recovery:
             return
@@ -158,7 +161,7 @@ class Upstream:
         self.backlog.forget()
 
     def detach(self, *, standby: bool) -> None:
-        """Stop receiving; `receiving` says whether that is certain already. standby: PostgreSQL runs as one."""
+        """Stop receiving WAL. `receiving` shows whether that has completed. standby: PostgreSQL is in recovery."""
         if self._volume.empty:
             return
         self._voter.following = None
@@ -175,7 +178,7 @@ class Upstream:
             self._volume.set_upstream({})
             self._server.reload()
             self._shutdown = ReceiverShutdown(self._replayed)
-        # Taken out meanwhile: one that has raised an error must not be continued.
+        # Clear the attribute during the wait, so that a shutdown that raises an error is not resumed.
         shutdown, self._shutdown = self._shutdown, None
         if shutdown.wait(DETACH_S):
             return True
@@ -184,16 +187,16 @@ class Upstream:
 
     def _replayed(self) -> int | None:
         status = self._sampler.look()
-        # The status of a standby that refuses sessions has the received LSN, which proves nothing here.
+        # A status read from files holds the received LSN, not the replayed one, so it cannot prove a reload.
         return None if status is None or status.note == CLOSED or status.damage else status.lsn
 
     def connect(self, primary: Member, epoch: Epoch) -> None:
-        """Receive from the primary of this epoch, over a slot that exists for it only. Not while `in_agent`."""
+        """Stream from the primary of `epoch`, over that epoch's slot. Do not call this while `in_agent` is true."""
         self._detached, self._shutdown = False, None
         self.backlog.forget()
         self._voter.following = epoch
         self._set(primary, epoch)
-        # One reload for both: each makes every backend read its configuration again.
+        # Reload only once for the epoch and the upstream: each reload makes every backend reread its configuration.
         if not self._admission.say(epoch):
             self._server.reload()
         self._changed()
@@ -201,18 +204,18 @@ class Upstream:
 
     @property
     def has_former_login(self) -> bool:
-        """Whether the walreceiver is to log in as another role by now (ha/base/twin_logins.py). This needs no lock."""
+        """Whether a password rotation has changed the role that the walreceiver must use. This needs no lock."""
         has_walreceiver = self._voter.following is not None and not self._in_agent
         return has_walreceiver and self._user != twin_logins.user(self._settings.secrets, "repmgr")
 
     def log_in_anew(self) -> None:
-        """Receive from the same primary as the present role; PostgreSQL starts another walreceiver at once."""
+        """Reconnect to the same primary with the current role. PostgreSQL restarts the walreceiver at once."""
         if (epoch := self._voter.following) is not None and not self._detached and not self._in_agent:
             self._set(self._voter.owner(epoch), epoch)
             self._server.reload()
 
     def _set(self, primary: Member, epoch: Epoch) -> None:
-        # Read first: if it changes in between, the settings are written once more.
+        # Read the role first: if it changes before the write, the settings are simply written again later.
         user = twin_logins.user(self._settings.secrets, "repmgr")
         self._volume.set_upstream(upstream_settings(self._settings, primary, epoch))
         self._user = user
@@ -229,10 +232,10 @@ def startup_process(proc: Path = Path("/proc")) -> int | None:
 
 
 def awaits_wal(proc: Path = Path("/proc")) -> bool:
-    """Return whether the startup process sleeps: if it does at every poll, it waits for WAL. This needs no session.
+    """Return whether the startup process is sleeping. If it is at every poll, it is waiting for WAL.
 
-    While it replays it runs, or is in uninterruptible sleep for its disk (proc(5): state D). Its title tells only of a
-    segment that is missing, not of one that ends too soon.
+    This needs no session. During replay the process is running or waiting for the disk (proc(5): state D). Its title is
+    not enough: it shows a missing segment, but not an incomplete one.
     """
     replayer = startup_process(proc)
     found = process(replayer, proc) if replayer is not None else None
@@ -240,11 +243,11 @@ def awaits_wal(proc: Path = Path("/proc")) -> bool:
 
 
 class ReceiverShutdown:
-    """Makes certain that no WAL can arrive after primary_conninfo was emptied (failover.md, rule 5).
+    """Ensures that no WAL can arrive after primary_conninfo was cleared (docs/design/failover.md, rule 5).
 
     pg_stat_wal_receiver hides a walreceiver that is still connecting, and the startup process may launch another one
-    until it has reread the configuration. So this watches the processes. A slow startup process needs longer than a
-    voter may wait, so the progress is kept between the calls of `wait`.
+    until it has reloaded the configuration. So this class watches the processes in /proc. A slow startup process can
+    take longer than a vote request may wait, so each call of `wait` resumes where the last one stopped.
 
     replayed: queries the replayed LSN, and returns None when PostgreSQL does not answer.
     """
@@ -285,7 +288,8 @@ class ReceiverShutdown:
         After a SIGHUP it does so before it waits for WAL again, and before each record (HandleStartupProcInterrupts).
         One record may have been under way, so the replayed LSN has to advance twice.
         """
-        # The postmaster passes its own SIGHUP on; one of ours makes sure that there is one to wait for.
+        # The postmaster forwards its SIGHUP at an unknown time. Send one directly, so that its delivery can be
+        # observed.
         self._kill(replayer, signal.SIGHUP)
         while _pending(self._proc, replayer):
             yield
@@ -302,7 +306,7 @@ class ReceiverShutdown:
 
 
 def title(proc: Path, pid: int) -> str:
-    """Return the title that PostgreSQL gave a process (ps_status.c), or an empty text when it has ended."""
+    """Return the title that PostgreSQL gave a process (ps_status.c), or an empty string if it has exited."""
     try:
         return (proc / str(pid) / "cmdline").read_bytes().replace(b"\0", b" ").decode(errors="replace")
     except OSError:
@@ -317,7 +321,7 @@ def _titled(proc: Path, kind: str) -> list[int]:
 
 
 def _status(proc: Path, pid: int) -> dict[str, str]:
-    """Return a process's status (proc(5)); it is empty when the process has ended, which ends the wait for it."""
+    """Return the fields of /proc/PID/status, or an empty dict if the process has exited."""
     try:
         lines = (proc / str(pid) / "status").read_text().splitlines()
     except OSError:
@@ -336,7 +340,7 @@ def _sleeps(proc: Path, pid: int) -> int:
 
 
 def _sleeps_again(proc: Path, pid: int, slept: int) -> bool:
-    """Return whether a process has ended, or has gone to sleep since. A wait for its disk or a SIGSTOP is no sleep."""
+    """Return whether a process has exited or gone to sleep again. A disk wait or SIGSTOP does not count as sleep."""
     status = _status(proc, pid)
     return not status or (
         int(status["voluntary_ctxt_switches"]) > slept and status["State"].split()[0] == "S"
@@ -346,12 +350,12 @@ def _sleeps_again(proc: Path, pid: int, slept: int) -> bool:
 def connect_to(
     settings: Settings, member: Member, timeout_s: float = 10.0, dbname: str = "repmgr"
 ) -> psycopg2.extensions.connection:
-    """Open a session as repmgr on another member; it never waits for a standby. Raises psycopg2.Error.
+    """Open a session as repmgr on another instance. Its commits do not wait for standbys. Raises psycopg2.Error.
 
-    timeout_s limits each statement, even if the backend is frozen.
-    After a change of the Secret the member may know the former password only. The one it takes is in `pgpass` then.
+    timeout_s limits each statement, even if the backend is frozen. After the Secret has changed, the instance may still
+    expect a previous password, so each known one is tried. The one that works is written to `pgpass`.
     """
-    # The owner of a database can set defaults for it, such as search_path. These options outrank them.
+    # The owner of a database can set defaults for it, such as search_path. These options override them.
     pinned = options(role="repmgr", synchronous_commit="local", statement_timeout=f"{timeout_s:.0f}s")
     login = twin_logins.login(settings.secrets, "repmgr")
     dsn = psycopg2.extensions.make_dsn(conninfo(settings, member, user=login["user"]), options=pinned)
@@ -373,9 +377,9 @@ def connect_to(
 
 
 def ensure_slot(connection: psycopg2.extensions.connection, slot: str) -> None:
-    """Create a physical slot unless it is there; it keeps no WAL before it was first used.
+    """Create a physical slot if it does not exist. It retains no WAL until it is first used.
 
-    One that has lost its WAL is of no use to who begins anew: it never keeps any again.
+    An invalidated slot (wal_status 'lost') is recreated, because it would never retain WAL again.
     """
     with connection.cursor() as cursor:
         cursor.execute(
@@ -404,7 +408,7 @@ def ensure_slots(connection: psycopg2.extensions.connection, settings: Settings,
 
 
 def drop_slots(connection: psycopg2.extensions.connection, slots: list[str]) -> bool:
-    """Drop those of these slots that nobody uses; returns whether all are gone."""
+    """Drop those of the given slots that are inactive, and return whether all are gone."""
     with connection.cursor() as cursor:
         cursor.execute(
             "SELECT active, CASE WHEN NOT active THEN pg_drop_replication_slot(slot_name) END"
@@ -415,7 +419,7 @@ def drop_slots(connection: psycopg2.extensions.connection, slots: list[str]) -> 
 
 
 def members_listed(connection: psycopg2.extensions.connection) -> int:
-    """Return how many members a server's synchronous_standby_names has."""
+    """Return the number of instances in a server's synchronous_standby_names."""
     with connection.cursor() as cursor:
         cursor.execute(f"SELECT {LISTED}")
         [(members,)] = cursor.fetchall()
@@ -423,9 +427,9 @@ def members_listed(connection: psycopg2.extensions.connection) -> int:
 
 
 def write_epoch(connection: psycopg2.extensions.connection, settings: Settings, epoch: Epoch) -> None:
-    """Write an epoch's first row into the database repmgr, so that the WAL says who wrote it (failover.md, rule 3).
+    """Insert the epoch and its primary into kube_flask.epochs, so that the WAL records which primary wrote it.
 
-    Raises psycopg2.Error.
+    See docs/design/failover.md, rule 3. Raises psycopg2.Error.
     """
     with connection.cursor() as cursor:
         cursor.execute(
@@ -436,7 +440,7 @@ def write_epoch(connection: psycopg2.extensions.connection, settings: Settings, 
 
 
 def tell_upstream(settings: Settings, primary: Member) -> None:
-    """Write into repmgr.nodes, on the new primary, that this instance follows it: repmgrd reads it at once.
+    """Record in repmgr.nodes on the new primary that this instance follows it, since repmgrd reads that at once.
 
     Raises psycopg2.Error.
     """

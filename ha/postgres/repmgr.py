@@ -38,7 +38,7 @@ PROMOTED_S = 300.0
 completes after this time is cloned."""
 ASK_S = 1.0
 RESTART_EVERY_S = 3.0
-"""repmgrd ends by itself while its upstream is missing; then it is tried again this often."""
+"""The minimum interval between starts of repmgrd, which exits while its upstream is unreachable."""
 USER = " user=([^ ]+)"
 
 
@@ -55,18 +55,19 @@ def promote(
     beat: Callable[[], None],
     meanwhile: Callable[[], None] = lambda: None,
 ) -> None:
-    """Promote this standby, and return as soon as it takes writes; repmgr may still be telling its metadata.
+    """Promote this standby, and return as soon as it accepts writes. repmgr may still be updating its metadata.
 
-    repmgr logs in with a password that this server may not know yet, and wants a row of this instance. Where it fails,
-    PostgreSQL is told over its socket, and the metadata is left to `register`.
-    meanwhile: called once, while repmgr starts. Raises CommandFailed, and what `meanwhile` raises.
+    repmgr fails if this server does not know its password yet, or if repmgr.nodes has no row for this instance. Then
+    `pg_ctl promote` is used, and `register` updates the metadata later.
+
+    meanwhile: called once, while repmgr starts. Raises CommandFailed, and whatever `meanwhile` raises.
     """
     failed: list[CommandFailed] = []
 
     def command() -> None:
         try:
-            # Before it promotes, repmgr connects to every node to see whether one leads. The vote has settled that, and
-            # one that is gone costs it 1 s: each name is this server's for it (libpq, PGHOSTADDR).
+            # repmgr first connects to every instance to check for a primary, and each unreachable one costs 1 s. The
+            # election has already settled that, so PGHOSTADDR directs all those connections to this server.
             _repmgr(settings, "standby", "promote", PGHOSTADDR="127.0.0.1")
         except CommandFailed as error:
             failed.append(error)
@@ -79,12 +80,12 @@ def promote(
             beat()
             time.sleep(POLL_S)
         if failed and not _is_primary(server, talk):
-            log.warning("PostgreSQL is promoted without repmgr: %s", failed[0])
+            log.warning("promoting with pg_ctl, because repmgr failed: %s", failed[0])
             _promote_alone(settings, server, talk, beat)
 
 
 def _promote_alone(settings: Settings, server: Server, talk: Talk, beat: Callable[[], None]) -> None:
-    """Tell PostgreSQL by a signal, as it may let nobody in, and wait until it takes writes. Raises CommandFailed."""
+    """Promote with pg_ctl, which needs no login, and wait until PostgreSQL accepts writes. Raises CommandFailed."""
     reason = "PostgreSQL takes no writes yet"
     try:
         run(
@@ -92,7 +93,7 @@ def _promote_alone(settings: Settings, server: Server, talk: Talk, beat: Callabl
             timeout_s=COMMAND_LIMIT_S,
         )
     except CommandFailed as error:
-        # Perhaps because repmgr has told it after all.
+        # Keep waiting: pg_ctl also fails if repmgr did trigger the promotion.
         reason = str(error)
     deadline = time.monotonic() + PROMOTED_S
     while not _is_primary(server, talk):
@@ -110,7 +111,10 @@ def _is_primary(server: Server, talk: Talk) -> bool:
 
 
 def register(settings: Settings, status: NodeStatus) -> None:
-    """Make repmgr.nodes say what this instance is. Raises CommandFailed, for instance before the primary is."""
+    """Register this instance's role and upstream in repmgr.nodes.
+
+    Raises CommandFailed, for example if the primary is not registered yet.
+    """
     if status.role == "primary":
         _repmgr(settings, "primary", "register", "--force")
     elif status.receiving_from:
@@ -119,7 +123,7 @@ def register(settings: Settings, status: NodeStatus) -> None:
 
 
 def unregister(session: psycopg2.extensions.connection, primary: Member, gone: Sequence[Member]) -> None:
-    """Remove the rows of instances that are no members: repmgrd would count them. Raises psycopg2.Error."""
+    """Delete removed instances from repmgr.nodes, because repmgrd would still count them. Raises psycopg2.Error."""
     with session.cursor() as cursor:
         cursor.execute(
             "UPDATE repmgr.nodes SET upstream_node_id = nullif(%(primary)s, node_id)"
@@ -129,7 +133,7 @@ def unregister(session: psycopg2.extensions.connection, primary: Member, gone: S
 
 
 def is_registered(server: Server, settings: Settings, status: NodeStatus) -> bool:
-    """Return whether the local copy of repmgr.nodes describes this instance as it is. Raises psycopg2.Error."""
+    """Return whether the local repmgr.nodes has this instance's current role and upstream. Raises psycopg2.Error."""
     upstream = settings.member(status.receiving_from).node_id if status.receiving_from else None
     me = settings.self_member
     rows = server.poll(
@@ -141,18 +145,18 @@ def is_registered(server: Server, settings: Settings, status: NodeStatus) -> boo
 
 
 def configured_user(settings: Settings) -> str:
-    """Return as whom repmgr.conf has repmgr log in to this instance. Raises OSError."""
+    """Return the user in the conninfo of repmgr.conf. Raises OSError."""
     found = re.search(USER, (settings.run / "repmgr.conf").read_text(encoding="utf-8"))
     return found[1] if found else ""
 
 
 def registered_users(query: Callable[[str], Sequence[Sequence[str]]]) -> set[str]:
-    """Return as whom repmgr.nodes has it log in to the others."""
+    """Return the users in the conninfo column of repmgr.nodes."""
     return {user for (user,) in query(f"SELECT substring(conninfo FROM '{USER}') FROM repmgr.nodes")}
 
 
 class Repmgrd(Child):
-    """Runs repmgrd as the agent's child. PostgreSQL's life never depends on it."""
+    """Runs repmgrd as a child process of the agent. PostgreSQL keeps running if repmgrd fails."""
 
     def __init__(self, settings: Settings) -> None:
         super().__init__(lambda: None)
@@ -161,22 +165,22 @@ class Repmgrd(Child):
         self._user = ""
 
     def follow(self, user: str, registered: Callable[[], set[str]]) -> None:
-        """End it when all are registered with another role than it was started with: it reads their rows once."""
+        """Stop repmgrd for a restart once all of repmgr.nodes uses a new login role: it reads those rows only once."""
         if user != self._user and registered() == {user}:
             self.stop()
             self._user = user
 
     def keep(self) -> None:
-        """Start it when it does not run, at most every RESTART_EVERY_S."""
+        """Start repmgrd if it is not running, at most once every RESTART_EVERY_S."""
         if self.running or time.monotonic() - self._started < RESTART_EVERY_S:
             return
         code = self.forget()
         if code is not None:
-            log.warning("repmgrd ended with code %s", code)
+            log.warning("repmgrd exited with code %s", code)
         config = str(self._settings.run / "repmgr.conf")
         self._spawn([f"{BIN}/repmgrd", "-f", config, "--daemonize=false", "--no-pid-file"])
         self._started = time.monotonic()
 
     def stop(self) -> None:
-        """End it before PostgreSQL stops: it would take the stop for a failure."""
+        """Stop repmgrd. Do this before stopping PostgreSQL, or repmgrd would treat the shutdown as a failure."""
         self._end(signal.SIGTERM, within_s=3.0)

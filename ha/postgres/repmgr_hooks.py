@@ -13,11 +13,11 @@ from ha.base.settings import Settings
 __all__ = ["call"]
 
 LIMIT_S = 60.0
-"""Beyond the agent's own limit for a promotion (40 s)."""
+"""Longer than the agent's own timeout for a promotion (40 s)."""
 
 
 def call(settings: Settings, hook: str, body: object = None) -> int:
-    """POST to the local agent, print its answer; 0 when it said yes, 1 when it said no or did not answer."""
+    """POST to the local agent and print its response. Return the exit code: 0 on success, otherwise 1."""
     request = urllib.request.Request(
         f"http://127.0.0.1:{settings.agent_port}/{hook}",
         data=json.dumps(body).encode(),

@@ -59,7 +59,7 @@ log = logging.getLogger("ha.server")
 T = TypeVar("T")
 INCLUDE = "include_if_exists = '{run}/kube-flask.conf'\n"
 FAST_STOP_S = 45.0
-"""A fast stop waits for walsenders to ship everything; the pod's grace period is longer (synth)."""
+"""A fast shutdown waits for walsenders to send all WAL. The pod's termination grace period is longer than this."""
 STOPPING = "stopping.conf"
 """Overrides parameters during a fast stop; kube-flask.conf includes it from the run folder."""
 ORPHANS_S = 2.0
@@ -76,21 +76,22 @@ DOORS = (
     (AGENT, "postgres"),
     ("postgres", "template1"),
 )
-"""The superusers and databases to log in with; the next is tried where one is refused. No session stays in template1:
-no database could be created from it meanwhile."""
+"""The (superuser, database) pairs to log in with, tried in order if one is refused.
+template1 comes last, because a session in it blocks CREATE DATABASE.
+"""
 SHUT_ROLE = re.compile(r'role ".*" (?:does not exist|is not permitted to log in)|authentication failed')
 SHUT_DATABASE = re.compile(r'database ".*" (?:does not exist|is not currently accepting connections)')
 DOOR_S = 10.0
-"""After this long the first login is tried again: the primary repairs it (ha/databases/platform_roles.py)."""
+"""After this long, the first of LOGINS is tried again, because the primary's agent repairs that role and database."""
 CONSUMER = re.compile(r"walsender \S+ \S.* (\S+\(\d+\)|\[local\])( |$)")
-"""Matches the title of a walsender that decodes changes: it alone names a database between user and address."""
+"""Matches the title of a logical walsender, the only kind that names a database between user and address."""
 _RENDERING = threading.Lock()
 
 
 def conninfo(settings: Settings, member: Member, **extra: str) -> str:
-    """Return the connection string with which repmgr and walreceivers reach a member.
+    """Return the connection string with which repmgr and walreceivers reach an instance.
 
-    The keepalives and tcp_user_timeout end a connection to a vanished node within 5 s.
+    The keepalives and tcp_user_timeout close a connection to a vanished node within 5 s.
     """
     parts = {
         "host": member.host,
@@ -111,16 +112,16 @@ def conninfo(settings: Settings, member: Member, **extra: str) -> str:
 
 
 def upstream_settings(settings: Settings, primary: Member, epoch: Epoch) -> dict[str, str]:
-    """Return the two settings that make this instance receive from `primary`, and only while that leads `epoch`."""
+    """Return primary_conninfo and primary_slot_name for streaming from `primary`, valid only during `epoch`."""
     return {
-        # The database is for the copies of logical slots; a walreceiver leaves it out.
+        # Logical slot synchronization needs a dbname. The walreceiver ignores it.
         "primary_conninfo": conninfo(settings, primary, dbname="repmgr", application_name=settings.me),
         "primary_slot_name": slot_name(settings.self_member, epoch),
     }
 
 
 def slot_name(member: Member, epoch: Epoch) -> str:
-    """Return a member's slot name for one epoch: a receiver that reconnects by itself finds none at a newer primary."""
+    """Return an instance's slot name for one epoch, so that a stale walreceiver finds no slot on a newer primary."""
     return f"node_{member.node_id}_epoch_{epoch}"
 
 
@@ -135,9 +136,11 @@ def render_config(
 ) -> None:
     """Write kube-flask.conf, pg_hba.conf, pg_ident.conf, repmgr.conf and the password file into the run folder.
 
-    epoch: the one this instance leads or follows, for pgpool's agents. is_open: whether clients are let in.
-    floor: the least values that this data needs as a standby. wanted: what is asked for, by ALTER SYSTEM or by the
-    platform's settings. declared: what these say.
+    - floor: the minimum limits that this data needs as a standby.
+    - wanted: the parameters requested by ALTER SYSTEM or by the setting `postgres.parameters`.
+    - declared: only those of `postgres.parameters`.
+    - epoch: the epoch in which this instance is primary or standby. The pooler pods' agents read it.
+    - is_open: whether pg_hba.conf accepts clients.
     """
     run, wanted = settings.run, wanted or {}
     own = {
@@ -163,7 +166,7 @@ def render_config(
 
 
 def render_repmgr_config(settings: Settings) -> None:
-    """Write repmgr.conf into the run folder; any thread may."""
+    """Write repmgr.conf into the run folder. Thread-safe."""
     me = settings.self_member
     with _RENDERING:
         login = {
@@ -174,12 +177,12 @@ def render_repmgr_config(settings: Settings) -> None:
 
 
 def point_at_config(pgdata: Path, run: Path) -> None:
-    """Write a postgresql.conf that only includes ours. It stays in the data, where pg_rewind's recovery reads it."""
+    """Write a postgresql.conf that only includes kube-flask.conf. It is in PGDATA, where pg_rewind needs it."""
     (pgdata / "postgresql.conf").write_text(INCLUDE.format(run=run))
 
 
 class Server(Child):
-    """Start, stop and ask one PostgreSQL; only the agent's loop calls the methods that change it."""
+    """Starts, stops and queries the local PostgreSQL. Only the agent's main loop starts and stops it."""
 
     def __init__(self, settings: Settings, volume: Volume, beat: Callable[[], None]) -> None:
         super().__init__(beat)
@@ -189,13 +192,13 @@ class Server(Child):
         self._kept: psycopg2.extensions.connection | None = None
         self._keeping = threading.Lock()
         self.refusal = ""
-        """Why the last status query got no answer, in PostgreSQL's own words."""
+        """The error message of the last status query; empty if it succeeded."""
         self._system_id: str | None = None
         self.exited: Callable[[], None] = lambda: None
         """Called as soon as the postmaster has exited, whatever the reason."""
 
     def start(self) -> None:
-        """Spawn the postmaster on the data as it stands, once nothing of an old one lives."""
+        """Start the postmaster, after all processes of the previous one have exited."""
         self._await_orphans()
         self._volume.clear_stale_pid()
         put(self._settings.run / STOPPING, "")
@@ -224,20 +227,20 @@ class Server(Child):
             self._end(signal.SIGINT, FAST_STOP_S)
 
     def kill(self) -> None:
-        """Kill all of PostgreSQL; any thread may. The agent's loop then finds that it has exited.
+        """Send SIGKILL to all PostgreSQL processes. Any thread may call this; the main loop then notices the exit.
 
         Even an immediate shutdown first writes to the volume, so on a stalled disk it would keep the port open. The
-        backends go first: one that notices its postmaster's death makes its unacknowledged commit visible.
+        backends are killed first: one that notices its postmaster's death makes its unacknowledged commit visible.
         """
         for pid in sorted(orphans(), key=lambda pid: pid in self.pids):
             send(pid, signal.SIGKILL)
 
     def _hurry_walsenders(self) -> None:
-        """Keep walsenders from holding up a fast stop, during which clients wait.
+        """Keep walsenders from delaying a fast shutdown, during which clients wait.
 
-        PostgreSQL waits until every standby and consumer has acknowledged all WAL. So standbys get the short timeout
-        now. Many consumers acknowledge only once a minute, so they are terminated: they come back to the next primary,
-        and the slot knows where they were.
+        PostgreSQL waits until every standby and logical consumer has acknowledged all WAL. So standbys now get the
+        short wal_sender_timeout. Many logical consumers acknowledge only once a minute, so their walsenders are
+        terminated. They reconnect to the next primary and resume from their slot.
         """
         timeout = f"wal_sender_timeout = '{self._settings.timing.wal_sender_timeout_s}s'\n"
         put(self._settings.run / STOPPING, timeout)
@@ -272,7 +275,7 @@ class Server(Child):
 
     @property
     def address(self) -> dict[str, Any]:
-        """The connection parameters with which a superuser gets in, for a Talk."""
+        """The connection parameters for a superuser session over the Unix socket."""
         if time.monotonic() > self._again_at:
             self._door = 0
         user, dbname = DOORS[self._door]
@@ -280,9 +283,9 @@ class Server(Child):
         return {"host": str(self._settings.run), "port": self._settings.port, **name, "options": OPTIONS}
 
     def connect(self, dbname: str = "") -> psycopg2.extensions.connection:
-        """Open a superuser session over the socket; it never waits for a standby. Raises psycopg2.Error.
+        """Open a superuser session over the socket. Its commits do not wait for standbys. Raises psycopg2.Error.
 
-        dbname: else the platform's own database, or where that is missing any other one.
+        dbname: if empty, the database repmgr is used, or a fallback if that is unavailable.
         """
         more = {
             "connect_timeout": LOGIN_S,
@@ -298,7 +301,7 @@ class Server(Child):
         return connection
 
     def _let_in(self, log_in: Callable[[dict[str, Any]], T], *, anywhere: bool = True) -> T:
-        """Log in with the first of DOORS that is not refused. anywhere: whether another database will do, too."""
+        """Log in with the first of LOGINS that is accepted. anywhere: also fall back if the database is unavailable."""
         refusals: list[Exception] = []
         for _ in DOORS:
             address, door = self.address, self._door
@@ -318,13 +321,14 @@ class Server(Child):
             return _rows(connection, sql, values)
 
     def poll(self, sql: str, values: tuple[Any, ...] = ()) -> list[tuple[Any, ...]]:
-        """Run one statement in the kept session of `visit`, and return its rows."""
+        """Run one statement in the shared persistent session, and return its rows."""
         return self.visit(lambda session: _rows(session, sql, values))
 
     def visit(self, work: Callable[[psycopg2.extensions.connection], T]) -> T:
-        """Run short work that may be repeated in a kept session of the platform's database. Raises psycopg2.Error.
+        """Run `work` in the shared persistent session of the database repmgr. Raises psycopg2.Error.
 
-        Threads take turns, so it is not for anything that a failover waits for.
+        `work` must be short and safe to repeat, because it is retried if the session was closed. Threads take turns, so
+        do not use this for anything that a failover waits for.
         """
         with self._keeping:
             if self._kept is not None:
@@ -337,7 +341,7 @@ class Server(Child):
             return work(self._kept)
 
     def reload(self) -> None:
-        """Reread the configuration; also works while no connection is accepted yet."""
+        """Make PostgreSQL reload its configuration. This uses SIGHUP, so it works before connections are accepted."""
         if self._child is not None:
             self._child.send_signal(signal.SIGHUP)
 
@@ -346,7 +350,7 @@ class Server(Child):
         return self._let_in(lambda address: talk.ask(sql, within_s=within_s, **address))
 
     def status(self, talk: Talk) -> NodeStatus:
-        """Query the running server's status. Raises Silence after LOOK_S at the latest."""
+        """Query the running server's status. Raises Silence after STATUS_TIMEOUT_S at the latest."""
         try:
             row = self.ask(talk, STATUS, LOOK_S)
         except Silence as silence:
@@ -369,10 +373,10 @@ def _rows(
 
 
 def clear_stale_socket(run: Path, port: int) -> None:
-    """Remove the socket and its lock file; only while nothing of a postmaster lives.
+    """Remove the socket and its lock file. Call this only while no PostgreSQL process is running.
 
-    They outlive the container in its pod's volume. The lock names a pid of the former container, and PostgreSQL does
-    not start while anything has that number here, a thread of this agent too (kill(2); miscinit.c, CreateLockFile).
+    Both survive a container restart in the pod's volume. The lock file names a pid of the previous container, and
+    PostgreSQL does not start if any process or thread now has that number (kill(2); miscinit.c, CreateLockFile).
     """
     for name in (f".s.PGSQL.{port}", f".s.PGSQL.{port}.lock"):
         (run / name).unlink(missing_ok=True)
@@ -384,7 +388,7 @@ def orphans() -> list[int]:
 
 
 class Admission:
-    """Writes the epoch, and whether clients are let in, into the configuration files.
+    """Writes the epoch, and whether clients may connect, into the configuration files.
 
     It writes only on a change: every reload makes each backend read its configuration again.
     """
@@ -399,7 +403,7 @@ class Admission:
 
     @property
     def is_open(self) -> bool:
-        """Whether clients are let in."""
+        """Whether pg_hba.conf accepts clients."""
         return self._said[1]
 
     def prefer(self, declared: Values) -> None:
@@ -407,14 +411,11 @@ class Admission:
         self._declared = declared
 
     def resize(self, members: int) -> None:
-        """Set how many members the list of synchronous standbys has after the next `reset`."""
+        """Set the number of instances that synchronous_standby_names lists after the next `reset`."""
         self._settings = self._settings.resized(members)
 
     def reset(self, floor: Mapping[str, int], wanted: Values | None = None) -> None:
-        """Write the files for a start: no epoch, clients rejected.
-
-        Arguments as `render_config`.
-        """
+        """Write the files for a start, with no epoch and with clients rejected. The arguments go to `render_config`."""
         self._floor, self._wanted, self._said = floor, wanted or {}, (NEVER, False)
         certificate_reload.ensure(self._settings.run, self._settings.self_member.host)
         render_config(self._settings, floor, self._wanted, self._declared)
@@ -429,17 +430,17 @@ class Admission:
 
     @property
     def limits(self) -> tuple[int, ...]:
-        """The values that PostgreSQL was started with of the limits that a standby must not have below its primary."""
+        """This server's values of the limits that must not be lower on a standby than on its primary."""
         has = sizes(self._settings, self._floor, self._wanted)
         return tuple(has[name] for name in MATCHED)
 
     def lacks(self, floor: Mapping[str, int]) -> bool:
-        """Return whether PostgreSQL was started with less than its data needs by now."""
+        """Return whether PostgreSQL was started with lower limits than its data now requires."""
         has = sizes(self._settings, self._floor, self._wanted)
         return any(need > has[name] for name, need in floor.items())
 
     def say(self, epoch: Epoch, *, is_open: bool | None = None) -> bool:
-        """Write epoch and openness (None: as before) and reload if they have changed; return whether they had."""
+        """Write the epoch and `is_open` (None: unchanged), and reload if either changed. Return whether it did."""
         is_open = self.is_open if is_open is None else is_open
         if (epoch, is_open) == self._said:
             return False
@@ -454,5 +455,5 @@ class Admission:
 
 
 def sends_changes(title: str) -> bool:
-    """Return whether a server process sends decoded changes to a consumer, by its title."""
+    """Return whether a process title belongs to a logical walsender."""
     return title.startswith(TITLE) and CONSUMER.search(title) is not None

@@ -1,8 +1,8 @@
-"""Decide which of the platform's `postgres.parameters` this member's PostgreSQL is given, and when.
+"""Apply the setting `postgres.parameters` to this instance, and fall back if PostgreSQL rejects a value.
 
-A running agent follows the settings. What PostgreSQL reads only at its start stays as it was when the agent started:
-the StatefulSet brings a new pod for it. Where PostgreSQL does not take a value, or does not start with it, what it ran
-with last goes on, and that pod does not become ready, so that the others keep running as they are.
+Most changes are applied with a reload. Parameters that need a restart keep their values until the StatefulSet replaces
+the pod. If PostgreSQL rejects a value or does not start with it, the last working value is used. If the pod was
+replaced for that value, it does not become ready, which stops the rollout before it reaches the other instances.
 """
 
 from __future__ import annotations
@@ -27,11 +27,12 @@ __all__ = ["FollowSettings", "Parameters", "given", "problems"]
 
 log = logging.getLogger("ha.parameters")
 ATTEMPTS = 3
-"""Starts after which a value counts as refused although PostgreSQL never ended by itself: with too much memory the
-whole container is killed, agent and all."""
+"""After this many unsuccessful starts a value counts as rejected, even if PostgreSQL was never seen to exit.
+With too much memory configured, the whole container is killed, including the agent.
+"""
 LIBRARIES = Path("/usr/lib/postgresql/17/lib")
 PRELOADING = ("shared_preload_libraries", "session_preload_libraries")
-"""A missing library in one of these keeps the server from starting, or every session out of it."""
+"""A missing library in one of these keeps the server from starting, or makes every login fail."""
 COMPLAINT = re.compile(r"LOG:  (.*\bparameter (?:name )?\"([^\"]+)\".*)")
 UNSTARTABLE = "PostgreSQL did not start with it"
 
@@ -39,10 +40,10 @@ UNSTARTABLE = "PostgreSQL did not start with it"
 def given(
     declared: Values, ran: Values, refused: Collection[str], at_start: Values, fixed: Collection[str]
 ) -> Values:
-    """Return the parameters to give PostgreSQL, out of those that the settings declare.
+    """Return the parameters to configure, given the `declared` ones.
 
-    ran: the values it came up with last, which stand in for the `refused` ones. at_start: the values it was started
-    with, which the `fixed` ones keep until the pod is replaced.
+    Parameters in `refused` get their last working values, from `ran`. Parameters in `fixed` need a restart, and keep
+    the values in `at_start` until the pod is replaced.
     """
     now = {name: value for name, value in declared.items() if name not in refused}
     now |= {name: value for name, value in ran.items() if name in refused}
@@ -55,14 +56,14 @@ def quoted(values: Values) -> dict[str, str]:
 
 
 def problems(values: Values, folder: Path) -> dict[str, str]:
-    """Return by name why PostgreSQL would refuse some of these values: one bad line makes it refuse a whole file."""
+    """Return an error by name for each value that PostgreSQL would reject. One bad line invalidates a whole file."""
     found = {
         name: f"the image has no library {library}"
         for name in PRELOADING
         for library in _libraries(values.get(name, ""))
         if not _library(library).exists()
     }
-    # It looks at the values only when it knows all names.
+    # Repeat, because PostgreSQL checks the values only once all parameter names are valid.
     while new := _complaints({name: value for name, value in values.items() if name not in found}, folder):
         found |= new
     return found
@@ -93,7 +94,10 @@ def _library(name: str) -> Path:
 
 @dataclass(frozen=True)
 class Memory:
-    """ran: the parameters that PostgreSQL last came up with. tried: those it was started with so many `times` since."""
+    """The content of parameters.json.
+
+    ran: the parameters of the last successful start. tried: the parameters of the `times` attempts since then.
+    """
 
     ran: Values
     tried: Values
@@ -101,7 +105,7 @@ class Memory:
 
 
 class Parameters:
-    """Chooses the parameters for this member's PostgreSQL; `declared` returns those of the settings."""
+    """Chooses the parameters for this instance. `declared` returns the current `postgres.parameters`."""
 
     def __init__(self, declared: Callable[[], Values], volume: Path, folder: Path) -> None:
         self._read_declared = declared
@@ -118,21 +122,21 @@ class Parameters:
 
     @property
     def now(self) -> dict[str, str]:
-        """The parameters that PostgreSQL is given, quoted."""
+        """The parameters to configure now, escaped for a configuration file."""
         return quoted(self._now)
 
     @property
     def unmet(self) -> str:
-        """A sentence for the operator on which declared parameters are not in effect here, and why."""
+        """A message for the operator that lists the declared parameters that are not in effect, with the reasons."""
         why = {name: why for name, why in self._problems.items() if name not in self._fixed}
         why |= dict.fromkeys(self._still_refused, UNSTARTABLE)
         why |= {name: self._problems[name] for name in self._still_refused if name in self._problems}
         shown = (f"{name} = '{self._wish.get(name, '')}' ({why[name]})" for name in sorted(why))
-        return f"postgres.parameters does not hold: {', '.join(shown)}" if why else ""
+        return f"postgres.parameters not in effect: {', '.join(shown)}" if why else ""
 
     @property
     def blocks_rollout(self) -> bool:
-        """Whether this pod was made for a value that it does not run with."""
+        """Whether a parameter that needs a restart was rejected, in which case the pod must not become ready."""
         return any(name in self._fixed for name in self._still_refused)
 
     @property
@@ -145,12 +149,12 @@ class Parameters:
 
     @property
     def _fixed(self) -> list[str]:
-        """The names of those parameters in play that take a restart."""
+        """The names of the declared, current or rejected parameters that need a restart."""
         names = {*self._wish, *self._given_up, *(self._at_start or {}), *self._now}
         return [name for name in names if contexts().get(name.lower()) == "postmaster"] if names else []
 
     def look(self) -> bool:
-        """Read the declared parameters, and return whether PostgreSQL is now given other ones. Raises OSError."""
+        """Read the declared parameters, and return whether the values to configure have changed. Raises OSError."""
         declared = dict(self._read_declared())
         if declared == self._seen:
             return False
@@ -161,14 +165,14 @@ class Parameters:
             return before != self._now
 
     def prepare(self) -> None:
-        """Read the declared parameters ahead of the first start, which then need not."""
+        """Read and validate the declared parameters in advance, to speed up the first start."""
         try:
             self.look()
         except (CommandFailed, OSError) as error:
-            log.warning("postgres.parameters are looked at again: %s", error)
+            log.warning("cannot check postgres.parameters, will retry: %s", error)
 
     def settle(self, *, refused: bool) -> dict[str, str]:
-        """Return the quoted parameters for a start. refused: after the last start PostgreSQL exited at once."""
+        """Return the escaped parameters for a start. refused: PostgreSQL exited right after the last start."""
         memory = self._memory
         if self._at_start is None:
             self.look()
@@ -180,7 +184,7 @@ class Parameters:
         return self.now
 
     def came_up(self) -> None:
-        """Note that PostgreSQL answers, which proves the present parameters."""
+        """Record the current parameters as working. Call this once PostgreSQL answers."""
         if not self.is_proven:
             self._keep(Memory(self._now, {}))
 
@@ -190,7 +194,7 @@ class Parameters:
         return self._memory == Memory(self._now, {})
 
     def _begin(self, memory: Memory) -> None:
-        """At the agent's first start, fix the parameters that take a restart for the life of its pod."""
+        """At the agent's first start of PostgreSQL, freeze the parameters that need a restart."""
         with self._lock:
             self._given_up = {name: self._wish[name] for name in self._problems if name in self._fixed}
             self._at_start = {name: value for name, value in self._now.items() if name in self._fixed}
@@ -202,7 +206,7 @@ class Parameters:
     def _give_up(self, memory: Memory) -> None:
         """Go back to the values that ran last, for every parameter that may have kept PostgreSQL from starting."""
         changed = {name for name in {*self._now, *memory.ran} if self._now.get(name) != memory.ran.get(name)}
-        # One that PostgreSQL does not list may be a library's.
+        # A parameter that PostgreSQL does not list may belong to a preloaded library.
         names = [name for name in changed if contexts().get(name.lower(), "postmaster") in READ_AT_START]
         if not names:
             return
@@ -210,7 +214,7 @@ class Parameters:
             self._given_up |= {name: self._wish.get(name) for name in names}
             self._at_start = {name: value for name, value in memory.ran.items() if name in self._fixed}
             self._choose()
-        log.error("PostgreSQL did not start and goes on with what it ran with last: %s", self.unmet)
+        log.error("PostgreSQL did not start, so it uses the last working parameters: %s", self.unmet)
 
     def _choose(self) -> None:
         refused = {*self._problems, *self._still_refused}
@@ -229,7 +233,7 @@ class Parameters:
 
     def _keep(self, memory: Memory) -> None:
         self._known = memory
-        # A full disk keeps nobody from starting.
+        # A full disk must not prevent a start.
         with suppress(OSError):
             AtomicFile(self._path).write(json.dumps(asdict(memory)))
 
@@ -254,7 +258,7 @@ class FollowSettings:
         self._altered = altered
 
     def visit(self) -> None:
-        """Take over what has changed. Raises CommandFailed and OSError."""
+        """Apply any changed parameters with a reload. Raises CommandFailed and OSError."""
         parameters = self._parameters
         is_new = parameters.look()
         self._sampler.unmet = parameters.unmet
@@ -270,4 +274,4 @@ class FollowSettings:
             parameters.came_up()
         if is_written:
             held = ", ".join(f"{name} = '{value}'" for name, value in now.items())
-            log.info("postgres.parameters holds: %s", held or "none")
+            log.info("postgres.parameters in effect: %s", held or "none")

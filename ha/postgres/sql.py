@@ -19,22 +19,22 @@ __all__ = ["FULL", "LISTED", "WALSENDERS", "Silence", "Talk", "ask", "prepared",
 PATIENCE_S = 60.0
 """How long a login or a query may stay unanswered before its session is closed and another one is opened."""
 LISTED = "regexp_count(current_setting('synchronous_standby_names'), '-[0-9]')"
-"""The number of members that a server was started with."""
+"""An SQL expression for the number of instances in synchronous_standby_names."""
 WALSENDERS = """(
 SELECT *, (SELECT application_name FROM pg_stat_get_activity(sender.pid)) AS application_name
 FROM pg_stat_get_wal_senders() AS sender) AS walsenders"""
 """For health checks, in place of pg_stat_replication. That view joins pg_authid, so it waits for locks and disks."""
 FULL = re.compile(r"too many clients already|remaining connection slots are reserved")
-"""What a server says that lives and has no room for another session, not even of this role."""
+"""Matches the errors of a healthy server that has no free connection slot for this role."""
 _PREPARED: WeakKeyDictionary[psycopg2.extensions.connection, dict[str, str]] = WeakKeyDictionary()
-"""By session and query: the statement that executes it."""
+"""The EXECUTE statement for each prepared query, by session."""
 
 
 class Silence(OSError):
-    """No row came back.
+    """A query returned no row, because of a timeout, an error or an empty result.
 
-    answered: a server replied, if only with an error. ended: the session is over, instead of being silent.
-    lost: a session that had stood was over, and no new one could be had.
+    answered: the server replied, if only with an error. ended: the session failed, as opposed to a timeout. lost: an
+    established session was closed, and the retry in a new session failed too.
     """
 
     def __init__(self, text: str, *, answered: bool = False, ended: bool = False) -> None:
@@ -43,9 +43,9 @@ class Silence(OSError):
 
 
 def prepared(session: psycopg2.extensions.connection, query: str) -> str:
-    """Return what runs the query as a prepared statement of this session, which the caller must close if that fails.
+    """Return SQL that runs the query as a prepared statement. If that SQL fails, the caller must close the session.
 
-    Planning a query of the system views costs a server several times what running it does.
+    Planning a query of the system views costs several times as much as running it.
     """
     known = _PREPARED.setdefault(session, {})
     if query in known:
@@ -56,9 +56,9 @@ def prepared(session: psycopg2.extensions.connection, query: str) -> str:
 
 
 def ask(sql: str, *, within_s: float, **dsn: Any) -> tuple[Any, ...]:
-    """Connect, ask, and return the first row. Raises Silence.
+    """Run one query in a new session, and return its first row. Raises Silence.
 
-    Give `hostaddr`, or an address as host: a name lookup is one blocking call of libpq, under no deadline.
+    Pass `hostaddr`, or an IP address as `host`: libpq's name lookup blocks and ignores the deadline.
     """
     with closing(Talk(prepares=False)) as talk:
         return talk.ask(sql, within_s=within_s, **dsn)
@@ -91,7 +91,7 @@ class Talk:
         return self.stirs_within(0)
 
     def stirs_within(self, seconds: float) -> bool:
-        """Wait at most so long for that; False at once without a session."""
+        """Wait up to `seconds` for the server to send something. Return False at once if there is no session."""
         return self._session is not None and any(select.select([self._session], [], [], seconds))
 
     def ask(self, sql: str, *, within_s: float, **dsn: Any) -> tuple[Any, ...]:
@@ -104,7 +104,7 @@ class Talk:
         try:
             return self._row(sql, deadline, dsn)
         except Silence as silence:
-            # That an old session has ended says nothing about the server that is there now.
+            # The old session may have been closed by a server that has since restarted, so retry in a new one.
             if not (was_open and silence.ended):
                 raise
         try:
@@ -136,7 +136,7 @@ class Talk:
             wait(session, deadline)
         except Silence:
             if not _is_connected(session):
-                # The kernel repeats a SYN ever more rarely, so a new attempt finds a returning server sooner.
+                # The kernel retransmits a SYN with growing delays, so a new attempt reaches a restarted server sooner.
                 self.close()
             raise
         self._pending_since = None
@@ -158,9 +158,10 @@ def _silence(error: psycopg2.Error) -> Silence:
 
 
 def wait(connection: psycopg2.extensions.connection, deadline: float) -> None:
-    """Poll until the pending operation is done; raises Silence at the deadline.
+    """Poll until the pending operation is done. Raises Silence at the deadline.
 
-    What has come by then is taken: whoever had to wait for a core must not call the other side silent.
+    Data that has already arrived is read even after the deadline, so that a CPU-starved agent does not blame the
+    server.
     """
     while True:
         state = connection.poll()

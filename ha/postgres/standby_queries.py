@@ -1,16 +1,16 @@
-"""Protect long queries on a standby from VACUUM, and end those that hold up a vote or run for too long.
+"""Protect long queries on a standby from VACUUM, and terminate those that delay an election or run too long.
 
-**A dump ends, whatever is vacuumed meanwhile.** VACUUM gives the empty end of a table back, and locks the table for
-that moment, on each standby as well. The replay has to wait there for whoever reads the table, or to cancel them, and
-no setting of PostgreSQL 17 keeps VACUUM from it. But it does not insist: where somebody reads the table on the primary
-it leaves the end for the next time. So this agent locks there, in a session that does nothing else, the tables that
-long transactions read here. It lets go as soon as anybody waits for one: no schema change waits for a standby.
+**VACUUM does not cancel a dump.** VACUUM truncates the empty end of a table under an exclusive lock, which standbys
+replay. Replay must then wait for the table's readers or cancel them, and PostgreSQL 17 has no server parameter that
+turns truncation off. But VACUUM skips it if the table is in use on the primary. So the agent takes read locks on the
+primary, in a dedicated session, on the tables that long transactions read on this standby. It releases them as soon as
+another session waits for one, so that no schema change waits for a standby.
 
-**No query delays a failover.** A candidate must replay all WAL, and PostgreSQL lets a query hold that up for as
-long as max_standby_streaming_delay says, whoever has set that to what. While this standby receives from nobody, or has
-much to replay, who is in the way ends at once. So does a pause (pg_wal_replay_pause) when there is no primary.
+**No query delays a failover.** A candidate must replay all its WAL, and a query can block replay for as long as
+max_standby_streaming_delay allows. While this standby has no upstream or is far behind, blocking sessions are
+terminated at once. Replay paused with pg_wal_replay_pause() is resumed when there is no primary.
 
-**Everything ends.** The primary keeps dead rows for as long as a transaction here may want to see them.
+**No transaction runs forever.** The primary keeps dead rows for as long as a transaction here might need them.
 """
 
 from __future__ import annotations
@@ -38,21 +38,23 @@ __all__ = ["Reading", "StandbyQueries", "patience_s"]
 
 log = logging.getLogger("ha.readers")
 BUSY_S = 0.25
-"""The pause while tables are locked on the primary or WAL waits for replay: so long a schema change may wait."""
+"""The poll interval while tables are locked on the primary or replay is behind. A schema change may wait this long."""
 READING_EVERY_S = 1.0
 LOOK_S = 2.0
 PATIENCE_S = 35.0
-"""Beyond what max_standby_streaming_delay may be in the settings: until then PostgreSQL itself cancels the query."""
+"""How long a query may block replay. It exceeds the highest max_standby_streaming_delay that the settings allow.
+So PostgreSQL normally cancels the query first.
+"""
 BEHIND_BYTES = 64 << 20
-"""A standby that is this far behind has no patience with queries. Less is replayed in a second or two, which an
-election can bear."""
+"""With this much WAL to replay, blocking queries are terminated at once.
+Less is replayed in a second or two, which an election can tolerate.
+"""
 AWAITED_S = 60.0
-"""How long a database is left alone after somebody waited for a table: a migration's next change comes soon."""
+"""How long to take no locks in a database after a session waited for one: a migration's next step follows soon."""
 RENEW_S = 60.0
 """How long a table stays locked on the primary after its last reader here has gone, while others are still read."""
 TABLES = 500
-"""The most tables to lock per database; those that change most come first. Each takes a place in the primary's lock
-table."""
+"""The most tables to lock per database, most updated first. Each takes an entry in the primary's lock table."""
 LOOK = """
 SELECT (SELECT wait_event_type FROM pg_stat_activity WHERE backend_type = 'startup'
         AND (wait_event_type IN ('Lock', 'BufferPin') OR wait_event LIKE 'RecoveryConflict%')),
@@ -62,7 +64,7 @@ SELECT (SELECT wait_event_type FROM pg_stat_activity WHERE backend_type = 'start
           AND usename NOT IN ('repmgr', 'repmgr.twin') AND coalesce(clock_timestamp() - xact_start > '0.5 s', true)
           GROUP BY datname) AS readers)
 """
-"""What holds the replay up, and what long transactions read; without track_activities all count as long."""
+"""Finds what blocks replay, and the tables that long transactions read. Without track_activities all count as long."""
 END_OBSTACLES = """
 SELECT pg_terminate_backend(reader.pid) FROM pg_stat_activity AS reader, pg_stat_activity AS replay
 WHERE replay.backend_type = 'startup' AND reader.backend_type = 'client backend' AND reader.pid <> pg_backend_pid()
@@ -79,14 +81,14 @@ OR starts_with(state, 'idle in transaction') AND clock_timestamp() - state_chang
 """
 OLD_EVERY_S = 60.0
 UNFED_S = 3.0
-"""Without a primary for longer than it takes to connect again: an election may be waiting for this very standby."""
+"""After this long without a primary, it is not a mere reconnect, and an election may be waiting for this standby."""
 HAS = "SELECT name, setting::int FROM pg_settings WHERE name = ANY (%s)"
 RESUME = "SELECT pg_wal_replay_resume()"
 BEGIN = """
 SET search_path = pg_catalog; SET lock_timeout = '100ms'; SET idle_in_transaction_session_timeout = 0;
 BEGIN ISOLATION LEVEL READ COMMITTED READ ONLY
 """
-"""This transaction needs no snapshot between two statements, and so keeps no dead row."""
+"""A READ COMMITTED transaction holds no snapshot between statements, so it does not keep dead rows."""
 READ = """
 DO $$
 DECLARE name regclass;
@@ -107,8 +109,9 @@ SELECT EXISTS (SELECT FROM pg_locks WHERE pid <> pg_backend_pid() AND (
   OR locktype = 'object' AND classid = 'pg_database'::regclass AND mode <> 'RowExclusiveLock'
      AND objid = (SELECT oid FROM pg_database WHERE datname = current_database())))
 """
-"""Whether a session waits for this one. DROP DATABASE locks the database, and then waits for its sessions without a
-lock that shows it."""
+"""Finds out whether another session waits for this one.
+DROP DATABASE needs its own test: it locks the database, and then waits for sessions without a visible lock wait.
+"""
 
 
 def patience_s(*, receives: bool, behind: int) -> float:
@@ -125,21 +128,21 @@ class Reading:
         self.session, self.tables, self.began = session, frozenset[int](), time.monotonic()
 
     def read(self, tables: frozenset[int]) -> None:
-        """Read these, too. Raises psycopg2.Error, also where somebody has locked one of them already."""
+        """Lock these tables too. Raises psycopg2.Error, also if another session holds a conflicting lock."""
         if new := tables - self.tables:
             self._cursor.execute(READ, (sorted(new), TABLES))
             self.tables |= new
 
     @property
     def is_awaited(self) -> bool:
-        """Whether anybody on the primary waits for this session to end. Raises psycopg2.Error."""
+        """Whether another session on the primary is waiting for this one. Raises psycopg2.Error."""
         self._cursor.execute(AWAITED)
         return self._cursor.fetchone() == (True,)
 
 
 @dataclass
 class StandbyQueries:
-    """Looks after the long queries of a standby; it does nothing on a primary."""
+    """Protects and limits the long queries of a standby. It does nothing on a primary."""
 
     settings: Settings
     voter: Voter
@@ -154,17 +157,20 @@ class StandbyQueries:
     _old_at: float = 0.0
 
     def look(self) -> float | None:
-        """Run `visit`, and on an error close all sessions on the primary. Return the pause if it has to be short."""
+        """Run one check, and on an error release all locks on the primary. Return a shorter poll interval, or None."""
         try:
             self.visit()
         except (psycopg2.Error, OSError, CommandFailed) as error:
-            log.debug("looked after again in a moment: %s", str(error).strip())
+            log.debug("cannot check standby queries, will retry: %s", str(error).strip())
             self._let_go()
         is_behind = self.sampler.status.role == "standby" and not self.sampler.status.settled
         return BUSY_S if self._readings or is_behind else None
 
     def visit(self) -> None:
-        """Do what is due. Raises psycopg2.Error, OSError and CommandFailed."""
+        """Update the locks on the primary, and terminate blocking or old sessions.
+
+        Raises psycopg2.Error, OSError and CommandFailed.
+        """
         status, following, now = self.sampler.status, self.voter.following, time.monotonic()
         if not status.streaming or status.role != "standby":
             following = None
@@ -184,16 +190,16 @@ class StandbyQueries:
         if now >= self._old_at + OLD_EVERY_S:
             self._old_at = now
             if ended := self.server.query(END_OLD):
-                log.warning("ended %d transactions for which the primary kept dead rows too long", len(ended))
+                log.warning("terminated %d old transactions that made the primary keep dead rows", len(ended))
 
     def _give_way(self, now: float) -> None:
-        """Close the sessions on the primary that somebody waits for."""
+        """Close this agent's sessions on the primary that block other sessions."""
         for dbname in [name for name, reading in self._readings.items() if reading.is_awaited]:
             self._not_before[dbname] = now + AWAITED_S
             self._let_go(dbname)
 
     def _resume(self) -> None:
-        """Resume a replay that a user paused. Resuming PostgreSQL's own pause, for too low limits, would end it."""
+        """Resume replay if a user paused it. After a pause for too low limits, resuming would shut PostgreSQL down."""
         floor = standby_floor(self.settings.volume / "pgdata")
         if all(has >= floor[name] for name, has in self.server.query(HAS, (list(floor),))):
             log.warning("resumed the replay, which was paused: an election may need this standby")
@@ -204,12 +210,12 @@ class StandbyQueries:
         behind = max(status.received - status.lsn, 0)
         if obstacle is None or held_up_s < patience_s(receives=receives, behind=behind):
             return
-        # PostgreSQL looks only once a second whether they have gone.
+        # PostgreSQL rechecks the conflict only once a second, so the sessions may be gone already.
         if ended := self.server.query(END_OBSTACLES):
-            log.warning("ended %d sessions that held up the replay (%s)", len(ended), obstacle)
+            log.warning("terminated %d sessions that blocked the replay (%s)", len(ended), obstacle)
 
     def _read_along(self, primary: Member, tables: Mapping[str, list[int]]) -> None:
-        """Read on the primary what is read here."""
+        """Lock on the primary the tables that long transactions read on this standby."""
         for dbname in self._readings.keys() - tables.keys():
             self._let_go(dbname)
         now = time.monotonic()
@@ -220,7 +226,7 @@ class StandbyQueries:
             if old is not None and (old.tables <= wanted or now - old.began < RENEW_S):
                 old.read(wanted)
                 continue
-            # The old one ends after that, so that VACUUM finds no gap.
+            # Take the new locks before closing the old session, so that VACUUM finds no gap.
             with ExitStack() as unless_read:
                 session = connect_to(self.settings, primary, LOOK_S, dbname)
                 unless_read.callback(session.close)

@@ -1,8 +1,8 @@
-"""Run ANALYZE on a new primary in quiet moments, as it starts without counts of changed rows.
+"""Run ANALYZE on a new primary when CPU load is low, because it starts without counts of changed rows.
 
-Standbys replay the planner's statistics, but not the counts of changed and dead rows by which autovacuum decides
-(https://www.postgresql.org/docs/17/monitoring-stats.html). Without a look a large table would be left alone until as
-much has changed again.
+Standbys replay the planner's statistics, but not the counts of changed and dead rows that trigger autovacuum
+(https://www.postgresql.org/docs/17/monitoring-stats.html). Without ANALYZE, autovacuum would skip a large table until
+as many rows have changed again.
 """
 
 from __future__ import annotations
@@ -29,11 +29,11 @@ log = logging.getLogger("ha.statistics")
 FIRST_S = 60.0
 """The wait after a promotion, until clients are back and the standbys have caught up."""
 CALM_WITHIN_S = 600.0
-"""The longest wait for a calm moment: where the machine is never calm, autovacuum is needed the most."""
+"""The longest wait for low CPU load. A node that is always busy needs autovacuum the most."""
 AGAIN_S = 900.0
 """The pause before another round, for tables that were in use."""
 ROUNDS = 4
-"""After so many rounds autovacuum finds the remaining tables as their rows change."""
+"""After this many rounds, the remaining tables are left to autovacuum."""
 LOWEST = 19
 """The lowest priority of nice(1)."""
 GIVE_WAY_S = 0.5
@@ -47,8 +47,9 @@ SELECT format('%%I.%%I', schemaname, s.relname) FROM pg_stat_user_tables s JOIN 
 WHERE coalesce(greatest(last_analyze, last_autoanalyze) < to_timestamp(%s), true)
 AND relkind IN ('r', 'm') AND relpersistence <> 't' AND reltuples <> 0 ORDER BY relpages DESC
 """
-"""The tables not analyzed since the given time, the largest first. One that never had a row may wait. An instance that
-was stopped cleanly still has the outdated counts of its last time as primary."""
+"""Finds the tables not analyzed since the given time, largest first, and skips empty ones.
+The time matters because a cleanly stopped instance still has outdated counts from when it was last primary.
+"""
 AWAITED = "SELECT count(*) FROM pg_stat_activity WHERE wait_event_type = 'Lock' AND %s = ANY (pg_blocking_pids(pid))"
 
 
@@ -67,17 +68,17 @@ class Plan:
         return term is not None and self.rounds < ROUNDS and now >= self.due_at
 
     def is_patient(self, now: float) -> bool:
-        """Return whether a round that is due may wait for a calm moment."""
+        """Return whether a round that is due may still wait for low CPU load."""
         return now < self.due_at + CALM_WITHIN_S
 
     def done(self, now: float, *, left: bool) -> None:
-        """Note the end of a round. left: it did not get to all tables."""
+        """Record the end of a round. left: some tables were not analyzed."""
         self.rounds = self.rounds + 1 if left else ROUNDS
         self.due_at = now + AGAIN_S
 
 
 class Statistics:
-    """Analyzes a new primary's tables. It may wait long, and nothing waits for it."""
+    """Analyzes a new primary's tables. Its methods may block for a long time, so nothing must wait for them."""
 
     def __init__(self, server: Server, status: Callable[[], NodeStatus]) -> None:
         self._server = server
@@ -99,7 +100,7 @@ class Statistics:
         try:
             return self.count(lambda: self._term() == term)
         except (psycopg2.Error, OSError) as error:
-            log.info("the tables are counted later: %s", str(error).strip())
+            log.info("ANALYZE failed, will retry: %s", str(error).strip())
         return True
 
     def _term(self) -> object:
@@ -116,13 +117,13 @@ class Statistics:
                     for is_done in self._tables(database, watch, leads):
                         done, left = done + is_done, left + (not is_done)
                 except psycopg2.Error as error:
-                    log.info("database %s: its tables are counted later: %s", database, str(error).strip())
+                    log.info("database %s: ANALYZE failed, will retry: %s", database, str(error).strip())
                     left += 1
                 if not leads():
                     return True
         if done or left:
             took_s = time.monotonic() - begun
-            log.info("counted the rows of %d tables anew in %.0f s, %d are left", done, took_s, left)
+            log.info("analyzed %d tables in %.0f s, %d are left", done, took_s, left)
         return left > 0
 
     def _tables(
@@ -145,13 +146,13 @@ def _is_counted(
     watch: psycopg2.extensions.connection,
     leads: Callable[[], bool],
 ) -> bool:
-    """ANALYZE one table. As autovacuum does, it gives way to whoever waits for it."""
+    """ANALYZE one table, and return whether that succeeded. Like autovacuum, cancel it if it blocks a session."""
     failed: list[psycopg2.Error] = []
 
     def analyze() -> None:
         try:
             with session.cursor() as cursor:
-                # Who holds the table is not waited for, and nobody queues up behind.
+                # Do not wait for a lock, because other sessions would queue up behind this one.
                 cursor.execute(f"ANALYZE (SKIP_LOCKED) {table}")
         except psycopg2.Error as error:
             failed.append(error)
@@ -181,5 +182,5 @@ def _is_calm() -> bool:
     try:
         return is_calm(await_calm())
     except (OSError, ValueError) as error:
-        log.debug("no look at the cores: %s", error)
+        log.debug("cannot measure CPU load: %s", error)
         return True

@@ -39,12 +39,14 @@ __all__ = [
 
 log = logging.getLogger("ha.node")
 CLOSED = "PostgreSQL lets nobody in until it has replayed the end of a transaction with many savepoints"
-"""The note of a standby that refuses sessions, and may confirm, vote and lead all the same (no_session.py)."""
+"""The status note of a standby that refuses sessions, but can still acknowledge commits, vote and be promoted.
+Do not reword it: `ha status` searches for this text in the notes of agents that may run another release.
+"""
 ROLES = ("empty", "starting", "stopped", "standby", "primary")
 
 
 class Position(NamedTuple):
-    """An instance's timeline and LSN, for people and logs; the vote compares epochs instead."""
+    """An instance's timeline and LSN, for display and logs. Elections compare epochs instead."""
 
     timeline: int
     lsn: int
@@ -68,30 +70,29 @@ UNREAD = Lost("the agent has just started")
 
 @dataclass(frozen=True)
 class NodeStatus:
-    """The status that one instance reports of itself.
+    """The status that one instance reports about itself. An epoch is the numbered term of one primary.
 
     Attributes:
         role: `empty` (no data), `starting` (PostgreSQL does not answer yet), `stopped`, `standby` or `primary`.
         settled: all local WAL is replayed and no clone or rewind is unfinished, so `lsn` may be compared.
         received: the LSN up to which a standby has received WAL since it was started.
-        paused: replay stands still until it is resumed.
+        paused: WAL replay is paused.
         streaming: a walreceiver is connected, so this instance may acknowledge commits of its upstream.
         memory: the vote record.
         leads: the epoch of which this instance is the primary.
         following: the epoch for which its upstream is configured.
         whole: no clone or rewind is unfinished.
-        confirming: the standbys that acknowledge this primary's commits.
+        confirming: the number of standbys that acknowledge this primary's commits.
         handing_over: a switchover away from this instance is under way.
         assured: the epoch of the followed primary, if that has just reported progress.
         free_bytes: the volume's free space; None, like `size_bytes`, if it is unknown.
         limits: the parameters that a standby must not have lower than its primary, always in the same order.
         archived: the segment up to which a primary's WAL is in the archive.
         started_with: the number of voting instances in synchronous_standby_names; an older agent reports 0.
-        resizing_to: the number of voting instances that the next switchover is to bring.
-        advancing: the standbys with which replication makes progress, however slowly (progress.py).
+        resizing_to: the number of voting instances after the next switchover.
+        advancing: the number of standbys whose replication makes progress, however slowly.
         damage: why this instance cannot open its databases; empty if it can.
         login_s: how long a new login takes.
-
     """
 
     name: str
@@ -127,12 +128,12 @@ class NodeStatus:
 
     @property
     def position(self) -> Position:
-        """What this instance holds, comparable with other settled ones."""
+        """This instance's timeline and LSN. They are comparable only between settled instances."""
         return Position(self.timeline, self.lsn)
 
     @property
     def room(self) -> Room | None:
-        """How much room its volume has; None where it does not say."""
+        """The free space and size of the instance's volume; None if it does not report them."""
         return (
             None if self.free_bytes is None or not self.size_bytes else Room(self.free_bytes, self.size_bytes)
         )
@@ -152,7 +153,7 @@ class NodeStatus:
 
     @classmethod
     def from_json(cls, raw: Any) -> NodeStatus:
-        """Read a peer's /status; raises ValueError when it is not one."""
+        """Parse a peer's response to GET /status. Raises ValueError if it is malformed."""
         try:
             if raw["role"] not in ROLES:
                 raise ValueError(f"unknown role {raw['role']!r}")
@@ -169,7 +170,7 @@ class NodeStatus:
 
 
 def as_peer(status: NodeStatus, ordinal: int) -> Peer:
-    """Convert another member's status into what the vote needs to know of it."""
+    """Convert another instance's status into the input of the election logic."""
     memory, where = status.memory, VotePosition(NEVER, 0)
     replayed = status.role == "standby" and status.settled
     if replayed and isinstance(memory, Record):
@@ -189,19 +190,20 @@ def as_peer(status: NodeStatus, ordinal: int) -> Peer:
 
 @dataclass(frozen=True)
 class Gone:
-    """Nothing listens at a member's address: its agent is not there, while its node, or its next pod, is."""
+    """The connection to an instance's agent was refused: its node or next pod is up, but the agent is not running."""
 
 
 Answers = Mapping[str, NodeStatus | None]
-"""The latest status of every other member by name; None for silence."""
+"""The latest status of every other instance by name; None if it did not answer."""
 LONGEST_LOOK_S = 1.5
-"""The most that counts between two polls: more than an unanswered request and its pause take."""
+"""The most time that counts between two polls. It exceeds a request's timeout plus the poll interval."""
 
 
 class Since:
-    """Measures for how many seconds a condition has held without a break, as far as this process watched it.
+    """Measures for how many seconds a condition has held without interruption, as observed by this process.
 
-    Between two polls at most LONGEST_LOOK_S count: while this process did not run, the others were not silent.
+    At most LONGEST_LOOK_S counts between two polls, so that a pause of this process is not mistaken for an outage of
+    the other instances.
     """
 
     def __init__(self) -> None:
@@ -217,7 +219,7 @@ class Since:
 
 
 def looked_s(since: float, now: float) -> float:
-    """Return how much of the time between two polls counts as watched."""
+    """Return how much of the time between two polls counts as observed."""
     return min(now - since, LONGEST_LOOK_S)
 
 
@@ -228,30 +230,33 @@ class Once:
         self.last = ""
 
     def say(self, what: str) -> None:
-        """Log it, unless it was the last thing said."""
+        """Log the message, unless it equals the previous one."""
         if what != self.last:
             log.info("%s", what)
             self.last = what
 
 
 def peers_of(settings: Settings, answers: Answers) -> list[Peer]:
-    """Return the members that answered, as the vote sees them."""
+    """Return the instances that answered, as input for the election logic."""
     return [as_peer(answer, settings.member(name).ordinal) for name, answer in answers.items() if answer]
 
 
 def leader_of(answers: Answers) -> NodeStatus | None:
-    """Return the instance that leads the highest epoch."""
+    """Return the status of the primary with the highest epoch, or None."""
     leaders = [answer for answer in answers.values() if answer and answer.leads is not None]
     return max(leaders, key=lambda answer: answer.leads or 0, default=None)
 
 
 def is_confirmed(primary: NodeStatus, sync_standbys: int = 1) -> bool:
-    """Tell whether k members of its epoch confirm to a primary. sync_standbys: k where its agent is too old to tell."""
+    """Return whether enough standbys acknowledge a primary's commits.
+
+    sync_standbys: the required number, used if the primary's agent is too old to report `started_with`.
+    """
     return primary.confirming >= (primary.started_with // 2 or sync_standbys)
 
 
 def makes_progress(primary: NodeStatus, sync_standbys: int = 1) -> bool:
-    """Return whether a primary's replication to k standbys makes progress. An older agent only reports `confirming`."""
+    """Return whether replication to enough standbys makes progress. An older agent reports only `confirming`."""
     return max(primary.confirming, primary.advancing) >= (primary.started_with // 2 or sync_standbys)
 
 
@@ -269,7 +274,7 @@ def is_steady(status: NodeStatus) -> bool:
 
 
 def epochs_seen(answers: Answers) -> tuple[Epoch, ...]:
-    """Return the highest epoch that each member knows of: a candidate takes one above all (failover.md, rule 2)."""
+    """Return the highest epoch known to each instance. A candidate must choose a higher one than all of them."""
     return tuple(a.memory.highest for a in answers.values() if a and isinstance(a.memory, Record))
 
 

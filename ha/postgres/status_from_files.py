@@ -1,8 +1,8 @@
 """Read the status of a standby that refuses all sessions from its files and processes.
 
-A standby that starts while a transaction with more than 64 subtransactions is open lets nobody in until it has replayed
-that transaction's end (procarray.c, ProcArrayApplyRecoveryInfo). Where its primary died in it, that end never comes.
-Such a standby holds as much as any other: it votes, and it can be promoted.
+A standby that starts while a transaction with more than 64 subtransactions is open accepts no connections until it has
+replayed the end of that transaction (procarray.c, ProcArrayApplyRecoveryInfo). If the primary failed during the
+transaction, that end never arrives. Such a standby has as much WAL as any other, so it can vote and be promoted.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ __all__ = [
 
 log = logging.getLogger("ha.sampler")
 STEADY_S = 1.0
-"""How long the standby must be seen at the end of its WAL: a living primary writes at least once a second."""
+"""How long the standby must be observed at the end of its WAL. A healthy primary writes at least once a second."""
 STREAMS = re.compile(r"walreceiver streaming ([0-9A-F]+/[0-9A-F]+)")
 REPLAYS = re.compile(r"startup (?:recovering|waiting for) ([0-9A-F]{24})")
 UPSTREAM = re.compile(r"^primary_conninfo = '(.*)'$", re.MULTILINE)
@@ -64,7 +64,7 @@ def is_consistent(control: Mapping[str, str], end: int) -> bool:
 
 
 def described(name: str, wal: Wal, *, streams: bool, upstream: str | None) -> NodeStatus:
-    """Return the status of a standby that replays nothing more; one that lacks WAL can neither vote nor lead."""
+    """Build the status of a standby from its WAL. One with inconsistent data can neither vote nor be promoted."""
     status = NodeStatus(
         name, "standby", wal.timeline, wal.end, received=wal.received, receiving_from=upstream, note=CLOSED
     )
@@ -87,9 +87,9 @@ def awaited_segment(proc: Path = Path("/proc")) -> int | None:
 
 
 def is_at_end(end: int, proc: Path = Path("/proc")) -> bool:
-    """Return whether nothing is left to replay but perhaps the last segment.
+    """Return whether nothing is left to replay, except perhaps in the last segment.
 
-    It need not sleep: the beginning of a long record that never came whole is read again and again.
+    The startup process need not be sleeping: it keeps rereading the beginning of a long, incomplete record.
     """
     return awaits_wal(proc) or (replayed_segment(proc) or -1) >= segment_of(end)
 
@@ -113,7 +113,7 @@ class NoSession:
                 wal = Wal(newest_timeline(self._pgdata), received, received)
                 return described(self._name, wal, streams=True, upstream=self._upstream())
             if awaits_wal(self._proc):
-                # Not while it replays: each start would pay for it, also in the middle of a failover.
+                # Find the end only while replay is idle. Otherwise it would slow every start, even during a failover.
                 self._end = self._wal().end
             if self._ends.update(is_at_end(self._end, self._proc)) < STEADY_S:
                 return None
@@ -122,8 +122,8 @@ class NoSession:
                 return None
             return described(self._name, wal, streams=False, upstream=self._upstream())
         except (CommandFailed, OSError, KeyError) as error:
-            # PostgreSQL removes and renames what is read here.
-            log.debug("its files do not tell what it holds: %s", error)
+            # PostgreSQL may remove or rename these files at any time.
+            log.debug("cannot read the status from PostgreSQL's files: %s", error)
             return None
 
     def _received(self) -> int:
@@ -136,7 +136,7 @@ class NoSession:
         return upstream_name(match[1]) if match else None
 
     def _wal(self) -> Wal:
-        """Return the WAL's extent, read once per change: without a primary it is asked several times a second."""
+        """Return the WAL's extent, cached until a file changes: without a primary it is needed many times a second."""
         files = [self._pgdata / "global" / "pg_control", *(self._pgdata / "pg_wal").iterdir()]
         changed = max(file.stat().st_mtime_ns for file in files)
         if self._read is None or self._read[0] != changed:

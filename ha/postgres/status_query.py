@@ -27,9 +27,9 @@ SELECT pg_is_in_recovery(), pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn(),
 """On a primary or a streaming standby this reads shared memory only. pg_control_system() and its relatives would wait
 for a lock that is held during an fsync, and so make a slow disk look like a hung PostgreSQL."""
 REPLAYED_ALL = {"RecoveryWalStream", "RecoveryRetrieveRetryInterval"}
-"""What the startup process waits for when it has replayed everything in pg_wal (PostgreSQL 17, xlogrecovery.c)."""
+"""The startup process's wait events once it has replayed everything in pg_wal (PostgreSQL 17, xlogrecovery.c)."""
 PAUSED = "RecoveryPause"
-"""What it waits for after pg_wal_replay_pause(), and when its primary has more connections than it has room for."""
+"""Its wait event after pg_wal_replay_pause(), or when a limit such as max_connections is lower than the primary's."""
 
 
 def read_status(name: str, row: tuple[Any, ...]) -> NodeStatus:
@@ -39,7 +39,7 @@ def read_status(name: str, row: tuple[Any, ...]) -> NodeStatus:
         timeline, lsn, settled = int(walfile[:8], 16), parse_lsn(flushed), True
     else:
         timeline, lsn = int(newest or "0", 16), parse_lsn(replayed)
-        # A receiver that was there and left may have flushed more than is replayed yet.
+        # A walreceiver that has since exited may have flushed WAL that is not replayed yet.
         settled = waiting in REPLAYED_ALL and parse_lsn(received) <= lsn
     return NodeStatus(
         name=name,
@@ -56,6 +56,6 @@ def read_status(name: str, row: tuple[Any, ...]) -> NodeStatus:
 
 
 def upstream_name(conninfo: str) -> str | None:
-    """Return the member's name in a primary_conninfo, None when there is no upstream."""
+    """Return the name of the instance in a primary_conninfo, or None if there is no upstream."""
     hosts = [part.removeprefix("host=") for part in conninfo.split() if part.startswith("host=")]
     return hosts[0].split(".", 1)[0] if hosts else None

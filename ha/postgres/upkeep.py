@@ -13,8 +13,9 @@ __all__ = ["Upkeep", "widen_locales"]
 
 log = logging.getLogger("ha.maintenance")
 STANDBY_S = 5.0
-"""The pause on a standby, which has to query PostgreSQL and does so again when promoted. A primary only reads two small
-files."""
+"""The poll interval on a standby, where each poll is a query. A promotion reads the settings once more anyway.
+A primary can poll more often, because it only reads two small files.
+"""
 LOCALE = "en_US.UTF-8"
 DATABASES = """
 SELECT datname FROM pg_database WHERE (datallowconn OR datname = 'template0')
@@ -23,17 +24,21 @@ SELECT datname FROM pg_database WHERE (datallowconn OR datname = 'template0')
 ALLOW = "ALTER DATABASE template0 ALLOW_CONNECTIONS %s"
 IMPORT = "SELECT pg_import_system_collations('pg_catalog')"
 PRISTINE = "SELECT NOT EXISTS (SELECT FROM pg_class WHERE oid >= 16384)"
-"""Whether no user's object exists (FirstNormalObjectId, transam.h), whose index would be in another order."""
+"""Finds out whether the database has no user objects (FirstNormalObjectId, transam.h).
+Changing the locale would corrupt the order of their indexes.
+"""
 ADOPT = """
 UPDATE pg_database SET datlocprovider = 'c', datlocale = NULL, datcollate = %s, datctype = %s,
  datcollversion = (SELECT collversion FROM pg_collation WHERE collname = 'en_US.utf8' AND datname = 'template1')
 WHERE datname = ANY (%s)
 """
-"""template0 has no version, as initdb leaves it: a database of another locale would not be made from it."""
+"""Sets the templates' locale. template0 gets no collation version, as after initdb.
+With one, it could not be the template for a database with another locale.
+"""
 
 
 class Upkeep:
-    """Updates settings and locales. It holds the vote's lock only while it writes a file."""
+    """Synchronizes ALTER SYSTEM settings and sets up locales. It holds the vote lock only while it writes a file."""
 
     def __init__(self, voter: Voter, server: Server, sampler: Sampler, altered: AlterSystem) -> None:
         self._voter = voter
@@ -43,9 +48,9 @@ class Upkeep:
         self._prepared = False
 
     def visit(self) -> float | None:
-        """Look after a server that answers; returns for how long a standby is left alone.
+        """Publish ALTER SYSTEM changes on a primary, or apply them on a standby.
 
-        Raises psycopg2.Error and OSError.
+        Returns the poll interval on a standby, and otherwise None. Raises psycopg2.Error and OSError.
         """
         with self._voter.alone():
             role = self._sampler.status.role
@@ -58,23 +63,23 @@ class Upkeep:
             return None
         stored = self._server.visit(read_table)
         with self._voter.alone():
-            # Meanwhile it may have been promoted, which has taken over what is newest.
+            # The instance may have been promoted meanwhile, and the promotion has then applied the latest settings.
             if self._sampler.status.role == "standby" and self._altered.follow(stored):
                 self._server.reload()
         return STANDBY_S
 
     def _prepare(self) -> None:
-        """Widen the locales, once per agent; on data that has them already this changes nothing."""
+        """Set up the locales once per agent process. This changes nothing if they are already set up."""
         if not self._prepared:
             widen_locales(self._server)
             self._prepared = True
 
 
 def widen_locales(server: Server) -> None:
-    """On a primary: give the templates a locale of the C library, once. Raises psycopg2.Error.
+    """On a primary, import the libc collations and give the templates a libc locale, once. Raises psycopg2.Error.
 
-    CREATE DATABASE and dumps of other servers name such locales. The platform's own databases sort by code point, as
-    the builtin locale does, which no upgrade of the C library changes.
+    CREATE DATABASE and dumps from other servers refer to such locales. kube-flask's own databases keep the builtin
+    locale, which sorts by code point and is not affected by libc upgrades.
     """
     databases = [name for (name,) in server.query(DATABASES)]
     if not databases:
@@ -85,7 +90,7 @@ def widen_locales(server: Server) -> None:
             server.query(IMPORT, dbname=name)
     finally:
         server.query(ALLOW, (False,))
-    # The last step, by which the whole is known to be done.
+    # This must be the last step: the locale of template0 marks the whole procedure as done.
     is_pristine = server.query(PRISTINE, dbname="template1") == [(True,)]
     templates = ["template0", "template1"] if is_pristine else ["template0"]
     server.query(ADOPT, (LOCALE, LOCALE, templates))

@@ -1,8 +1,8 @@
-"""Keep the WAL for a standby that is away, without keeping dead rows for it.
+"""Retain WAL for a standby that is down, without letting its slot block VACUUM.
 
-With hot_standby_feedback its slot says from which transaction on the primary must keep them. It goes on saying so while
-the standby is away, for days if need be, and no statement of PostgreSQL takes it back. So the slot is made anew,
-without that, and told where its WAL begins, as its standby would.
+With hot_standby_feedback, a standby's slot has an xmin that makes the primary keep dead rows. The xmin remains while
+the standby is down, possibly for days, and no SQL statement clears it. So the agent recreates the slot without an xmin,
+and restores its restart_lsn by sending replication feedback, as the standby would.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ WHERE NOT pg_is_in_recovery() AND slot.slot_name ~ %s AND slot.slot_name !~ '_as
 AND slot.wal_status IS DISTINCT FROM 'lost' AND NOT slot.active AND slot.inactive_since < now() - interval '10 min'
 AND (slot.xmin IS NOT NULL OR aside.slot_name IS NOT NULL)
 """
-"""Finds the slots of absent standbys, and also those that an agent began to make anew and did not finish."""
+"""Finds the agents' slots that have been inactive for 10 minutes and have an xmin or an unfinished recreation."""
 COPY = """
 SELECT pg_copy_physical_replication_slot(%s, %s)
 WHERE NOT EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = %s)
@@ -48,12 +48,12 @@ SELECT pg_drop_replication_slot(aside.slot_name) FROM pg_replication_slots AS as
 JOIN pg_replication_slots AS slot ON aside.slot_name = slot.slot_name || '_aside'
 WHERE slot.restart_lsn IS NOT NULL AND NOT aside.active AND slot.slot_name ~ %s
 """
-"""Drops the copy at the next visit, when the slot itself holds the WAL again or its standby is back."""
+"""Drops the temporary copy on the next run, once the recreated slot retains WAL again."""
 Query = Callable[[str, tuple[object, ...]], Sequence[tuple[str, ...]]]
 
 
 def forget_dead_rows(settings: Settings, server: Server) -> None:
-    """On a primary, make anew the slots of members that have long been away. Raises psycopg2.Error and TimeoutError."""
+    """On a primary, clear the xmin of the slots of long-absent standbys. Raises psycopg2.Error and TimeoutError."""
 
     def receive() -> PhysicalReplicationConnection:
         dsn = conninfo(settings, settings.self_member)
@@ -62,15 +62,15 @@ def forget_dead_rows(settings: Settings, server: Server) -> None:
     own = f"^{OWN_SLOT}$"
     for slot, begins in server.poll(f"{DROP};{AWAY}", (own, own)):
         begin_anew(slot, begins, server.query, receive)
-        log.info("%s keeps WAL for its standby, which is away, and no dead rows any more", slot)
+        log.info("cleared the xmin of slot %s, whose standby is down; it still retains WAL", slot)
 
 
 def begin_anew(
     slot: str, begins: str, query: Query, receive: Callable[[], PhysicalReplicationConnection]
 ) -> None:
-    """Make a physical slot anew that holds the WAL from `begins` on, which a copy holds meanwhile.
+    """Recreate a physical slot with `begins` as its restart_lsn. A copy of the slot retains the WAL meanwhile.
 
-    Raises psycopg2.Error, and TimeoutError.
+    Raises psycopg2.Error and TimeoutError.
     """
     aside = f"{slot}_aside"
     query(COPY, (slot, aside, aside))

@@ -1,21 +1,22 @@
-"""Let consumers of logical replication slots with `failover` go on after a failover, and miss nothing.
+"""Let consumers of logical replication slots with `failover` resume after a failover without missing changes.
 
-Each standby's PostgreSQL copies these slots from its primary (sync_replication_slots). What is left to the agents:
+PostgreSQL synchronizes these slots to each standby (sync_replication_slots). The agents guarantee the rest. Below, k is
+the number of standbys that must acknowledge a commit, and an epoch is one primary's term.
 
-**A consumer never has a change that the next primary lacks.** PostgreSQL hands a change over when every slot that
-synchronized_standby_slots names has flushed it. The list names the standbys that stream in this epoch, and k of them
-at the least; until there are as many it names NOBODY, for whom consumers wait. So a change that was handed over is on
-k + 1 members, as an acknowledged write is, and whoever wins the next election has it for the same reason (failover.md).
+**A consumer never receives a change that the next primary lacks.** PostgreSQL sends a change once every slot in
+synchronized_standby_slots has flushed it. The list names the standbys that stream in this epoch, if there are at least
+k. Otherwise it names a nonexistent slot, which makes consumers wait. So a change that was sent is on k + 1 instances,
+like an acknowledged write, and the winner of the next election has it too.
 
-That holds while the list changes, too, in whatever order processes read it: each list is enough by itself, the one that
-PostgreSQL starts with is NOBODY, and a slot is of one epoch. Only a copy of the primary moves the slot of a member that
-could not vote with it: it begins when no list names that slot any more (`is_awaited`).
+This also holds while the list changes, in whatever order processes reload it: each list is sufficient by itself,
+PostgreSQL starts with the nonexistent slot, and every slot belongs to one epoch. Only a clone advances the slot of an
+instance that cannot vote, so a clone waits until its slot has left the list (`is_awaited`).
 
-**Each standby has a copy.** What keeps PostgreSQL from making one is put right once the standby follows another primary
-(slot_copies.py), and not before: it might have been elected again, with the slots of its time as primary.
+**Each standby has a copy of each slot.** Obstacles to synchronization are removed once the standby follows another
+primary (slot_copies.py). Until then it might be reelected, and would need the slots from its time as primary.
 
-**Nobody waits for any of this.** It runs in threads of its own without the vote's lock, and changes no setting that an
-election looks at.
+**None of this delays a failover.** It runs in separate threads without the vote lock, and changes no parameter that an
+election depends on.
 """
 
 from __future__ import annotations
@@ -44,25 +45,25 @@ __all__ = ["NOBODY", "LogicalSlots", "awaited", "decoders", "is_awaited", "keep_
 
 log = logging.getLogger("ha.logical_slots")
 NOBODY = "no_standby_yet"
-"""A slot that never exists; kube-flask.conf names it, too, until the file below is there."""
+"""The name of a slot that never exists. It is also the default in kube-flask.conf."""
 FILE = "consumers.conf"
 """In the run folder; kube-flask.conf includes it where WAL is logical."""
 LOGICAL = "wal_level = logical\n"
 LIBRARIES = Path("/usr/lib/postgresql/17/lib")
 DECODES = b"_PG_output_plugin_init"
-"""The function by which PostgreSQL knows a library that decodes changes."""
+"""The symbol that identifies a library as a logical decoding output plugin."""
 BUILT_IN = ("pgoutput", "test_decoding")
 AWAITED = "SELECT %s = ANY (string_to_array(current_setting('synchronized_standby_slots', true), ', '))"
 
 
 def awaited(streaming: Iterable[str], needed: int) -> str:
-    """Return the value of synchronized_standby_slots. streaming: the slots of standbys that stream; needed: k."""
+    """Return synchronized_standby_slots: all `streaming` slots, or a nonexistent one if fewer than `needed`."""
     slots = sorted(streaming)
     return ", ".join(slots) if len(slots) >= needed else NOBODY
 
 
 def is_awaited(primary: psycopg2.extensions.connection, slot: str) -> bool:
-    """Return whether this primary hands consumers the changes that this slot has flushed. Raises psycopg2.Error."""
+    """Return whether the slot is in the primary's synchronized_standby_slots. Raises psycopg2.Error."""
     with primary.cursor() as cursor:
         cursor.execute(AWAITED, (slot,))
         return cursor.fetchone() == (True,)
@@ -80,7 +81,7 @@ def keep_wal_level(wanted: Values, slots: Collection[str]) -> Values:
 def decoders(folder: Path = LIBRARIES) -> str:
     """Return the configuration line that allows the image's output plugins; it is empty before PostgreSQL 17.11.
 
-    From then on PostgreSQL takes only those that are named. Who builds a package into the image trusts it.
+    From that version on, PostgreSQL loads only the listed plugins. Every plugin built into the image is trusted.
     """
     if "output_plugin_libraries" not in contexts():
         return ""
@@ -89,7 +90,7 @@ def decoders(folder: Path = LIBRARIES) -> str:
 
 
 class LogicalSlots:
-    """Keeps synchronized_standby_slots in step with the sampler, and more rarely looks after the slots themselves."""
+    """Keeps synchronized_standby_slots equal to the streaming standbys, and runs periodic slot maintenance."""
 
     def __init__(self, settings: Settings, voter: Voter, server: Server, sampler: Sampler) -> None:
         self._settings = settings
@@ -110,10 +111,10 @@ class LogicalSlots:
 
     @property
     def problems(self) -> tuple[str, ...]:
-        """Warnings about the slots here, one sentence each."""
+        """Warnings for the operator about this instance's replication slots."""
         lacking = self._copies.lacking if self._sampler.status.role == "standby" else ()
         copies = (
-            f"{self._settings.me} has no copy yet of the replication slot {name}, and makes one while it is read"
+            f"{self._settings.me} has no copy yet of the replication slot {name}, and makes one while a consumer reads it"
             for name in lacking
         )
         return (*copies, *self._room.idle)
@@ -123,13 +124,13 @@ class LogicalSlots:
         return LOGICAL in (self._settings.run / "kube-flask.conf").read_text()
 
     def visit(self) -> None:
-        """On a primary, name the standbys that consumers wait for. Raises OSError."""
+        """On a primary, update synchronized_standby_slots. Raises OSError."""
         leads, status = self._voter.leads, self._sampler.status
         if leads is not None and status.role == "primary" and self._is_logical:
             self._tell(leads, status)
 
     def keep(self) -> None:
-        """Look after the slots themselves, which may take a minute. Raises psycopg2.Error and OSError."""
+        """Run slot maintenance, which may take a minute. Raises psycopg2.Error and OSError."""
         following, status = self._voter.following, self._sampler.status
         if status.role not in ("primary", "standby"):
             return
@@ -140,7 +141,7 @@ class LogicalSlots:
             self._copies.look_after(self._voter.owner(following))
 
     def _tell(self, epoch: Epoch, status: NodeStatus) -> None:
-        """Name the standbys that stream; each reload makes every backend read its configuration again."""
+        """List the streaming standbys' slots. Reload only on a change, since a reload affects every backend."""
         names = {replica.name for replica in status.replicas if replica.state == "streaming"}
         listed = self._voter.started_with
         slots = [slot_name(peer, epoch) for peer in listed.peers if peer.name in names]
@@ -149,7 +150,7 @@ class LogicalSlots:
             return
         self._write(value)
         self._server.reload()
-        log.info("consumers of changes wait for %s", value or "nobody")
+        log.info("logical replication consumers wait for %s", value or "no standby")
 
     def _write(self, value: str) -> None:
         more = decoders() if self._is_logical else ""

@@ -1,12 +1,12 @@
-"""On a standby, remove what keeps PostgreSQL from copying consumers' slots, and report the copies that are missing.
+"""On a standby, remove obstacles to logical slot synchronization, and report the slots that are not synchronized.
 
-PostgreSQL copies one slot after the other, and ends at the first that it cannot copy (slotsync.c): one consumer that is
-away would keep this standby from having the slots of all. There are two such obstacles.
+PostgreSQL synchronizes slots one by one and stops at the first failure (slotsync.c), so one disconnected consumer could
+block the slots of all others. There are two obstacles.
 
-- **The standby has a slot of that name which is no copy**, from its own time as primary. It is dropped.
-- **The copy is ahead of the primary's slot**, as the consumer read from an earlier primary last, and has not come back
-  yet. What it confirmed there it never asks for again, and the present primary has all that was ever handed over
-  (logical_slots.py). So the primary's slot goes forward to where the copy is.
+- **The standby has its own slot of the same name**, from its time as primary. That slot is dropped.
+- **The standby's copy is ahead of the primary's slot**, because the consumer last read from a previous primary and has
+  not reconnected. The consumer never requests changes that it has confirmed, and the current primary has every change
+  that was ever sent. So the primary's slot is advanced to the position of the copy.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ __all__ = ["Due", "Slot", "SlotCopies", "due"]
 
 log = logging.getLogger("ha.logical_slots")
 ADVANCE_S = 60.0
-"""The timeout for advancing a slot, which reads all WAL from the oldest transaction that was open then."""
+"""The timeout for advancing a slot, which reads all WAL from the slot's restart_lsn on."""
 LOOK = """
 SELECT slot_name::text, confirmed_flush_lsn::text, active_pid, failover, synced,
        NOT temporary AND invalidation_reason IS NULL FROM pg_replication_slots
@@ -43,9 +43,9 @@ ADVANCE = "SELECT pg_replication_slot_advance(%s, %s)"
 
 @dataclass(frozen=True)
 class Slot:
-    """A slot as a server shows it. confirmed: how far its consumer has all changes. reader: the pid that reads it.
+    """A row of pg_replication_slots.
 
-    failover: standbys are to have copies. is_copy: it is one. is_good: it is complete and still has its WAL.
+    confirmed: confirmed_flush_lsn. reader: active_pid. is_copy: synced. is_good: neither temporary nor invalidated.
     """
 
     name: str
@@ -58,7 +58,10 @@ class Slot:
 
 @dataclass(frozen=True)
 class Due:
-    """What a standby has to do. forward: the primary's slots to advance, with their LSNs. lacking: missing copies."""
+    """The slot repairs that a standby needs.
+
+    dropped: local slots to drop. forward: the primary's slots to advance, with their LSNs. lacking: missing copies.
+    """
 
     dropped: tuple[Slot, ...]
     forward: dict[str, int]
@@ -71,7 +74,8 @@ def due(mine: Iterable[Slot], theirs: Iterable[Slot]) -> Due:
     wanted = {slot.name: slot for slot in theirs if slot.failover and slot.is_good}
     copies = {name: slot for name, slot in here.items() if slot.is_copy and slot.is_good}
     return Due(
-        # With `failover` none can be made on a standby. Another one may be in use by who reads changes from here.
+        # A `failover` slot cannot be created on a standby, so it is a leftover. Any other slot may have a consumer that
+        # decodes on this standby, and is dropped only if it conflicts and is inactive.
         dropped=tuple(
             slot
             for slot in here.values()
@@ -87,16 +91,16 @@ def due(mine: Iterable[Slot], theirs: Iterable[Slot]) -> Due:
 
 
 class SlotCopies:
-    """Looks after one standby's copies of the logical slots."""
+    """Maintains one standby's copies of the logical slots."""
 
     def __init__(self, settings: Settings, server: Server) -> None:
         self._settings = settings
         self._server = server
         self.lacking: tuple[str, ...] = ()
-        """The slots whose consumers would find none here."""
+        """The primary's failover slots that have no usable copy on this standby."""
 
     def look_after(self, primary: Member) -> None:
-        """Compare the slots here with the primary's, and drop or advance what is due. Raises psycopg2.Error."""
+        """Compare the local slots with the primary's, and drop or advance slots as needed. Raises psycopg2.Error."""
         with closing(connect_to(self._settings, primary, ADVANCE_S)) as session, session.cursor() as cursor:
             cursor.execute(LOOK)
             todo = due(_slots(self._server.query(LOOK)), _slots(cursor.fetchall()))
@@ -104,11 +108,11 @@ class SlotCopies:
             for slot in todo.dropped:
                 self._drop(slot)
             for name, lsn in todo.forward.items():
-                # Its consumer may just have come back, or another standby does the same.
+                # The slot is in use if its consumer has just reconnected, or if another standby is advancing it.
                 with suppress(psycopg2.errors.ObjectInUse):
                     cursor.execute(ADVANCE, (name, show_lsn(lsn)))
                     log.info(
-                        "%s goes on at %s on %s: its consumer has been there",
+                        "advanced slot %s to %s on %s: its consumer has already confirmed that position",
                         name,
                         show_lsn(lsn),
                         primary.name,
@@ -118,7 +122,9 @@ class SlotCopies:
         if slot.reader is not None:
             self._server.query(END, (slot.reader,))
         self._server.query(DROP, (slot.name,))
-        log.info("dropped the slot %s of its time as primary: it comes anew from the present one", slot.name)
+        log.info(
+            "dropped slot %s from this instance's time as primary, so that it can be synchronized", slot.name
+        )
 
 
 def _slots(rows: Iterable[tuple[Any, ...]]) -> list[Slot]:

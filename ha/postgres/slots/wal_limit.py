@@ -1,7 +1,7 @@
-"""Limit the WAL that replication slots hold back, so that a consumer or standby may be away while there is room.
+"""Scale max_slot_wal_keep_size with free space, so that a consumer or standby can be down while space lasts.
 
-Where there are backups a primary fills a segment a minute although nobody writes (archive_timeout), so that a fixed
-limit would be one of time. Half of what the volume has room for is the slots'; the rest is for data, and for a clone.
+With backups on, even an idle primary keeps switching WAL segments (archive_timeout), so a fixed size limit would act as
+a time limit. Slots may use half of the available space. The rest is for data and for a clone.
 """
 
 from __future__ import annotations
@@ -23,9 +23,9 @@ FILE = "slot-room.conf"
 """In the run folder; kube-flask.conf includes it."""
 GB = 1 << 30
 LEAST = GB
-"""With less a standby that is replaced on a busy day would be cloned."""
+"""The minimum limit. With less, a standby whose pod is replaced under heavy load would need a new clone."""
 MUCH = GB
-"""The operator is warned of a slot that holds back this much WAL while nobody reads it."""
+"""The operator is warned about an inactive slot that retains this much WAL."""
 IDLE = """
 SELECT slot_name::text, wal_status = 'lost', pg_size_bytes(current_setting('max_slot_wal_keep_size')),
        pg_wal_lsn_diff(CASE WHEN pg_is_in_recovery() THEN pg_last_wal_receive_lsn() ELSE pg_current_wal_lsn() END,
@@ -33,13 +33,13 @@ SELECT slot_name::text, wal_status = 'lost', pg_size_bytes(current_setting('max_
 FROM pg_replication_slots
 WHERE NOT active AND NOT temporary AND NOT (synced AND pg_is_in_recovery()) AND slot_name !~ %s
 """
-"""Finds the slots that nobody reads, but for a standby's copies, which follow those of its primary."""
+"""Finds users' inactive slots, except a standby's synchronized copies, which follow the primary's slots."""
 
 
 def allowed(room: int, now: int) -> int:
-    """Return how many bytes slots may hold back. room: the free bytes plus those of WAL; now: the present limit.
+    """Return how many bytes of WAL slots may retain. room: free bytes plus the size of pg_wal; now: the current limit.
 
-    A change makes all processes read their configuration again: it is a power of two, and stays while it nearly fits.
+    Each change needs a reload, so the limit is a power of two and is kept while it is roughly right.
     """
     half = room // 2
     if now <= half < 3 * now or now == LEAST > half:
@@ -48,20 +48,20 @@ def allowed(room: int, now: int) -> int:
 
 
 def idle_slots(member: str, rows: Iterable[tuple[str, bool, int, int | None]]) -> Iterator[str]:
-    """Yield a warning for each unread slot that is lost or holds much WAL. rows: as IDLE gives them."""
+    """Yield a warning for each inactive slot that is invalidated or retains much WAL. rows: the result of IDLE."""
     for name, is_lost, most, held in rows:
         if is_lost:
-            yield f"the replication slot {name} on {member} has lost its WAL: drop it, and begin anew with another one"
+            yield f"the replication slot {name} on {member} has lost its WAL: drop it, and create a new one"
         elif held is not None and held >= MUCH:
-            until = f", which is given up at {most / GB:.1f} GB" if most > 0 else ""
+            until = f" (the limit is {most / GB:.1f} GB)" if most > 0 else ""
             yield (
-                f"nobody reads from the replication slot {name} on {member}, and it holds back {held / GB:.1f} GB of "
-                f"WAL{until}: drop it if nobody will"
+                f"the replication slot {name} on {member} is inactive and retains {held / GB:.1f} GB of "
+                f"WAL{until}: drop it if it is no longer needed"
             )
 
 
 class SlotRoom:
-    """Keeps one member's max_slot_wal_keep_size in step with its free space."""
+    """Adjusts one instance's max_slot_wal_keep_size to its free space."""
 
     def __init__(self, settings: Settings, server: Server) -> None:
         self._settings = settings
@@ -83,7 +83,7 @@ class SlotRoom:
         self.idle = tuple(idle_slots(self._settings.me, self._server.poll(IDLE, (f"^{OWN_SLOT}$",))))
 
     def _tell(self) -> bool:
-        """Write the limit if it has changed, and return whether it had."""
+        """Write the limit if it has changed, and return whether it was written."""
         volume = self._settings.volume
         held = sum(1 for _ in os.scandir(volume / "pgdata" / "pg_wal")) * SEGMENT_BYTES
         most = allowed(room_of(volume).free + held, self._allowed)

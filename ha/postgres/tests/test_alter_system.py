@@ -41,7 +41,7 @@ def options(settings: Settings, wanted: Values) -> list[str]:
     return command_line(settings)
 
 
-def test_what_the_agents_own_is_nobody_elses_setting(tmp_path: Path) -> None:
+def test_the_agents_parameters_are_kept_apart_from_alter_system_settings(tmp_path: Path) -> None:
     auto(tmp_path, "work_mem = '33MB'", "primary_conninfo = 'host=a'", "search_path = '\"$user\", o''x'")
     assert altered_settings(tmp_path) == {"work_mem": "33MB", "search_path": "\"$user\", o''x"}
     set_altered(tmp_path, {"search_path": "o''x"})
@@ -60,27 +60,27 @@ def test_what_the_agents_own_is_nobody_elses_setting(tmp_path: Path) -> None:
     ],
     ids=["set", "reset", "only here", "set on both", "changed here since"],
 )
-def test_a_standby_changes_what_its_primary_has_changed(
+def test_a_standby_applies_only_the_primarys_changes(
     mine: Values, known: Values, told: Values, after: Values
 ) -> None:
     assert merged(mine, known, told) == after
 
 
 @pytest.mark.parametrize("name", FLOOR)
-def test_a_standby_has_room_for_all_that_its_primary_has(settings: Settings, name: str) -> None:
+def test_a_standbys_limits_are_at_least_its_primarys(settings: Settings, name: str) -> None:
     more = FLOOR[name] + 1000
     assert sizes(settings, {**FLOOR, name: more}, {})[name] == more
     assert sizes(settings, {**FLOOR, name: more}, {name: "5"})[name] == more
     assert sizes(settings, FLOOR, {name: str(more)})[name] == more
 
 
-def test_what_nobody_asks_for_is_as_in_postgresql(settings: Settings) -> None:
+def test_unset_or_invalid_limits_get_postgresqls_defaults(settings: Settings) -> None:
     found = sizes(settings, {}, {"max_locks_per_transaction": "a lot"})
     assert (found["max_worker_processes"], found["max_prepared_transactions"]) == (8, 0)
     assert found["max_locks_per_transaction"] == 64
 
 
-def test_alter_system_adds_libraries_and_takes_none_away() -> None:
+def test_alter_system_can_add_preloaded_libraries_but_not_remove_them() -> None:
     assert preloaded({}) == "repmgr, pg_stat_statements"
     assert preloaded({"shared_preload_libraries": ""}) == "repmgr, pg_stat_statements"
     wanted = {"shared_preload_libraries": "auto_explain, repmgr"}
@@ -88,7 +88,7 @@ def test_alter_system_adds_libraries_and_takes_none_away() -> None:
 
 
 @pytest.mark.parametrize("name", ["kube_flask.epoch", "kube_flask.open"])
-def test_what_pools_ask_is_neither_declared_nor_passed_to_other_members(
+def test_epoch_and_open_flag_cannot_be_declared_or_replicated(
     settings: Settings, tmp_path: Path, name: str
 ) -> None:
     render_config(settings, declared={name: "1"})
@@ -96,7 +96,7 @@ def test_what_pools_ask_is_neither_declared_nor_passed_to_other_members(
     assert altered_settings(auto(tmp_path, f"{name} = '1'")) == {}
 
 
-def test_the_settings_have_their_own_part_without_what_is_fixed(settings: Settings) -> None:
+def test_declared_parameters_are_written_last_without_the_protected_ones(settings: Settings) -> None:
     declared = {"work_mem": "16MB", "fsync": "off", "max_connections": "900", "primary_conninfo": "x"}
     render_config(settings, FLOOR, declared, declared)
     text = (settings.run / "kube-flask.conf").read_text()
@@ -104,7 +104,7 @@ def test_the_settings_have_their_own_part_without_what_is_fixed(settings: Settin
     assert {"fsync=on", "max_connections=900"} <= set(command_line(settings))
 
 
-def test_safety_is_on_the_command_line_which_outranks_alter_system(settings: Settings) -> None:
+def test_safety_parameters_are_on_the_command_line_to_override_alter_system(settings: Settings) -> None:
     found = options(settings, {"synchronous_standby_names": "", "wal_level": "logical", "fsync": "off"})
     assert found[::2] == ["-c"] * (len(found) // 2)
     assert {
@@ -121,7 +121,7 @@ def test_safety_is_on_the_command_line_which_outranks_alter_system(settings: Set
     assert "wal_level=replica" in options(settings, {"wal_level": "minimal"})
 
 
-def test_nothing_keeps_standbys_from_copying_the_slots_of_consumers(settings: Settings) -> None:
+def test_slot_synchronization_is_forced_on_with_logical_wal(settings: Settings) -> None:
     for level, forced in (
         ("logical", {"hot_standby_feedback=on", "sync_replication_slots=on"}),
         ("replica", set()),
@@ -133,7 +133,7 @@ def test_nothing_keeps_standbys_from_copying_the_slots_of_consumers(settings: Se
 
 
 class Table:
-    """The table of a primary, in place of its server and of the session."""
+    """A fake of the table kube_flask.parameters, which also acts as the connection and the cursor."""
 
     def __init__(self) -> None:
         self.rows: dict[str, str] | None = None
@@ -180,7 +180,7 @@ def lines(folder: Path) -> list[str]:
     return (folder / "postgresql.auto.conf").read_text().splitlines()
 
 
-def test_a_setting_reaches_the_others_and_so_does_its_reset(tmp_path: Path, table: Table) -> None:
+def test_set_and_reset_are_replicated_to_other_instances(tmp_path: Path, table: Table) -> None:
     primary, here = member(tmp_path / "a", table)
     standby, there = member(tmp_path / "b", table, jit="on")
     assert not standby.follow(None)
@@ -189,7 +189,7 @@ def test_a_setting_reaches_the_others_and_so_does_its_reset(tmp_path: Path, tabl
     assert standby.follow(table.rows)
     assert altered_settings(there) == {"jit": "on", "work_mem": "33MB"}
     assert not standby.follow(table.rows)
-    # The other one leads now, and the first has missed a reset.
+    # The roles have swapped, and the old primary has missed a RESET.
     alter(there, jit="on")
     standby.tell()
     assert table.rows == {"jit": "on"}
@@ -201,7 +201,7 @@ def test_a_setting_reaches_the_others_and_so_does_its_reset(tmp_path: Path, tabl
     ("refused", "after"),
     [(False, {"shared_buffers": "1TB", "jit": "on"}), (True, {"wal_level": "logical", "jit": "on"})],
 )
-def test_what_keeps_postgresql_from_starting_is_taken_back(
+def test_changes_that_prevent_a_start_are_reverted(
     tmp_path: Path,
     table: Table,
     refused: bool,
@@ -217,11 +217,11 @@ def test_what_keeps_postgresql_from_starting_is_taken_back(
     altered.settle(refused=False)
     assert altered.settle(refused=refused) == after == altered_settings(here)
     assert (
-        "taken back from ALTER SYSTEM: shared_buffers = '1TB', wal_level (reset)" in caplog.text
+        "reverted these ALTER SYSTEM changes: shared_buffers = '1TB', wal_level (reset)" in caplog.text
     ) == refused
 
 
-def test_data_that_was_made_with_other_defaults_keeps_them(tmp_path: Path, table: Table) -> None:
+def test_data_from_an_older_release_keeps_its_defaults(tmp_path: Path, table: Table) -> None:
     folder = tmp_path / "a"
     folder.mkdir()
     alter(folder, work_mem="33MB")
@@ -232,7 +232,7 @@ def test_data_that_was_made_with_other_defaults_keeps_them(tmp_path: Path, table
     assert altered.settle(refused=False) == {"work_mem": "33MB"}
 
 
-def test_the_settings_win_over_alter_system_for_as_long_as_they_say_it(
+def test_declared_parameters_override_alter_system_while_they_are_declared(
     tmp_path: Path, table: Table, caplog: pytest.LogCaptureFixture
 ) -> None:
     altered, here = member(tmp_path / "a", table, work_mem="33MB", jit="on")
@@ -242,7 +242,7 @@ def test_the_settings_win_over_alter_system_for_as_long_as_they_say_it(
     assert "wins over ALTER SYSTEM: work_mem = '16MB'" in caplog.text
     altered.tell()
     assert table.rows == altered_settings(here) == {"work_mem": "33MB", "jit": "on"}
-    # Set again, which removes both lines, and reset.
+    # Another ALTER SYSTEM SET removes both lines. A RESET follows at the end.
     alter(here, work_mem="44MB")
     assert altered.outrank({"work_mem": "16MB"})
     assert not altered.outrank({"work_mem": "16MB"})
@@ -253,7 +253,7 @@ def test_the_settings_win_over_alter_system_for_as_long_as_they_say_it(
     assert not altered.outrank({"work_mem": "16MB"})
 
 
-def test_the_settings_win_on_a_standby_and_in_any_spelling(tmp_path: Path, table: Table) -> None:
+def test_declared_parameters_also_override_on_a_standby_ignoring_case(tmp_path: Path, table: Table) -> None:
     altered, here = member(tmp_path / "a", table, jit="on")
     altered.outrank({"TimeZone": "UTC"})
     assert altered.follow({"timezone": "Europe/Berlin"})
@@ -263,7 +263,9 @@ def test_the_settings_win_on_a_standby_and_in_any_spelling(tmp_path: Path, table
 
 
 @pytest.mark.parametrize("note", ["", '{"known": {}, "ran": {}, "later": 1}'])
-def test_a_torn_note_or_one_of_a_later_release_stops_nobody(tmp_path: Path, table: Table, note: str) -> None:
+def test_an_empty_state_file_or_one_with_unknown_keys_is_tolerated(
+    tmp_path: Path, table: Table, note: str
+) -> None:
     altered, here = member(tmp_path / "a", table, work_mem="33MB")
     (here / "kube-flask.json").write_text(note)
     assert altered.settle(refused=False) == {"work_mem": "33MB"}

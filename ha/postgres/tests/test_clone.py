@@ -1,4 +1,4 @@
-"""What pg_rewind says, and what is believed of it; where a copy goes."""
+"""Tests for choosing where a clone is written, and for running a long copy command."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from ha.postgres.wal.wal_names import SEGMENT_BYTES, Segment
 
 
 class Primary:
-    """Takes a checkpoint."""
+    """A fake connection to the primary that accepts only CHECKPOINT."""
 
     def cursor(self) -> Primary:
         return self
@@ -41,16 +41,20 @@ FORK = SEGMENT_BYTES * 3 + 100
 @pytest.mark.parametrize(
     ("said", "fails"),
     [
-        pytest.param("pg_rewind: no rewind required", True, id="it does nothing"),
+        pytest.param("pg_rewind: no rewind required", True, id="pg_rewind finds no divergence"),
         pytest.param(
-            "pg_rewind: servers diverged at WAL location 0/3000065 on timeline 1", True, id="too late"
+            "pg_rewind: servers diverged at WAL location 0/3000065 on timeline 1",
+            True,
+            id="divergence after the fork",
         ),
         pytest.param(
-            "pg_rewind: servers diverged at WAL location 0/3000064 on timeline 1", False, id="there"
+            "pg_rewind: servers diverged at WAL location 0/3000064 on timeline 1",
+            False,
+            id="divergence at the fork",
         ),
     ],
 )
-def test_a_rewind_that_leaves_what_the_primary_lacks_has_failed(
+def test_a_rewind_fails_if_it_leaves_diverged_wal(
     monkeypatch: pytest.MonkeyPatch, volume: Volume, said: str, fails: bool
 ) -> None:
     monkeypatch.setattr(clone, "connect_to", lambda *_, **__: Primary())
@@ -71,8 +75,8 @@ def test_the_agent_stays_alive_while_a_rewind_waits_for_the_primarys_checkpoint(
     assert waited == [True]
 
 
-def test_a_rewind_leaves_the_wal_that_its_replay_begins_with(volume: Volume) -> None:
-    """The primary may have removed it, and pg_rewind removes what that does not have."""
+def test_a_rewind_keeps_the_wal_from_before_the_fork(volume: Volume) -> None:
+    """Replay needs that WAL, but pg_rewind deletes it if the primary has already removed it."""
     wal = volume.pgdata / "pg_wal"
     common, forked, after = (wal / Segment(number, 1).name for number in (2, 3, 4))
     for file in (common, forked, after):
@@ -89,22 +93,22 @@ def test_a_rewind_leaves_the_wal_that_its_replay_begins_with(volume: Volume) -> 
 @pytest.mark.parametrize(
     ("free", "old", "cramped", "expected"),
     [
-        pytest.param(400, 300, False, Place.BESIDE, id="room for both"),
-        pytest.param(399, 300, False, Place.INSTEAD, id="not with the WAL that comes"),
-        pytest.param(400, 300, True, Place.INSTEAD, id="it had no room the last time"),
+        pytest.param(400, 300, False, Place.BESIDE, id="space for both"),
+        pytest.param(399, 300, False, Place.INSTEAD, id="no space for the WAL"),
+        pytest.param(400, 300, True, Place.INSTEAD, id="the last attempt ran out of space"),
         pytest.param(0, 300, False, Place.INSTEAD, id="just enough"),
-        pytest.param(0, 299, False, Place.NOWHERE, id="the old data stays for what would fail anyway"),
+        pytest.param(0, 299, False, Place.NOWHERE, id="too small even without the old data"),
         pytest.param(300, 0, False, Place.BESIDE, id="an empty volume"),
         pytest.param(299, 0, False, Place.NOWHERE, id="a volume that is too small"),
     ],
 )
-def test_old_data_is_kept_where_there_is_room_for_a_copy_beside_it(
+def test_old_data_is_kept_if_the_clone_fits_beside_it(
     free: int, old: int, cramped: bool, expected: Place
 ) -> None:
     assert place(Need(data=300, wal=100), free, old, cramped=cramped) is expected
 
 
-def test_time_is_no_limit_and_standing_still_is() -> None:
+def test_stall_time_counts_from_the_last_change() -> None:
     progress = Progress(0.0)
     assert [progress.stalled_s(count, now) for now, count in enumerate((1, 2, 2, 2, 3), start=100)] == [
         0,
@@ -115,28 +119,28 @@ def test_time_is_no_limit_and_standing_still_is() -> None:
     ]
 
 
-def test_a_command_that_moves_may_take_longer_than_one_that_does_not() -> None:
+def test_only_a_stalled_command_times_out() -> None:
     beats: list[float] = []
     moving = "for i in 1 2 3 4 5 6; do sleep 0.2; done; echo done"
     assert run_copy(["sh", "-c", moving], beat=lambda: beats.append(0), stalled_s=0.5) == "done\n"
     assert len(beats) >= 4
-    with pytest.raises(CommandFailed, match=r"copying(.|\n)*nothing has moved for 0.5 s"):
+    with pytest.raises(CommandFailed, match=r"copying(.|\n)*no progress for 0.5 s"):
         run_copy(["sh", "-c", "echo copying; exec sleep 30"], beat=lambda: None, stalled_s=0.5)
 
 
-def test_what_nobody_wants_any_more_ends_with_all_its_processes(tmp_path: Path) -> None:
+def test_an_abandoned_copy_is_killed_with_its_child_processes(tmp_path: Path) -> None:
     told = tmp_path / "pid"
 
     def unwanted() -> str | None:
-        return "somebody else leads" if told.exists() and told.read_text().strip() else None
+        return "the primary has changed" if told.exists() and told.read_text().strip() else None
 
-    with pytest.raises(Abandoned, match="somebody else leads"):
+    with pytest.raises(Abandoned, match="the primary has changed"):
         run_copy(["sh", "-c", f"sleep 30 & echo $! > {told}; sleep 30"], beat=lambda: None, unwanted=unwanted)
     left = process(int(told.read_text()))
     assert left is None or left[1] == "Z"
 
 
-def test_a_failure_says_what_was_said() -> None:
+def test_a_failure_includes_the_commands_output() -> None:
     with pytest.raises(CommandFailed, match="No space left") as failed:
         run_copy(["sh", "-c", "echo No space left on device >&2; exit 1"], beat=lambda: None)
     assert "No space left" in failed.value.output

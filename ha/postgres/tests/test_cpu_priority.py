@@ -1,4 +1,4 @@
-"""Who gives way, by the titles that PostgreSQL 17 gives its processes, and that the rank is really lower."""
+"""Tests for classifying PostgreSQL 17 processes by title, and for lowering their CPU priority."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ time.sleep(60)
         ("/usr/lib/postgresql/17/bin/postgres", None),
     ],
 )
-def test_what_works_for_clients_gives_way(title: str, yields: bool | None) -> None:
+def test_client_processes_are_recognized_by_title(title: str, yields: bool | None) -> None:
     assert is_for_clients(title, "postgres-0") is yields
 
 
@@ -55,20 +55,20 @@ def test_what_works_for_clients_gives_way(title: str, yields: bool | None) -> No
         ("UPDATE waiting", "S", False),
     ],
 )
-def test_who_sleeps_between_transactions_keeps_its_rank(doing: str, state: str, idle: bool) -> None:
+def test_only_a_backend_sleeping_between_transactions_is_idle(doing: str, state: str, idle: bool) -> None:
     assert is_idle(CLIENT.replace("SELECT", doing), state) is idle
 
 
 def ranks(parent: int) -> dict[str, int]:
-    """By the title's kind."""
+    """Return the nice values of a process's children, by the role or process type in their titles."""
     children = [pid for pid, _, its, _ in processes() if its == parent]
     titles = {pid: Path(f"/proc/{pid}/cmdline").read_text() for pid in children}
-    # One that was not executed yet still has its parent's.
+    # A child that has not called exec yet still has its parent's title.
     told = {pid: title.split()[2] for pid, title in titles.items() if title.startswith("postgres: ")}
     return {kind: os.getpriority(os.PRIO_PROCESS, pid) for pid, kind in told.items()}
 
 
-def test_the_server_comes_after_its_agent_and_clients_after_the_server(
+def test_postgresql_runs_below_the_agent_and_client_backends_below_postgresql(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(cpu_priority, "PRIORITY_EVERY_S", 0.05)
@@ -90,7 +90,9 @@ def test_the_server_comes_after_its_agent_and_clients_after_the_server(
         postmaster.wait()
 
 
-def test_how_a_postmaster_ended_is_left_to_its_agent(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_priority_thread_does_not_consume_the_postmasters_exit_status(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr(cpu_priority, "PRIORITY_EVERY_S", 0.05)
     child = Child(lambda: None)
     postmaster = child._spawn([sys.executable, "-c", "import time; time.sleep(0.3); raise SystemExit(3)"])

@@ -1,4 +1,4 @@
-"""Data with tablespaces: as large as both, and gone with both."""
+"""Tests for the volume: its lock, the "unfinished" mark, swapping in a clone, slots and tablespaces."""
 
 from __future__ import annotations
 
@@ -36,13 +36,13 @@ def make_data(folder: Path, mark: str) -> None:
     (folder / "PG_VERSION").write_text(mark)
 
 
-def test_the_lock_is_held_once(volume: Volume, tmp_path: Path) -> None:
+def test_the_volume_lock_is_exclusive(volume: Volume, tmp_path: Path) -> None:
     volume.lock()
     with pytest.raises(VolumeBusy, match=r"node\.lock"):
         Volume(tmp_path).lock()
 
 
-def test_a_stale_pid_file_goes_only_under_the_lock(volume: Volume) -> None:
+def test_a_stale_pid_file_is_removed_only_under_the_lock(volume: Volume) -> None:
     make_data(volume.pgdata, "17")
     (volume.pgdata / "postmaster.pid").touch()
     with pytest.raises(VolumeBusy, match="lock"):
@@ -52,13 +52,13 @@ def test_a_stale_pid_file_goes_only_under_the_lock(volume: Volume) -> None:
     assert not (volume.pgdata / "postmaster.pid").exists()
 
 
-def test_the_record_survives(volume: Volume, tmp_path: Path) -> None:
+def test_the_volume_record_is_persisted(volume: Volume, tmp_path: Path) -> None:
     assert volume.record == VolumeRecord()
     volume.note(rewinding=True)
     assert Volume(tmp_path).record == VolumeRecord(rewinding=True)
 
 
-def test_a_copy_replaces_the_data_and_keeps_it_aside(volume: Volume) -> None:
+def test_a_clone_replaces_the_data_and_the_old_data_is_kept_aside(volume: Volume) -> None:
     make_data(volume.pgdata, "old")
     make_data(volume.incoming, "new")
     volume.adopt_incoming()
@@ -95,7 +95,7 @@ def make_slot(pgdata: Path, name: str, database: int, persistency: int) -> None:
     (folder / "state").write_bytes(head.ljust(200, b"\0"))
 
 
-def test_a_standby_keeps_the_slots_that_people_have_made(volume: Volume) -> None:
+def test_a_standby_keeps_the_users_persistent_slots(volume: Volume) -> None:
     make_data(volume.pgdata, "17")
     make_slot(volume.pgdata, "shop_changes", 16384, 0)
     make_slot(volume.pgdata, "receivewal", 0, 0)
@@ -110,13 +110,13 @@ def test_a_standby_keeps_the_slots_that_people_have_made(volume: Volume) -> None
     assert left == {"shop_changes", "receivewal", "node_of_mine"}
 
 
-def test_an_empty_volume_says_so(volume: Volume) -> None:
+def test_a_volume_without_pgdata_is_empty(volume: Volume) -> None:
     os.mkdir(volume.incoming)
     assert not volume.inspect().present
     assert volume.empty
 
 
-def test_a_volume_is_whole_unless_a_rewind_is_unfinished(volume: Volume) -> None:
+def test_data_is_complete_unless_a_rewind_is_unfinished(volume: Volume) -> None:
     assert not volume.whole
     make_data(volume.pgdata, "17")
     assert volume.whole
@@ -124,7 +124,7 @@ def test_a_volume_is_whole_unless_a_rewind_is_unfinished(volume: Volume) -> None
     assert not volume.whole
 
 
-def test_data_goes_only_from_a_marked_volume_and_a_crash_in_between_is_seen(volume: Volume) -> None:
+def test_data_is_removed_only_after_it_is_marked_as_unfinished(volume: Volume) -> None:
     make_data(volume.pgdata, "old")
     with pytest.raises(VolumeBusy, match="marked"):
         volume.remove_data()
@@ -134,10 +134,10 @@ def test_data_goes_only_from_a_marked_volume_and_a_crash_in_between_is_seen(volu
     assert (volume.empty, volume.whole, volume.pgdata.exists()) == (True, False, False)
 
 
-def test_a_full_disk_takes_an_upstream_from_the_reserve(
+def test_the_reserve_is_released_to_write_the_upstream_on_a_full_disk(
     volume: Volume, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A vote is told only when the upstream is cleared."""
+    """An instance can vote only after clearing its upstream, so this write must work on a full disk."""
     make_data(volume.pgdata, "17")
     volume.reserve.keep(Room(1 << 40, 1 << 40))
     write = Path.write_text
@@ -166,7 +166,7 @@ def test_a_stopped_servers_control_file_is_read_again_when_it_has_changed(
 
 
 def data_with_space(folder: Path, space: Path) -> Path:
-    """100 KB, half of it in the tablespace."""
+    """Create a data directory of 100 KB, half of it in a tablespace."""
     (folder / "pg_tblspc").mkdir(parents=True)
     (folder / "pg_tblspc" / "16384").symlink_to(space)
     (space / "PG_17_1").mkdir(parents=True, exist_ok=True)
@@ -175,23 +175,23 @@ def data_with_space(folder: Path, space: Path) -> Path:
     return folder
 
 
-def test_a_tablespace_counts_and_goes_with_its_data(tmp_path: Path) -> None:
+def test_a_tablespace_is_counted_and_removed_with_its_data(tmp_path: Path) -> None:
     space = tmp_path / "fast"
     data = data_with_space(tmp_path / "pgdata", space)
     assert 102400 <= bytes_in(data) <= 120000
     discard_data(data)
     assert not data.exists()
-    assert list(space.iterdir()) == [], "the folder itself is a person's"
+    assert list(space.iterdir()) == [], "the location itself belongs to the user"
 
 
-def test_a_tablespace_that_the_present_data_uses_stays(tmp_path: Path) -> None:
+def test_a_tablespace_of_the_live_data_is_kept(tmp_path: Path) -> None:
     space = tmp_path / "fast"
     old, new = (data_with_space(tmp_path / name, space) for name in ("old", "new"))
     discard_data(old, live=new)
     assert bytes_in(new) >= 102400
 
 
-def test_each_copy_has_tablespaces_of_its_own_and_leaves_none(tmp_path: Path) -> None:
+def test_each_clone_gets_new_tablespace_directories_and_unused_ones_are_removed(tmp_path: Path) -> None:
     root = tmp_path / "spaces"
     [(_, first)] = fresh_spaces(root, {"/var/fast": 16384}).items()
     data = data_with_space(tmp_path / "pgdata", first)
@@ -202,7 +202,7 @@ def test_each_copy_has_tablespaces_of_its_own_and_leaves_none(tmp_path: Path) ->
     assert (first.exists(), second.parent.exists()) == (True, False)
 
 
-def test_nothing_is_no_data(tmp_path: Path) -> None:
+def test_a_missing_data_directory_is_tolerated(tmp_path: Path) -> None:
     assert bytes_in(tmp_path / "pgdata") == 0
     discard_data(tmp_path / "pgdata")
     sweep_spaces(tmp_path / "spaces", [tmp_path / "pgdata"])

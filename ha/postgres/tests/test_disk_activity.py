@@ -23,7 +23,7 @@ def test_the_rate_of_completed_writes_decides(tmp_path: Path, sectors_per_s: int
     stat.parent.mkdir()
     rate, seen = WriteRate(tmp_path, tmp_path), []
     for second in range(4):
-        # Reads go on, as they do on a frozen file system.
+        # Reads continue, as they do on a frozen file system.
         stat.write_text(f"1 0 {99999 * second} 0 1 0 {7 + sectors_per_s * second} 0 0 0 0")
         seen.append(rate.is_writing(second))
     assert seen == [False, *[is_writing] * 3]
@@ -58,7 +58,7 @@ def test_a_standby_checks_its_own_disk(
 
 
 @pytest.mark.parametrize("state", ["S", "D"])
-def test_a_thread_that_waits_for_the_disk_is_seen(tmp_path: Path, state: str) -> None:
+def test_a_thread_that_waits_for_the_disk_is_detected(tmp_path: Path, state: str) -> None:
     for task, each in (("1", "R"), ("9", state)):
         (tmp_path / task).mkdir()
         (tmp_path / task / "stat").write_text(f"{task} (ha) {each} 0 1")

@@ -1,4 +1,4 @@
-"""When room is short, who has more, and a reserve that is given up in two steps."""
+"""Tests for the free space thresholds, the choice of a switchover target, and the reserve file."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ GB = 1024 * MB
 @pytest.mark.parametrize(
     ("size", "bound"), [(300 * MB, 128 * MB), (10 * GB, 512 * MB), (20 * GB, GB), (1000 * GB, 2 * GB)]
 )
-def test_the_bound_is_a_part_of_the_volume_and_enough_for_a_handover(size: int, bound: int) -> None:
+def test_the_threshold_is_a_clamped_fraction_of_the_volume(size: int, bound: int) -> None:
     assert Room(bound - 1, size).is_short
     assert not Room(bound, size).is_short
     assert (Room(2 * bound - 1, size).is_ample, Room(2 * bound, size).is_ample) == (False, True)
@@ -23,28 +23,28 @@ def test_the_bound_is_a_part_of_the_volume_and_enough_for_a_handover(size: int, 
 
 
 def of(free_mb: int) -> Room:
-    """A volume of 10 GB, whose bound is 512 MB."""
+    """Return a volume of 10 GB, whose switchover threshold is 512 MB."""
     return Room(free_mb * MB, 10 * GB)
 
 
 @pytest.mark.parametrize(
     ("mine", "others", "target"),
     [
-        pytest.param(of(512), {"a": of(9000)}, None, id="there is room"),
-        pytest.param(of(511), {"a": of(2000), "b": of(9000)}, "b", id="to whoever has most"),
-        pytest.param(of(511), {"a": of(1023)}, None, id="it would soon hand back"),
-        pytest.param(of(0), {"a": of(100), "b": None}, None, id="all are full, or do not say"),
-        pytest.param(None, {"a": of(9000)}, None, id="nobody knows"),
-        pytest.param(of(0), {}, None, id="nobody streams"),
+        pytest.param(of(512), {"a": of(9000)}, None, id="enough free space"),
+        pytest.param(of(511), {"a": of(2000), "b": of(9000)}, "b", id="the standby with the most space"),
+        pytest.param(of(511), {"a": of(1023)}, None, id="the standby would soon switch back"),
+        pytest.param(of(0), {"a": of(100), "b": None}, None, id="all are full or unknown"),
+        pytest.param(None, {"a": of(9000)}, None, id="own free space unknown"),
+        pytest.param(of(0), {}, None, id="no standby streams"),
     ],
 )
-def test_a_primary_hands_over_only_to_one_that_can_keep_it(
+def test_a_primary_switches_over_only_to_a_standby_with_ample_space(
     mine: Room | None, others: dict[str, Room | None], target: str | None
 ) -> None:
     assert reliever(mine, others) == target
 
 
-def test_two_nearly_full_members_do_not_hand_over_to_one_another() -> None:
+def test_two_nearly_full_instances_do_not_switch_back_and_forth() -> None:
     for free in range(0, 2048, 64):
         for other in range(0, 2048, 64):
             there = reliever(of(free), {"other": of(other)})
@@ -61,18 +61,18 @@ def test_two_nearly_full_members_do_not_hand_over_to_one_another() -> None:
         (None, {"a": of(9000)}, False),
     ],
 )
-def test_who_is_short_of_room_lets_others_stand_first(
+def test_an_instance_low_on_space_defers_to_other_candidates(
     mine: Room | None, others: dict[str, Room | None], outroomed: bool
 ) -> None:
     assert is_outroomed(mine, others) is outroomed
 
 
-def test_a_reserve_takes_real_room_and_goes_in_two_steps(tmp_path: Path) -> None:
+def test_the_reserve_allocates_real_blocks_and_is_released_in_two_steps(tmp_path: Path) -> None:
     path = tmp_path / "reserve"
     reserve = Reserve(path)
     assert reserve.spend() == 0
     reserve.keep(of(512 + 63))
-    assert reserve.size == 0, "it would make the room short"
+    assert reserve.size == 0, "free space would fall below the threshold"
     reserve.keep(of(512 + 64))
     assert path.stat().st_blocks * 512 >= 64 * MB
     assert (reserve.spend(), reserve.size) == (48 * MB, 16 * MB)
@@ -82,17 +82,17 @@ def test_a_reserve_takes_real_room_and_goes_in_two_steps(tmp_path: Path) -> None
     assert reserve.spend(last=True) == 64 * MB
 
 
-def test_the_first_part_of_the_smallest_reserve_is_enough_to_lead() -> None:
+def test_the_first_step_of_the_smallest_reserve_is_enough_for_a_promotion() -> None:
     least = Room(0, 300 * MB).reserve
     assert Room(least - 16 * MB, 300 * MB).can_lead
     assert not Room(16 * MB, 300 * MB).can_lead, "what is left is for votes"
 
 
-def test_only_a_full_disk_is_helped_by_the_reserve() -> None:
+def test_a_full_disk_is_distinguished_from_an_io_error() -> None:
     assert has_no_room(OSError(errno.ENOSPC, "full"))
     assert not has_no_room(OSError(errno.EIO, "broken"))
 
 
-def test_a_folder_tells_of_its_file_system(tmp_path: Path) -> None:
+def test_free_space_and_size_are_read_from_the_file_system(tmp_path: Path) -> None:
     room = room_of(tmp_path)
     assert 0 < room.free <= room.size

@@ -1,4 +1,4 @@
-"""What a node says about itself while it turns from one primary to another."""
+"""Tests for the status that an instance reports around restarts, refused logins and changes of upstream."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ STREAMING = NodeStatus(
 
 
 def sampler(meanwhile: Callable[[], None] = lambda: None) -> Sampler:
-    """Of a server that answers STREAMING; `meanwhile` happens before the answer arrives."""
+    """Return a Sampler whose server answers STREAMING. `meanwhile` runs before the answer arrives."""
 
     def status(talk: object) -> NodeStatus:
         meanwhile()
@@ -38,19 +38,19 @@ def test_a_standby_that_leaves_its_primary_is_still_a_standby() -> None:
     assert node.status.receiving_from is None
 
 
-def test_what_was_asked_before_it_moved_says_nothing_about_its_new_primary() -> None:
+def test_a_sample_begun_before_a_change_of_upstream_is_discarded() -> None:
     node = sampler(lambda: node.move("postgres-2"))
     node.look()
     assert not node.status.streaming
 
 
-def test_what_was_asked_before_a_start_says_nothing_about_the_time_after_it() -> None:
+def test_a_sample_begun_before_a_start_is_discarded() -> None:
     node = sampler(lambda: cast(None, node.renew()))
     node.look()
     assert node.status.role == "starting"
 
 
-def test_after_a_start_nothing_is_known_until_the_next_look() -> None:
+def test_after_a_start_the_role_is_starting_until_the_next_sample() -> None:
     node = sampler()
     node.look()
     node.renew()
@@ -59,7 +59,7 @@ def test_after_a_start_nothing_is_known_until_the_next_look() -> None:
     assert node.status == STREAMING
 
 
-def test_why_postgresql_lets_nobody_in_is_told() -> None:
+def test_the_status_note_includes_the_login_error() -> None:
     node = sampler()
     node._server.refusal = "the database system is starting up"
     assert node.status.note == "PostgreSQL runs and does not answer: the database system is starting up"
@@ -78,7 +78,7 @@ def test_why_postgresql_lets_nobody_in_is_told() -> None:
         ("out of memory", "starting", "PostgreSQL runs and does not answer", ""),
     ],
 )
-def test_only_a_recovering_standby_is_said_to_wait_for_savepoints(
+def test_only_a_recovering_standby_gets_the_savepoints_note(
     refusal: str, role: str, note: str, damage: str
 ) -> None:
     def refuse() -> None:
@@ -90,7 +90,7 @@ def test_only_a_recovering_standby_is_said_to_wait_for_savepoints(
     assert (node.status.role, node.status.note, node.status.damage) == (role, note, damage)
 
 
-def test_room_and_what_went_wrong_are_told_whatever_it_does() -> None:
+def test_free_space_and_remarks_are_reported_in_every_state() -> None:
     node = sampler()
     node.look()
     node.remark, node.measure = "its last clone failed", lambda: Room(5, 10)

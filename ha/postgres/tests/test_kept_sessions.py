@@ -1,4 +1,4 @@
-"""What is asked all day costs a real server no new session and no new plan."""
+"""Tests on a real PostgreSQL that periodic queries reuse their session and their prepared statement."""
 
 from __future__ import annotations
 
@@ -82,7 +82,7 @@ def test_health_checks_wait_for_no_lock_on_a_shared_catalog(postgres: Postgres, 
         assert talk.ask(query, within_s=30, **address_of(postgres))
 
 
-def test_polls_share_a_session_until_it_ends(
+def test_polls_share_a_session_until_it_is_terminated(
     postgres: Postgres, settings: Settings, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     server = Server(settings, Volume(settings.volume), lambda: None)

@@ -1,4 +1,4 @@
-"""What a new login shows on a real PostgreSQL, and when that is a reason to replace a primary."""
+"""Tests for the login check on a real PostgreSQL, and for when failing logins make a primary step down."""
 
 from __future__ import annotations
 
@@ -27,10 +27,10 @@ from ha.tests.local_postgres import Postgres, local_postgres
     [
         pytest.param(Logins(19, is_ignored=True), True, None, id="not for long enough"),
         pytest.param(Logins(21, is_ignored=True), False, "accepted no connection", id="a hung postmaster"),
-        pytest.param(Logins(21, is_refused=True), True, "let nobody in", id="only the primary refuses"),
+        pytest.param(Logins(21, is_refused=True), True, "accepted no login", id="only the primary refuses"),
         pytest.param(Logins(999, is_refused=True), False, None, id="all refuse"),
         pytest.param(Logins(59), True, None, id="slow logins"),
-        pytest.param(Logins(61), True, "let nobody in", id="logins hang on the primary alone"),
+        pytest.param(Logins(61), True, "accepted no login", id="logins hang on the primary alone"),
         pytest.param(Logins(999), False, None, id="logins hang everywhere"),
     ],
 )
@@ -55,7 +55,7 @@ def test_when_logins_are_a_reason_to_step_down(logins: Logins, others_accept: bo
         ("no answer in time", False, False),
     ],
 )
-def test_refusals_are_told_apart(refusal: str, recovering: bool, damage: bool) -> None:
+def test_login_errors_are_classified(refusal: str, recovering: bool, damage: bool) -> None:
     assert (is_recovering(refusal), is_damage(refusal)) == (recovering, damage)
 
 
@@ -99,7 +99,7 @@ def test_a_missing_database_and_then_missing_files_are_damage(postgres: Postgres
     assert check.logins.is_refused
 
 
-def test_a_slow_login_is_told_from_a_postmaster_that_accepts_none(
+def test_a_slow_login_is_distinguished_from_a_hung_postmaster(
     postgres: Postgres, check: LoginCheck, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     until_done(check)

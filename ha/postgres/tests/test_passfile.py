@@ -12,11 +12,11 @@ from ha.postgres.passfile import keep_passfile, log_in_with, passfile_line
 @pytest.mark.parametrize(
     ("password", "escaped"), [("abc", "abc"), ("a:b", r"a\:b"), ("a\\:", r"a\\\:"), (" ż\\", " ż\\\\")]
 )
-def test_a_password_ends_where_its_line_ends(password: str, escaped: str) -> None:
+def test_colons_and_backslashes_in_a_password_are_escaped(password: str, escaped: str) -> None:
     assert passfile_line(password) == f"*:*:*:repmgr:{escaped}\n"
 
 
-def test_a_former_password_that_was_chosen_stays_and_any_other_goes(settings: Settings) -> None:
+def test_a_known_previous_password_is_kept_and_an_unknown_one_is_replaced(settings: Settings) -> None:
     secrets = mounted(settings.run, repmgr_password="old")
     (settings.run / "repmgr-password").write_text("new")
     secrets.renew()
@@ -27,7 +27,7 @@ def test_a_former_password_that_was_chosen_stays_and_any_other_goes(settings: Se
         assert file.read_text() == passfile_line(kept)
 
 
-def test_nobody_else_may_read_it(settings: Settings) -> None:
+def test_the_password_file_is_readable_only_by_its_owner(settings: Settings) -> None:
     keep_passfile(replace(settings, secrets=Secrets(repmgr_password="x")))
     assert [file.name for file in settings.run.iterdir()] == ["pgpass"]
     assert (settings.run / "pgpass").stat().st_mode & 0o077 == 0

@@ -1,4 +1,4 @@
-"""How the options of a session are written, and what a server says to whom it knows."""
+"""Tests for formatting session options and for classifying login errors."""
 
 import pytest
 
@@ -9,11 +9,11 @@ from ha.postgres.platform_sessions import LET_IN, TURNED_AWAY, options
     ("value", "expected"),
     [("10s", "-c a=10s"), ("x, y", "-c a=x,\\ y"), ("", "-c a="), ("\\ ", "-c a=\\\\\\ ")],
 )
-def test_a_value_stays_one_word(value: str, expected: str) -> None:
+def test_spaces_and_backslashes_in_a_value_are_escaped(value: str, expected: str) -> None:
     assert options({"a": value}) == expected
 
 
-def test_what_one_session_asks_for_outranks_the_rest() -> None:
+def test_extra_options_override_the_pinned_ones() -> None:
     words = options(statement_timeout="10s").removeprefix("-c ").split(" -c ")
     assert "statement_timeout=10s" in words
     assert "lock_timeout=0" in words
@@ -32,7 +32,7 @@ def test_what_one_session_asks_for_outranks_the_rest() -> None:
         ("no answer in time", False),
     ],
 )
-def test_who_is_refused_for_a_database_has_the_right_password(said: str, expected: bool) -> None:
+def test_errors_after_successful_authentication_are_recognized(said: str, expected: bool) -> None:
     assert (LET_IN.search(said) is not None) is expected
 
 
@@ -48,5 +48,5 @@ def test_who_is_refused_for_a_database_has_the_right_password(said: str, expecte
         ("Connection refused", False),
     ],
 )
-def test_a_server_that_turns_a_role_away_is_neither_silent_nor_gone(said: str, expected: bool) -> None:
+def test_errors_that_refuse_only_one_role_are_recognized(said: str, expected: bool) -> None:
     assert (TURNED_AWAY.search(said) is not None) is expected

@@ -48,7 +48,9 @@ def test_a_connected_standby_that_flushes_nothing_stops_counting() -> None:
         pytest.param([], (0, 0), id="its connection has closed"),
     ],
 )
-def test_who_counts(walsenders: list[Walsender], expected: tuple[int, int]) -> None:
+def test_which_standbys_count_as_acknowledging_or_advancing(
+    walsenders: list[Walsender], expected: tuple[int, int]
+) -> None:
     progress = Progress(MEMBERS, 100, 0)
     progress.polled(100, standby(50), 0)
     progress.polled(100, walsenders, 1)
@@ -112,13 +114,13 @@ def test_a_flush_that_waits_behind_other_writes_is_progress_for_a_limited_time(p
     assert primary.run(3) == (0, 0)
 
 
-def test_nothing_counts_for_the_next_postmaster(primary: Primary) -> None:
+def test_progress_is_reset_when_postgresql_restarts(primary: Primary) -> None:
     primary.run(3)
     primary.pids = {2}
     assert primary.run(0) == (0, 0)
 
 
-def test_a_mutants_branch_grows_once_when_no_standby_acknowledges(primary: Primary) -> None:
+def test_the_long_branch_failpoint_switches_wal_only_after_acknowledgements_stop(primary: Primary) -> None:
     switched, grown = [], []
     primary.query = switched.append
     for confirming in (0, 0, 0, 0, 2, 1, 0, 0, 0, 0):

@@ -1,4 +1,4 @@
-"""A fake /proc stands in for the processes: what matters is the order in which they are looked at."""
+"""Tests for stopping the walreceiver (with a fake /proc), logging in to peers, and managing slots."""
 
 from __future__ import annotations
 
@@ -54,21 +54,19 @@ def proc(tmp_path: Path) -> Path:
     return tmp_path
 
 
-def test_processes_are_known_by_their_titles(proc: Path) -> None:
+def test_processes_are_found_by_their_titles(proc: Path) -> None:
     assert (receivers(proc), startup_process(proc)) == ([8], 7)
     process(proc, 8, "postgres: walreceiver ", SLEEPING.format(9))
     assert receivers(proc) == [8]
 
 
 @pytest.mark.parametrize(("state", "awaits"), [("S", True), ("R", False), ("D", False)])
-def test_a_server_that_waits_for_wal_is_known_before_it_lets_anybody_in(
-    proc: Path, state: str, awaits: bool
-) -> None:
+def test_waiting_for_wal_is_detected_from_the_process_state(proc: Path, state: str, awaits: bool) -> None:
     (proc / "7" / "stat").write_text(f"7 (postgres) {state} 1 0")
     assert awaits_wal(proc) is awaits
 
 
-def test_a_server_that_is_no_standby_awaits_nothing(tmp_path: Path) -> None:
+def test_a_server_without_a_startup_process_is_not_waiting_for_wal(tmp_path: Path) -> None:
     assert not awaits_wal(tmp_path)
 
 
@@ -91,7 +89,7 @@ class Kernel:
 SIGNALS = [(7, signal.SIGHUP), (7, signal.SIGHUP), (8, signal.SIGTERM)]
 
 
-def test_it_is_certain_once_the_setting_is_reread_and_no_receiver_is_left(proc: Path) -> None:
+def test_receiver_shutdown_completes_after_the_reload_and_the_walreceivers_exit(proc: Path) -> None:
     kernel, replayed = Kernel(proc), Mock()
     assert ReceiverShutdown(replayed, proc, kernel).wait(5)
     assert kernel.sent == SIGNALS
@@ -107,11 +105,13 @@ def test_it_is_certain_once_the_setting_is_reread_and_no_receiver_is_left(proc: 
         pytest.param({"stops": False}, id="a receiver is left"),
     ],
 )
-def test_it_is_not_certain_before(proc: Path, kernel: dict[str, Any]) -> None:
+def test_receiver_shutdown_is_incomplete_without_the_reload_or_the_exit(
+    proc: Path, kernel: dict[str, Any]
+) -> None:
     assert not ReceiverShutdown(lambda: 100, proc, Kernel(proc, **kernel)).wait(0.03)
 
 
-def test_a_paused_startup_process_has_reread_nothing(proc: Path) -> None:
+def test_a_stopped_startup_process_has_not_reloaded(proc: Path) -> None:
     process(proc, 7, "postgres: startup", PENDING.format(5))
     shutdown = ReceiverShutdown(count().__next__, proc, lambda pid, number: None)
     assert not any(shutdown.wait(0) for _ in range(50))
@@ -127,7 +127,9 @@ def test_two_advances_of_the_replay_prove_the_reload_over_many_calls(proc: Path)
 
 
 @pytest.mark.parametrize(("told", "lsn"), [({}, 100), ({"note": CLOSED}, None), ({"damage": "a page"}, None)])
-def test_only_sql_tells_the_replayed_lsn(settings: Settings, told: dict[str, Any], lsn: int | None) -> None:
+def test_the_replayed_lsn_is_trusted_only_if_it_comes_from_sql(
+    settings: Settings, told: dict[str, Any], lsn: int | None
+) -> None:
     sampler = Mock(look=lambda: NodeStatus("postgres-1", "standby", lsn=100, **told))
     assert Upstream(settings, Mock(), Mock(), Mock(), sampler, Mock(), Mock())._replayed() == lsn
 
@@ -137,7 +139,7 @@ class Session:
 
 
 @pytest.mark.parametrize("valid", ["old", "new"])
-def test_the_password_that_is_taken_is_kept(
+def test_the_accepted_password_is_written_to_the_password_file(
     settings: Settings, monkeypatch: pytest.MonkeyPatch, valid: str
 ) -> None:
     def connect(dsn: str, password: str, dbname: str) -> Any:
@@ -153,7 +155,7 @@ def test_the_password_that_is_taken_is_kept(
     assert (settings.run / "pgpass").read_text() == passfile_line(valid)
 
 
-def test_who_does_not_answer_is_asked_once(settings: Settings, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_refused_connection_is_not_retried(settings: Settings, monkeypatch: pytest.MonkeyPatch) -> None:
     asked = []
 
     def connect(dsn: str, password: str, dbname: str) -> Any:
@@ -166,7 +168,7 @@ def test_who_does_not_answer_is_asked_once(settings: Settings, monkeypatch: pyte
     assert asked == [" a"]
 
 
-def test_only_the_slots_of_an_earlier_epoch_go(
+def test_only_the_agents_slots_of_earlier_epochs_are_dropped(
     settings: Settings, new_database: Callable[[Path], None]
 ) -> None:
     with local_postgres(new_database) as server, closing(server.connect()) as session:
@@ -180,8 +182,8 @@ def test_only_the_slots_of_an_earlier_epoch_go(
             assert found == {"node_1000_epoch_5", "node_1002_epoch_5", "receivewal", "node_of_mine"}
 
 
-def test_a_slot_is_made_anew_and_keeps_its_wal(new_database: Callable[[Path], None]) -> None:
-    """As a real server shows it: on another one a standby that returned would be cloned."""
+def test_a_recreated_slot_still_retains_its_wal(new_database: Callable[[Path], None]) -> None:
+    """If the slot lost its WAL, the standby would need a new clone when it returns."""
     with local_postgres(new_database) as server, closing(server.connect()) as session:
         cursor = session.cursor()
 
@@ -204,7 +206,9 @@ def test_a_slot_is_made_anew_and_keeps_its_wal(new_database: Callable[[Path], No
         assert query("SELECT slot_name::text FROM pg_replication_slots") == [("node_1000_epoch_5",)]
 
 
-def test_a_rotation_changes_the_login_of_an_upstream_and_never_brings_one_back(settings: Settings) -> None:
+def test_a_password_rotation_changes_the_login_but_never_reattaches_a_detached_standby(
+    settings: Settings,
+) -> None:
     settings = replace(settings, secrets=mounted(settings.run, repmgr_password="a", repmgr_twin_password="b"))
     primary, volume = settings.peers[0], Mock(empty=False)
     voter = Mock(following=None, owner=lambda epoch: primary)
@@ -218,7 +222,7 @@ def test_a_rotation_changes_the_login_of_an_upstream_and_never_brings_one_back(s
     as_twin = first["primary_conninfo"].replace("user=repmgr ", "user=repmgr.twin ")
     volume.set_upstream.assert_called_with(first | {"primary_conninfo": as_twin})
     assert not upstream.has_former_login
-    # A vote comes between the look and the lock.
+    # A vote detaches the standby after the agent has noticed the rotation, and before it takes the lock.
     (settings.run / "rotation").write_text("after")
     upstream.detach(standby=False)
     volume.reset_mock()

@@ -1,4 +1,4 @@
-"""A promotion does not depend on repmgr's login, nor on what it has written down."""
+"""Tests that a promotion depends neither on repmgr's login nor on its metadata."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ REFUSED = CommandFailed(["repmgr"], 6, "password authentication failed")
 
 
 class Standby:
-    """PostgreSQL in recovery, until somebody promotes it."""
+    """A fake PostgreSQL that stays in recovery until it is promoted."""
 
     running = True
 
@@ -39,9 +39,7 @@ def run(settings: Settings, standby: Standby, monkeypatch: pytest.MonkeyPatch) -
     promote(settings, standby, lambda: None)  # type: ignore[arg-type]
 
 
-def test_where_repmgr_fails_postgresql_is_told_itself(
-    settings: Settings, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_pg_ctl_promotes_if_repmgr_fails(settings: Settings, monkeypatch: pytest.MonkeyPatch) -> None:
     def refuse(*_: str, **__: str) -> str:
         raise REFUSED
 
@@ -53,7 +51,7 @@ def test_where_repmgr_fails_postgresql_is_told_itself(
         run(settings, Standby(obeys=False), monkeypatch)
 
 
-def test_where_repmgr_promotes_nothing_else_does(settings: Settings, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_pg_ctl_is_not_used_if_repmgr_succeeds(settings: Settings, monkeypatch: pytest.MonkeyPatch) -> None:
     standby = Standby()
 
     def obey(*_: str, **__: str) -> str:

@@ -1,4 +1,4 @@
-"""The configuration files of a server, how its agent logs in, and what it reads there."""
+"""Tests for the rendered configuration files, the agent's local logins, and the status query."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ from ha.postgres.wal.tests.test_wal_end import write
 from ha.quorum.record import Epoch
 
 
-def test_an_acknowledged_write_is_on_k_standbys(settings: Settings) -> None:
+def test_commits_wait_for_a_quorum_of_standbys(settings: Settings) -> None:
     render_config(settings)
     text = (settings.run / "kube-flask.conf").read_text()
     assert 'synchronous_standby_names = \'ANY 1 ("postgres-0", "postgres-1", "postgres-2")\'' in text
@@ -35,12 +35,12 @@ def test_an_acknowledged_write_is_on_k_standbys(settings: Settings) -> None:
     assert "restart_after_crash = off\n" in text
 
 
-def test_a_client_can_ask_which_node_it_talks_to(settings: Settings) -> None:
+def test_cluster_name_identifies_the_instance(settings: Settings) -> None:
     render_config(settings)
     assert "cluster_name = 'postgres-1'\n" in (settings.run / "kube-flask.conf").read_text()
 
 
-def test_a_standby_has_no_less_than_its_primary_had(settings: Settings) -> None:
+def test_a_standbys_limits_are_at_least_its_primarys(settings: Settings) -> None:
     render_config(settings, {"max_connections": 660, "max_wal_senders": 4, "max_locks_per_transaction": 128})
     text = (settings.run / "kube-flask.conf").read_text()
     assert "max_connections = 660\n" in text
@@ -49,7 +49,9 @@ def test_a_standby_has_no_less_than_its_primary_had(settings: Settings) -> None:
 
 
 @pytest.mark.parametrize(("is_open", "method"), [(False, "reject"), (True, "scram-sha-256")])
-def test_clients_wait_outside_until_they_are_let_in(settings: Settings, is_open: bool, method: str) -> None:
+def test_pg_hba_rejects_clients_until_the_instance_is_open(
+    settings: Settings, is_open: bool, method: str
+) -> None:
     render_config(settings, is_open=is_open)
     lines = [line.split() for line in (settings.run / "pg_hba.conf").read_text().splitlines()]
     own = "repmgr", "monitor", "repmgr.twin", "monitor.twin"
@@ -62,12 +64,12 @@ def test_the_platforms_own_connections_go_without_tls(settings: Settings) -> Non
     assert "sslmode=disable" in conninfo(settings, settings.self_member).split()
 
 
-def test_the_epoch_is_told_to_whoever_asks(settings: Settings) -> None:
+def test_the_epoch_is_published_as_a_parameter(settings: Settings) -> None:
     render_config(settings, epoch=Epoch(7))
     assert "kube_flask.epoch = '7'\n" in (settings.run / "kube-flask.conf").read_text()
 
 
-def test_pools_read_that_clients_are_let_in_no_sooner_than_they_are(
+def test_pg_hba_is_written_before_the_open_flag_and_the_reload(
     settings: Settings, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     steps: list[str] = []
@@ -86,7 +88,7 @@ def test_pools_read_that_clients_are_let_in_no_sooner_than_they_are(
         assert steps.index("pg_hba.conf") < steps.index("kube-flask.conf") < steps.index("reload")
 
 
-def test_repmgr_decides_nothing_alone(settings: Settings) -> None:
+def test_repmgr_delegates_its_decisions_to_the_agent(settings: Settings) -> None:
     render_config(settings)
     text = (settings.run / "repmgr.conf").read_text()
     assert "node_id = 1001\n" in text
@@ -95,7 +97,7 @@ def test_repmgr_decides_nothing_alone(settings: Settings) -> None:
     assert "primary_visibility_consensus = false\n" in text
 
 
-def test_repmgrs_second_opinion_is_asked_for_when_it_is_wanted(settings: Settings) -> None:
+def test_primary_visibility_consensus_can_be_enabled(settings: Settings) -> None:
     render_config(replace(settings, timing=replace(settings.timing, primary_visibility_consensus=True)))
     assert "primary_visibility_consensus = true\n" in (settings.run / "repmgr.conf").read_text()
 
@@ -107,14 +109,14 @@ def test_the_password_is_in_one_private_file(settings: Settings) -> None:
     assert holders[0].stat().st_mode & 0o077 == 0
 
 
-def test_a_walreceiver_names_the_node_it_confirms_for(settings: Settings) -> None:
+def test_the_upstream_settings_name_the_standby_and_its_slot(settings: Settings) -> None:
     wanted = upstream_settings(settings, settings.member("postgres-2"), Epoch(5))
     assert "host=postgres-2.postgres." in wanted["primary_conninfo"]
     assert wanted["primary_conninfo"].endswith("application_name=postgres-1")
     assert wanted["primary_slot_name"] == "node_1001_epoch_5"
 
 
-def test_what_a_former_container_left_of_its_socket_goes_and_nothing_else(tmp_path: Path) -> None:
+def test_only_the_stale_socket_and_its_lock_file_are_removed(tmp_path: Path) -> None:
     for name in (".s.PGSQL.5432", ".s.PGSQL.5432.lock", ".s.PGSQL.5433.lock", "pgpass"):
         (tmp_path / name).touch()
     for _ in range(2):
@@ -138,7 +140,7 @@ def admission(settings: Settings) -> Admission:
         ({"max_connections": 1, "max_wal_senders": 1}, False),
     ],
 )
-def test_whoever_was_started_with_less_than_its_data_needs_by_now_is_outgrown(
+def test_limits_below_what_the_data_now_requires_are_detected(
     admission: Admission, needed: dict[str, int], lacks: bool
 ) -> None:
     assert admission.lacks(needed) is lacks
@@ -155,12 +157,12 @@ def test_whoever_was_started_with_less_than_its_data_needs_by_now_is_outgrown(
         ("", False),
     ],
 )
-def test_consumers_of_changes_are_told_from_standbys(title: str, expected: bool) -> None:
+def test_logical_walsenders_are_distinguished_from_physical_ones(title: str, expected: bool) -> None:
     assert sends_changes(title) is expected
 
 
 @pytest.mark.parametrize("length", [24, 8192])
-def test_a_record_that_never_came_whole_leaves_nothing_to_replay(
+def test_a_partial_last_record_leaves_nothing_to_replay(
     settings: Settings, tmp_path: Path, length: int
 ) -> None:
     (tmp_path / "pgdata" / "pg_wal").mkdir(parents=True)
@@ -190,7 +192,7 @@ REFUSALS = {
         ({"postgres"}, "no login", (AGENT, "repmgr")),
     ],
 )
-def test_the_agent_comes_in_by_another_door_where_one_is_shut(
+def test_the_agent_falls_back_to_another_role_or_database(
     settings: Settings, monkeypatch: pytest.MonkeyPatch, shut: set[str], why: str, door: tuple[str, str]
 ) -> None:
     def connect(**address: Any) -> Any:
@@ -202,14 +204,14 @@ def test_the_agent_comes_in_by_another_door_where_one_is_shut(
     server = postgres.Server(settings, Volume(settings.volume), lambda: None)
     session: Any = server.connect()
     assert (session.user, session.dbname) == door
-    # By the same one for a while, and as soon as the first is open again by that.
+    # The agent keeps the fallback for a while, and returns to the first login as soon as that works again.
     assert (server.address["user"], server.address["dbname"]) == door
     shut.clear() if shut else None
     server.connect("repmgr")
     assert (server.address["user"], server.address["dbname"]) == postgres.DOORS[0]
 
 
-def test_nobody_looks_for_another_door_while_the_server_starts(
+def test_no_fallback_login_is_tried_while_the_server_is_starting(
     settings: Settings, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     asked: list[str] = []
@@ -227,7 +229,7 @@ def test_nobody_looks_for_another_door_while_the_server_starts(
     assert asked == ["repmgr", "shop"]
 
 
-def test_what_is_set_for_all_does_not_reach_the_agent(settings: Settings) -> None:
+def test_the_agents_sessions_override_global_defaults(settings: Settings) -> None:
     address = postgres.Server(settings, Volume(settings.volume), lambda: None).address
     for pinned in (
         "statement_timeout=0",
@@ -238,7 +240,7 @@ def test_what_is_set_for_all_does_not_reach_the_agent(settings: Settings) -> Non
         assert f"-c {pinned}" in address["options"]
 
 
-def test_a_look_that_gets_no_answer_leaves_the_cause(settings: Settings) -> None:
+def test_a_failed_status_query_records_its_error(settings: Settings) -> None:
     said = [
         "connection to server failed: FATAL:  remaining connection slots are reserved",
         "no answer in time",

@@ -1,4 +1,4 @@
-"""What of `postgres.parameters` a member runs with. PostgreSQL itself judges them where this machine has one."""
+"""Tests for applying `postgres.parameters`. A real PostgreSQL validates values if one is installed."""
 
 from __future__ import annotations
 
@@ -35,23 +35,23 @@ CONTEXTS = {
         ({}, {}, (), {"max_x": "2"}, {"max_x": "2"}),
     ],
     ids=[
-        "told",
-        "refused",
-        "refused, new",
-        "left out in vain",
-        "for a new pod",
-        "new, for a new pod",
-        "left out",
+        "declared",
+        "rejected",
+        "rejected, no previous value",
+        "removal rejected",
+        "change needs a restart",
+        "addition needs a restart",
+        "removal needs a restart",
     ],
 )
-def test_what_postgresql_is_given(
+def test_rejected_and_restart_only_parameters_keep_their_values(
     told: Values, ran: Values, refused: tuple[str, ...], at_start: Values, after: Values
 ) -> None:
     assert given(told, ran, refused, at_start, fixed=["max_x"]) == after
 
 
 class Pod:
-    """One pod after the other on one volume, and what the settings say."""
+    """Simulates successive pods on one volume, with changeable `postgres.parameters`."""
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
@@ -74,7 +74,7 @@ class Pod:
 
 @pytest.fixture
 def _judged(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Without a PostgreSQL that could be asked."""
+    """Replace PostgreSQL's validation of parameters with a fake."""
     bad = {"work_mem": "bad", "shared_preload_libraries": "none"}
     monkeypatch.setattr(settings_parameters, "contexts", lambda: CONTEXTS)
     monkeypatch.setattr(
@@ -89,7 +89,7 @@ def pod(tmp_path: Path, _judged: None) -> Pod:
     return Pod(tmp_path)
 
 
-def test_a_running_member_takes_what_needs_no_restart(pod: Pod) -> None:
+def test_a_running_instance_applies_only_parameters_that_need_no_restart(pod: Pod) -> None:
     pod.says = {"max_x": "1", "work_mem": "1"}
     assert pod.start() == pod.says
     pod.says = {"max_x": "2", "work_mem": "it's"}
@@ -101,17 +101,17 @@ def test_a_running_member_takes_what_needs_no_restart(pod: Pod) -> None:
     assert pod.start() == {"max_x": "2", "work_mem": "it''s"}
 
 
-def test_a_value_that_postgresql_does_not_take_changes_nothing(pod: Pod) -> None:
+def test_a_rejected_value_keeps_its_previous_value(pod: Pod) -> None:
     pod.says = {"work_mem": "1"}
     pod.start()
     pod.says = {"work_mem": "bad", "ssl_x": "1"}
     assert pod.parameters.look()
     assert pod.parameters.now == {"work_mem": "1", "ssl_x": "1"}
-    assert pod.parameters.unmet == "postgres.parameters does not hold: work_mem = 'bad' (so)"
+    assert pod.parameters.unmet == "postgres.parameters not in effect: work_mem = 'bad' (so)"
     assert pod.is_ready
 
 
-def test_others_go_on_beside_a_value_that_is_refused(pod: Pod) -> None:
+def test_a_running_pod_stays_ready_if_a_restart_only_value_is_invalid(pod: Pod) -> None:
     pod.start()
     pod.says = {"shared_preload_libraries": "none"}
     assert not pod.parameters.look()
@@ -119,7 +119,7 @@ def test_others_go_on_beside_a_value_that_is_refused(pod: Pod) -> None:
 
 
 @pytest.mark.parametrize("value", ["none", "broken"])
-def test_the_first_pod_that_is_rolled_goes_back_and_stops_the_rollout(pod: Pod, value: str) -> None:
+def test_the_first_replaced_pod_falls_back_and_stops_the_rollout(pod: Pod, value: str) -> None:
     pod.says = {"shared_preload_libraries": "good", "work_mem": "1"}
     pod.start()
     pod.says = {"shared_preload_libraries": value, "work_mem": "2"}
@@ -135,7 +135,7 @@ def test_the_first_pod_that_is_rolled_goes_back_and_stops_the_rollout(pod: Pod, 
     assert pod.is_ready
 
 
-def test_a_container_that_is_killed_at_every_start_goes_back(pod: Pod) -> None:
+def test_a_container_that_is_killed_at_every_start_falls_back(pod: Pod) -> None:
     pod.start()
     pod.says = {"max_x": "too much"}
     for _ in range(settings_parameters.ATTEMPTS):
@@ -146,14 +146,14 @@ def test_a_container_that_is_killed_at_every_start_goes_back(pod: Pod) -> None:
     assert not pod.is_ready
 
 
-def test_a_torn_note_stops_nobody(pod: Pod) -> None:
+def test_a_truncated_state_file_does_not_prevent_a_start(pod: Pod) -> None:
     (pod.folder / "parameters.json").write_text('{"ran": ')
     pod.says = {"max_x": "1"}
     assert pod.start() == pod.says
 
 
 class Member:
-    """One whose PostgreSQL runs, with what ALTER SYSTEM has set in its data."""
+    """An instance with a running fake PostgreSQL and the given ALTER SYSTEM settings."""
 
     def __init__(self, world: World, monkeypatch: pytest.MonkeyPatch, altered: str) -> None:
         self.world, self.actions = world, world.instance.actions
@@ -187,7 +187,7 @@ def member(world: World, monkeypatch: pytest.MonkeyPatch, _judged: None) -> Memb
     return Member(world, monkeypatch, "work_mem = '33MB'\n")
 
 
-def test_a_running_postgresql_reads_it_once(member: Member) -> None:
+def test_a_change_causes_exactly_one_reload(member: Member) -> None:
     member.start()
     member.world.look(NodeStatus("postgres-1", "standby"))
     member.follow.visit()
@@ -199,14 +199,14 @@ def test_a_running_postgresql_reads_it_once(member: Member) -> None:
     assert member.data.read_text() == "work_mem = '33MB'\nwork_mem = '16MB'\n"
     run = member.world.instance.settings.run
     assert (run / "kube-flask.conf").read_text().endswith("work_mem = '16MB'\n")
-    # ALTER SYSTEM takes both lines away and writes its own.
+    # ALTER SYSTEM removes both lines and writes its own.
     member.data.write_text("work_mem = '44MB'\n")
     member.follow.visit()
     assert member.data.read_text() == "work_mem = '44MB'\nwork_mem = '16MB'\n"
     assert len(member.reloads) == 2
 
 
-def test_what_alter_system_has_set_is_the_second_suspect(member: Member) -> None:
+def test_failed_starts_revert_declared_parameters_first_and_alter_system_second(member: Member) -> None:
     member.start()
     member.actions.altered.came_up()
     member.actions.parameters = member.actions.parameters.__class__(
@@ -219,7 +219,7 @@ def test_what_alter_system_has_set_is_the_second_suspect(member: Member) -> None
 
 
 @pytest.mark.skipif(not BINARIES, reason="no PostgreSQL is installed below /usr/lib/postgresql")
-def test_postgresql_itself_is_asked(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_real_postgresql_validates_the_values(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PATH", f"{BINARIES[-1].parent}:{os.environ['PATH']}")
     monkeypatch.setattr(settings_parameters, "LIBRARIES", BINARIES[-1].parent.parent / "lib")
     good = {"work_mem": "16MB", "my.text": "it's \\ so", "shared_preload_libraries": "$libdir/plpgsql"}

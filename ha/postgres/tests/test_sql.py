@@ -1,4 +1,4 @@
-"""Questions over one session, against a server that is only a socket: what matters here is when it is left."""
+"""Tests for session reuse and deadlines, with fake connections and plain sockets."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from ha.postgres.sql import Silence, Talk, ask
 
 
 class Session:
-    """Answers every question until it is told to end."""
+    """A fake connection that answers every query until `ended` is set."""
 
     def __init__(self) -> None:
         self.closed = self.ended = False
@@ -48,25 +48,25 @@ def sessions(monkeypatch: pytest.MonkeyPatch) -> list[Session]:
     return made
 
 
-def test_one_session_serves_many_questions(sessions: list[Session]) -> None:
+def test_one_session_serves_many_queries(sessions: list[Session]) -> None:
     talk = Talk()
     assert [talk.ask("SELECT 1", within_s=1, host="a") for _ in range(3)] == [(1,)] * 3
     assert len(sessions) == 1
 
 
-def test_a_single_question_leaves_no_session(sessions: list[Session]) -> None:
+def test_a_one_off_query_closes_its_session(sessions: list[Session]) -> None:
     ask("SELECT 1", within_s=1, host="a")
     assert [session.closed for session in sessions] == [True]
 
 
-def test_another_address_is_another_session(sessions: list[Session]) -> None:
+def test_a_new_address_opens_a_new_session(sessions: list[Session]) -> None:
     talk = Talk()
     talk.ask("SELECT 1", within_s=1, host="a")
     talk.ask("SELECT 1", within_s=1, host="b")
     assert [session.closed for session in sessions] == [True, False]
 
 
-def test_a_session_that_ended_since_says_nothing_about_the_server(sessions: list[Session]) -> None:
+def test_a_query_on_a_closed_session_is_retried_in_a_new_one(sessions: list[Session]) -> None:
     talk = Talk()
     talk.ask("SELECT 1", within_s=1, host="a")
     sessions[0].ended = True
@@ -74,7 +74,7 @@ def test_a_session_that_ended_since_says_nothing_about_the_server(sessions: list
     assert len(sessions) == 2
 
 
-def test_a_session_that_ended_without_a_successor_is_lost_and_silence_alone_is_not(
+def test_lost_is_set_only_if_an_established_session_cannot_be_replaced(
     sessions: list[Session], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     talk = Talk()
@@ -94,7 +94,7 @@ def test_a_session_that_ended_without_a_successor_is_lost_and_silence_alone_is_n
 
 
 class Connection:
-    """Becomes ready in three steps, of which each needs what `other` sends."""
+    """A fake connection that is ready after three polls, and needs data from `other` between them."""
 
     def __init__(self) -> None:
         self.mine, self.other = socket.socketpair()
@@ -112,7 +112,7 @@ class Connection:
         self.other.close()
 
 
-def test_an_answer_that_has_come_is_taken_however_late_this_process_looks() -> None:
+def test_an_answer_that_has_arrived_is_read_even_after_the_deadline() -> None:
     passed = time.monotonic() - 5
     with closing(Connection()) as late, closing(Connection()) as silent:
         late.other.send(b"there")
@@ -122,7 +122,7 @@ def test_an_answer_that_has_come_is_taken_however_late_this_process_looks() -> N
             sql.wait(cast(Any, silent), passed)
 
 
-def test_a_server_that_accepts_and_says_nothing_does_not_hold_us() -> None:
+def test_a_server_that_accepts_but_never_answers_times_out() -> None:
     with socket.create_server(("127.0.0.1", 0)) as server:
         began = time.monotonic()
         with pytest.raises(Silence, match="no answer in time") as caught:
@@ -131,7 +131,7 @@ def test_a_server_that_accepts_and_says_nothing_does_not_hold_us() -> None:
         assert not caught.value.answered
 
 
-def test_nobody_there_is_no_answer() -> None:
+def test_a_refused_connection_does_not_count_as_an_answer() -> None:
     with pytest.raises(Silence, match="refused") as caught:
         ask("SELECT 1", within_s=1, host="127.0.0.1", port=1, user="monitor")
     assert not caught.value.answered

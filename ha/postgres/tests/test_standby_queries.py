@@ -1,6 +1,6 @@
-"""What long queries on a standby are spared, and what they may not hold up.
+"""Tests for protecting long standby queries from VACUUM, and for terminating those that block replay.
 
-One real server stands for the standby and for its primary: who reads on both has two sessions there.
+One real server acts as both standby and primary, so a mirrored lock shows up as a second lock on the same table.
 """
 
 from __future__ import annotations
@@ -56,7 +56,7 @@ def run(server: Postgres, statement: str) -> Any:
 
 @contextmanager
 def reading(server: Postgres, table: str = "queue", dbname: str = "postgres") -> Iterator[None]:
-    """A transaction that has read the table and goes on; nobody sees how long it is."""
+    """Hold a transaction open that has read the table. Without track_activities, it counts as long at once."""
     with closing(server.connect(dbname)) as session, session.cursor() as cursor:
         cursor.execute(f"SET track_activities = off; BEGIN; SELECT FROM {table}")
         yield
@@ -64,7 +64,7 @@ def reading(server: Postgres, table: str = "queue", dbname: str = "postgres") ->
 
 
 class Server(stand_ins.Postgres):
-    """Of the standby."""
+    """The standby's fake server, which records the queries that it receives."""
 
     where: dict[str, Any]
 
@@ -78,7 +78,7 @@ class Server(stand_ins.Postgres):
 
 
 class Standby:
-    """A standby with its readers."""
+    """A standby with its StandbyQueries."""
 
     def __init__(self, settings: Settings, primary: Postgres) -> None:
         self.server = Server(settings, Volume(settings.volume), lambda: None)
@@ -105,7 +105,7 @@ class Standby:
         self._see_off()
 
     def _see_off(self) -> None:
-        """A closed session has its locks until its backend ends, which closes the socket last of all."""
+        """Wait for the backends of closed sessions to exit. They release their locks before they close the socket."""
         for session in [session for session in self._sockets if session.closed]:
             with self._sockets.pop(session) as other_end:
                 other_end.settimeout(30)
@@ -121,7 +121,9 @@ def standby(settings: Settings, primary: Postgres, monkeypatch: pytest.MonkeyPat
     found.end()
 
 
-def test_what_is_read_here_is_read_on_the_primary_for_as_long(standby: Standby, primary: Postgres) -> None:
+def test_tables_are_locked_on_the_primary_while_the_standby_reads_them(
+    standby: Standby, primary: Postgres
+) -> None:
     standby.look()
     assert run(primary, READ) == [(0,)]
     with reading(primary):
@@ -138,7 +140,7 @@ def test_what_is_read_here_is_read_on_the_primary_for_as_long(standby: Standby, 
     assert run(primary, READ) == [(0,)]
 
 
-def test_whoever_changes_the_table_waits_for_no_standby(standby: Standby, primary: Postgres) -> None:
+def test_a_schema_change_does_not_wait_for_a_standby(standby: Standby, primary: Postgres) -> None:
     with reading(primary):
         standby.look()
     with ThreadPoolExecutor(1) as pool:
@@ -153,7 +155,7 @@ def test_whoever_changes_the_table_waits_for_no_standby(standby: Standby, primar
         assert run(primary, READ) == [(1,)], "the next change may follow"
 
 
-def test_a_database_can_be_dropped_meanwhile(standby: Standby, primary: Postgres) -> None:
+def test_drop_database_does_not_wait_for_a_standby(standby: Standby, primary: Postgres) -> None:
     run(primary, "CREATE DATABASE old")
     with reading(primary, "pg_class", "old"):
         standby.look()
@@ -167,13 +169,15 @@ def test_a_database_can_be_dropped_meanwhile(standby: Standby, primary: Postgres
 @pytest.mark.parametrize(
     ("receives", "behind", "expected"),
     [(True, 0, PATIENCE_S), (True, BEHIND_BYTES, 0.0), (False, 0, 0.0)],
-    ids=["PostgreSQL sees to it", "an election would take long", "an election may need it"],
+    ids=["PostgreSQL cancels the query", "an election would take long", "an election may need it"],
 )
 def test_how_long_a_query_may_hold_up_the_replay(receives: bool, behind: int, expected: float) -> None:
     assert patience_s(receives=receives, behind=behind) == expected
 
 
-def test_nobody_holds_up_a_standby_that_is_to_vote(standby: Standby, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_blocking_sessions_are_terminated_at_once_without_a_primary(
+    standby: Standby, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(standby.readers._talk, "ask", lambda *_, **__: ("Lock", None))
     standby.readers._old_at = time.monotonic()
     standby.look()
@@ -183,9 +187,9 @@ def test_nobody_holds_up_a_standby_that_is_to_vote(standby: Standby, monkeypatch
 
 
 @pytest.mark.parametrize(
-    ("floor", "resumed"), [(100, True), (200, False)], ids=["by a person", "for want of room"]
+    ("floor", "resumed"), [(100, True), (200, False)], ids=["paused by a user", "paused for too low limits"]
 )
-def test_a_pause_ends_when_there_is_no_primary(
+def test_replay_paused_by_a_user_is_resumed_without_a_primary(
     standby: Standby, monkeypatch: pytest.MonkeyPatch, floor: int, resumed: bool
 ) -> None:
     monkeypatch.setattr(standby_queries, "standby_floor", lambda _: {"max_connections": floor})

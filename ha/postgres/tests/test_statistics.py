@@ -1,4 +1,4 @@
-"""When tables are counted anew, and on a real PostgreSQL that it is done once and gives way."""
+"""Tests for scheduling ANALYZE after a promotion, and for running it on a real PostgreSQL."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ SLOW = f"""
 {FUNCTION.format("")} CREATE TABLE held AS SELECT generate_series(1, 600) AS i; CREATE INDEX ON held (slow(i));
 {FUNCTION.format("PERFORM pg_sleep(0.05);")}
 """
-"""ANALYZE computes it for every row: 30 s."""
+"""Creates a table whose ANALYZE takes 30 s, because it evaluates a slow index expression for every row."""
 TABLES = """
 CREATE TABLE one WITH (autovacuum_enabled = off) AS SELECT 1 AS i;
 CREATE TABLE "Two" WITH (autovacuum_enabled = off) AS SELECT 2 AS i;
@@ -34,7 +34,7 @@ CREATE TABLE empty (i int);
 """
 
 
-def test_a_new_primary_counts_once_it_is_settled_and_no_more_than_a_few_times() -> None:
+def test_analyze_starts_after_a_delay_and_runs_a_limited_number_of_rounds() -> None:
     plan = Plan()
     assert not plan.is_due((4,), 0)
     assert not plan.is_due((4,), FIRST_S - 1)
@@ -50,7 +50,7 @@ def test_a_new_primary_counts_once_it_is_settled_and_no_more_than_a_few_times() 
     assert not plan.is_due((4,), now * 10)
 
 
-def test_what_was_counted_is_left_alone_until_somebody_else_has_led() -> None:
+def test_analyze_is_not_repeated_until_the_next_promotion() -> None:
     plan = Plan()
     plan.is_due((4,), 0)
     assert plan.is_due((4,), FIRST_S)
@@ -73,7 +73,7 @@ def query(postgres: Postgres, statement: str) -> list[Any]:
         return [value for (value,) in cursor.fetchall()] if cursor.description else []
 
 
-def test_each_table_is_counted_once_and_gives_way(
+def test_each_table_is_analyzed_once_without_blocking_clients(
     postgres: Postgres, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(statistics, "GIVE_WAY_S", 0.05)
@@ -81,7 +81,7 @@ def test_each_table_is_counted_once_and_gives_way(
     counter = Statistics(cast(Any, server), lambda: NodeStatus("postgres-0", "primary"))
     query(postgres, TABLES)
     query(postgres, "VACUUM")
-    assert counter.count(lambda: False), "whoever does not lead any more leaves them"
+    assert counter.count(lambda: False), "a demoted primary analyzes nothing"
     with closing(postgres.connect()) as user, user.cursor() as cursor:
         cursor.execute("BEGIN; LOCK TABLE one")
         assert counter.count(lambda: True), "one that is in use is left"

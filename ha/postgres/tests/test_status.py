@@ -1,4 +1,4 @@
-"""How long something lasted, for a process that did not always run."""
+"""Tests for parsing and serializing an instance's status, and for timing conditions across process pauses."""
 
 from __future__ import annotations
 
@@ -33,12 +33,12 @@ REPLICA = Replica("postgres-1", "streaming", "quorum", 0)
 @pytest.mark.parametrize(
     ("text", "number"), [("0/0", 0), ("1/A", 2**32 + 10), (None, 0), ("FF/FFFFFFFF", 2**40 - 1)]
 )
-def test_lsn(text: str | None, number: int) -> None:
+def test_an_lsn_is_parsed_and_formatted(text: str | None, number: int) -> None:
     assert parse_lsn(text) == number
     assert text is None or show_lsn(number) == text
 
 
-def test_a_status_survives_the_wire() -> None:
+def test_a_status_survives_a_json_round_trip() -> None:
     status = NodeStatus(
         "postgres-0",
         "primary",
@@ -52,7 +52,7 @@ def test_a_status_survives_the_wire() -> None:
     assert NodeStatus.from_json(status.to_json()) == status
 
 
-def test_an_agent_of_the_first_release_tells_of_no_room() -> None:
+def test_missing_free_space_and_unknown_keys_are_tolerated() -> None:
     told = NodeStatus("postgres-0", "standby", memory=GENESIS, free_bytes=5, size_bytes=10)
     assert told.room == Room(5, 10)
     old = {name: value for name, value in told.to_json().items() if not name.endswith("_bytes")}
@@ -63,16 +63,16 @@ def test_an_agent_of_the_first_release_tells_of_no_room() -> None:
 @pytest.mark.parametrize(
     "raw", [None, [], {}, {"name": "a", "role": "king", "lsn": "0/0"}, {"role": "primary", "lsn": "0/0"}]
 )
-def test_anything_else_is_not_a_status(raw: Any) -> None:
+def test_a_malformed_status_is_rejected(raw: Any) -> None:
     with pytest.raises(ValueError, match=r"status|role"):
         NodeStatus.from_json(raw)
 
 
-def test_a_newer_timeline_outranks_a_longer_log() -> None:
+def test_positions_are_ordered_by_timeline_before_lsn() -> None:
     assert Position(2, 1) > Position(1, 100)
 
 
-def test_a_streaming_standby() -> None:
+def test_a_streaming_standby_is_parsed_and_ready() -> None:
     status = read_status("postgres-1", STREAMING)
     assert (status.role, status.timeline, status.receiving_from, status.streaming) == (
         "standby",
@@ -93,12 +93,12 @@ def test_a_streaming_standby() -> None:
         ({1: None}, True),
     ],
 )
-def test_settled_means_that_all_it_holds_is_replayed(changes: dict[Any, Any], settled: bool) -> None:
+def test_settled_means_that_all_local_wal_is_replayed(changes: dict[Any, Any], settled: bool) -> None:
     row = tuple(changes.get(i, value) for i, value in enumerate(STREAMING))
     assert read_status("postgres-1", row).settled is settled
 
 
-def test_a_paused_replay_is_said_and_votes_for_nobody() -> None:
+def test_paused_replay_is_reported_and_not_settled() -> None:
     row = tuple({6: "RecoveryPause"}.get(i, value) for i, value in enumerate(STREAMING))
     status = read_status("postgres-1", row)
     assert (status.paused, status.settled) == (True, False)
@@ -111,7 +111,7 @@ def test_a_standby_without_upstream_is_not_ready() -> None:
     assert readiness(status).status == 503
 
 
-def test_a_primary() -> None:
+def test_a_primary_is_parsed_with_its_standbys() -> None:
     row = (
         False,
         None,
@@ -129,7 +129,7 @@ def test_a_primary() -> None:
     assert status.replicas == (Replica("postgres-2", "streaming", "quorum", 96),)
 
 
-def test_a_primary_is_ready_once_it_leads() -> None:
+def test_a_primary_is_ready_only_once_it_has_an_epoch() -> None:
     assert readiness(NodeStatus("a", "primary")).status == 503
     assert readiness(NodeStatus("a", "primary", leads=Epoch(0))).status == 200
 
@@ -142,12 +142,12 @@ def held(monkeypatch: pytest.MonkeyPatch, looks: list[tuple[float, bool]]) -> li
     return told
 
 
-def test_seconds_since_it_began_without_a_break(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_duration_resets_when_the_condition_is_interrupted(monkeypatch: pytest.MonkeyPatch) -> None:
     looks = [(0.0, True), (0.5, True), (1.5, True), (2.0, False), (2.5, True), (3.0, True)]
     assert held(monkeypatch, looks) == [0.0, 0.5, 1.5, 0.0, 0.0, 0.5]
 
 
-def test_a_primary_that_did_not_run_for_a_while_was_not_left_by_others(
+def test_a_long_pause_of_the_agent_does_not_cause_fencing(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     unheard = held(monkeypatch, [(0.0, True), (60.0, True)])
@@ -155,7 +155,7 @@ def test_a_primary_that_did_not_run_for_a_while_was_not_left_by_others(
     assert not should_fence(unheard[-1])
 
 
-def test_one_that_runs_rarely_and_never_hears_anybody_ends_all_the_same(
+def test_an_isolated_primary_fences_itself_even_if_its_agent_runs_rarely(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     unheard = held(monkeypatch, [(0.0, True), (3.0, True), (6.0, True)])

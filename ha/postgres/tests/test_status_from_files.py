@@ -1,4 +1,4 @@
-"""A standby whose PostgreSQL lets nobody in is known by its files, as well as by a session."""
+"""Tests for reading the status of a standby that refuses sessions from its files and processes."""
 
 from __future__ import annotations
 
@@ -32,8 +32,10 @@ READY = {
     [
         pytest.param({}, 100, True, id="all is replayed"),
         pytest.param({}, 99, False, id="its data is newer than its WAL, as after a rewind"),
-        pytest.param({"Backup start location": "0/20"}, 100, False, id="a copy whose end has not come"),
-        pytest.param({"End-of-backup record required": "yes"}, 100, False, id="nor its record"),
+        pytest.param({"Backup start location": "0/20"}, 100, False, id="an unfinished base backup"),
+        pytest.param(
+            {"End-of-backup record required": "yes"}, 100, False, id="the end-of-backup record is missing"
+        ),
     ],
 )
 def test_data_is_consistent_where_postgresql_could_end_its_recovery(
@@ -46,13 +48,13 @@ def test_data_is_consistent_where_postgresql_could_end_its_recovery(
     ("wal", "streams", "expected"),
     [
         pytest.param(
-            Wal(1, 7, 7, consistent=True), False, ("standby", True, False), id="it can vote and lead"
+            Wal(1, 7, 7, consistent=True), False, ("standby", True, False), id="it can vote and be promoted"
         ),
-        pytest.param(Wal(1, 7, 7), False, ("starting", False, False), id="it lacks WAL and cannot"),
+        pytest.param(Wal(1, 7, 7), False, ("starting", False, False), id="it lacks WAL"),
         pytest.param(Wal(1, 7, 7), True, ("standby", False, True), id="it receives"),
     ],
 )
-def test_what_a_standby_without_sessions_is(
+def test_the_status_depends_on_consistency_and_streaming(
     wal: Wal, streams: bool, expected: tuple[str, bool, bool]
 ) -> None:
     found = described("postgres-1", wal, streams=streams, upstream=None)
@@ -60,7 +62,7 @@ def test_what_a_standby_without_sessions_is(
     assert (found.lsn, found.received) == (7, 7)
 
 
-def test_the_segment_that_is_waited_for_stands_in_a_title(tmp_path: Path) -> None:
+def test_the_awaited_segment_is_read_from_the_process_title(tmp_path: Path) -> None:
     (tmp_path / "7").mkdir()
     (tmp_path / "7" / "stat").write_text("7 (postgres) S 1 0")
     title = tmp_path / "7" / "cmdline"
@@ -69,13 +71,13 @@ def test_the_segment_that_is_waited_for_stands_in_a_title(tmp_path: Path) -> Non
         assert awaited_segment(tmp_path) == 2 * 256 + 5
     (tmp_path / "7" / "stat").write_text("7 (postgres) R 1 0")
     assert awaited_segment(tmp_path) is None
-    # It is busy, with a record that it reads again and again or with much that is left.
+    # The startup process is running: it is either rereading a partial last record, or has more WAL to replay.
     segment = 16 << 20
     assert [is_at_end(lsn, tmp_path) for lsn in (517 * segment, 518 * segment)] == [True, False]
 
 
 class Crashed:
-    """A PostgreSQL of this machine's own that starts as a standby after its crash."""
+    """A real local PostgreSQL that can be crashed and then started as a standby."""
 
     def __init__(self, folder: Path) -> None:
         self.data, self._folder = folder / "data", folder
@@ -123,7 +125,7 @@ def _connected(server: Crashed) -> psycopg2.extensions.connection:
 
 
 def _import_with_savepoints(server: Crashed) -> int:
-    """Crash in the middle of it, after a checkpoint; returns up to where WAL was flushed."""
+    """Crash after a checkpoint, during a transaction with 100 savepoints. Return the flush LSN."""
     with server.runs(), closing(_connected(server)) as importing, closing(server.connect()) as other:
         with importing.cursor() as cursor:
             cursor.execute("CREATE TABLE imported (id int)")
@@ -139,14 +141,14 @@ def _import_with_savepoints(server: Crashed) -> int:
 
 
 def _show_processes(postmaster: int, proc: Path) -> None:
-    """This server's alone: others run on the machine."""
+    """Link only this server's processes into a fake /proc, since other servers may run on this machine."""
     listed = subprocess.run(["pgrep", "-P", str(postmaster)], capture_output=True, text=True, check=False)
     for pid in listed.stdout.split():
         if not (proc / pid).is_symlink():
             (proc / pid).symlink_to(f"/proc/{pid}")
 
 
-def test_after_a_crash_in_an_import_with_savepoints_it_is_known_what_a_standby_holds(
+def test_the_wal_end_is_found_after_a_crash_in_a_transaction_with_many_savepoints(
     crashed: Crashed, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("PATH", f"{BINARIES[-1].parent}:{os.environ['PATH']}")

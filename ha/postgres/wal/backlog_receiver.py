@@ -1,4 +1,4 @@
-"""Receive and acknowledge WAL in the agent while the standby replays a backlog (failover.md, rule 11).
+"""Receive and acknowledge WAL in the agent while the standby replays a backlog (docs/design/failover.md, rule 11).
 
 PostgreSQL starts a walreceiver only after it has replayed all of pg_wal. Until then a new primary may have no
 synchronous standby, and its commits wait. This receiver does the walreceiver's job meanwhile, with the same login and
@@ -26,16 +26,17 @@ __all__ = ["BacklogReceiver", "LocalStandby"]
 
 RETRY_S = 0.1
 IDLE_S = 0.05
-"""The longest wait for WAL. For so long a stopped receiver keeps the slot from the walreceiver."""
+"""The longest wait for WAL. A stopped receiver may keep the slot from the walreceiver for this long."""
 STATUS_S = 1
-"""As wal_receiver_status_interval."""
+"""The interval between status updates, equal to wal_receiver_status_interval."""
 
 
 @dataclass(frozen=True)
 class LocalStandby:
-    """The standby to receive for. timeline, end: of the last whole record in its pg_wal.
+    """The standby for which the agent receives WAL.
 
-    replayed: returns its replayed LSN without waiting. await_recycling: as for WalWriter.
+    timeline, end: where the last complete record in its pg_wal ends. replayed: returns its replay LSN without blocking.
+    await_recycling: blocks while a restartpoint is renaming an old segment.
     """
 
     pg_wal: Path
@@ -69,7 +70,7 @@ class BacklogReceiver:
         threading.Thread(target=self._run, name="receiver", daemon=True).start()
 
     def stop(self, within_s: float) -> bool:
-        """Stop, and return whether it is certain that pg_wal and `flushed` change no more."""
+        """Stop receiving, and return whether pg_wal and `flushed` are guaranteed not to change any more."""
         self._stopped.set()
         if not self._writing.acquire(timeout=within_s):
             return False
@@ -119,7 +120,7 @@ class BacklogReceiver:
             if not file.exists():
                 missing[timeline] = text.encode()
             elif ancestors(file.read_text()) != ancestors(text):
-                raise OtherHistory(f"timeline {timeline} is another one here than on the primary")
+                raise OtherHistory(f"the local history of timeline {timeline} differs from the primary's")
         if has_left(ancestors(text), newest, standby.timeline, standby.end):
             raise OtherHistory(f"the local WAL is not in the history of timeline {newest}")
         return next_range(ancestors(text), newest, self.flushed), missing

@@ -1,4 +1,4 @@
-"""Find the end of the WAL that a standby has flushed and not replayed yet (failover.md, rule 4)."""
+"""Find the end of the WAL that a standby has flushed and not replayed yet (docs/design/failover.md, rule 4)."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ LASTING_S = 0.25
 
 
 class ReplayBacklog:
-    """Tracks whether this standby's replay is behind its pg_wal. Callers hold the vote's lock."""
+    """Tracks whether this standby's replay is behind its pg_wal. Callers hold the vote lock."""
 
     def __init__(self, pgdata: Path, look: Callable[[], NodeStatus | None]) -> None:
         self._pgdata = pgdata
@@ -37,9 +37,9 @@ class ReplayBacklog:
         return self._since is not None and time.monotonic() - self._since >= LASTING_S
 
     def flushed(self, status: NodeStatus | None, *, receiving: bool) -> int | None:
-        """Take in a new status, and return the end of the last whole record in pg_wal.
+        """Record a new status, and return the end of the last complete record in pg_wal.
 
-        Returns None without a lasting backlog, while WAL may still arrive, and when the files do not tell.
+        Returns None if there is no lasting backlog, if WAL may still arrive, or if the end cannot be determined.
         """
         if status is None or not self._is_behind(status):
             self._since = None

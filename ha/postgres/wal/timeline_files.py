@@ -1,8 +1,8 @@
 """Find and remove the history files of timelines that the local data never reached.
 
-A walreceiver fetches its primary's history file as soon as it connects (walreceiver.c), and PostgreSQL never fetches it
-again. If that primary is lost before its first byte has come, PostgreSQL goes on to believe in its timeline: it would
-name it as the parent of its own, and look for the next primary's WAL in the wrong place.
+A walreceiver fetches its primary's history file as soon as it connects (walreceiver.c), and never fetches it again. If
+that primary fails before it has sent any WAL, PostgreSQL still treats its timeline as the latest. It would record that
+timeline as its parent after a promotion, and search the wrong timeline for the next primary's WAL.
 """
 
 from __future__ import annotations
@@ -36,9 +36,9 @@ def drop_unreached(pgdata: Path) -> None:
 
 
 def find_unreached(pgdata: Path) -> list[str]:
-    """Return this data's unreached history files; PostgreSQL may be running.
+    """Return the history files of timelines that this data never reached. PostgreSQL may be running.
 
-    Mostly the names alone tell. Raises CommandFailed and OSError.
+    The file names are usually enough, so pg_control is read only if needed. Raises CommandFailed and OSError.
     """
     names = [file.name for file in (pgdata / "pg_wal").glob("*")]
     if not unreached(names, 0):

@@ -1,7 +1,7 @@
-"""Read the WAL files to find which segments there are, and whether the last record is whole.
+"""Read pg_wal to find its segments, the end of the WAL, and whether the last record is complete.
 
-A primary sends what is flushed, up to the middle of a record. When it dies then, its standbys hold the beginning of a
-record that never came whole. They replay what is before it, and the rest will never come.
+A primary sends WAL as it is flushed, which can be up to the middle of a record. If it fails then, its standbys are left
+with a partial record. They replay everything before it, and the rest never arrives.
 """
 
 from __future__ import annotations
@@ -29,13 +29,13 @@ __all__ = [
 
 PAGE_BYTES = 8192
 PAGE_HEADER = struct.Struct("<HHIQI")
-"""XLogPageHeaderData: magic number, flags, timeline, address of the page, what is left of a record."""
+"""XLogPageHeaderData: magic number, flags, timeline, page address, remaining length of a continued record."""
 CONTINUES = 1
 """XLP_FIRST_IS_CONTRECORD"""
 HEADER_BYTES, FIRST_HEADER_BYTES = 24, 40
 """The size of a page's header, and of the first page's in a segment."""
 RECORD = struct.Struct("<IIQ")
-"""How a record begins (XLogRecord): its length, a transaction, and where the one before it begins."""
+"""The start of XLogRecord: total length, transaction id, LSN of the previous record."""
 ALIGNED = 8
 READ = re.compile(r"WAL statistics between \S+ and ([0-9A-F]+)/([0-9A-F]+):")
 """Matches the range of records that pg_waldump has found."""
@@ -48,10 +48,10 @@ def segments(names: Iterable[str]) -> list[int]:
 
 
 def end_of_wal(pgdata: Path, known: int) -> tuple[int, int]:
-    """Return the newest timeline of the WAL here, and the LSN at which its last whole record ends.
+    """Return the newest timeline in pg_wal, and the LSN at which its last complete record ends.
 
-    Up to there PostgreSQL replays when nothing more comes: pg_waldump reads WAL with the same code. known: where a
-    record begins that is here for certain. Raises CommandFailed where none is found.
+    PostgreSQL replays up to that LSN if no more WAL arrives, since pg_waldump uses the same reader. known: the start of
+    a record that is certainly in pg_wal. Raises CommandFailed if no record is found.
     """
     last = segment_of(known)
     while _headers(pgdata, (last + 1) * SEGMENT_BYTES):
@@ -86,10 +86,10 @@ def received_after(pgdata: Path, lsn: int) -> int:
 
 
 def partial_record(pgdata: Path, lsn: int) -> list[Path]:
-    """Return the files in which a record begins after `lsn`, the end of another one, and has not arrived whole.
+    """Return the files in which a partial record follows `lsn`, the end of the previous record.
 
-    Then nothing more can be replayed. Pages count on any timeline, and one that does not continue the record shows that
-    its primary went on without it: where anything may follow, there is no partial record.
+    If there are any, nothing more can be replayed. Pages of all timelines count. A page that does not continue the
+    record shows that the primary abandoned the record and wrote on. More WAL may then follow, so the result is empty.
     """
     begun = {file: length for file in _files(pgdata, lsn) if (length := _length_after(pgdata, file, lsn))}
     return list(begun) if all(_is_partial(pgdata, lsn, length) for length in begun.values()) else []
@@ -102,7 +102,7 @@ def has_record_after(pgdata: Path, lsn: int) -> bool:
 
 
 def goes_on(pgdata: Path, file: Path, lsn: int) -> bool:
-    """Return whether the record that begins there after `lsn` ends in a later segment."""
+    """Return whether the record after `lsn` in this file ends in a later segment."""
     pages = _continued(_begin(lsn), _length_after(pgdata, file, lsn))
     return bool(pages) and segment_of(pages[-1][0]) > segment_of(lsn)
 
@@ -124,30 +124,30 @@ def _files(pgdata: Path, lsn: int) -> Iterator[Path]:
 
 
 def _begin(lsn: int) -> int:
-    """Return where the record after `lsn` begins: behind the header of its page."""
+    """Return where the record after `lsn` begins, skipping the page header at a page boundary."""
     if lsn % PAGE_BYTES:
         return lsn
     return lsn + (HEADER_BYTES if lsn % SEGMENT_BYTES else FIRST_HEADER_BYTES)
 
 
 def _length_after(pgdata: Path, file: Path, lsn: int) -> int:
-    """Return how long the record after `lsn` is; 0 when none begins there.
+    """Return the length of the record after `lsn`, or 0 if there is none.
 
-    Behind what has come there may be old content of a file that is used again: only a record knows where the one before
-    it begins.
+    A recycled segment has stale content beyond the received WAL. A real record is recognized by its pointer to the
+    previous record.
     """
     begin = _begin(lsn)
     length, _, before = _record(file, begin)
     if not length or _page(file, begin - begin % PAGE_BYTES) is None:
         return 0
-    # After a switch of segments the rest of the old one is empty; and the page may end before it says what was before.
+    # The pointer cannot be checked after a segment switch, which leaves a gap, or if it lies on the next page.
     follows = lsn % SEGMENT_BYTES == 0 or PAGE_BYTES - begin % PAGE_BYTES < RECORD.size
     follows = follows or any(_end(before, _record(old, before)[0]) == lsn for old in _files(pgdata, before))
     return length if follows else 0
 
 
 def _continued(begin: int, length: int) -> list[tuple[int, int]]:
-    """Return the further pages of a record, and how much of it is left where each begins."""
+    """Return the address of each continuation page of a record, with the record's remaining length there."""
     pages, at, left = [], begin, length
     while left > (room := PAGE_BYTES - at % PAGE_BYTES):
         left -= room
@@ -157,7 +157,7 @@ def _continued(begin: int, length: int) -> list[tuple[int, int]]:
 
 
 def _end(begin: int, length: int) -> int:
-    """Return where the next record may begin, the headers of this one's pages counted."""
+    """Return where the next record can begin, allowing for page headers and alignment."""
     pages = _continued(begin, length)
     end = _begin(pages[-1][0]) + pages[-1][1] if pages else begin + length
     return -(-end // ALIGNED) * ALIGNED
@@ -183,7 +183,7 @@ def _record(file: Path, begin: int) -> tuple[int, int, int]:
 
 
 def _page(file: Path, lsn: int) -> tuple[int, int] | None:
-    """Return the flags of the page that begins there, and what is left of a record; None when it has not come."""
+    """Return the flags and the remaining record length of the page at `lsn`; None if it has not arrived."""
     found = _read(file, lsn, PAGE_HEADER.size)
     if len(found) < PAGE_HEADER.size:
         return None

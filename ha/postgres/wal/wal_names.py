@@ -27,7 +27,7 @@ NAME = re.compile(r"([0-9A-F]{8})([0-9A-F]{8})([0-9A-F]{8})")
 
 
 class Segment(NamedTuple):
-    """One whole file of WAL; `number` counts over all timelines, and is what orders a single line of history."""
+    """A WAL segment. `number` is its position in the WAL, independent of the timeline."""
 
     number: int
     timeline: int
@@ -50,7 +50,7 @@ def segment_of(lsn: int) -> int:
 
 
 def segment_named(name: str) -> Segment | None:
-    """Return the segment of a file name; None for every other file, one that is partial included."""
+    """Parse a WAL segment's file name. Return None for any other file, including a .partial one."""
     match = NAME.fullmatch(name)
     if match is None:
         return None
@@ -67,17 +67,17 @@ LINE = re.compile(r"^\s*(\d+)\s+([0-9A-Fa-f]+/[0-9A-Fa-f]+)\b", re.MULTILINE)
 
 
 class Ancestor(NamedTuple):
-    """A timeline before the present one, and the LSN at which the next one has left it."""
+    """An ancestor timeline, and the LSN at which the next timeline branched off from it."""
 
     timeline: int
     until: int
 
 
 def ancestors(history: str) -> tuple[Ancestor, ...]:
-    """Parse the text of a timeline's history file into its ancestors, the oldest first.
+    """Parse a timeline history file into the timeline's ancestors, oldest first.
 
-    PostgreSQL names as parent the timeline that a standby was told to follow, even if the data had not come to where
-    that one began (xlog.c, StartupXLOG). Nothing of a timeline is in this history beyond where a later one has left it.
+    PostgreSQL records a standby's target timeline as the parent, even if replay never reached the start of that
+    timeline (xlog.c, StartupXLOG). So each ancestor's end is capped at the switch points of the later ones.
     """
     found: list[Ancestor] = []
     for timeline, until in reversed(LINE.findall(history)):
@@ -87,9 +87,10 @@ def ancestors(history: str) -> tuple[Ancestor, ...]:
 
 
 def has_left(before: Iterable[Ancestor], timeline: int, of: int, lsn: int) -> bool:
-    """Return whether what was written up to `lsn` on the timeline `of` is no part of the history of `timeline`.
+    """Return whether the WAL up to `lsn` on timeline `of` has diverged from the history of `timeline`.
 
-    before: its ancestors. What is later than that history nobody can tell from it.
+    before: the ancestors of `timeline`. If `of` is not older than `timeline`, they cannot show it, and this returns
+    False.
     """
     until = {each.timeline: each.until for each in before}
     return of < timeline and until.get(of, 0) < lsn

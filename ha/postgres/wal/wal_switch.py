@@ -1,8 +1,8 @@
-"""Switch to a new WAL segment where backups are on, so that the present one can be archived.
+"""Switch WAL segments when backups are on, so that recent writes are archived within the configured time.
 
-PostgreSQL does that by itself (archive_timeout), and the records by which agents know their standbys are reason enough
-for it. Where nobody else writes it would fill 16 MB a minute, on each member and for each consumer that is away. This
-agent asks for it as often only while others write, and then ever more rarely.
+archive_timeout alone would also switch for the agents' own probe records. An idle cluster would then produce 16 MB a
+minute, on each instance and in each inactive slot. So the agent switches at the configured interval only while clients
+write, and at growing intervals afterwards.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ __all__ = ["RAREST_S", "WalSwitch", "Writes", "is_own"]
 log = logging.getLogger("ha.wal_switch")
 LOOK_S = 2.0
 RAREST_S = 600.0
-"""The longest interval. It equals archive_timeout in kube-flask.conf, which steps in when the agent does not."""
+"""The longest interval. It equals archive_timeout in kube-flask.conf, the fallback if the agent does not switch."""
 LOOK = """
 SELECT pg_current_snapshot()::text, (SELECT xmin::text::bigint FROM kube_flask.heartbeat),
        pg_walfile_name(pg_current_wal_lsn())
@@ -40,7 +40,7 @@ def is_own(before: str, after: str, beat: int) -> bool:
     old, new = NOBODY_WRITES.fullmatch(before), NOBODY_WRITES.fullmatch(after)
     if before == after or old is None or new is None:
         return before == after
-    # In a row PostgreSQL keeps the lower half of it.
+    # A row's xmin holds only the lower 32 bits of the transaction id.
     return int(new[1]) == int(old[1]) + 1 and int(old[1]) % (1 << 32) == beat
 
 
@@ -54,7 +54,7 @@ class Writes:
     file: str = ""
 
     def seen(self, snapshot: str, beat: int, file: str, now: float) -> None:
-        """Take in one poll. file: the segment that is being written."""
+        """Record the result of one poll. file: the current WAL segment."""
         if not is_own(self.snapshot, snapshot, beat):
             self.at = now
         if file != self.file:
@@ -62,9 +62,10 @@ class Writes:
         self.snapshot, self.file = snapshot, file
 
     def is_due(self, at_most_s: float, now: float) -> bool:
-        """Return whether to begin a new segment.
+        """Return whether to switch to a new segment.
 
-        Each one that nobody writes to is twice as long, so that a moment after a write can soon be restored.
+        Without writes, each interval is twice the previous one, so a recovery target shortly after the last write is
+        soon covered by the archive.
         """
         return now - self.begun >= max(at_most_s, min(self.begun - self.at, RAREST_S))
 
@@ -81,11 +82,11 @@ class WalSwitch:
         self._writes: Writes | None = None
 
     def visit(self) -> None:
-        """Do what is due; what fails is done the next time."""
+        """Switch the WAL segment if that is due. After an error, the next call retries."""
         try:
             self._visit()
         except (psycopg2.Error, Silence) as error:
-            log.debug("looked after again in a moment: %s", str(error).strip())
+            log.debug("WAL switch check failed, will retry: %s", str(error).strip())
 
     def _visit(self) -> None:
         now = time.monotonic()

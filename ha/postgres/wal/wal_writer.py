@@ -36,7 +36,7 @@ class WalRange(NamedTuple):
 
 
 def next_range(before: Sequence[Ancestor], newest: int, end: int) -> WalRange:
-    """Return what continues a pg_wal that ends at `end`. before: the ancestors of the primary's timeline `newest`."""
+    """Return the range that continues a pg_wal ending at `end`. before: the ancestors of the timeline `newest`."""
     timelines = [*(each.timeline for each in before), newest]
     forks = [0, *(each.until for each in before)]
     index = max(i for i, fork in enumerate(forks) if segment_of(fork) <= segment_of(end))
@@ -112,7 +112,7 @@ class WalWriter:
         return self._pg_wal / Segment(segment_of(self.written), self._wal.timeline).name
 
     def _new_draft(self) -> int:
-        # After a crash the draft may be a second name of a segment.
+        # After a crash the draft may still be a hard link to a real segment.
         (self._pg_wal / DRAFT).unlink(missing_ok=True)
         file = os.open(self._pg_wal / DRAFT, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
         try:
@@ -136,7 +136,7 @@ class WalWriter:
         return os.open(self._segment, os.O_WRONLY)
 
     def _begin_timeline(self) -> None:
-        """Move the draft into place, after the history files: one that has no WAL is removed at the next start."""
+        """Install the history files, then the draft. After a crash in between, the next start removes those files."""
         for timeline, content in sorted(self._histories.items()):
             if timeline <= self._wal.timeline:
                 with open(self._pg_wal / HISTORY_DRAFT, "wb", opener=_private) as draft:

@@ -1,4 +1,4 @@
-"""For whom consumers of changes wait, and with what they read."""
+"""Tests for synchronized_standby_slots, wal_level and the list of allowed output plugins."""
 
 from __future__ import annotations
 
@@ -27,13 +27,13 @@ SEVEN = type(FIVE)(7)
     ("streaming", "needed", "expected"),
     [
         pytest.param(["b", "a"], 1, "a, b", id="all that stream"),
-        pytest.param(["a"], 1, "a", id="a lost one stops nobody"),
-        pytest.param([], 1, NOBODY, id="nobody to confirm"),
+        pytest.param(["a"], 1, "a", id="one failed standby blocks no consumer"),
+        pytest.param([], 1, NOBODY, id="no standby streams"),
         pytest.param(["a"], 2, NOBODY, id="too few of five"),
         pytest.param([], 0, "", id="one instance alone"),
     ],
 )
-def test_consumers_wait_for_standbys_that_stream_and_never_for_too_few(
+def test_consumers_wait_for_all_streaming_standbys_and_block_if_too_few_stream(
     streaming: list[str], needed: int, expected: str
 ) -> None:
     assert awaited(streaming, needed) == expected
@@ -42,15 +42,15 @@ def test_consumers_wait_for_standbys_that_stream_and_never_for_too_few(
 @pytest.mark.parametrize(
     ("wanted", "slots", "level"),
     [
-        pytest.param({}, [], None, id="nobody asks"),
+        pytest.param({}, [], None, id="not set"),
         pytest.param({"wal_level": "replica"}, [], "replica", id="lowered after the last slot"),
-        pytest.param({"wal_level": "logical"}, ["shop"], "logical", id="as it was"),
-        pytest.param({"wal_level": "LOGICAL"}, ["shop"], "LOGICAL", id="as PostgreSQL takes it, too"),
+        pytest.param({"wal_level": "logical"}, ["shop"], "logical", id="unchanged"),
+        pytest.param({"wal_level": "LOGICAL"}, ["shop"], "LOGICAL", id="upper case"),
         pytest.param({"wal_level": "replica"}, ["shop"], "logical", id="lowered too early"),
         pytest.param({}, ["shop"], "logical", id="reset too early"),
     ],
 )
-def test_wal_level_is_not_lowered_under_a_slot(
+def test_wal_level_stays_logical_while_a_logical_slot_exists(
     wanted: dict[str, str], slots: list[str], level: str | None, caplog: pytest.LogCaptureFixture
 ) -> None:
     assert keep_wal_level(wanted, slots).get("wal_level") == level
@@ -60,7 +60,7 @@ def test_wal_level_is_not_lowered_under_a_slot(
 
 
 class Asked(Postgres):
-    """Notes reloads."""
+    """A fake server that counts reloads."""
 
     reloads = 0
 
@@ -69,7 +69,7 @@ class Asked(Postgres):
 
 
 class Slots(LogicalSlots):
-    """Of postgres-1, with what it needs."""
+    """LogicalSlots for postgres-1, with a fake server."""
 
     def __init__(self, settings: Settings, wal_level: str = "logical") -> None:
         render_config(settings, wanted={"wal_level": wal_level})
@@ -89,11 +89,11 @@ class Slots(LogicalSlots):
         return (self.settings.run / "consumers.conf").read_text()
 
 
-def test_the_list_changes_with_those_that_stream(settings: Settings) -> None:
+def test_synchronized_standby_slots_follows_the_streaming_standbys(settings: Settings) -> None:
     slots = Slots(settings)
     slots.voter.leads = FIVE
     slots.look("primary")
-    assert slots.server.reloads == 0, "a promotion goes on without one"
+    assert slots.server.reloads == 0, "a promotion needs no reload"
     slots.look("primary", "postgres-0", "postgres-2")
     slots.look("primary", "postgres-0", "postgres-2")
     assert slots.said == "synchronized_standby_slots = 'node_1000_epoch_5, node_1002_epoch_5'\n"
@@ -105,7 +105,7 @@ def test_the_list_changes_with_those_that_stream(settings: Settings) -> None:
     assert slots.server.reloads == 3
 
 
-def test_a_list_of_an_earlier_life_ends_with_it(settings: Settings) -> None:
+def test_a_restart_resets_synchronized_standby_slots(settings: Settings) -> None:
     slots = Slots(settings)
     slots.voter.leads = FIVE
     slots.look("primary", "postgres-0")
@@ -115,7 +115,7 @@ def test_a_list_of_an_earlier_life_ends_with_it(settings: Settings) -> None:
     assert slots.said == "synchronized_standby_slots = 'node_1000_epoch_5'\n"
 
 
-def test_without_logical_wal_nothing_is_said(settings: Settings) -> None:
+def test_synchronized_standby_slots_is_not_set_without_logical_wal(settings: Settings) -> None:
     slots = Slots(settings, "replica")
     slots.voter.leads = FIVE
     slots.look("primary", "postgres-0")
@@ -123,13 +123,13 @@ def test_without_logical_wal_nothing_is_said(settings: Settings) -> None:
     assert "standby_slots" not in (settings.run / "kube-flask.conf").read_text()
 
 
-def test_postgresql_starts_with_a_list_that_lets_nobody_ahead(settings: Settings) -> None:
+def test_consumers_are_blocked_when_postgresql_starts(settings: Settings) -> None:
     Slots(settings)
     assert f"synchronized_standby_slots = '{NOBODY}'\n" in (settings.run / "kube-flask.conf").read_text()
 
 
 class Copies:
-    """Asks nobody; `seen` is whose slots were looked at."""
+    """A fake SlotCopies. `seen` lists the primaries whose slots were compared."""
 
     lacking = ("shop",)
 
@@ -141,7 +141,7 @@ class Copies:
 
 
 @pytest.mark.parametrize(("wal_level", "seen"), [("logical", ["postgres-2"]), ("replica", [])])
-def test_a_standby_looks_after_its_copies_and_tells_what_it_lacks(
+def test_a_standby_maintains_its_slot_copies_and_warns_of_missing_ones(
     settings: Settings, wal_level: str, seen: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     slots, copies = Slots(settings, wal_level), Copies()
@@ -151,7 +151,7 @@ def test_a_standby_looks_after_its_copies_and_tells_what_it_lacks(
     monkeypatch.setattr(logical_slots, "forget_dead_rows", lambda *_: leading.append("a primary"))
     slots.look("standby", receives=True)
     slots.keep()
-    assert not copies.seen, "it follows nobody yet"
+    assert not copies.seen, "it has no upstream yet"
     slots.voter.following = FIVE
     slots.keep()
     assert copies.seen == seen
@@ -162,9 +162,7 @@ def test_a_standby_looks_after_its_copies_and_tells_what_it_lacks(
     assert (copies.seen, slots.problems, leading) == (seen, (), ["a primary"])
 
 
-def test_what_the_image_has_to_decode_changes_may_be_used(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_output_plugins_in_the_image_are_allowed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     for name, content in (("wal2json", b"\0_PG_output_plugin_init\0"), ("pgcrypto", b"\0_PG_init\0")):
         (tmp_path / f"{name}.so").write_bytes(content)
     monkeypatch.setattr(logical_slots, "contexts", lambda: {"output_plugin_libraries": "superuser"})
@@ -174,7 +172,7 @@ def test_what_the_image_has_to_decode_changes_may_be_used(
 
 
 class Source:
-    """A primary that counts on this instance until its agent has looked so often."""
+    """A fake primary that lists this instance in synchronized_standby_slots for the given number of queries."""
 
     def __init__(self, looks: int) -> None:
         self.looks = looks
@@ -199,7 +197,7 @@ class Source:
         return []
 
 
-def test_a_copy_begins_when_no_consumer_counts_on_this_instance(
+def test_a_clone_waits_until_its_slot_has_left_synchronized_standby_slots(
     settings: Settings, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     source = Source(3)
@@ -210,5 +208,5 @@ def test_a_copy_begins_when_no_consumer_counts_on_this_instance(
     assert source.looks < 0
     monkeypatch.setattr(clone, "RELEASED_S", 0.0)
     source.looks = 1 << 30
-    with pytest.raises(TimeoutError, match="takes this node for a standby"):
+    with pytest.raises(TimeoutError, match="still lists this instance in synchronized_standby_slots"):
         fetch(replace(settings), Volume(settings.volume), settings.peers[0], FIVE, lambda: None)

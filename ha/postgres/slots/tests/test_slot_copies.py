@@ -1,4 +1,4 @@
-"""Which slots of a standby are in the way of copies, and what that costs nobody."""
+"""Tests for the repairs that unblock logical slot synchronization on a standby."""
 
 from __future__ import annotations
 
@@ -21,30 +21,34 @@ NOTHING = Due((), {}, ())
 @pytest.mark.parametrize(
     ("mine", "theirs", "expected"),
     [
-        pytest.param([COPY], [THERE], NOTHING, id="as it should be"),
+        pytest.param([COPY], [THERE], NOTHING, id="in sync"),
         pytest.param([], [THERE], Due((), {}, ("shop",)), id="new"),
-        pytest.param([], [Slot("shop")], NOTHING, id="without failover nobody copies it"),
-        pytest.param([], [Slot("shop", failover=True, is_good=False)], NOTHING, id="nothing is left to copy"),
+        pytest.param([], [Slot("shop")], NOTHING, id="a slot without failover is not synchronized"),
+        pytest.param(
+            [], [Slot("shop", failover=True, is_good=False)], NOTHING, id="the primary's slot is invalidated"
+        ),
         pytest.param(
             [Slot("shop", 100, failover=True, is_copy=True, is_good=False)],
             [THERE],
             Due((), {}, ("shop",)),
             id="not complete yet",
         ),
-        pytest.param([THERE], [], Due((THERE,), {}, ()), id="of its time as primary"),
-        pytest.param([THERE], [THERE], Due((THERE,), {}, ("shop",)), id="of its time as primary, in the way"),
+        pytest.param([THERE], [], Due((THERE,), {}, ()), id="left from its time as primary"),
         pytest.param(
-            [Slot("shop")], [THERE], Due((Slot("shop"),), {}, ("shop",)), id="without failover then"
+            [THERE], [THERE], Due((THERE,), {}, ("shop",)), id="left from its time as primary, same name"
         ),
         pytest.param(
-            [Slot("shop", reader=7)], [THERE], Due((), {}, ("shop",)), id="somebody reads from a standby"
+            [Slot("shop")], [THERE], Due((Slot("shop"),), {}, ("shop",)), id="same name, without failover"
         ),
-        pytest.param([Slot("receivewal")], [THERE], Due((), {}, ("shop",)), id="in nobody's way"),
+        pytest.param(
+            [Slot("shop", reader=7)], [THERE], Due((), {}, ("shop",)), id="a consumer reads from the standby"
+        ),
+        pytest.param([Slot("receivewal")], [THERE], Due((), {}, ("shop",)), id="an unrelated slot"),
         pytest.param(
             [Slot("shop", 150, failover=True, is_copy=True)],
             [THERE],
             Due((), {"shop": 150}, ()),
-            id="its consumer is away since the last primary",
+            id="its consumer has not reconnected since the failover",
         ),
         pytest.param(
             [Slot("shop", 150, failover=True, is_copy=True)],
@@ -54,14 +58,14 @@ NOTHING = Due((), {}, ())
         ),
     ],
 )
-def test_a_standby_gets_what_is_in_the_way_of_copies_out_of_it(
+def test_conflicting_slots_are_dropped_and_lagging_slots_are_advanced(
     mine: list[Slot], theirs: list[Slot], expected: Due
 ) -> None:
     assert due(mine, theirs) == expected
 
 
 class Session:
-    """One server's, with the rows of its slots; notes what else it was asked to do."""
+    """A fake session that returns the given slot rows, and records the parameters of other statements."""
 
     def __init__(self, *rows: tuple[Any, ...]) -> None:
         self.rows, self.done = list(rows), list[tuple[Any, ...]]()
@@ -97,7 +101,7 @@ class Asked(Postgres):
         return self.session.fetchall()
 
 
-def test_a_slot_that_is_in_use_holds_nobody_else_up(
+def test_a_slot_in_use_does_not_block_the_repair_of_other_slots(
     settings: Settings, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     there = Session(*((name, "0/10", None, True, False, True) for name in ("back", "gone", "young")))

@@ -1,4 +1,4 @@
-"""How long a consumer may be away, and who hears of one that never comes back."""
+"""Tests for the limit on the WAL that slots retain, and for the warnings about inactive slots."""
 
 from __future__ import annotations
 
@@ -20,20 +20,20 @@ from ha.tests.stand_ins import Postgres
     [
         pytest.param(9 * GB, 0, 4 * GB, id="a volume of 10 GB"),
         pytest.param(500 * GB, 0, 128 * GB, id="a large one"),
-        pytest.param(GB // 2, 0, GB, id="a full one: a standby may still be away for a moment"),
-        pytest.param(GB // 2, GB, GB, id="which changes nothing"),
+        pytest.param(GB // 2, 0, GB, id="a full volume still gets the minimum"),
+        pytest.param(GB // 2, GB, GB, id="the minimum is kept"),
         pytest.param(11 * GB, 4 * GB, 4 * GB, id="a little more"),
-        pytest.param(23 * GB, 4 * GB, 4 * GB, id="as much as nearly nothing changes for"),
+        pytest.param(23 * GB, 4 * GB, 4 * GB, id="just below the next change"),
         pytest.param(24 * GB, 4 * GB, 8 * GB, id="much more"),
         pytest.param(7 * GB, 4 * GB, 2 * GB, id="less"),
     ],
 )
-def test_half_of_the_room_is_the_slots(room: int, now: int, expected: int) -> None:
+def test_slots_may_use_half_of_the_available_space(room: int, now: int, expected: int) -> None:
     assert allowed(room, now) == expected
 
 
-def test_what_slots_hold_back_is_room(settings: Settings, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Else the limit would fall as a slot comes nearer to it."""
+def test_retained_wal_counts_as_available_space(settings: Settings, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Otherwise the limit would shrink as a slot approaches it."""
     segments = settings.volume / "pgdata" / "pg_wal"
     os.makedirs(segments)
     free = [9 * GB]
@@ -62,11 +62,11 @@ def test_what_slots_hold_back_is_room(settings: Settings, monkeypatch: pytest.Mo
     assert len(reloads) == 1
 
 
-def test_a_consumer_that_never_comes_is_told() -> None:
+def test_inactive_and_invalidated_slots_cause_warnings() -> None:
     rows = [("near", False, 4 * GB, GB - 1), ("far", False, 4 * GB, 3 * GB), ("lost", True, 4 * GB, None)]
     far, lost = idle_slots("postgres-0", rows)
     assert (
-        "replication slot far on postgres-0, and it holds back 3.0 GB of WAL, which is given up at 4.0 GB"
+        "replication slot far on postgres-0 is inactive and retains 3.0 GB of WAL (the limit is 4.0 GB)"
         in far
     )
     assert "replication slot lost on postgres-0 has lost its WAL: drop it" in lost

@@ -1,4 +1,4 @@
-"""History files that came from a primary of which nothing else has come."""
+"""Tests for removing the history files of timelines from which no WAL was received."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ SEGMENT = "0000000{}0000000000000007"
     ("timelines", "known", "expected"),
     [
         pytest.param((1,), 1, ["00000002.history", "00000003.history"], id="its WAL ends before both"),
-        pytest.param((1, 2), 1, ["00000003.history"], id="WAL of the second one has come"),
+        pytest.param((1, 2), 1, ["00000003.history"], id="WAL of timeline 2 has arrived"),
         pytest.param((1,), 3, [], id="the data is of the third one, whose WAL was removed"),
     ],
 )
@@ -27,7 +27,7 @@ def test_a_timeline_is_reached_when_there_is_wal_or_data_of_it(
     assert unreached([*names, "00000002.history", "00000003.history", "archive_status"], known) == expected
 
 
-def test_what_was_not_reached_is_removed_and_all_else_stays(
+def test_only_the_history_files_of_unreached_timelines_are_removed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     control = {"Latest checkpoint's TimeLineID": "1", "Min recovery ending loc's timeline": "2"}

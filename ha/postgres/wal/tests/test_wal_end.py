@@ -1,4 +1,4 @@
-"""WAL as files: segments, and records of which only the beginning has come."""
+"""Tests for reading WAL segments and detecting a partial last record."""
 
 from __future__ import annotations
 
@@ -23,13 +23,13 @@ def file(pgdata: Path, number: int, timeline: int = 1) -> Path:
 
 
 def blank(segment: Path) -> None:
-    """Make a segment of zeros, which takes no room on the disk."""
+    """Create a sparse segment of zeros."""
     with segment.open("wb") as made:
         made.truncate(SEGMENT)
 
 
 def write(pgdata: Path, lsn: int, length: int, received: int, timeline: int = 1) -> None:
-    """One record after `lsn`, of which the pages up to `received` have come, and a short one before it."""
+    """Write a short record and then one at `lsn`, of which only the pages up to `received` exist."""
     for number in range(lsn // SEGMENT, -(-received // SEGMENT)):
         if not file(pgdata, number, timeline).exists():
             blank(file(pgdata, number, timeline))
@@ -50,7 +50,7 @@ def put(pgdata: Path, lsn: int, content: bytes, timeline: int) -> None:
 
 
 BEGIN = SEGMENT - 2 * PAGE - 104
-"""Of a record that has 104 bytes in its first page, two whole pages, and the rest in the next segment."""
+"""The start of a record with 104 bytes in its first page, two full pages, and the rest in the next segment."""
 TWO_PAGES = 104 + 2 * (PAGE - 24)
 
 
@@ -59,41 +59,43 @@ TWO_PAGES = 104 + 2 * (PAGE - 24)
     [
         pytest.param(104, BEGIN + 104, False, id="it ends with its page"),
         pytest.param(105, BEGIN + 104, True, id="one byte is missing"),
-        pytest.param(105, BEGIN + 105, False, id="it has come"),
+        pytest.param(105, BEGIN + 105, False, id="it is complete"),
         pytest.param(TWO_PAGES, SEGMENT, False, id="it ends with its segment"),
         pytest.param(TWO_PAGES + 1, SEGMENT, True, id="it goes on in the next segment"),
         pytest.param(TWO_PAGES + PAGE - 40, SEGMENT + PAGE, False, id="a segment's first header is longer"),
-        pytest.param(TWO_PAGES + PAGE - 39, SEGMENT + PAGE, True, id="by 16 bytes"),
+        pytest.param(
+            TWO_PAGES + PAGE - 39, SEGMENT + PAGE, True, id="the longer header leaves one byte missing"
+        ),
         pytest.param(3 * SEGMENT, 3 * SEGMENT, True, id="a long one"),
-        pytest.param(0, SEGMENT, False, id="nothing has come yet"),
+        pytest.param(0, SEGMENT, False, id="nothing has arrived yet"),
     ],
 )
-def test_a_record_is_partial_until_its_last_page_has_come(
+def test_a_record_is_partial_until_its_last_page_has_arrived(
     pgdata: Path, length: int, received: int, partial: bool
 ) -> None:
     write(pgdata, BEGIN, length, received)
     assert bool(partial_record(pgdata, BEGIN)) is partial
 
 
-def test_a_record_after_a_page_begins_behind_the_next_ones_header(pgdata: Path) -> None:
+def test_a_record_at_a_page_boundary_begins_after_the_page_header(pgdata: Path) -> None:
     write(pgdata, PAGE - 32, 32, PAGE + 1)
     put(pgdata, PAGE + 24, struct.pack("<IIQ", 2 * PAGE, 0, PAGE - 32), 1)
     assert partial_record(pgdata, PAGE)
 
 
-def test_old_content_of_a_file_that_is_used_again_is_no_page(pgdata: Path) -> None:
+def test_stale_content_of_a_recycled_segment_is_not_a_page(pgdata: Path) -> None:
     write(pgdata, BEGIN, TWO_PAGES + 100, SEGMENT)
     file(pgdata, 1).write_bytes(struct.pack("<HHIQI", 0xD116, 1, 1, 7 * SEGMENT, 1))
     assert partial_record(pgdata, BEGIN)
 
 
-def test_old_content_of_a_file_that_is_used_again_is_no_record(pgdata: Path) -> None:
+def test_stale_content_of_a_recycled_segment_is_not_a_record(pgdata: Path) -> None:
     write(pgdata, BEGIN, TWO_PAGES + 100, SEGMENT)
     put(pgdata, BEGIN, struct.pack("<IIQ", TWO_PAGES + 100, 0, BEGIN - 64), 1)
     assert not partial_record(pgdata, BEGIN)
 
 
-def test_an_end_that_came_on_the_next_timeline_is_one(pgdata: Path) -> None:
+def test_a_record_can_be_completed_on_the_next_timeline(pgdata: Path) -> None:
     write(pgdata, BEGIN, TWO_PAGES + 100, SEGMENT)
     blank(file(pgdata, 1, 2))
     put(pgdata, SEGMENT, struct.pack("<HHIQI", 0xD116, 1, 2, SEGMENT, 1), 2)
@@ -101,8 +103,8 @@ def test_an_end_that_came_on_the_next_timeline_is_one(pgdata: Path) -> None:
 
 
 @pytest.mark.parametrize("further", [0, PAGE])
-def test_a_primary_that_went_on_without_the_rest_has_more(pgdata: Path, further: int) -> None:
-    """After its crash it overwrites the next page, and what follows may be acknowledged."""
+def test_a_record_that_the_primary_overwrote_is_not_partial(pgdata: Path, further: int) -> None:
+    """After a crash the primary overwrites the record's next page, and later WAL may hold acknowledged writes."""
     write(pgdata, BEGIN, 5 * PAGE, SEGMENT - PAGE)
     assert partial_record(pgdata, BEGIN)
     for page in range(SEGMENT - PAGE, SEGMENT - PAGE + further + 1, PAGE):
@@ -112,11 +114,11 @@ def test_a_primary_that_went_on_without_the_rest_has_more(pgdata: Path, further:
     assert not partial_record(pgdata, BEGIN)
 
 
-def test_without_the_file_nothing_is_known(pgdata: Path) -> None:
+def test_there_is_no_partial_record_without_the_segment(pgdata: Path) -> None:
     assert not partial_record(pgdata, BEGIN)
 
 
-def test_only_the_beginning_of_the_record_is_removed(pgdata: Path) -> None:
+def test_only_the_partial_record_is_zeroed(pgdata: Path) -> None:
     write(pgdata, BEGIN, TWO_PAGES + 100, SEGMENT)
     [found] = partial_record(pgdata, BEGIN)
     before = found.read_bytes()[:BEGIN]
@@ -126,13 +128,13 @@ def test_only_the_beginning_of_the_record_is_removed(pgdata: Path) -> None:
 
 
 @pytest.mark.parametrize(("length", "further"), [(TWO_PAGES, False), (TWO_PAGES + 1, True)])
-def test_whether_it_ends_in_a_later_segment(pgdata: Path, length: int, further: bool) -> None:
-    """The headers of its pages count."""
+def test_a_record_that_ends_in_a_later_segment_is_detected(pgdata: Path, length: int, further: bool) -> None:
+    """Page headers count toward the record's extent."""
     write(pgdata, BEGIN, length, BEGIN + 104)
     assert goes_on(pgdata, file(pgdata, 0), BEGIN) is further
 
 
-def test_the_segment_that_comes_next() -> None:
+def test_an_lsn_maps_to_its_segment_number() -> None:
     assert [segment_of(lsn) for lsn in (0, SEGMENT - 1, SEGMENT, 1 << 32)] == [0, 0, 1, 256]
 
 
@@ -142,7 +144,7 @@ def test_segments_are_numbered_over_all_timelines() -> None:
 
 
 @pytest.mark.parametrize("received", [BEGIN, SEGMENT - PAGE, 2 * SEGMENT, 2 * SEGMENT + PAGE])
-def test_it_is_known_how_much_of_a_long_record_has_come(pgdata: Path, received: int) -> None:
+def test_the_received_part_of_a_long_record_is_measured(pgdata: Path, received: int) -> None:
     write(pgdata, BEGIN, 4 * SEGMENT, received)
     blank(file(pgdata, 5))
     assert received_after(pgdata, BEGIN) == received

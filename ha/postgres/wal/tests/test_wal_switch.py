@@ -1,4 +1,4 @@
-"""How often a segment of WAL is ended: as the settings say while anybody writes, and hardly where nobody does."""
+"""Tests that WAL segments are switched at the configured interval during writes, and rarely when idle."""
 
 from __future__ import annotations
 
@@ -22,17 +22,19 @@ HOUR_S = 3600
         pytest.param("750:750:", "751:751:", 749, False, id="a commit"),
         pytest.param("750:750:", "752:752:", 750, False, id="a commit and the heartbeat"),
         pytest.param("750:750:", "750:752:750", 751, False, id="a transaction that has begun"),
-        pytest.param("750:752:750", "752:752:", 751, False, id="one that has ended"),
-        pytest.param("750:752:750", "750:752:750", 751, True, id="one that goes on"),
-        pytest.param("", "750:750:", 749, False, id="the first look"),
+        pytest.param("750:752:750", "752:752:", 751, False, id="a transaction that has committed"),
+        pytest.param("750:752:750", "750:752:750", 751, True, id="a transaction that is still open"),
+        pytest.param("", "750:750:", 749, False, id="the first poll"),
     ],
 )
-def test_only_the_heartbeat_is_the_agents_own(before: str, after: str, beat: int, expected: bool) -> None:
+def test_only_the_heartbeat_does_not_count_as_a_client_write(
+    before: str, after: str, beat: int, expected: bool
+) -> None:
     assert is_own(before, after, beat) is expected
 
 
 def switches(writes_until: int, *, at_most_s: int, until: int) -> list[int]:
-    """Seconds at which a segment is ended; the heartbeat comes as often as the settings say."""
+    """Return the seconds at which segments are switched. A heartbeat is written every `at_most_s` seconds."""
     writes, done, number, beat = Writes(0, 0), list[int](), 100, 0
     for now in range(until):
         if now % at_most_s == 0:
@@ -45,15 +47,15 @@ def switches(writes_until: int, *, at_most_s: int, until: int) -> list[int]:
 
 
 @pytest.mark.parametrize("at_most_s", [10, 60])
-def test_what_anybody_has_written_is_archived_as_soon_as_the_settings_say(at_most_s: int) -> None:
+def test_segments_are_switched_at_the_configured_interval_during_writes(at_most_s: int) -> None:
     done = switches(HOUR_S, at_most_s=at_most_s, until=HOUR_S)
     assert {later - one for one, later in pairwise(done)} <= {at_most_s, at_most_s + 1}
 
 
 @pytest.mark.parametrize("at_most_s", [10, 60])
-def test_a_cluster_to_which_nobody_writes_hardly_fills_its_slots(at_most_s: int) -> None:
+def test_an_idle_cluster_switches_segments_rarely(at_most_s: int) -> None:
     done = switches(100, at_most_s=at_most_s, until=24 * HOUR_S)
     assert any(100 <= at <= 100 + at_most_s for at in done), "the last write"
-    assert any(200 <= at <= 300 for at in done), "a moment soon after it"
+    assert any(200 <= at <= 300 for at in done), "a recovery target soon after it"
     assert max(later - one for one, later in pairwise(done)) <= RAREST_S + 1
     assert len(done) < 24 * 6 + 20
