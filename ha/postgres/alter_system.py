@@ -48,9 +48,9 @@ __all__ = [
 log = logging.getLogger("ha.alter_system")
 Values = Mapping[str, str]
 """Parameter values by name, escaped as in postgresql.auto.conf."""
-AGENTS_OWN = ("primary_conninfo", "primary_slot_name", "kube_flask.epoch", "kube_flask.open")
+AGENT_PARAMETERS = ("primary_conninfo", "primary_slot_name", "kube_flask.epoch", "kube_flask.open")
 LINE = re.compile(r"([\w.]+) = '(.*)'")
-MATCHED = {
+STANDBY_LIMITS = {
     "max_connections": "max_connections",
     "max_worker_processes": "max_worker_processes",
     "max_wal_senders": "max_wal_senders",
@@ -62,7 +62,7 @@ each with its name in pg_controldata."""
 PRELOADED = ("repmgr", "pg_stat_statements")
 FIXED = (
     *("listen_addresses", "port", "unix_socket_directories", "hba_file", "cluster_name"),
-    *("shared_preload_libraries", "wal_level", "max_replication_slots", *MATCHED),
+    *("shared_preload_libraries", "wal_level", "max_replication_slots", *STANDBY_LIMITS),
     *("fsync", "full_page_writes", "wal_log_hints", "hot_standby", "recovery_min_apply_delay"),
     *("synchronous_commit", "synchronous_standby_names", "restart_after_crash"),
     *("pre_auth_delay", "post_auth_delay", "update_process_title"),
@@ -72,11 +72,11 @@ writes or elections. Their values already include the limits and libraries reque
 """
 ARCHIVING = ("archive_mode", "archive_command", "archive_library", "archive_timeout")
 """Also passed on the command line if backups are on: a gap in the WAL archive would be noticed only at a restore."""
-COPYING_SLOTS = {"sync_replication_slots": "on", "hot_standby_feedback": "on"}
+SLOT_SYNC = {"sync_replication_slots": "on", "hot_standby_feedback": "on"}
 """Also passed on the command line if wal_level is logical: without them, logical slots do not survive a failover."""
 READ_AT_START = ("postmaster", "sighup")
 """The contexts of the parameters that can keep PostgreSQL from starting."""
-NOTE = "kube-flask.json"
+STATE_FILE = "kube-flask.json"
 OLD_DEFAULTS = {"default_text_search_config": "pg_catalog.simple"}
 """Defaults for data from an older release, which has no state file: its text search vectors were built with them."""
 TABLE = """
@@ -85,7 +85,7 @@ CREATE TABLE IF NOT EXISTS kube_flask.parameters (name text PRIMARY KEY, setting
 DELETE FROM kube_flask.parameters;
 INSERT INTO kube_flask.parameters SELECT key, value FROM json_each_text(%s)
 """
-THERE = "SELECT to_regclass('kube_flask.parameters') IS NOT NULL"
+TABLE_EXISTS = "SELECT to_regclass('kube_flask.parameters') IS NOT NULL"
 
 
 def command_line(settings: Settings) -> list[str]:
@@ -94,7 +94,7 @@ def command_line(settings: Settings) -> list[str]:
     found = dict(re.findall(r"^(\w+) = (.*)$", text, re.MULTILINE))
     names = [*FIXED, *(name for name in ARCHIVING if name in found)]
     values = {name: _unquoted(found[name]) for name in names}
-    values |= COPYING_SLOTS if found["wal_level"] == "logical" else {}
+    values |= SLOT_SYNC if found["wal_level"] == "logical" else {}
     return [word for name, value in values.items() for word in ("-c", f"{name}={value}")]
 
 
@@ -102,7 +102,7 @@ def altered_settings(pgdata: Path) -> dict[str, str]:
     """Return the parameters set with ALTER SYSTEM in this data directory, except those that the agent manages."""
     found: dict[str, str] = {}
     for name, value in _auto_conf(pgdata):
-        if name not in AGENTS_OWN:
+        if name not in AGENT_PARAMETERS:
             # A second line for the same parameter is the override from `postgres.parameters`.
             found.setdefault(name, value)
     return found
@@ -113,20 +113,20 @@ def set_altered(pgdata: Path, values: Values, declared: Values | None = None) ->
 
     The caller must hold the vote lock, which also guards the primary_conninfo line in the same file.
     """
-    own = [(name, value) for name, value in _auto_conf(pgdata) if name in AGENTS_OWN]
+    own = [(name, value) for name, value in _auto_conf(pgdata) if name in AGENT_PARAMETERS]
     auto = pgdata / "postgresql.auto.conf"
-    lines = [*_outranked(values, declared or {}), *own]
+    lines = [*_with_overrides(values, declared or {}), *own]
     put(auto, "".join(f"{name} = '{value}'\n" for name, value in lines))
 
 
-def _outranked(altered: Values, declared: Values) -> list[tuple[str, str]]:
+def _with_overrides(altered: Values, declared: Values) -> list[tuple[str, str]]:
     """Return the ALTER SYSTEM lines, each followed by the declared value that overrides it, if there is one."""
-    wins = {name.lower(): value for name, value in declared.items()}
+    overrides = {name.lower(): value for name, value in declared.items()}
     lines = []
     for name, value in altered.items():
         lines.append((name, value))
-        if name.lower() in wins:
-            lines.append((name, wins[name.lower()]))
+        if name.lower() in overrides:
+            lines.append((name, overrides[name.lower()]))
     return lines
 
 
@@ -156,7 +156,7 @@ def read_at_start() -> set[str]:
 def standby_floor(pgdata: Path) -> dict[str, int]:
     """Return the minimum limits to start this data as a standby: those of its primary, as recorded in pg_control."""
     control = read_control(pgdata)
-    return {name: int(control[f"{word} setting"]) for name, word in MATCHED.items()}
+    return {name: int(control[f"{word} setting"]) for name, word in STANDBY_LIMITS.items()}
 
 
 def sizes(settings: Settings, floor: Mapping[str, int], wanted: Values) -> dict[str, int]:
@@ -206,7 +206,7 @@ def _unquoted(value: str) -> str:
 
 
 @dataclass(frozen=True)
-class Note:
+class SyncState:
     """The content of the state file.
 
     known: the table kube_flask.parameters as this instance last read or wrote it. ran: the ALTER SYSTEM settings of the
@@ -225,12 +225,12 @@ class AlterSystem:
         self._connect = connect
         self._tried: Values | None = None
         """The settings of the last start, until PostgreSQL has answered a query."""
-        self._telling = threading.Lock()
+        self._publishing = threading.Lock()
         self._declared: Values = {}
 
     def begin(self) -> None:
         """Write an empty state file into a newly created data directory."""
-        self._keep(Note({}, {}))
+        self._persist(SyncState({}, {}))
 
     def settle(self, *, refused: bool) -> Values:
         """Return the parameters for the next start: those of ALTER SYSTEM, overridden by the declared ones.
@@ -238,15 +238,15 @@ class AlterSystem:
         If the last start failed (`refused`), revert the changes since the last successful start that can have caused
         it. Otherwise a missing library, or more memory than the pod has, would take down one instance after another.
         """
-        note, now = self._note, altered_settings(self._pgdata)
-        if note is None:
-            self._keep(Note({}, now))
+        state, now = self._state, altered_settings(self._pgdata)
+        if state is None:
+            self._persist(SyncState({}, now))
             now = OLD_DEFAULTS | now
             set_altered(self._pgdata, now, self._declared)
-        elif refused and now != note.ran:
+        elif refused and now != state.ran:
             names = read_at_start()
             kept = {name: value for name, value in now.items() if name not in names}
-            ran = kept | {name: value for name, value in note.ran.items() if name in names}
+            ran = kept | {name: value for name, value in state.ran.items() if name in names}
             log.warning(
                 "PostgreSQL did not start; reverted these ALTER SYSTEM changes: %s", _changes(ran, now)
             )
@@ -256,74 +256,76 @@ class AlterSystem:
         return {**now, **self._declared}
 
     @property
-    def is_outranked(self) -> bool:
+    def has_overrides(self) -> bool:
         """Whether postgresql.auto.conf has exactly the override lines that the declared parameters call for."""
-        return sorted(self._lines()) == sorted(_outranked(altered_settings(self._pgdata), self._declared))
+        return sorted(self._lines()) == sorted(
+            _with_overrides(altered_settings(self._pgdata), self._declared)
+        )
 
     def _lines(self) -> list[tuple[str, str]]:
-        return [line for line in _auto_conf(self._pgdata) if line[0] not in AGENTS_OWN]
+        return [line for line in _auto_conf(self._pgdata) if line[0] not in AGENT_PARAMETERS]
 
     def outrank(self, declared: Values) -> bool:
         """Write the declared parameters as overrides of ALTER SYSTEM, and return whether PostgreSQL must reload."""
         self._declared = declared
-        if self.is_outranked:
+        if self.has_overrides:
             return False
         now, altered = self._lines(), altered_settings(self._pgdata)
-        new = [line for line in _outranked(altered, declared) if line not in now]
-        wins = {name: value for name, value in new if altered[name] != value}
-        if wins:
-            log.warning("postgres.parameters wins over ALTER SYSTEM: %s", _changes({}, wins))
+        new = [line for line in _with_overrides(altered, declared) if line not in now]
+        overrides = {name: value for name, value in new if altered[name] != value}
+        if overrides:
+            log.warning("postgres.parameters wins over ALTER SYSTEM: %s", _changes({}, overrides))
         set_altered(self._pgdata, altered, declared)
         return True
 
     def came_up(self) -> None:
         """Record the settings of the last start as working. Call this once PostgreSQL answers."""
-        note, tried, self._tried = self._note, self._tried, None
-        if note is not None and tried is not None and note.ran != tried:
-            self._keep(replace(note, ran=tried))
+        state, tried, self._tried = self._state, self._tried, None
+        if state is not None and tried is not None and state.ran != tried:
+            self._persist(replace(state, ran=tried))
 
     def tell(self) -> None:
         """Write the primary's changed settings into the table. Needs no lock. Raises psycopg2.Error."""
-        with self._telling:
-            note, now = self._note, altered_settings(self._pgdata)
-            if note is None or now == note.known:
+        with self._publishing:
+            state, now = self._state, altered_settings(self._pgdata)
+            if state is None or now == state.known:
                 return
             with closing(self._connect("repmgr")) as session, session.cursor() as cursor:
                 cursor.execute(TABLE, (json.dumps(now),))
-            log.info("published ALTER SYSTEM changes to all instances: %s", _changes(note.known, now))
-            self._keep(replace(note, known=now))
+            log.info("published ALTER SYSTEM changes to all instances: %s", _changes(state.known, now))
+            self._persist(replace(state, known=now))
 
     def follow(self, incoming: Values | None) -> bool:
         """Apply the primary's changes on a standby, and return whether PostgreSQL must reload."""
-        note, now = self._note, altered_settings(self._pgdata)
-        if incoming is None or note is None or incoming == note.known:
+        state, now = self._state, altered_settings(self._pgdata)
+        if incoming is None or state is None or incoming == state.known:
             return False
-        after = merged(now, note.known, incoming)
+        after = merged(now, state.known, incoming)
         if after != now:
             log.info("applied the primary's ALTER SYSTEM changes: %s", _changes(now, after))
             set_altered(self._pgdata, after, self._declared)
-        self._keep(replace(note, known=incoming))
+        self._persist(replace(state, known=incoming))
         return after != now
 
     @property
-    def _note(self) -> Note | None:
+    def _state(self) -> SyncState | None:
         try:
-            raw = json.loads((self._pgdata / NOTE).read_text())
+            raw = json.loads((self._pgdata / STATE_FILE).read_text())
         except FileNotFoundError:
             return None
         except ValueError:
             # A power failure left the file incomplete. With an empty state, the settings are synchronized again.
             raw = {}
-        return Note(raw.get("known", {}), raw.get("ran", {}))
+        return SyncState(raw.get("known", {}), raw.get("ran", {}))
 
-    def _keep(self, note: Note) -> None:
-        put(self._pgdata / NOTE, json.dumps(asdict(note)))
+    def _persist(self, state: SyncState) -> None:
+        put(self._pgdata / STATE_FILE, json.dumps(asdict(state)))
 
 
 def read_table(session: psycopg2.extensions.connection) -> Values | None:
     """Return the primary's settings from the database repmgr, or None if it wrote none. Raises psycopg2.Error."""
     with session.cursor() as cursor:
-        cursor.execute(THERE)
+        cursor.execute(TABLE_EXISTS)
         if cursor.fetchone() != (True,):
             return None
         cursor.execute("SELECT name, setting FROM kube_flask.parameters")

@@ -24,7 +24,7 @@ import psycopg2.extensions
 
 from ha.base.process import CommandFailed, beating, end_group, ends, run
 from ha.base.settings import Member, Settings
-from ha.postgres.data_directory import Volume, fresh_spaces
+from ha.postgres.data_directory import Volume, new_tablespace_paths
 from ha.postgres.platform_sessions import HOME
 from ha.postgres.replication import connect_to, ensure_slot, members_listed
 from ha.postgres.server import conninfo, point_at_config, slot_name
@@ -39,42 +39,42 @@ __all__ = [
     "Place",
     "Progress",
     "adopt",
+    "context_switches",
     "fetch",
     "initialise",
     "is_held_by_others",
-    "kept_wal",
     "need",
     "place",
+    "preserved_wal",
     "rewind",
     "run_copy",
-    "switches",
 ]
 
 log = logging.getLogger("ha.provision")
-CONFIRMED_WITHIN_S = 3.0
+ACKNOWLEDGED_WITHIN_S = 3.0
 RECOVERY_S = 3600.0
 """The stall timeout for pg_rewind, which is idle while it waits for crash recovery in single-user mode."""
 POLL_S = 0.1
-LOOK_S = 0.2
+CHECK_INTERVAL_S = 0.2
 RELEASED_S = 10.0
 """How long to wait for the primary to remove this instance's slot from synchronized_standby_slots.
 The primary notices within a second that this instance has stopped.
 """
 STALLED_S = 600.0
 """A copy counts as stalled after this long without I/O. That is longer than its initial checkpoint or any fsync."""
-NEED = """
+SPACE_NEEDED = """
 SELECT sum(pg_tablespace_size(oid)), pg_size_bytes(current_setting('max_wal_size')) FROM pg_tablespace
 """
-LEADS = """
+FLUSH_LSN_IF_PRIMARY = """
 SELECT CASE WHEN NOT pg_is_in_recovery() AND current_setting('kube_flask.epoch', true) = %s
             THEN pg_current_wal_flush_lsn()::text END
 """
-HOLDERS = """
+FLUSHED_STANDBYS = """
 SELECT count(DISTINCT application_name) FROM pg_stat_replication
 WHERE state = 'streaming' AND application_name = ANY(%s) AND flush_lsn >= %s::pg_lsn
 """
 NOTHING_DONE = "no rewind required"
-PARTED = re.compile(r"diverged at WAL location (\S+) on")
+DIVERGED = re.compile(r"diverged at WAL location (\S+) on")
 
 
 def initialise(settings: Settings, volume: Volume, beat: Callable[[], None]) -> None:
@@ -119,7 +119,7 @@ def need(source: psycopg2.extensions.connection) -> Need:
     """Query how much space a clone of the primary needs; 0 if the query times out. Raises psycopg2.Error."""
     with source.cursor() as cursor:
         try:
-            cursor.execute(NEED)
+            cursor.execute(SPACE_NEEDED)
         except psycopg2.errors.QueryCanceled:
             return Need(0, 0)
         [(data, wal)] = cursor.fetchall()
@@ -137,12 +137,12 @@ def is_held_by_others(
     """
     settings = settings.resized(members_listed(source) or len(settings.members))
     others = [peer.name for peer in settings.peers]
-    deadline = time.monotonic() + CONFIRMED_WITHIN_S
+    deadline = time.monotonic() + ACKNOWLEDGED_WITHIN_S
     with source.cursor() as cursor:
-        cursor.execute(LEADS, (str(epoch),))
+        cursor.execute(FLUSH_LSN_IF_PRIMARY, (str(epoch),))
         [(lsn,)] = cursor.fetchall()
         while lsn is not None:
-            cursor.execute(HOLDERS, (others, lsn))
+            cursor.execute(FLUSHED_STANDBYS, (others, lsn))
             [(holders,)] = cursor.fetchall()
             if holders >= max(settings.sync_standbys, 1):
                 return True
@@ -171,7 +171,7 @@ def fetch(
     with closing(connect_to(settings, source)) as connection:
         ensure_slot(connection, slot)
         _await_release(connection, slot, beat)
-        spaces = fresh_spaces(volume.spaces, _locations(connection))
+        spaces = new_tablespace_paths(volume.spaces, _locations(connection))
     # The configured wal_sender_timeout is tuned for failover, and an fsync during a clone can take longer.
     options = f"'-c wal_sender_timeout={STALLED_S:.0f}s'"
     server = conninfo(settings, source, connect_timeout="30", options=options)
@@ -238,18 +238,18 @@ def rewind(
     volume.make_primary()
     server = conninfo(settings, source, dbname=HOME)
     command = ["pg_rewind", "-D", str(volume.pgdata), "--source-server", server]
-    with kept_wal(volume, fork):
+    with preserved_wal(volume, fork):
         output = run_copy(command, beat=beat, stalled_s=RECOVERY_S).strip()
     log.info(output)
-    parted = PARTED.search(output)
-    if NOTHING_DONE in output or (parted and fork is not None and parse_lsn(parted[1]) > fork):
+    diverged = DIVERGED.search(output)
+    if NOTHING_DONE in output or (diverged and fork is not None and parse_lsn(diverged[1]) > fork):
         raise CommandFailed(command, 0, output)
     point_at_config(volume.pgdata, settings.run)
     volume.make_standby()
 
 
 @contextmanager
-def kept_wal(volume: Volume, fork: int | None) -> Iterator[None]:
+def preserved_wal(volume: Volume, fork: int | None) -> Iterator[None]:
     """Restore the local WAL segments from before the fork, which pg_rewind deletes if the primary lacks them.
 
     Replay after a rewind begins at the last common checkpoint, and the primary may have removed that WAL (pg_rewind.c).
@@ -287,7 +287,7 @@ class Progress:
         return now - self._since
 
 
-def switches(pid: int, proc: Path = Path("/proc")) -> int:
+def context_switches(pid: int, proc: Path = Path("/proc")) -> int:
     """Return a process's count of context switches, which grows as long as it does I/O (proc(5))."""
     try:
         lines = (proc / str(pid) / "status").read_text().splitlines()
@@ -321,21 +321,21 @@ def run_copy(
         )
         progress = Progress(time.monotonic())
         try:
-            while not ends(child, LOOK_S):
+            while not ends(child, CHECK_INTERVAL_S):
                 beat()
                 if why := unwanted():
                     raise Abandoned(why)
-                if progress.stalled_s(switches(child.pid), time.monotonic()) > stalled_s:
+                if progress.stalled_s(context_switches(child.pid), time.monotonic()) > stalled_s:
                     raise CommandFailed(command, None, f"{_read(log_file)}\nno progress for {stalled_s:g} s")
         finally:
-            _end(child)
+            _kill(child)
         output = _read(log_file)
     if child.returncode:
         raise CommandFailed(command, child.returncode, output)
     return output
 
 
-def _end(child: subprocess.Popen[Any]) -> None:
+def _kill(child: subprocess.Popen[Any]) -> None:
     end_group(child.pid)
     child.wait()
 

@@ -11,11 +11,11 @@ __all__ = ["Cores", "await_calm", "busy_share", "cores", "is_calm"]
 
 CALM_WITHIN_S = 12.0
 """The longest wait. Evicted pods keep two slow cores busy for 6 to 10 s, which slows down a switchover."""
-LOOK_EVERY_S = 0.3
+SAMPLE_EVERY_S = 0.3
 """With 2 cores this is 60 of the kernel's ticks (10 ms each), so that one tick is less than 2 %."""
 CALM_BELOW = 0.8
 """The CPU utilization below which a switchover is fast. kube-flask under client load uses 0.5 to 0.65."""
-CALM_LOOKS = 5
+CALM_SAMPLES = 5
 """The load must be low for 1.5 s: Kubernetes takes a second to clean up a pod's container, network and Services."""
 STAT = Path("/proc/stat")
 IDLE_FIELDS = slice(3, 5)
@@ -51,12 +51,12 @@ def is_calm(shares: list[float]) -> bool:
 
     The load of a node drain comes in waves: evicted pods exit 5 to 10 s after their replacements have started.
     """
-    needed = max(CALM_LOOKS, sum(share >= CALM_BELOW for share in shares))
+    needed = max(CALM_SAMPLES, sum(share >= CALM_BELOW for share in shares))
     return len(shares) >= needed and max(shares[-needed:]) < CALM_BELOW
 
 
 def await_calm(
-    look: Callable[[], Cores] = lambda: cores(STAT.read_text()),
+    read: Callable[[], Cores] = lambda: cores(STAT.read_text()),
     within_s: float = CALM_WITHIN_S,
     sleep: Callable[[float], None] = time.sleep,
 ) -> list[float]:
@@ -65,10 +65,10 @@ def await_calm(
     Raises OSError or ValueError if /proc/stat is missing or has an unknown format.
     """
     shares: list[float] = []
-    before = look()
-    while not is_calm(shares) and len(shares) * LOOK_EVERY_S < within_s:
-        sleep(LOOK_EVERY_S)
-        after = look()
+    before = read()
+    while not is_calm(shares) and len(shares) * SAMPLE_EVERY_S < within_s:
+        sleep(SAMPLE_EVERY_S)
+        after = read()
         shares.append(busy_share(before, after))
         before = after
     return shares

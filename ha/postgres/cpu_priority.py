@@ -19,7 +19,7 @@ from ha.base.process import all_pids, process
 from ha.base.twin_logins import twin
 from ha.postgres.platform_sessions import AGENT
 
-__all__ = ["BELOW_AGENT", "TITLE", "is_for_clients", "is_idle", "put_clients_last", "title_of"]
+__all__ = ["BELOW_AGENT", "TITLE", "deprioritize_clients", "is_for_clients", "is_idle", "title_of"]
 
 BELOW_AGENT = 5
 """PostgreSQL's nice value relative to the agent's. At +5 a process gets a third of the CPU time of one at 0."""
@@ -58,30 +58,30 @@ def title_of(pid: int) -> str:
         return ""
 
 
-def put_clients_last(postmaster: int, cluster: str) -> None:
+def deprioritize_clients(postmaster: int, cluster: str) -> None:
     """Start a thread that lowers the priority of client backends until the postmaster exits."""
     try:
         # Use a pidfd, not waitpid(2): the agent's main loop must be the one to collect the exit status.
-        life = os.pidfd_open(postmaster)
+        pidfd = os.pidfd_open(postmaster)
     except ProcessLookupError:
         return
     threading.Thread(
-        target=_keep_priorities, args=(postmaster, life, cluster), name="priority", daemon=True
+        target=_keep_priorities, args=(postmaster, pidfd, cluster), name="priority", daemon=True
     ).start()
 
 
-def _keep_priorities(postmaster: int, life: int, cluster: str) -> None:
-    rank = os.getpriority(os.PRIO_PROCESS, 0) + BELOW_AGENT + BELOW_SERVER
+def _keep_priorities(postmaster: int, pidfd: int, cluster: str) -> None:
+    nice = os.getpriority(os.PRIO_PROCESS, 0) + BELOW_AGENT + BELOW_SERVER
     known: set[int] = set()
     end = select.poll()
-    end.register(life, select.POLLIN)
+    end.register(pidfd, select.POLLIN)
     while not end.poll(PRIORITY_EVERY_S * 1000):
         present = set(all_pids())
         known &= present
         for pid, state, parent, _ in filter(None, map(process, present - known)):
-            if parent != postmaster or _prioritised(pid, state, cluster, rank):
+            if parent != postmaster or _prioritised(pid, state, cluster, nice):
                 known.add(pid)
-    os.close(life)
+    os.close(pidfd)
 
 
 def is_idle(title: str, state: str) -> bool:
@@ -89,15 +89,15 @@ def is_idle(title: str, state: str) -> bool:
     return state == "S" and title.rstrip().endswith(" idle")
 
 
-def _prioritised(pid: int, state: str, cluster: str, rank: int) -> bool:
+def _prioritised(pid: int, state: str, cluster: str, nice: int) -> bool:
     """Lower a process's priority if it works for clients. Return False if it must be checked again later."""
     title = title_of(pid)
-    yields = is_for_clients(title, cluster)
-    if yields and is_idle(title, state):
+    is_client = is_for_clients(title, cluster)
+    if is_client and is_idle(title, state):
         return False
     try:
-        if yields:
-            os.setpriority(os.PRIO_PROCESS, pid, rank)
+        if is_client:
+            os.setpriority(os.PRIO_PROCESS, pid, nice)
     except ProcessLookupError:
         return True
-    return yields is not None
+    return is_client is not None

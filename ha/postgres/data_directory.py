@@ -17,7 +17,7 @@ from typing import Any
 
 from ha.base.atomic_file import AtomicFile, put, sync_folder
 from ha.base.process import run
-from ha.postgres.disk_space import Reserve, Room, has_no_room, room_of
+from ha.postgres.disk_space import Reserve, Room, disk_space_of, has_no_room
 from ha.postgres.wal.wal_names import parse_lsn
 
 __all__ = [
@@ -28,16 +28,16 @@ __all__ = [
     "VolumeRecord",
     "bytes_in",
     "discard_data",
-    "fresh_spaces",
     "logical_slots",
+    "new_tablespace_paths",
     "newest_timeline",
     "remove_folder",
-    "spaces_of",
-    "sweep_spaces",
+    "remove_unused_tablespaces",
+    "tablespaces_of",
 ]
 
 log = logging.getLogger("ha.volume")
-SPACE_FOLDER = "PG_*"
+TABLESPACE_FOLDER = "PG_*"
 """PostgreSQL's own folder in a tablespace's location; the location itself belongs to the user."""
 OWN_SLOT = r"node_[0-9]+_epoch_[0-9]+(_aside)?"
 """Matches the names of the agents' physical replication slots. All other slots belong to users."""
@@ -127,7 +127,7 @@ class Volume:
     def room(self) -> Room | None:
         """Return the free space and size, or None if unknown. If the volume is locked, refill the reserve file."""
         try:
-            room = room_of(self.root)
+            room = disk_space_of(self.root)
             if self._lock is not None:
                 self.reserve.keep(room)
         except OSError as error:
@@ -193,7 +193,7 @@ class Volume:
     def clear_incoming(self, beat: Callable[[], None] = lambda: None) -> None:
         """Remove the remains of an unfinished clone."""
         remove_folder(self.incoming, beat)
-        sweep_spaces(self.spaces, [self.pgdata, self.aside], beat)
+        remove_unused_tablespaces(self.spaces, [self.pgdata, self.aside], beat)
 
     def old_bytes(self, beat: Callable[[], None] = lambda: None) -> int:
         """Return the total size of PGDATA and pgdata.aside in bytes."""
@@ -317,7 +317,7 @@ def newest_timeline(pgdata: Path) -> int:
     return max((int(n[:8], 16) for n in names if re.fullmatch(r"[0-9A-F]{24}(\.partial)?", n)), default=0)
 
 
-def spaces_of(data: Path) -> list[Path]:
+def tablespaces_of(data: Path) -> list[Path]:
     """Return the locations of this data's tablespaces."""
     links = (data / "pg_tblspc").glob("*")
     return [Path(os.readlink(link)) for link in links if link.is_symlink()]
@@ -326,7 +326,7 @@ def spaces_of(data: Path) -> list[Path]:
 def bytes_in(data: Path, beat: Callable[[], None] = lambda: None) -> int:
     """Return how many bytes this data takes with its tablespaces. Files may come and go meanwhile."""
     total = 0
-    for folder in (data, *spaces_of(data)):
+    for folder in (data, *tablespaces_of(data)):
         for at, _, names in os.walk(folder):
             beat()
             for name in names:
@@ -337,7 +337,7 @@ def bytes_in(data: Path, beat: Callable[[], None] = lambda: None) -> int:
     return total
 
 
-def fresh_spaces(root: Path, locations: Mapping[str, int]) -> dict[str, Path]:
+def new_tablespace_paths(root: Path, locations: Mapping[str, int]) -> dict[str, Path]:
     """Map the primary's tablespace locations to new directories for a clone, since the old data may use the same paths.
 
     locations: the OID of each tablespace, by location.
@@ -362,17 +362,17 @@ def remove_folder(folder: Path, beat: Callable[[], None] = lambda: None) -> None
 
 def discard_data(data: Path, beat: Callable[[], None] = lambda: None, live: Path | None = None) -> None:
     """Remove a data directory and its tablespaces, except those that `live` also uses. Raises OSError."""
-    used = spaces_of(live) if live is not None else []
-    for space in spaces_of(data):
+    used = tablespaces_of(live) if live is not None else []
+    for space in tablespaces_of(data):
         if space not in used:
-            for own in space.glob(SPACE_FOLDER):
+            for own in space.glob(TABLESPACE_FOLDER):
                 remove_folder(own, beat)
     remove_folder(data, beat)
 
 
-def sweep_spaces(root: Path, kept: list[Path], beat: Callable[[], None] = lambda: None) -> None:
+def remove_unused_tablespaces(root: Path, kept: list[Path], beat: Callable[[], None] = lambda: None) -> None:
     """Remove the tablespace directories in `root` that no data directory in `kept` uses. Raises OSError."""
-    used = {space for data in kept for space in spaces_of(data)}
+    used = {space for data in kept for space in tablespaces_of(data)}
     for home in [folder for folder in root.glob("*") if folder.name.isdigit()]:
         for space in home.iterdir():
             if space not in used:

@@ -8,12 +8,12 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
-__all__ = ["Reserve", "Room", "has_no_room", "is_outroomed", "reliever", "room_of"]
+__all__ = ["Reserve", "Room", "disk_space_of", "has_no_room", "is_outroomed", "reliever"]
 
 MB = 1 << 20
 FULL_BYTES = 64 * MB
 """Four WAL segments. If PostgreSQL exits with less free space, a full disk is assumed to be the cause."""
-LEAD_BYTES = 20 * MB
+PROMOTION_BYTES = 20 * MB
 """The free space that a promotion needs for a new WAL segment and a few small files."""
 SHORT_BYTES = (128 * MB, 2048 * MB)
 SHORT_PART = 20
@@ -46,7 +46,7 @@ class Room:
     @property
     def can_lead(self) -> bool:
         """Whether a primary could start here. If all volumes are full, it still serves reads and DROP TABLE."""
-        return self.free >= LEAD_BYTES
+        return self.free >= PROMOTION_BYTES
 
     @property
     def is_short(self) -> bool:
@@ -69,7 +69,7 @@ class Room:
         return min(max(self.size // RESERVE_PART, RESERVE_BYTES[0]), RESERVE_BYTES[1])
 
 
-def room_of(folder: Path) -> Room:
+def disk_space_of(folder: Path) -> Room:
     """Return the free space and size of a folder's file system. Raises OSError."""
     stat = os.statvfs(folder)
     return Room(stat.f_bavail * stat.f_frsize, stat.f_blocks * stat.f_frsize)

@@ -32,8 +32,8 @@ class Sampler:
         self._idle = NodeStatus(name=name, role="starting", note="the agent has just started")
         self._latest = self._idle
         self._taken, self._changed = 0.0, 0.0
-        self._sampling, self._looking = Talk(), Talk()
-        self._one = threading.Lock()
+        self._sampling, self._on_demand = Talk(), Talk()
+        self._on_demand_lock = threading.Lock()
         self.measure: Callable[[], Room | None] = lambda: None
         """Measures the volume's free space; the sampler's owner sets it."""
         self._room: Room | None = None
@@ -79,16 +79,16 @@ class Sampler:
         The session stays open, so that a failover waits for no login.
         """
         try:
-            with self._one:
+            with self._on_demand_lock:
                 begun = time.monotonic()
-                now = self._ask(self._looking)
+                now = self._query(self._on_demand)
         except Silence as silence:
             log.debug("PostgreSQL does not answer: %s", silence)
             return None
-        self._take(now, begun)
+        self._store(now, begun)
         return now
 
-    def _ask(self, talk: Talk) -> NodeStatus:
+    def _query(self, talk: Talk) -> NodeStatus:
         """Query the status with SQL, or else read it from PostgreSQL's files. Raises Silence if both fail.
 
         The WAL of a standby with damaged databases is still valid, so it can vote. Its status names the damage.
@@ -128,7 +128,7 @@ class Sampler:
         self._latest = replace(self._latest, streaming=False, receiving_from=upstream)
         self._changed = time.monotonic()
 
-    def _take(self, seen: NodeStatus, begun: float) -> None:
+    def _store(self, seen: NodeStatus, begun: float) -> None:
         """Store a sample, unless its query began before the last start, promotion or change of upstream."""
         if begun >= self._changed:
             self._latest, self._taken = seen, begun
@@ -143,6 +143,6 @@ class Sampler:
         if not self._server.running:
             return
         try:
-            self._take(self._ask(self._sampling), begun)
+            self._store(self._query(self._sampling), begun)
         except Silence as silence:
             log.debug("PostgreSQL does not answer: %s", silence)

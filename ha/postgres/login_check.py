@@ -23,7 +23,7 @@ __all__ = ["NO_LOGIN_S", "SLOW_LOGIN_S", "LoginCheck", "Logins", "accepts_connec
 log = logging.getLogger("ha.login")
 PRIMARY_PERIOD_S, STANDBY_PERIOD_S = 5.0, 10.0
 """The pause after a successful login. Each login forks a backend."""
-AGAIN_S = 0.5
+RETRY_S = 0.5
 WAIT_S = 2.0
 """How long one check waits. The next check goes on waiting for the same login."""
 SLOW_LOGIN_S = 5.0
@@ -131,7 +131,7 @@ class LoginCheck:
             self._reset()
             self._postmaster = self._server.pids
         if not self._server.running:
-            return AGAIN_S
+            return RETRY_S
         began = self._began = self._began or time.monotonic()
         try:
             is_standby, missing = self._server.ask(self._talk, MISSING, WAIT_S)
@@ -139,13 +139,13 @@ class LoginCheck:
             # A server without a free connection slot answers at once, and serves the sessions that it has.
             if not FULL.search(str(silence)):
                 self._note_failure(silence)
-                return AGAIN_S
+                return RETRY_S
             is_standby, missing = False, None
         self._talk.close()
         self._succeeded_at, self._took_s, self._began = time.monotonic(), time.monotonic() - began, None
         self._is_refused = self._is_ignored = False
         self._note_damage(f"the directory of these databases is missing: {missing}" if missing else "")
-        return AGAIN_S if missing else STANDBY_PERIOD_S if is_standby else PRIMARY_PERIOD_S
+        return RETRY_S if missing else STANDBY_PERIOD_S if is_standby else PRIMARY_PERIOD_S
 
     def _note_failure(self, silence: Silence) -> None:
         self._is_refused = silence.ended

@@ -131,7 +131,7 @@ class Prober:
         self._progress: Progress | None = None
         self._known_end = 0
         """Where the WAL ended at the last poll, its probe included."""
-        self._unconfirmed: int | None = None
+        self._unacknowledged_polls: int | None = None
         self.walsenders: tuple[Walsender, ...] = ()
         """All walsenders as of the last poll, also those of read replicas and backups."""
 
@@ -152,7 +152,7 @@ class Prober:
         """Poll the replication positions once, and write a probe record if needed."""
         self.walsenders = ()
         if self._current is None:
-            self._progress, self._unconfirmed = None, None
+            self._progress, self._unacknowledged_polls = None, None
             self._postmaster = self._server.pids
         if not self._is_primary():
             self._reading.close()
@@ -187,10 +187,10 @@ class Prober:
         Nothing is switched before the first acknowledgement, or a new primary's first standbys would get that WAL too.
         """
         if confirming:
-            self._unconfirmed = 0
-        elif self._unconfirmed is not None:
-            self._unconfirmed += 1
-            if self._unconfirmed in RUN_AHEAD_AT:
+            self._unacknowledged_polls = 0
+        elif self._unacknowledged_polls is not None:
+            self._unacknowledged_polls += 1
+            if self._unacknowledged_polls in RUN_AHEAD_AT:
                 self._server.query(SWITCH)
 
 

@@ -36,7 +36,7 @@ COMMAND_LIMIT_S = 40.0
 PROMOTED_S = 300.0
 """How long a promotion may take after repmgr has given up. It needs several fsyncs, and an instance whose promotion
 completes after this time is cloned."""
-ASK_S = 1.0
+QUERY_TIMEOUT_S = 1.0
 RESTART_EVERY_S = 3.0
 """The minimum interval between starts of repmgrd, which exits while its upstream is unreachable."""
 USER = " user=([^ ]+)"
@@ -72,19 +72,19 @@ def promote(
         except CommandFailed as error:
             failed.append(error)
 
-    telling = threading.Thread(target=command, name="promote", daemon=True)
-    telling.start()
+    promoting = threading.Thread(target=command, name="promote", daemon=True)
+    promoting.start()
     meanwhile()
     with closing(Talk()) as talk:
-        while telling.is_alive() and not _is_primary(server, talk):
+        while promoting.is_alive() and not _is_primary(server, talk):
             beat()
             time.sleep(POLL_S)
         if failed and not _is_primary(server, talk):
             log.warning("promoting with pg_ctl, because repmgr failed: %s", failed[0])
-            _promote_alone(settings, server, talk, beat)
+            _promote_with_pg_ctl(settings, server, talk, beat)
 
 
-def _promote_alone(settings: Settings, server: Server, talk: Talk, beat: Callable[[], None]) -> None:
+def _promote_with_pg_ctl(settings: Settings, server: Server, talk: Talk, beat: Callable[[], None]) -> None:
     """Promote with pg_ctl, which needs no login, and wait until PostgreSQL accepts writes. Raises CommandFailed."""
     reason = "PostgreSQL takes no writes yet"
     try:
@@ -105,7 +105,7 @@ def _promote_alone(settings: Settings, server: Server, talk: Talk, beat: Callabl
 
 def _is_primary(server: Server, talk: Talk) -> bool:
     try:
-        return talk.ask("SELECT pg_is_in_recovery()", within_s=ASK_S, **server.address) == (False,)
+        return talk.ask("SELECT pg_is_in_recovery()", within_s=QUERY_TIMEOUT_S, **server.address) == (False,)
     except Silence:
         return False
 

@@ -23,16 +23,16 @@ from ha.base.settings import Member, Settings
 from ha.base.template import fill
 from ha.net import certificate_reload, tls
 from ha.postgres.alter_system import (
-    AGENTS_OWN,
+    AGENT_PARAMETERS,
     FIXED,
-    MATCHED,
+    STANDBY_LIMITS,
     Values,
     command_line,
     preloaded,
     sizes,
     wal_level,
 )
-from ha.postgres.cpu_priority import BELOW_AGENT, TITLE, put_clients_last, title_of
+from ha.postgres.cpu_priority import BELOW_AGENT, TITLE, deprioritize_clients, title_of
 from ha.postgres.data_directory import Volume
 from ha.postgres.passfile import keep_passfile
 from ha.postgres.platform_sessions import AGENT, HOME, options
@@ -48,9 +48,9 @@ __all__ = [
     "Server",
     "clear_stale_socket",
     "conninfo",
+    "is_logical_walsender",
     "render_config",
     "render_repmgr_config",
-    "sends_changes",
     "slot_name",
     "upstream_settings",
 ]
@@ -67,9 +67,9 @@ ORPHANS_S = 2.0
 LOGIN_S = 10
 """The timeout of a login over the socket. A busy machine needs seconds; the liveness probe allows twice as long."""
 OPTIONS = options()
-LOOK_S = 2.0
+STATUS_TIMEOUT_S = 2.0
 """The timeout of one status query, a new session included."""
-DOORS = (
+LOGINS = (
     ("postgres", HOME),
     ("postgres", "postgres"),
     (AGENT, HOME),
@@ -79,9 +79,9 @@ DOORS = (
 """The (superuser, database) pairs to log in with, tried in order if one is refused.
 template1 comes last, because a session in it blocks CREATE DATABASE.
 """
-SHUT_ROLE = re.compile(r'role ".*" (?:does not exist|is not permitted to log in)|authentication failed')
-SHUT_DATABASE = re.compile(r'database ".*" (?:does not exist|is not currently accepting connections)')
-DOOR_S = 10.0
+ROLE_REFUSED = re.compile(r'role ".*" (?:does not exist|is not permitted to log in)|authentication failed')
+DATABASE_REFUSED = re.compile(r'database ".*" (?:does not exist|is not currently accepting connections)')
+FALLBACK_LOGIN_S = 10.0
 """After this long, the first of LOGINS is tried again, because the primary's agent repairs that role and database."""
 CONSUMER = re.compile(r"walsender \S+ \S.* (\S+\(\d+\)|\[local\])( |$)")
 """Matches the title of a logical walsender, the only kind that names a database between user and address."""
@@ -144,7 +144,9 @@ def render_config(
     """
     run, wanted = settings.run, wanted or {}
     own = {
-        name: value for name, value in (declared or {}).items() if name.lower() not in (*FIXED, *AGENTS_OWN)
+        name: value
+        for name, value in (declared or {}).items()
+        if name.lower() not in (*FIXED, *AGENT_PARAMETERS)
     }
     values = {
         "s": settings,
@@ -188,9 +190,9 @@ class Server(Child):
         super().__init__(beat)
         self._settings = settings
         self._volume = volume
-        self._door, self._again_at = 0, 0.0
-        self._kept: psycopg2.extensions.connection | None = None
-        self._keeping = threading.Lock()
+        self._login, self._retry_first_at = 0, 0.0
+        self._session: psycopg2.extensions.connection | None = None
+        self._session_lock = threading.Lock()
         self.refusal = ""
         """The error message of the last status query; empty if it succeeded."""
         self._system_id: str | None = None
@@ -206,9 +208,9 @@ class Server(Child):
         clear_stale_socket(self._settings.run, self._settings.port)
         self._volume.pgdata.chmod(0o700)
         command = ["/usr/lib/postgresql/17/bin/postgres", "-D", str(self._volume.pgdata)]
-        who = ["-c", f"ident_file={self._settings.run / 'pg_ident.conf'}"]
-        child = self._spawn([*command, *who, *command_line(self._settings)], below=BELOW_AGENT)
-        put_clients_last(child.pid, self._settings.me)
+        ident = ["-c", f"ident_file={self._settings.run / 'pg_ident.conf'}"]
+        child = self._spawn([*command, *ident, *command_line(self._settings)], below=BELOW_AGENT)
+        deprioritize_clients(child.pid, self._settings.me)
         on_exit(child.pid, self.exited)
         log.info("postgres started, pid %d", child.pid)
 
@@ -245,7 +247,7 @@ class Server(Child):
         timeout = f"wal_sender_timeout = '{self._settings.timing.wal_sender_timeout_s}s'\n"
         put(self._settings.run / STOPPING, timeout)
         for title, pid in ((title_of(pid), pid) for pid, _, parent, _ in processes() if parent in self.pids):
-            if sends_changes(title):
+            if is_logical_walsender(title):
                 send(pid, signal.SIGTERM)
             elif " walsender " in title:
                 # A postmaster that is shutting down passes no SIGHUP on.
@@ -276,9 +278,9 @@ class Server(Child):
     @property
     def address(self) -> dict[str, Any]:
         """The connection parameters for a superuser session over the Unix socket."""
-        if time.monotonic() > self._again_at:
-            self._door = 0
-        user, dbname = DOORS[self._door]
+        if time.monotonic() > self._retry_first_at:
+            self._login = 0
+        user, dbname = LOGINS[self._login]
         name = {"user": user, "dbname": dbname, "application_name": "ha"}
         return {"host": str(self._settings.run), "port": self._settings.port, **name, "options": OPTIONS}
 
@@ -292,27 +294,32 @@ class Server(Child):
             "options": options(synchronous_commit="local", statement_timeout="10s"),
         }
         there = {"dbname": dbname} if dbname else {}
-        connection: psycopg2.extensions.connection = self._let_in(
+        connection: psycopg2.extensions.connection = self._log_in(
             lambda address: psycopg2.connect(**{**address, **there, **more}), anywhere=not dbname
         )
         connection.autocommit = True
         if dbname == HOME:
-            self._door = 0
+            self._login = 0
         return connection
 
-    def _let_in(self, log_in: Callable[[dict[str, Any]], T], *, anywhere: bool = True) -> T:
+    def _log_in(self, log_in: Callable[[dict[str, Any]], T], *, anywhere: bool = True) -> T:
         """Log in with the first of LOGINS that is accepted. anywhere: also fall back if the database is unavailable."""
         refusals: list[Exception] = []
-        for _ in DOORS:
-            address, door = self.address, self._door
+        for _ in LOGINS:
+            address, login = self.address, self._login
             try:
                 return log_in(address)
             except (psycopg2.OperationalError, Silence) as error:
-                is_shut = SHUT_ROLE.search(str(error)) or (anywhere and SHUT_DATABASE.search(str(error)))
-                if not is_shut:
+                is_refused = ROLE_REFUSED.search(str(error)) or (
+                    anywhere and DATABASE_REFUSED.search(str(error))
+                )
+                if not is_refused:
                     raise
                 refusals.append(error)
-                self._door, self._again_at = (door + 1) % len(DOORS), time.monotonic() + DOOR_S
+                self._login, self._retry_first_at = (
+                    (login + 1) % len(LOGINS),
+                    time.monotonic() + FALLBACK_LOGIN_S,
+                )
         raise next((error for error in refusals if is_damage(reason(error))), refusals[-1])
 
     def query(self, sql: str, values: tuple[Any, ...] = (), dbname: str = "") -> list[tuple[Any, ...]]:
@@ -330,15 +337,15 @@ class Server(Child):
         `work` must be short and safe to repeat, because it is retried if the session was closed. Threads take turns, so
         do not use this for anything that a failover waits for.
         """
-        with self._keeping:
-            if self._kept is not None:
+        with self._session_lock:
+            if self._session is not None:
                 try:
-                    return work(self._kept)
+                    return work(self._session)
                 except psycopg2.Error:
-                    if not self._kept.closed:
+                    if not self._session.closed:
                         raise
-            self._kept = self.connect(HOME)
-            return work(self._kept)
+            self._session = self.connect(HOME)
+            return work(self._session)
 
     def reload(self) -> None:
         """Make PostgreSQL reload its configuration. This uses SIGHUP, so it works before connections are accepted."""
@@ -347,12 +354,12 @@ class Server(Child):
 
     def ask(self, talk: Talk, sql: str, within_s: float) -> tuple[Any, ...]:
         """Run a query as a superuser in that session, and return its first row. Raises Silence."""
-        return self._let_in(lambda address: talk.ask(sql, within_s=within_s, **address))
+        return self._log_in(lambda address: talk.ask(sql, within_s=within_s, **address))
 
     def status(self, talk: Talk) -> NodeStatus:
         """Query the running server's status. Raises Silence after STATUS_TIMEOUT_S at the latest."""
         try:
-            row = self.ask(talk, STATUS, LOOK_S)
+            row = self.ask(talk, STATUS, STATUS_TIMEOUT_S)
         except Silence as silence:
             self.refusal = reason(silence)
             raise
@@ -399,12 +406,12 @@ class Admission:
         self._floor: Mapping[str, int] = {}
         self._wanted: Values = {}
         self._declared: Values = {}
-        self._said: tuple[Epoch, bool] = (NEVER, False)
+        self._written: tuple[Epoch, bool] = (NEVER, False)
 
     @property
     def is_open(self) -> bool:
         """Whether pg_hba.conf accepts clients."""
-        return self._said[1]
+        return self._written[1]
 
     def prefer(self, declared: Values) -> None:
         """Set the platform's `postgres.parameters` for the next `reset`."""
@@ -416,7 +423,7 @@ class Admission:
 
     def reset(self, floor: Mapping[str, int], wanted: Values | None = None) -> None:
         """Write the files for a start, with no epoch and with clients rejected. The arguments go to `render_config`."""
-        self._floor, self._wanted, self._said = floor, wanted or {}, (NEVER, False)
+        self._floor, self._wanted, self._written = floor, wanted or {}, (NEVER, False)
         certificate_reload.ensure(self._settings.run, self._settings.self_member.host)
         render_config(self._settings, floor, self._wanted, self._declared)
 
@@ -424,15 +431,15 @@ class Admission:
         """Write the platform's `postgres.parameters` if they changed, and return whether PostgreSQL must reload."""
         if declared == self._declared:
             return False
-        self._write(self._said, declared)
+        self._write(self._written, declared)
         self._declared = declared
         return True
 
     @property
     def limits(self) -> tuple[int, ...]:
-        """This server's values of the limits that must not be lower on a standby than on its primary."""
+        """The running server's values of the limits that must not be lower on a standby than on its primary."""
         has = sizes(self._settings, self._floor, self._wanted)
-        return tuple(has[name] for name in MATCHED)
+        return tuple(has[name] for name in STANDBY_LIMITS)
 
     def lacks(self, floor: Mapping[str, int]) -> bool:
         """Return whether PostgreSQL was started with lower limits than its data now requires."""
@@ -442,10 +449,10 @@ class Admission:
     def say(self, epoch: Epoch, *, is_open: bool | None = None) -> bool:
         """Write the epoch and `is_open` (None: unchanged), and reload if either changed. Return whether it did."""
         is_open = self.is_open if is_open is None else is_open
-        if (epoch, is_open) == self._said:
+        if (epoch, is_open) == self._written:
             return False
         self._write((epoch, is_open), self._declared)
-        self._said = (epoch, is_open)
+        self._written = (epoch, is_open)
         self._server.reload()
         return True
 
@@ -454,6 +461,6 @@ class Admission:
         render_config(self._settings, self._floor, self._wanted, declared, epoch=epoch, is_open=is_open)
 
 
-def sends_changes(title: str) -> bool:
+def is_logical_walsender(title: str) -> bool:
     """Return whether a process title belongs to a logical walsender."""
     return title.startswith(TITLE) and CONSUMER.search(title) is not None

@@ -23,7 +23,7 @@ from ha.postgres.health import Sampler
 from ha.postgres.server import Admission, Server
 from ha.quorum.vote_record import Voter
 
-__all__ = ["FollowSettings", "Parameters", "given", "problems"]
+__all__ = ["FollowSettings", "Parameters", "effective_values", "problems"]
 
 log = logging.getLogger("ha.parameters")
 ATTEMPTS = 3
@@ -33,11 +33,11 @@ With too much memory configured, the whole container is killed, including the ag
 LIBRARIES = Path("/usr/lib/postgresql/17/lib")
 PRELOADING = ("shared_preload_libraries", "session_preload_libraries")
 """A missing library in one of these keeps the server from starting, or makes every login fail."""
-COMPLAINT = re.compile(r"LOG:  (.*\bparameter (?:name )?\"([^\"]+)\".*)")
+REJECTION = re.compile(r"LOG:  (.*\bparameter (?:name )?\"([^\"]+)\".*)")
 UNSTARTABLE = "PostgreSQL did not start with it"
 
 
-def given(
+def effective_values(
     declared: Values, ran: Values, refused: Collection[str], at_start: Values, fixed: Collection[str]
 ) -> Values:
     """Return the parameters to configure, given the `declared` ones.
@@ -64,12 +64,12 @@ def problems(values: Values, folder: Path) -> dict[str, str]:
         if not _library(library).exists()
     }
     # Repeat, because PostgreSQL checks the values only once all parameter names are valid.
-    while new := _complaints({name: value for name, value in values.items() if name not in found}, folder):
+    while new := _rejections({name: value for name, value in values.items() if name not in found}, folder):
         found |= new
     return found
 
 
-def _complaints(values: Values, folder: Path) -> dict[str, str]:
+def _rejections(values: Values, folder: Path) -> dict[str, str]:
     if not values:
         return {}
     draft = folder / "parameters.draft"
@@ -78,7 +78,7 @@ def _complaints(values: Values, folder: Path) -> dict[str, str]:
         command = ["postgres", "-C", "port", "-D", str(folder), "-c", f"config_file={draft}"]
         run(command, timeout_s=10, env={"LC_ALL": "C"})
     except CommandFailed as error:
-        why = {name.lower(): why for why, name in COMPLAINT.findall(error.output)}
+        why = {name.lower(): why for why, name in REJECTION.findall(error.output)}
         named = {name: why[name.lower()] for name in values if name.lower() in why}
         return named or dict.fromkeys(values, f"PostgreSQL cannot read it ({error})")
     return {}
@@ -93,7 +93,7 @@ def _library(name: str) -> Path:
 
 
 @dataclass(frozen=True)
-class Memory:
+class StartHistory:
     """The content of parameters.json.
 
     ran: the parameters of the last successful start. tried: the parameters of the `times` attempts since then.
@@ -114,11 +114,11 @@ class Parameters:
         self._lock = threading.Lock()
         self._seen: Values | None = None
         self._problems: Mapping[str, str] = {}
-        self._given_up: dict[str, str | None] = {}
+        self._rejected: dict[str, str | None] = {}
         """The values that this agent's PostgreSQL did not start with; None for a parameter that was left out."""
         self._at_start: Values | None = None
         self._now: Values = {}
-        self._known: Memory | None = None
+        self._known: StartHistory | None = None
 
     @property
     def now(self) -> dict[str, str]:
@@ -131,7 +131,7 @@ class Parameters:
         why = {name: why for name, why in self._problems.items() if name not in self._fixed}
         why |= dict.fromkeys(self._still_refused, UNSTARTABLE)
         why |= {name: self._problems[name] for name in self._still_refused if name in self._problems}
-        shown = (f"{name} = '{self._wish.get(name, '')}' ({why[name]})" for name in sorted(why))
+        shown = (f"{name} = '{self._declared.get(name, '')}' ({why[name]})" for name in sorted(why))
         return f"postgres.parameters not in effect: {', '.join(shown)}" if why else ""
 
     @property
@@ -140,17 +140,17 @@ class Parameters:
         return any(name in self._fixed for name in self._still_refused)
 
     @property
-    def _wish(self) -> Values:
+    def _declared(self) -> Values:
         return self._seen or {}
 
     @property
     def _still_refused(self) -> list[str]:
-        return [name for name, value in self._given_up.items() if self._wish.get(name) == value]
+        return [name for name, value in self._rejected.items() if self._declared.get(name) == value]
 
     @property
     def _fixed(self) -> list[str]:
         """The names of the declared, current or rejected parameters that need a restart."""
-        names = {*self._wish, *self._given_up, *(self._at_start or {}), *self._now}
+        names = {*self._declared, *self._rejected, *(self._at_start or {}), *self._now}
         return [name for name in names if contexts().get(name.lower()) == "postmaster"] if names else []
 
     def look(self) -> bool:
@@ -173,69 +173,73 @@ class Parameters:
 
     def settle(self, *, refused: bool) -> dict[str, str]:
         """Return the escaped parameters for a start. refused: PostgreSQL exited right after the last start."""
-        memory = self._memory
+        history = self._history
         if self._at_start is None:
             self.look()
-            self._begin(memory)
-        elif refused and self._now != memory.ran:
-            self._give_up(memory)
-        if self._now != memory.ran:
-            self._keep(Memory(memory.ran, self._now, memory.times + 1 if self._now == memory.tried else 1))
+            self._begin(history)
+        elif refused and self._now != history.ran:
+            self._fall_back(history)
+        if self._now != history.ran:
+            self._persist(
+                StartHistory(history.ran, self._now, history.times + 1 if self._now == history.tried else 1)
+            )
         return self.now
 
     def came_up(self) -> None:
         """Record the current parameters as working. Call this once PostgreSQL answers."""
         if not self.is_proven:
-            self._keep(Memory(self._now, {}))
+            self._persist(StartHistory(self._now, {}))
 
     @property
     def is_proven(self) -> bool:
         """Whether PostgreSQL is known to run with the present parameters."""
-        return self._memory == Memory(self._now, {})
+        return self._history == StartHistory(self._now, {})
 
-    def _begin(self, memory: Memory) -> None:
+    def _begin(self, history: StartHistory) -> None:
         """At the agent's first start of PostgreSQL, freeze the parameters that need a restart."""
         with self._lock:
-            self._given_up = {name: self._wish[name] for name in self._problems if name in self._fixed}
+            self._rejected = {name: self._declared[name] for name in self._problems if name in self._fixed}
             self._at_start = {name: value for name, value in self._now.items() if name in self._fixed}
-        if self._now == memory.tried and memory.times >= ATTEMPTS:
-            self._give_up(memory)
+        if self._now == history.tried and history.times >= ATTEMPTS:
+            self._fall_back(history)
         if self.unmet:
             log.error("%s", self.unmet)
 
-    def _give_up(self, memory: Memory) -> None:
+    def _fall_back(self, history: StartHistory) -> None:
         """Go back to the values that ran last, for every parameter that may have kept PostgreSQL from starting."""
-        changed = {name for name in {*self._now, *memory.ran} if self._now.get(name) != memory.ran.get(name)}
+        changed = {
+            name for name in {*self._now, *history.ran} if self._now.get(name) != history.ran.get(name)
+        }
         # A parameter that PostgreSQL does not list may belong to a preloaded library.
         names = [name for name in changed if contexts().get(name.lower(), "postmaster") in READ_AT_START]
         if not names:
             return
         with self._lock:
-            self._given_up |= {name: self._wish.get(name) for name in names}
-            self._at_start = {name: value for name, value in memory.ran.items() if name in self._fixed}
+            self._rejected |= {name: self._declared.get(name) for name in names}
+            self._at_start = {name: value for name, value in history.ran.items() if name in self._fixed}
             self._choose()
         log.error("PostgreSQL did not start, so it uses the last working parameters: %s", self.unmet)
 
     def _choose(self) -> None:
         refused = {*self._problems, *self._still_refused}
         fixed = self._fixed if self._at_start is not None else []
-        self._now = given(self._wish, self._memory.ran, refused, self._at_start or {}, fixed)
+        self._now = effective_values(self._declared, self._history.ran, refused, self._at_start or {}, fixed)
 
     @property
-    def _memory(self) -> Memory:
+    def _history(self) -> StartHistory:
         if self._known is None:
             try:
                 raw = json.loads(self._path.read_text())
-                self._known = Memory(raw["ran"], raw["tried"], raw["times"])
+                self._known = StartHistory(raw["ran"], raw["tried"], raw["times"])
             except (OSError, ValueError, KeyError, TypeError):
-                self._known = Memory({}, {})
+                self._known = StartHistory({}, {})
         return self._known
 
-    def _keep(self, memory: Memory) -> None:
-        self._known = memory
+    def _persist(self, history: StartHistory) -> None:
+        self._known = history
         # A full disk must not prevent a start.
         with suppress(OSError):
-            AtomicFile(self._path).write(json.dumps(asdict(memory)))
+            AtomicFile(self._path).write(json.dumps(asdict(history)))
 
 
 class FollowSettings:
@@ -262,7 +266,7 @@ class FollowSettings:
         parameters = self._parameters
         is_new = parameters.look()
         self._sampler.unmet = parameters.unmet
-        if not is_new and parameters.is_proven and self._altered.is_outranked:
+        if not is_new and parameters.is_proven and self._altered.has_overrides:
             return
         with self._voter.alone():
             if self._sampler.status.role not in ("primary", "standby"):

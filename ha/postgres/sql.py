@@ -16,7 +16,7 @@ import psycopg2.extensions
 
 __all__ = ["FULL", "LISTED", "WALSENDERS", "Silence", "Talk", "ask", "prepared", "wait"]
 
-PATIENCE_S = 60.0
+SESSION_TIMEOUT_S = 60.0
 """How long a login or a query may stay unanswered before its session is closed and another one is opened."""
 LISTED = "regexp_count(current_setting('synchronous_standby_names'), '-[0-9]')"
 """An SQL expression for the number of instances in synchronous_standby_names."""
@@ -97,7 +97,9 @@ class Talk:
     def ask(self, sql: str, *, within_s: float, **dsn: Any) -> tuple[Any, ...]:
         """Run a query and return its first row, never the late answer to an earlier one. Raises Silence."""
         deadline = time.monotonic() + within_s
-        is_overdue = self._pending_since is not None and time.monotonic() - self._pending_since > PATIENCE_S
+        is_overdue = (
+            self._pending_since is not None and time.monotonic() - self._pending_since > SESSION_TIMEOUT_S
+        )
         if dsn != self._dsn or is_overdue:
             self.close()
         was_open = self._cursor is not None

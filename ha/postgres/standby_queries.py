@@ -34,14 +34,14 @@ from ha.postgres.sql import Talk
 from ha.postgres.status import NodeStatus, Since
 from ha.quorum.vote_record import Voter
 
-__all__ = ["Reading", "StandbyQueries", "patience_s"]
+__all__ = ["Reading", "StandbyQueries", "max_block_s"]
 
 log = logging.getLogger("ha.readers")
 BUSY_S = 0.25
 """The poll interval while tables are locked on the primary or replay is behind. A schema change may wait this long."""
 READING_EVERY_S = 1.0
-LOOK_S = 2.0
-PATIENCE_S = 35.0
+QUERY_TIMEOUT_S = 2.0
+MAX_BLOCK_S = 35.0
 """How long a query may block replay. It exceeds the highest max_standby_streaming_delay that the settings allow.
 So PostgreSQL normally cancels the query first.
 """
@@ -55,7 +55,7 @@ RENEW_S = 60.0
 """How long a table stays locked on the primary after its last reader here has gone, while others are still read."""
 TABLES = 500
 """The most tables to lock per database, most updated first. Each takes an entry in the primary's lock table."""
-LOOK = """
+BLOCKERS_AND_TABLES = """
 SELECT (SELECT wait_event_type FROM pg_stat_activity WHERE backend_type = 'startup'
         AND (wait_event_type IN ('Lock', 'BufferPin') OR wait_event LIKE 'RecoveryConflict%')),
        (SELECT json_object_agg(datname, tables) FROM (
@@ -65,7 +65,7 @@ SELECT (SELECT wait_event_type FROM pg_stat_activity WHERE backend_type = 'start
           GROUP BY datname) AS readers)
 """
 """Finds what blocks replay, and the tables that long transactions read. Without track_activities all count as long."""
-END_OBSTACLES = """
+TERMINATE_BLOCKERS = """
 SELECT pg_terminate_backend(reader.pid) FROM pg_stat_activity AS reader, pg_stat_activity AS replay
 WHERE replay.backend_type = 'startup' AND reader.backend_type = 'client backend' AND reader.pid <> pg_backend_pid()
 AND CASE replay.wait_event_type
@@ -74,22 +74,22 @@ AND CASE replay.wait_event_type
       WHERE held.pid = reader.pid AND held.granted AND awaited.pid = replay.pid AND NOT awaited.granted)
     ELSE reader.backend_xmin IS NOT NULL END
 """
-END_OLD = """
+TERMINATE_OLD = """
 SELECT pg_terminate_backend(pid) FROM pg_stat_activity
 WHERE pg_is_in_recovery() AND backend_type = 'client backend' AND (clock_timestamp() - xact_start > '12 h'
 OR starts_with(state, 'idle in transaction') AND clock_timestamp() - state_change > '1 h')
 """
 OLD_EVERY_S = 60.0
-UNFED_S = 3.0
+NO_PRIMARY_S = 3.0
 """After this long without a primary, it is not a mere reconnect, and an election may be waiting for this standby."""
-HAS = "SELECT name, setting::int FROM pg_settings WHERE name = ANY (%s)"
+LIMITS = "SELECT name, setting::int FROM pg_settings WHERE name = ANY (%s)"
 RESUME = "SELECT pg_wal_replay_resume()"
 BEGIN = """
 SET search_path = pg_catalog; SET lock_timeout = '100ms'; SET idle_in_transaction_session_timeout = 0;
 BEGIN ISOLATION LEVEL READ COMMITTED READ ONLY
 """
 """A READ COMMITTED transaction holds no snapshot between statements, so it does not keep dead rows."""
-READ = """
+LOCK_TABLES = """
 DO $$
 DECLARE name regclass;
 BEGIN
@@ -114,9 +114,9 @@ DROP DATABASE needs its own test: it locks the database, and then waits for sess
 """
 
 
-def patience_s(*, receives: bool, behind: int) -> float:
+def max_block_s(*, receives: bool, behind: int) -> float:
     """Return for how long a query may hold up a standby that has `behind` bytes to replay."""
-    return PATIENCE_S if receives and behind < BEHIND_BYTES else 0.0
+    return MAX_BLOCK_S if receives and behind < BEHIND_BYTES else 0.0
 
 
 class Reading:
@@ -130,7 +130,7 @@ class Reading:
     def read(self, tables: frozenset[int]) -> None:
         """Lock these tables too. Raises psycopg2.Error, also if another session holds a conflicting lock."""
         if new := tables - self.tables:
-            self._cursor.execute(READ, (sorted(new), TABLES))
+            self._cursor.execute(LOCK_TABLES, (sorted(new), TABLES))
             self.tables |= new
 
     @property
@@ -150,7 +150,7 @@ class StandbyQueries:
     sampler: Sampler
     _talk: Talk = field(default_factory=Talk)
     _held_up: Since = field(default_factory=Since)
-    _unfed: Since = field(default_factory=Since)
+    _no_primary: Since = field(default_factory=Since)
     _readings: dict[str, Reading] = field(default_factory=dict)
     _not_before: dict[str, float] = field(default_factory=dict)
     _read_at: float = 0.0
@@ -162,7 +162,7 @@ class StandbyQueries:
             self.visit()
         except (psycopg2.Error, OSError, CommandFailed) as error:
             log.debug("cannot check standby queries, will retry: %s", str(error).strip())
-            self._let_go()
+            self._release()
         is_behind = self.sampler.status.role == "standby" and not self.sampler.status.settled
         return BUSY_S if self._readings or is_behind else None
 
@@ -175,49 +175,51 @@ class StandbyQueries:
         if not status.streaming or status.role != "standby":
             following = None
         if following is None:
-            self._let_go()
+            self._release()
         if status.role != "standby":
             return
-        self._give_way(now)
-        if self._unfed.update(following is None) > UNFED_S and status.paused:
+        self._release_awaited(now)
+        if self._no_primary.update(following is None) > NO_PRIMARY_S and status.paused:
             self._resume()
         if following is None or not status.settled or now >= self._read_at + READING_EVERY_S:
             self._read_at = now
-            obstacle, tables = self._talk.ask(LOOK, within_s=LOOK_S, **self.server.address)
-            self._clear_the_way(status, obstacle, receives=following is not None)
+            obstacle, tables = self._talk.ask(
+                BLOCKERS_AND_TABLES, within_s=QUERY_TIMEOUT_S, **self.server.address
+            )
+            self._terminate_blockers(status, obstacle, receives=following is not None)
             if following is not None:
-                self._read_along(self.voter.owner(following), tables or {})
+                self._lock_on_primary(self.voter.owner(following), tables or {})
         if now >= self._old_at + OLD_EVERY_S:
             self._old_at = now
-            if ended := self.server.query(END_OLD):
+            if ended := self.server.query(TERMINATE_OLD):
                 log.warning("terminated %d old transactions that made the primary keep dead rows", len(ended))
 
-    def _give_way(self, now: float) -> None:
+    def _release_awaited(self, now: float) -> None:
         """Close this agent's sessions on the primary that block other sessions."""
         for dbname in [name for name, reading in self._readings.items() if reading.is_awaited]:
             self._not_before[dbname] = now + AWAITED_S
-            self._let_go(dbname)
+            self._release(dbname)
 
     def _resume(self) -> None:
         """Resume replay if a user paused it. After a pause for too low limits, resuming would shut PostgreSQL down."""
         floor = standby_floor(self.settings.volume / "pgdata")
-        if all(has >= floor[name] for name, has in self.server.query(HAS, (list(floor),))):
+        if all(has >= floor[name] for name, has in self.server.query(LIMITS, (list(floor),))):
             log.warning("resumed the replay, which was paused: an election may need this standby")
             self.server.query(RESUME)
 
-    def _clear_the_way(self, status: NodeStatus, obstacle: str | None, *, receives: bool) -> None:
+    def _terminate_blockers(self, status: NodeStatus, obstacle: str | None, *, receives: bool) -> None:
         held_up_s = self._held_up.update(obstacle is not None)
         behind = max(status.received - status.lsn, 0)
-        if obstacle is None or held_up_s < patience_s(receives=receives, behind=behind):
+        if obstacle is None or held_up_s < max_block_s(receives=receives, behind=behind):
             return
         # PostgreSQL rechecks the conflict only once a second, so the sessions may be gone already.
-        if ended := self.server.query(END_OBSTACLES):
+        if ended := self.server.query(TERMINATE_BLOCKERS):
             log.warning("terminated %d sessions that blocked the replay (%s)", len(ended), obstacle)
 
-    def _read_along(self, primary: Member, tables: Mapping[str, list[int]]) -> None:
+    def _lock_on_primary(self, primary: Member, tables: Mapping[str, list[int]]) -> None:
         """Lock on the primary the tables that long transactions read on this standby."""
         for dbname in self._readings.keys() - tables.keys():
-            self._let_go(dbname)
+            self._release(dbname)
         now = time.monotonic()
         for dbname, oids in tables.items():
             old, wanted = self._readings.get(dbname), frozenset(oids)
@@ -228,15 +230,15 @@ class StandbyQueries:
                 continue
             # Take the new locks before closing the old session, so that VACUUM finds no gap.
             with ExitStack() as unless_read:
-                session = connect_to(self.settings, primary, LOOK_S, dbname)
+                session = connect_to(self.settings, primary, QUERY_TIMEOUT_S, dbname)
                 unless_read.callback(session.close)
                 new = Reading(session)
                 new.read(wanted)
                 unless_read.pop_all()
-            self._let_go(dbname)
+            self._release(dbname)
             self._readings[dbname] = new
 
-    def _let_go(self, dbname: str | None = None) -> None:
+    def _release(self, dbname: str | None = None) -> None:
         for name in [dbname] if dbname is not None else list(self._readings):
             if reading := self._readings.pop(name, None):
                 reading.session.close()

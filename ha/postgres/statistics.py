@@ -23,14 +23,14 @@ from ha.postgres.cpu_load import await_calm, is_calm
 from ha.postgres.server import Server
 from ha.postgres.status import NodeStatus
 
-__all__ = ["Plan", "Statistics"]
+__all__ = ["AnalyzeSchedule", "Statistics"]
 
 log = logging.getLogger("ha.statistics")
 FIRST_S = 60.0
 """The wait after a promotion, until clients are back and the standbys have caught up."""
 CALM_WITHIN_S = 600.0
 """The longest wait for low CPU load. A node that is always busy needs autovacuum the most."""
-AGAIN_S = 900.0
+RETRY_S = 900.0
 """The pause before another round, for tables that were in use."""
 ROUNDS = 4
 """After this many rounds, the remaining tables are left to autovacuum."""
@@ -38,11 +38,11 @@ LOWEST = 19
 """The lowest priority of nice(1)."""
 GIVE_WAY_S = 0.5
 """How long a session may have to wait for a table that is being analyzed."""
-GENTLE = """
+THROTTLE = """
 SET lock_timeout = '200ms'; SET statement_timeout = '10min'; SET vacuum_cost_delay = '10ms'; SET vacuum_cost_limit = 200
 """
 DATABASES = "SELECT datname FROM pg_database WHERE datallowconn AND NOT datistemplate AND datconnlimit <> -2 ORDER BY 1"
-UNCOUNTED = """
+UNANALYZED = """
 SELECT format('%%I.%%I', schemaname, s.relname) FROM pg_stat_user_tables s JOIN pg_class c ON c.oid = relid
 WHERE coalesce(greatest(last_analyze, last_autoanalyze) < to_timestamp(%s), true)
 AND relkind IN ('r', 'm') AND relpersistence <> 't' AND reltuples <> 0 ORDER BY relpages DESC
@@ -54,7 +54,7 @@ AWAITED = "SELECT count(*) FROM pg_stat_activity WHERE wait_event_type = 'Lock' 
 
 
 @dataclass
-class Plan:
+class AnalyzeSchedule:
     """Schedules the rounds of ANALYZE: a few after each start of a primary, until no table is left over."""
 
     term: object = None
@@ -67,14 +67,14 @@ class Plan:
             self.term, self.rounds, self.due_at = term, 0, now + FIRST_S
         return term is not None and self.rounds < ROUNDS and now >= self.due_at
 
-    def is_patient(self, now: float) -> bool:
+    def may_wait(self, now: float) -> bool:
         """Return whether a round that is due may still wait for low CPU load."""
         return now < self.due_at + CALM_WITHIN_S
 
     def done(self, now: float, *, left: bool) -> None:
         """Record the end of a round. left: some tables were not analyzed."""
         self.rounds = self.rounds + 1 if left else ROUNDS
-        self.due_at = now + AGAIN_S
+        self.due_at = now + RETRY_S
 
 
 class Statistics:
@@ -83,7 +83,7 @@ class Statistics:
     def __init__(self, server: Server, status: Callable[[], NodeStatus]) -> None:
         self._server = server
         self._status = status
-        self._plan = Plan()
+        self._plan = AnalyzeSchedule()
         self._promoted_at = 0.0
         """Unix seconds."""
 
@@ -92,7 +92,7 @@ class Statistics:
         term, now = self._term(), time.monotonic()
         if term != self._plan.term:
             self._promoted_at = time.time()
-        if self._plan.is_due(term, now) and (not self._plan.is_patient(now) or _is_calm()):
+        if self._plan.is_due(term, now) and (not self._plan.may_wait(now) or _is_calm()):
             self._plan.done(time.monotonic(), left=self._round(term))
 
     def _round(self, term: object) -> bool:
@@ -131,16 +131,16 @@ class Statistics:
     ) -> Iterator[bool]:
         with closing(self._server.connect(database)) as session:
             with session.cursor() as cursor:
-                cursor.execute(GENTLE)
+                cursor.execute(THROTTLE)
             with suppress(OSError):
                 os.setpriority(os.PRIO_PROCESS, session.info.backend_pid, LOWEST)
-            for (table,) in _rows(session, UNCOUNTED, (self._promoted_at,)):
+            for (table,) in _rows(session, UNANALYZED, (self._promoted_at,)):
                 if not leads():
                     return
-                yield _is_counted(session, table, watch, leads)
+                yield _analyze(session, table, watch, leads)
 
 
-def _is_counted(
+def _analyze(
     session: psycopg2.extensions.connection,
     table: str,
     watch: psycopg2.extensions.connection,

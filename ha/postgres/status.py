@@ -93,6 +93,7 @@ class NodeStatus:
         advancing: the number of standbys whose replication makes progress, however slowly.
         damage: why this instance cannot open its databases; empty if it can.
         login_s: how long a new login takes.
+
     """
 
     name: str
@@ -128,7 +129,7 @@ class NodeStatus:
 
     @property
     def position(self) -> Position:
-        """This instance's timeline and LSN. They are comparable only between settled instances."""
+        """The instance's timeline and LSN. They are comparable only between settled instances."""
         return Position(self.timeline, self.lsn)
 
     @property
@@ -207,14 +208,16 @@ class Since:
     """
 
     def __init__(self) -> None:
-        self._looked: float | None = None
+        self._polled_at: float | None = None
         self._held = 0.0
 
     def update(self, holds: bool) -> float:
         """Note whether the condition holds now, and return the seconds since it began."""
         now = time.monotonic()
-        self._held = self._held + looked_s(self._looked, now) if holds and self._looked is not None else 0.0
-        self._looked = now if holds else None
+        self._held = (
+            self._held + looked_s(self._polled_at, now) if holds and self._polled_at is not None else 0.0
+        )
+        self._polled_at = now if holds else None
         return self._held
 
 

@@ -23,13 +23,13 @@ from ha.postgres.wal.wal_end import end_of_wal, received_after, segment_of
 from ha.postgres.wal.wal_names import parse_lsn, segment_named
 
 __all__ = [
-    "LACKS",
+    "INCONSISTENT",
     "NoSession",
     "Wal",
     "awaited_segment",
-    "described",
     "is_at_end",
     "is_consistent",
+    "status_from_wal",
 ]
 
 log = logging.getLogger("ha.sampler")
@@ -38,7 +38,7 @@ STEADY_S = 1.0
 STREAMS = re.compile(r"walreceiver streaming ([0-9A-F]+/[0-9A-F]+)")
 REPLAYS = re.compile(r"startup (?:recovering|waiting for) ([0-9A-F]{24})")
 UPSTREAM = re.compile(r"^primary_conninfo = '(.*)'$", re.MULTILINE)
-LACKS = "it lacks WAL, without which its data is not consistent"
+INCONSISTENT = "it lacks WAL, without which its data is not consistent"
 
 
 @dataclass(frozen=True)
@@ -63,14 +63,18 @@ def is_consistent(control: Mapping[str, str], end: int) -> bool:
     return not in_backup and end >= parse_lsn(control["Minimum recovery ending location"])
 
 
-def described(name: str, wal: Wal, *, streams: bool, upstream: str | None) -> NodeStatus:
+def status_from_wal(name: str, wal: Wal, *, streams: bool, upstream: str | None) -> NodeStatus:
     """Build the status of a standby from its WAL. One with inconsistent data can neither vote nor be promoted."""
     status = NodeStatus(
         name, "standby", wal.timeline, wal.end, received=wal.received, receiving_from=upstream, note=CLOSED
     )
     if streams:
         return replace(status, streaming=True)
-    return replace(status, settled=True) if wal.consistent else replace(status, role="starting", note=LACKS)
+    return (
+        replace(status, settled=True)
+        if wal.consistent
+        else replace(status, role="starting", note=INCONSISTENT)
+    )
 
 
 def replayed_segment(proc: Path = Path("/proc")) -> int | None:
@@ -111,7 +115,7 @@ class NoSession:
         try:
             if received := self._received():
                 wal = Wal(newest_timeline(self._pgdata), received, received)
-                return described(self._name, wal, streams=True, upstream=self._upstream())
+                return status_from_wal(self._name, wal, streams=True, upstream=self._upstream())
             if awaits_wal(self._proc):
                 # Find the end only while replay is idle. Otherwise it would slow every start, even during a failover.
                 self._end = self._wal().end
@@ -120,7 +124,7 @@ class NoSession:
             wal = self._wal()
             if not is_at_end(wal.end, self._proc):
                 return None
-            return described(self._name, wal, streams=False, upstream=self._upstream())
+            return status_from_wal(self._name, wal, streams=False, upstream=self._upstream())
         except (CommandFailed, OSError, KeyError) as error:
             # PostgreSQL may remove or rename these files at any time.
             log.debug("cannot read the status from PostgreSQL's files: %s", error)

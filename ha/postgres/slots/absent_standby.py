@@ -20,12 +20,12 @@ from ha.postgres.data_directory import OWN_SLOT
 from ha.postgres.server import Server, conninfo
 from ha.postgres.wal.wal_names import parse_lsn
 
-__all__ = ["begin_anew", "forget_dead_rows"]
+__all__ = ["clear_stale_xmins", "recreate_slot"]
 
 log = logging.getLogger("ha.away")
-TAKEN_S = 5.0
+FEEDBACK_TIMEOUT_S = 5.0
 POLL_S = 0.05
-AWAY = """
+ABSENT = """
 SELECT slot.slot_name::text, coalesce(slot.restart_lsn, aside.restart_lsn)::text
 FROM pg_replication_slots AS slot
 LEFT JOIN pg_replication_slots AS aside ON aside.slot_name = slot.slot_name || '_aside'
@@ -38,11 +38,11 @@ COPY = """
 SELECT pg_copy_physical_replication_slot(%s, %s)
 WHERE NOT EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = %s)
 """
-ANEW = """
+RECREATE = """
 SELECT pg_drop_replication_slot(%s); SELECT pg_create_physical_replication_slot(%s);
 SELECT pg_current_wal_flush_lsn()::text
 """
-HOLDS = "SELECT restart_lsn::text FROM pg_replication_slots WHERE slot_name = %s"
+RESTART_LSN = "SELECT restart_lsn::text FROM pg_replication_slots WHERE slot_name = %s"
 DROP = """
 SELECT pg_drop_replication_slot(aside.slot_name) FROM pg_replication_slots AS aside
 JOIN pg_replication_slots AS slot ON aside.slot_name = slot.slot_name || '_aside'
@@ -52,7 +52,7 @@ WHERE slot.restart_lsn IS NOT NULL AND NOT aside.active AND slot.slot_name ~ %s
 Query = Callable[[str, tuple[object, ...]], Sequence[tuple[str, ...]]]
 
 
-def forget_dead_rows(settings: Settings, server: Server) -> None:
+def clear_stale_xmins(settings: Settings, server: Server) -> None:
     """On a primary, clear the xmin of the slots of long-absent standbys. Raises psycopg2.Error and TimeoutError."""
 
     def receive() -> PhysicalReplicationConnection:
@@ -60,12 +60,12 @@ def forget_dead_rows(settings: Settings, server: Server) -> None:
         return psycopg2.connect(dsn, connection_factory=PhysicalReplicationConnection)
 
     own = f"^{OWN_SLOT}$"
-    for slot, begins in server.poll(f"{DROP};{AWAY}", (own, own)):
-        begin_anew(slot, begins, server.query, receive)
+    for slot, begins in server.poll(f"{DROP};{ABSENT}", (own, own)):
+        recreate_slot(slot, begins, server.query, receive)
         log.info("cleared the xmin of slot %s, whose standby is down; it still retains WAL", slot)
 
 
-def begin_anew(
+def recreate_slot(
     slot: str, begins: str, query: Query, receive: Callable[[], PhysicalReplicationConnection]
 ) -> None:
     """Recreate a physical slot with `begins` as its restart_lsn. A copy of the slot retains the WAL meanwhile.
@@ -74,12 +74,12 @@ def begin_anew(
     """
     aside = f"{slot}_aside"
     query(COPY, (slot, aside, aside))
-    [(now,)] = query(ANEW, (slot, slot))
+    [(now,)] = query(RECREATE, (slot, slot))
     with closing(receive()) as session, session.cursor() as cursor:
         cursor.start_replication(slot_name=slot, start_lsn=parse_lsn(now))
         cursor.send_feedback(flush_lsn=parse_lsn(begins), force=True)  # type: ignore[no-untyped-call]
-        deadline = time.monotonic() + TAKEN_S
-        while query(HOLDS, (slot,)) != [(begins,)]:
+        deadline = time.monotonic() + FEEDBACK_TIMEOUT_S
+        while query(RESTART_LSN, (slot,)) != [(begins,)]:
             if time.monotonic() > deadline:
                 raise TimeoutError(f"{slot} does not hold its WAL yet")
             time.sleep(POLL_S)

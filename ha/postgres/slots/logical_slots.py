@@ -34,17 +34,24 @@ from ha.base.settings import Settings
 from ha.postgres.alter_system import Values, contexts, wal_level
 from ha.postgres.health import Sampler
 from ha.postgres.server import Server, slot_name
-from ha.postgres.slots.absent_standby import forget_dead_rows
+from ha.postgres.slots.absent_standby import clear_stale_xmins
 from ha.postgres.slots.slot_copies import SlotCopies
-from ha.postgres.slots.wal_limit import SlotRoom
+from ha.postgres.slots.wal_limit import SlotWalLimit
 from ha.postgres.status import NodeStatus
 from ha.quorum.record import Epoch
 from ha.quorum.vote_record import Voter
 
-__all__ = ["NOBODY", "LogicalSlots", "awaited", "decoders", "is_awaited", "keep_wal_level"]
+__all__ = [
+    "NO_STANDBY",
+    "LogicalSlots",
+    "is_awaited",
+    "keep_wal_level",
+    "output_plugins",
+    "synchronized_slots",
+]
 
 log = logging.getLogger("ha.logical_slots")
-NOBODY = "no_standby_yet"
+NO_STANDBY = "no_standby_yet"
 """The name of a slot that never exists. It is also the default in kube-flask.conf."""
 FILE = "consumers.conf"
 """In the run folder; kube-flask.conf includes it where WAL is logical."""
@@ -56,10 +63,10 @@ BUILT_IN = ("pgoutput", "test_decoding")
 AWAITED = "SELECT %s = ANY (string_to_array(current_setting('synchronized_standby_slots', true), ', '))"
 
 
-def awaited(streaming: Iterable[str], needed: int) -> str:
+def synchronized_slots(streaming: Iterable[str], needed: int) -> str:
     """Return synchronized_standby_slots: all `streaming` slots, or a nonexistent one if fewer than `needed`."""
     slots = sorted(streaming)
-    return ", ".join(slots) if len(slots) >= needed else NOBODY
+    return ", ".join(slots) if len(slots) >= needed else NO_STANDBY
 
 
 def is_awaited(primary: psycopg2.extensions.connection, slot: str) -> bool:
@@ -78,7 +85,7 @@ def keep_wal_level(wanted: Values, slots: Collection[str]) -> Values:
 
 
 @cache
-def decoders(folder: Path = LIBRARIES) -> str:
+def output_plugins(folder: Path = LIBRARIES) -> str:
     """Return the configuration line that allows the image's output plugins; it is empty before PostgreSQL 17.11.
 
     From that version on, PostgreSQL loads only the listed plugins. Every plugin built into the image is trusted.
@@ -97,27 +104,27 @@ class LogicalSlots:
         self._voter = voter
         self._server = server
         self._sampler = sampler
-        self._room = SlotRoom(settings, server)
+        self._wal_limit = SlotWalLimit(settings, server)
         self._copies = SlotCopies(settings, server)
-        self._told = NOBODY
+        self._written = NO_STANDBY
 
     def begin(self) -> None:
         """Before a start, make consumers wait, as no standby streams yet. A promotion then needs no reload for that.
 
         Raises OSError and CommandFailed.
         """
-        self._write(NOBODY)
-        self._room.begin()
+        self._write(NO_STANDBY)
+        self._wal_limit.begin()
 
     @property
     def problems(self) -> tuple[str, ...]:
         """Warnings for the operator about this instance's replication slots."""
         lacking = self._copies.lacking if self._sampler.status.role == "standby" else ()
         copies = (
-            f"{self._settings.me} has no copy yet of the replication slot {name}, and makes one while a consumer reads it"
+            f"{self._settings.me} has no copy yet of the replication slot {name}, and makes one while it is read"
             for name in lacking
         )
-        return (*copies, *self._room.idle)
+        return (*copies, *self._wal_limit.idle)
 
     @property
     def _is_logical(self) -> bool:
@@ -127,32 +134,32 @@ class LogicalSlots:
         """On a primary, update synchronized_standby_slots. Raises OSError."""
         leads, status = self._voter.leads, self._sampler.status
         if leads is not None and status.role == "primary" and self._is_logical:
-            self._tell(leads, status)
+            self._update_list(leads, status)
 
     def keep(self) -> None:
         """Run slot maintenance, which may take a minute. Raises psycopg2.Error and OSError."""
         following, status = self._voter.following, self._sampler.status
         if status.role not in ("primary", "standby"):
             return
-        self._room.visit()
+        self._wal_limit.visit()
         if status.role == "primary":
-            forget_dead_rows(self._settings, self._server)
+            clear_stale_xmins(self._settings, self._server)
         if following is not None and status.streaming and self._is_logical:
-            self._copies.look_after(self._voter.owner(following))
+            self._copies.repair(self._voter.owner(following))
 
-    def _tell(self, epoch: Epoch, status: NodeStatus) -> None:
+    def _update_list(self, epoch: Epoch, status: NodeStatus) -> None:
         """List the streaming standbys' slots. Reload only on a change, since a reload affects every backend."""
         names = {replica.name for replica in status.replicas if replica.state == "streaming"}
         listed = self._voter.started_with
         slots = [slot_name(peer, epoch) for peer in listed.peers if peer.name in names]
-        value = awaited(slots, listed.sync_standbys)
-        if value == self._told:
+        value = synchronized_slots(slots, listed.sync_standbys)
+        if value == self._written:
             return
         self._write(value)
         self._server.reload()
         log.info("logical replication consumers wait for %s", value or "no standby")
 
     def _write(self, value: str) -> None:
-        more = decoders() if self._is_logical else ""
+        more = output_plugins() if self._is_logical else ""
         put(self._settings.run / FILE, f"synchronized_standby_slots = '{value}'\n{more}")
-        self._told = value
+        self._written = value

@@ -25,16 +25,16 @@ from ha.postgres.replication import connect_to
 from ha.postgres.server import Server
 from ha.postgres.wal.wal_names import parse_lsn, show_lsn
 
-__all__ = ["Due", "Slot", "SlotCopies", "due"]
+__all__ = ["Repairs", "Slot", "SlotCopies", "needed_repairs"]
 
 log = logging.getLogger("ha.logical_slots")
 ADVANCE_S = 60.0
 """The timeout for advancing a slot, which reads all WAL from the slot's restart_lsn on."""
-LOOK = """
+SLOTS = """
 SELECT slot_name::text, confirmed_flush_lsn::text, active_pid, failover, synced,
        NOT temporary AND invalidation_reason IS NULL FROM pg_replication_slots
 """
-END = "SELECT pg_terminate_backend(%s, 1000)"
+TERMINATE = "SELECT pg_terminate_backend(%s, 1000)"
 DROP = """
 SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name = %s AND pg_is_in_recovery()
 """
@@ -57,7 +57,7 @@ class Slot:
 
 
 @dataclass(frozen=True)
-class Due:
+class Repairs:
     """The slot repairs that a standby needs.
 
     dropped: local slots to drop. forward: the primary's slots to advance, with their LSNs. lacking: missing copies.
@@ -68,12 +68,12 @@ class Due:
     lacking: tuple[str, ...]
 
 
-def due(mine: Iterable[Slot], theirs: Iterable[Slot]) -> Due:
+def needed_repairs(mine: Iterable[Slot], theirs: Iterable[Slot]) -> Repairs:
     """Compare the slots of a standby with those of its primary."""
     here = {slot.name: slot for slot in mine}
     wanted = {slot.name: slot for slot in theirs if slot.failover and slot.is_good}
     copies = {name: slot for name, slot in here.items() if slot.is_copy and slot.is_good}
-    return Due(
+    return Repairs(
         # A `failover` slot cannot be created on a standby, so it is a leftover. Any other slot may have a consumer that
         # decodes on this standby, and is dropped only if it conflicts and is inactive.
         dropped=tuple(
@@ -99,11 +99,11 @@ class SlotCopies:
         self.lacking: tuple[str, ...] = ()
         """The primary's failover slots that have no usable copy on this standby."""
 
-    def look_after(self, primary: Member) -> None:
+    def repair(self, primary: Member) -> None:
         """Compare the local slots with the primary's, and drop or advance slots as needed. Raises psycopg2.Error."""
         with closing(connect_to(self._settings, primary, ADVANCE_S)) as session, session.cursor() as cursor:
-            cursor.execute(LOOK)
-            todo = due(_slots(self._server.query(LOOK)), _slots(cursor.fetchall()))
+            cursor.execute(SLOTS)
+            todo = needed_repairs(_slots(self._server.query(SLOTS)), _slots(cursor.fetchall()))
             self.lacking = todo.lacking
             for slot in todo.dropped:
                 self._drop(slot)
@@ -120,7 +120,7 @@ class SlotCopies:
 
     def _drop(self, slot: Slot) -> None:
         if slot.reader is not None:
-            self._server.query(END, (slot.reader,))
+            self._server.query(TERMINATE, (slot.reader,))
         self._server.query(DROP, (slot.name,))
         log.info(
             "dropped slot %s from this instance's time as primary, so that it can be synchronized", slot.name

@@ -13,18 +13,18 @@ from contextlib import suppress
 from ha.base.atomic_file import put
 from ha.base.settings import Settings
 from ha.postgres.data_directory import OWN_SLOT
-from ha.postgres.disk_space import MB, room_of
+from ha.postgres.disk_space import MB, disk_space_of
 from ha.postgres.server import Server
 from ha.postgres.wal.wal_names import SEGMENT_BYTES
 
-__all__ = ["SlotRoom", "allowed", "idle_slots"]
+__all__ = ["SlotWalLimit", "allowed", "idle_slots"]
 
 FILE = "slot-room.conf"
 """In the run folder; kube-flask.conf includes it."""
 GB = 1 << 30
-LEAST = GB
+MIN_LIMIT = GB
 """The minimum limit. With less, a standby whose pod is replaced under heavy load would need a new clone."""
-MUCH = GB
+WARN_BYTES = GB
 """The operator is warned about an inactive slot that retains this much WAL."""
 IDLE = """
 SELECT slot_name::text, wal_status = 'lost', pg_size_bytes(current_setting('max_slot_wal_keep_size')),
@@ -36,31 +36,31 @@ WHERE NOT active AND NOT temporary AND NOT (synced AND pg_is_in_recovery()) AND 
 """Finds users' inactive slots, except a standby's synchronized copies, which follow the primary's slots."""
 
 
-def allowed(room: int, now: int) -> int:
+def allowed(available: int, now: int) -> int:
     """Return how many bytes of WAL slots may retain. room: free bytes plus the size of pg_wal; now: the current limit.
 
     Each change needs a reload, so the limit is a power of two and is kept while it is roughly right.
     """
-    half = room // 2
-    if now <= half < 3 * now or now == LEAST > half:
+    half = available // 2
+    if now <= half < 3 * now or now == MIN_LIMIT > half:
         return now
-    return max(1 << max(half.bit_length() - 1, 0), LEAST)
+    return max(1 << max(half.bit_length() - 1, 0), MIN_LIMIT)
 
 
 def idle_slots(member: str, rows: Iterable[tuple[str, bool, int, int | None]]) -> Iterator[str]:
     """Yield a warning for each inactive slot that is invalidated or retains much WAL. rows: the result of IDLE."""
-    for name, is_lost, most, held in rows:
+    for name, is_lost, limit, held in rows:
         if is_lost:
             yield f"the replication slot {name} on {member} has lost its WAL: drop it, and create a new one"
-        elif held is not None and held >= MUCH:
-            until = f" (the limit is {most / GB:.1f} GB)" if most > 0 else ""
+        elif held is not None and held >= WARN_BYTES:
+            until = f" (the limit is {limit / GB:.1f} GB)" if limit > 0 else ""
             yield (
                 f"the replication slot {name} on {member} is inactive and retains {held / GB:.1f} GB of "
                 f"WAL{until}: drop it if it is no longer needed"
             )
 
 
-class SlotRoom:
+class SlotWalLimit:
     """Adjusts one instance's max_slot_wal_keep_size to its free space."""
 
     def __init__(self, settings: Settings, server: Server) -> None:
@@ -74,21 +74,21 @@ class SlotRoom:
         """Write the limit before PostgreSQL starts, which then need not reload for it."""
         self._allowed = 0
         with suppress(OSError):
-            self._tell()
+            self._write_limit()
 
     def visit(self) -> None:
         """Update the limit and the warnings of a server that answers. Raises psycopg2.Error and OSError."""
-        if self._tell():
+        if self._write_limit():
             self._server.reload()
         self.idle = tuple(idle_slots(self._settings.me, self._server.poll(IDLE, (f"^{OWN_SLOT}$",))))
 
-    def _tell(self) -> bool:
+    def _write_limit(self) -> bool:
         """Write the limit if it has changed, and return whether it was written."""
         volume = self._settings.volume
         held = sum(1 for _ in os.scandir(volume / "pgdata" / "pg_wal")) * SEGMENT_BYTES
-        most = allowed(room_of(volume).free + held, self._allowed)
-        if most == self._allowed:
+        limit = allowed(disk_space_of(volume).free + held, self._allowed)
+        if limit == self._allowed:
             return False
-        put(self._settings.run / FILE, f"max_slot_wal_keep_size = '{most // MB}MB'\n")
-        self._allowed = most
+        put(self._settings.run / FILE, f"max_slot_wal_keep_size = '{limit // MB}MB'\n")
+        self._allowed = limit
         return True

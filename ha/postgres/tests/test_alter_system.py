@@ -50,7 +50,7 @@ def test_the_agents_parameters_are_kept_apart_from_alter_system_settings(tmp_pat
 
 
 @pytest.mark.parametrize(
-    ("mine", "known", "told", "after"),
+    ("mine", "known", "incoming", "after"),
     [
         ({}, {}, {"work_mem": "33MB"}, {"work_mem": "33MB"}),
         ({"work_mem": "33MB"}, {"work_mem": "33MB"}, {}, {}),
@@ -61,9 +61,9 @@ def test_the_agents_parameters_are_kept_apart_from_alter_system_settings(tmp_pat
     ids=["set", "reset", "only here", "set on both", "changed here since"],
 )
 def test_a_standby_applies_only_the_primarys_changes(
-    mine: Values, known: Values, told: Values, after: Values
+    mine: Values, known: Values, incoming: Values, after: Values
 ) -> None:
-    assert merged(mine, known, told) == after
+    assert merged(mine, known, incoming) == after
 
 
 @pytest.mark.parametrize("name", FLOOR)

@@ -11,7 +11,7 @@ import pytest
 from ha.base.process import CommandFailed, process
 from ha.pgpool.tests.test_servers import SETTINGS
 from ha.postgres import clone
-from ha.postgres.clone import Abandoned, Need, Place, Progress, kept_wal, place, rewind, run_copy
+from ha.postgres.clone import Abandoned, Need, Place, Progress, place, preserved_wal, rewind, run_copy
 from ha.postgres.data_directory import Volume
 from ha.postgres.wal.wal_names import SEGMENT_BYTES, Segment
 
@@ -39,7 +39,7 @@ FORK = SEGMENT_BYTES * 3 + 100
 
 
 @pytest.mark.parametrize(
-    ("said", "fails"),
+    ("output", "fails"),
     [
         pytest.param("pg_rewind: no rewind required", True, id="pg_rewind finds no divergence"),
         pytest.param(
@@ -55,11 +55,11 @@ FORK = SEGMENT_BYTES * 3 + 100
     ],
 )
 def test_a_rewind_fails_if_it_leaves_diverged_wal(
-    monkeypatch: pytest.MonkeyPatch, volume: Volume, said: str, fails: bool
+    monkeypatch: pytest.MonkeyPatch, volume: Volume, output: str, fails: bool
 ) -> None:
     monkeypatch.setattr(clone, "connect_to", lambda *_, **__: Primary())
-    monkeypatch.setattr(clone, "run_copy", lambda *_, **__: said)
-    with pytest.raises(CommandFailed, match=said) if fails else nullcontext():
+    monkeypatch.setattr(clone, "run_copy", lambda *_, **__: output)
+    with pytest.raises(CommandFailed, match=output) if fails else nullcontext():
         rewind(SETTINGS, volume, SETTINGS.members[0], lambda: None, FORK)
     assert not volume.whole
 
@@ -81,11 +81,11 @@ def test_a_rewind_keeps_the_wal_from_before_the_fork(volume: Volume) -> None:
     common, forked, after = (wal / Segment(number, 1).name for number in (2, 3, 4))
     for file in (common, forked, after):
         file.write_text(file.name)
-    with kept_wal(volume, FORK):
+    with preserved_wal(volume, FORK):
         for file in (common, forked, after):
             file.unlink()
     assert [file.read_text() for file in wal.iterdir()] == [common.name]
-    with pytest.raises(OSError, match="full"), kept_wal(volume, FORK):
+    with pytest.raises(OSError, match="full"), preserved_wal(volume, FORK):
         raise OSError("full")
     assert not volume.incoming.exists()
 
@@ -129,14 +129,16 @@ def test_only_a_stalled_command_times_out() -> None:
 
 
 def test_an_abandoned_copy_is_killed_with_its_child_processes(tmp_path: Path) -> None:
-    told = tmp_path / "pid"
+    pid_file = tmp_path / "pid"
 
     def unwanted() -> str | None:
-        return "the primary has changed" if told.exists() and told.read_text().strip() else None
+        return "the primary has changed" if pid_file.exists() and pid_file.read_text().strip() else None
 
     with pytest.raises(Abandoned, match="the primary has changed"):
-        run_copy(["sh", "-c", f"sleep 30 & echo $! > {told}; sleep 30"], beat=lambda: None, unwanted=unwanted)
-    left = process(int(told.read_text()))
+        run_copy(
+            ["sh", "-c", f"sleep 30 & echo $! > {pid_file}; sleep 30"], beat=lambda: None, unwanted=unwanted
+        )
+    left = process(int(pid_file.read_text()))
     assert left is None or left[1] == "Z"
 
 

@@ -7,7 +7,7 @@ from itertools import accumulate
 
 import pytest
 
-from ha.postgres.cpu_load import LOOK_EVERY_S, Cores, await_calm, busy_share, cores, is_calm
+from ha.postgres.cpu_load import SAMPLE_EVERY_S, Cores, await_calm, busy_share, cores, is_calm
 
 STAT = "cpu  100 5 50 700 45 0 20 80 40 0\ncpu0 50 2 25 350 22 0 10 40 20 0\nintr 1\n"
 
@@ -15,8 +15,8 @@ STAT = "cpu  100 5 50 700 45 0 20 80 40 0\ncpu0 50 2 25 350 22 0 10 40 20 0\nint
 def watched(shares: list[float]) -> Callable[[], Cores]:
     """Return a fake reader of /proc/stat that yields these utilizations, 100 ticks apart."""
     idle = list(accumulate([0, *(round(100 * (1 - share)) for share in shares)]))
-    looks = iter(Cores(idle=each, total=100 * n) for n, each in enumerate(idle))
-    return lambda: next(looks)
+    samples = iter(Cores(idle=each, total=100 * n) for n, each in enumerate(idle))
+    return lambda: next(samples)
 
 
 def test_guest_time_is_not_counted_twice_and_iowait_is_idle() -> None:
@@ -57,7 +57,7 @@ def test_the_load_spike_of_a_node_drain_is_waited_out() -> None:
     slept: list[float] = []
     seen = await_calm(watched([0.7, 0.99, 0.98, 0.6, 0.5, 0.6, 0.5, 0.4, 0.1]), sleep=slept.append)
     assert [round(each, 2) for each in seen] == [0.7, 0.99, 0.98, 0.6, 0.5, 0.6, 0.5, 0.4]
-    assert slept == [LOOK_EVERY_S] * 8
+    assert slept == [SAMPLE_EVERY_S] * 8
 
 
 def test_waiting_for_low_load_times_out() -> None:

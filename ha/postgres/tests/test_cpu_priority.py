@@ -12,7 +12,7 @@ import pytest
 
 from ha.base.process import Child, processes
 from ha.postgres import cpu_priority
-from ha.postgres.cpu_priority import BELOW_AGENT, BELOW_SERVER, is_for_clients, is_idle, put_clients_last
+from ha.postgres.cpu_priority import BELOW_AGENT, BELOW_SERVER, deprioritize_clients, is_for_clients, is_idle
 
 CLIENT = "postgres: postgres-0: todo todo 10.244.1.7(40210) SELECT"
 WALSENDER = "postgres: postgres-0: walsender repmgr 10.244.2.3(50400) streaming 0/5000148"
@@ -25,7 +25,7 @@ time.sleep(60)
 
 
 @pytest.mark.parametrize(
-    ("title", "yields"),
+    ("title", "is_client"),
     [
         (CLIENT, True),
         ("postgres: todo todo 10.244.1.7(40210) idle", True),
@@ -42,8 +42,8 @@ time.sleep(60)
         ("/usr/lib/postgresql/17/bin/postgres", None),
     ],
 )
-def test_client_processes_are_recognized_by_title(title: str, yields: bool | None) -> None:
-    assert is_for_clients(title, "postgres-0") is yields
+def test_client_processes_are_recognized_by_title(title: str, is_client: bool | None) -> None:
+    assert is_for_clients(title, "postgres-0") is is_client
 
 
 @pytest.mark.parametrize(
@@ -59,13 +59,13 @@ def test_only_a_backend_sleeping_between_transactions_is_idle(doing: str, state:
     assert is_idle(CLIENT.replace("SELECT", doing), state) is idle
 
 
-def ranks(parent: int) -> dict[str, int]:
+def nice_values(parent: int) -> dict[str, int]:
     """Return the nice values of a process's children, by the role or process type in their titles."""
     children = [pid for pid, _, its, _ in processes() if its == parent]
     titles = {pid: Path(f"/proc/{pid}/cmdline").read_text() for pid in children}
     # A child that has not called exec yet still has its parent's title.
-    told = {pid: title.split()[2] for pid, title in titles.items() if title.startswith("postgres: ")}
-    return {kind: os.getpriority(os.PRIO_PROCESS, pid) for pid, kind in told.items()}
+    kinds = {pid: title.split()[2] for pid, title in titles.items() if title.startswith("postgres: ")}
+    return {kind: os.getpriority(os.PRIO_PROCESS, pid) for pid, kind in kinds.items()}
 
 
 def test_postgresql_runs_below_the_agent_and_client_backends_below_postgresql(
@@ -78,10 +78,10 @@ def test_postgresql_runs_below_the_agent_and_client_backends_below_postgresql(
     postmaster = child._spawn(
         [sys.executable, "-c", POSTMASTER, CLIENT, WALSENDER], below=BELOW_AGENT, process_group=0
     )
-    put_clients_last(postmaster.pid, "postgres-0")
+    deprioritize_clients(postmaster.pid, "postgres-0")
     try:
         deadline = time.monotonic() + 60
-        while (seen := ranks(postmaster.pid)) != wanted and time.monotonic() < deadline:
+        while (seen := nice_values(postmaster.pid)) != wanted and time.monotonic() < deadline:
             time.sleep(0.05)
         assert seen == wanted
         assert os.getpriority(os.PRIO_PROCESS, postmaster.pid) == server
@@ -97,7 +97,7 @@ def test_the_priority_thread_does_not_consume_the_postmasters_exit_status(
     child = Child(lambda: None)
     postmaster = child._spawn([sys.executable, "-c", "import time; time.sleep(0.3); raise SystemExit(3)"])
     others = set(threading.enumerate())
-    put_clients_last(postmaster.pid, "postgres-0")
+    deprioritize_clients(postmaster.pid, "postgres-0")
     [keeper] = [thread for thread in threading.enumerate() if thread not in others]
     keeper.join(60)
     assert not keeper.is_alive()

@@ -17,9 +17,9 @@ from ha.postgres.data_directory import (
     VolumeRecord,
     bytes_in,
     discard_data,
-    fresh_spaces,
     logical_slots,
-    sweep_spaces,
+    new_tablespace_paths,
+    remove_unused_tablespaces,
 )
 from ha.postgres.disk_space import Room
 
@@ -155,8 +155,8 @@ def test_the_reserve_is_released_to_write_the_upstream_on_a_full_disk(
 def test_a_stopped_servers_control_file_is_read_again_when_it_has_changed(
     volume: Volume, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    said = iter(["Latest checkpoint location: 0/5", "Latest checkpoint location: 0/7"])
-    monkeypatch.setattr("ha.postgres.data_directory.run", lambda *_, **__: next(said))
+    outputs = iter(["Latest checkpoint location: 0/5", "Latest checkpoint location: 0/7"])
+    monkeypatch.setattr("ha.postgres.data_directory.run", lambda *_, **__: next(outputs))
     control = volume.pgdata / "global" / "pg_control"
     control.parent.mkdir(parents=True)
     control.write_bytes(b"old")
@@ -193,16 +193,16 @@ def test_a_tablespace_of_the_live_data_is_kept(tmp_path: Path) -> None:
 
 def test_each_clone_gets_new_tablespace_directories_and_unused_ones_are_removed(tmp_path: Path) -> None:
     root = tmp_path / "spaces"
-    [(_, first)] = fresh_spaces(root, {"/var/fast": 16384}).items()
+    [(_, first)] = new_tablespace_paths(root, {"/var/fast": 16384}).items()
     data = data_with_space(tmp_path / "pgdata", first)
-    [(_, second)] = fresh_spaces(root, {"/var/fast": 16384}).items()
+    [(_, second)] = new_tablespace_paths(root, {"/var/fast": 16384}).items()
     assert first != second
     second.mkdir(parents=True)
-    sweep_spaces(root, [data])
+    remove_unused_tablespaces(root, [data])
     assert (first.exists(), second.parent.exists()) == (True, False)
 
 
 def test_a_missing_data_directory_is_tolerated(tmp_path: Path) -> None:
     assert bytes_in(tmp_path / "pgdata") == 0
     discard_data(tmp_path / "pgdata")
-    sweep_spaces(tmp_path / "spaces", [tmp_path / "pgdata"])
+    remove_unused_tablespaces(tmp_path / "spaces", [tmp_path / "pgdata"])

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from ha.postgres.disk_space import MB, Reserve, Room, has_no_room, is_outroomed, reliever, room_of
+from ha.postgres.disk_space import MB, Reserve, Room, disk_space_of, has_no_room, is_outroomed, reliever
 
 GB = 1024 * MB
 
@@ -94,5 +94,5 @@ def test_a_full_disk_is_distinguished_from_an_io_error() -> None:
 
 
 def test_free_space_and_size_are_read_from_the_file_system(tmp_path: Path) -> None:
-    room = room_of(tmp_path)
+    room = disk_space_of(tmp_path)
     assert 0 < room.free <= room.size

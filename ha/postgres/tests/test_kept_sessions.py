@@ -70,7 +70,7 @@ def test_a_session_that_never_answers_is_replaced(
         pid = talk.ask(PID, within_s=30, **address_of(postgres))
         with pytest.raises(Silence, match="in time"):
             talk.ask("SELECT pg_sleep(60)", within_s=0.02, **address_of(postgres))
-        monkeypatch.setattr(sql, "PATIENCE_S", 0.0)
+        monkeypatch.setattr(sql, "SESSION_TIMEOUT_S", 0.0)
         assert talk.ask(PID, within_s=30, **address_of(postgres)) != pid
 
 

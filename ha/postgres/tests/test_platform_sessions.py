@@ -21,7 +21,7 @@ def test_extra_options_override_the_pinned_ones() -> None:
 
 
 @pytest.mark.parametrize(
-    ("said", "expected"),
+    ("message", "expected"),
     [
         ('FATAL:  permission denied for database "postgres"', True),
         ('FATAL:  database "postgres" does not exist', True),
@@ -32,12 +32,12 @@ def test_extra_options_override_the_pinned_ones() -> None:
         ("no answer in time", False),
     ],
 )
-def test_errors_after_successful_authentication_are_recognized(said: str, expected: bool) -> None:
-    assert (LET_IN.search(said) is not None) is expected
+def test_errors_after_successful_authentication_are_recognized(message: str, expected: bool) -> None:
+    assert (LET_IN.search(message) is not None) is expected
 
 
 @pytest.mark.parametrize(
-    ("said", "expected"),
+    ("message", "expected"),
     [
         ('FATAL:  password authentication failed for user "monitor"', True),
         ('FATAL:  role "monitor" is not permitted to log in', True),
@@ -48,5 +48,5 @@ def test_errors_after_successful_authentication_are_recognized(said: str, expect
         ("Connection refused", False),
     ],
 )
-def test_errors_that_refuse_only_one_role_are_recognized(said: str, expected: bool) -> None:
-    assert (TURNED_AWAY.search(said) is not None) is expected
+def test_errors_that_refuse_only_one_role_are_recognized(message: str, expected: bool) -> None:
+    assert (TURNED_AWAY.search(message) is not None) is expected

@@ -27,7 +27,7 @@ from ha.postgres.replication import (
     receivers,
     startup_process,
 )
-from ha.postgres.slots.absent_standby import DROP, HOLDS, begin_anew
+from ha.postgres.slots.absent_standby import DROP, RESTART_LSN, recreate_slot
 from ha.postgres.status import CLOSED, NodeStatus
 from ha.quorum.record import Epoch
 from ha.tests.local_postgres import local_postgres
@@ -126,11 +126,13 @@ def test_two_advances_of_the_replay_prove_the_reload_over_many_calls(proc: Path)
     assert kernel.sent == SIGNALS
 
 
-@pytest.mark.parametrize(("told", "lsn"), [({}, 100), ({"note": CLOSED}, None), ({"damage": "a page"}, None)])
+@pytest.mark.parametrize(
+    ("fields", "lsn"), [({}, 100), ({"note": CLOSED}, None), ({"damage": "a page"}, None)]
+)
 def test_the_replayed_lsn_is_trusted_only_if_it_comes_from_sql(
-    settings: Settings, told: dict[str, Any], lsn: int | None
+    settings: Settings, fields: dict[str, Any], lsn: int | None
 ) -> None:
-    sampler = Mock(look=lambda: NodeStatus("postgres-1", "standby", lsn=100, **told))
+    sampler = Mock(look=lambda: NodeStatus("postgres-1", "standby", lsn=100, **fields))
     assert Upstream(settings, Mock(), Mock(), Mock(), sampler, Mock(), Mock())._replayed() == lsn
 
 
@@ -156,16 +158,16 @@ def test_the_accepted_password_is_written_to_the_password_file(
 
 
 def test_a_refused_connection_is_not_retried(settings: Settings, monkeypatch: pytest.MonkeyPatch) -> None:
-    asked = []
+    tried = []
 
     def connect(dsn: str, password: str, dbname: str) -> Any:
-        asked.append(password)
+        tried.append(password)
         raise psycopg2.OperationalError("connection refused")
 
     monkeypatch.setattr(psycopg2, "connect", connect)
     with pytest.raises(psycopg2.OperationalError, match="refused"):
         connect_to(replace(settings, secrets=mounted(settings.run, repmgr_password=" a")), settings.peers[0])
-    assert asked == [" a"]
+    assert tried == [" a"]
 
 
 def test_only_the_agents_slots_of_earlier_epochs_are_dropped(
@@ -196,9 +198,9 @@ def test_a_recreated_slot_still_retains_its_wal(new_database: Callable[[Path], N
             return psycopg2.connect(**where, connection_factory=PhysicalReplicationConnection)
 
         query("SELECT pg_create_physical_replication_slot('node_1000_epoch_5', true)")
-        [(begins,)] = query(HOLDS, ("node_1000_epoch_5",))
+        [(begins,)] = query(RESTART_LSN, ("node_1000_epoch_5",))
         query("SELECT pg_switch_wal()")
-        begin_anew("node_1000_epoch_5", begins, query, receive)
+        recreate_slot("node_1000_epoch_5", begins, query, receive)
         query("CREATE TABLE IF NOT EXISTS later (n int); SELECT pg_switch_wal()")
         found = query("SELECT slot_name::text, restart_lsn::text FROM pg_replication_slots ORDER BY 1")
         assert found == [("node_1000_epoch_5", begins), ("node_1000_epoch_5_aside", begins)]

@@ -21,16 +21,16 @@ class Standby:
 
     def __init__(self, *, obeys: bool = True) -> None:
         self.obeys, self.primary = obeys, False
-        self.told: list[str] = []
+        self.commands: list[str] = []
 
     def run(self, command: list[str], **_: Any) -> str:
-        self.told.append(command[0])
+        self.commands.append(command[0])
         self.primary, self.running = self.obeys, self.obeys
         return ""
 
 
 @pytest.fixture(autouse=True)
-def _look(monkeypatch: pytest.MonkeyPatch) -> None:
+def _fake_is_primary(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(repmgr, "_is_primary", lambda server, talk: server.primary)
 
 
@@ -46,7 +46,7 @@ def test_pg_ctl_promotes_if_repmgr_fails(settings: Settings, monkeypatch: pytest
     monkeypatch.setattr(repmgr, "_repmgr", refuse)
     standby = Standby()
     run(settings, standby, monkeypatch)
-    assert standby.told == ["pg_ctl"]
+    assert standby.commands == ["pg_ctl"]
     with pytest.raises(CommandFailed, match="takes no writes"):
         run(settings, Standby(obeys=False), monkeypatch)
 
@@ -60,4 +60,4 @@ def test_pg_ctl_is_not_used_if_repmgr_succeeds(settings: Settings, monkeypatch: 
 
     monkeypatch.setattr(repmgr, "_repmgr", obey)
     run(settings, standby, monkeypatch)
-    assert (standby.primary, standby.told) == (True, [])
+    assert (standby.primary, standby.commands) == (True, [])

@@ -18,8 +18,8 @@ from ha.postgres.server import (
     Admission,
     clear_stale_socket,
     conninfo,
+    is_logical_walsender,
     render_config,
-    sends_changes,
     upstream_settings,
 )
 from ha.postgres.sql import Silence
@@ -158,7 +158,7 @@ def test_limits_below_what_the_data_now_requires_are_detected(
     ],
 )
 def test_logical_walsenders_are_distinguished_from_physical_ones(title: str, expected: bool) -> None:
-    assert sends_changes(title) is expected
+    assert is_logical_walsender(title) is expected
 
 
 @pytest.mark.parametrize("length", [24, 8192])
@@ -168,12 +168,12 @@ def test_a_partial_last_record_leaves_nothing_to_replay(
     (tmp_path / "pgdata" / "pg_wal").mkdir(parents=True)
     write(tmp_path / "pgdata", 8192 - 64, length, 8192)
 
-    class Told:
+    class FakeSession:
         def ask(self, _: str, **__: object) -> tuple[Any, ...]:
             return (True, "0/2000", "0/1FC0", None, None, "00000001", None, None, "", None)
 
     server = postgres.Server(settings, Volume(tmp_path), lambda: None)
-    assert server.status(cast("Any", Told())).settled is (length > 64)
+    assert server.status(cast("Any", FakeSession())).settled is (length > 64)
 
 
 REFUSALS = {
@@ -184,7 +184,7 @@ REFUSALS = {
 
 
 @pytest.mark.parametrize(
-    ("shut", "why", "door"),
+    ("refused", "why", "login"),
     [
         ({}, "", ("postgres", "repmgr")),
         ({"repmgr"}, "no database", ("postgres", "postgres")),
@@ -193,31 +193,31 @@ REFUSALS = {
     ],
 )
 def test_the_agent_falls_back_to_another_role_or_database(
-    settings: Settings, monkeypatch: pytest.MonkeyPatch, shut: set[str], why: str, door: tuple[str, str]
+    settings: Settings, monkeypatch: pytest.MonkeyPatch, refused: set[str], why: str, login: tuple[str, str]
 ) -> None:
     def connect(**address: Any) -> Any:
-        if address["user" if why == "no login" else "dbname"] in shut:
+        if address["user" if why == "no login" else "dbname"] in refused:
             raise psycopg2.OperationalError(REFUSALS[why].format(**address))
         return SimpleNamespace(**address)
 
     monkeypatch.setattr("psycopg2.connect", connect)
     server = postgres.Server(settings, Volume(settings.volume), lambda: None)
     session: Any = server.connect()
-    assert (session.user, session.dbname) == door
+    assert (session.user, session.dbname) == login
     # The agent keeps the fallback for a while, and returns to the first login as soon as that works again.
-    assert (server.address["user"], server.address["dbname"]) == door
-    shut.clear() if shut else None
+    assert (server.address["user"], server.address["dbname"]) == login
+    refused.clear() if refused else None
     server.connect("repmgr")
-    assert (server.address["user"], server.address["dbname"]) == postgres.DOORS[0]
+    assert (server.address["user"], server.address["dbname"]) == postgres.LOGINS[0]
 
 
 def test_no_fallback_login_is_tried_while_the_server_is_starting(
     settings: Settings, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    asked: list[str] = []
+    tried: list[str] = []
 
     def connect(**address: Any) -> Any:
-        asked.append(address["dbname"])
+        tried.append(address["dbname"])
         raise psycopg2.OperationalError("FATAL:  the database system is starting up")
 
     monkeypatch.setattr("psycopg2.connect", connect)
@@ -226,7 +226,7 @@ def test_no_fallback_login_is_tried_while_the_server_is_starting(
         server.connect()
     with pytest.raises(psycopg2.OperationalError):
         server.query("SELECT 1", dbname="shop")
-    assert asked == ["repmgr", "shop"]
+    assert tried == ["repmgr", "shop"]
 
 
 def test_the_agents_sessions_override_global_defaults(settings: Settings) -> None:
@@ -241,21 +241,21 @@ def test_the_agents_sessions_override_global_defaults(settings: Settings) -> Non
 
 
 def test_a_failed_status_query_records_its_error(settings: Settings) -> None:
-    said = [
+    errors = [
         "connection to server failed: FATAL:  remaining connection slots are reserved",
         "no answer in time",
     ]
 
     class Refuses:
         def ask(self, _: str, **__: object) -> tuple[Any, ...]:
-            raise Silence(said[0])
+            raise Silence(errors[0])
 
     server = postgres.Server(settings, Volume(settings.volume), lambda: None)
     for expected in ("remaining connection slots are reserved", "no answer in time"):
         with pytest.raises(Silence):
             server.status(cast("Any", Refuses()))
         assert server.refusal == expected
-        said.pop(0)
+        errors.pop(0)
 
 
 @pytest.mark.parametrize(("given", "consensus", "used"), [(1, False, 5), (9, False, 9), (1, True, 1)])

@@ -10,7 +10,7 @@ import pytest
 from ha.databases.declared import Declared
 from ha.postgres import alter_system, settings_parameters
 from ha.postgres.alter_system import Values
-from ha.postgres.settings_parameters import FollowSettings, Parameters, given, problems
+from ha.postgres.settings_parameters import FollowSettings, Parameters, effective_values, problems
 from ha.postgres.status import NodeStatus
 from ha.tests.stand_ins import World
 
@@ -24,7 +24,7 @@ CONTEXTS = {
 
 
 @pytest.mark.parametrize(
-    ("told", "ran", "refused", "at_start", "after"),
+    ("declared", "ran", "refused", "at_start", "after"),
     [
         ({"work_mem": "1"}, {}, (), {}, {"work_mem": "1"}),
         ({"work_mem": "1"}, {"work_mem": "2"}, ("work_mem",), {}, {"work_mem": "2"}),
@@ -45,9 +45,9 @@ CONTEXTS = {
     ],
 )
 def test_rejected_and_restart_only_parameters_keep_their_values(
-    told: Values, ran: Values, refused: tuple[str, ...], at_start: Values, after: Values
+    declared: Values, ran: Values, refused: tuple[str, ...], at_start: Values, after: Values
 ) -> None:
-    assert given(told, ran, refused, at_start, fixed=["max_x"]) == after
+    assert effective_values(declared, ran, refused, at_start, fixed=["max_x"]) == after
 
 
 class Pod:
@@ -55,11 +55,11 @@ class Pod:
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
-        self.says: dict[str, str] = {}
+        self.declared: dict[str, str] = {}
         self.replace()
 
     def replace(self) -> None:
-        self.parameters = Parameters(lambda: self.says, self.folder, self.folder)
+        self.parameters = Parameters(lambda: self.declared, self.folder, self.folder)
 
     def start(self, *, refused: bool = False, comes_up: bool = True) -> dict[str, str]:
         found = self.parameters.settle(refused=refused)
@@ -73,7 +73,7 @@ class Pod:
 
 
 @pytest.fixture
-def _judged(monkeypatch: pytest.MonkeyPatch) -> None:
+def _fake_validation(monkeypatch: pytest.MonkeyPatch) -> None:
     """Replace PostgreSQL's validation of parameters with a fake."""
     bad = {"work_mem": "bad", "shared_preload_libraries": "none"}
     monkeypatch.setattr(settings_parameters, "contexts", lambda: CONTEXTS)
@@ -85,14 +85,14 @@ def _judged(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.fixture
-def pod(tmp_path: Path, _judged: None) -> Pod:
+def pod(tmp_path: Path, _fake_validation: None) -> Pod:
     return Pod(tmp_path)
 
 
 def test_a_running_instance_applies_only_parameters_that_need_no_restart(pod: Pod) -> None:
-    pod.says = {"max_x": "1", "work_mem": "1"}
-    assert pod.start() == pod.says
-    pod.says = {"max_x": "2", "work_mem": "it's"}
+    pod.declared = {"max_x": "1", "work_mem": "1"}
+    assert pod.start() == pod.declared
+    pod.declared = {"max_x": "2", "work_mem": "it's"}
     assert pod.parameters.look()
     assert not pod.parameters.look()
     assert pod.start() == pod.parameters.now == {"max_x": "1", "work_mem": "it''s"}
@@ -102,9 +102,9 @@ def test_a_running_instance_applies_only_parameters_that_need_no_restart(pod: Po
 
 
 def test_a_rejected_value_keeps_its_previous_value(pod: Pod) -> None:
-    pod.says = {"work_mem": "1"}
+    pod.declared = {"work_mem": "1"}
     pod.start()
-    pod.says = {"work_mem": "bad", "ssl_x": "1"}
+    pod.declared = {"work_mem": "bad", "ssl_x": "1"}
     assert pod.parameters.look()
     assert pod.parameters.now == {"work_mem": "1", "ssl_x": "1"}
     assert pod.parameters.unmet == "postgres.parameters not in effect: work_mem = 'bad' (so)"
@@ -113,16 +113,16 @@ def test_a_rejected_value_keeps_its_previous_value(pod: Pod) -> None:
 
 def test_a_running_pod_stays_ready_if_a_restart_only_value_is_invalid(pod: Pod) -> None:
     pod.start()
-    pod.says = {"shared_preload_libraries": "none"}
+    pod.declared = {"shared_preload_libraries": "none"}
     assert not pod.parameters.look()
     assert (pod.parameters.unmet, pod.is_ready) == ("", True)
 
 
 @pytest.mark.parametrize("value", ["none", "broken"])
 def test_the_first_replaced_pod_falls_back_and_stops_the_rollout(pod: Pod, value: str) -> None:
-    pod.says = {"shared_preload_libraries": "good", "work_mem": "1"}
+    pod.declared = {"shared_preload_libraries": "good", "work_mem": "1"}
     pod.start()
-    pod.says = {"shared_preload_libraries": value, "work_mem": "2"}
+    pod.declared = {"shared_preload_libraries": value, "work_mem": "2"}
     pod.replace()
     if value == "broken":
         assert pod.start(comes_up=False)["shared_preload_libraries"] == "broken"
@@ -130,17 +130,17 @@ def test_the_first_replaced_pod_falls_back_and_stops_the_rollout(pod: Pod, value
     assert f"shared_preload_libraries = '{value}'" in pod.parameters.unmet
     assert not pod.is_ready
     assert pod.start()["shared_preload_libraries"] == "good"
-    pod.says = {"shared_preload_libraries": "good"}
+    pod.declared = {"shared_preload_libraries": "good"}
     pod.parameters.look()
     assert pod.is_ready
 
 
 def test_a_container_that_is_killed_at_every_start_falls_back(pod: Pod) -> None:
     pod.start()
-    pod.says = {"max_x": "too much"}
+    pod.declared = {"max_x": "too much"}
     for _ in range(settings_parameters.ATTEMPTS):
         pod.replace()
-        assert pod.start(comes_up=False) == pod.says
+        assert pod.start(comes_up=False) == pod.declared
     pod.replace()
     assert pod.start() == {}
     assert not pod.is_ready
@@ -148,11 +148,11 @@ def test_a_container_that_is_killed_at_every_start_falls_back(pod: Pod) -> None:
 
 def test_a_truncated_state_file_does_not_prevent_a_start(pod: Pod) -> None:
     (pod.folder / "parameters.json").write_text('{"ran": ')
-    pod.says = {"max_x": "1"}
-    assert pod.start() == pod.says
+    pod.declared = {"max_x": "1"}
+    assert pod.start() == pod.declared
 
 
-class Member:
+class Instance:
     """An instance with a running fake PostgreSQL and the given ALTER SYSTEM settings."""
 
     def __init__(self, world: World, monkeypatch: pytest.MonkeyPatch, altered: str) -> None:
@@ -172,7 +172,7 @@ class Member:
         monkeypatch.setattr(world.postgres, "reload", lambda: self.reloads.append(None))
         monkeypatch.setattr(settings_parameters, "ATTEMPTS", 100)
 
-    def tell(self, **parameters: str) -> None:
+    def declare(self, **parameters: str) -> None:
         self.world.instance.declared._now = Declared({}, {}, parameters)
 
     def start(self, *, refused: bool = False) -> Values:
@@ -182,40 +182,40 @@ class Member:
 
 
 @pytest.fixture
-def member(world: World, monkeypatch: pytest.MonkeyPatch, _judged: None) -> Member:
+def instance(world: World, monkeypatch: pytest.MonkeyPatch, _fake_validation: None) -> Instance:
     monkeypatch.setattr(alter_system, "read_at_start", lambda: {"max_x", "ssl_x"})
-    return Member(world, monkeypatch, "work_mem = '33MB'\n")
+    return Instance(world, monkeypatch, "work_mem = '33MB'\n")
 
 
-def test_a_change_causes_exactly_one_reload(member: Member) -> None:
-    member.start()
-    member.world.look(NodeStatus("postgres-1", "standby"))
-    member.follow.visit()
-    assert member.reloads == []
-    member.tell(work_mem="16MB")
+def test_a_change_causes_exactly_one_reload(instance: Instance) -> None:
+    instance.start()
+    instance.world.look(NodeStatus("postgres-1", "standby"))
+    instance.follow.visit()
+    assert instance.reloads == []
+    instance.declare(work_mem="16MB")
     for _ in range(2):
-        member.follow.visit()
-    assert len(member.reloads) == 1
-    assert member.data.read_text() == "work_mem = '33MB'\nwork_mem = '16MB'\n"
-    run = member.world.instance.settings.run
+        instance.follow.visit()
+    assert len(instance.reloads) == 1
+    assert instance.data.read_text() == "work_mem = '33MB'\nwork_mem = '16MB'\n"
+    run = instance.world.instance.settings.run
     assert (run / "kube-flask.conf").read_text().endswith("work_mem = '16MB'\n")
     # ALTER SYSTEM removes both lines and writes its own.
-    member.data.write_text("work_mem = '44MB'\n")
-    member.follow.visit()
-    assert member.data.read_text() == "work_mem = '44MB'\nwork_mem = '16MB'\n"
-    assert len(member.reloads) == 2
+    instance.data.write_text("work_mem = '44MB'\n")
+    instance.follow.visit()
+    assert instance.data.read_text() == "work_mem = '44MB'\nwork_mem = '16MB'\n"
+    assert len(instance.reloads) == 2
 
 
-def test_failed_starts_revert_declared_parameters_first_and_alter_system_second(member: Member) -> None:
-    member.start()
-    member.actions.altered.came_up()
-    member.actions.parameters = member.actions.parameters.__class__(
-        lambda: {"max_x": "2"}, member.world.instance.volume.root, member.world.instance.settings.run
+def test_failed_starts_revert_declared_parameters_first_and_alter_system_second(instance: Instance) -> None:
+    instance.start()
+    instance.actions.altered.came_up()
+    instance.actions.parameters = instance.actions.parameters.__class__(
+        lambda: {"max_x": "2"}, instance.world.instance.volume.root, instance.world.instance.settings.run
     )
-    member.data.write_text("ssl_x = '1'\n")
-    assert member.start() == {"ssl_x": "1", "max_x": "2"}
-    assert member.start(refused=True) == {"ssl_x": "1"}
-    assert member.start(refused=True) == {}
+    instance.data.write_text("ssl_x = '1'\n")
+    assert instance.start() == {"ssl_x": "1", "max_x": "2"}
+    assert instance.start(refused=True) == {"ssl_x": "1"}
+    assert instance.start(refused=True) == {}
 
 
 @pytest.mark.skipif(not BINARIES, reason="no PostgreSQL is installed below /usr/lib/postgresql")

@@ -24,12 +24,12 @@ from ha.postgres.data_directory import Volume
 from ha.postgres.health import Sampler
 from ha.postgres.standby_queries import (
     BEHIND_BYTES,
-    END_OBSTACLES,
-    HAS,
-    PATIENCE_S,
+    LIMITS,
+    MAX_BLOCK_S,
     RESUME,
+    TERMINATE_BLOCKERS,
     StandbyQueries,
-    patience_s,
+    max_block_s,
 )
 from ha.postgres.status import NodeStatus
 from ha.quorum.vote_record import Voter
@@ -74,7 +74,7 @@ class Server(stand_ins.Postgres):
 
     def query(self, sql: str, values: tuple[Any, ...] = (), dbname: str = "postgres") -> list[Any]:
         self.asked = [*getattr(self, "asked", []), sql]
-        return [("max_connections", 100)] if sql == HAS else []
+        return [("max_connections", 100)] if sql == LIMITS else []
 
 
 class Standby:
@@ -98,13 +98,13 @@ class Standby:
         self.server.says = NodeStatus("postgres-1", role, streaming=receives, paused=paused)
         self.sampler.look()
         self.readers.visit()
-        self._see_off()
+        self._await_backends()
 
     def end(self) -> None:
-        self.readers._let_go()
-        self._see_off()
+        self.readers._release()
+        self._await_backends()
 
-    def _see_off(self) -> None:
+    def _await_backends(self) -> None:
         """Wait for the backends of closed sessions to exit. They release their locks before they close the socket."""
         for session in [session for session in self._sockets if session.closed]:
             with self._sockets.pop(session) as other_end:
@@ -168,11 +168,11 @@ def test_drop_database_does_not_wait_for_a_standby(standby: Standby, primary: Po
 
 @pytest.mark.parametrize(
     ("receives", "behind", "expected"),
-    [(True, 0, PATIENCE_S), (True, BEHIND_BYTES, 0.0), (False, 0, 0.0)],
+    [(True, 0, MAX_BLOCK_S), (True, BEHIND_BYTES, 0.0), (False, 0, 0.0)],
     ids=["PostgreSQL cancels the query", "an election would take long", "an election may need it"],
 )
 def test_how_long_a_query_may_hold_up_the_replay(receives: bool, behind: int, expected: float) -> None:
-    assert patience_s(receives=receives, behind=behind) == expected
+    assert max_block_s(receives=receives, behind=behind) == expected
 
 
 def test_blocking_sessions_are_terminated_at_once_without_a_primary(
@@ -183,7 +183,7 @@ def test_blocking_sessions_are_terminated_at_once_without_a_primary(
     standby.look()
     assert not hasattr(standby.server, "asked")
     standby.look(receives=False)
-    assert standby.server.asked == [END_OBSTACLES]
+    assert standby.server.asked == [TERMINATE_BLOCKERS]
 
 
 @pytest.mark.parametrize(
@@ -193,7 +193,7 @@ def test_replay_paused_by_a_user_is_resumed_without_a_primary(
     standby: Standby, monkeypatch: pytest.MonkeyPatch, floor: int, resumed: bool
 ) -> None:
     monkeypatch.setattr(standby_queries, "standby_floor", lambda _: {"max_connections": floor})
-    monkeypatch.setattr(standby_queries, "UNFED_S", 0.0)
+    monkeypatch.setattr(standby_queries, "NO_PRIMARY_S", 0.0)
     standby.readers._old_at = time.monotonic()
     standby.look(paused=True)
     standby.look(paused=True, receives=False)

@@ -13,7 +13,7 @@ from typing import Any, cast
 import pytest
 
 from ha.postgres import statistics
-from ha.postgres.statistics import AGAIN_S, CALM_WITHIN_S, FIRST_S, ROUNDS, Plan, Statistics
+from ha.postgres.statistics import CALM_WITHIN_S, FIRST_S, RETRY_S, ROUNDS, AnalyzeSchedule, Statistics
 from ha.postgres.status import NodeStatus
 from ha.quorum.record import Epoch
 from ha.tests.local_postgres import Postgres, local_postgres
@@ -35,23 +35,23 @@ CREATE TABLE empty (i int);
 
 
 def test_analyze_starts_after_a_delay_and_runs_a_limited_number_of_rounds() -> None:
-    plan = Plan()
+    plan = AnalyzeSchedule()
     assert not plan.is_due((4,), 0)
     assert not plan.is_due((4,), FIRST_S - 1)
     now, rounds = FIRST_S, 0
     while plan.is_due((4,), now):
         rounds += 1
-        assert plan.is_patient(now)
-        assert not plan.is_patient(now + CALM_WITHIN_S)
+        assert plan.may_wait(now)
+        assert not plan.may_wait(now + CALM_WITHIN_S)
         plan.done(now, left=True)
         assert not plan.is_due((4,), now + 1)
-        now += AGAIN_S
+        now += RETRY_S
     assert rounds == ROUNDS
     assert not plan.is_due((4,), now * 10)
 
 
 def test_analyze_is_not_repeated_until_the_next_promotion() -> None:
-    plan = Plan()
+    plan = AnalyzeSchedule()
     plan.is_due((4,), 0)
     assert plan.is_due((4,), FIRST_S)
     plan.done(FIRST_S, left=False)

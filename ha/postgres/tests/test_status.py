@@ -53,11 +53,11 @@ def test_a_status_survives_a_json_round_trip() -> None:
 
 
 def test_missing_free_space_and_unknown_keys_are_tolerated() -> None:
-    told = NodeStatus("postgres-0", "standby", memory=GENESIS, free_bytes=5, size_bytes=10)
-    assert told.room == Room(5, 10)
-    old = {name: value for name, value in told.to_json().items() if not name.endswith("_bytes")}
+    reported = NodeStatus("postgres-0", "standby", memory=GENESIS, free_bytes=5, size_bytes=10)
+    assert reported.room == Room(5, 10)
+    old = {name: value for name, value in reported.to_json().items() if not name.endswith("_bytes")}
     assert NodeStatus.from_json(old).room is None
-    assert NodeStatus.from_json({**told.to_json(), "news": 1}) == told
+    assert NodeStatus.from_json({**reported.to_json(), "news": 1}) == reported
 
 
 @pytest.mark.parametrize(
@@ -134,17 +134,17 @@ def test_a_primary_is_ready_only_once_it_has_an_epoch() -> None:
     assert readiness(NodeStatus("a", "primary", leads=Epoch(0))).status == 200
 
 
-def held(monkeypatch: pytest.MonkeyPatch, looks: list[tuple[float, bool]]) -> list[float]:
-    since, told = Since(), []
-    for at, holds in looks:
+def held(monkeypatch: pytest.MonkeyPatch, polls: list[tuple[float, bool]]) -> list[float]:
+    since, reported = Since(), []
+    for at, holds in polls:
         monkeypatch.setattr(time, "monotonic", lambda at=at: at)
-        told.append(since.update(holds))
-    return told
+        reported.append(since.update(holds))
+    return reported
 
 
 def test_the_duration_resets_when_the_condition_is_interrupted(monkeypatch: pytest.MonkeyPatch) -> None:
-    looks = [(0.0, True), (0.5, True), (1.5, True), (2.0, False), (2.5, True), (3.0, True)]
-    assert held(monkeypatch, looks) == [0.0, 0.5, 1.5, 0.0, 0.0, 0.5]
+    polls = [(0.0, True), (0.5, True), (1.5, True), (2.0, False), (2.5, True), (3.0, True)]
+    assert held(monkeypatch, polls) == [0.0, 0.5, 1.5, 0.0, 0.0, 0.5]
 
 
 def test_a_long_pause_of_the_agent_does_not_cause_fencing(

@@ -16,7 +16,14 @@ import psycopg2
 import psycopg2.extensions
 import pytest
 
-from ha.postgres.status_from_files import NoSession, Wal, awaited_segment, described, is_at_end, is_consistent
+from ha.postgres.status_from_files import (
+    NoSession,
+    Wal,
+    awaited_segment,
+    is_at_end,
+    is_consistent,
+    status_from_wal,
+)
 from ha.postgres.wal.wal_names import parse_lsn
 from ha.tests.local_postgres import BINARIES
 
@@ -57,7 +64,7 @@ def test_data_is_consistent_where_postgresql_could_end_its_recovery(
 def test_the_status_depends_on_consistency_and_streaming(
     wal: Wal, streams: bool, expected: tuple[str, bool, bool]
 ) -> None:
-    found = described("postgres-1", wal, streams=streams, upstream=None)
+    found = status_from_wal("postgres-1", wal, streams=streams, upstream=None)
     assert (found.role, found.settled, found.streaming) == expected
     assert (found.lsn, found.received) == (7, 7)
 
@@ -66,8 +73,8 @@ def test_the_awaited_segment_is_read_from_the_process_title(tmp_path: Path) -> N
     (tmp_path / "7").mkdir()
     (tmp_path / "7" / "stat").write_text("7 (postgres) S 1 0")
     title = tmp_path / "7" / "cmdline"
-    for said in ("recovering", "waiting for"):
-        title.write_text(f"postgres: postgres-1: startup {said} 000000220000000200000005")
+    for activity in ("recovering", "waiting for"):
+        title.write_text(f"postgres: postgres-1: startup {activity} 000000220000000200000005")
         assert awaited_segment(tmp_path) == 2 * 256 + 5
     (tmp_path / "7" / "stat").write_text("7 (postgres) R 1 0")
     assert awaited_segment(tmp_path) is None

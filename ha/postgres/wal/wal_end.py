@@ -81,8 +81,8 @@ def received_after(pgdata: Path, lsn: int) -> int:
     files = [number for file in (pgdata / "pg_wal").glob("*") if (number := segments([file.name]))]
     end = (max(number for [number] in files) + 1) * SEGMENT_BYTES if files else lsn
     pages = range(lsn + PAGE_BYTES - lsn % PAGE_BYTES, end, PAGE_BYTES)
-    come = bisect(pages, False, key=lambda page: not _headers(pgdata, page))
-    return pages[come - 1] + PAGE_BYTES if come else lsn
+    arrived = bisect(pages, False, key=lambda page: not _headers(pgdata, page))
+    return pages[arrived - 1] + PAGE_BYTES if arrived else lsn
 
 
 def partial_record(pgdata: Path, lsn: int) -> list[Path]:
@@ -149,10 +149,10 @@ def _length_after(pgdata: Path, file: Path, lsn: int) -> int:
 def _continued(begin: int, length: int) -> list[tuple[int, int]]:
     """Return the address of each continuation page of a record, with the record's remaining length there."""
     pages, at, left = [], begin, length
-    while left > (room := PAGE_BYTES - at % PAGE_BYTES):
-        left -= room
-        pages.append((at + room, left))
-        at = _begin(at + room)
+    while left > (space := PAGE_BYTES - at % PAGE_BYTES):
+        left -= space
+        pages.append((at + space, left))
+        at = _begin(at + space)
     return pages
 
 
@@ -166,10 +166,10 @@ def _end(begin: int, length: int) -> int:
 def _is_partial(pgdata: Path, lsn: int, length: int) -> bool:
     """Return whether the last page that arrived continues this record and does not end it; pages arrive in order."""
     pages = _continued(_begin(lsn), length)
-    come = bisect(pages, False, key=lambda page: not _headers(pgdata, page[0]))
-    if come in (0, len(pages)):
-        return come < len(pages)
-    page, left = pages[come - 1]
+    arrived = bisect(pages, False, key=lambda page: not _headers(pgdata, page[0]))
+    if arrived in (0, len(pages)):
+        return arrived < len(pages)
+    page, left = pages[arrived - 1]
     return any(flags & CONTINUES and rest == left for flags, rest in _headers(pgdata, page))
 
 

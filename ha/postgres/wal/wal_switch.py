@@ -20,24 +20,24 @@ from ha.postgres.server import Server
 from ha.postgres.sql import Silence, Talk
 from ha.quorum.vote_record import Voter
 
-__all__ = ["RAREST_S", "WalSwitch", "Writes", "is_own"]
+__all__ = ["MAX_INTERVAL_S", "WalSwitch", "Writes", "is_only_heartbeat"]
 
 log = logging.getLogger("ha.wal_switch")
-LOOK_S = 2.0
-RAREST_S = 600.0
+QUERY_TIMEOUT_S = 2.0
+MAX_INTERVAL_S = 600.0
 """The longest interval. It equals archive_timeout in kube-flask.conf, the fallback if the agent does not switch."""
-LOOK = """
+WRITE_STATE = """
 SELECT pg_current_snapshot()::text, (SELECT xmin::text::bigint FROM kube_flask.heartbeat),
        pg_walfile_name(pg_current_wal_lsn())
 """
 SWITCH = "SELECT pg_switch_wal()"
-NOBODY_WRITES = re.compile(r"(\d+):\1:")
+NO_TRANSACTIONS = re.compile(r"(\d+):\1:")
 """Matches a snapshot without running transactions: the next transaction id, twice."""
 
 
-def is_own(before: str, after: str, beat: int) -> bool:
+def is_only_heartbeat(before: str, after: str, beat: int) -> bool:
     """Return whether the only transaction between two snapshots, if any, was the heartbeat with the id `beat`."""
-    old, new = NOBODY_WRITES.fullmatch(before), NOBODY_WRITES.fullmatch(after)
+    old, new = NO_TRANSACTIONS.fullmatch(before), NO_TRANSACTIONS.fullmatch(after)
     if before == after or old is None or new is None:
         return before == after
     # A row's xmin holds only the lower 32 bits of the transaction id.
@@ -55,7 +55,7 @@ class Writes:
 
     def seen(self, snapshot: str, beat: int, file: str, now: float) -> None:
         """Record the result of one poll. file: the current WAL segment."""
-        if not is_own(self.snapshot, snapshot, beat):
+        if not is_only_heartbeat(self.snapshot, snapshot, beat):
             self.at = now
         if file != self.file:
             self.begun = now
@@ -67,7 +67,7 @@ class Writes:
         Without writes, each interval is twice the previous one, so a recovery target shortly after the last write is
         soon covered by the archive.
         """
-        return now - self.begun >= max(at_most_s, min(self.begun - self.at, RAREST_S))
+        return now - self.begun >= max(at_most_s, min(self.begun - self.at, MAX_INTERVAL_S))
 
 
 class WalSwitch:
@@ -84,18 +84,18 @@ class WalSwitch:
     def visit(self) -> None:
         """Switch the WAL segment if that is due. After an error, the next call retries."""
         try:
-            self._visit()
+            self._switch_if_due()
         except (psycopg2.Error, Silence) as error:
             log.debug("WAL switch check failed, will retry: %s", str(error).strip())
 
-    def _visit(self) -> None:
+    def _switch_if_due(self) -> None:
         now = time.monotonic()
         if self._voter.leads is None or self._sampler.status.role != "primary":
             self._writes = None
             return
         self._writes = self._writes or Writes(now, now)
         address = self._server.address | {"dbname": "repmgr"}
-        snapshot, beat, file = self._talk.ask(LOOK, within_s=LOOK_S, **address)
+        snapshot, beat, file = self._talk.ask(WRITE_STATE, within_s=QUERY_TIMEOUT_S, **address)
         self._writes.seen(snapshot, beat, file, now)
         if self._writes.is_due(self._settings.backup.lose_at_most_s, now):
             self._server.query(SWITCH)

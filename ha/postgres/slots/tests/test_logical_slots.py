@@ -15,7 +15,13 @@ from ha.postgres.data_directory import Volume
 from ha.postgres.health import Sampler
 from ha.postgres.server import render_config
 from ha.postgres.slots import logical_slots
-from ha.postgres.slots.logical_slots import NOBODY, LogicalSlots, awaited, decoders, keep_wal_level
+from ha.postgres.slots.logical_slots import (
+    NO_STANDBY,
+    LogicalSlots,
+    keep_wal_level,
+    output_plugins,
+    synchronized_slots,
+)
 from ha.postgres.status import NodeStatus, Replica
 from ha.quorum.vote_record import Voter
 from ha.tests.stand_ins import FIVE, Postgres
@@ -28,15 +34,15 @@ SEVEN = type(FIVE)(7)
     [
         pytest.param(["b", "a"], 1, "a, b", id="all that stream"),
         pytest.param(["a"], 1, "a", id="one failed standby blocks no consumer"),
-        pytest.param([], 1, NOBODY, id="no standby streams"),
-        pytest.param(["a"], 2, NOBODY, id="too few of five"),
+        pytest.param([], 1, NO_STANDBY, id="no standby streams"),
+        pytest.param(["a"], 2, NO_STANDBY, id="too few of five"),
         pytest.param([], 0, "", id="one instance alone"),
     ],
 )
 def test_consumers_wait_for_all_streaming_standbys_and_block_if_too_few_stream(
     streaming: list[str], needed: int, expected: str
 ) -> None:
-    assert awaited(streaming, needed) == expected
+    assert synchronized_slots(streaming, needed) == expected
 
 
 @pytest.mark.parametrize(
@@ -59,7 +65,7 @@ def test_wal_level_stays_logical_while_a_logical_slot_exists(
     )
 
 
-class Asked(Postgres):
+class FakeServer(Postgres):
     """A fake server that counts reloads."""
 
     reloads = 0
@@ -74,7 +80,7 @@ class Slots(LogicalSlots):
     def __init__(self, settings: Settings, wal_level: str = "logical") -> None:
         render_config(settings, wanted={"wal_level": wal_level})
         self.settings, self.voter = settings, Voter(settings)
-        self.server = Asked(settings, Volume(settings.volume), lambda: None)
+        self.server = FakeServer(settings, Volume(settings.volume), lambda: None)
         self.sampler = Sampler(self.server, settings.me)
         super().__init__(settings, self.voter, self.server, self.sampler)
 
@@ -85,7 +91,7 @@ class Slots(LogicalSlots):
         self.visit()
 
     @property
-    def said(self) -> str:
+    def config(self) -> str:
         return (self.settings.run / "consumers.conf").read_text()
 
 
@@ -96,12 +102,12 @@ def test_synchronized_standby_slots_follows_the_streaming_standbys(settings: Set
     assert slots.server.reloads == 0, "a promotion needs no reload"
     slots.look("primary", "postgres-0", "postgres-2")
     slots.look("primary", "postgres-0", "postgres-2")
-    assert slots.said == "synchronized_standby_slots = 'node_1000_epoch_5, node_1002_epoch_5'\n"
+    assert slots.config == "synchronized_standby_slots = 'node_1000_epoch_5, node_1002_epoch_5'\n"
     assert slots.server.reloads == 1
     slots.look("primary", "postgres-2", "pg_basebackup", "a consumer")
-    assert slots.said == "synchronized_standby_slots = 'node_1002_epoch_5'\n"
+    assert slots.config == "synchronized_standby_slots = 'node_1002_epoch_5'\n"
     slots.look("primary")
-    assert slots.said == f"synchronized_standby_slots = '{NOBODY}'\n"
+    assert slots.config == f"synchronized_standby_slots = '{NO_STANDBY}'\n"
     assert slots.server.reloads == 3
 
 
@@ -110,9 +116,9 @@ def test_a_restart_resets_synchronized_standby_slots(settings: Settings) -> None
     slots.voter.leads = FIVE
     slots.look("primary", "postgres-0")
     slots.begin()
-    assert slots.said == f"synchronized_standby_slots = '{NOBODY}'\n"
+    assert slots.config == f"synchronized_standby_slots = '{NO_STANDBY}'\n"
     slots.look("primary", "postgres-0")
-    assert slots.said == "synchronized_standby_slots = 'node_1000_epoch_5'\n"
+    assert slots.config == "synchronized_standby_slots = 'node_1000_epoch_5'\n"
 
 
 def test_synchronized_standby_slots_is_not_set_without_logical_wal(settings: Settings) -> None:
@@ -125,7 +131,7 @@ def test_synchronized_standby_slots_is_not_set_without_logical_wal(settings: Set
 
 def test_consumers_are_blocked_when_postgresql_starts(settings: Settings) -> None:
     Slots(settings)
-    assert f"synchronized_standby_slots = '{NOBODY}'\n" in (settings.run / "kube-flask.conf").read_text()
+    assert f"synchronized_standby_slots = '{NO_STANDBY}'\n" in (settings.run / "kube-flask.conf").read_text()
 
 
 class Copies:
@@ -136,7 +142,7 @@ class Copies:
     def __init__(self) -> None:
         self.seen: list[str] = []
 
-    def look_after(self, primary: Member) -> None:
+    def repair(self, primary: Member) -> None:
         self.seen.append(primary.name)
 
 
@@ -146,16 +152,16 @@ def test_a_standby_maintains_its_slot_copies_and_warns_of_missing_ones(
 ) -> None:
     slots, copies = Slots(settings, wal_level), Copies()
     monkeypatch.setattr(slots, "_copies", copies)
-    monkeypatch.setattr(slots._room, "visit", lambda: None)
+    monkeypatch.setattr(slots._wal_limit, "visit", lambda: None)
     leading: list[str] = []
-    monkeypatch.setattr(logical_slots, "forget_dead_rows", lambda *_: leading.append("a primary"))
+    monkeypatch.setattr(logical_slots, "clear_stale_xmins", lambda *_: leading.append("a primary"))
     slots.look("standby", receives=True)
     slots.keep()
     assert not copies.seen, "it has no upstream yet"
     slots.voter.following = FIVE
     slots.keep()
     assert copies.seen == seen
-    assert ["replication slot shop" in told for told in slots.problems] == [True]
+    assert ["replication slot shop" in warning for warning in slots.problems] == [True]
     assert not leading
     slots.look("primary")
     slots.keep()
@@ -166,16 +172,16 @@ def test_output_plugins_in_the_image_are_allowed(tmp_path: Path, monkeypatch: py
     for name, content in (("wal2json", b"\0_PG_output_plugin_init\0"), ("pgcrypto", b"\0_PG_init\0")):
         (tmp_path / f"{name}.so").write_bytes(content)
     monkeypatch.setattr(logical_slots, "contexts", lambda: {"output_plugin_libraries": "superuser"})
-    assert decoders(tmp_path) == "output_plugin_libraries = 'pgoutput, test_decoding, wal2json'\n"
+    assert output_plugins(tmp_path) == "output_plugin_libraries = 'pgoutput, test_decoding, wal2json'\n"
     monkeypatch.setattr(logical_slots, "contexts", dict)
-    assert decoders(tmp_path / "an older PostgreSQL") == ""
+    assert output_plugins(tmp_path / "an older PostgreSQL") == ""
 
 
 class Source:
     """A fake primary that lists this instance in synchronized_standby_slots for the given number of queries."""
 
-    def __init__(self, looks: int) -> None:
-        self.looks = looks
+    def __init__(self, queries: int) -> None:
+        self.queries = queries
 
     def __enter__(self) -> Source:
         return self
@@ -190,8 +196,8 @@ class Source:
     def execute(self, statement: str, values: object = None) -> None: ...
 
     def fetchone(self) -> tuple[bool]:
-        self.looks -= 1
-        return (self.looks >= 0,)
+        self.queries -= 1
+        return (self.queries >= 0,)
 
     def fetchall(self) -> list[Any]:
         return []
@@ -205,8 +211,8 @@ def test_a_clone_waits_until_its_slot_has_left_synchronized_standby_slots(
     monkeypatch.setattr(clone, "connect_to", lambda *_: source)
     monkeypatch.setattr(clone, "run_copy", lambda *_, **__: (settings.volume / "pgdata.incoming").mkdir())
     fetch(settings, Volume(settings.volume), settings.peers[0], FIVE, lambda: None)
-    assert source.looks < 0
+    assert source.queries < 0
     monkeypatch.setattr(clone, "RELEASED_S", 0.0)
-    source.looks = 1 << 30
+    source.queries = 1 << 30
     with pytest.raises(TimeoutError, match="still lists this instance in synchronized_standby_slots"):
         fetch(replace(settings), Volume(settings.volume), settings.peers[0], FIVE, lambda: None)

@@ -10,19 +10,19 @@ import pytest
 from ha.base.settings import Settings
 from ha.postgres.data_directory import Volume
 from ha.postgres.slots import slot_copies
-from ha.postgres.slots.slot_copies import Due, Slot, SlotCopies, due
+from ha.postgres.slots.slot_copies import Repairs, Slot, SlotCopies, needed_repairs
 from ha.tests.stand_ins import Postgres
 
 THERE = Slot("shop", 100, failover=True)
 COPY = Slot("shop", 100, failover=True, is_copy=True)
-NOTHING = Due((), {}, ())
+NOTHING = Repairs((), {}, ())
 
 
 @pytest.mark.parametrize(
     ("mine", "theirs", "expected"),
     [
         pytest.param([COPY], [THERE], NOTHING, id="in sync"),
-        pytest.param([], [THERE], Due((), {}, ("shop",)), id="new"),
+        pytest.param([], [THERE], Repairs((), {}, ("shop",)), id="new"),
         pytest.param([], [Slot("shop")], NOTHING, id="a slot without failover is not synchronized"),
         pytest.param(
             [], [Slot("shop", failover=True, is_good=False)], NOTHING, id="the primary's slot is invalidated"
@@ -30,24 +30,27 @@ NOTHING = Due((), {}, ())
         pytest.param(
             [Slot("shop", 100, failover=True, is_copy=True, is_good=False)],
             [THERE],
-            Due((), {}, ("shop",)),
+            Repairs((), {}, ("shop",)),
             id="not complete yet",
         ),
-        pytest.param([THERE], [], Due((THERE,), {}, ()), id="left from its time as primary"),
+        pytest.param([THERE], [], Repairs((THERE,), {}, ()), id="left from its time as primary"),
         pytest.param(
-            [THERE], [THERE], Due((THERE,), {}, ("shop",)), id="left from its time as primary, same name"
+            [THERE], [THERE], Repairs((THERE,), {}, ("shop",)), id="left from its time as primary, same name"
         ),
         pytest.param(
-            [Slot("shop")], [THERE], Due((Slot("shop"),), {}, ("shop",)), id="same name, without failover"
+            [Slot("shop")], [THERE], Repairs((Slot("shop"),), {}, ("shop",)), id="same name, without failover"
         ),
         pytest.param(
-            [Slot("shop", reader=7)], [THERE], Due((), {}, ("shop",)), id="a consumer reads from the standby"
+            [Slot("shop", reader=7)],
+            [THERE],
+            Repairs((), {}, ("shop",)),
+            id="a consumer reads from the standby",
         ),
-        pytest.param([Slot("receivewal")], [THERE], Due((), {}, ("shop",)), id="an unrelated slot"),
+        pytest.param([Slot("receivewal")], [THERE], Repairs((), {}, ("shop",)), id="an unrelated slot"),
         pytest.param(
             [Slot("shop", 150, failover=True, is_copy=True)],
             [THERE],
-            Due((), {"shop": 150}, ()),
+            Repairs((), {"shop": 150}, ()),
             id="its consumer has not reconnected since the failover",
         ),
         pytest.param(
@@ -59,9 +62,9 @@ NOTHING = Due((), {}, ())
     ],
 )
 def test_conflicting_slots_are_dropped_and_lagging_slots_are_advanced(
-    mine: list[Slot], theirs: list[Slot], expected: Due
+    mine: list[Slot], theirs: list[Slot], expected: Repairs
 ) -> None:
-    assert due(mine, theirs) == expected
+    assert needed_repairs(mine, theirs) == expected
 
 
 class Session:
@@ -91,7 +94,7 @@ class Session:
         return self.rows
 
 
-class Asked(Postgres):
+class FakeServer(Postgres):
     session: Session
 
     def query(
@@ -106,14 +109,14 @@ def test_a_slot_in_use_does_not_block_the_repair_of_other_slots(
 ) -> None:
     there = Session(*((name, "0/10", None, True, False, True) for name in ("back", "gone", "young")))
     there.busy = "back"
-    server = Asked(settings, Volume(settings.volume), lambda: None)
+    server = FakeServer(settings, Volume(settings.volume), lambda: None)
     server.session = Session(
         *((name, "0/20", None, True, True, True) for name in ("back", "gone")),
         ("mine", "0/20", 4711, True, False, True),
     )
     monkeypatch.setattr(slot_copies, "connect_to", lambda *_: there)
     copies = SlotCopies(settings, server)
-    copies.look_after(settings.peers[0])
+    copies.repair(settings.peers[0])
     assert there.done == [("gone", "0/20")]
     assert server.session.done == [(4711,), ("mine",)]
     assert copies.lacking == ("young",)

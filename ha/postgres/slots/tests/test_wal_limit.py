@@ -11,7 +11,7 @@ from ha.base.settings import Settings
 from ha.postgres.data_directory import Volume
 from ha.postgres.disk_space import Room
 from ha.postgres.slots import wal_limit
-from ha.postgres.slots.wal_limit import GB, SlotRoom, allowed, idle_slots
+from ha.postgres.slots.wal_limit import GB, SlotWalLimit, allowed, idle_slots
 from ha.tests.stand_ins import Postgres
 
 
@@ -37,7 +37,7 @@ def test_retained_wal_counts_as_available_space(settings: Settings, monkeypatch:
     segments = settings.volume / "pgdata" / "pg_wal"
     os.makedirs(segments)
     free = [9 * GB]
-    monkeypatch.setattr(wal_limit, "room_of", lambda _: Room(free[0], 10 * GB))
+    monkeypatch.setattr(wal_limit, "disk_space_of", lambda _: Room(free[0], 10 * GB))
     reloads = []
 
     class Server(Postgres):
@@ -47,10 +47,10 @@ def test_retained_wal_counts_as_available_space(settings: Settings, monkeypatch:
         def poll(self, sql: str, values: tuple[Any, ...] = (), dbname: str = "postgres") -> list[Any]:
             return []
 
-    slots = SlotRoom(settings, Server(settings, Volume(settings.volume), lambda: None))
+    slots = SlotWalLimit(settings, Server(settings, Volume(settings.volume), lambda: None))
     slots.begin()
-    said = settings.run / "slot-room.conf"
-    assert said.read_text() == "max_slot_wal_keep_size = '4096MB'\n"
+    config = settings.run / "slot-room.conf"
+    assert config.read_text() == "max_slot_wal_keep_size = '4096MB'\n"
     for number in range(192):
         (segments / f"{number:024X}").touch()
     free[0] -= 3 * GB
@@ -58,7 +58,7 @@ def test_retained_wal_counts_as_available_space(settings: Settings, monkeypatch:
     assert not reloads
     free[0] -= 4 * GB
     slots.visit()
-    assert said.read_text() == "max_slot_wal_keep_size = '2048MB'\n"
+    assert config.read_text() == "max_slot_wal_keep_size = '2048MB'\n"
     assert len(reloads) == 1
 
 

@@ -6,7 +6,7 @@ from itertools import pairwise
 
 import pytest
 
-from ha.postgres.wal.wal_switch import RAREST_S, Writes, is_own
+from ha.postgres.wal.wal_switch import MAX_INTERVAL_S, Writes, is_only_heartbeat
 
 HOUR_S = 3600
 
@@ -30,7 +30,7 @@ HOUR_S = 3600
 def test_only_the_heartbeat_does_not_count_as_a_client_write(
     before: str, after: str, beat: int, expected: bool
 ) -> None:
-    assert is_own(before, after, beat) is expected
+    assert is_only_heartbeat(before, after, beat) is expected
 
 
 def switches(writes_until: int, *, at_most_s: int, until: int) -> list[int]:
@@ -57,5 +57,5 @@ def test_an_idle_cluster_switches_segments_rarely(at_most_s: int) -> None:
     done = switches(100, at_most_s=at_most_s, until=24 * HOUR_S)
     assert any(100 <= at <= 100 + at_most_s for at in done), "the last write"
     assert any(200 <= at <= 300 for at in done), "a recovery target soon after it"
-    assert max(later - one for one, later in pairwise(done)) <= RAREST_S + 1
+    assert max(later - one for one, later in pairwise(done)) <= MAX_INTERVAL_S + 1
     assert len(done) < 24 * 6 + 20
