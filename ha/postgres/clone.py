@@ -5,15 +5,13 @@ The `beat` callbacks are the agent's heartbeat, which keeps the liveness probe p
 
 from __future__ import annotations
 
-import logging
 import os
-import re
 import shutil
 import subprocess
 import tempfile
 import time
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import closing, contextmanager
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import closing
 from dataclasses import dataclass
 from enum import Enum
 from pathlib import Path
@@ -22,14 +20,12 @@ from typing import IO, Any
 import psycopg2.errors
 import psycopg2.extensions
 
-from ha.base.process import CommandFailed, beating, end_group, ends, run
+from ha.base.process import CommandFailed, end_group, ends, run
 from ha.base.settings import Member, Settings
 from ha.postgres.data_directory import Volume, new_tablespace_paths
-from ha.postgres.platform_sessions import HOME
 from ha.postgres.replication import connect_to, ensure_slot, members_listed
 from ha.postgres.server import conninfo, point_at_config, slot_name
 from ha.postgres.slots.logical_slots import is_awaited
-from ha.postgres.wal.wal_names import parse_lsn, segment_named, segment_of
 from ha.quorum.record import Epoch
 
 __all__ = [
@@ -45,15 +41,10 @@ __all__ = [
     "is_held_by_others",
     "need",
     "place",
-    "preserved_wal",
-    "rewind",
     "run_copy",
 ]
 
-log = logging.getLogger("ha.provision")
 ACKNOWLEDGED_WITHIN_S = 3.0
-RECOVERY_S = 3600.0
-"""The stall timeout for pg_rewind, which is idle while it waits for crash recovery in single-user mode."""
 POLL_S = 0.1
 CHECK_INTERVAL_S = 0.2
 RELEASED_S = 10.0
@@ -73,8 +64,6 @@ FLUSHED_STANDBYS = """
 SELECT count(DISTINCT application_name) FROM pg_stat_replication
 WHERE state = 'streaming' AND application_name = ANY(%s) AND flush_lsn >= %s::pg_lsn
 """
-NOTHING_DONE = "no rewind required"
-DIVERGED = re.compile(r"diverged at WAL location (\S+) on")
 
 
 def initialise(settings: Settings, volume: Volume, beat: Callable[[], None]) -> None:
@@ -220,54 +209,6 @@ def _locations(source: psycopg2.extensions.connection) -> dict[str, int]:
 
 def _escaped(path: str) -> str:
     return path.replace("=", "\\=")
-
-
-def rewind(
-    settings: Settings, volume: Volume, source: Member, beat: Callable[[], None], fork: int | None = None
-) -> None:
-    """Run pg_rewind against the primary. The data stays marked as unfinished until the caller clears the mark.
-
-    fork: the LSN at which the two histories diverged. Raises psycopg2.Error and CommandFailed. It is also a failure if
-    pg_rewind finds no divergence, or one after `fork`: WAL that the primary lacks would then remain.
-    """
-    with closing(connect_to(settings, source, timeout_s=STALLED_S)) as connection, beating(beat):
-        # pg_rewind reads the primary's control file: it must already show the new timeline.
-        connection.cursor().execute("CHECKPOINT")
-    volume.note(rewinding=True)
-    # pg_rewind runs crash recovery in single-user mode, which refuses to start with standby.signal.
-    volume.make_primary()
-    server = conninfo(settings, source, dbname=HOME)
-    command = ["pg_rewind", "-D", str(volume.pgdata), "--source-server", server]
-    with preserved_wal(volume, fork):
-        output = run_copy(command, beat=beat, stalled_s=RECOVERY_S).strip()
-    log.info(output)
-    diverged = DIVERGED.search(output)
-    if NOTHING_DONE in output or (diverged and fork is not None and parse_lsn(diverged[1]) > fork):
-        raise CommandFailed(command, 0, output)
-    point_at_config(volume.pgdata, settings.run)
-    volume.make_standby()
-
-
-@contextmanager
-def preserved_wal(volume: Volume, fork: int | None) -> Iterator[None]:
-    """Restore the local WAL segments from before the fork, which pg_rewind deletes if the primary lacks them.
-
-    Replay after a rewind begins at the last common checkpoint, and the primary may have removed that WAL (pg_rewind.c).
-    """
-    wal, kept = volume.pgdata / "pg_wal", volume.incoming
-    volume.clear_incoming()
-    kept.mkdir()
-    for file in wal.iterdir():
-        segment = segment_named(file.name)
-        if segment and fork is not None and segment.number < segment_of(fork):
-            os.link(file, kept / file.name)
-    try:
-        yield
-        for file in kept.iterdir():
-            if not (wal / file.name).exists():
-                file.rename(wal / file.name)
-    finally:
-        volume.clear_incoming()
 
 
 class Abandoned(RuntimeError):
