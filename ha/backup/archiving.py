@@ -1,9 +1,9 @@
-"""Archive the WAL from the primary's agent, and keep on every member what is not archived yet (ha/backup).
+"""Archive WAL from the primary's agent, and make every instance keep the WAL that is not archived yet.
 
-PostgreSQL's own archiver would hold up each planned stop: with `archive_mode` on a primary fills its last segment, and
-waits until the standbys have all 16 MB of it (rule B3).
+PostgreSQL's own archiver would delay every switchover. With `archive_mode` on, a primary that shuts down fills its last
+segment and waits until the standbys have all 16 MB of it.
 
-It holds the vote's lock only to write the lineage down, and no failover waits for it.
+This code takes the vote's lock only to record the lineage, and no failover waits for it.
 """
 
 from __future__ import annotations
@@ -45,20 +45,23 @@ from ha.quorum.vote_record import Voter
 __all__ = ["ArchiveTerm", "Archiving"]
 
 log = logging.getLogger("ha.archive")
-LOOK_S = 2.0
+POLL_S = 2.0
 CALM_S = 10.0
-"""The pause after a failover, when pgBackRest would take CPU from returning clients. The WAL is kept meanwhile."""
+"""The pause after a failover, when pgBackRest would take CPU from reconnecting clients. The WAL is kept meanwhile."""
 PATIENCE_S = 20.0
-AGAIN_S, MOST_S = 5.0, 60.0
-"""The first and the longest pause after a failure: a store that is away is asked ever more rarely."""
+AGAIN_S, MAX_PAUSE_S = 5.0, 60.0
+"""The first and the longest pause of the exponential back-off after a failure."""
 BEAT_AFTER = 8
-"""The most segments between two heartbeats. An import in one transaction fills hundreds in a minute, and only
-transactions that end in them tell which moments they hold."""
-LEAST_ROOM = 10
-"""Percent of the volume. With less, WAL for a store that is away is given up, so that the database lives."""
+"""The most WAL segments between two heartbeat transactions.
+
+Point-in-time recovery finds a time only by commit records, and an import in one transaction can fill hundreds of
+segments without any.
+"""
+MIN_FREE_PERCENT = 10
+"""With less than this percentage of the volume free, unarchived WAL is dropped so that the database keeps running."""
 FILE = "wal-kept.conf"
-"""In the run folder; kube-flask.conf includes it."""
-LOOK = """
+"""The file in the run folder that sets wal_keep_size. kube-flask.conf includes it."""
+POLL_QUERY = """
 SELECT CASE WHEN NOT pg_is_in_recovery() THEN current_setting('kube_flask.epoch')::bigint END,
        CASE WHEN NOT pg_is_in_recovery() THEN pg_current_wal_flush_lsn()::text END,
        CASE WHEN NOT pg_is_in_recovery() THEN pg_walfile_name(pg_current_wal_flush_lsn()) END,
@@ -72,7 +75,7 @@ INSERT INTO kube_flask.heartbeat (at) VALUES (now()) ON CONFLICT (one) DO UPDATE
 
 @dataclass(frozen=True)
 class ArchiveTerm:
-    """One epoch of this primary, as the archive sees it. begun: an LSN after its first row."""
+    """One epoch of this primary: its timeline, that timeline's ancestors, and an LSN after the epoch's first write."""
 
     epoch: Epoch
     timeline: int
@@ -81,8 +84,8 @@ class ArchiveTerm:
 
 
 @dataclass(frozen=True)
-class Look:
-    """One poll of PostgreSQL. flushed: the LSN that each standby has flushed."""
+class Poll:
+    """The result of one poll of PostgreSQL. `flushed` is the LSN that each standby has flushed."""
 
     epoch: int | None
     lsn: int
@@ -91,7 +94,7 @@ class Look:
 
 
 class Archiving:
-    """Pushes WAL into the archive. It keeps no state on disk: the archive itself says where to go on."""
+    """Pushes WAL into the archive. It keeps no state on disk, because the archive itself shows where to continue."""
 
     def __init__(
         self,
@@ -113,11 +116,11 @@ class Archiving:
         self.lineage = ""
         """The stanza that is written to; empty until it exists."""
         self.is_open = False
-        """Whether anything of this epoch may leave the cluster."""
+        """Whether the standbys have acknowledged this epoch's first write, so that its WAL may be archived."""
         self.found: Stanza | None = None
         """What was in the stanza when this epoch began."""
         self.archived: Segment | None = None
-        """The last segment in the archive, as this primary or the last one said."""
+        """The last segment in the archive. A standby learns it from the primary's status."""
         self._named = 0
         """The last timeline whose history is in the archive."""
         self._is_lost = False
@@ -125,11 +128,11 @@ class Archiving:
         self._backed_up = 0
         """The segment in which the latest backup begins."""
         self._backing_up = 0
-        """The one in which a backup began that is not complete yet."""
+        """The segment in which the running backup began."""
         self._seen, self._kept = 0, KEPT
         self._calm_at = 0.0
         self.error = ""
-        self._failures, self._not_before, self._well_at = 0, 0.0, time.monotonic()
+        self._failures, self._not_before, self._succeeded_at = 0, 0.0, time.monotonic()
         self._beaten, self._beaten_in = float("-inf"), 0
 
     def prepare(self) -> None:
@@ -138,7 +141,7 @@ class Archiving:
 
     @property
     def backlog(self) -> int:
-        """Segments that wait for the archive."""
+        """The number of segments that are waiting to be archived."""
         return self._waiting if self.term and not self._is_lost else 0
 
     @property
@@ -156,7 +159,7 @@ class Archiving:
         return not self._is_lost or self._backing_up > 0
 
     def has(self, backup: Backup) -> bool:
-        """Return whether a backup can be restored: all WAL to its end is archived, and so confirmed by standbys."""
+        """Return whether a backup can be restored, that is, whether all WAL up to its end is archived."""
         return self.archived is not None and backup.last <= self.archived.number
 
     def tick(self) -> None:
@@ -165,64 +168,64 @@ class Archiving:
         if time.monotonic() < self._not_before:
             return
         try:
-            self.visit()
+            self.run_once()
             self._failures, self.error = 0, ""
-            self._well_at = time.monotonic()
+            self._succeeded_at = time.monotonic()
         except (CommandFailed, psycopg2.Error, SettingsError, OSError, ValueError) as error:
-            # PostgreSQL may be slow for a moment, or just stopping.
-            if not isinstance(error, Silence) or time.monotonic() - self._well_at > PATIENCE_S:
-                self._complain(failed(error))
+            # A timeout is reported only if it persists: PostgreSQL may be briefly slow, or shutting down.
+            if not isinstance(error, Silence) or time.monotonic() - self._succeeded_at > PATIENCE_S:
+                self._record_failure(failed(error))
 
-    def _complain(self, why: str) -> None:
+    def _record_failure(self, why: str) -> None:
         self._failures += 1
-        pause = back_off_s(self._failures, AGAIN_S, MOST_S)
+        pause = back_off_s(self._failures, AGAIN_S, MAX_PAUSE_S)
         self._not_before = time.monotonic() + pause
         if why != self.error:
-            log.warning("nothing is archived, tried again in %.0f s: %s", pause, why)
+            log.warning("WAL archiving failed, retrying in %.0f s: %s", pause, why)
         self.error = why
 
-    def visit(self) -> None:
+    def run_once(self) -> None:
         """Archive what is due. Raises CommandFailed, psycopg2.Error, SettingsError, OSError and ValueError."""
         epoch, listed = self._voter.leads, self._voter.started_with
         if epoch is None:
             self.term, self.lineage, self.is_open, self._is_lost = None, "", False, False
-            self._listen()
+            self._follow_primary()
             return
-        look = self._look()
-        if look.epoch != epoch:
+        poll = self._poll()
+        if poll.epoch != epoch:
             return
         if self.term is None or self.term.epoch != epoch:
-            self.term, self.lineage, self.is_open = self._begin(epoch, look), "", False
+            self.term, self.lineage, self.is_open = self._begin(epoch, poll), "", False
             self._calm_at = time.monotonic() + CALM_S
         if time.monotonic() < self._calm_at:
             return
         if not self.lineage:
             self.lineage = self._stanza(self.term)
-        up_to = released(look.flushed.values(), listed.sync_standbys, look.lsn)
+        up_to = released(poll.flushed.values(), listed.sync_standbys, poll.lsn)
         if self._settings.failpoints.on("archive-gate-open"):
-            up_to = look.lsn
-        # Until its first row is confirmed nobody knows whether this epoch will last.
+            up_to = poll.lsn
+        # Until its first write is acknowledged, this epoch may still be replaced by another.
         self.is_open = self.is_open or may_leave(self.term.begun, up_to)
         if self.is_open:
             self._push_all(self.term, up_to)
             self._beat()
 
-    def _listen(self) -> None:
+    def _follow_primary(self) -> None:
         """On a standby, remember how far the primary has archived."""
         primary = leader_of(self._answers())
         if primary is not None and (segment := segment_named(primary.archived)):
             self.archived = segment
 
-    def _look(self) -> Look:
-        epoch, lsn, file, flushed = self._talk.ask(LOOK, within_s=LOOK_S, **self._server.address)
+    def _poll(self) -> Poll:
+        epoch, lsn, file, flushed = self._talk.ask(POLL_QUERY, within_s=POLL_S, **self._server.address)
         members = {peer.name for peer in self._voter.started_with.peers}
         confirmed = {name: parse_lsn(at) for name, at in (flushed or {}).items() if name in members}
-        return Look(epoch, parse_lsn(lsn), int((file or "0")[:8], 16), confirmed)
+        return Poll(epoch, parse_lsn(lsn), int((file or "0")[:8], 16), confirmed)
 
-    def _begin(self, epoch: Epoch, look: Look) -> ArchiveTerm:
-        history = self._wal / history_name(look.timeline)
-        before = ancestors(history.read_text()) if look.timeline > 1 else ()
-        return ArchiveTerm(epoch, look.timeline, before, look.lsn)
+    def _begin(self, epoch: Epoch, poll: Poll) -> ArchiveTerm:
+        history = self._wal / history_name(poll.timeline)
+        before = ancestors(history.read_text()) if poll.timeline > 1 else ()
+        return ArchiveTerm(epoch, poll.timeline, before, poll.lsn)
 
     def _stanza(self, term: ArchiveTerm) -> str:
         """Find or create the stanza of this lineage, and find out where its archive ends."""
@@ -233,20 +236,20 @@ class Archiving:
         lineage = newest([memory.lineage, *known]) or mint(datetime.now(UTC))
         self._note(term.epoch, lineage, known)
         self.tool.configure(lineage)
-        self.found = self._look_into(lineage, term)
-        # Each question costs processor time that clients want after a failover.
+        self.found = self._read_stanza(lineage, term)
+        # Run stanza-create only if needed, because each pgBackRest call takes CPU from clients after a failover.
         if self.found.why or not self.found.archive:
             self.tool.create(lineage)
-            # What could not be read a moment ago may hold the segment after which to go on.
-            self.found = self._look_into(lineage, term)
-        self._go_on(term, self.found)
+            # The archive may have been unreadable a moment ago, and may already have segments.
+            self.found = self._read_stanza(lineage, term)
+        self._resume(term, self.found)
         log.info("decision archive into %s, after %s", lineage, self.archived.name if self.archived else "-")
         return lineage
 
-    def _look_into(self, lineage: str, term: ArchiveTerm) -> Stanza:
+    def _read_stanza(self, lineage: str, term: ArchiveTerm) -> Stanza:
         return sound(self.tool.stanza(lineage), term.before, term.timeline)
 
-    def _go_on(self, term: ArchiveTerm, stanza: Stanza) -> None:
+    def _resume(self, term: ArchiveTerm, stanza: Stanza) -> None:
         begun = Segment(segment_of(term.begun), term.timeline)
         last = end_of(stanza, begun)
         if self._settings.failpoints.on("archive-refill-off"):
@@ -256,7 +259,7 @@ class Archiving:
         self._backed_up = stanza.newest.first if stanza.newest else 0
 
     def _note(self, epoch: Epoch, lineage: str, known: list[str]) -> None:
-        """Write the lineage into the vote record, and into the database in case an older agent drops it there."""
+        """Store the lineage in the vote record, and in the database too, because older agents drop it from the record."""
         with self._voter.alone():
             memory = self._voter.memory
             if self._voter.leads == epoch and isinstance(memory, Record) and memory.lineage != lineage:
@@ -267,14 +270,14 @@ class Archiving:
                 cursor.execute(add, (lineage,))
 
     def _push_all(self, term: ArchiveTerm, up_to: int) -> None:
-        """Archive what is whole and may leave, one segment after the other."""
+        """Archive, in order, each complete segment that ends at or before the acknowledged LSN `up_to`."""
         for name in histories(self._named, term.before, term.timeline):
-            # The newest one tells of all before it.
+            # A missing history file does no harm, because the newest one lists all earlier timelines.
             if (self._wal / name).exists():
                 self.tool.push(self.lineage, self._wal / name)
         self._named = term.timeline
         while self._voter.leads == term.epoch and self.archived and not self.broken:
-            # After a hole it goes on with the backup.
+            # After a gap in the archive, continue with the segment in which the latest backup begins.
             number = max(self.archived.number + 1, self._backed_up if self._is_lost else 0)
             if not may_leave((number + 1) * SEGMENT_BYTES, up_to):
                 return
@@ -285,19 +288,19 @@ class Archiving:
                 self._backing_up = 0
                 return
             self.archived, self._is_lost = segment, False
-            # What is not written now is when all is archived.
+            # A heartbeat that fails here is written again once the backlog is archived.
             with suppress(psycopg2.Error):
                 self._beat()
 
     def _push(self, segment: Segment) -> bool:
-        """Archive a segment, and return whether its file was there all the while: PostgreSQL recycles old ones."""
+        """Archive a segment, and return whether its file still exists afterwards. PostgreSQL recycles old ones."""
         file = self._wal / segment.name
         if file.exists():
             self.tool.push(self.lineage, file)
         return file.exists()
 
     def _beat(self) -> None:
-        """Commit a heartbeat when due, so that any moment can be a recovery target, also when idle or in an import."""
+        """Commit a heartbeat if one is due, so that any time can be a recovery target, even when idle or importing."""
         now, present = time.monotonic(), self._present
         is_due = now - self._beaten >= self._settings.backup.lose_at_most_s
         if is_due or present - self._beaten_in >= BEAT_AFTER:
@@ -315,15 +318,15 @@ class Archiving:
         """How many segments PostgreSQL must not remove yet."""
         present = self._present
         if self._is_lost:
-            # Older ones help nobody; a backup needs those since it began.
+            # After a gap, older segments are useless. Only a running backup needs those since its start.
             return present - self._backing_up if self._backing_up else 0
         self._seen = self._seen or present
         return max(present - (self.archived.number + 1 if self.archived else self._seen), 0)
 
     def _keep_wal(self, *, pushing: bool = False) -> None:
-        """Have PostgreSQL keep what waits, on every member: each may be the next one that archives it.
+        """Adjust wal_keep_size to the backlog. Standbys do so too, because any of them may become primary.
 
-        pushing: a segment is being read, and must not be given up meanwhile.
+        While `pushing`, a segment is being read, and WAL must not be dropped.
         """
         status = self._status()
         if status.role not in ("primary", "standby"):
@@ -333,29 +336,29 @@ class Archiving:
             wanted > KEPT
             and not pushing
             and status.room
-            and status.room.free * 100 < status.room.size * LEAST_ROOM
+            and status.room.free * 100 < status.room.size * MIN_FREE_PERCENT
         ):
             self._give_up()
         elif wanted != self._kept:
-            self._tell(wanted)
+            self._set_wal_keep_size(wanted)
 
-    def _tell(self, wanted: int) -> None:
-        # What does not succeed is tried again at the next look.
+    def _set_wal_keep_size(self, wanted: int) -> None:
+        # After a failure, the next poll tries again.
         with suppress(OSError):
             put(self._settings.run / FILE, f"wal_keep_size = '{wanted * SEGMENT_BYTES >> 20}MB'\n")
             self._server.reload()
             self._kept = wanted
 
     def _give_up(self) -> None:
-        """Stop keeping WAL, so that a store that is away cannot fill the volume.
+        """Stop keeping unarchived WAL, so that an unreachable backup repository cannot fill the volume.
 
         The primary then needs a new backup.
         """
         if self.term and not self._is_lost:
-            log.error("WAL that waits for the archive is given up: less than %d %% is free", LEAST_ROOM)
+            log.error("dropping WAL that is not archived: less than %d %% is free", MIN_FREE_PERCENT)
         self._is_lost, self._backing_up = self.term is not None, 0
         if self._kept > KEPT:
-            self._tell(KEPT)
-            # It removes old WAL.
+            self._set_wal_keep_size(KEPT)
+            # A checkpoint removes the old WAL.
             with suppress(psycopg2.Error):
                 self._server.query("CHECKPOINT")

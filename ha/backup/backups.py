@@ -1,4 +1,4 @@
-"""Start backups from the primary's agent, and report how old the last one is; no other member does."""
+"""Make scheduled and requested backups from the primary's agent, and report their state."""
 
 from __future__ import annotations
 
@@ -29,17 +29,17 @@ __all__ = ["KINDS", "Backups"]
 log = logging.getLogger("ha.backup")
 KINDS = ("full", "incr")
 """The types of backup, as pgBackRest calls them."""
-AGAIN_S, MOST_S = 60.0, 3600.0
+AGAIN_S, MAX_PAUSE_S = 60.0, 3600.0
 """The first and the longest pause after a failure."""
 READ_EVERY_S = 3600.0
-"""How often the list of backups is read again; nobody else changes it while this member leads."""
-NO_ROOM = "the last one is of no use, as the volume had no room for the WAL written meanwhile"
+"""How often the list of backups is read again. Only the primary changes it, so this can be rare."""
+NO_SPACE = "the last backup is unusable, because the volume had no free space for the WAL written during it"
 LAST = "SELECT extract(epoch FROM max(at))::bigint FROM kube_flask.restore_tests"
 PROVE = "INSERT INTO kube_flask.restore_tests (lineage, behind_s, took_s) VALUES (%s, %s, %s)"
 
 
 class Backups:
-    """Makes the backups that are due. It keeps no state on disk: the archive itself says which ones exist."""
+    """Makes the backups that are due. It keeps no state on disk, because the repository lists which ones exist."""
 
     def __init__(
         self,
@@ -55,11 +55,11 @@ class Backups:
         self.archiving = Archiving(settings, voter, server, answers, status)
         self._stanza: Stanza | None = None
         self._first: int | None = None
-        """Since when every moment can be restored."""
+        """The earliest time from which point-in-time recovery is possible without a gap."""
         self._read_at = 0.0
         self._proven: int | None = None
         self._asked, self._hurries = "", False
-        """The type of backup asked for outside the schedule, until it is made, and whether the request is new."""
+        """The type of a requested backup until it is made, and whether the request is new and skips the back-off."""
         self._running = ""
         self._error = ""
         self._failures, self._not_before = 0, 0.0
@@ -69,14 +69,14 @@ class Backups:
         if not self._settings.backup.on:
             return "the settings say `backup: {kind: none}`"
         if self.archiving.term is None:
-            return "this node is not primary"
+            return "this instance is not primary"
         if self._running:
-            return "one is being made already"
+            return "a backup is already running"
         self._asked, self._hurries = kind, True
         return None
 
     def prove(self, lineage: str, behind_s: int, took_s: int) -> None:
-        """Record that a test restore has succeeded. Raises psycopg2.Error."""
+        """Record that a restore test has succeeded. Raises psycopg2.Error."""
         self._server.query(PROVEN, dbname="repmgr")
         self._server.query(PROVE, (lineage, behind_s, took_s), dbname="repmgr")
         self._proven = int(time.time())
@@ -90,7 +90,7 @@ class Backups:
         memory = self._voter.memory
         newest, full = (stanza.newest, stanza.newest_full) if stanza else (None, None)
         return {
-            # On record long before the archive is looked into.
+            # The vote record has the lineage long before the repository is first read.
             "lineage": archiving.lineage or (memory.lineage if isinstance(memory, Record) else ""),
             "backlog": archiving.backlog,
             "broken": archiving.broken,
@@ -100,30 +100,30 @@ class Backups:
             "damaged": [backup.label for backup in (stanza.backups if stanza else ()) if backup.damaged],
             "running": self._running or self._awaited,
             "proven": self._proven,
-            # One cause mostly stops both.
+            # Archiving and backups usually fail for the same reason, so report it once.
             "error": "; ".join(dict.fromkeys(filter(None, (archiving.error, self._error)))),
         }
 
     @property
     def _complete(self) -> Stanza | None:
-        """The stanza with only its restorable backups: the end of a new one may still be lost with this primary."""
+        """The stanza without backups whose last WAL is not archived yet, and could be lost with this primary."""
         stanza = self._stanza
         return stanza and replace(stanza, backups=tuple(filter(self.archiving.has, stanza.backups)))
 
     @property
     def _awaited(self) -> str:
-        """The type of a backup that is made, and whose WAL is not archived yet; empty without one."""
+        """The type of a finished backup whose WAL is not archived yet, or "" if there is none."""
         made = self._stanza.backups if self._stanza else ()
         return next((KINDS[not each.full] for each in made if not self.archiving.has(each)), "")
 
     def tick(self) -> None:
         """Make a backup if one is due; back off after a failure."""
         try:
-            self.visit()
+            self.run_once()
         except (CommandFailed, psycopg2.Error, SettingsError, OSError, ValueError) as error:
-            self._complain(failed(error))
+            self._record_failure(failed(error))
 
-    def visit(self) -> None:
+    def run_once(self) -> None:
         """Make a backup if one is due. Raises CommandFailed, psycopg2.Error, OSError and ValueError."""
         archiving = self.archiving
         term = archiving.term
@@ -140,17 +140,17 @@ class Backups:
         if self._awaited and not archiving.broken:
             return
         kind = due(self._settings.backup, complete, time.time(), broken=archiving.broken)
-        # Without a full one there is nothing that an incremental one could go by.
+        # A due full backup outranks a request, because an incremental backup needs a full one as its base.
         kind = self._asked if self._asked and kind != "full" else kind
         if kind:
-            # Until there is a first one nothing can be restored.
+            # Do not wait for a checkpoint with the first backup, because nothing can be restored without it.
             self._make(term, kind, now=bool(self._asked) or not complete.backups)
         else:
-            # What has failed was no backup, but a look at what there is.
+            # No backup is due, so an earlier failure came from reading the repository, which has now succeeded.
             self._failures, self._error = 0, ""
 
     def _read(self, term: ArchiveTerm, found: Stanza | None = None) -> None:
-        """Read the stanza and the last test restore. found: the stanza, if it has been read already."""
+        """Read the stanza, unless it is given as `found`, and the time of the last restore test."""
         tool = self.archiving.tool
         stanza = found or sound(tool.stanza(self.archiving.lineage), term.before, term.timeline)
         self._first = tool.unbroken_since(stanza)
@@ -164,7 +164,7 @@ class Backups:
         log.info("decision back up: %s, into %s", kind, archiving.lineage)
         archiving.backing_up()
         if now:
-            # Until the first one after a promotion pgBackRest finds the former timeline in pg_control, and refuses.
+            # Until the first checkpoint after a promotion, pg_control has the old timeline and pgBackRest refuses.
             with suppress(psycopg2.Error):
                 self._server.query("CHECKPOINT")
         try:
@@ -172,7 +172,9 @@ class Backups:
                 archiving.tool.backup(archiving.lineage, kind, now=now),
                 beat=lambda: None,
                 env=SESSION,
-                unwanted=lambda: None if self._voter.leads == term.epoch else "another member leads now",
+                unwanted=lambda: (
+                    None if self._voter.leads == term.epoch else "this instance is no longer primary"
+                ),
             )
         except Abandoned as why:
             log.info("gave up the backup: %s", why)
@@ -183,13 +185,13 @@ class Backups:
         self._read(term)
         log.info("backed up in %.0f s", time.monotonic() - begun)
         if self._stanza and self._stanza.newest and not archiving.backed_up(self._stanza.newest.first):
-            self._complain(NO_ROOM)
+            self._record_failure(NO_SPACE)
         else:
             self._failures, self._error = 0, ""
 
-    def _complain(self, why: str) -> None:
+    def _record_failure(self, why: str) -> None:
         self._failures += 1
-        pause = back_off_s(self._failures, AGAIN_S, MOST_S)
+        pause = back_off_s(self._failures, AGAIN_S, MAX_PAUSE_S)
         self._not_before = time.monotonic() + pause
-        log.warning("no backup, tried again in %.0f s: %s", pause, why)
+        log.warning("the backup failed, retrying in %.0f s: %s", pause, why)
         self._error = why

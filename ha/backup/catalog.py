@@ -19,9 +19,9 @@ __all__ = [
     "Stanza",
     "choose",
     "committed",
-    "looks",
     "newest_history",
     "reachable",
+    "search_distances",
     "sound",
     "spans",
     "stanzas",
@@ -33,16 +33,18 @@ COMMIT = re.compile(r"\b(?:COMMIT|ABORT)\b\D*(\d{4}-\d\d-\d\d \d\d:\d\d:\d\d(?:\
 """Matches the end of a transaction in a line of pg_waldump whose time zone is UTC."""
 HISTORY = re.compile(r"([0-9A-F]{8})\.history")
 LOOK_BACK = 16
-"""So many of the last segments are all searched: more than lie between two heartbeats (ha.backup.archiving)."""
+"""This many of the last segments are all searched for a commit. It exceeds the distance between two heartbeats."""
 
 
 @dataclass(frozen=True)
 class Backup:
-    """One backup. full: it needs no other one. ended: from that moment on it can be restored; Unix seconds.
+    """One backup.
 
-    size, stored: bytes of the databases, and of what this backup has added to the store. damaged: pages in it have
-    another checksum than their own. first, last: the numbers of the segments of WAL without which it is worth nothing.
-    timeline, stop: where it ended; the replay has to come by there. 0 where that is not known.
+    - ended: the Unix time from which it can be restored.
+    - size, stored: the bytes of the databases, and the bytes that this backup added to the repository.
+    - damaged: pgBackRest found pages with checksum errors.
+    - first, last: the numbers of the WAL segments that it needs to become consistent.
+    - timeline, stop: where it ended, which a replay must pass through; 0 if unknown.
     """
 
     label: str
@@ -59,14 +61,14 @@ class Backup:
 
 @dataclass(frozen=True)
 class Stanza:
-    """The backups and WAL of one lineage. archive: the WAL's folder, such as 17-1. last: its last segment."""
+    """The backups and WAL of one lineage. `archive` is the WAL's folder, such as 17-1, and `last` its last segment."""
 
     lineage: str
     backups: tuple[Backup, ...] = ()
     archive: str = ""
     last: Segment | None = None
     why: str = ""
-    """Why it cannot be read; empty when it can."""
+    """The reason why the stanza cannot be read, or "" if it can."""
 
     @property
     def newest(self) -> Backup | None:
@@ -84,18 +86,18 @@ class Stanza:
 def stanzas(info: str) -> list[Stanza]:
     """Parse the output of `pgbackrest info --output=json`, the oldest lineage first. Raises ValueError."""
     try:
-        # It quotes what it cannot read, byte for byte.
+        # Not strict, because pgBackRest quotes unreadable data with its control characters.
         return sorted(
             (_stanza(raw) for raw in json.loads(info, strict=False)), key=lambda stanza: stanza.lineage
         )
     except (KeyError, TypeError, IndexError) as error:
-        raise ValueError(f"pgbackrest says nothing that can be understood: {error!r}") from error
+        raise ValueError(f"the output of pgbackrest info cannot be parsed: {error!r}") from error
 
 
 def _stanza(raw: dict[str, Any]) -> Stanza:
     archives, status = raw["archive"], raw["status"]
     newest = archives[-1] if archives else {}
-    # 1 and 2: it was made a moment ago, and has no backup yet.
+    # The codes 1 and 2 mean that the stanza is new and has no backup yet.
     why = "" if status["code"] in (0, 1, 2) else _reason(raw) or str(status["message"])
     last = segment_named(newest.get("max") or "")
     return Stanza(str(raw["name"]), tuple(map(_made, raw["backup"])), str(newest.get("id", "")), last, why)
@@ -106,7 +108,7 @@ def _made(raw: dict[str, Any]) -> Backup:
     return Backup(
         label=raw["label"],
         full=raw["type"] == "full",
-        # It says the second within which the backup ended.
+        # pgBackRest truncates the time to the second, so round up.
         ended=int(raw["timestamp"]["stop"]) + 1,
         size=int(raw["info"]["size"]),
         stored=int(raw["info"]["repository"].get("delta", 0)),
@@ -119,15 +121,16 @@ def _made(raw: dict[str, Any]) -> Backup:
 
 
 def _reason(raw: dict[str, Any]) -> str:
-    """Return the store's error in one line."""
+    """Return the repository's error in one line."""
     messages = [str(each["status"]["message"]) for each in raw.get("repo", ()) if each["status"]["code"]]
     return failed(OSError(messages[0])) if messages else ""
 
 
 def sound(stanza: Stanza, before: Sequence[Ancestor], timeline: int) -> Stanza:
-    """Return the stanza without backups that end on a branch which `timeline` has left; before: its ancestors.
+    """Return the stanza without the backups that end on an abandoned branch of the history of `timeline`.
 
-    A primary that is cut off may end a backup, although nothing of what it writes then will last.
+    `before` lists the timeline's ancestors. Such a backup comes from an isolated primary whose last writes were never
+    acknowledged.
     """
     kept = (
         backup for backup in stanza.backups if not has_left(before, timeline, backup.timeline, backup.stop)
@@ -137,9 +140,9 @@ def sound(stanza: Stanza, before: Sequence[Ancestor], timeline: int) -> Stanza:
 
 @dataclass(frozen=True)
 class Span:
-    """Backups with all the WAL from the first of them on, the oldest first. A hole in the archive ends it.
+    """Backups with gapless WAL from the first of them on, oldest first. A gap in the archive ends a span.
 
-    wal: its segments. ends: when the last transaction ended that they tell of; None when they tell of none.
+    `wal` lists its segments, and `ends` is the time of the last commit in them, or None if there is none.
     """
 
     backups: tuple[Backup, ...]
@@ -148,7 +151,7 @@ class Span:
 
     @property
     def begins(self) -> datetime:
-        """From when on every moment can be restored."""
+        """The earliest time to which this span can be restored."""
         return datetime.fromtimestamp(self.backups[0].ended, UTC)
 
     @property
@@ -158,9 +161,9 @@ class Span:
 
 
 def spans(stanza: Stanza, archived: Collection[Segment]) -> list[Span]:
-    """Return the spans that can be restored with these segments, the oldest first.
+    """Return the spans that can be restored with these segments, oldest first.
 
-    WAL is lost when a store is away for so long that the volume has no room for more.
+    Gaps arise when the repository is unreachable for so long that the volume has no space for more WAL.
     """
     made = sorted(stanza.backups, key=lambda each: each.ended)
     found = [
@@ -171,7 +174,7 @@ def spans(stanza: Stanza, archived: Collection[Segment]) -> list[Span]:
 
 
 def unbroken_since(stanza: Stanza, archived: Collection[Segment]) -> int | None:
-    """Return when the first backup ended that has no hole after it; the newest one's segments may still come."""
+    """Return the end time of the oldest backup without a later gap. The newest one's WAL may still be on its way."""
     if stanza.newest is None:
         return None
     runs = _runs(archived)
@@ -181,7 +184,7 @@ def unbroken_since(stanza: Stanza, archived: Collection[Segment]) -> int | None:
 
 
 def _runs(archived: Collection[Segment]) -> list[list[Segment]]:
-    """Group segments into runs without a gap; of two with one number the later timeline's holds both."""
+    """Group segments into runs without a gap. Of two with the same number, the later timeline's file has both."""
     newest = {each.number: each for each in sorted(archived, key=lambda each: each.timeline)}
     runs: list[list[Segment]] = []
     for number in sorted(newest):
@@ -192,11 +195,11 @@ def _runs(archived: Collection[Segment]) -> list[list[Segment]]:
 
 
 def reachable(of: Sequence[Span]) -> str:
-    """Return a phrase for people that says which moments can be restored."""
+    """Return a phrase for the user that says to which times a restore is possible."""
     parts = [
         f"from {shown(span.begins)} to {shown(span.ends)}" for span in of if span.ends and span.has_moments
     ]
-    phrases = [f"any moment {', and '.join(parts)}"] if parts else []
+    phrases = [f"any time {', and '.join(parts)}"] if parts else []
     if not of[-1].has_moments:
         phrases.append(f"{shown(of[-1].begins)}, as `latest`")
     return ", and ".join(phrases)
@@ -208,10 +211,11 @@ def committed(dump: str) -> datetime | None:
     return datetime.fromisoformat(times[-1]).replace(tzinfo=UTC) if times else None
 
 
-def looks(count: int) -> Iterator[int]:
-    """Yield which of so many segments to search for a transaction, by their distance from the end.
+def search_distances(count: int) -> Iterator[int]:
+    """Yield which of `count` segments to search for a commit, as distances from the end.
 
-    Each of the last ones, and ever fewer before: an import in one transaction may have filled thousands.
+    All of the last ones are searched, and ever fewer before them, because an import in one transaction may have filled
+    thousands.
     """
     back = 1
     while back <= count:
@@ -225,18 +229,18 @@ def newest_history(names: Iterable[str]) -> int:
 
 
 def target_timeline(names: Iterable[str]) -> str:
-    """Return recovery_target_timeline: the newest timeline, by the names of the history files in the archive.
+    """Return recovery_target_timeline: the newest timeline that has a history file in the archive.
 
-    With `latest` PostgreSQL would look for the next number until one is missing. One is, wherever a primary was never
-    confirmed. That with which a life began has no history there, and cannot be asked for by its number.
+    `latest` would not do: PostgreSQL counts upwards and stops at the first missing number, and a primary that was never
+    acknowledged leaves such a gap. A lineage's first timeline has no history file, so it is requested as `current`.
     """
     return str(newest_history(names) or "current")
 
 
 def choose(stanza: Stanza, wanted: RecoveryPoint, of: Sequence[Span]) -> list[Backup] | str:
-    """Return the backups to start from, the best first, or a sentence about what can be restored instead.
+    """Return the backups to start from, the best first, or an error message that says what can be restored instead.
 
-    The others are for the case that the first one is worth nothing. And only the WAL knows when a name was given.
+    The later ones are fallbacks, for an unusable backup or a restore point that lies before the first one.
     """
     if stanza.why:
         return f"{stanza.lineage} cannot be read: {stanza.why}"
@@ -245,7 +249,7 @@ def choose(stanza: Stanza, wanted: RecoveryPoint, of: Sequence[Span]) -> list[Ba
     if wanted.at is None:
         return [backup for span in reversed(of) for backup in reversed(span.backups)]
     for span in of:
-        # PostgreSQL stops at the first transaction that ended later; where there is none it would give up at the end.
+        # PostgreSQL stops at the first commit after the target, and fails if there is none.
         if span.ends and span.begins <= wanted.at < span.ends:
             return [backup for backup in reversed(span.backups) if backup.ended <= wanted.at.timestamp()]
-    return f"{wanted.spoken} is not in {stanza.lineage}, of which can be restored: {reachable(of)}"
+    return f"{wanted.spoken} is not in {stanza.lineage}; you can restore: {reachable(of)}"

@@ -1,4 +1,4 @@
-"""Reduce a backup's failure to one line: pgBackRest first tells what it did, and only then the cause."""
+"""Reduce pgBackRest's output for a failure to one line that names the cause."""
 
 from __future__ import annotations
 
@@ -9,24 +9,24 @@ from ha.base.process import CommandFailed
 __all__ = ["STORE_FULL", "failed"]
 
 STORE_FULL = "StorageFull"
-"""The error code of our own store for a full volume (store.py)."""
+"""The error code with which the built-in S3 server reports a full volume."""
 CAUSES = (
     (
         re.compile(rf"\b({STORE_FULL}|QuotaExceeded|Insufficient Storage)\b"),
-        "the store is full: enlarge it (of kind volume: kubectl edit pvc store-backup-0), "
-        "or `ha backups --forget` a former life",
+        "the backup repository is full: enlarge it (for kind volume: kubectl edit pvc store-backup-0), "
+        "or delete an old lineage with `ha backups --forget`",
     ),
     (
         re.compile(r"HTTP request failed with (401|403)\b|\bSignatureDoesNotMatch\b|\bInvalidAccessKeyId\b"),
-        "the store refuses the keys, with 403 (Forbidden); of kind volume they follow from the passphrase",
+        "the backup repository refuses the keys with 403 (Forbidden); for kind volume they derive from the passphrase",
     ),
-    # What is decrypted with another key mostly has a wrong end, and else no meaning.
+    # Decrypting with a wrong key usually gives bad padding (CryptoError), and otherwise garbage (FormatError).
     (
         re.compile(r"\bCryptoError\b|\bFormatError\b"),
-        "what is in the store was encrypted with another passphrase, or is damaged",
+        "the backup repository was encrypted with another passphrase, or is damaged",
     ),
 )
-"""The causes that an operator can mend; they are reported instead of the program's own words."""
+"""Causes that an operator can fix, each with the message that replaces pgBackRest's own."""
 ASIDE = ("***", "HINT")
 """The beginnings of lines that add nothing to the cause."""
 
@@ -37,7 +37,7 @@ def failed(error: Exception) -> str:
     for pattern, cause in CAUSES:
         if pattern.search(text):
             return cause
-    # What PostgreSQL has said is told within pgBackRest's own error, and last.
+    # Take the last ERROR, because pgBackRest nests PostgreSQL's error inside its own.
     lines = [line.strip() for line in text[max(text.rfind("ERROR:"), 0) :].splitlines() if line.strip()]
     if not lines:
         return str(error)

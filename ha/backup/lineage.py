@@ -1,7 +1,7 @@
-"""Name each life of a cluster with a lineage, under which its backups are kept (rule B4).
+"""Name lineages. A lineage is one continuous history of a cluster, and its backups are stored under that name.
 
-It is in the record of the vote and in the database. Agents of earlier releases drop it from the record at their next
-write, and a restored database has its source's: of the two the newer one counts.
+The name is in the vote record and in the database, and the newer of the two counts. Either can be outdated: older
+agents drop it from the record, and a restored database has its source's.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from datetime import UTC, datetime, timedelta
 __all__ = ["LINEAGE", "mint", "newest"]
 
 LINEAGE = re.compile(r"(\d{8}-\d{6})-[0-9a-f]{4}")
-"""A lineage is the UTC time at which it began, and four random digits that tell clusters of the same second apart."""
+"""A lineage's name is the UTC time at which it began, and four random hex digits to make it unique."""
 FORM = "%Y%m%d-%H%M%S"
 
 
@@ -24,7 +24,7 @@ def newest(known: Iterable[str]) -> str:
 
 
 def mint(now: datetime, known: Iterable[str] = ()) -> str:
-    """Return a new lineage that is later than all known ones, whatever this clock says."""
+    """Return a new lineage that sorts after all known ones, even if this machine's clock is behind."""
     if match := LINEAGE.fullmatch(newest(known)):
         last = datetime.strptime(match[1], FORM).replace(tzinfo=UTC)
         now = max(now, last + timedelta(seconds=1))

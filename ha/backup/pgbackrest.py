@@ -23,8 +23,8 @@ from ha.backup.catalog import (
     Span,
     Stanza,
     committed,
-    looks,
     newest_history,
+    search_distances,
     sound,
     spans,
     stanzas,
@@ -55,40 +55,40 @@ __all__ = [
 ]
 
 MOUNTED = Path("/etc/kube-flask/backup")
-"""Where synth mounts the passphrase, and the keys of the store."""
+"""Where synth mounts the passphrase and the credentials of the backup repository."""
 PUBLIC_CAS = "/etc/ssl/certs"
 """Filled by Debian's package ca-certificates."""
 PASSPHRASE = "password"
 FOLDER = "pgbackrest"
-"""In the run folder."""
+"""pgBackRest's folder inside the run folder."""
 SILENT_S = 20
-"""How long pgBackRest gives a store to answer; each command asks up to four times."""
+"""pgBackRest's io-timeout. Each command makes up to four attempts."""
 SECONDS = 120
 """The timeout of every command but backups and restores; pgBackRest gives up by itself before that."""
 COPIES = 8
-"""The processes of a restore, during which this member serves nobody yet."""
+"""The number of parallel processes of a restore. The instance serves no clients during it."""
 AWAY = "[invalid]"
-"""What pgBackRest calls the stanza that it could not ask for."""
+"""The stanza name that `pgbackrest info` reports when it cannot reach the repository."""
 NEXT = 3
-"""So many segments after a moment are searched first: they hold a heartbeat or another transaction."""
+"""How many segments after a target time are searched first for a commit. One of them has at least a heartbeat."""
 SESSION = {"PGOPTIONS": options()}
-"""The environment of programs that wait for a checkpoint or read every table."""
+"""Session options that lift users' timeouts, for programs that wait for a checkpoint or read every table."""
 READERS = 4
-"""The threads that read WAL at the same time; they mostly wait for the store."""
-SAY_EVERY_S = 5.0
+"""The number of threads that read archived WAL in parallel. They mostly wait for the repository."""
+PROGRESS_EVERY_S = 5.0
 POINT = re.compile(r"\bRESTORE_POINT (.*)")
 """Matches a restore point in a line of pg_waldump."""
 
 
 class Stored(NamedTuple):
-    """A file in the store. at: when it came there, by the store's clock; Unix seconds."""
+    """A file in the backup repository, and the Unix time at which it was stored, by the repository's clock."""
 
     path: str
     at: float
 
 
 def store_keys(passphrase: str) -> Keys:
-    """Derive the keys of the store of kind `volume` from the passphrase, which itself is never sent."""
+    """Derive the built-in S3 server's access keys from the passphrase, so that the passphrase is never sent."""
     return Keys(
         "kube-flask", hmac.new(passphrase.encode(), b"the keys of the store", hashlib.sha256).hexdigest()
     )
@@ -99,7 +99,7 @@ def passphrase(mounted: Path = MOUNTED) -> str:
     if not (text := _value(mounted, PASSPHRASE)).strip():
         raise SettingsError(
             f"there is no passphrase for backups: the Secret that is mounted at {mounted} needs the key {PASSPHRASE}; "
-            "what was encrypted with another one cannot be read"
+            "backups that were encrypted with another passphrase cannot be read"
         )
     return text
 
@@ -118,7 +118,7 @@ def configuration(settings: Settings, lineage: str, mounted: Path = MOUNTED) -> 
         "repo1-path": f"/{settings.cluster}",
         "repo1-cipher-type": "aes-256-cbc",
         "repo1-cipher-pass": secret,
-        # Small files together, and of large ones only the blocks that have changed.
+        # Bundle small files, and store only the changed blocks of large ones.
         "repo1-bundle": "y",
         "repo1-block": "y",
         "repo1-retention-full-type": "time",
@@ -171,7 +171,7 @@ def _store(settings: Settings, secret: str, mounted: Path) -> dict[str, str]:
         "repo1-s3-endpoint": backup.host,
         "repo1-storage-port": str(backup.port),
         "repo1-s3-region": backup.region,
-        # Amazon wants the bucket in the host's name, most others in the path.
+        # Amazon wants the bucket in the host name, and most other S3 servers want it in the path.
         "repo1-s3-uri-style": "host" if backup.host.endswith(".amazonaws.com") else "path",
     }
     if backup.kind == "volume":
@@ -203,9 +203,9 @@ def _needed(mounted: Path, name: str) -> str:
 
 
 class Tool:
-    """Runs pgBackRest with this member's configuration. Methods raise CommandFailed, OSError and SettingsError.
+    """Runs pgBackRest with this instance's configuration. Methods raise CommandFailed, OSError and SettingsError.
 
-    beat: called while they run; a store that does not answer takes a minute.
+    `beat` is called while a command runs, which takes a minute if the repository does not answer.
     """
 
     def __init__(
@@ -223,7 +223,7 @@ class Tool:
         self.configure("")
 
     def configure(self, lineage: str) -> None:
-        """Write the configuration anew where a key or the stanza has changed."""
+        """Rewrite the configuration if the credentials or the stanza have changed."""
         text = configuration(self._settings, lineage, self._mounted)
         self.folder.mkdir(mode=0o700, exist_ok=True)
         if self._config.exists() and self._config.read_text() == text:
@@ -243,25 +243,25 @@ class Tool:
         self._run("stanza-create", lineage=lineage)
 
     def backup(self, lineage: str, kind: str, *, now: bool) -> list[str]:
-        """Return the command for a `full` or `incr` backup: one process of the lowest priority, to run in SESSION.
+        """Return the low-priority command for a `full` or `incr` backup. Run it with the environment SESSION.
 
-        now: with a checkpoint of its own, which the disk feels; else it waits for the next one, up to 5 minutes.
+        With `now` it forces a checkpoint, which causes I/O. Otherwise it waits up to 5 minutes for the next one.
         """
         fast = "--start-fast" if now else "--no-start-fast"
-        # A check would ask for PostgreSQL's own archiver, and wait for it. What another member has begun is resumed by
-        # the sizes and seconds of its files, which may have other content here.
+        # No archive check: it would wait for PostgreSQL's own archiver. No resume: pgBackRest compares only sizes and
+        # timestamps, and another instance's files with the same ones may have other content.
         words = (f"--type={kind}", fast, "--no-archive-check", "--no-resume", "backup")
         return ["nice", "-n", "15", *self.command(*words, lineage=lineage)]
 
     def push(self, lineage: str, file: Path) -> None:
-        """Archive a segment of WAL, or the history of a timeline. One that is there already stays as it is."""
+        """Archive a WAL segment or a timeline history file. A file that is already archived stays unchanged."""
         command = ["nice", "-n", "10", *self.command("archive-push", str(file), lineage=lineage)]
         run(command, timeout_s=SECONDS, beat=self._beat)
 
     def restore(self, lineage: str, label: str, data: Path) -> list[str]:
         """Return the command that copies a backup into an empty folder.
 
-        Of all its types only `none` leaves what ALTER SYSTEM has set as it was: `preserve` drops the whole file.
+        Only `--type=none` keeps the ALTER SYSTEM settings as they were. `preserve` drops the whole file.
         """
         words = ("--type=none", f"--process-max={COPIES}", f"--set={label}", f"--pg1-path={data}", "restore")
         return self.command(*words, lineage=lineage)
@@ -286,10 +286,10 @@ class Tool:
         return target_timeline(self._names(stanza))
 
     def spans(self, stanza: Stanza, wanted: RecoveryPoint | None = None) -> list[Span]:
-        """Return the spans of this stanza that can be restored, the oldest first.
+        """Return the stanza's restorable spans, oldest first.
 
-        wanted: the recovery target. The spans' ends, for which WAL is read, then need to be known only up to it; and
-        `latest` and restore points must not fail for a segment that they do not need.
+        Finding a span's end reads WAL. With the recovery target `wanted`, only as much is read as that target needs, so
+        `latest` and restore points do not fail because of a segment that they do not use.
         """
         if stanza.why or not stanza.backups:
             return []
@@ -302,7 +302,7 @@ class Tool:
         return [replace(span, ends=self._some_commit(files, span, at)) for span in found]
 
     def unbroken_since(self, stanza: Stanza) -> int | None:
-        """Return from when on every moment can be restored, in Unix seconds; None without a backup."""
+        """Return the Unix time from which point-in-time recovery has no gap, or None without a backup."""
         if not stanza.backups:
             return None
         return unbroken_since(stanza, _segments(stanza, self._names(stanza, "--recurse")))
@@ -310,7 +310,7 @@ class Tool:
     def has_point(
         self, stanza: Stanza, of: Sequence[Span], name: str, say: Callable[[str], None] = lambda text: None
     ) -> bool:
-        """Return whether a restore point of that name can be reached; all WAL is read for one that is not there."""
+        """Return whether a restore point of that name can be reached. For an unknown name, this reads all WAL."""
         files = _segments(stanza, self._names(stanza, "--recurse"))
         places = [
             files[segment]
@@ -324,10 +324,10 @@ class Tool:
             for stored, dump in zip(places, dumps, strict=True):
                 if name in POINT.findall(dump):
                     return True
-                if time.monotonic() - reported_at > SAY_EVERY_S:
+                if time.monotonic() - reported_at > PROGRESS_EVERY_S:
                     reported_at = time.monotonic()
                     back = shown(datetime.fromtimestamp(stored.at, UTC))
-                    say(f"{name} is no restore point since {back}; looking further back ...")
+                    say(f"no restore point {name} since {back}; searching further back ...")
             return False
         finally:
             threads.shutdown(cancel_futures=True)
@@ -349,13 +349,13 @@ class Tool:
     def _some_commit(
         self, files: Mapping[Segment, Stored], span: Span, after: datetime | None
     ) -> datetime | None:
-        """Return the end of some transaction later than `after`; else that of the last one that can be found."""
+        """Return the time of some commit later than `after`, or else of the last commit that can be found."""
         if after is not None:
             later = [segment for segment in span.wal if files[segment].at >= after.timestamp()]
             for at in self._commits(files, later[:NEXT]):
                 if at > after:
                     return at
-        return next(self._commits(files, [span.wal[-back] for back in looks(len(span.wal))]), None)
+        return next(self._commits(files, [span.wal[-back] for back in search_distances(len(span.wal))]), None)
 
     def _commits(self, files: Mapping[Segment, Stored], of: Sequence[Segment]) -> Iterator[datetime]:
         """Yield when the last transaction of each segment ended, skipping segments without one."""
@@ -366,16 +366,16 @@ class Tool:
         """Return pg_waldump's output for the records of one kind in a segment."""
         with TemporaryDirectory() as place:
             file = Path(place) / _file(path)
-            # Decrypted by pgBackRest, which leaves it compressed. pg_waldump ends with an error where the WAL does.
+            # pgBackRest decrypts but does not decompress. pg_waldump always exits with an error at the end of the WAL.
             get, there = shlex.join(self.command("repo-get", path)), shlex.quote(str(file))
             dump = f"{get} | zstd -dqfo {there} && {{ pg_waldump --rmgr={kind} {there} || true; }}"
             return run(["sh", "-c", dump], timeout_s=SECONDS, beat=self._beat, env={"TZ": "UTC"})
 
     def forget(self, lineage: str) -> None:
-        """Remove a whole stanza, for good."""
+        """Delete a whole stanza permanently."""
         self._run("stop", lineage=lineage)
         try:
-            # It looks whether a server runs there, which is another life's by now.
+            # Without --force, pgBackRest refuses because a server runs in that folder. It is of another lineage.
             data = f"--pg1-path={self._settings.volume / 'pgdata'}"
             self._run("--force", data, "stanza-delete", lineage=lineage)
         finally:
@@ -387,7 +387,7 @@ def _archive(stanza: Stanza) -> str:
 
 
 def _segments(stanza: Stanza, listed: Mapping[str, Mapping[str, float]]) -> dict[Segment, Stored]:
-    """Return where the stanza's segments are in the store, from the listing of its archive."""
+    """Return where the stanza's segments are in the repository, from the listing of its archive."""
     found = ((segment_named(_file(path)), path, about) for path, about in listed.items())
     return {
         segment: Stored(f"{_archive(stanza)}/{path}", float(about.get("time", 0)))

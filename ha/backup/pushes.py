@@ -1,7 +1,7 @@
-"""Decide what a primary pushes into the archive: it goes on where the archive ends, whoever wrote that (rule B2).
+"""Decide which WAL a primary archives. It continues where the archive ends, whichever instance wrote that.
 
-Segments go one after the other, so that the archive has no hole but where WAL was lost. After one it goes on with the
-segment in which a later backup begins. So the archive itself always says where to go on, and no state can be lost.
+Segments are archived in order, so the archive has a gap only where WAL was lost. After a gap, archiving continues with
+the segment in which a later backup begins. The archive itself thus always shows where to continue.
 """
 
 from __future__ import annotations
@@ -14,13 +14,13 @@ from ha.postgres.wal.wal_names import Ancestor, Segment, history_name, segment_o
 __all__ = ["KEPT", "end_of", "histories", "kept", "segment_at"]
 
 KEPT = 16
-"""Segments that PostgreSQL keeps anyway: wal_keep_size in kube-flask.conf."""
+"""The number of segments that PostgreSQL keeps by default (wal_keep_size in kube-flask.conf)."""
 AHEAD = 8
 """The most segments that are written before the next poll."""
 
 
 def segment_at(number: int, before: Sequence[Ancestor], timeline: int) -> Segment:
-    """Return the segment of that number in a history; where timelines part, the later one's file holds both."""
+    """Return the segment with that number on this timeline's history. At a fork, the later timeline's file is used."""
     of = next((each.timeline for each in before if number < segment_of(each.until)), timeline)
     return Segment(number, of)
 
@@ -36,9 +36,9 @@ def end_of(stanza: Stanza, begun: Segment) -> Segment:
 
 
 def kept(now: int, waiting: int) -> int:
-    """Return how many segments PostgreSQL is to keep when so many wait for the archive; now: how many it keeps.
+    """Return how many segments PostgreSQL should keep, given that it keeps `now` and `waiting` are not archived.
 
-    Each change makes all its processes read their configuration again.
+    The result changes in large steps, because each change makes all of PostgreSQL's processes reload.
     """
     if waiting <= 1:
         return KEPT

@@ -29,8 +29,8 @@ BESIDE = {
     *("t", "z", "utc", "gmt", "am", "pm", "at", "a", "an", "the", "last", "st", "nd", "rd", "th", "s", "sec"),
     *("second", "m", "min", "minute", "h", "hour", "d", "day", "week"),
 }
-"""The other words that people write in times, in the singular."""
-MOST_BYTES = 63
+"""The other words that may occur in a time, in the singular."""
+MAX_BYTES = 63
 """The longest name of a restore point (MAXFNAMELEN, xlog_internal.h)."""
 
 
@@ -38,7 +38,7 @@ MOST_BYTES = 63
 class RecoveryPoint:
     """A recovery target: the end of the archive, a time, or a named restore point.
 
-    note: tells the user how the text was understood where it left something open.
+    `note` tells the user how an ambiguous text was interpreted.
     """
 
     at: datetime | None = None
@@ -51,7 +51,7 @@ class RecoveryPoint:
 
     @property
     def spoken(self) -> str:
-        """The target for people, with all its digits."""
+        """The target as it is shown to the user, with fractions of a second."""
         if self.at is None:
             return str(self)
         fraction = f".{self.at.microsecond:06}".rstrip("0") if self.at.microsecond else ""
@@ -64,13 +64,13 @@ def shown(at: datetime) -> str:
 
 
 def parse_point(text: str, now: datetime | None = None) -> RecoveryPoint:
-    """Parse a recovery target. Raises ValueError with a sentence for what looks like a time and is none.
+    """Parse a recovery target. Raises ValueError for a text that looks like a time but is not a valid one.
 
-    Without a zone it is UTC, in which all of the platform tells times; without a day the last one that had this time.
+    A time without a zone is UTC. A time without a date is its most recent occurrence.
     """
     cleaned = " ".join(text.split())
     if not cleaned:
-        raise ValueError(f"an empty text says no moment; write latest, or a time such as {EXAMPLE}")
+        raise ValueError(f"the recovery target is empty; write latest, or a time such as {EXAMPLE}")
     if cleaned.lower() == "latest":
         return RecoveryPoint()
     match = ZONE.fullmatch(cleaned)
@@ -80,10 +80,10 @@ def parse_point(text: str, now: datetime | None = None) -> RecoveryPoint:
     except (ValueError, OverflowError):
         at = None
     if at is None and _is_like_a_time(cleaned):
-        raise ValueError(f"{cleaned!r} is no time that can be understood; write it as {EXAMPLE}")
+        raise ValueError(f"{cleaned!r} is not a valid time; write it as {EXAMPLE}")
     if at is None:
-        if len(text.encode()) > MOST_BYTES:
-            raise ValueError(f"no restore point has a name of more than {MOST_BYTES} bytes")
+        if len(text.encode()) > MAX_BYTES:
+            raise ValueError(f"no restore point has a name of more than {MAX_BYTES} bytes")
         return RecoveryPoint(name=text)
     if not DATE.match(cleaned):
         return RecoveryPoint(at, note=f"{cleaned} is read as {RecoveryPoint(at).spoken}.")
@@ -98,13 +98,13 @@ def _offset(zone: str) -> timezone:
 
 
 def _time(plain: str, zone: timezone, now: datetime) -> datetime | None:
-    """Parse a time into UTC; plain: its text without the zone.
+    """Parse a time into UTC. `plain` is its text without the zone.
 
-    Raises ValueError and OverflowError for an impossible one.
+    Raises ValueError and OverflowError for an impossible time.
     """
     if DATE.match(plain):
         at = datetime.fromisoformat(plain)
-        # A day alone is many moments, and so is a time of two zones.
+        # Refuse a date without a time, and a time with two different zones, because both are ambiguous.
         is_one = plain[10:] and at.utcoffset() in (None, zone.utcoffset(None))
         return at.replace(tzinfo=zone).astimezone(UTC) if is_one else None
     for form in FORMS:
@@ -122,10 +122,10 @@ def _time(plain: str, zone: timezone, now: datetime) -> datetime | None:
 
 
 def _is_like_a_time(text: str) -> bool:
-    """Return whether a text has only the words of times, so that it is not mistaken for a restore point's name."""
+    """Return whether a text consists only of words used in times, and so is not a restore point's name."""
     if DATE.match(text):
         return True
-    # CET and the like are the zones that more than one part of the world has.
+    # Ignore zone abbreviations such as CET here. They are not supported, because several are ambiguous.
     words = {word.lower() for word in re.findall(r"[^\W\d_]+", text) if not re.fullmatch(r"[A-Z]{3,4}", word)}
     known = RELATIVE | CALENDAR | BESIDE
     if not all(word in known or word.removesuffix("s") in known for word in words):

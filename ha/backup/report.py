@@ -1,4 +1,4 @@
-"""Report the state of the backups to `ha status` and Prometheus, from what the primary tells."""
+"""Turn the primary's backup status into the text of `ha status` and into Prometheus metrics."""
 
 from __future__ import annotations
 
@@ -16,8 +16,7 @@ __all__ = ["age", "backup_status", "families", "line", "warnings"]
 BackupStatus = Mapping[str, Any]
 HOUR_S, DAY_S = 3600, 86400
 BACKLOG = 16
-"""The operator is warned when so many segments wait: 256 MB of WAL. A store as quick as the database leaves at most
-one."""
+"""Warn at this backlog of segments (256 MB of WAL). A repository that keeps up leaves at most one."""
 
 
 def backup_status(nodes: Iterable[Mapping[str, Any]]) -> BackupStatus | None:
@@ -41,31 +40,31 @@ def line(nodes: Iterable[Mapping[str, Any]], now: float) -> str | None:
     if status["last"] is None:
         return f"backups: {'the first one is being made' if status['running'] else 'none yet'}"
     parts = [f"last {age(now - status['last'])} ago, full {age(now - status['last_full'])} ago"]
-    parts += [f"any moment of the last {age(now - status['first'])}"]
-    parts += [f"{status['backlog']} segments wait for the archive"] if status["backlog"] > 1 else []
-    proven = status["proven"]
-    parts += [f"restore proven {age(now - proven)} ago" if proven else "restore not proven yet"]
+    parts += [f"point-in-time recovery for the last {age(now - status['first'])}"]
+    parts += [f"{status['backlog']} WAL segments to archive"] if status["backlog"] > 1 else []
+    tested = status["proven"]
+    parts += [f"restore tested {age(now - tested)} ago" if tested else "restore not tested yet"]
     return f"backups: {'; '.join(parts)}"
 
 
 def warnings(nodes: Iterable[Mapping[str, Any]], settings: Backup, now: float) -> list[str]:
-    """Return the warnings about backups, one sentence each."""
+    """Return the warnings about backups."""
     status = backup_status(nodes)
     if status is None:
         return []
-    sentences = []
+    messages = []
     if status["error"]:
-        sentences.append(f"backups: {status['error']}")
+        messages.append(f"backups: {status['error']}")
     if status["broken"]:
-        sentences.append(
-            "WAL was lost before it was archived: later moments can be restored from the next backup on"
+        messages.append(
+            "WAL was lost before it was archived: point-in-time recovery resumes with the next backup"
         )
     if status["backlog"] >= BACKLOG:
-        sentences.append(
-            f"{status['backlog']} segments of WAL wait for the archive, and take room until they are in it"
+        messages.append(
+            f"{status['backlog']} WAL segments are waiting to be archived, and use disk space until then"
         )
     if settings.on and status["last"] is not None and now - status["last"] > 2 * settings.every_h * HOUR_S:
-        sentences.append(
+        messages.append(
             f"the last backup is {age(now - status['last'])} old, and one is due every {settings.every_h} h"
         )
     if (
@@ -73,22 +72,22 @@ def warnings(nodes: Iterable[Mapping[str, Any]], settings: Backup, now: float) -
         and status["proven"]
         and now - status["proven"] > 2 * settings.test_every_d * DAY_S
     ):
-        sentences.append(f"no restore was proven for {age(now - status['proven'])}")
-    sentences += [
+        messages.append(f"no restore test has succeeded for {age(now - status['proven'])}")
+    messages += [
         f"backup {label} has damaged pages: see pg_amcheck, and the disk" for label in status["damaged"]
     ]
-    return sentences
+    return messages
 
 
 def families(status: BackupStatus | None, now: float) -> Iterator[Metric]:
-    """Yield the primary's metrics. Other members have none, so an alert must also check that there are any."""
+    """Yield the primary's metrics. Standbys have none, so an alert must also check that the metrics exist."""
     if status is None:
         return
-    yield _one("archive_backlog", "Segments of WAL that wait for the archive.", status["backlog"])
+    yield _one("archive_backlog", "WAL segments that are waiting to be archived.", status["backlog"])
     yield _one(
         "archive_broken", "1 while WAL since the last backup is missing in the archive.", status["broken"]
     )
-    ages = GaugeMetricFamily(f"{PREFIX}backup_age_seconds", "Since the last backup ended.", labels=["type"])
+    ages = GaugeMetricFamily(f"{PREFIX}backup_age_seconds", "Age of the last backup.", labels=["type"])
     for kind, at in (("any", status["last"]), ("full", status["last_full"])):
         if at is not None:
             ages.add_metric([kind], now - at)
@@ -96,7 +95,7 @@ def families(status: BackupStatus | None, now: float) -> Iterator[Metric]:
     if status["proven"] is not None:
         yield _one(
             "restore_proven_age_seconds",
-            "Since a restore was tried and all was there.",
+            "Time since the last successful restore test.",
             now - status["proven"],
         )
 

@@ -1,7 +1,7 @@
 """Create a cluster's first data from a backup (the setting `restore`) instead of with initdb.
 
-All of it happens beside PGDATA, which is replaced in the last step: interrupted anywhere, it begins again. A target
-that cannot be reached is refused before anything is copied.
+The restore runs in a folder beside PGDATA and replaces it in the last step, so it can be interrupted and started again
+at any point. An unreachable recovery target is refused before anything is copied.
 """
 
 from __future__ import annotations
@@ -49,8 +49,8 @@ __all__ = [
 ]
 
 log = logging.getLogger("ha.restore")
-LOOK_S = 0.5
-SAY_EVERY_S = 30.0
+POLL_S = 0.5
+PROGRESS_EVERY_S = 30.0
 LOGIN_S = 120
 """The timeout of a login after the replay, whose checkpoint saturates the disk. A miss fails the whole restore."""
 STOP_S = 600.0
@@ -63,7 +63,7 @@ USELESS = (
     "is not a child of this server's history",
     "which is before backup lsn",
 )
-"""What PostgreSQL, and last pgBackRest, say of a backup that ends on a lost branch, or after the moment wanted."""
+"""The errors of PostgreSQL and pgBackRest for a backup that ends on an abandoned branch or after the target."""
 LAST_LINES = 5
 TARGET = "restore.json"
 STATUS_LINE = 7
@@ -76,17 +76,17 @@ DELETE FROM repmgr.nodes;
 INSERT INTO kube_flask.lineages (lineage, origin) VALUES (%s, %s);
 SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots
 """
-"""Makes the data this cluster's own: the epochs and members in it are those of the cluster it comes from."""
+"""Detaches the restored data from its source cluster, whose epochs, instances and slots it still contains."""
 KNOWN = "SELECT lineage FROM kube_flask.lineages"
 
 
 Connect = Callable[[str], psycopg2.extensions.connection]
-"""A superuser's session in one of the restored databases."""
+"""Opens a superuser session in one of the restored databases."""
 
 
 @dataclass(frozen=True)
 class RecoveryTarget:
-    """The lineage to restore, and the moment to restore it to."""
+    """The lineage to restore, and the time or restore point to restore it to."""
 
     lineage: str
     at: str
@@ -101,14 +101,14 @@ def keep_target(volume: Volume, target: RecoveryTarget) -> None:
 
 
 class Unreachable(RuntimeError):
-    """The settings ask for a moment that is not there; the text says which ones are."""
+    """The recovery target cannot be reached. The message says which targets can."""
 
 
 def recovery_options(fetch: str, wanted: RecoveryPoint, timeline: str) -> dict[str, str]:
     """Return PostgreSQL's settings for the replay.
 
-    PostgreSQL takes any exit code of restore_command up to 125 for the end of the archive: a store that does not answer
-    must not look like that.
+    PostgreSQL treats every exit code of restore_command up to 125 as the end of the archive. Errors are mapped to 200,
+    so that an unreachable repository aborts the recovery instead of ending it early.
     """
     target = {}
     if wanted.at is not None:
@@ -129,12 +129,12 @@ def widest(one: Mapping[str, int], other: Mapping[str, int]) -> dict[str, int]:
 
 
 def is_for_an_older_one(output: str, wanted: RecoveryPoint) -> bool:
-    """Return whether a replay that failed with these words may succeed from the backup before."""
+    """Return whether a replay that failed with this output may succeed from an older backup."""
     return any(words in output for words in USELESS) or (bool(wanted.name) and TOO_EARLY in output)
 
 
 class Restoring:
-    """Makes the first data of a cluster. Its caller tries again after a failure."""
+    """Restores a cluster's first data. The caller retries after a failure."""
 
     def __init__(
         self,
@@ -149,7 +149,7 @@ class Restoring:
         self._beat = beat
         self._ending = ending
         self._look = look
-        """Called with the folder of PostgreSQL's socket, while the restored databases run and nobody else uses them."""
+        """Called with PostgreSQL's socket folder while the restored databases run, before any client can connect."""
         self.tool = Tool(settings, beat=beat)
 
     @property
@@ -180,7 +180,9 @@ class Restoring:
             except CommandFailed as error:
                 if number == len(chosen) or not is_for_an_older_one(error.output, wanted):
                     raise
-                log.warning("not from %s, the backup before it is tried: %s", backup.label, failed(error))
+                log.warning(
+                    "restoring %s failed, trying the previous backup: %s", backup.label, failed(error)
+                )
                 continue
             break
         self._volume.adopt_incoming()
@@ -207,9 +209,9 @@ class Restoring:
         )
 
     def _replay(self, stanza: Stanza, wanted: RecoveryPoint, timeline: str) -> None:
-        """Run PostgreSQL alone on the copy until it reaches the target; then make the data this cluster's own."""
+        """Run a private PostgreSQL on the copy until it reaches the target, then detach the data from its source."""
         data = self._volume.incoming
-        # As the source left them; what the platform wants of them is on the command line.
+        # Remove the source's state files. The recovery settings are passed on the command line.
         for name in ("standby.signal", "recovery.signal", "postmaster.pid"):
             (data / name).unlink(missing_ok=True)
         (data / "recovery.signal").touch()
@@ -220,10 +222,13 @@ class Restoring:
             try:
                 return self._finish(stanza, wanted, timeline)
             except CommandFailed:
-                # The source may have got room for more after the backup; its WAL has said so by now (pg_control).
+                # The source may have raised limits such as max_connections after the backup. The replay has written the
+                # new values to pg_control, so retry with those.
                 if (wider := widest(room, standby_floor(data))) == room:
                     raise
-            log.info("the source had room for more after the backup, and so the replay goes on with as much")
+            log.info(
+                "the source raised its limits after the backup, so the replay continues with those limits"
+            )
             room = wider
 
     def _finish(self, stanza: Stanza, wanted: RecoveryPoint, timeline: str) -> None:
@@ -235,15 +240,13 @@ class Restoring:
                 cursor.execute(KNOWN)
                 lineage = mint(datetime.now(UTC), [name for (name,) in cursor.fetchall()])
                 cursor.execute(OWN, (lineage, f"{stanza.lineage} at {wanted}"))
-                # The file is of the backup; the table was replayed.
+                # postgresql.auto.conf is as old as the backup, whereas the table was replayed up to the target.
                 AlterSystem(data, connect).follow(read_table(session))
             if str(wanted) == "latest" and self._ends_early(stanza, connect):
-                log.error(
-                    "the archive of %s has a hole: what came after it cannot be restored", stanza.lineage
-                )
+                log.error("the archive of %s has a hole: later changes cannot be restored", stanza.lineage)
             self._look(folder, connect)
             log.info(
-                "restored %s as it was at %s; it goes on as %s",
+                "restored %s as it was at %s; its new lineage is %s",
                 stanza.lineage,
                 wanted.spoken,
                 lineage,
@@ -262,14 +265,14 @@ class Restoring:
     def _server(self, target: dict[str, str]) -> Iterator[tuple[Path, Connect]]:
         """Run a private PostgreSQL on the copy, yield when its recovery has ended, and stop it cleanly."""
         with TemporaryDirectory(prefix="restore-") as folder:
-            yield from self._alone(Path(folder), target)
+            yield from self._run_private(Path(folder), target)
 
-    def _alone(self, folder: Path, target: dict[str, str]) -> Iterator[tuple[Path, Connect]]:
+    def _run_private(self, folder: Path, target: dict[str, str]) -> Iterator[tuple[Path, Connect]]:
         alone = {
             **{"listen_addresses": "", "unix_socket_directories": str(folder), "ssl": "off"},
-            # Nobody reads before the end, and so the replay needs no more connections than there are.
+            # Without hot standby, the replay does not require the source's max_connections.
             **{"hot_standby": "off", "archive_mode": "off", "synchronous_standby_names": ""},
-            # What the source receives by subscriptions is its own.
+            # Do not start the source's subscriptions, which would consume changes meant for the source.
             **{"max_logical_replication_workers": "0"},
         }
         words = [word for name, value in {**alone, **target}.items() for word in ("-c", f"{name}={value}")]
@@ -309,13 +312,13 @@ class Restoring:
         logged_at = time.monotonic()
         while not _is_ready(self._volume.incoming):
             self._beat()
-            if ends(child, LOOK_S):
+            if ends(child, POLL_S):
                 raise CommandFailed(command, child.returncode, _important(log_file.read_text()))
             if self._ending.is_set():
                 raise Abandoned("the pod is ending")
-            if time.monotonic() - logged_at > SAY_EVERY_S:
+            if time.monotonic() - logged_at > PROGRESS_EVERY_S:
                 logged_at = time.monotonic()
-                log.info("it replays: %s", " ".join(log_file.read_text().splitlines()[-1:]))
+                log.info("replaying WAL: %s", " ".join(log_file.read_text().splitlines()[-1:]))
 
 
 def _is_ready(data: Path) -> bool:

@@ -1,10 +1,10 @@
-"""`ha store`: keeps backups on a volume, and answers pgBackRest as S3 does, so that there is one way to all stores.
+"""`ha store`: a minimal S3 server that keeps backups on a volume, so that all kinds of repository work alike.
 
-The primary's agent starts a backup, and there pgBackRest makes one only when its repository is a store of objects. With
-a server of its own kind it must be started beside that, which would need a way back to every PostgreSQL. An object is a
-file here, whole and on disk before its upload is answered; what pgBackRest sends is encrypted already.
+The primary's agent runs pgBackRest, which can back up from there only to object storage. With pgBackRest's own
+repository host, the backup would have to start on that host, which would need access to every instance. Each object is
+a file that is complete and on disk before its upload is answered. pgBackRest has already encrypted it.
 
-https://docs.aws.amazon.com/AmazonS3/latest/API/API_Operations.html: of these the ones that pgBackRest uses.
+Only the operations that pgBackRest uses exist: https://docs.aws.amazon.com/AmazonS3/latest/API/API_Operations.html
 """
 
 from __future__ import annotations
@@ -42,10 +42,10 @@ __all__ = ["Folder", "Server"]
 
 log = logging.getLogger("ha.store")
 BLOCK = 1 << 20
-MOST_XML = 16 << 20
+MAX_XML = 16 << 20
 """The largest XML body: enough for the parts of an upload, or a thousand names to delete."""
 IDLE_S = 120
-"""pgBackRest keeps its connections while it reads the database."""
+"""The idle timeout is long, because pgBackRest keeps its connections open while it reads the database."""
 KEEPALIVE_S = 5.0
 """The longest silence while the parts of an upload are joined. pgBackRest's io-timeout is 20 s."""
 XML_DECLARATION = '<?xml version="1.0" encoding="UTF-8"?>'
@@ -57,7 +57,7 @@ RANGE = re.compile(r"bytes=(\d+)-(\d*)")
 
 
 class S3Error(Exception):
-    """An answer that is an error, by S3's own code for it."""
+    """An error response, with its HTTP status and S3 error code."""
 
     def __init__(self, status: int, code: str) -> None:
         super().__init__(code)
@@ -66,7 +66,7 @@ class S3Error(Exception):
 
 @dataclass(frozen=True)
 class Entry:
-    """One object, or a common beginning of several."""
+    """One object, or a common prefix of several, in a listing."""
 
     key: str
     size: int = 0
@@ -74,12 +74,12 @@ class Entry:
 
 
 class Folder:
-    """Objects by bucket and key, as files. A key never is the beginning of another one's path, as in any folder."""
+    """Stores objects as files by bucket and key. As in any file system, a key cannot also be another key's folder."""
 
     def __init__(self, root: Path) -> None:
         self._root = root
         self._parts = root / PARTS
-        # What a former process had begun nobody can end.
+        # Uploads that were in progress before a restart cannot be completed.
         shutil.rmtree(self._parts, ignore_errors=True)
         self._parts.mkdir(parents=True)
 
@@ -113,7 +113,7 @@ class Folder:
         """Remove an object, and the folders that were only there for it."""
         path.unlink(missing_ok=True)
         for folder in path.parents:
-            # One that another request has just made again, or filled, stays.
+            # Stop at a folder that is not empty, which includes one that another request has just filled.
             if folder.parent == self._root or not _removed(folder):
                 return
 
@@ -178,7 +178,7 @@ class Handler(BaseHTTPRequestHandler):
 
     protocol_version = "HTTP/1.1"
     timeout = IDLE_S
-    # Else the second half of each answer waits 40 ms for the client to have acknowledged the first.
+    # Buffer the response and disable Nagle's algorithm, or its second half would wait 40 ms for a delayed ACK.
     wbufsize = -1
     disable_nagle_algorithm = True
     folder: Folder
@@ -194,7 +194,7 @@ class Handler(BaseHTTPRequestHandler):
     def _serve(self) -> None:
         length = self.headers.get("Content-Length", "0").strip()
         if not LENGTH.fullmatch(length):
-            # Nobody knows where such a request ends: the connection does.
+            # The end of such a request is unknown, so send_error closes the connection.
             return self.send_error(400, "Content-Length must be a whole number")
         self._left = int(length)
         try:
@@ -205,15 +205,15 @@ class Handler(BaseHTTPRequestHandler):
                 raise S3Error(403, "SignatureDoesNotMatch")
             self._do()
         except S3Error as refused:
-            self._say(refused.status, f"<Error><Code>{refused.code}</Code></Error>")
+            self._respond(refused.status, f"<Error><Code>{refused.code}</Code></Error>")
         except OSError as error:
             if isinstance(error, ConnectionError | TimeoutError | ssl.SSLError):
                 raise
             log.error("%s %s: %s", self.command, self.path, error)
             if has_no_room(error):
-                # pgBackRest asks again for minutes after each 5xx, and tells no more of it than the number.
-                return self._say(413, f"<Error><Code>{STORE_FULL}</Code></Error>")
-            self._say(
+                # Not a 5xx status: pgBackRest would retry for minutes, and then report only the number.
+                return self._respond(413, f"<Error><Code>{STORE_FULL}</Code></Error>")
+            self._respond(
                 500, f"<Error><Code>InternalError</Code><Message>{escape(str(error))}</Message></Error>"
             )
 
@@ -235,14 +235,14 @@ class Handler(BaseHTTPRequestHandler):
             case "POST" if "delete" in query:
                 for path in [self.folder.path(bucket, name) for name in self._texts("Key")]:
                     self.folder.delete(path)
-                self._say(200, "<DeleteResult/>")
+                self._respond(200, "<DeleteResult/>")
             case "POST" if key and "uploads" in query:
-                self._say(200, _xml("InitiateMultipartUploadResult", UploadId=self.folder.begin()))
+                self._respond(200, _xml("InitiateMultipartUploadResult", UploadId=self.folder.begin()))
             case "POST" if key and "uploadId" in query:
                 self._complete(query["uploadId"], self.folder.path(bucket, key))
             case "DELETE" if key:
                 self.folder.delete(self.folder.path(bucket, key))
-                self._say(204)
+                self._respond(204)
             case _:
                 raise S3Error(405, "MethodNotAllowed")
 
@@ -256,7 +256,7 @@ class Handler(BaseHTTPRequestHandler):
             joined = pool.submit(self.folder.join, upload, self._texts("PartNumber"), path)
             if wait([joined], KEEPALIVE_S).done:
                 joined.result()
-                self._say(200, result)
+                self._respond(200, result)
                 return
             self.send_response(200)
             self.send_header("Transfer-Encoding", "chunked")
@@ -277,7 +277,7 @@ class Handler(BaseHTTPRequestHandler):
         self.wfile.flush()
 
     def _list(self, bucket: str, query: dict[str, str]) -> None:
-        """List all objects in one answer; S3 would stop after a thousand, and say how to go on."""
+        """List all objects in one response, whereas S3 would paginate after a thousand."""
         entries = self.folder.entries(bucket, query.get("prefix", ""), deep="delimiter" not in query)
         lines = [
             f"<CommonPrefixes>{_xml_text('Prefix', each.key)}</CommonPrefixes>"
@@ -286,7 +286,7 @@ class Handler(BaseHTTPRequestHandler):
             f"<Size>{each.size}</Size></Contents>"
             for each in entries
         ]
-        self._say(
+        self._respond(
             200, f"<ListBucketResult><IsTruncated>false</IsTruncated>{''.join(lines)}</ListBucketResult>"
         )
 
@@ -322,7 +322,7 @@ class Handler(BaseHTTPRequestHandler):
             if digest.hexdigest() != self.headers["x-amz-content-sha256"]:
                 raise S3Error(400, "XAmzContentSHA256Mismatch")
             self.folder.keep(draft, path)
-        self._say(200, tag=f'"{digest.hexdigest()}"')
+        self._respond(200, tag=f'"{digest.hexdigest()}"')
 
     def _read(self, most: int) -> bytes:
         """Read at most so many bytes of the rest of the body. Raises ConnectionError when it ends too soon."""
@@ -334,7 +334,7 @@ class Handler(BaseHTTPRequestHandler):
 
     def _texts(self, tag: str) -> list[str]:
         """Return the texts of these elements of the body, in their order."""
-        if self._left > MOST_XML:
+        if self._left > MAX_XML:
             raise S3Error(400, "EntityTooLarge")
         body = b"".join(iter(lambda: self._read(BLOCK), b""))
         if hashlib.sha256(body).hexdigest() != self.headers["x-amz-content-sha256"] or b"<!" in body:
@@ -349,7 +349,7 @@ class Handler(BaseHTTPRequestHandler):
         while self._read(BLOCK):
             pass
 
-    def _say(self, status: int, xml: str = "", tag: str = "") -> None:
+    def _respond(self, status: int, xml: str = "", tag: str = "") -> None:
         self._drain()
         body = f"{XML_DECLARATION}{xml}".encode() if xml else b""
         self.send_response(status)
@@ -384,7 +384,7 @@ def _xml(tag: str, **texts: str) -> str:
 
 
 class Server(ThreadingHTTPServer):
-    """Serves a folder over TLS, to whoever has the keys."""
+    """Serves a folder over TLS to clients that have the access keys."""
 
     daemon_threads = True
     request_queue_size = 64
@@ -399,7 +399,7 @@ class Server(ThreadingHTTPServer):
         super().__init__((host, port), type("Bound", (Handler,), {"folder": folder, "keys": keys}))
 
     def get_request(self) -> tuple[socket.socket, Any]:
-        """Accept a connection, with the certificate of this moment."""
+        """Accept a connection with the current certificate."""
         connection, address = super().get_request()
         return self._context().wrap_socket(
             connection, server_side=True, do_handshake_on_connect=False

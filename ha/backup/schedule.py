@@ -11,9 +11,9 @@ HOUR_S, DAY_S = 3600, 86400
 
 
 def due(settings: Backup, stanza: Stanza, now: float, *, broken: bool = False) -> str | None:
-    """Return the type of the backup to be made now, in pgBackRest's words; None when it is too early.
+    """Return pgBackRest's type for the backup that is due now, or None if none is.
 
-    broken: the WAL since the last backup has a hole, so that nothing later can be restored before the next one.
+    `broken` means that the WAL since the last backup has a gap, so a new backup is needed at once.
     """
     full, newest = stanza.newest_full, stanza.newest
     if full is None or newest is None or now - full.ended >= settings.full_every_d * DAY_S:

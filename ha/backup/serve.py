@@ -30,6 +30,6 @@ def main(settings: Settings) -> int:
     threading.Thread(target=server.serve_forever, name="store", daemon=True).start()
     log.info("keeping backups in %s", folder)
     ended.wait()
-    # What is uploaded just now is tried again by whoever sends it.
+    # pgBackRest retries any upload that this interrupts.
     server.shutdown()
     return 0

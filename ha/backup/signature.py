@@ -20,7 +20,7 @@ AUTHORIZATION = re.compile(
     r"SignedHeaders=([^,]+), *Signature=([0-9a-f]{64})"
 )
 SKEW_S = 900
-"""What the clocks of two machines may differ by, and how long a request that was overheard can be sent again."""
+"""The allowed clock skew, which is also how long a captured request could be replayed."""
 
 
 @dataclass(frozen=True)
@@ -34,7 +34,7 @@ class Keys:
 def is_signed(
     keys: Keys, method: str, target: str, headers: Mapping[str, str], now: datetime | None = None
 ) -> bool:
-    """Return whether the request was signed with these keys within SKEW_S. headers: by their names in lower case."""
+    """Return whether the request was signed with these keys within SKEW_S. Header names must be lower case."""
     match = AUTHORIZATION.fullmatch(headers.get("authorization", ""))
     if match is None or not hmac.compare_digest(match[1].encode(), keys.name.encode()):
         return False
@@ -51,7 +51,7 @@ def is_signed(
 
 
 def signature(keys: Keys, method: str, target: str, signed: Mapping[str, str], scope: str) -> str:
-    """Return the signature of a request with these headers; target: the path and the query as they are sent."""
+    """Return a request's signature. `target` is the path and query exactly as they are sent."""
     path, _, query = target.partition("?")
     parts = sorted(part if "=" in part else f"{part}=" for part in query.split("&") if part)
     names = sorted(signed)

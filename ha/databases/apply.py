@@ -1,4 +1,4 @@
-"""Bring the primary's databases, roles and passwords to what the settings say, and report what could not be done."""
+"""Reconcile the primary's databases, roles and passwords with the settings, and report what could not be applied."""
 
 from __future__ import annotations
 
@@ -38,16 +38,15 @@ from ha.quorum.record import Epoch
 __all__ = ["Databases"]
 
 log = logging.getLogger("ha.databases")
-VISIT_EVERY_S = 5.0
+CHECK_EVERY_S = 5.0
 ROUNDS = 5
-"""The rounds of one visit: roles, then what needs them, then what needs that; and one more to see that nothing is
-left."""
+"""The most rounds in one run: roles, two levels of objects that depend on them, and a check that nothing is left."""
 RESTORED_S = 60.0
-"""How long a dropped role or database is left alone: `pg_restore --clean --create` creates it again a moment later."""
+"""How long a dropped role or database is not recreated, because `pg_restore --clean --create` is about to do so."""
 AGAIN_S, RARELY_S = 5.0, 300.0
 LIMITS = "SET statement_timeout = '60s'; SET lock_timeout = '5s'"
-"""Some extensions are large, and nobody who waits for a lock may hold up those behind."""
-LOOK = """
+"""Some extensions take long to create. The lock timeout is short, because a waiting statement blocks others."""
+CATALOG_QUERY = """
 SELECT (SELECT json_object_agg(rolname, json_build_array(oid::bigint, rolpassword, rolcanlogin,
             ARRAY(SELECT g.rolname FROM pg_auth_members JOIN pg_authid g ON g.oid = roleid WHERE member = r.oid)))
         FROM pg_authid r),
@@ -56,7 +55,7 @@ SELECT (SELECT json_object_agg(rolname, json_build_array(oid::bigint, rolpasswor
         FROM pg_database d),
        (SELECT json_agg(json_build_array(kind, name, part, object::bigint, said)) FROM kube_flask.applied)
 """
-NOTE = """
+RECORD = """
 INSERT INTO kube_flask.applied VALUES (%(kind)s, %(name)s, %(part)s,
     CASE WHEN %(is_of_role)s THEN (SELECT oid FROM pg_authid WHERE rolname = %(name)s)
          ELSE (SELECT oid FROM pg_database WHERE datname = %(name)s) END, %(said)s)
@@ -69,7 +68,7 @@ Session = psycopg2.extensions.connection
 
 @dataclass(frozen=True)
 class Failure:
-    """The failure of one item: why, how often in a row, and when it is tried again."""
+    """A failed item: the error, the number of consecutive failures, and the time of the next attempt."""
 
     why: str
     times: int
@@ -77,10 +76,10 @@ class Failure:
 
 
 class Databases:
-    """Applies the declared databases and roles on the primary; no promotion waits for it.
+    """Applies the declared databases and roles on the primary. A promotion never waits for this.
 
-    `ask` may wait long for the API server, and never holds up the statements of `follow`. connect: opens a local
-    superuser session in the database of that name.
+    `refresh` and `follow` run in separate threads, so that a slow API server does not delay the SQL statements.
+    `connect` opens a local superuser session in the named database.
     """
 
     def __init__(
@@ -92,9 +91,9 @@ class Databases:
         self._source, self._secrets, self._connect = source, secrets, connect
         self._leads: Epoch | None = None
         self._wanted: tuple[Declared, Mapping[str, str]] | None = None
-        self._asked_in: Epoch | None = None
+        self._refreshed_in: Epoch | None = None
         self._settled: tuple[Declared, Mapping[str, str], Catalog] | None = None
-        """What was wanted and seen when nothing was due."""
+        """The settings, passwords and catalog of the last run that found nothing to do."""
         self._due_at = 0.0
         self._home: Session | None = None
         """The session in the platform's database. It stays open while this instance is primary."""
@@ -104,35 +103,35 @@ class Databases:
         self._problems = Problems()
         self._dumped: set[str] = set()
         self.own_trouble = ""
-        """Why the platform's own roles are not as they must be (ha/databases/platform_roles.py)."""
+        """The reason why the platform's own roles are not in order, or "" if they are."""
         self.begins = threading.Event()
-        """Set when this instance begins to lead: what the settings say now is wanted at once."""
+        """Set when this instance becomes primary, so that the settings are read again at once."""
 
     @property
     def problems(self) -> tuple[str, ...]:
-        """What the settings say and this primary could not do, one sentence each."""
+        """One message for each declared item that this primary could not apply."""
         if self._leads is None:
             return ()
         return (*filter(None, [self.own_trouble]), *self._secrets.problems.lines, *self._problems.lines)
 
     def take_back(self, roles: Collection[str]) -> None:
-        """Apply the settings and Secrets to these roles again at once: a dump of another server has changed them."""
+        """Apply the settings and Secrets to these roles again at once, because a restored dump has changed them."""
         self._dumped |= set(roles)
         self._due_at = 0.0
 
     def ask(self) -> None:
-        """Read the settings from the API server, which has them right after an apply; on a primary the Secrets, too."""
+        """Read the settings from the API server and, on the primary, the roles' Secrets too."""
         declared = self._source.look()
         leads = self._leads
-        if leads != self._asked_in:
-            # What it read in an earlier epoch may be outdated, and would be given to the roles again.
+        if leads != self._refreshed_in:
+            # Passwords that were read in an earlier epoch may be outdated, and must not be applied again.
             self._secrets.hurry(declared.roles)
-            self._asked_in = leads
+            self._refreshed_in = leads
         if leads is not None:
-            self._secrets.look(declared.roles, mend=True)
+            self._secrets.look(declared.roles, update_keys=True)
 
     def follow(self, me: NodeStatus) -> None:
-        """As the primary, do what is due: at once after a change, and every few seconds. Raises nothing."""
+        """On the primary, apply pending changes at once after a change, else every few seconds. Never raises."""
         leads = me.leads if me.role == "primary" else None
         if leads != self._leads:
             self._leads, self._wanted, self._lost = leads, None, {}
@@ -146,14 +145,14 @@ class Databases:
             return
         if wanted != self._wanted:
             self._failed = {}
-        self._wanted, self._due_at = wanted, time.monotonic() + VISIT_EVERY_S
+        self._wanted, self._due_at = wanted, time.monotonic() + CHECK_EVERY_S
         try:
             self._home = self._home or self._session("repmgr")
             self._forget_dumped(self._home, wanted[1])
-            self._visit(self._home, *wanted)
+            self._reconcile(self._home, *wanted)
         except psycopg2.Error as error:
             self.close()
-            log.warning("databases and roles are looked at again in %g s: %s", VISIT_EVERY_S, _brief(error))
+            log.warning("checking databases and roles again in %g s: %s", CHECK_EVERY_S, _brief(error))
 
     def close(self) -> None:
         """Close the session; `follow` opens another when it needs one."""
@@ -165,13 +164,13 @@ class Databases:
         if self._dumped:
             with session.cursor() as cursor:
                 cursor.execute(FORGET_ROLES, (list(self._dumped),))
-            # No client knows theirs: there is nobody to wait for.
+            # No client uses a password that came with a dump, so there is no grace period.
             self._changed |= {name: (passwords.get(name, ""), float("-inf")) for name in self._dumped}
             self._dumped = set()
 
-    def _visit(self, session: Session, declared: Declared, passwords: Mapping[str, str]) -> None:
+    def _reconcile(self, session: Session, declared: Declared, passwords: Mapping[str, str]) -> None:
         for _ in range(ROUNDS):
-            seen = look(session)
+            seen = read_catalog(session)
             if (declared, passwords, seen) == self._settled:
                 return
             restoring = self._restoring(lost(seen))
@@ -190,9 +189,9 @@ class Databases:
         return {item for item, since in self._lost.items() if now - since < RESTORED_S}
 
     def _is_done(self, session: Session, step: Change, seen: Catalog) -> bool:
-        """Apply a change, unless it has just failed or clients need time; return whether it is done."""
+        """Apply a change, unless it is in its back-off or grace period. Return whether it was applied."""
         failed = self._failed.get(step.item)
-        if (failed and time.monotonic() < failed.again_at) or self._is_spared(session, step, seen):
+        if (failed and time.monotonic() < failed.again_at) or self._is_in_grace_period(session, step, seen):
             return False
         try:
             self._do(session, step)
@@ -204,8 +203,8 @@ class Databases:
         self._failed.pop(step.item, None)
         return True
 
-    def _is_spared(self, session: Session, step: Change, seen: Catalog) -> bool:
-        """Return whether a new password must wait: logged-in clients have a minute to learn it, as in passwords.py."""
+    def _is_in_grace_period(self, session: Session, step: Change, seen: Catalog) -> bool:
+        """Return whether a new password must wait. While the role has sessions, its clients get a minute to read it."""
         name, password = step.item.name, step.password
         if not password or seen.roles[name].verifier is None:
             return False
@@ -224,7 +223,7 @@ class Databases:
         if step.password:
             verifier = new_verifier(session, name, step.password)
             _run(session, Statement("ALTER ROLE {} PASSWORD {}", (name,), (verifier,)))
-            log.info("the role %s has the password of the Secret now", name)
+            log.info("the role %s now has the password of its Secret", name)
             spec = {"verifier": verifier}
         for statement in step.statements:
             if statement.database:
@@ -242,7 +241,7 @@ class Databases:
             )
         values = {**step.item._asdict(), "is_of_role": step.item.is_of_role, "said": json.dumps(spec)}
         with session.cursor() as cursor:
-            cursor.execute(FORGET if spec is None else NOTE, values)
+            cursor.execute(FORGET if spec is None else RECORD, values)
 
     def _session(self, database: str) -> Session:
         session = self._connect(database)
@@ -251,14 +250,14 @@ class Databases:
         return session
 
 
-def look(session: Session) -> Catalog:
-    """Read the catalogue in one query, creating kube_flask.applied where it is missing. Raises psycopg2.Error."""
+def read_catalog(session: Session) -> Catalog:
+    """Read the catalog in one query, and create kube_flask.applied if it is missing. Raises psycopg2.Error."""
     with session.cursor() as cursor:
         try:
-            cursor.execute(LOOK)
+            cursor.execute(CATALOG_QUERY)
         except psycopg2.errors.UndefinedTable:
             cursor.execute(APPLIED)
-            cursor.execute(LOOK)
+            cursor.execute(CATALOG_QUERY)
         [(roles, databases, applied)] = cursor.fetchall()
     return Catalog(
         {name: RoleFacts(*facts) for name, facts in roles.items()},

@@ -1,4 +1,4 @@
-"""Read what the settings declare of databases, roles, parameters and instances. Agents follow it without a restart."""
+"""Read the declared databases, roles, parameters and instance counts, which the agents follow without a restart."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ CONFIG_MAP = "ha"
 
 @dataclass(frozen=True)
 class Database:
-    """A declared database; it is created and altered, never dropped."""
+    """A declared database. The agent creates and alters it, but never drops it."""
 
     owner: str
     extensions: tuple[str, ...] = ()
@@ -30,11 +30,11 @@ class Database:
 
 @dataclass(frozen=True)
 class Role:
-    """A declared role that logs in.
+    """A declared login role.
 
-    secret: where its password is, as the key `password`; empty = `NAME-password` among the mounted ones.
-    keys: what that Secret says beside it, with {password} for its place in a URL and {plain} for itself.
-    twin_of: the role as which its sessions act.
+    - secret: the Secret whose key `password` is its password. If empty, the mounted file `NAME-password` is used.
+    - keys: templates for the Secret's other keys. {password} is the URL-encoded password, and {plain} the literal one.
+    - twin_of: the role that its sessions switch to with SET ROLE.
     """
 
     secret: str = ""
@@ -48,7 +48,7 @@ class Role:
 
 @dataclass(frozen=True)
 class Declared:
-    """All that the settings declare, by name. instances: the wanted numbers of members and readers, if given."""
+    """Everything that the settings declare. `instances` is the desired number of voters and of read replicas."""
 
     databases: Mapping[str, Database]
     roles: Mapping[str, Role]
@@ -103,7 +103,7 @@ def _roles(raw: Mapping[str, Any]) -> dict[str, Role]:
 
 
 TODO = Declared({"todo": Database("todo")}, {"todo": Role(databases=("todo",))}, {})
-"""What a release without these settings has."""
+"""The default for a ConfigMap of a release that had no settings for databases."""
 
 
 @lru_cache(maxsize=2)
@@ -112,9 +112,9 @@ def _parsed(files: tuple[tuple[str, str], ...]) -> Declared:
 
 
 class DeclaredSource:
-    """Reads the settings from the API server, which has them right after `kubectl apply`, or from mounted files.
+    """Reads the settings from the API server, or from the mounted ConfigMap if the API server is down.
 
-    Those follow within 90 s, and are there without an API server.
+    The API server has a change right after `kubectl apply`. The mounted files follow within 90 s.
     """
 
     def __init__(self, api: KubernetesApi, config: Path = CONFIG) -> None:
@@ -125,17 +125,17 @@ class DeclaredSource:
 
     @property
     def now(self) -> Declared:
-        """The settings as they were read last."""
+        """The settings that were read last."""
         return self._now
 
     def look(self) -> Declared:
-        """Read the settings again; where they cannot be read, the last ones stay."""
+        """Read the settings again. If they cannot be read, the last ones stay in effect."""
         former, self._read = self._read, self._mounted()
         try:
             self._now = _parsed(tuple(self.api.config_map(CONFIG_MAP).items()))
         except (ApiError, ValueError) as error:
             log.debug("the mounted files are used: %s", error)
-            # As long as they stay the same they may be older than the last answer.
+            # Use the files only once they change: until then they may be older than the API server's last answer.
             if self._read is not None and self._read != former:
                 self._now = self._read
         return self._now
@@ -147,5 +147,5 @@ class DeclaredSource:
         except FileNotFoundError:
             return None
         except (OSError, ValueError) as error:
-            log.error("%s: %s; the last ones that could be read stay", self._folder, error)
+            log.error("%s: %s; keeping the last valid settings", self._folder, error)
             return None

@@ -1,4 +1,4 @@
-"""Run the upkeep of roles, databases and repmgr beside a running PostgreSQL; no failover waits for it."""
+"""Run the background maintenance of roles, databases and repmgr. No failover waits for it."""
 
 from __future__ import annotations
 
@@ -24,14 +24,15 @@ from ha.quorum.sizes import newest
 __all__ = ["Maintenance"]
 
 UNFINISHED = (
-    "a rotation of the passwords is not finished; unless it still runs, `kube-flask rotate` goes on with it"
+    "a password rotation is unfinished; if it is no longer running, resume it with `kube-flask rotate`"
 )
 
 
 class Maintenance:
-    """Keeps passwords, databases and roles, repmgr's metadata and repmgrd.
+    """Maintains the passwords, databases, roles, repmgr's metadata and repmgrd.
 
-    Without the vote's lock: it changes nothing a vote looks at, and may wait for dead members.
+    It runs without the vote's lock, because it changes nothing that a vote depends on and may block on an instance that
+    is down.
     """
 
     def __init__(
@@ -59,11 +60,11 @@ class Maintenance:
 
     @property
     def pids(self) -> set[int]:
-        """repmgrd's pid, which the reaper must leave alone."""
+        """repmgrd's pid, which the Reaper must not wait for."""
         return self._repmgrd.pids
 
     def stop(self) -> None:
-        """Stop the upkeep, and end repmgrd: it would take the end of the pod for a failure."""
+        """Stop the maintenance and repmgrd, which would mistake the pod's termination for a failure."""
         self._ending.set()
         self._repmgrd.stop()
 
@@ -81,7 +82,7 @@ class Maintenance:
         self._databases.follow(self._status())
 
     def keep_repmgr(self) -> None:
-        """Keep repmgr's metadata, its daemon, and the role and password with which it logs in.
+        """Maintain repmgr's metadata, keep repmgrd running, and update the login that it uses.
 
         Raises CommandFailed, psycopg2.Error and OSError.
         """
@@ -97,7 +98,7 @@ class Maintenance:
         elif me.role != "primary" or me.leads is None:
             return
         if 0 < newest(me.memory) <= self._settings.self_member.ordinal:
-            # Without a vote it is nobody whom repmgrd could promote.
+            # repmgrd must not promote a non-voting instance.
             self._repmgrd.stop()
             return
         if not repmgr.is_registered(self._server, self._settings, me):

@@ -1,7 +1,7 @@
-"""Work out the statements that bring the databases and roles to what the settings say.
+"""Compute the SQL statements that reconcile the databases and roles with the settings.
 
-Only what has changed in the settings since it was applied is altered: what a person has changed by SQL stays. Nothing
-is dropped, and what the settings do not name (any more) is left alone.
+Only what has changed in the settings since it was last applied is altered, so manual changes made with SQL stay.
+Nothing is dropped, and objects that the settings do not name are left alone.
 """
 
 from __future__ import annotations
@@ -32,9 +32,9 @@ LOCALE = "en_US.UTF-8"
 CREATE_DATABASE = "CREATE DATABASE {} OWNER {} TEMPLATE template0 "
 WITH_LOCALE = CREATE_DATABASE + "LOCALE_PROVIDER libc LOCALE {}"
 BY_CODE_POINT = CREATE_DATABASE + "LOCALE_PROVIDER builtin BUILTIN_LOCALE 'C.UTF-8'"
-"""As the first databases of a cluster sort (ha/postgres/clone.py): no upgrade of the C library changes that."""
+"""Sorts by code point, like a cluster's initial databases, so that no upgrade of the C library changes the order."""
 IMPORT = "SELECT pg_import_system_collations('pg_catalog')"
-"""Imports the system's collations, which the templates may not have yet (ha/postgres/upkeep.py)."""
+"""Imports the system's collations, which the template databases may not have yet."""
 CLOSE = "REVOKE CONNECT ON DATABASE {} FROM PUBLIC"
 TODO = "todo"
 fits = lru_cache(maxsize=1024)(fits_verifier)
@@ -42,10 +42,10 @@ fits = lru_cache(maxsize=1024)(fits_verifier)
 
 
 class Item(NamedTuple):
-    """One thing that is applied, and then noted in kube_flask.applied.
+    """One unit that is applied and then recorded in kube_flask.applied.
 
-    Of a role: kind `role`, `password`, `member` of the group `part`, or `twin` of another. Of a database: `database`,
-    `closed` to others, `user` with the role `part`, or `extension` with its name.
+    The kinds for a role are `role`, `password`, `member` (of the group `part`) and `twin`. The kinds for a database are
+    `database`, `closed` (to PUBLIC), `user` (the role `part` may connect) and `extension` (named `part`).
     """
 
     kind: str
@@ -64,7 +64,7 @@ class Item(NamedTuple):
 
 @dataclass(frozen=True)
 class RoleFacts:
-    """What PostgreSQL knows of a role."""
+    """A role as it is in the catalog."""
 
     oid: int
     verifier: str | None = field(default=None, repr=False)
@@ -74,38 +74,38 @@ class RoleFacts:
 
 @dataclass(frozen=True)
 class DatabaseFacts:
-    """What PostgreSQL knows of a database."""
+    """A database as it is in the catalog."""
 
     oid: int
     owner: str
     locale: str = LOCALE
 
 
-Said = Mapping[str, Any]
+Spec = Mapping[str, Any]
 
 
 @dataclass(frozen=True)
 class Catalog:
-    """The catalogue, and what was applied last: to the object of which oid, and what the settings said of it."""
+    """The existing roles and databases, and for each applied item its object's OID and its settings at that time."""
 
     roles: Mapping[str, RoleFacts]
     databases: Mapping[str, DatabaseFacts]
-    applied: Mapping[Item, tuple[int, Said]] = field(default_factory=dict)
+    applied: Mapping[Item, tuple[int, Spec]] = field(default_factory=dict)
 
     def oid(self, item: Item) -> int | None:
         """Return the OID of the role or database that an item belongs to."""
         there = self.roles.get(item.name) if item.is_of_role else self.databases.get(item.name)
         return there.oid if there else None
 
-    def before(self, item: Item) -> Said | None:
-        """Return what the settings said when the item was applied; None if it never was, or its object is gone."""
+    def before(self, item: Item) -> Spec | None:
+        """Return the settings with which the item was applied, or None if it never was or its object was replaced."""
         oid, spec = self.applied.get(item, (None, None))
         return spec if oid == self.oid(item) else None
 
 
 @dataclass(frozen=True)
 class Statement:
-    """SQL with {} for each name and then for each text. database: where it must run."""
+    """An SQL template with {} for each identifier and then for each literal, and the database to run it in."""
 
     text: str
     names: tuple[str, ...] = ()
@@ -115,19 +115,20 @@ class Statement:
 
 @dataclass(frozen=True)
 class Change:
-    """The statements that bring one item to what the settings say. said: what to note then; None forgets it.
+    """The statements that apply one item.
 
-    password: given to the role, and its verifier is noted.
+    `said` is the value to record afterwards, and None deletes the record. If `password` is set, the role gets it and
+    its verifier is recorded.
     """
 
     item: Item
-    said: Said | None
+    said: Spec | None
     statements: tuple[Statement, ...] = ()
     password: str = field(default="", repr=False)
 
 
 def lost(seen: Catalog) -> set[Item]:
-    """Return the applied roles and databases that are missing or replaced: somebody may be restoring them."""
+    """Return the applied roles and databases that are now missing or replaced, possibly by a running restore."""
     return {
         item
         for item, (oid, _) in seen.applied.items()
@@ -138,7 +139,7 @@ def lost(seen: Catalog) -> set[Item]:
 def due(
     declared: Declared, passwords: Mapping[str, str], seen: Catalog, restoring: Collection[Item] = ()
 ) -> list[Change]:
-    """Return the changes possible now; after them more may be due. restoring: the items to leave alone for now."""
+    """Return the changes that can be applied now, except for the items in `restoring`. More may follow them."""
     steps: list[Change] = []
     for name, role in declared.roles.items():
         if Item("role", name) not in restoring:
@@ -156,7 +157,7 @@ def due(
 
 
 def refused(declared: Declared, seen: Catalog) -> dict[str, str]:
-    """Return what the settings ask for and PostgreSQL cannot do, keyed by subject."""
+    """Return a message for each setting that PostgreSQL cannot apply, keyed by subject."""
     return {
         f"locale of {name}": f"database {name}: its locale stays {seen.databases[name].locale}, which PostgreSQL "
         f"cannot change to {database.locale}; make another database and copy the data"
@@ -187,14 +188,14 @@ def _role(name: str, role: Role, seen: Catalog) -> Iterator[Change]:
 
 
 def _password(name: str, password: str, seen: Catalog) -> Iterator[Change]:
-    """Yield a change when the Secret has changed; a password that a person set by SQL stays until then."""
+    """Yield a change if the Secret has changed. A password that was set with SQL stays until then."""
     item, there = Item("password", name), seen.roles.get(name)
     if not password or there is None:
         return
     before = seen.before(item)
     if before and fits(password, before["verifier"]):
         return
-    # One that a former release made for itself has fewer iterations than Java's drivers accept.
+    # A verifier made by an older release has fewer iterations than Java's drivers accept, and is replaced.
     if fits(password, there.verifier, ITERATIONS):
         yield Change(item, {"verifier": there.verifier})
     else:
@@ -202,7 +203,7 @@ def _password(name: str, password: str, seen: Catalog) -> Iterator[Change]:
 
 
 def _memberships(name: str, role: Role, declared: Declared, seen: Catalog) -> Iterator[Change]:
-    """Yield the grants and revokes of memberships; those that a person granted are not revoked."""
+    """Yield the grants and revokes of memberships. A membership that was granted manually is never revoked."""
     there = seen.roles.get(name)
     if there is None:
         return
@@ -211,7 +212,7 @@ def _memberships(name: str, role: Role, declared: Declared, seen: Catalog) -> It
         if (before := seen.before(item)) and before["of"] == oid:
             continue
         if oid is None and group in declared.roles:
-            # It is made first.
+            # The group has to be created first.
             continue
         has = group in there.member_of
         grant = Statement("GRANT {} TO {}", (group, name))
@@ -223,7 +224,7 @@ def _memberships(name: str, role: Role, declared: Declared, seen: Catalog) -> It
 
 
 def _twin(name: str, role: Role, seen: Catalog) -> Iterator[Change]:
-    """Yield the change that makes a role's sessions act as another role, so that what they create is that one's."""
+    """Yield the change that makes a role's sessions act as another role, which then owns what they create."""
     item, there = Item("twin", name), seen.roles.get(name)
     before, spec = seen.before(item), {"of": role.twin_of} if role.twin_of else None
     if there is None or spec == before:
@@ -235,7 +236,7 @@ def _twin(name: str, role: Role, seen: Catalog) -> Iterator[Change]:
 
 
 def _database(name: str, database: Database, users: Collection[str], seen: Catalog) -> Iterator[Change]:
-    """Yield the creation of a database, or its change of owner. `todo` of an earlier release keeps its owner."""
+    """Yield the creation of a database or a change of its owner. An older release's `todo` keeps its owner."""
     item, there = Item("database", name), seen.databases.get(name)
     before, spec = seen.before(item), {"owner": database.owner}
     if there is None:
@@ -244,8 +245,8 @@ def _database(name: str, database: Database, users: Collection[str], seen: Catal
         statements = []
         if there.owner != database.owner and not (name == TODO and before is None):
             statements.append(Statement("ALTER DATABASE {} OWNER TO {}", (name, database.owner)))
-            # What the former owner was granted goes over to the next one.
-            statements += [_let_in(name, user) for user in users if user in seen.roles]
+            # PostgreSQL transfers the old owner's privileges to the new one, so grant CONNECT again.
+            statements += [_grant_connect(name, user) for user in users if user in seen.roles]
         yield Change(item, spec, tuple(statements))
 
 
@@ -257,13 +258,13 @@ def _creation(name: str, database: Database) -> tuple[Statement, ...]:
 
 
 def _users(name: str, users: Collection[str], seen: Catalog) -> Iterator[Change]:
-    """Yield the changes that let only these users connect. `todo` of an earlier release lets in whom it did."""
+    """Yield the changes that let only these roles connect. An older release's `todo` keeps its privileges."""
     if name not in seen.databases:
         return
     for user in users:
         item, oid = Item("user", name, user), seen.oid(Item("role", user))
         if oid is not None and seen.before(item) != {"of": oid}:
-            yield Change(item, {"of": oid}, (_let_in(name, user),))
+            yield Change(item, {"of": oid}, (_grant_connect(name, user),))
     for item in _left("user", name, users, seen):
         takes = item.part in seen.roles and item.part != seen.databases[name].owner
         revoke = Statement("REVOKE CONNECT ON DATABASE {} FROM {}", (name, item.part))
@@ -273,7 +274,7 @@ def _users(name: str, users: Collection[str], seen: Catalog) -> Iterator[Change]
         yield Change(closed, {}, (Statement(CLOSE, (name,)),))
 
 
-def _let_in(name: str, user: str) -> Statement:
+def _grant_connect(name: str, user: str) -> Statement:
     return Statement("GRANT CONNECT ON DATABASE {} TO {}", (name, user))
 
 
@@ -286,5 +287,5 @@ def _extensions(name: str, database: Database, seen: Catalog) -> Iterator[Change
 
 
 def _left(kind: str, name: str, present: Collection[str], seen: Catalog) -> list[Item]:
-    """Return the items that were applied and have left the settings."""
+    """Return the items that were applied earlier and are no longer in the settings."""
     return [item for item in seen.applied if item[:2] == (kind, name) and item.part not in present]

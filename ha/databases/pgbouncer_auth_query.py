@@ -1,4 +1,4 @@
-"""The function by which PgBouncer learns how a role proves its password (`auth_query`)."""
+"""Maintain the SQL function from which PgBouncer's `auth_query` gets a role's SCRAM verifier."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ SELECT rolname, rolpassword FROM pg_authid
 WHERE rolname = who AND rolcanlogin AND NOT rolsuper AND rolpassword IS NOT NULL
 AND coalesce(rolvaliduntil > now(), true)
 """
-"""No superuser: who has the password of `monitor` is not to see their verifiers."""
+"""Superusers are excluded, so that the password of `monitor` does not reveal their verifiers."""
 IS_KEPT = """
 SELECT FROM pg_proc WHERE oid = to_regprocedure('kube_flask.pool_login(name)') AND prosrc = %s
 AND has_schema_privilege('monitor', pronamespace, 'USAGE')
@@ -24,11 +24,11 @@ REVOKE ALL ON FUNCTION kube_flask.pool_login(name) FROM PUBLIC;
 GRANT USAGE ON SCHEMA kube_flask TO monitor;
 GRANT EXECUTE ON FUNCTION kube_flask.pool_login(name) TO monitor
 """
-"""One transaction, so that there is no moment in which everybody may call it."""
+"""One transaction, so that PUBLIC can never execute the function."""
 
 
 def keep_pool_login(cursor: psycopg2.extensions.cursor) -> None:
-    """Create or mend it, in the platform's own database. Raises psycopg2.Error."""
+    """Create or repair the function in the platform's own database. Raises psycopg2.Error."""
     cursor.execute(IS_KEPT, (BODY,))
     if not cursor.rowcount:
         cursor.execute(CREATE, (BODY,))

@@ -38,19 +38,21 @@ __all__ = [
 log = logging.getLogger("ha.roles")
 VERIFIERS = "SELECT rolname, rolpassword FROM pg_authid WHERE rolcanlogin OR rolpassword IS NOT NULL"
 CLIENTS_S = 60.0
-"""How long clients get to learn a new password: a kubelet updates each pod's files every 60 to 90 s, and this pod's has
-just done so."""
+"""The grace period for clients to learn a new password. A kubelet updates a pod's files every 60 to 90 s."""
 
 
 class Passwords:
-    """Follows a changed Secret: the primary gives the roles their new passwords, and every member logs in with them.
+    """Follows a changed Secret: the primary sets the roles' new passwords, and every instance logs in with them.
 
-    The files change at each pod at a time of its own, and a pod that has just started knows only the new ones. So for
-    a minute some know the new password and some the former, and PostgreSQL one of the two. Members do not wait: theirs
-    changes at once. That of clients changes when all of them have had the time to learn it, or are with their twins.
+    Each pod's files change at a different time, and a pod that has just started knows only the new password, while
+    PostgreSQL accepts only one. The instances' own password changes at once. The password that other pods use changes
+    after a grace period, or at once while they log in as twin roles.
 
-    One thread calls it. query: asks this PostgreSQL. give: gives the roles what the Secret says, clients too or
-    not yet, and returns whether all have it. log_in: opens a session on a member, to find out what password it takes.
+    Only one thread may use this object. Its callbacks are:
+
+    - query: runs a query on the local PostgreSQL.
+    - give: sets the passwords, optionally sparing the clients', and returns whether all are set.
+    - log_in: opens a session on another instance, to find out which password that accepts.
     """
 
     def __init__(
@@ -66,26 +68,26 @@ class Passwords:
         self._since, self._given = 0.0, False
 
     def follow(self, me: NodeStatus) -> None:
-        """Read the files, and as the primary give the roles what they say. Raises psycopg2.Error."""
+        """Read the Secret's files and, on the primary, set the roles' passwords from them. Raises psycopg2.Error."""
         self._settings.secrets.renew()
         if me.role != "primary" or me.leads is None:
             return
         wanted = me.leads, replace(self._settings.secrets)
         if self._wanted != wanted:
             self._wanted, self._since, self._given = wanted, time.monotonic(), False
-        # Once all have it, another one is no former one of ours: somebody has changed it with SQL, or loaded a dump.
+        # Once all passwords are set, a different one came from SQL or a dump, and gets no grace period.
         patient = not self._given and time.monotonic() - self._since < CLIENTS_S
         patient = patient and not twin_logins.are_used(self._settings.secrets)
         self._given = self._give(patient) or self._given
 
     def choose(self, me: NodeStatus) -> None:
-        """Log in with the password that the others take. Raises psycopg2.Error."""
+        """Choose the known password of `repmgr` that the other instances accept. Raises psycopg2.Error."""
         keep_passfile(self._settings)
         known = self._settings.secrets.known("repmgr_password")
         if len(known) < 2 or me.role not in ("primary", "standby"):
             return
         if me.role == "standby" and me.receiving_from and not me.streaming:
-            # What it has replayed may be older than the primary's password.
+            # A standby that is not streaming may have an outdated pg_authid, so try the primary instead.
             self._log_in(self._settings.member(me.receiving_from))
             return
         [(verifier,)] = self._query("SELECT rolpassword FROM pg_authid WHERE rolname = 'repmgr'")
@@ -99,13 +101,11 @@ ROLES = {
     "repmgr": ("SUPERUSER", "REPLICATION", *OPEN),
     "monitor": OPEN,
 }
-"""The platform's own roles and the attributes that each must have; applications' roles are declared (apply.py). A
-`pg_dumpall` of another server may hold roles of the same names."""
+"""The platform's own roles and their required attributes, which a restored `pg_dumpall` may have overwritten."""
 CLIENTS = ["monitor"]
-"""The roles that log in from other pods than the members'."""
+"""The roles that log in from pods other than the instances."""
 QUICK = ("repmgr", "monitor")
-"""The roles whose programs log in several times a second. `postgres` is for people, with whatever driver their tools
-have."""
+"""The roles whose logins must be cheap. `postgres` is not among them, because people use it with any driver."""
 KNOWN = """
 SELECT rolname, rolpassword, array_remove(ARRAY[CASE WHEN rolsuper THEN 'SUPERUSER' END,
        CASE WHEN rolreplication THEN 'REPLICATION' END, CASE WHEN rolcanlogin THEN 'LOGIN' END,
@@ -116,8 +116,8 @@ FROM pg_authid WHERE rolname = ANY (%s)
 USED = """
 SELECT FROM pg_stat_activity WHERE usename = %s AND backend_start > now() - make_interval(secs => %s) LIMIT 1
 """
-LATELY_S = 15.0
-"""Only a recent login shows that clients know the present password: older sessions outlive a change."""
+RECENT_S = 15.0
+"""Only a login within this time shows that clients know the present password: older sessions survive a change."""
 
 
 def set_roles(
@@ -125,7 +125,7 @@ def set_roles(
 ) -> bool:
     """Create the platform's roles, or repair their attributes and passwords. Raises psycopg2.Error.
 
-    spare_clients: a role of CLIENTS keeps a password that clients may still have; then False is returned.
+    With `spare_clients`, a role in CLIENTS keeps a password that its clients may still use, and the result is False.
     """
     done = True
     with connection.cursor() as cursor:
@@ -150,33 +150,39 @@ def set_roles(
             if not is_right and not is_spared:
                 secret = new_verifier(connection, name, password, quick=name in QUICK)
                 statement += sql.SQL(" PASSWORD {}").format(sql.Literal(secret))
-                log.info("the role %s has the password of the Secret now", name)
+                log.info("the role %s now has the password of its Secret", name)
             if not is_able and name in known:
-                log.warning("the role %s is again: %s", name, ", ".join(attributes))
+                log.warning("restored the attributes of the role %s: %s", name, ", ".join(attributes))
             cursor.execute(statement)
     return done
 
 
 def _is_former(secrets: Secrets, role: str, verifier: str) -> bool:
-    """Return whether the Secret has said this before. Sessions do not tell: pools give up those of a slow server."""
+    """Return whether the verifier is of a password that the Secret has had.
+
+    Open sessions would not show this reliably, because the poolers close their sessions to a slow server.
+    """
     return any(fits_verifier(password, verifier) for password in secrets.known(f"{role}_password"))
 
 
 def _is_used(connection: psycopg2.extensions.connection, role: str) -> bool:
-    """Return whether a client still logs in with the role's present password; none knows one that a dump brought."""
+    """Return whether a client has recently logged in with the role's present password."""
     with connection.cursor() as cursor:
-        cursor.execute(USED, (role, LATELY_S))
+        cursor.execute(USED, (role, RECENT_S))
         return cursor.rowcount > 0
 
 
 QUICK_ITERATIONS = 1
-"""The iterations for the roles of QUICK. More would cost each login some 10 to 30 ms of CPU; iterations protect
-passwords that people choose, and these are 48 random characters."""
+"""The SCRAM iterations for the roles in QUICK.
+
+The usual number would cost each login 10 to 30 ms of CPU. Iterations protect passwords that people choose, and these
+are 48 random characters.
+"""
 VERIFIER = re.compile(r"SCRAM-SHA-256\$(\d+):([^$]+)\$.+")
 
 
 def fits_verifier(password: str, verifier: str | None, least: int = 1) -> bool:
-    """Return whether this is a verifier of the password. least: the iterations that it must have."""
+    """Return whether `verifier` matches the password and has at least `least` iterations."""
     match = VERIFIER.fullmatch(verifier or "")
     if match is None or int(match[1]) < least:
         return False
@@ -197,7 +203,7 @@ def new_verifier(
     """Return a new verifier, so that the password itself is in no statement and no log. Raises psycopg2.Error."""
     least, most = (QUICK_ITERATIONS, QUICK_ITERATIONS) if quick else (ITERATIONS, None)
     with connection.cursor() as cursor:
-        # libpq goes by what the server says of this session; the settings may ask for more than the least.
+        # libpq takes the iterations from this session's setting. The user may have configured more than the minimum.
         cursor.execute(
             "SELECT set_config(name, least(greatest(reset_val::int, %s), %s)::text, false)"
             " FROM pg_settings WHERE name = 'scram_iterations'",

@@ -1,7 +1,7 @@
-"""The primary keeps what the platform's own sessions need of the databases: roles, rights, defaults, a database.
+"""On the primary, restore the roles, privileges, defaults and database that the platform's own sessions need.
 
-People restore dumps that name these roles, take rights from everybody, and set time-outs for all. None of that is meant
-for the platform, and each of it would end the replication, the pools' checks or the backups.
+Users restore dumps that name these roles, revoke privileges from PUBLIC, and set timeouts for all roles. They do not
+mean to affect the platform, but each of these could stop replication, the poolers' checks or the backups.
 """
 
 from __future__ import annotations
@@ -29,15 +29,15 @@ from ha.postgres.sql import prepared
 __all__ = ["Dumps", "OwnRoles", "RoleFacts", "due", "ensure_roles"]
 
 log = logging.getLogger("ha.roles")
-PEOPLES = ("postgres",)
-"""The role by which people come in, too: it has what backups need, and sees their schemas and triggers."""
+SHARED_WITH_PEOPLE = ("postgres",)
+"""Roles that people use too. They get the timeouts that backups need, but keep the usual search path and triggers."""
 FOR_PROGRAMS = {"search_path": "pg_catalog, pg_temp", "event_triggers": "off", "check_function_bodies": "on"}
-"""Of the others: pgpool's checks and repmgr ask for no defaults of their own."""
+"""Defaults for the roles that only programs use, because pgpool's checks and repmgr set none themselves."""
 GROUPS = ("pg_monitor", "pg_use_reserved_connections")
-"""Of `monitor`: a full server must still answer those who ask whether it is alive."""
+"""The groups of `monitor`. With a reserved connection slot, health checks succeed even when the server is full."""
 MONITORED = (HOME, "postgres")
-"""Where `monitor` may connect, and whoever else may read all statistics: exporters are told to use the second one."""
-LOOK = """
+"""The databases to which `monitor` and all members of pg_monitor may connect. Exporters use `postgres`."""
+FACTS_QUERY = """
 SELECT json_build_object(
  'watchers', (SELECT coalesce(json_agg(rolname), '[]') FROM pg_roles WHERE rolcanlogin AND NOT rolsuper
     AND rolname <> ALL (%(roles)s) AND pg_has_role(oid, 'pg_monitor', 'USAGE')
@@ -65,12 +65,12 @@ AND NOT has_function_privilege('monitor', p.oid, 'EXECUTE')
 AND NOT EXISTS (SELECT FROM pg_init_privs WHERE classoid = 'pg_proc'::regclass AND objoid = p.oid)
 HAVING count(*) > 0
 """
-"""What everybody may on a new server, and `monitor` may not any more in this database."""
+"""Generates the GRANTs for what PUBLIC may do on a new server and `monitor` can no longer do in this database."""
 LEAVE = """
 SELECT pg_terminate_backend(pid) FROM pg_stat_activity
 WHERE datname IN ('postgres', 'template1') AND application_name = 'ha'
 """
-"""The agent's sessions come back to its own database: in these they would keep people from dropping them."""
+"""Makes the agent's sessions reconnect to its own database. In these two they would block DROP DATABASE."""
 GUARD = """
 CREATE OR REPLACE FUNCTION kube_flask.leave_out() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END'
 """
@@ -82,21 +82,24 @@ FROM pg_class t WHERE relkind = 'r'
 AND (relnamespace = 'kube_flask'::regnamespace OR t.oid = 'repmgr.nodes'::regclass)
 AND NOT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = t.oid AND tgname = 'leave_out_dumps')
 """
-"""A dump of another cluster of this platform has rows for these tables: its members, its archive, its settings. They
-are left out: each dump turns that parameter off before it brings any (pg_backup_archiver.c, _doSetFixedOutputState)."""
-FURNISH_EVERY_S = 5.0
-"""Its questions take ten times as long as the others."""
+"""Generates triggers that discard the rows which a dump of another kube-flask cluster has for the agents' tables.
+
+The triggers recognize a dump by `check_function_bodies`, which every dump turns off before it loads data.
+"""
+TABLES_EVERY_S = 5.0
+"""`ensure_tables` runs less often than the other checks, because its queries take ten times as long."""
 MISSING = "SELECT name FROM unnest(%s) name WHERE to_regclass(name) IS NULL"
 
 
 @dataclass(frozen=True)
 class RoleFacts:
-    """What PostgreSQL says of the platform's roles and databases.
+    """The platform's roles and databases as they are in the catalog.
 
-    agent: whether the agent's own role is a superuser that may log in; None where there is none.
-    defaults: by role and database, "" for all. databases: whether one lets anybody in, its limit of connections, and
-    whether `monitor` was given the right to connect. groups: those whose rights `monitor` has. watchers: roles
-    that read all statistics and have no database, such as an exporter's.
+    - defaults: the ALTER ROLE settings, by role and database ("" for all databases).
+    - databases: whether each allows connections, its connection limit, and whether `monitor` may connect.
+    - groups: the groups whose privileges `monitor` has.
+    - agent: whether the agent's role is a superuser that may log in, or None if it does not exist.
+    - watchers: members of pg_monitor that own no database, such as an exporter's role.
     """
 
     defaults: Mapping[tuple[str, str], Sequence[str]] = field(default_factory=dict)
@@ -107,7 +110,7 @@ class RoleFacts:
 
     @classmethod
     def read(cls, text: str) -> RoleFacts:
-        """Of the answer to LOOK."""
+        """Parse the result of FACTS_QUERY."""
         raw = json.loads(text)
         defaults = {(role, database): values for role, database, values in raw["defaults"]}
         databases = {
@@ -117,24 +120,24 @@ class RoleFacts:
 
 
 def wanted(role: str) -> dict[str, str]:
-    """The defaults of one of the platform's roles."""
-    return PATIENT if role in PEOPLES else PATIENT | FOR_PROGRAMS
+    """Return the defaults that one of the platform's roles must have."""
+    return PATIENT if role in SHARED_WITH_PEOPLE else PATIENT | FOR_PROGRAMS
 
 
 def due(facts: RoleFacts) -> Iterator[str]:
-    """The statements that bring them to what the platform needs."""
+    """Yield the statements that restore what the platform needs."""
     if not facts.agent:
         yield f'{"CREATE" if facts.agent is None else "ALTER"} ROLE "{AGENT}" SUPERUSER LOGIN'
     for role in ROLES:
         yield from _defaults(role, role, facts.defaults.get((role, ""), ()))
     for role in facts.watchers:
-        # What they were given themselves stays.
+        # Keep any value that was set explicitly for this role.
         named = {value.partition("=")[0] for value in facts.defaults.get((role, ""), ())}
         for name, value in PATIENT.items():
             if name not in named:
                 yield f"ALTER ROLE {_quoted(role)} SET {name} = {_plain(value)}"
     for (role, database), values in facts.defaults.items():
-        # What it is given for one database would win.
+        # A setting for one database would override the role's default, so reset it.
         for name in wanted(role) if database and role in ROLES else ():
             if any(value.startswith(f"{name}=") for value in values):
                 yield f"ALTER ROLE {role} IN DATABASE {_quoted(database)} RESET {name}"
@@ -151,14 +154,14 @@ def due(facts: RoleFacts) -> Iterator[str]:
 
 
 def _defaults(who: str, role: str, has: Sequence[str] = ()) -> Iterator[str]:
-    """The statements that give somebody those defaults of a role that it has not."""
+    """Yield the statements that give `who` the defaults of `role`, except those in `has`."""
     for name, value in wanted(role).items():
         if f"{name}={value}" not in has:
             yield f"ALTER ROLE {who} SET {name} = {_plain(value)}"
 
 
 def _plain(value: str) -> str:
-    """A list is one of names."""
+    """Quote a value as a literal, unless it is a list of identifiers."""
     return value if ", " in value else f"'{value}'"
 
 
@@ -167,11 +170,11 @@ def _quoted(name: str) -> str:
 
 
 Verifiers = Mapping[str, str | None]
-"""Of all roles, by name."""
+"""The password verifier of each role, by name."""
 
 
 class Dumps:
-    """Tells a dump of a whole server from a person who changes a password: it changes the platform's roles, too."""
+    """Detects a restored `pg_dumpall`. Unlike a manual password change, it changes the platform's roles too."""
 
     def __init__(self) -> None:
         self._seen: list[Verifiers] = []
@@ -180,24 +183,24 @@ class Dumps:
         self._logged: set[str] = set()
 
     def look(self, now: Verifiers) -> set[str]:
-        """Whose passwords it has just changed, beside the platform's own; it may be half loaded at any look."""
+        """Return the other roles whose passwords a dump has just changed. The dump may be only partly loaded."""
         is_dumped = any(self._left[role] != now.get(role) for role in self._left)
         before = self._seen[0] if self._seen and (is_dumped or self._was_dumped) else {}
         self._seen, self._was_dumped = [*self._seen[-1:], now], is_dumped
         changed = {role for role in before if before[role] != now.get(role) and role not in ROLES}
-        # Those of the last look have their own ones again by now.
+        # The roles that the previous call returned have had their passwords restored since, which is no new change.
         logged, self._logged = self._logged, changed
         return changed - logged
 
     def leave(self, now: Verifiers) -> None:
-        """What the platform's own roles have from now on, by us."""
+        """Record the verifiers that the agent has just given the platform's roles."""
         self._left = {role: now.get(role) for role in ROLES}
 
 
 class OwnRoles:
-    """Looks every second, in one session that stays open: whoever lets nobody in any more has not ended that.
+    """Checks the platform's roles in one session that stays open, so that it can still repair blocked logins.
 
-    take_back: told of other roles that a dump has brought.
+    `take_back` is called with the other roles whose passwords a dump has changed.
     """
 
     def __init__(
@@ -206,16 +209,16 @@ class OwnRoles:
         self._server, self._settings, self._take_back = server, settings, take_back
         self._dumps = Dumps()
         self._session: psycopg2.extensions.connection | None = None
-        self._furnish_at = 0.0
+        self._tables_due_at = 0.0
 
     def close(self) -> None:
-        """End the session; the next look begins another."""
+        """Close the session. The next check opens a new one."""
         if self._session is not None:
             self._session.close()
         self._session = None
 
     def keep(self, *, spare_clients: bool = False) -> bool:
-        """On a primary. Takes, returns and raises as `set_roles`."""
+        """Run one check on the primary. The argument, result and errors are those of `set_roles`."""
         is_new = self._session is None
         try:
             self._session = self._session or self._server.connect()
@@ -224,7 +227,7 @@ class OwnRoles:
             self.close()
             if is_new or not isinstance(error, (psycopg2.OperationalError, psycopg2.InterfaceError)):
                 raise
-        # Its server was started anew, or somebody has ended all sessions.
+        # The old session was lost to a restart or to pg_terminate_backend, so retry once with a new one.
         return self.keep(spare_clients=spare_clients)
 
     def _keep(self, session: psycopg2.extensions.connection, spare_clients: bool) -> bool:
@@ -239,26 +242,26 @@ class OwnRoles:
             cursor.execute("SELECT current_database(), count(*) FROM pg_database WHERE datname = %s", (HOME,))
             [(here, count)] = cursor.fetchall()
             if not count:
-                log.info("the database %s is made", HOME)
+                log.info("creating the database %s", HOME)
                 cursor.execute(BY_CODE_POINT.format(HOME, "repmgr"))
             names = {"roles": list(ROLES), "databases": list(MONITORED), "groups": list(GROUPS)}
-            cursor.execute(prepared(session, cursor.mogrify(LOOK, {**names, "agent": AGENT}).decode()))
+            cursor.execute(prepared(session, cursor.mogrify(FACTS_QUERY, {**names, "agent": AGENT}).decode()))
             [(text,)] = cursor.fetchall()
             if statements := "; ".join(due(RoleFacts.read(text))):
                 cursor.execute(statements)
                 log.info("for the platform's own sessions: %.400s", statements)
         if here != HOME:
             self._move()
-        elif time.monotonic() >= self._furnish_at:
-            self._furnish_at = time.monotonic() + FURNISH_EVERY_S
-            furnish(session)
+        elif time.monotonic() >= self._tables_due_at:
+            self._tables_due_at = time.monotonic() + TABLES_EVERY_S
+            ensure_tables(session)
         return done
 
     def _move(self) -> None:
-        """Into the database that is there now."""
+        """Set up the platform's database, which now exists, and move the agent's sessions into it."""
         self.close()
         with closing(self._server.connect(HOME)) as session, session.cursor() as cursor:
-            furnish(session)
+            ensure_tables(session)
             cursor.execute(LEAVE)
 
 
@@ -268,8 +271,11 @@ def _verifiers(session: psycopg2.extensions.connection) -> Verifiers:
         return dict(cursor.fetchall())
 
 
-def furnish(session: psycopg2.extensions.connection) -> None:
-    """In the platform's own database: what the agents write into, and what `monitor` reads. Raises psycopg2.Error."""
+def ensure_tables(session: psycopg2.extensions.connection) -> None:
+    """Create the agents' tables and restore the privileges of `monitor`, in the platform's database.
+
+    Raises psycopg2.Error.
+    """
     with session.cursor() as cursor:
         cursor.execute(MISSING, (list(TABLES),))
         for (name,) in cursor.fetchall():
@@ -280,12 +286,12 @@ def furnish(session: psycopg2.extensions.connection) -> None:
         keep_pool_login(cursor)
         cursor.execute(prepared(session, REVOKED))
         for (statement,) in cursor.fetchall():
-            log.info("for the pools' questions: %.200s", statement)
+            log.info("for the poolers' checks: %.200s", statement)
             cursor.execute(statement)
 
 
 def ensure_roles(server: Server, settings: Settings) -> None:
-    """The platform's own roles, database and extension; safe to repeat. Raises psycopg2.Error."""
+    """Create the platform's own roles, database and extension. It is safe to repeat. Raises psycopg2.Error."""
     own = OwnRoles(server, settings)
     own.keep()
     own.close()

@@ -1,4 +1,4 @@
-"""The agents' own tables, in the platform's own database."""
+"""The definitions of the agents' tables in the platform's own database."""
 
 from __future__ import annotations
 
@@ -27,10 +27,10 @@ TABLES = {
     "repmgr.nodes": "CREATE EXTENSION IF NOT EXISTS repmgr",
     "kube_flask.epochs": EPOCHS,
     "kube_flask.applied": APPLIED,
-    # As AlterSystem makes it, which replaces its rows, too.
+    # The same definition as in ha/postgres/alter_system.py, which writes this table.
     "kube_flask.parameters": "CREATE TABLE IF NOT EXISTS kube_flask.parameters"
     " (name text PRIMARY KEY, setting text NOT NULL)",
     "kube_flask.lineages": ARCHIVE,
     "kube_flask.restore_tests": PROVEN,
 }
-"""All of the agents' own. One that is not there yet would be made by a dump, with its rows."""
+"""All of the agents' tables. They are created up front, or a restored dump would create them with foreign rows."""

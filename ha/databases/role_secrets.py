@@ -1,6 +1,6 @@
-"""The password of every declared role: of a Secret of its own, or of a mounted file.
+"""Read each declared role's password from its own Secret or from a mounted file.
 
-What cannot be read or used changes nothing, and one sentence says so.
+A password that is unreadable or invalid changes nothing, and is reported as a problem.
 """
 
 from __future__ import annotations
@@ -20,44 +20,46 @@ __all__ = ["Problems", "RoleSecrets", "filled", "outdated"]
 log = logging.getLogger("ha.declared")
 KEY = "password"
 AT_ONCE, TURNS = 10, 6
-"""A look reads so many Secrets again, or as many as bring each one's turn within so many looks: half a minute, so that
-the pools know a new password before the minute is over that the primary grants to clients."""
+"""Each run rereads at least 10 Secrets, and every Secret at least every sixth run.
+
+That is every half minute, so the poolers know a new password before the primary's one-minute grace period ends.
+"""
 
 
 class Problems:
-    """What could not be done, by what it is about; the log says each sentence once, as long as it stays the same."""
+    """The current problems by subject. Each message is logged once, when it first appears."""
 
     def __init__(self) -> None:
-        self._said: Mapping[str, str] = {}
+        self._messages: Mapping[str, str] = {}
 
     @property
     def lines(self) -> tuple[str, ...]:
-        """One sentence each."""
-        return tuple(self._said.values())
+        """The current messages."""
+        return tuple(self._messages.values())
 
     def now(self, problems: Mapping[str, str]) -> None:
-        """Say this, and nothing else, from now on."""
-        for about, sentence in problems.items():
-            if self._said.get(about) != sentence:
-                log.warning("%s", sentence)
-        self._said = dict(problems)
+        """Replace the current problems, and log the new ones."""
+        for about, message in problems.items():
+            if self._messages.get(about) != message:
+                log.warning("%s", message)
+        self._messages = dict(problems)
 
 
 class RoleSecrets:
-    """Asks the API server for the roles' own Secrets. One thread calls `look`, any may read.
+    """Reads the roles' own Secrets from the API server. One thread refreshes it, and any thread may read it.
 
-    mounted: the files of the pod. known: passwords that were read by an earlier process.
+    `mounted` has the pod's mounted passwords, and `known` those that an earlier process has read.
     """
 
     def __init__(self, api: KubernetesApi, mounted: Secrets, known: Mapping[str, str] | None = None) -> None:
         self._api, self._mounted = api, mounted
         self._known = dict(known or {})
         self._read: dict[str, Role] = {}
-        """The roles whose Secrets were usable, the one read longest ago first."""
+        """The roles whose Secrets were valid, least recently read first."""
         self.problems = Problems()
 
     def passwords(self, roles: Mapping[str, Role]) -> dict[str, str]:
-        """Those that are known, by role."""
+        """Return the known passwords by role."""
         found = {
             name: self._known.get(name, "") if role.secret else getattr(self._mounted, f"{name}_password", "")
             for name, role in roles.items()
@@ -65,14 +67,14 @@ class RoleSecrets:
         return {name: password for name, password in found.items() if password.strip()}
 
     def hurry(self, names: Iterable[str]) -> None:
-        """Have the next look read the Secrets of these roles, whoever's turn it is."""
+        """Make the next refresh read the Secrets of these roles, out of turn."""
         for name in names:
             self._read.pop(name, None)
 
-    def look(self, roles: Mapping[str, Role], *, mend: bool = False) -> None:
-        """Read the Secrets of new and changed roles, those that were unusable, and the others in turn.
+    def look(self, roles: Mapping[str, Role], *, update_keys: bool = False) -> None:
+        """Read the Secrets of new and changed roles and those that were invalid, and some of the others in turn.
 
-        mend: write the other keys anew where they no longer fit, in Secrets that are ours.
+        With `update_keys`, also update the derived keys of the Secrets that the platform has created.
         """
         undone = {}
         read = [(name, role) for name, role in self._read.items() if roles.get(name) == role]
@@ -81,7 +83,7 @@ class RoleSecrets:
             if not role.secret or name in self._read:
                 continue
             try:
-                self._ask(name, role, mend=mend)
+                self._read_secret(name, role, update_keys=update_keys)
                 self._read[name] = role
             except (ApiError, SettingsError) as error:
                 known, silent = name in self._known, isinstance(error, ApiError) and not error.answered
@@ -89,35 +91,33 @@ class RoleSecrets:
                     then = "the former password stays" if known else "it cannot log in yet"
                     undone[name] = f"role {name}: {error}; {then}"
                 if silent:
-                    # The others would wait as long, each.
+                    # The API server is down, and every further request would wait for the same timeout.
                     break
         self.problems.now(undone)
 
-    def _ask(self, name: str, role: Role, *, mend: bool) -> None:
+    def _read_secret(self, name: str, role: Role, *, update_keys: bool) -> None:
         values, is_ours = self._api.secret(role.secret)
         where = f"{role.secret}, key {KEY}"
         password = decoded(where, values.get(KEY, b""))
         if not password.strip():
             raise SettingsError(f"secret {where}: empty or missing")
         self._known = self._known | {name: password}
-        if mend and is_ours and (changes := outdated(role.keys, values, password)):
+        if update_keys and is_ours and (changes := outdated(role.keys, values, password)):
             self._api.change_secret(role.secret, changes)
-            log.info(
-                "secret %s: written anew, as it did not fit: %s", role.secret, ", ".join(sorted(changes))
-            )
+            log.info("secret %s: updated outdated keys: %s", role.secret, ", ".join(sorted(changes)))
 
 
 def outdated(keys: Mapping[str, str], values: Mapping[str, bytes], password: str) -> dict[str, str]:
-    """What a Secret should say beside its password and does not.
+    """Return the derived keys of a Secret that no longer match its password, with their correct values.
 
-    Never the password itself: a person may be changing it just now.
+    The password itself is never returned, because a user may be changing it at this moment.
     """
     wanted = filled(keys, password)
     return {key: text for key, text in wanted.items() if key != KEY and values.get(key) != text.encode()}
 
 
 def filled(keys: Mapping[str, str], password: str) -> dict[str, str]:
-    """The keys of a role's Secret with this password (as synth/constructs/create_secret.py makes them)."""
+    """Return the keys of a role's Secret for this password, as synth/constructs/create_secret.py computes them."""
     quoted = urllib.parse.quote(password, safe="")
     return {
         key: password if text == "{plain}" else text.replace("{password}", quoted)

@@ -16,11 +16,11 @@ from ha.databases.saslprep import prepare
 __all__ = ["ITERATIONS", "challenge", "verifier_of"]
 
 ITERATIONS = 4096
-"""The least that RFC 7677 allows, and that Java's drivers accept."""
+"""The minimum that RFC 7677 allows and that Java's drivers accept."""
 MECHANISM = b"SCRAM-SHA-256\0"
 CHALLENGE = re.compile(rb"r=[^,]+,s=([^,]+),i=(\d+)")
 ASKS_FOR_SASL, GOES_ON = 10, 11
-"""The codes of PostgreSQL's messages that ask a client for its password."""
+"""The codes of PostgreSQL's messages AuthenticationSASL and AuthenticationSASLContinue."""
 
 
 def verifier_of(password: str, salt: bytes, iterations: int) -> str:

@@ -1,4 +1,4 @@
-"""The primary makes the twins of the platform's roles while the Secret has passwords for them, and drops them after."""
+"""Create the temporary twin roles of a password rotation while the Secret has their passwords, then drop them."""
 
 from __future__ import annotations
 
@@ -17,9 +17,9 @@ log = logging.getLogger("ha.roles")
 
 
 def due(verifiers: Mapping[str, str | None], passwords: Mapping[str, str]) -> Iterator[tuple[str, str]]:
-    """Yield the roles whose twins are not as they should be, with the password; none to drop it.
+    """Yield each role whose twin must change, with the twin's password, or "" to drop the twin.
 
-    verifiers: of the roles that may log in or have a password.
+    `verifiers` covers the roles that may log in or have a password.
     """
     for role, password in passwords.items():
         twin = twin_logins.twin(role)
@@ -35,26 +35,26 @@ def keep_twins(
     verifiers: Mapping[str, str | None],
     defaults: Callable[[str, str], Iterator[str]],
 ) -> None:
-    """Do what is due. defaults: the statements that give a twin those of a role. Raises psycopg2.Error."""
+    """Create and drop twins as needed. `defaults` yields a twin's ALTER ROLE statements. Raises psycopg2.Error."""
     for role, password in due(
         verifiers, {role: twin_logins.password(secrets, role) for role in twin_logins.TWINNED}
     ):
         twin = f'"{twin_logins.twin(role)}"'
         with session.cursor() as cursor:
             if not password:
-                # First, as it cannot be dropped if somebody has granted it anything.
+                # Disable it first, because DROP ROLE fails if it has been granted anything.
                 cursor.execute(f"ALTER ROLE {twin} NOLOGIN NOSUPERUSER PASSWORD NULL")
                 cursor.execute(f"DROP ROLE {twin}")
                 log.info("the role %s is dropped", twin)
                 continue
             statements = [
-                # Never one that is there: whoever made it would get these rights.
+                # Never reuse an existing role: the user who created it would gain these privileges.
                 f"DROP ROLE IF EXISTS {twin}",
                 f"CREATE ROLE {twin} {' '.join(ROLES.get(role, ('LOGIN',)))} IN ROLE {role} PASSWORD %s",
                 f"ALTER ROLE {twin} SET role = {role}",
                 *(defaults(twin, role) if role in ROLES else ()),
             ]
-            # One transaction: nobody logs in before it has its rights.
+            # One transaction, so that no login succeeds before the twin is complete.
             cursor.execute(
                 "; ".join(statements), (new_verifier(session, twin, password, quick=role in ROLES),)
             )

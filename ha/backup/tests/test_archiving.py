@@ -1,4 +1,4 @@
-"""What the primary's agent archives, by what it sees; PostgreSQL and pgBackRest are stand-ins."""
+"""Which WAL the primary's agent archives. PostgreSQL and pgBackRest are stand-ins."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from ha.backup import archiving as tested
-from ha.backup.archiving import Archiving, Look
+from ha.backup.archiving import Archiving, Poll
 from ha.backup.catalog import Backup, Stanza
 from ha.backup.pgbackrest import Tool
 from ha.base.process import CommandFailed
@@ -23,7 +23,7 @@ FOUR, LINEAGE = Epoch(4), "20261218-210405-3f9c"
 
 
 class Noted(Tool):
-    """An archive that only knows what is in it."""
+    """A fake pgBackRest that records which files were archived."""
 
     made: list[str]
     pushed: list[str]
@@ -45,12 +45,12 @@ class Noted(Tool):
 
 
 def names(*segments: tuple[int, int]) -> list[str]:
-    """By timeline and number."""
+    """Return the archived segments as timeline and number."""
     return [Segment(number, timeline).name for timeline, number in segments]
 
 
 class Primary:
-    """One member with WAL up to segment 5 on timeline 2, which began within segment 3."""
+    """One instance with WAL up to segment 5 on timeline 2, which began within segment 3."""
 
     def __init__(self, world: World, monkeypatch: pytest.MonkeyPatch) -> None:
         settings = replace(world.instance.settings, backup=backup_settings("volume"))
@@ -64,8 +64,8 @@ class Primary:
         self.archiving.tool = self.tool = Noted(settings)
         self.tool.made, self.tool.pushed = [], []
         self.tool.there = Stanza(LINEAGE, last=Segment(1, 1))
-        self.look = Look(4, 5 * SEGMENT_BYTES + 500, 2, {})
-        monkeypatch.setattr(self.archiving, "_look", lambda: self.look)
+        self.look = Poll(4, 5 * SEGMENT_BYTES + 500, 2, {})
+        monkeypatch.setattr(self.archiving, "_poll", lambda: self.look)
         monkeypatch.setattr(tested, "CALM_S", 0)
         monkeypatch.setattr(world.postgres, "query", self.query)
         monkeypatch.setattr(self.archiving, "_note", self.note)
@@ -96,7 +96,7 @@ class Primary:
 
     @property
     def kept(self) -> str:
-        """What PostgreSQL is told to keep; nothing as long as the usual is enough."""
+        """Return the wal_keep_size that the agent has set, which is empty while the default suffices."""
         self.archiving._keep_wal()
         file = self.run / "wal-kept.conf"
         return file.read_text().strip() if file.exists() else ""
@@ -109,16 +109,16 @@ def primary(world: World, monkeypatch: pytest.MonkeyPatch) -> Primary:
 
 def opened(primary: Primary, up_to: int = 6) -> None:
     primary.lead()
-    primary.archiving.visit()
+    primary.archiving.run_once()
     primary.confirm(up_to * SEGMENT_BYTES)
-    primary.archiving.visit()
+    primary.archiving.run_once()
 
 
-def test_nothing_leaves_before_a_standby_has_confirmed_the_epoch(primary: Primary) -> None:
+def test_nothing_is_archived_before_a_standby_has_acknowledged_the_epoch(primary: Primary) -> None:
     primary.lead()
-    primary.archiving.visit()
+    primary.archiving.run_once()
     primary.look = replace(primary.look, flushed={"postgres-0": primary.look.lsn - 1})
-    primary.archiving.visit()
+    primary.archiving.run_once()
     assert primary.tool.made == [LINEAGE]
     assert primary.tool.pushed == []
 
@@ -130,14 +130,14 @@ def test_nothing_is_archived_while_clients_come_back_after_a_failover(
     opened(primary)
     assert primary.tool.made == []
     world.sleep(10)
-    primary.archiving.visit()
+    primary.archiving.run_once()
     assert primary.tool.made == [LINEAGE]
 
 
-def test_it_goes_on_where_the_archive_ends_on_the_line_of_its_own_history(primary: Primary) -> None:
+def test_archiving_continues_where_the_archive_ends_along_its_own_history(primary: Primary) -> None:
     opened(primary)
     assert primary.tool.pushed == ["00000002.history", *names((1, 2), (2, 3), (2, 4), (2, 5))]
-    primary.archiving.visit()
+    primary.archiving.run_once()
     assert primary.archiving.archived == Segment(5, 2)
     assert not primary.archiving.broken
 
@@ -145,7 +145,7 @@ def test_it_goes_on_where_the_archive_ends_on_the_line_of_its_own_history(primar
 def test_an_import_that_is_faster_than_the_archive_gets_heartbeats(
     primary: Primary, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Else no moment in it could be told, nor any before it."""
+    """Without heartbeats, no time during or just before the import could be a recovery target."""
     opened(primary)
     before, push = primary.beats, primary.tool.push
 
@@ -157,7 +157,7 @@ def test_an_import_that_is_faster_than_the_archive_gets_heartbeats(
     for number in range(6, 38):
         (primary.wal / Segment(number, 2).name).touch()
     primary.confirm(38 * SEGMENT_BYTES)
-    primary.archiving.visit()
+    primary.archiving.run_once()
     assert primary.beats - before >= 32 * 3 // (tested.BEAT_AFTER + 3)
 
 
@@ -167,7 +167,7 @@ def test_a_backup_counts_when_the_archive_has_its_end(primary: Primary) -> None:
     assert not primary.archiving.has(Backup("x", True, 0, first=5, last=6))
 
 
-def test_after_a_hole_it_does_not_go_on_with_a_backup_of_a_lost_branch(primary: Primary) -> None:
+def test_after_a_gap_a_backup_on_an_abandoned_branch_is_not_used(primary: Primary) -> None:
     lost = Backup("x", True, 0, first=4, last=4, timeline=1, stop=4 * SEGMENT_BYTES + 50)
     (primary.wal / Segment(2, 1).name).unlink()
     primary.tool.there = Stanza(LINEAGE, (lost,), archive="17-1", last=Segment(1, 1))
@@ -181,7 +181,7 @@ def test_a_new_archive_begins_with_the_epoch(primary: Primary) -> None:
     assert primary.tool.pushed == names((2, 5))
 
 
-def test_an_archive_that_is_there_is_not_made_again(primary: Primary) -> None:
+def test_an_existing_stanza_is_not_created_again(primary: Primary) -> None:
     primary.tool.there = Stanza(LINEAGE, archive="17-1", last=Segment(4, 2))
     opened(primary)
     assert (primary.tool.made, primary.tool.pushed) == ([], names((2, 5)))
@@ -197,50 +197,50 @@ def test_an_archive_that_could_not_be_read_at_first_gets_no_hole(
     assert primary.tool.pushed == ["00000002.history", *names((1, 2), (2, 3), (2, 4), (2, 5))]
 
 
-def test_a_store_that_was_away_gets_all_of_it(primary: Primary) -> None:
+def test_a_repository_that_was_down_gets_all_segments(primary: Primary) -> None:
     primary.tool.is_away = True
     with pytest.raises(CommandFailed):
         opened(primary)
     primary.tool.is_away = False
-    primary.archiving.visit()
+    primary.archiving.run_once()
     assert primary.tool.pushed == ["00000002.history", *names((1, 2), (2, 3), (2, 4), (2, 5))]
 
 
-def test_after_a_hole_it_goes_on_with_the_next_backup(primary: Primary) -> None:
+def test_after_a_gap_archiving_continues_with_the_next_backup(primary: Primary) -> None:
     (primary.wal / Segment(2, 1).name).unlink()
     opened(primary)
     assert (primary.tool.pushed, primary.archiving.broken) == (["00000002.history"], True)
     primary.archiving.backing_up()
-    primary.archiving.visit()
+    primary.archiving.run_once()
     assert primary.archiving.broken
     primary.archiving.backed_up(4)
     assert not primary.archiving.broken
-    primary.archiving.visit()
+    primary.archiving.run_once()
     assert primary.tool.pushed[1:] == names((2, 4), (2, 5))
 
 
-def test_a_hole_that_a_backup_has_healed_already_stays_healed_for_the_next_primary(primary: Primary) -> None:
+def test_a_gap_before_the_last_backup_does_not_block_the_next_primary(primary: Primary) -> None:
     (primary.wal / Segment(2, 1).name).unlink()
     primary.tool.there = Stanza(LINEAGE, (Backup("x", True, 0, first=4, last=4),), last=Segment(1, 1))
     opened(primary)
-    primary.archiving.visit()
+    primary.archiving.run_once()
     assert not primary.archiving.broken
     assert primary.tool.pushed[1:] == names((2, 4), (2, 5))
 
 
-def test_every_member_keeps_what_waits_and_no_more(primary: Primary) -> None:
+def test_every_instance_keeps_exactly_the_unarchived_wal(primary: Primary) -> None:
     leader = NodeStatus("postgres-2", "primary", leads=Epoch(2), archived=Segment(4, 2).name)
     primary.told = {"postgres-2": leader, "postgres-0": None}
-    primary.archiving.visit()
+    primary.archiving.run_once()
     assert primary.kept == ""
     primary.status = replace(primary.status, received=35 * SEGMENT_BYTES)
     assert primary.kept == "wal_keep_size = '768MB'"
     primary.told = {"postgres-2": replace(leader, archived=Segment(34, 2).name)}
-    primary.archiving.visit()
+    primary.archiving.run_once()
     assert primary.kept == "wal_keep_size = '256MB'"
 
 
-def test_a_full_volume_gives_up_what_waits_and_asks_for_a_backup(primary: Primary) -> None:
+def test_a_full_volume_drops_unarchived_wal_and_needs_a_backup(primary: Primary) -> None:
     opened(primary)
     primary.tool.is_away = True
     primary.status = replace(primary.status, lsn=37 * SEGMENT_BYTES, free_bytes=11, size_bytes=100)
@@ -252,19 +252,19 @@ def test_a_full_volume_gives_up_what_waits_and_asks_for_a_backup(primary: Primar
     assert primary.archiving.backlog == 0
 
 
-def test_a_primary_that_leads_no_more_forgets_its_stanza(primary: Primary) -> None:
+def test_a_former_primary_forgets_its_stanza(primary: Primary) -> None:
     opened(primary)
     primary.voter.leads = None
-    primary.archiving.visit()
+    primary.archiving.run_once()
     assert (primary.archiving.term, primary.archiving.lineage) == (None, "")
 
 
 @pytest.mark.parametrize("recorded", [LINEAGE, ""])
-def test_the_newer_name_counts_of_record_and_database(
+def test_the_newer_lineage_of_record_and_database_counts(
     primary: Primary, recorded: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     primary.lead()
     primary.voter.keep(Record(FOUR, FOUR, leading=FOUR, lineage=recorded))
     primary.known = ["20200101-000000-0000"]
-    primary.archiving.visit()
+    primary.archiving.run_once()
     assert primary.tool.made == [recorded or "20200101-000000-0000"]

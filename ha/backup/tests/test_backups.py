@@ -1,4 +1,4 @@
-"""When the primary's agent makes a backup, and what becomes of one that fails or loses its primary."""
+"""When the primary's agent makes a backup, and what happens when it fails or the primary changes."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ BEFORE = (Ancestor(1, 5 * SEGMENT_BYTES),)
 
 
 class Primary:
-    """An open archive, and pgBackRest as a note of what was called."""
+    """A working archive, with a fake pgBackRest that records its calls."""
 
     def __init__(self, world: World, monkeypatch: pytest.MonkeyPatch) -> None:
         settings = replace(world.instance.settings, backup=backup_settings("volume"))
@@ -67,7 +67,7 @@ class Primary:
         return ""
 
     def lose_wal(self) -> None:
-        """After segment 10."""
+        """Return the ancestry of a timeline that forked after segment 10."""
         self.backups.archiving._is_lost = True
 
 
@@ -76,9 +76,9 @@ def primary(world: World, monkeypatch: pytest.MonkeyPatch) -> Primary:
     return Primary(world, monkeypatch)
 
 
-def test_the_first_one_is_full_and_at_once_and_then_there_is_time(primary: Primary) -> None:
+def test_the_first_backup_is_full_and_immediate_and_the_next_one_waits(primary: Primary) -> None:
     for _ in range(3):
-        primary.backups.visit()
+        primary.backups.run_once()
     assert primary.calls == [f"--stanza={LINEAGE} --type=full --start-fast --no-archive-check --no-resume"]
     told = primary.backups.told
     assert told is not None
@@ -86,31 +86,31 @@ def test_the_first_one_is_full_and_at_once_and_then_there_is_time(primary: Prima
 
 
 @pytest.mark.parametrize("kind", ["full", "incr"])
-def test_one_by_hand_needs_no_schedule(primary: Primary, kind: str) -> None:
-    primary.backups.visit()
+def test_a_manual_backup_ignores_the_schedule(primary: Primary, kind: str) -> None:
+    primary.backups.run_once()
     assert primary.backups.want(kind) is None
-    primary.backups.visit()
+    primary.backups.run_once()
     assert primary.calls[1:] == [
         f"--stanza={LINEAGE} --type={kind} --start-fast --no-archive-check --no-resume"
     ]
 
 
-def test_one_counts_when_its_wal_is_archived_and_no_other_is_made_before(primary: Primary) -> None:
+def test_a_backup_counts_once_its_wal_is_archived_and_blocks_others_until_then(primary: Primary) -> None:
     primary.first = 11
     for _ in range(2):
-        primary.backups.visit()
+        primary.backups.run_once()
     told = primary.backups.told
     assert told is not None
     assert (told["last"], told["running"], len(primary.calls)) == (None, "full", 1)
     primary.backups.archiving.archived = Segment(11, 2)
-    primary.backups.visit()
+    primary.backups.run_once()
     told = primary.backups.told
     assert told is not None
     assert (told["last"], told["running"]) == (primary.there[0].ended, "")
     assert len(primary.calls) == 1
 
 
-def test_a_new_primary_says_at_once_whose_life_it_goes_on_with(primary: Primary) -> None:
+def test_a_new_primary_reports_its_lineage_at_once(primary: Primary) -> None:
     primary.backups.archiving.lineage = ""
     primary.voter.keep(Record(FOUR, FOUR, leading=FOUR, lineage=LINEAGE))
     told = primary.backups.told
@@ -118,31 +118,31 @@ def test_a_new_primary_says_at_once_whose_life_it_goes_on_with(primary: Primary)
     assert told["lineage"] == LINEAGE
 
 
-def test_one_that_ended_on_a_lost_branch_is_made_anew(primary: Primary) -> None:
+def test_a_backup_that_ended_on_an_abandoned_branch_is_made_again(primary: Primary) -> None:
     primary.there = [
         Backup("x", True, int(time.time()), first=5, last=5, timeline=1, stop=5 * SEGMENT_BYTES + 400)
     ]
-    primary.backups.visit()
+    primary.backups.run_once()
     assert primary.calls == [f"--stanza={LINEAGE} --type=full --start-fast --no-archive-check --no-resume"]
 
 
-def test_lost_wal_asks_for_the_next_one(primary: Primary) -> None:
-    primary.backups.visit()
+def test_lost_wal_triggers_the_next_backup(primary: Primary) -> None:
+    primary.backups.run_once()
     primary.lose_wal()
     assert primary.backups.archiving.broken
     primary.first = 12
-    primary.backups.visit()
+    primary.backups.run_once()
     assert primary.calls[1:] == [
         f"--stanza={LINEAGE} --type=incr --no-start-fast --no-archive-check --no-resume"
     ]
     assert not primary.backups.archiving.broken
 
 
-def test_one_whose_wal_had_no_room_is_not_made_again_at_once(primary: Primary) -> None:
+def test_a_backup_whose_wal_was_dropped_is_retried_only_after_a_pause(primary: Primary) -> None:
     primary.lose_wal()
     primary.ends = lambda unwanted: primary.backups.archiving._give_up()
     for _ in range(2):
-        primary.backups.visit()
+        primary.backups.run_once()
     assert len(primary.calls) == 1
     told = primary.backups.told
     assert told is not None
@@ -154,62 +154,60 @@ def fail(unwanted: Callable[[], str | None]) -> None:
 
 
 def seen(primary: Primary) -> tuple[int, str]:
-    """How many backups were made, and what is said to be wrong."""
+    """Return the number of backups that were made, and the reported error."""
     told = primary.backups.told
     assert told is not None
     return len(primary.calls), told["error"]
 
 
-def test_one_that_failed_mends_nothing(primary: Primary) -> None:
+def test_a_failed_backup_does_not_close_a_gap(primary: Primary) -> None:
     primary.lose_wal()
     primary.ends = fail
     with pytest.raises(CommandFailed):
-        primary.backups.visit()
+        primary.backups.run_once()
     assert primary.backups.archiving.broken
 
 
-def test_one_by_hand_that_failed_is_tried_again_and_then_nothing_is_wrong(
-    world: World, primary: Primary
-) -> None:
-    primary.backups.visit()
+def test_a_failed_manual_backup_is_retried_and_its_error_is_cleared(world: World, primary: Primary) -> None:
+    primary.backups.run_once()
     primary.backups.want("incr")
     primary.ends, well = fail, primary.ends
     with pytest.raises(CommandFailed) as refused:
-        primary.backups.visit()
-    primary.backups._complain(failed(refused.value))
-    primary.backups.visit()
+        primary.backups.run_once()
+    primary.backups._record_failure(failed(refused.value))
+    primary.backups.run_once()
     assert seen(primary) == (1, "ERROR: [103]: away")
     primary.ends = well
     world.sleep(60)
     for _ in range(2):
-        primary.backups.visit()
+        primary.backups.run_once()
     assert seen(primary) == (2, "")
 
 
-def test_a_look_that_failed_is_no_trouble_once_another_one_succeeds(
+def test_a_failed_listing_is_cleared_by_the_next_successful_one(
     world: World, primary: Primary, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    primary.backups.visit()
-    primary.backups._complain("the store does not answer")
+    primary.backups.run_once()
+    primary.backups._record_failure("the store does not answer")
     world.sleep(60)
-    primary.backups.visit()
+    primary.backups.run_once()
     assert seen(primary) == (1, "")
 
 
-def test_it_ends_when_another_member_leads(primary: Primary) -> None:
+def test_a_backup_is_abandoned_when_another_instance_becomes_primary(primary: Primary) -> None:
     def depose(unwanted: Callable[[], str | None]) -> None:
         assert unwanted() is None
         primary.voter.leads = None
         raise Abandoned(str(unwanted()))
 
     primary.ends = depose
-    primary.backups.visit()
+    primary.backups.run_once()
     assert primary.there == []
 
 
-def test_only_a_primary_makes_any(primary: Primary) -> None:
+def test_only_a_primary_makes_backups(primary: Primary) -> None:
     primary.backups.archiving.term = None
-    primary.backups.visit()
+    primary.backups.run_once()
     assert primary.calls == []
     assert primary.backups.told is None
     assert primary.backups.want("full") == "this node is not primary"

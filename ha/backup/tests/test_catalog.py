@@ -1,4 +1,4 @@
-"""What pgBackRest's answers mean, and from which backup a moment is restored."""
+"""Parsing pgBackRest's output, and choosing the backup for a recovery target."""
 
 from __future__ import annotations
 
@@ -15,8 +15,8 @@ from ha.backup.catalog import (
     Stanza,
     choose,
     committed,
-    looks,
     reachable,
+    search_distances,
     sound,
     spans,
     stanzas,
@@ -62,7 +62,7 @@ INFO = [
         "backup": [],
     },
 ]
-"""As pgBackRest 2.45 says it, without what nobody asks for."""
+"""The output of pgBackRest 2.45, without the fields that are not read."""
 FULL, INCREMENTAL = Backup("F", True, 1100), Backup("F_I", False, 5100)
 STANZA = Stanza(LINEAGE, (FULL, INCREMENTAL), "17-1")
 END = datetime.fromtimestamp(9000, UTC)
@@ -73,7 +73,7 @@ def at(second: int) -> RecoveryPoint:
     return RecoveryPoint(datetime.fromtimestamp(second, UTC))
 
 
-def test_what_pgbackrest_says() -> None:
+def test_info_output_is_parsed() -> None:
     older, newer = stanzas(json.dumps(INFO))
     assert (older.lineage, older.backups, older.why) == ("20250101-000000-0000", (), "")
     assert (newer.archive, newer.last) == ("17-1", Segment(6, 2))
@@ -87,7 +87,7 @@ def test_what_pgbackrest_says() -> None:
     assert newer.newest == newer.backups[1]
 
 
-def test_what_the_store_says_is_said() -> None:
+def test_the_repositorys_error_is_reported() -> None:
     refused = {
         "code": 99,
         "message": "[ProtocolError] HTTP request failed with 403 (Forbidden):\n*** Path ***",
@@ -98,7 +98,7 @@ def test_what_the_store_says_is_said() -> None:
 
 
 @pytest.mark.parametrize("text", ["[{}]", '[{"name": 1}]'])
-def test_what_it_does_not_say(text: str) -> None:
+def test_malformed_info_output_is_refused(text: str) -> None:
     with pytest.raises(ValueError, match="nothing that can be understood"):
         stanzas(text)
 
@@ -129,7 +129,7 @@ def test_the_backup_to_begin_with(wanted: RecoveryPoint, chosen: list[Backup]) -
         (Stanza(LINEAGE, why="other"), RecoveryPoint(), [], "cannot be read: other"),
     ],
 )
-def test_what_cannot_be_reached_is_refused_with_what_can(
+def test_an_unreachable_target_is_refused_with_the_reachable_range(
     stanza: Stanza, wanted: RecoveryPoint, of: list[Span], says: str
 ) -> None:
     refused = choose(stanza, wanted, of)
@@ -171,7 +171,7 @@ def test_a_segment_in_which_a_timeline_began_is_no_hole() -> None:
 
 
 BEFORE = (Ancestor(1, 0x5000000), Ancestor(3, 0x9000000))
-"""Of timeline 4."""
+"""The ancestors of timeline 4."""
 
 
 @pytest.mark.parametrize(
@@ -186,15 +186,17 @@ BEFORE = (Ancestor(1, 0x5000000), Ancestor(3, 0x9000000))
         pytest.param(0, 0, True, id="it is not said where"),
     ],
 )
-def test_a_backup_whose_end_is_on_a_lost_branch_is_none(timeline: int, stop: int, counts: bool) -> None:
+def test_a_backup_that_ends_on_an_abandoned_branch_is_excluded(
+    timeline: int, stop: int, counts: bool
+) -> None:
     stanza = Stanza(LINEAGE, (FULL, replace(INCREMENTAL, timeline=timeline, stop=stop)))
     assert len(sound(stanza, BEFORE, 4).backups) == 1 + counts
 
 
-def test_far_from_the_end_ever_fewer_segments_are_looked_into() -> None:
-    assert list(looks(LOOK_BACK)) == list(range(1, LOOK_BACK + 1))
-    assert len(list(looks(20_000))) < 160
-    assert max(looks(20_000)) > 18_000
+def test_fewer_segments_are_searched_further_from_the_end() -> None:
+    assert list(search_distances(LOOK_BACK)) == list(range(1, LOOK_BACK + 1))
+    assert len(list(search_distances(20_000))) < 160
+    assert max(search_distances(20_000)) > 18_000
 
 
 @pytest.mark.parametrize(
@@ -207,7 +209,7 @@ def test_far_from_the_end_ever_fewer_segments_are_looked_into() -> None:
         pytest.param([], 6000, id="nothing is archived yet"),
     ],
 )
-def test_since_when_there_is_no_hole(archived: list[Segment], since: int) -> None:
+def test_the_start_of_gapless_recovery(archived: list[Segment], since: int) -> None:
     assert unbroken_since(Stanza(LINEAGE, (backup(1000, 3), backup(6000, 7))), archived) == since
 
 
@@ -224,8 +226,8 @@ def test_a_missing_timeline_hides_no_later_one() -> None:
     assert target_timeline(["0000000100000000", "00000002.history", "0000000A.history"]) == "10"
 
 
-def test_a_life_without_a_failover_ends_on_the_timeline_of_its_backup() -> None:
-    """A restored cluster begins with a later one than 1, and PostgreSQL refuses a number that has no history."""
+def test_a_lineage_without_a_failover_ends_on_the_timeline_of_its_backup() -> None:
+    """A restored cluster starts on a timeline above 1, and PostgreSQL refuses a target without a history file."""
     assert target_timeline(["0000001500000000"]) == "current"
 
 

@@ -1,4 +1,4 @@
-"""What `ha status` says of a backup that failed, by what pgBackRest 2.55.1 had printed."""
+"""The message that `ha status` shows for real failure output of pgBackRest 2.55.1."""
 
 from __future__ import annotations
 
@@ -65,6 +65,6 @@ def test_the_cause_and_not_the_first_line(said: str, cause: str) -> None:
     assert "\n" not in failed(CommandFailed(["pgbackrest"], 1, said))
 
 
-def test_other_errors_are_said_as_they_are() -> None:
+def test_other_errors_are_reported_unchanged() -> None:
     assert failed(OSError("no route to host")) == "no route to host"
     assert failed(CommandFailed(["pgbackrest"], 29, " \n")) == "pgbackrest : exit code 29: "

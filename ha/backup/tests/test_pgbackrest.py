@@ -1,4 +1,4 @@
-"""pgBackRest's configuration for each kind of store, and what is refused before it is asked."""
+"""pgBackRest's configuration for each kind of repository, and the search for commits and restore points."""
 
 from __future__ import annotations
 
@@ -34,9 +34,7 @@ def written(settings: Settings, backup: Backup, folder: Path, **mounted: str) ->
     return dict(parser["global"])
 
 
-def test_everything_is_encrypted_and_nothing_archived_past_the_gate(
-    settings: Settings, tmp_path: Path
-) -> None:
+def test_everything_is_encrypted_and_only_the_agent_archives(settings: Settings, tmp_path: Path) -> None:
     said = written(settings, VOLUME, tmp_path)
     assert (said["repo1-cipher-type"], said["repo1-cipher-pass"]) == ("aes-256-cbc", "hidden")
     assert not any("async" in option for option in said)
@@ -98,7 +96,7 @@ def test_without_a_passphrase_nothing_is_written(settings: Settings, tmp_path: P
         configuration(replace(settings, backup=VOLUME), LINEAGE, tmp_path)
 
 
-def test_the_configuration_is_nobody_elses(settings: Settings, tmp_path: Path) -> None:
+def test_only_the_owner_can_read_the_configuration(settings: Settings, tmp_path: Path) -> None:
     (tmp_path / "password").write_text("hidden")
     tool = Tool(replace(settings, backup=VOLUME), tmp_path)
     tool.configure(LINEAGE)
@@ -110,7 +108,7 @@ def test_the_configuration_is_nobody_elses(settings: Settings, tmp_path: Path) -
 
 
 class Archive(Tool):
-    """Segments 1 to 60 of timeline 2, stored one each second from 1000 on; `dumps` is what pg_waldump says of some."""
+    """Segments 1 to 60 of timeline 2, stored one per second from time 1000. `dumps` holds pg_waldump's output."""
 
     def __init__(self, settings: Settings, dumps: dict[int, str]) -> None:
         super().__init__(settings)
@@ -161,14 +159,14 @@ def test_an_import_in_one_transaction_hides_no_moment_before_it(settings: Settin
     assert span.ends.timestamp() > 1015
 
 
-def test_for_the_latest_state_and_names_no_transaction_is_looked_for(settings: Settings) -> None:
+def test_latest_and_restore_points_need_no_search_for_commits(settings: Settings) -> None:
     archive = Archive(settings, {})
     for wanted in (RecoveryPoint(), RecoveryPoint(name="here")):
         assert [span.ends for span in archive.spans(stanza(1), wanted)] == [None]
     assert archive.read == []
 
 
-def test_a_backup_on_a_lost_branch_can_be_restored_by_nobody(settings: Settings) -> None:
+def test_a_backup_on_an_abandoned_branch_cannot_be_restored(settings: Settings) -> None:
     archive = Archive(settings, {})
     [span] = archive.spans(stanza(SEGMENT_BYTES, 3 * SEGMENT_BYTES + 1), RecoveryPoint())
     assert [backup.ended for backup in span.backups] == [1003]
@@ -185,6 +183,6 @@ def test_a_restore_point_is_looked_for_from_the_end(settings: Settings) -> None:
     assert not archive.has_point(made, later, "early")
 
 
-def test_no_limit_for_all_sessions_ends_a_backup() -> None:
+def test_global_session_timeouts_do_not_abort_a_backup() -> None:
     for name in ("statement_timeout", "lock_timeout", "transaction_timeout", "idle_session_timeout"):
         assert f"-c {name}=0" in SESSION["PGOPTIONS"]

@@ -1,4 +1,4 @@
-"""Rule B2: where a primary goes on in the archive, and what WAL is kept for that."""
+"""Where a primary continues in the archive, and how much WAL is kept for that."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def test_of_which_timeline_a_segment_is(number: int, timeline: int) -> None:
 
 
 def test_beyond_a_false_fork_segments_are_those_of_the_present_timeline() -> None:
-    """PostgreSQL says that 1 went on to the end of segment 9, where 2 began, and that 3 left 2 in segment 5."""
+    """The history file says that timeline 2 began at the end of segment 9, but that 3 forked from 2 in segment 5."""
     before = ancestors("1\t0/9FFFFFF\tx\n2\t0/5000100\tx\n")
     assert [segment_at(number, before, 3).timeline for number in range(3, 8)] == [1, 1, 3, 3, 3]
 
@@ -32,13 +32,13 @@ def test_the_histories_since_the_last_archived_timeline(archived: int, missing: 
     assert histories(archived, BEFORE, 4) == [f"{each:08X}.history" for each in missing]
 
 
-def test_a_new_archive_begins_with_the_epoch_and_any_other_goes_on() -> None:
+def test_a_new_archive_begins_with_the_epoch_and_an_existing_one_continues() -> None:
     begun = Segment(7, 4)
     assert end_of(Stanza("x"), begun) == Segment(6, 4)
     assert end_of(Stanza("x", last=Segment(2, 1)), begun) == Segment(2, 1)
 
 
-def test_what_waits_is_kept_before_the_next_look_and_seldom_changes() -> None:
+def test_wal_keep_size_covers_the_backlog_and_rarely_changes() -> None:
     now, changes = KEPT, 0
     for waiting in range(200):
         wanted = kept(now, waiting)

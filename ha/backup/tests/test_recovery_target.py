@@ -1,4 +1,4 @@
-"""Up to when a restore goes, as people write it: a time is never taken for the name of a restore point."""
+"""Parsing recovery targets as users type them. A time is never mistaken for the name of a restore point."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def test_a_time(text: str, meant: str, note: str) -> None:
     assert found.spoken == f"2026-12-22 {meant} UTC"
     assert note in found.note
     assert bool(note) == bool(found.note)
-    # As agents of every release read it.
+    # This is the form that agents of every release can read.
     assert datetime.fromisoformat(str(found)) == found.at == parse_point(str(found)).at
 
 
@@ -81,7 +81,7 @@ def test_a_time_without_a_day_is_the_last_one() -> None:
         *("now", "yesterday", "yesterday 15:04", "5 minutes ago", "an hour ago", "3pm"),
     ],
 )
-def test_what_is_like_a_time_and_none_is_refused(text: str) -> None:
+def test_an_invalid_time_is_refused(text: str) -> None:
     with pytest.raises(
         ValueError, match=r"is no time that can be understood; write it as 2026-12-20 14:02:59 UTC$"
     ):
@@ -107,7 +107,7 @@ def test_everything_else_is_a_name(name: str) -> None:
     assert parse_point(name, NOW) == RecoveryPoint(name=name)
 
 
-def test_all_there_is_and_nothing() -> None:
+def test_latest_and_an_empty_target() -> None:
     assert parse_point("latest") == parse_point("Latest") == RecoveryPoint()
     with pytest.raises(ValueError, match="an empty text says no moment"):
         parse_point("  ")

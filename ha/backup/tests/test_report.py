@@ -1,4 +1,4 @@
-"""How backups stand, in words and figures."""
+"""The backup status as text for `ha status` and as metrics."""
 
 from __future__ import annotations
 
@@ -67,12 +67,12 @@ def test_without_backups_nothing_is_said() -> None:
         ({"damaged": ["F"]}, "backup F has damaged pages"),
     ],
 )
-def test_what_a_person_should_see_to(changes: dict[str, Any], says: str) -> None:
+def test_warnings(changes: dict[str, Any], says: str) -> None:
     [said] = warnings(nodes(**changes), DAILY, NOW)
     assert said.startswith(says)
 
 
-def test_all_is_well() -> None:
+def test_healthy_backups_give_no_warning() -> None:
     assert warnings(nodes(), DAILY, NOW) == []
 
 

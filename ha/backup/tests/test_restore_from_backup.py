@@ -1,4 +1,4 @@
-"""What a cluster begins with where the settings name another one's life; the real thing is in e2e."""
+"""Restoring a new cluster from another lineage, with stand-ins. e2e/test_restore.py runs a real restore."""
 
 from __future__ import annotations
 
@@ -42,8 +42,8 @@ def test_the_target_of_the_replay(wanted: RecoveryPoint, target: dict[str, str])
 
 
 @pytest.mark.parametrize(("code", "seen"), [(0, 0), (1, 1), (2, 200), (103, 200)])
-def test_a_store_that_does_not_answer_is_not_the_end_of_the_archive(code: int, seen: int) -> None:
-    """PostgreSQL goes on without the rest after any code up to 125."""
+def test_an_unreachable_repository_is_not_the_end_of_the_archive(code: int, seen: int) -> None:
+    """PostgreSQL would end the recovery early after any exit code up to 125."""
     command = recovery_options(f"(exit {code})", RecoveryPoint(), "1")["restore_command"]
     assert subprocess.run(["sh", "-c", command], check=False).returncode == seen
 
@@ -86,7 +86,7 @@ class Archive(Tool):
             ["new", "middle", "old"],
         ),
         ("latest", "ERROR: [103]: unable to find a valid repository", ["new"]),
-        # No backup changes where the WAL ends.
+        # An older backup would not help, because the WAL ends at the same place.
         (
             "1970-01-01 00:20 UTC",
             "FATAL:  recovery ended before configured recovery target was reached",
@@ -94,7 +94,7 @@ class Archive(Tool):
         ),
     ],
 )
-def test_a_backup_that_is_worth_nothing_makes_way_for_the_one_before(
+def test_an_unusable_backup_falls_back_to_the_previous_one(
     world: World, monkeypatch: pytest.MonkeyPatch, at: str, said: str, tried: list[str]
 ) -> None:
     instance, seen = world.instance, []
@@ -125,10 +125,10 @@ def test_a_backup_that_is_worth_nothing_makes_way_for_the_one_before(
         pytest.param([5, 5], [5], False, id="that is not what it lacks"),
     ],
 )
-def test_a_replay_goes_on_with_the_room_that_its_source_got_after_the_backup(
+def test_a_replay_adopts_limits_that_the_source_raised_after_the_backup(
     world: World, monkeypatch: pytest.MonkeyPatch, told: list[int], seen: list[int], succeeds: bool
 ) -> None:
-    """Else it ends with "maximum number of prepared transactions reached", each time."""
+    """Otherwise every attempt would fail with "maximum number of prepared transactions reached"."""
     instance, floors, given = world.instance, iter(told), list[int]()
     restoring = Restoring(instance.settings, instance.volume, lambda: None, instance.ending)
     instance.volume.incoming.mkdir()
@@ -153,14 +153,14 @@ def test_a_replay_goes_on_with_the_room_that_its_source_got_after_the_backup(
     assert given == seen
 
 
-def test_a_moment_that_cannot_be_understood_is_said_and_nothing_is_copied(world: World) -> None:
+def test_an_invalid_target_is_reported_and_nothing_is_copied(world: World) -> None:
     instance = world.instance
     restoring = Restoring(instance.settings, instance.volume, lambda: None, instance.ending)
     with pytest.raises(Unreachable, match="is no time that can be understood"):
         restoring.run(RecoveryTarget("20261218-210405-3f9c", "2026-12-32 10:00"))
 
 
-def test_what_cannot_be_restored_is_told_and_tried_again_later(
+def test_a_failed_restore_is_reported_and_retried_later(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     instance, tries = world.instance, []

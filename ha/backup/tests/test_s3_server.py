@@ -1,4 +1,4 @@
-"""The store of `ha store`, asked as pgBackRest asks it: signed, over TLS."""
+"""The built-in S3 server, used as pgBackRest uses it: with signed requests over TLS."""
 
 from __future__ import annotations
 
@@ -22,14 +22,14 @@ from ha.net import certificate_reload
 
 KEYS = Keys("kube-flask", "hidden")
 EXAMPLE = Keys("AKIAIOSFODNN7EXAMPLE", "wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY")
-"""Of Amazon's own examples of signed requests."""
+"""The keys from Amazon's examples of signed requests."""
 
 
 class Client:
-    """One connection to the store."""
+    """One connection to the server."""
 
     def __init__(self, port: int, keys: Keys = KEYS) -> None:
-        # The default one reads the machine's certificates, which takes longer than most tests here.
+        # The default context loads the system's CAs, which takes longer than most tests here.
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
         self.keys = keys
@@ -168,8 +168,8 @@ def test_a_body_that_changed_on_its_way_is_refused(client: Client) -> None:
     assert client.ask("GET", "/backup/torn")[0] == 404
 
 
-def test_a_full_volume_is_said_at_once(client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
-    """pgBackRest would ask again for three minutes after a 500."""
+def test_a_full_volume_is_reported_at_once(client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
+    """After a 500, pgBackRest would retry for three minutes."""
 
     def keep(*_: object) -> None:
         raise OSError(errno.ENOSPC, "No space left on device")
@@ -181,7 +181,7 @@ def test_a_full_volume_is_said_at_once(client: Client, monkeypatch: pytest.Monke
     assert client.ask("PUT", "/backup/segment", b"x")[0] == 200
 
 
-def test_only_who_has_the_keys_is_let_in(port: int) -> None:
+def test_requests_without_the_keys_are_refused(port: int) -> None:
     for keys in (Keys("kube-flask", "guessed"), Keys("somebody", "hidden")):
         with closing(Client(port, keys)) as client:
             assert client.ask("GET", "/backup/large")[0] == 403
@@ -193,7 +193,7 @@ def test_nothing_outside_of_its_folder_can_be_named(client: Client, path: str) -
     assert client.ask("PUT", path, b"x")[0] == 400
 
 
-def test_signatures_are_amazons() -> None:
+def test_signatures_match_amazons_examples() -> None:
     scope, at = "20130524/us-east-1/s3/aws4_request", datetime(2013, 5, 24, tzinfo=UTC)
     headers = {
         "host": "examplebucket.s3.amazonaws.com",

@@ -17,7 +17,7 @@ from ha.databases import apply as databases
 from ha.databases import pending_statements
 from ha.databases.apply import Databases
 from ha.databases.declared import Database, Declared, DeclaredSource, Role
-from ha.databases.platform_roles import furnish
+from ha.databases.platform_roles import ensure_tables
 from ha.databases.role_secrets import RoleSecrets
 from ha.net.kubernetes import KubernetesApi
 from ha.postgres.status import NodeStatus
@@ -38,14 +38,14 @@ DECLARED = Declared(
 
 
 class Settings(DeclaredSource):
-    """What they say now."""
+    """A source of settings that the test can change."""
 
     def __init__(self) -> None:
         self._now = DECLARED
 
 
 class World:
-    """The primary's side of it, with the passwords that the Secrets say."""
+    """The primary's reconciler, with the passwords from the roles' Secrets."""
 
     def __init__(self, postgres: Postgres) -> None:
         self.postgres, self.settings = postgres, Settings()
@@ -67,7 +67,7 @@ class World:
             return cursor.fetchall() if cursor.description else []
 
     def lets_in(self, user: str, password: str, dbname: str) -> str:
-        """`yes`, or what the server says."""
+        """Try to log in, and return `yes` or the server's error."""
         try:
             self.postgres.log_in(user, password, dbname).close()
         except psycopg2.OperationalError as error:
@@ -83,7 +83,7 @@ def postgres(new_database: Callable[[Path], None]) -> Iterator[Postgres]:
 
 @pytest.fixture
 def world(postgres: Postgres, monkeypatch: pytest.MonkeyPatch) -> Iterator[World]:
-    # That of Debian's minimal images, and a PostgreSQL that knows no scram_iterations.
+    # Use the locale of Debian's minimal images, and support a PostgreSQL without scram_iterations.
     monkeypatch.setattr(pending_statements, "LOCALE", "C.utf8")
     monkeypatch.setattr(databases, "new_verifier", verifier)
     world = World(postgres)
@@ -166,7 +166,7 @@ def test_a_changed_secret_waits_a_minute_for_clients_and_a_password_set_by_hand_
     assert world.lets_in("shop", "s3", "shop") == "yes"
 
 
-def test_a_password_that_a_dump_has_brought_does_not_stay(world: World) -> None:
+def test_a_password_from_a_restored_dump_is_replaced(world: World) -> None:
     world.follow()
     with closing(world.postgres.log_in("shop", "s1", "shop")):
         world.query("ALTER ROLE shop NOLOGIN PASSWORD 'of another server'")
@@ -178,7 +178,7 @@ def test_a_password_that_a_dump_has_brought_does_not_stay(world: World) -> None:
     assert world.lets_in("shop", "by hand", "shop") == "yes"
 
 
-def test_what_leaves_the_settings_stays_and_a_lost_database_is_made_again_after_a_minute(
+def test_undeclared_objects_stay_and_a_dropped_database_is_recreated_after_a_minute(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     world.follow()
@@ -207,20 +207,20 @@ ROWS = {
     "kube_flask.lineages": "('7')",
     "kube_flask.restore_tests": "(now(), '7')",
 }
-"""Of every table, also those that the agents need later only: else the dump would make them."""
+"""Rows for every table, including those that the agents need only later and a dump would otherwise create."""
 MAY = "SELECT has_function_privilege('monitor', 'pg_is_in_recovery()', 'EXECUTE'),"
 MAY_NOT = "has_function_privilege('monitor', 'pg_read_file(text)', 'EXECUTE')"
 
 
-def test_rows_that_a_dump_of_another_cluster_brings_are_left_out(world: World) -> None:
+def test_rows_from_a_dump_of_another_cluster_are_discarded(world: World) -> None:
     world.query(OWN, "repmgr")
     try:
         for _ in range(2):
             with closing(world.postgres.connect("repmgr")) as session:
-                furnish(session)
+                ensure_tables(session)
         for table, row in ROWS.items():
             insert = f"INSERT INTO {table} VALUES {row}"
-            # As pg_dump begins each of its scripts.
+            # pg_dump begins every script with this statement.
             world.query(f"SET check_function_bodies = false; {insert}", "repmgr")
             assert world.query(f"SELECT count(*) FROM {table}", "repmgr") == [(0,)]
             world.query(insert, "repmgr")

@@ -1,4 +1,4 @@
-"""What the settings say comes from the API server, else from mounted files that are newer than its answer."""
+"""The settings come from the API server, or from the mounted files if those are newer than its last answer."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def mount(folder: Path, name: str) -> None:
         (folder / file).write_text(text)
 
 
-def test_the_api_server_knows_first_and_files_count_when_they_change_without_it(tmp_path: Path) -> None:
+def test_the_api_server_is_preferred_and_changed_files_count_while_it_is_down(tmp_path: Path) -> None:
     server = Server()
     mount(tmp_path, "old")
     source = DeclaredSource(server, tmp_path / "ha.json")
@@ -46,12 +46,12 @@ def test_the_api_server_knows_first_and_files_count_when_they_change_without_it(
     assert list(source.look().databases) == ["newest"]
 
 
-def test_an_older_release_has_the_application_only(tmp_path: Path) -> None:
+def test_an_older_releases_config_map_declares_only_todo(tmp_path: Path) -> None:
     assert DeclaredSource(Server(), tmp_path / "ha.json").look() == TODO
     assert Declared.parse({"ha.json": "{}"}) == TODO
 
 
 @pytest.mark.parametrize("text", ["[]", '{"databases": {"a": {}}, "roles": {}}', '{"roles": {}}'])
-def test_what_is_no_account_of_databases_is_refused(text: str) -> None:
+def test_a_malformed_databases_json_is_refused(text: str) -> None:
     with pytest.raises(ValueError, match=r"databases\.json"):
         Declared.parse({"databases.json": text})

@@ -1,4 +1,4 @@
-"""From the settings, the catalogue and what was applied last to the statements that are due."""
+"""Which statements follow from the settings, the catalog and what was applied last."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ PASSWORDS = {"shop": "plain", "report": "plain"}
 
 
 def said(steps: list[Change]) -> list[str]:
-    """What runs, as a person would type it."""
+    """Return the pending statements as plain SQL."""
     return [
         statement.text.format(*statement.names, *statement.texts)
         for step in steps
@@ -63,7 +63,7 @@ def test_nothing_is_due_when_all_is_applied() -> None:
     assert due(SHOP, {}, DONE) == []
 
 
-def test_what_is_new_is_made_in_the_order_in_which_it_is_needed() -> None:
+def test_new_objects_are_created_in_dependency_order() -> None:
     assert said(due(SHOP, PASSWORDS, NOTHING)) == ["CREATE ROLE shop LOGIN", "CREATE ROLE report LOGIN"]
     roles = Catalog({name: replace(one, verifier=None) for name, one in ROLES.items()}, {})
     steps = due(SHOP, PASSWORDS, roles)
@@ -119,7 +119,7 @@ def test_only_what_has_changed_in_the_settings_is_altered(declared: Declared, st
     assert said(due(declared, PASSWORDS, DONE)) == statements
 
 
-def test_what_a_person_has_changed_since_stays() -> None:
+def test_manual_changes_stay() -> None:
     by_hand = replace(
         DONE,
         roles=ROLES | {"report": RoleFacts(12, CHEAP, can_login=False)},
@@ -128,7 +128,7 @@ def test_what_a_person_has_changed_since_stays() -> None:
     assert due(SHOP, PASSWORDS, by_hand) == []
 
 
-def test_a_membership_that_a_person_gave_before_is_not_taken_back() -> None:
+def test_a_manually_granted_membership_is_not_revoked() -> None:
     roles = ROLES | MEMBER
     steps = [step for step in due(SHOP, {}, replace(THERE, roles=roles)) if step.item.kind == "member"]
     assert [(step.said, step.statements) for step in steps] == [({"of": 1, "granted": False}, ())]
@@ -161,7 +161,7 @@ def test_a_changed_secret_is_followed_and_nothing_else_sets_a_password(
 
 
 @pytest.mark.parametrize("there", [{}, {"shop": DatabaseFacts(99, "postgres", "de_DE.UTF-8")}])
-def test_what_is_being_restored_is_left_alone_for_a_while(there: dict[str, DatabaseFacts]) -> None:
+def test_objects_that_are_being_restored_are_skipped(there: dict[str, DatabaseFacts]) -> None:
     seen = replace(DONE, databases=there)
     assert lost(seen) == {Item("database", "shop")}
     assert due(SHOP, PASSWORDS, seen, lost(seen)) == []
@@ -169,7 +169,7 @@ def test_what_is_being_restored_is_left_alone_for_a_while(there: dict[str, Datab
     assert after[0].startswith("ALTER DATABASE shop OWNER TO shop" if there else "CREATE DATABASE shop")
 
 
-def test_the_application_of_an_earlier_release_keeps_what_it_has() -> None:
+def test_an_older_releases_todo_database_is_left_unchanged() -> None:
     databases = {"todo": DatabaseFacts(20, "someone", "C.UTF-8")}
     seen = Catalog({"todo": RoleFacts(10, PLAIN), "someone": RoleFacts(9)}, databases)
     assert said(due(TODO, {"todo": "plain"}, seen)) == ["GRANT CONNECT ON DATABASE todo TO todo"]
@@ -199,7 +199,7 @@ def test_another_locale_is_refused(locale: str, has: str, told: int) -> None:
         ("", [], None, []),
     ],
 )
-def test_a_twin_acts_as_its_role_once_it_may(
+def test_a_twin_acts_as_its_role_once_it_is_a_member(
     twin_of: str, member_of: list[str], before: dict[str, str] | None, statements: list[str]
 ) -> None:
     item = Item("twin", "shop_2")

@@ -1,4 +1,4 @@
-"""Verifiers as PostgreSQL 17 made them, by `CREATE ROLE ... PASSWORD`."""
+"""The platform's passwords follow the Secret. The sample verifiers were made by PostgreSQL 17."""
 
 from __future__ import annotations
 
@@ -44,11 +44,11 @@ def test_a_password_is_known_by_its_verifier(password: str, verifier: str) -> No
 
 
 @pytest.mark.parametrize("verifier", [None, "", "md5b0d6f5a2c7e3e9d1c8b7a6f5e4d3c2b1", "SCRAM-SHA-256$x"])
-def test_what_is_no_verifier_fits_nothing(verifier: str | None) -> None:
+def test_a_malformed_verifier_matches_no_password(verifier: str | None) -> None:
     assert not fits_verifier("plain", verifier)
 
 
-def test_one_of_fewer_iterations_is_known_and_not_enough() -> None:
+def test_a_verifier_with_too_few_iterations_matches_but_is_not_accepted() -> None:
     assert fits_verifier("plain", CHEAP)
     assert not fits_verifier("plain", CHEAP, ITERATIONS)
 
@@ -58,7 +58,7 @@ STANDBY = NodeStatus("postgres-1", "standby", streaming=True, receiving_from="po
 
 
 class World:
-    """A PostgreSQL that knows the password "plain", and what is done to it and to others."""
+    """A fake PostgreSQL whose password is "plain". It records the calls made to it and to other instances."""
 
     def __init__(self, settings: Settings) -> None:
         self.folder = settings.run
@@ -88,17 +88,17 @@ def world(settings: Settings) -> World:
     return World(settings)
 
 
-def test_a_primary_gives_them_in_each_epoch_and_after_each_change_and_keeps_them_so(world: World) -> None:
+def test_the_primary_sets_the_passwords_in_each_epoch_and_after_each_change(world: World) -> None:
     for leads in (4, 4, 6):
         world.passwords.follow(replace(PRIMARY, leads=Epoch(leads)))
     world.change("new")
     for _ in range(2):
         world.passwords.follow(replace(PRIMARY, leads=Epoch(6)))
-    # Whatever is found once all have them was set by somebody else: nobody is spared.
+    # Once all passwords are set, any other password was set manually and gets no grace period.
     assert world.given == ["plain to members", "plain", "plain to members", "new to members", "new"]
 
 
-def test_clients_have_a_minute_to_learn_theirs(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_clients_get_a_minute_to_learn_their_password(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     world.clients = True
     for seconds in (0, 59, 61, 62):
         monkeypatch.setattr("time.monotonic", lambda now=seconds: now)
@@ -107,7 +107,7 @@ def test_clients_have_a_minute_to_learn_theirs(world: World, monkeypatch: pytest
 
 
 @pytest.mark.parametrize("me", [STANDBY, replace(PRIMARY, leads=None)])
-def test_nobody_else_gives_any(world: World, me: NodeStatus) -> None:
+def test_only_the_primary_sets_passwords(world: World, me: NodeStatus) -> None:
     world.change("new")
     world.passwords.follow(me)
     assert world.given == []
@@ -115,14 +115,14 @@ def test_nobody_else_gives_any(world: World, me: NodeStatus) -> None:
 
 
 @pytest.mark.parametrize("me", [STANDBY, replace(STANDBY, streaming=False, receiving_from=None)])
-def test_the_former_is_used_as_long_as_postgresql_knows_no_other(world: World, me: NodeStatus) -> None:
+def test_the_old_password_is_used_until_postgresql_has_the_new_one(world: World, me: NodeStatus) -> None:
     world.change("new")
     world.passwords.follow(me)
     world.passwords.choose(me)
     assert (world.folder / "pgpass").read_text() == passfile_line("plain")
 
 
-def test_who_is_not_let_in_finds_out_with_which_it_would_be(world: World) -> None:
+def test_a_standby_that_cannot_stream_tries_its_passwords_on_the_primary(world: World) -> None:
     world.passwords.choose(replace(STANDBY, streaming=False))
     assert world.asked == []
     world.change("new")
@@ -136,7 +136,7 @@ REPMGR = list(platform_passwords.ROLES["repmgr"])
 
 
 class Database:
-    """A session and its cursor: what PostgreSQL knows of its roles, and the statements that change them."""
+    """A fake session and cursor. It holds the roles, and records the statements that change them."""
 
     def __init__(self, clients: int = 0, **roles: tuple[str | None, list[str]]) -> None:
         right = {"postgres": (PLAIN, REPMGR), "repmgr": (CHEAP, REPMGR), "monitor": (CHEAP, REPMGR)}
@@ -169,17 +169,17 @@ def _encrypt(monkeypatch: pytest.MonkeyPatch) -> None:
     [
         ({}, []),
         ({"monitor": (PLAIN, REPMGR)}, ["monitor"]),
-        # As releases up to 0.8.3 have left it, which Java's and Go's drivers refuse.
+        # As releases up to 0.8.3 left it. Java's and Go's drivers refuse such a verifier.
         ({"postgres": (CHEAP, REPMGR)}, ["postgres"]),
         ({"repmgr": (None, REPMGR)}, ["repmgr"]),
-        # As a dump of another server's roles leaves them.
+        # As a restored dump of another server's roles leaves them.
         ({"repmgr": (CHEAP, [each for each in REPMGR if each != "REPLICATION"])}, ["repmgr"]),
         ({"postgres": (PLAIN, ["SUPERUSER"])}, ["postgres"]),
         ({"monitor": (CHEAP, ["LOGIN", "CONNECTION LIMIT -1"])}, ["monitor"]),
         ({"monitor": (CHEAP, ["LOGIN", "VALID UNTIL 'infinity'"])}, ["monitor"]),
     ],
 )
-def test_what_is_right_is_not_written_again(roles: dict[str, Any], written: list[str]) -> None:
+def test_correct_roles_are_not_altered(roles: dict[str, Any], written: list[str]) -> None:
     database = Database(**roles)
     assert set_roles(database, SECRETS)  # type: ignore[arg-type]
     assert sorted(set(database.written)) == written
@@ -199,7 +199,7 @@ def test_the_former_password_is_kept_in_a_moment_without_sessions(tmp_path: Path
     ("clients", "spare", "written"),
     [(1, True, ["postgres", "repmgr"]), (0, True, None), (1, False, None)],
 )
-def test_clients_keep_theirs_as_long_as_one_is_logged_in(
+def test_the_clients_password_is_kept_while_one_is_logged_in(
     clients: int, spare: bool, written: list[str] | None
 ) -> None:
     new = Secrets(**dict.fromkeys((f"{name}_password" for name in Database().roles), "new"))

@@ -1,4 +1,4 @@
-"""Which statements give the platform's roles back what somebody has taken from them; none where nothing is missing."""
+"""Which statements restore the privileges and defaults of the platform's roles."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ RIGHT = RoleFacts(
 
 
 def changed(role: str, *values: str, database: str = "") -> RoleFacts:
-    """With these among the defaults of a role."""
+    """Return the correct facts, with these values added to a role's defaults."""
     names = tuple(value.split("=")[0] for value in values)
     kept = [value for value in RIGHT.defaults.get((role, database), ()) if not value.startswith(names)]
     return replace(RIGHT, defaults={**RIGHT.defaults, (role, database): [*kept, *values]})
@@ -37,7 +37,7 @@ def database(name: str, *facts: object) -> RoleFacts:
         (changed("postgres", "statement_timeout=30s"), ["ALTER ROLE postgres SET statement_timeout = '0'"]),
         (changed("monitor", "search_path=app"), ["ALTER ROLE monitor SET search_path = pg_catalog, pg_temp"]),
         (changed("repmgr", "event_triggers=on"), ["ALTER ROLE repmgr SET event_triggers = 'off'"]),
-        # People come in as this one, too.
+        # People use this role too.
         (changed("postgres", "search_path=app", "event_triggers=on", "work_mem=64MB"), []),
         (
             changed("monitor", "lock_timeout=1s", "work_mem=1MB", database='a "b"'),
@@ -51,15 +51,15 @@ def database(name: str, *facts: object) -> RoleFacts:
         ),
         (database("repmgr", True, 5, True), ["ALTER DATABASE repmgr CONNECTION LIMIT -1"]),
         (database("repmgr", False, -1, True), ["ALTER DATABASE repmgr ALLOW_CONNECTIONS true"]),
-        # This one is people's, who may close it.
+        # This database belongs to the users, who may close it.
         (database("postgres", False, 5, True), []),
     ],
 )
-def test_only_what_is_missing_is_given_back(facts: RoleFacts, statements: list[str]) -> None:
+def test_only_what_is_missing_is_restored(facts: RoleFacts, statements: list[str]) -> None:
     assert list(due(facts)) == statements
 
 
-def test_an_exporter_gets_what_nobody_has_set_for_it() -> None:
+def test_an_exporter_gets_only_the_defaults_that_it_lacks() -> None:
     own = {("exporter", ""): ["statement_timeout=3s"], ("exporter", "shop"): ["lock_timeout=1s"]}
     statements = list(due(replace(RIGHT, defaults={**RIGHT.defaults, **own}, watchers=["exporter"])))
     assert "ALTER ROLE \"exporter\" SET default_transaction_isolation = 'read committed'" in statements
@@ -88,14 +88,14 @@ OURS = dict.fromkeys(ROLES, "ours")
     [
         ([{"shop": "by hand"}], set()),
         ([{"repmgr": "theirs", "shop": "theirs"}], {"shop"}),
-        # The look came when half of them were loaded.
+        # The check ran when half of the dump was loaded.
         ([{"app": "theirs"}, {"app": "theirs", "postgres": "theirs"}], {"app"}),
         ([{"postgres": "theirs"}, {"shop": "theirs"}], {"shop"}),
-        # Long before.
+        # The password was changed long before the dump.
         ([{"shop": "by hand"}, {"shop": "by hand"}, {"shop": "by hand", "postgres": "theirs"}], set()),
     ],
 )
-def test_a_dump_is_told_from_a_person(looks: list[dict[str, str]], brought: set[str]) -> None:
+def test_a_dump_is_distinguished_from_a_manual_change(looks: list[dict[str, str]], brought: set[str]) -> None:
     dumps, found = Dumps(), set[str]()
     known = OURS | {"app": "a", "shop": "s"}
     for changes in ({}, {}, *looks, looks[-1]):
@@ -106,5 +106,5 @@ def test_a_dump_is_told_from_a_person(looks: list[dict[str, str]], brought: set[
     assert found == brought
 
 
-def test_who_begins_to_look_takes_nothing_for_a_dump() -> None:
+def test_the_first_check_never_reports_a_dump() -> None:
     assert Dumps().look(OURS | {"shop": "s"}) == set()

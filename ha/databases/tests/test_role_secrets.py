@@ -1,4 +1,4 @@
-"""Passwords of roles: whose Secret is written anew, what changes nothing, and what is said about it."""
+"""Reading the roles' Secrets: which ones are updated, and how invalid ones are reported."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ ODD = " a/ż\"'%"
 
 
 class Server(KubernetesApi):
-    """Secrets by name, each with whether the platform made it; an error in place of one is raised."""
+    """A fake API server. Each Secret is stored with whether the platform made it, and a stored error is raised."""
 
     def __init__(self, **secrets: tuple[dict[str, bytes], bool] | ApiError) -> None:
         self.secrets = {name.replace("_", "-"): one for name, one in secrets.items()}
@@ -41,12 +41,12 @@ class Server(KubernetesApi):
 
 
 def stored(password: str, of: str | None = None) -> dict[str, bytes]:
-    """A Secret with this password, whose other keys are of another one."""
+    """Return a Secret with this password, whose derived keys belong to another password."""
     told = {key: text.encode() for key, text in filled(KEYS, of or password).items()}
     return told | {"password": password.encode()}
 
 
-def test_a_password_has_its_place_in_a_url_and_is_plain_elsewhere() -> None:
+def test_a_password_is_encoded_in_a_url_and_literal_elsewhere() -> None:
     assert filled(KEYS, ODD) == {
         "user": "shop",
         "password": ODD,
@@ -56,7 +56,7 @@ def test_a_password_has_its_place_in_a_url_and_is_plain_elsewhere() -> None:
 
 
 @pytest.mark.parametrize(
-    ("values", "ours", "mend", "written"),
+    ("values", "ours", "update_keys", "written"),
     [
         (stored("x"), True, True, []),
         (stored("new", of="old"), True, True, ["PGPASSWORD", "uri"]),
@@ -67,11 +67,11 @@ def test_a_password_has_its_place_in_a_url_and_is_plain_elsewhere() -> None:
     ],
     ids=["fits", "does not fit", "of the user's own", "not the primary", "keys of a later release", "bare"],
 )
-def test_a_secret_of_ours_is_written_anew_where_it_does_not_fit(
-    values: dict[str, bytes], ours: bool, mend: bool, written: list[str]
+def test_outdated_keys_are_updated_only_in_the_platforms_secrets(
+    values: dict[str, bytes], ours: bool, update_keys: bool, written: list[str]
 ) -> None:
     server = Server(db_shop=(values, ours))
-    RoleSecrets(server, Secrets()).look({"shop": SHOP}, mend=mend)
+    RoleSecrets(server, Secrets()).look({"shop": SHOP}, update_keys=update_keys)
     assert sorted(server.written.get("db-shop", {})) == written
 
 
@@ -84,7 +84,7 @@ def test_a_secret_of_ours_is_written_anew_where_it_does_not_fit(
         (b"\xff", "is not text in UTF-8"),
     ],
 )
-def test_what_cannot_be_used_changes_nothing_and_is_said_once(
+def test_an_invalid_secret_changes_nothing_and_is_logged_once(
     password: bytes, says: str, caplog: pytest.LogCaptureFixture
 ) -> None:
     server, roles = Server(db_shop=(stored("x"), True)), {"shop": SHOP}
@@ -92,7 +92,7 @@ def test_what_cannot_be_used_changes_nothing_and_is_said_once(
     secrets.look(roles)
     server.secrets["db-shop"] = ({"password": password}, True)
     for _ in range(2):
-        secrets.look(roles, mend=True)
+        secrets.look(roles, update_keys=True)
     assert secrets.passwords(roles) == {"shop": "x"}
     [line] = secrets.problems.lines
     assert says in line
@@ -100,7 +100,7 @@ def test_what_cannot_be_used_changes_nothing_and_is_said_once(
     assert server.written == {}
 
 
-def test_a_silent_api_server_is_asked_once_and_nothing_is_forgotten() -> None:
+def test_an_api_server_that_is_down_gets_one_request_and_passwords_are_kept() -> None:
     silent, refused = ApiError("silent"), ApiError("the API server said 404", answered=True)
     roles = {"shop": SHOP, "blog": Role("db-blog"), "todo": Role()}
     server = Server(db_shop=silent, db_blog=(stored("y"), True))

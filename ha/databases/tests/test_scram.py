@@ -1,4 +1,4 @@
-"""What a server keeps of a password follows from the password and from what it tells whoever begins to log in."""
+"""A role's verifier can be computed from its password and the challenge that the server sends at a login."""
 
 from __future__ import annotations
 
@@ -15,10 +15,10 @@ from ha.databases.scram import challenge, verifier_of
 from ha.tests.local_postgres import local_postgres
 
 ROLES = {"todo": "plain", "o'd\"d {} -é": "\ufb01 \u2460\u00a0x\u00adz", "other": "\u06271"}
-"""With passwords that PostgreSQL hashes as they are, in another form, and in this one for want of another."""
+"""Passwords that SASLprep leaves unchanged, normalizes, and rejects (PostgreSQL then hashes them as they are)."""
 
 
-def test_it_is_what_postgresql_has_written(new_database: Callable[[Path], None]) -> None:
+def test_the_computed_verifier_equals_postgresqls(new_database: Callable[[Path], None]) -> None:
     with local_postgres(new_database) as server, closing(server.connect()) as session:
         for role, password in ROLES.items():
             with session.cursor() as cursor:
@@ -30,7 +30,7 @@ def test_it_is_what_postgresql_has_written(new_database: Callable[[Path], None])
 
 
 @pytest.mark.parametrize("said", [b"", b"E\0\0\0\x0aSFATAL", b"R\0\0\0\x08\0\0\0\0"])
-def test_a_server_that_asks_for_no_password_does_not_say(said: bytes) -> None:
+def test_a_server_that_asks_for_no_password_sends_no_challenge(said: bytes) -> None:
     def answer() -> None:
         with server.accept()[0] as client:
             client.recv(1000)

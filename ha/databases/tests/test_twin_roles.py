@@ -1,4 +1,4 @@
-"""Twins come and go with the Secret's keys, on a real PostgreSQL."""
+"""On a real PostgreSQL, twin roles are created and dropped as their keys appear in the Secret and leave it."""
 
 from __future__ import annotations
 
@@ -23,18 +23,18 @@ from ha.tests.local_postgres import local_postgres
         ({"todo": PLAIN, "todo.twin": PLAIN}, "plain", []),
         ({"todo": PLAIN, "todo.twin": PLAIN}, "other", [("todo", "other")]),
         ({"todo": PLAIN, "todo.twin": None}, "plain", [("todo", "plain")]),
-        # As a restore to a moment within a rotation leaves it.
+        # A restore to a point in time during a rotation leaves this state.
         ({"todo": PLAIN, "todo.twin": PLAIN}, "", [("todo", "")]),
         ({}, "plain", []),
     ],
 )
-def test_what_is_due(
+def test_which_twins_must_change(
     verifiers: dict[str, str | None], password: str, expected: list[tuple[str, str]]
 ) -> None:
     assert list(due(verifiers, {"todo": password})) == expected
 
 
-def test_a_twin_acts_as_its_role_and_nothing_of_it_stays(
+def test_a_twin_acts_as_its_role_and_is_dropped_afterwards(
     tmp_path: Path, new_database: Callable[[Path], None]
 ) -> None:
     secrets = mounted(tmp_path, todo_twin_password="100% new", repmgr_twin_password="other")
