@@ -259,7 +259,7 @@ class Archiving:
         self._backed_up = stanza.newest.first if stanza.newest else 0
 
     def _note(self, epoch: Epoch, lineage: str, known: list[str]) -> None:
-        """Store the lineage in the vote record, and in the database too, because older agents drop it from the record."""
+        """Store the lineage in the vote record, and in the database because older agents drop it from the record."""
         with self._voter.alone():
             memory = self._voter.memory
             if self._voter.leads == epoch and isinstance(memory, Record) and memory.lineage != lineage:

@@ -146,7 +146,7 @@ def test_a_backup_whose_wal_was_dropped_is_retried_only_after_a_pause(primary: P
     assert len(primary.calls) == 1
     told = primary.backups.told
     assert told is not None
-    assert "had no room" in told["error"]
+    assert "had no free space" in told["error"]
 
 
 def fail(unwanted: Callable[[], str | None]) -> None:
@@ -210,4 +210,4 @@ def test_only_a_primary_makes_backups(primary: Primary) -> None:
     primary.backups.run_once()
     assert primary.calls == []
     assert primary.backups.told is None
-    assert primary.backups.want("full") == "this node is not primary"
+    assert primary.backups.want("full") == "this instance is not primary"

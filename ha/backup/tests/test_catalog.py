@@ -94,12 +94,12 @@ def test_the_repositorys_error_is_reported() -> None:
     }
     raw = {**INFO[1], "status": {"code": 99, "message": "other"}, "repo": [{"status": refused}]}
     [stanza] = stanzas(json.dumps([raw]))
-    assert stanza.why.startswith("the store refuses the keys, with 403")
+    assert stanza.why.startswith("the backup repository refuses the keys with 403")
 
 
 @pytest.mark.parametrize("text", ["[{}]", '[{"name": 1}]'])
 def test_malformed_info_output_is_refused(text: str) -> None:
-    with pytest.raises(ValueError, match="nothing that can be understood"):
+    with pytest.raises(ValueError, match="cannot be parsed"):
         stanzas(text)
 
 
@@ -122,7 +122,7 @@ def test_the_backup_to_begin_with(wanted: RecoveryPoint, chosen: list[Backup]) -
 @pytest.mark.parametrize(
     ("stanza", "wanted", "of", "says"),
     [
-        (STANZA, at(1099), WHOLE, "any moment from 1970-01-01 00:18:20 UTC to 1970-01-01 02:30:00 UTC"),
+        (STANZA, at(1099), WHOLE, "any time from 1970-01-01 00:18:20 UTC to 1970-01-01 02:30:00 UTC"),
         (STANZA, at(9000), WHOLE, "1970-01-01 02:30:00 UTC is not in 20261218-210405-3f9c"),
         (STANZA, at(2000), [Span((FULL,), ())], "1970-01-01 00:18:20 UTC, as `latest`"),
         (Stanza(LINEAGE), RecoveryPoint(), [], "has no backup that is complete"),
@@ -157,7 +157,7 @@ def test_lost_wal_leaves_two_spans_and_a_backup_without_its_own_is_in_none() -> 
     assert (before.backups, after.backups) == (stanza.backups[:1], stanza.backups[2:])
     of = [replace(before, ends=datetime.fromtimestamp(2000, UTC)), replace(after, ends=END)]
     assert reachable(of) == (
-        "any moment from 1970-01-01 00:16:40 UTC to 1970-01-01 00:33:20 UTC, "
+        "any time from 1970-01-01 00:16:40 UTC to 1970-01-01 00:33:20 UTC, "
         "and from 1970-01-01 01:40:00 UTC to 1970-01-01 02:30:00 UTC"
     )
     assert choose(stanza, at(1500), of) == [stanza.backups[0]]

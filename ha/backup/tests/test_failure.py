@@ -46,13 +46,16 @@ ERROR: [057]: unable to execute query 'select lsn::text as lsn,
 @pytest.mark.parametrize(
     ("said", "cause"),
     [
-        (FORBIDDEN, "the store refuses the keys, with 403 (Forbidden)"),
-        ("[ProtocolError] HTTP request failed with 403 (Forbidden):", "the store refuses the keys"),
-        (FULL, "the store is full: enlarge it"),
-        (CIPHER, "what is in the store was encrypted with another passphrase"),
+        (FORBIDDEN, "the backup repository refuses the keys with 403 (Forbidden)"),
+        (
+            "[ProtocolError] HTTP request failed with 403 (Forbidden):",
+            "the backup repository refuses the keys",
+        ),
+        (FULL, "the backup repository is full: enlarge it"),
+        (CIPHER, "the backup repository was encrypted with another passphrase"),
         (
             CIPHER.replace("CryptoError: unable to flush", "FormatError: key/value found outside of section"),
-            "what is in",
+            "the backup repository was encrypted",
         ),
         (AWAY, "HostConnectError: unable to connect to 'backup:8432': [111] Connection refused"),
         (TIMEOUT, "ERROR:  canceling statement due to statement timeout"),

@@ -82,9 +82,7 @@ def test_a_time_without_a_day_is_the_last_one() -> None:
     ],
 )
 def test_an_invalid_time_is_refused(text: str) -> None:
-    with pytest.raises(
-        ValueError, match=r"is no time that can be understood; write it as 2026-12-20 14:02:59 UTC$"
-    ):
+    with pytest.raises(ValueError, match=r"is not a valid time; write it as 2026-12-20 14:02:59 UTC$"):
         parse_point(text, NOW)
 
 
@@ -109,7 +107,7 @@ def test_everything_else_is_a_name(name: str) -> None:
 
 def test_latest_and_an_empty_target() -> None:
     assert parse_point("latest") == parse_point("Latest") == RecoveryPoint()
-    with pytest.raises(ValueError, match="an empty text says no moment"):
+    with pytest.raises(ValueError, match="the recovery target is empty"):
         parse_point("  ")
     with pytest.raises(ValueError, match="more than 63 bytes"):
         parse_point("ö" * 32)

@@ -40,7 +40,7 @@ def test_ages(seconds: float, said: str) -> None:
     [
         (
             {},
-            "backups: last 3 h ago, full 2 d ago; any moment of the last 9 d; restore proven 24 h ago",
+            "backups: last 3 h ago, full 2 d ago; point-in-time recovery for the last 9 d; restore tested 24 h ago",
         ),
         ({"last": None, "running": "full"}, "backups: the first one is being made"),
         ({"last": None}, "backups: none yet"),
@@ -61,9 +61,9 @@ def test_without_backups_nothing_is_said() -> None:
     [
         ({"error": "ERROR: [103]: away"}, "backups: ERROR: [103]: away"),
         ({"broken": True}, "WAL was lost before it was archived"),
-        ({"backlog": 40}, "40 segments of WAL wait for the archive"),
+        ({"backlog": 40}, "40 WAL segments are waiting to be archived"),
         ({"last": NOW - 3 * 86400}, "the last backup is 3 d old, and one is due every 24 h"),
-        ({"proven": NOW - 20 * 86400}, "no restore was proven for 20 d"),
+        ({"proven": NOW - 20 * 86400}, "no restore test has succeeded for 20 d"),
         ({"damaged": ["F"]}, "backup F has damaged pages"),
     ],
 )

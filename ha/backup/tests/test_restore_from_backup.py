@@ -156,7 +156,7 @@ def test_a_replay_adopts_limits_that_the_source_raised_after_the_backup(
 def test_an_invalid_target_is_reported_and_nothing_is_copied(world: World) -> None:
     instance = world.instance
     restoring = Restoring(instance.settings, instance.volume, lambda: None, instance.ending)
-    with pytest.raises(Unreachable, match="is no time that can be understood"):
+    with pytest.raises(Unreachable, match="is not a valid time"):
         restoring.run(RecoveryTarget("20261218-210405-3f9c", "2026-12-32 10:00"))
 
 
@@ -170,7 +170,7 @@ def test_a_failed_restore_is_reported_and_retried_later(
 
     def start(decision: Bootstrap) -> None:
         tries.append(world.now)
-        raise Unreachable("2020 is not in it, of which can be restored: any moment from a to b")
+        raise Unreachable("2020 is not in it, you can restore: any time from a to b")
 
     monkeypatch.setattr(world.actions, "start", start)
     startup = Startup(instance)
@@ -178,7 +178,7 @@ def test_a_failed_restore_is_reported_and_retried_later(
         startup._restore(Bootstrap())
         world.sleep(1)
     assert len(tries) == 1
-    assert instance.once.last.endswith("any moment from a to b")
+    assert instance.once.last.endswith("any time from a to b")
     world.sleep(RESTORE_AGAIN_S)
     startup._restore(Bootstrap())
     assert len(tries) == 2
