@@ -75,6 +75,8 @@ SESSION = {"PGOPTIONS": options()}
 """Session options that lift users' timeouts, for programs that wait for a checkpoint or read every table."""
 READERS = 4
 """The number of threads that read archived WAL in parallel. They mostly wait for the repository."""
+BATCH = 4 * READERS
+"""How many segments are read ahead in the search for a restore point."""
 PROGRESS_EVERY_S = 5.0
 POINT = re.compile(r"\bRESTORE_POINT (.*)")
 """Matches a restore point in a line of pg_waldump."""
@@ -318,19 +320,18 @@ class Tool:
             for segment in reversed(span.wal)
             if segment.number >= span.backups[0].last
         ]
-        reported_at, threads = time.monotonic(), ThreadPoolExecutor(READERS)
-        try:
-            dumps = threads.map(lambda stored: self._dump(stored.path, "XLOG"), places)
-            for stored, dump in zip(places, dumps, strict=True):
-                if name in POINT.findall(dump):
+        reported_at = time.monotonic()
+        with ThreadPoolExecutor(READERS) as threads:
+            for start in range(0, len(places), BATCH):
+                batch = places[start : start + BATCH]
+                dumps = threads.map(lambda stored: self._dump(stored.path, "XLOG"), batch)
+                if any(name in POINT.findall(dump) for dump in dumps):
                     return True
                 if time.monotonic() - reported_at > PROGRESS_EVERY_S:
                     reported_at = time.monotonic()
-                    back = shown(datetime.fromtimestamp(stored.at, UTC))
+                    back = shown(datetime.fromtimestamp(batch[-1].at, UTC))
                     say(f"no restore point {name} since {back}; searching further back ...")
-            return False
-        finally:
-            threads.shutdown(cancel_futures=True)
+        return False
 
     def _sound(self, stanza: Stanza, timeline: int) -> Stanza:
         """Leave out the backups that end on a lost branch. timeline: that of the newest history file, or 0."""
