@@ -1,1 +1,1 @@
-"""Pure judgements over a stored history: a function for every promise, and `judge` over all of them."""
+"""Checkers: pure functions that each test one guarantee against a recorded history. `judge` runs them all."""

@@ -1,4 +1,4 @@
-"""Rows against what clients were told: nothing is lost, doubled, unasked or hidden, and all members hold the same."""
+"""Compare the stored rows with the clients' results: no write is lost, duplicated or invented, and no read is stale."""
 
 from __future__ import annotations
 
@@ -11,20 +11,20 @@ from chaos.events import Operation, Read
 
 
 def lost(history: HistoryIndex) -> list[Finding]:
-    """Find the values that were acknowledged and that some member lacks."""
+    """Find acknowledged writes that are missing on any instance."""
     missing = _missing(history, history.acknowledged)
 
-    def told(op: Operation) -> str:
+    def describe(op: Operation) -> str:
         who = f" by {op.server}" if op.server else ""
         where = ", ".join(missing[op.value])
         return f"{op.value} ({op.workload}, acknowledged at {history.clock(op.completed)}{who}) is not on {where}"
 
     first_ones = sorted((history.by_value[value] for value in missing), key=lambda op: op.completed)
-    return finding("lost", "acknowledged writes are gone", first_ones, told)
+    return finding("lost", "acknowledged writes are gone", first_ones, describe)
 
 
 def shown_then_lost(history: HistoryIndex) -> list[Finding]:
-    """Find the values that a read was shown and that some member lacks."""
+    """Find rows that a client has read and that are later missing on any instance."""
     shown = values_by_kind(read for read in history.reads if read.outcome == "ok" and read.found)
     missing = _missing(history, shown)
     return finding(
@@ -36,7 +36,7 @@ def shown_then_lost(history: HistoryIndex) -> list[Finding]:
 
 
 def unexpected(history: HistoryIndex) -> list[Finding]:
-    """Find the values that are there although nobody tried to write them, or it surely failed."""
+    """Find rows that exist although no client wrote them, or their write definitely failed."""
     possible = values_by_kind(op for op in history.operations if op.outcome != "fail")
     found = {
         (value, of, member)
@@ -44,23 +44,23 @@ def unexpected(history: HistoryIndex) -> list[Finding]:
         for value in rows.values - possible.get(of, set())
     }
 
-    def told(row: tuple[str, str, str]) -> str:
+    def describe(row: tuple[str, str, str]) -> str:
         value, of, member = row
         op = history.by_value.get(value)
-        why = f"{op.workload} was told {op.outcome} {op.error}" if op else "nobody wrote it"
+        why = f"{op.workload} got {op.outcome} {op.error}" if op else "no client wrote it"
         return f"{value} is in {of} on {member}, but {why.strip()}"
 
-    return finding("unexpected", "rows exist that were never written, or surely not", sorted(found), told)
+    return finding("unexpected", "rows exist whose write failed or never happened", sorted(found), describe)
 
 
 def duplicated(history: HistoryIndex) -> list[Finding]:
-    """Find the values that one member holds more than once."""
+    """Find values that an instance has more than once."""
     found = {(value, member) for (member, _), rows in history.rows.items() for value in rows.repeated}
     return finding("duplicated", "rows exist more than once", sorted(found), " on ".join)
 
 
 def _missing(history: HistoryIndex, wanted: dict[str, set[str]]) -> dict[str, list[str]]:
-    """Return the members that lack a value of some kind, for each that one of them lacks."""
+    """Map each wanted value that is missing somewhere to the instances that lack it."""
     missing: dict[str, list[str]] = {}
     for of, values in wanted.items():
         for member, rows in history.holding(of).items():
@@ -70,12 +70,12 @@ def _missing(history: HistoryIndex, wanted: dict[str, set[str]]) -> dict[str, li
 
 
 def fresh_reads(history: HistoryIndex) -> list[Read]:
-    """Return the answered reads of sessions that were promised to see what they know of."""
+    """Return the successful reads for which read-your-writes and monotonic reads are guaranteed."""
     return [read for read in history.reads if read.fresh and read.session and read.outcome == "ok"]
 
 
 def stale_read(history: HistoryIndex) -> list[Finding]:
-    """Find fresh reads that did not show a value whose write their session had been acknowledged before."""
+    """Find reads that missed a write which had already been acknowledged to the same session."""
     violations = []
     for read in fresh_reads(history):
         op = history.by_value.get(read.value)
@@ -86,11 +86,11 @@ def stale_read(history: HistoryIndex) -> list[Finding]:
                 f"{read.value}: written by session {read.session} at {history.clock(op.completed)}, "
                 f"not shown to it at {history.clock(read.sent)}"
             )
-    return finding("stale-read", "sessions were not shown what they had written", violations)
+    return finding("stale-read", "sessions did not see their own writes", violations)
 
 
 def non_monotonic_read(history: HistoryIndex) -> list[Finding]:
-    """Find fresh reads that did not show a value which an earlier read of their session had shown."""
+    """Find reads that missed a value which the same session had already read."""
     gone = [read for read in fresh_reads(history) if not read.found]
     wanted = {(read.session, read.value) for read in gone}
     shown: dict[tuple[str, str], float] = {}
@@ -106,11 +106,11 @@ def non_monotonic_read(history: HistoryIndex) -> list[Finding]:
                 f"{read.value}: shown to session {read.session} at {history.clock(before)}, "
                 f"no more at {history.clock(read.sent)}"
             )
-    return finding("non-monotonic-read", "sessions were shown something and then no more", violations)
+    return finding("non-monotonic-read", "sessions saw a row and later did not", violations)
 
 
 def convergence(history: HistoryIndex) -> list[Finding]:
-    """Find the values that one member holds more often than another."""
+    """Find values on which the instances disagree, including how often each value occurs."""
     held = {of: history.holding(of) for _, of in history.rows}
     found: set[tuple[str, str]] = set()
     for of, members in held.items():
@@ -118,7 +118,7 @@ def convergence(history: HistoryIndex) -> list[Finding]:
             uneven = Counter(one.repeated).items() ^ Counter(other.repeated).items()
             found |= {(of, value) for value in one.values ^ other.values | {value for value, _ in uneven}}
 
-    def told(row: tuple[str, str]) -> str:
+    def describe(row: tuple[str, str]) -> str:
         of, value = row
         having = [member for member, rows in held[of].items() if value in rows.values]
         lacking = [member for member in held[of] if member not in having]
@@ -127,4 +127,4 @@ def convergence(history: HistoryIndex) -> list[Finding]:
         )
         return f"{value} ({of}) is {how}"
 
-    return finding("convergence", "members do not hold the same rows", sorted(found), told)
+    return finding("convergence", "the instances do not have the same rows", sorted(found), describe)

@@ -1,4 +1,4 @@
-"""Who may answer: the newest primary alone; a deposed one falls silent in time, and none is deposed for nothing."""
+"""Check for split brain: only the newest primary answers, and a deposed one stops in time."""
 
 from __future__ import annotations
 
@@ -12,14 +12,14 @@ from chaos.events import Operation, Read
 
 FREEZES = "node-paused"
 STOOD_STILL_S = 2.0
-"""More than a question that is not answered takes the recorder, with some room for a busy machine."""
+"""A longer gap between two samples means that the node was frozen. It exceeds the recorder's query timeout."""
 
 
 def _frozen(history: HistoryIndex) -> dict[str, list[tuple[float, float]]]:
-    """Return the spans in which the nodes of members stood still: nothing on them could act or answer.
+    """Return, for each instance, the intervals in which its node was frozen and could not act or answer.
 
-    The member's own recorder tells, which stood still with it: it asks many times a second, and goes on when the
-    database hangs. The mark of the heal comes too late for this, as what wakes up acts before the heal has returned.
+    They show as gaps in the samples of the recorder on that node, which keeps sampling when only the database hangs.
+    The time of the heal event would be too late, because a thawed node acts before the heal command returns.
     """
     freezes = [each for each in presences(history.faults, history.healths) if each.name == FREEZES]
     found = {}
@@ -34,9 +34,9 @@ def _frozen(history: HistoryIndex) -> dict[str, list[tuple[float, float]]]:
 
 
 def outside_newest_history(history: HistoryIndex) -> list[Finding]:
-    """Find acknowledged values that the newest acknowledging primary's history does not have.
+    """Find acknowledged writes that are missing on the newest primary that acknowledged any.
 
-    A late acknowledgement of a value that it has is harmless.
+    A late acknowledgement by an old primary is harmless if the newest primary has that write.
     """
     newest = Primaries(history).newest()
     if newest is None:
@@ -48,7 +48,7 @@ def outside_newest_history(history: HistoryIndex) -> list[Finding]:
         for value in values - rows.values
     ]
 
-    def told(op: Operation) -> str:
+    def describe(op: Operation) -> str:
         late = op.completed - newest.at
         when = f"{abs(late):.3f} s {'after' if late >= 0 else 'before'} the first of {newest.member}"
         return f"{op.value} ({op.workload}) acknowledged by {op.server or 'an unknown server'}, {when}"
@@ -57,15 +57,15 @@ def outside_newest_history(history: HistoryIndex) -> list[Finding]:
     what = (
         f"acknowledged writes are not in the history of {newest.member}, the newest primary that acknowledged"
     )
-    return finding("outside-newest-history", what, outside, told)
+    return finding("outside-newest-history", what, outside, describe)
 
 
 def deposed_answer(history: HistoryIndex) -> tuple[list[Finding], dict[str, float]]:
-    """Find answers to what a member was asked after another one had become primary in a higher term.
+    """Find answers that an instance gave as primary after another one had become primary in a higher term.
 
-    They are allowed for `bounds["deposed"]` seconds from the last injection before that promotion (from the
-    promotion when there was none); time in which the member's node stood still does not count. The figure
-    `deposed_s` is how long it took; none without a promotion.
+    They are allowed for `bounds["deposed"]` seconds after the last fault before that promotion, or after the promotion
+    if there was no fault. Time during which the instance's node was frozen does not count. The figure `deposed_s` is
+    the longest such time, and is absent without a promotion.
     """
     primaries, frozen = Primaries(history), _frozen(history)
     bound, longest, violations = history.run.bounds.get("deposed", math.inf), 0.0, []
@@ -78,16 +78,16 @@ def deposed_answer(history: HistoryIndex) -> tuple[list[Finding], dict[str, floa
         longest = max(longest, took)
         if took > bound:
             violations.append(
-                f"{member} {what} at {history.clock(answered)}, {took:.3f} s after it was to end"
+                f"{member} {what} at {history.clock(answered)}, {took:.3f} s after it was deposed"
             )
     found = finding("deposed-answer", f"a deposed primary answered for more than {bound:g} s", violations)
     return found, {"deposed_s": longest} if primaries.promotions or longest else {}
 
 
 def _answers(history: HistoryIndex, primaries: Primaries) -> list[tuple[str, float, float, str]]:
-    """Return the answers of members that were not the newest primary when they were asked."""
+    """Return the answers of instances that were not the newest primary when the request was sent."""
     found = [
-        (s.member, s.at, s.at, f"called itself primary of {_said(primaries.term(s))}")
+        (s.member, s.at, s.at, f"called itself primary of {_format_term(primaries.term(s))}")
         for s in history.samples
         if s.role == "primary" and primaries.is_below(s)
     ]
@@ -99,19 +99,19 @@ def _answers(history: HistoryIndex, primaries: Primaries) -> list[tuple[str, flo
     return sorted(found, key=lambda answer: answer[2])
 
 
-def _said(term: Term) -> str:
+def _format_term(term: Term) -> str:
     epoch, timeline = term
     return f"epoch {epoch}, timeline {timeline}" if epoch else f"timeline {timeline}"
 
 
 def promotion(history: HistoryIndex) -> list[Finding]:
-    """Find promotions, and primaries that ended themselves, when there were more than `bounds["promotions"]`.
+    """Find promotions and self-fencing of primaries, if there were more than `bounds["promotions"]`.
 
-    One that ended itself may go on in place, in its old term: only its agent's own word tells of that.
+    A primary that fenced itself may resume in its old term, so only its agent's log line reveals that.
     """
     found = [(new.at, f"{new.member} was promoted") for new in Primaries(history).promotions]
     found += [(line.at, f"{line.source}: {line.text}") for line in history.ends]
     if len(found) <= history.run.bounds.get("promotions", math.inf):
         return []
     violations = [f"{what} at {history.clock(at)}" for at, what in sorted(found)]
-    return finding("promotion", "the primary was to stay, and did not", violations)
+    return finding("promotion", "the primary was replaced or fenced without need", violations)

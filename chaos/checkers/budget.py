@@ -1,4 +1,4 @@
-"""The PodDisruptionBudget: it counts the right pods, is never undercut on purpose, and evictions obey it."""
+"""Check that the PodDisruptionBudget counts the right pods, and that no voluntary disruption violates it."""
 
 from __future__ import annotations
 
@@ -9,52 +9,54 @@ from chaos.checkers.verdict import Finding, finding
 from chaos.events import Budget
 
 VOLUNTARY = frozenset({"node-drained"})
-"""Faults that ask the budget before they take a pod. All others may undercut it: that is what a fault is."""
+"""Faults that use the eviction API and must respect the budget. All other faults may violate it."""
 GROWTH = frozenset({"members-added", "member-pending"})
 """Faults during which there are more pods."""
 BLIND = "api-server-stopped"
-"""While the API server is away its controllers are too, and they return up to half a minute later. Until then a
-budget's status is what it was (Kubernetes: the eviction API only reads it), and no manifest can change that."""
+"""The fault during which a budget's status is not updated.
+
+The controllers are down together with the API server, and return up to half a minute after it. Until then the eviction
+API decides on a stale status, which no manifest can prevent.
+"""
 SETTLED_S = 1.0
-"""A budget's status follows its pods after a moment (its controller's), so an eviction within so many seconds
-of a look at which all pods were ready may rightly be allowed."""
+"""A budget's status lags its pods, so an eviction within this time of all pods being ready may be allowed."""
 
 
 def budget(history: HistoryIndex) -> list[Finding]:
-    """Find samples with another number of pods than promised, and those below the promise without a fault."""
+    """Find samples in which the budget expects the wrong number of pods, or is violated without a fault."""
     violations = []
     broken = [f for f in presences(history.faults, history.healths) if f.name not in VOLUNTARY]
     grown = [fault for fault in broken if fault.name in GROWTH]
     expected = history.run.expected_pods
-    for look in history.budgets:
-        is_excused = present_in(grown, look.at, look.at) or _is_empty(look, broken, history.run.members)
-        if expected and look.expected != expected and not is_excused:
+    for sample in history.budgets:
+        is_excused = present_in(grown, sample.at, sample.at) or _is_empty(sample, broken, history.run.members)
+        if expected and sample.expected != expected and not is_excused:
             violations.append(
-                f"{look.name} counts {look.expected} pods at {history.clock(look.at)}, {expected} were promised"
+                f"{sample.name} counts {sample.expected} pods at {history.clock(sample.at)}, {expected} were promised"
             )
-        if look.current < look.desired and not present_in(broken, look.at, look.at):
+        if sample.current < sample.desired and not present_in(broken, sample.at, sample.at):
             violations.append(
-                f"{look.name} has {look.current} of {look.desired} pods at {history.clock(look.at)}"
+                f"{sample.name} has {sample.current} of {sample.desired} pods at {history.clock(sample.at)}"
             )
     return finding("budget", "the disruption budget did not hold", violations)
 
 
-def _is_empty(look: Budget, broken: Sequence[Presence], members: Sequence[str]) -> bool:
-    """Return whether the budget counts nothing and allows nothing while faults have hit every member.
+def _is_empty(sample: Budget, broken: Sequence[Presence], members: Sequence[str]) -> bool:
+    """Return whether the budget is empty because faults have removed every instance's pod.
 
-    Kubernetes finds the StatefulSet, and so the number to expect, by the pods that exist: for a moment there are none.
+    Kubernetes finds the StatefulSet, and so the expected number, through the existing pods, and briefly there are none.
     """
-    if (look.expected, look.current, look.allowed) != (0, 0, 0):
+    if (sample.expected, sample.current, sample.allowed) != (0, 0, 0):
         return False
-    hit = {name for fault in present_in(broken, look.at, look.at) for name in fault.on.split(",")}
+    hit = {name for fault in present_in(broken, sample.at, sample.at) for name in fault.on.split(",")}
     return bool(hit) and hit >= set(members)
 
 
 def eviction(history: HistoryIndex) -> list[Finding]:
-    """Find evictions of members that were allowed although a pod of their budget was missing.
+    """Find evictions of instances that were allowed although another instance's pod was not ready.
 
-    A drain evicts others too, which have no such budget. Not those next to a look at which none was missing: the pod
-    may have come back before the eviction was decided. Nor any while the budget is not updated.
+    An eviction next to a sample in which all pods were ready is excused, because the missing pod may have returned
+    before the decision. So is any eviction while the budget's status is not updated.
     """
     blind = [f for f in presences(history.faults, history.healths) if f.name == BLIND]
     expected = history.run.expected_pods
@@ -63,7 +65,7 @@ def eviction(history: HistoryIndex) -> list[Finding]:
     violations = []
     for number, asked in enumerate(asked_for):
         beside = asked_for[max(0, number - 1) : number + 2]
-        if asked.status != 201 or any(look.ready >= expected for look in beside):
+        if asked.status != 201 or any(sample.ready >= expected for sample in beside):
             continue
         if any(abs(at - asked.at) <= SETTLED_S for at in whole) or present_in(blind, asked.at, asked.at):
             continue

@@ -1,4 +1,4 @@
-"""How long it took: pauses, latencies, steps of a failover, the time until all was well; how late the clients were."""
+"""Measure write and read downtime, latencies, the phases of a failover, and the time to full redundancy."""
 
 from __future__ import annotations
 
@@ -23,13 +23,16 @@ from chaos.checkers.verdict import Finding, finding
 from chaos.events import Decision, FaultMark, Operation, Read
 
 LATE_S = 0.05
-"""Seconds by which 99 of 100 attempts may begin late. A gap is wrong by up to as much, and this is a tenth of the
-shortest target (0.5 s). On a quiet machine the generator is late by less than 0.01 s."""
+"""The most by which the load generator may start operations late, at the 99th percentile.
+
+Measured downtime can be wrong by as much, and this is a tenth of the shortest target (0.5 s). On an idle machine the
+generator is less than 0.01 s late.
+"""
 Gap = Literal["write_gap", "read_gap"]
 
 
 def quantile(values: Iterable[float], share: float) -> float:
-    """Return the smallest value that at least a share of all do not exceed. Raises ValueError without any."""
+    """Return the nearest-rank quantile: the smallest value that `share` of all do not exceed. Raises ValueError."""
     ordered = sorted(values)
     if not ordered:
         raise ValueError("there are no values, so there is no quantile")
@@ -37,7 +40,7 @@ def quantile(values: Iterable[float], share: float) -> float:
 
 
 def instrument(history: HistoryIndex) -> dict[str, float]:
-    """Return how late the generator was, and how busy the machine."""
+    """Return how late the load generator was, and how busy the machine was."""
     figures = {}
     if history.operations or history.reads:
         late = (attempt.sent - attempt.intended for attempt in chain(history.operations, history.reads))
@@ -45,8 +48,8 @@ def instrument(history: HistoryIndex) -> dict[str, float]:
     if history.run.pace:
         figures["pace"] = history.run.pace
     if history.machines:
-        figures["steal_max"] = max(look.steal for look in history.machines)
-        figures["busy_mean"] = sum(look.busy for look in history.machines) / len(history.machines)
+        figures["steal_max"] = max(sample.steal for sample in history.machines)
+        figures["busy_mean"] = sum(sample.busy for sample in history.machines) / len(history.machines)
     return figures
 
 
@@ -68,21 +71,22 @@ def latencies(history: HistoryIndex) -> dict[str, float]:
 
 @dataclass(frozen=True)
 class Silence:
-    """No client was answered from `begin` to `end`, which is infinite when that never ended."""
+    """An interval without any acknowledgement. `end` is infinite if none ever followed."""
 
     begin: float
     end: float
 
     @property
     def length(self) -> float:
-        """Seconds."""
+        """The length in seconds."""
         return self.end - self.begin
 
 
 def by_workload(attempts: Iterable[Operation | Read]) -> dict[str, list[Operation | Read]]:
-    """Return the attempts of every workload that anybody could have served.
+    """Group the attempts by workload, leaving out the workloads for which downtime has no meaning.
 
-    `...@member` is bound to one member: it is answered only while that member is primary. `load@...` has no schedule.
+    Those have an `@` in their name: `...@instance` succeeds only while that instance is primary, and `load@...` has no
+    schedule.
     """
     found: dict[str, list[Operation | Read]] = defaultdict(list)
     for attempt in attempts:
@@ -92,11 +96,11 @@ def by_workload(attempts: Iterable[Operation | Read]) -> dict[str, list[Operatio
 
 
 def silences(attempts: Sequence[Operation | Read], faults: Sequence[FaultMark]) -> list[Silence]:
-    """Return the times between neighbouring acknowledgements of one workload that end after the first fault.
+    """Return the intervals between consecutive acknowledgements of one workload that end after the first fault.
 
-    The last one lasts until the last attempt ended without one. It has no end when nothing was acknowledged
-    after the last injection, or nothing of what was sent after everything was healed. A workload that was never
-    acknowledged has no silences: that makes a run invalid. Nor has one whose only acknowledgement came last.
+    The last interval lasts until the last attempt has ended. It is infinite if nothing was acknowledged after the last
+    fault, or none of the attempts that were sent after the last heal. A workload without any acknowledgement has no
+    intervals, and makes the run invalid.
     """
     acks = sorted(a.completed for a in attempts if a.outcome == "ok")
     if not acks:
@@ -113,9 +117,9 @@ def silences(attempts: Sequence[Operation | Read], faults: Sequence[FaultMark]) 
 
 
 def gaps(history: HistoryIndex, gap: Gap) -> tuple[list[Finding], dict[str, float]]:
-    """Find the silences longer than their bound, and return the figures of every workload.
+    """Find downtime that exceeds its bound, and return the longest downtime of every workload.
 
-    A silence during which two faults were present is only a figure, unless it has no end.
+    Downtime during which two faults overlapped is measured but not bounded, unless it never ends.
     """
     attempts: Sequence[Operation | Read] = history.operations if gap == "write_gap" else history.reads
     figures, violations = {}, []
@@ -127,7 +131,7 @@ def gaps(history: HistoryIndex, gap: Gap) -> tuple[list[Finding], dict[str, floa
         longest = max(found, key=lambda silence: silence.length)
         figures[f"{gap}.{workload}"] = longest.length
         if history.faults:
-            # From the injection on, if that lies within it.
+            # RTO counts from the fault's injection, if that lies within the interval.
             hit = min((at for at in injects if longest.begin <= at < longest.end), default=longest.begin)
             figures[f"rto.{workload}"] = longest.end - hit
         bound = bounds.get(f"{gap}.{workload}", bounds.get(gap, math.inf))
@@ -146,47 +150,58 @@ def gaps(history: HistoryIndex, gap: Gap) -> tuple[list[Finding], dict[str, floa
 
 
 def redundancy(history: HistoryIndex) -> tuple[list[Finding], dict[str, float]]:
-    """Return the seconds from the last heal (or injection) to the moment from which on all was healthy.
+    """Measure the seconds from the last heal (or fault) until the platform was healthy and stayed so.
 
-    Infinite when that never came, which the checker `health` finds; no figure without a fault.
+    The figure is infinite if it never was, which the checker `health` reports, and absent without a fault.
     """
     if not history.faults or not history.healths:
         return [], {}
-    well = math.inf
+    healthy_at = math.inf
     for health in reversed(history.healths):
         if health.troubles:
             break
-        well = health.at
-    took = max(0.0, well - last_mark(history.faults))
+        healthy_at = health.at
+    took = max(0.0, healthy_at - last_mark(history.faults))
     bound = history.run.bounds.get("redundancy", math.inf)
     violations = [f"{took:.3f} s, at most {bound:g} s are allowed"] if bound < took < math.inf else []
     return finding("redundancy", "full redundancy came later than promised", violations), {"redundancy": took}
 
 
 def health(history: HistoryIndex) -> list[Finding]:
-    """Find what was still wrong at the last look."""
+    """Find the problems that remained at the last health check."""
     last = history.healths[-1:]
     return finding(
-        "health", "it did not get well again", [trouble for look in last for trouble in look.troubles]
+        "health",
+        "the platform did not become healthy again",
+        [trouble for sample in last for trouble in sample.troubles],
     )
 
 
 # -- the steps of a failover -----------------------------------------------------------------------
 
 AGENTS = ("noticed", "stood", "won", "promoted", "led", "confirmed")
-"""In order. noticed: the new primary's agent first saw the old one unwell; stood: it asked for votes, and won them;
-promoted: PostgreSQL takes writes; led: its epoch is written; confirmed: enough standbys follow it."""
+"""The phases that the new primary's agent logs, in order.
+
+- noticed: it first saw that the old primary had failed.
+- stood, won: it started an election, and won it.
+- promoted: PostgreSQL accepts writes.
+- led: the new epoch is recorded.
+- confirmed: enough standbys acknowledge its writes.
+"""
 WORKLOADS = ("direct", "pgpool")
 STEPS = (*AGENTS, "pools", *WORKLOADS)
-"""pools: the last pgpool that can be reached sends writes there, looked at five times a second; direct, pgpool: the new
-primary acknowledged a write of that workload."""
+"""All steps of a failover: the agent's phases, and three that are observed from outside.
+
+- pools: every reachable pgpool routes writes to the new primary (sampled five times a second).
+- direct, pgpool: the new primary has acknowledged a write of that workload.
+"""
 LINE = re.compile(re.escape(PHASES) + r"\d+, seconds: (\{.*\})")
 
 
 def steps_of(line: Decision) -> dict[str, float]:
-    """Return when each step was reached; nothing without an election, as when a primary goes on in place.
+    """Return when each phase ended, or nothing if there was no election, as when a primary restarts in place.
 
-    The agent writes the line with the last step; it says what each step took since the one before, and the total.
+    The agent logs the line at the end of the last phase, with each phase's duration and the total.
     """
     match = LINE.fullmatch(line.text)
     took: dict[str, float] = json.loads(match[1]) if match else {}
@@ -198,7 +213,7 @@ def steps_of(line: Decision) -> dict[str, float]:
 
 
 def phases(history: HistoryIndex) -> tuple[list[Finding], dict[str, float]]:
-    """Return the seconds from the only fault to each step; no figures with more faults or without a promotion."""
+    """Return the seconds from the fault to each step, if there was exactly one fault and a promotion."""
     injects = injections(history.faults)
     if len(injects) != 1:
         return [], {}
@@ -218,7 +233,7 @@ def phases(history: HistoryIndex) -> tuple[list[Finding], dict[str, float]]:
 
 
 def _agreed(history: HistoryIndex, primary: str, promoted: float) -> Collection[float]:
-    """When each pool first sent writes there. One that does so only after the heal was on the node that was hit."""
+    """Return when each pooler first routed to the new primary. One that did so only after the heal was hit itself."""
     healed = min(
         (mark.at for mark in history.faults if mark.action == "heal" and mark.at > promoted), default=math.inf
     )

@@ -1,4 +1,4 @@
-"""A history sorted by what the checkers ask of it, and when which fault was present."""
+"""Index a history's events for the checkers, and work out when each fault was present."""
 
 from __future__ import annotations
 
@@ -25,18 +25,18 @@ from chaos.events import (
 )
 
 NOBODY = Run("", "unknown", "unknown", (), 0, "unknown", "", 0.0)
-"""Stands for the run of a history that does not say which it is."""
+"""The placeholder for a history without a `run` event."""
 PHASES = "ha.phases: phases of "
-"""How an agent's line about its failover begins."""
+"""The prefix of the log line in which an agent reports its failover's phases."""
 ENDS = ("ha.node WARNING: decision step down: ", "ha.watchdog WARNING: decision end primary: ")
-"""How it begins when a primary ends because its agent wants it to, or hangs."""
+"""The prefixes of the log lines for a primary that its agent, or the watchdog of a hung agent, stops."""
 ELECTION = ": decision stand "
 """Part of the line that an agent logs when it starts an election."""
 
 
 @dataclass
 class Rows:
-    """What one member holds of one kind."""
+    """The rows that one instance has in one table (`ledger` or `todos`)."""
 
     values: set[str] = field(default_factory=set)
     repeated: list[str] = field(default_factory=list)
@@ -47,9 +47,9 @@ class Rows:
 
 
 class HistoryIndex:
-    """The events of a history by kind: operations, reads and machines in the order of the file, the others by time.
+    """A history's events by type. Operations, reads and machine samples keep the file's order; others are by time.
 
-    One million operations take some 400 MB: a value is one string, however many members hold it.
+    A million operations take about 400 MB, because each value is stored once, however many instances have it.
     """
 
     def __init__(self, events: Iterable[Event]) -> None:
@@ -58,7 +58,7 @@ class HistoryIndex:
         self.twice: list[str] = []
         """Values that more than one operation tried to write."""
         self.rows: dict[tuple[str, str], Rows] = {}
-        """By member and kind."""
+        """The rows by instance and table."""
         others: dict[type[Event], list[Any]] = defaultdict(list)
         for event in events:
             if isinstance(event, Operation):
@@ -89,9 +89,9 @@ class HistoryIndex:
         self.pools: list[PoolView] = in_time(PoolView)
         self.healths: list[Health] = in_time(Health)
         self.phases = [line for line in in_time(Decision) if line.text.startswith(PHASES)]
-        """What new primaries said of their failovers."""
+        """The log lines in which new primaries reported their failovers."""
         self.ends = [line for line in in_time(Decision) if line.text.startswith(ENDS)]
-        """Primaries that ended themselves."""
+        """The log lines of primaries that fenced themselves."""
         self.elections = [line for line in in_time(Decision) if ELECTION in line.text]
         self.acknowledged = values_by_kind(op for op in self.operations if op.outcome == "ok")
         self._zero = min(injections(self.faults), default=self.run.at)
@@ -99,7 +99,7 @@ class HistoryIndex:
     def _add_rows(self, part: Present) -> None:
         key = (part.member, part.of)
         rows = self.rows.get(key)
-        # Rows that were read once more, from the start, replace those that were read before.
+        # A new read from the start replaces an earlier complete one.
         if rows is None or rows.complete:
             rows = self.rows[key] = Rows(at=part.at)
         for value in part.values:
@@ -112,22 +112,22 @@ class HistoryIndex:
         rows.complete = part.last
 
     def clock(self, at: float) -> str:
-        """Write a moment: in seconds from the first injection, or from the start of the run."""
+        """Format a time as seconds since the first fault, or since the start of a run without faults."""
         return f"{at - self._zero:+.3f} s"
 
     def holding(self, of: str) -> dict[str, Rows]:
-        """Return what the members of the run hold of a kind, as far as all of it is known."""
+        """Return each instance's rows of one table, if they were read completely."""
         rows = {member: self.rows.get((member, of)) for member in self.run.members}
         return {member: held for member, held in rows.items() if held and held.complete}
 
 
 def kind_of(workload: str) -> str:
-    """Return which rows a workload writes or reads: `todos...` go over HTTP, all others to the ledger."""
+    """Return the table that a workload uses: `todos` for the HTTP workloads, else `ledger`."""
     return "todos" if workload.startswith("todos") else "ledger"
 
 
 def values_by_kind(attempts: Iterable[Operation | Read]) -> dict[str, set[str]]:
-    """Return the values of the attempts by the kind of rows they are about."""
+    """Return the attempts' values by table."""
     values: dict[str, set[str]] = defaultdict(set)
     for attempt in attempts:
         values[kind_of(attempt.workload)].add(attempt.value)
@@ -149,10 +149,10 @@ class Presence:
 
 
 def presences(faults: Sequence[FaultMark], healths: Sequence[Health]) -> list[Presence]:
-    """Return the faults in the order of their injection; both arguments are in the order of time.
+    """Return the faults in the order of their injection. Both arguments must be sorted by time.
 
-    A fault without a heal mark heals by itself. What is healed may still be felt (a standby that is cloned),
-    so a second fault before the platform was seen healthy makes the two a combined one.
+    A fault without a heal event heals by itself. A healed fault may still have effects, such as a standby that is being
+    cloned, so it counts as present until the platform is seen healthy.
     """
     found: list[Presence] = []
     still: dict[tuple[str, str], list[Presence]] = defaultdict(list)
@@ -163,9 +163,9 @@ def presences(faults: Sequence[FaultMark], healths: Sequence[Health]) -> list[Pr
             of_this.append(found[-1])
         elif of_this:
             of_this.pop(0).healed = mark.at
-    well = [health.at for health in healths if not health.troubles]
+    healthy_at = [health.at for health in healths if not health.troubles]
     for fault in found:
-        fault.until = next((at for at in well if at >= fault.healed), math.inf)
+        fault.until = next((at for at in healthy_at if at >= fault.healed), math.inf)
     return found
 
 
@@ -175,10 +175,10 @@ def present_in(found: Sequence[Presence], begin: float, end: float) -> list[Pres
 
 
 def injections(faults: Iterable[FaultMark]) -> list[float]:
-    """Return when something was broken."""
+    """Return the times at which faults were injected."""
     return [mark.at for mark in faults if mark.action == "inject"]
 
 
 def last_mark(faults: Iterable[FaultMark]) -> float:
-    """Return when the last thing was broken or healed; before all time when nothing was."""
+    """Return the time of the last injection or heal, or minus infinity if there was none."""
     return max((mark.at for mark in faults), default=-math.inf)

@@ -1,4 +1,4 @@
-"""From a history to a verdict, from its events alone; a run that proves nothing is invalid."""
+"""Run all checkers on a history, and decide whether the run is valid."""
 
 from __future__ import annotations
 
@@ -41,11 +41,11 @@ MEASURING: tuple[Callable[[HistoryIndex], tuple[list[Finding], dict[str, float]]
 
 
 def judge(events: Iterable[Event]) -> Verdict:
-    """Return what the events of one history prove.
+    """Return the verdict for one history's events.
 
-    Holds what it needs of the events and not the events: give it `chaos.history.stream(path)`.
+    To save memory, pass `chaos.history.stream(path)` instead of a list: only what the checkers need is kept.
     """
-    # The garbage collector would look at all events again and again, of which none is in a cycle.
+    # The garbage collector would scan all events repeatedly, although none of them is in a cycle.
     collects = gc.isenabled()
     gc.disable()
     try:
@@ -69,26 +69,26 @@ def judge(events: Iterable[Event]) -> Verdict:
 
 
 def invalid_because(history: HistoryIndex, figures: dict[str, float]) -> list[str]:
-    """Return one sentence for each reason why nothing can be said; an empty list means that it can."""
+    """Return the reasons why the run proves nothing. An empty list means that it is valid."""
     looked = [*_unknown_run(history), *_unread(history), *_unserved(history), *_unseen(history)]
     return [*looked, *_disturbed(history, figures)]
 
 
 def _unknown_run(history: HistoryIndex) -> Iterator[str]:
     if not history.runs:
-        yield "No line tells which run it is: the history is not from the instrument, or its beginning is missing."
+        yield "The history has no run event: the chaos suite did not write it, or its beginning is missing."
     elif len(history.runs) > 1:
-        yield f"It holds {len(history.runs)} runs: judge the file of each run alone."
+        yield f"The history has {len(history.runs)} runs: judge each run's file separately."
     elif not history.run.members:
-        yield "Its run has no members, so nobody can be asked what is stored."
+        yield "The run lists no instances, so the stored rows are unknown."
     if history.twice:
-        yield f"{history.twice[0]} was written by two operations, so nobody knows which one is stored."
+        yield f"{history.twice[0]} was written by two operations, so it is unknown which one is stored."
 
 
 def _unread(history: HistoryIndex) -> Iterator[str]:
-    """Rows must be known of all members, and from a moment at which nothing went on any more.
+    """Yield a reason unless every instance's rows were read after all writes and faults had ended.
 
-    Unless they had all their time and did not get well: who stays away cannot be asked, which `health` finds.
+    An instance that never recovered cannot be read. That is a finding of the checker `health`, and not an invalid run.
     """
     if gaps.health(history) and history.healths[-1].at >= last_mark(history.faults) + DEADLINES.healthy:
         return
@@ -97,9 +97,9 @@ def _unread(history: HistoryIndex) -> Iterator[str]:
         for member in history.run.members:
             rows = history.rows.get((member, of))
             if rows is None or not rows.complete:
-                yield f"What {member} holds of {of} was not read back to its end."
+                yield f"The table {of} on {member} was not read back completely."
             elif rows.at < quiet:
-                yield f"What {member} holds of {of} was read back while clients still wrote or something was broken."
+                yield f"The table {of} on {member} was read back while clients still wrote or a fault was present."
 
 
 def _unserved(history: HistoryIndex) -> Iterator[str]:
@@ -112,24 +112,24 @@ def _unserved(history: HistoryIndex) -> Iterator[str]:
         elif first > inject:
             yield f"Nothing of {workload} was acknowledged before the fault, so there is no gap to measure."
     if not writers:
-        yield "Nobody wrote anything."
+        yield "No client wrote anything."
     if "read_gap" in history.run.bounds and not readers:
-        yield "It bounds read_gap, and nobody read anything."
+        yield "The experiment bounds read_gap, but no client read anything."
     if "ended_sessions" in history.run.bounds and not any(name.endswith(PATIENT) for name in writers):
-        yield f"It bounds ended_sessions, and no {PATIENT} workload ran."
+        yield f"The experiment bounds ended_sessions, but no {PATIENT} workload ran."
     for name in history.run.bounds:
         gap, _, workload = name.partition(".")
         if workload and workload not in (writers if gap == "write_gap" else readers):
-            yield f"It bounds {gap} of {workload}, of which there is nothing."
+            yield f"The experiment bounds {gap} of {workload}, but that workload did not run."
 
 
 def _unseen(history: HistoryIndex) -> Iterator[str]:
     if len(history.run.members) > 1 and not any(s.role == "primary" for s in history.samples):
-        yield "Nobody was seen as primary, so the newest history is unknown: the observers did not run."
+        yield "No instance was seen as primary, so the newest history is unknown: the observers did not run."
     if history.run.expected_pods and not history.budgets:
-        yield "Nobody looked at the disruption budget."
+        yield "The disruption budget was never sampled."
     if not history.healths or history.healths[-1].at < last_mark(history.faults):
-        yield "Nobody looked whether it got well again after the last fault."
+        yield "The platform's health was not checked after the last fault."
 
 
 def _disturbed(history: HistoryIndex, figures: dict[str, float]) -> Iterator[str]:
@@ -139,9 +139,9 @@ def _disturbed(history: HistoryIndex, figures: dict[str, float]) -> Iterator[str
             f"The generator was late: 1 of 100 attempts began {late:.3f} s or more after its time, "
             f"{gaps.LATE_S:g} s are allowed. The machine was too busy to measure."
         )
-    for look in history.machines:
-        if look.restored:
+    for sample in history.machines:
+        if sample.restored:
             yield (
-                f"The virtual machine was moved or restored from a snapshot at {history.clock(look.at)}: "
-                "clients and servers stood still together."
+                f"The virtual machine was moved or restored from a snapshot at {history.clock(sample.at)}: "
+                "clients and servers were frozen together."
             )

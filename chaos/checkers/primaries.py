@@ -1,4 +1,4 @@
-"""Who was primary when, and in which term, as far as the samples tell."""
+"""Work out from the samples which instance was primary when, and in which term."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from chaos.checkers.history_index import HistoryIndex, injections
 from chaos.events import Operation, Read, Sample
 
 Term = tuple[int, int]
-"""Epoch and timeline. An epoch is written a moment after the promotion, so the timeline decides within one."""
+"""Epoch and timeline. The epoch is written shortly after a promotion, so until then the timeline orders the terms."""
 
 
 AT = attrgetter("at")
@@ -22,7 +22,7 @@ AT = attrgetter("at")
 
 @dataclass(frozen=True)
 class Primary:
-    """A member that was seen as primary, from `at` on, of a term above all that were seen before."""
+    """An instance that was first seen as primary at `at`, in a term above all earlier ones."""
 
     term: Term
     member: str
@@ -48,7 +48,7 @@ class Primaries:
     def __init__(self, history: HistoryIndex) -> None:
         self._history = history
         primaries = [s for s in history.samples if s.role == "primary" and s.member in history.run.members]
-        # Terms with and without an epoch cannot be compared, timelines always can.
+        # Use epochs only if every sample has one. Timelines can always be compared.
         self._epochs = all(s.epoch is not None for s in primaries)
         self.all: list[Primary] = []
         for sample in primaries:
@@ -64,7 +64,7 @@ class Primaries:
 
     @property
     def promotions(self) -> list[Primary]:
-        """All but the one that was there when the run began."""
+        """All primaries except the one at the start of the run."""
         return self.all[1:]
 
     def term(self, sample: Sample) -> Term:
@@ -76,18 +76,18 @@ class Primaries:
         return _last_until(self.all, moment)
 
     def is_below(self, primary: Sample) -> bool:
-        """Whether another member had been seen as primary of the same or a higher term before."""
+        """Return whether another instance had already been seen as primary in the same or a higher term."""
         newest = self.at(primary.at)
         if newest is None or primary.member not in self._history.run.members:
             return False
         return newest.member != primary.member and self.term(primary) <= newest.term
 
     def is_from_deposed(self, attempt: Operation | Read) -> bool:
-        """Whether a member answered, as primary, what was sent after another one had been seen as primary.
+        """Return whether an instance answered as primary a request sent after another one was seen as primary.
 
-        An answer to what was sent before is as good as one that came in time. Samples have gaps between them:
-        a member that is next seen as primary of a higher term had already begun, and a read that is answered just
-        before its member is seen as a standby came from the standby.
+        Answers to earlier requests are fine. The gaps between samples need care: an instance that is next seen as
+        primary in a higher term had already been promoted, and a read that was answered just before its instance is
+        seen as a standby came from that standby.
         """
         newest = self.at(attempt.sent)
         if newest is None or newest.member == attempt.server or attempt.server not in self._of:
@@ -103,19 +103,18 @@ class Primaries:
         return bool(was and was.role == "primary" and not (then and then.role == "standby"))
 
     def deposed_since(self, member: str, moment: float) -> float | None:
-        """Return when the fault struck that deposed a member which was not primary at a moment.
+        """Return when a deposed primary's time to stop answering began, or None if it was not deposed.
 
-        That is the last injection while it was primary, before the first promotion of another one since; without
-        one, the promotion. No earlier fault deposed a member that was promoted after it and at once outvoted. A lossy
-        link may take long to depose: a member that still had a write confirmed after the injection was not cut off
-        until then.
+        That is the last fault while it was primary and before its successor's promotion, or else that promotion. A
+        lossy link may take long to cut a primary off, so a write that a standby still acknowledged after the fault
+        moves the time forward.
         """
         seen = [primary for primary in self.all if primary.at <= moment]
         own = max((number for number, primary in enumerate(seen) if primary.member == member), default=None)
         if own is not None:
             began, later = seen[own].at, seen[own + 1 :]
         else:
-            # It was seen as primary only after another one of a higher term.
+            # This instance was first seen as primary only after another one with a higher term.
             claims = [(at, t) for (t, who), at in self._claims.items() if who == member and at <= moment]
             began, term = max(claims, default=(-math.inf, (0, 0)))
             later = [primary for primary in seen if primary.term >= term]
@@ -125,19 +124,20 @@ class Primaries:
         injects = [at for at in injections(self._history.faults) if began <= at <= since]
         if not injects:
             return since
-        # A synchronous standby has confirmed a write after it was sent.
+        # With synchronous replication, an acknowledged write shows contact with a standby after it was sent.
         confirmed = [op.sent for op in self._acknowledged[member] if self._history.run.sync_standbys]
         return max(injects + [moment for moment in confirmed if moment <= since])
 
     def newest(self) -> Primary | None:
-        """Return whose rows count; None when no member was seen as primary.
+        """Return the primary whose rows are authoritative, or None if no instance was seen as primary.
 
-        That is the member that acknowledged last in the highest term in which anybody did, `at` its first time there.
+        That is the instance that acknowledged last in the highest term with any acknowledgement. Its `at` is the time
+        of its first acknowledgement in that term.
         """
         for term in sorted({term for term, _ in self._claims}, reverse=True):
             in_term = []
             for member in (m for m in self._history.run.members if (term, m) in self._claims):
-                # It may have been primary since right after the look before.
+                # It may have become primary right after the previous sample.
                 seen = bisect_left(self._of[member], self._claims[term, member], key=AT)
                 begin = self._of[member][seen - 1].at if seen else -math.inf
                 own = [op.completed for op in self._acknowledged[member] if op.completed > begin]

@@ -1,8 +1,8 @@
-"""A restored cluster against what clients were told: it is as it was at one moment, and that moment needs no clock.
+"""Check a point-in-time recovery against the clients' history, without relying on synchronized clocks.
 
-A restore point is set by a call, which begins and returns. What was acknowledged before it began is there. What began
-after it had returned is not. In between, both are right. A restore to a time is judged alike: the call then is whatever
-read the clock, wide enough for what that may be wrong by.
+The restore point is set by a call. Writes that were acknowledged before the call began must be in the restored cluster,
+and writes that began after it returned must not. Writes in between may or may not be. For a target time, the call is
+the reading of the clock, widened by that clock's possible error.
 """
 
 from __future__ import annotations
@@ -16,16 +16,16 @@ from chaos.events import Operation
 
 @dataclass(frozen=True)
 class Call:
-    """When it began and when it had returned, on the clock of the history."""
+    """When the call that set the recovery target began and returned, on the history's clock."""
 
     begun: float
     returned: float
 
 
 def restored(operations: Iterable[Operation], call: Call, values: Collection[str]) -> list[Finding]:
-    """Find the writes that the restored cluster lacks, and those that it should not have yet.
+    """Find the writes that the restored cluster lacks, and those that are later than its target.
 
-    operations: of the kind of rows that `values` are.
+    `operations` must be the writes to the table from which `values` were read.
     """
     there, lacking, late = set(values), [], []
     for op in operations:

@@ -1,4 +1,4 @@
-"""What a judge says of a run, and how it is written down."""
+"""The result of checking a run, and its JSON form."""
 
 from __future__ import annotations
 
@@ -30,17 +30,17 @@ CHECKERS = (
     "convergence",
     "health",
 )
-"""Every name a finding may carry, in the order in which people want to read them."""
+"""The names of all checkers, in the order in which their findings are shown."""
 RESTORED = "restored"
-"""Judged apart from a run's history, which ends before anything of it is restored."""
+"""The checker for restores. It runs separately, because a run's history ends before the restore."""
 EXAMPLES = 5
-"""A finding counts all, and shows so many of them."""
+"""The number of examples that a finding shows."""
 T = TypeVar("T")
 
 
 @dataclass(frozen=True)
 class Finding:
-    """A broken promise: which checker says so, in one sentence, how often, and the first examples."""
+    """A violated guarantee: the checker's name, a description, the number of violations, and the first examples."""
 
     checker: str
     what: str
@@ -53,9 +53,9 @@ class Finding:
 
 
 def finding(checker: str, what: str, found: Sequence[T], told: Callable[[T], str] = str) -> list[Finding]:
-    """Return a list of one finding when anything was found, else an empty one.
+    """Return a list with one finding if `found` is not empty, else an empty list.
 
-    `told` puts an example into words; the first ones of `found` are shown, so give them in a telling order.
+    `told` formats one example. Only the first ones are shown, so put the most informative first.
     """
     examples = tuple(told(example) for example in found[:EXAMPLES])
     return [Finding(checker, what, len(found), examples)] if found else []
@@ -63,18 +63,18 @@ def finding(checker: str, what: str, found: Sequence[T], told: Callable[[T], str
 
 @dataclass(frozen=True)
 class Verdict:
-    """What a history proves. An invalid one proves nothing, whatever was found besides."""
+    """The result of a run. An invalid run proves nothing, even if it has findings."""
 
     run: Run
     valid: bool
     invalid_because: tuple[str, ...]
     findings: tuple[Finding, ...]
     figures: dict[str, float]
-    """Seconds, shares or counts by name; infinite for what never came."""
+    """The measured seconds, ratios and counts by name. The time of something that never happened is infinite."""
 
     @property
     def passed(self) -> bool:
-        """The promise was put to the test and kept."""
+        """Whether the run is valid and has no findings."""
         return self.valid and not self.findings
 
     def to_json(self) -> dict[str, Any]:

@@ -1,4 +1,4 @@
-"""Small histories of anything whatever, in a world so narrow that everything meets everything."""
+"""Generate small random histories from so few instances, values and times that the events often interact."""
 
 from collections.abc import Callable
 from random import Random
@@ -111,7 +111,7 @@ SIZES = {name: most for name, (most, _) in SOME.items()} | {"operations": len(VA
 
 
 def arbitrary(rng: Random, sizes: dict[str, int]) -> list[Event]:
-    """Return one run with so many events of each kind."""
+    """Return one run with the given number of events of each type."""
     events: list[Event] = [run(rng), *(operation(rng, value) for value in VALUES[: sizes["operations"]])]
     with_epochs = rng.random() < 0.7
     events += [sample(rng, with_epochs) for _ in range(sizes["samples"])]
@@ -121,6 +121,6 @@ def arbitrary(rng: Random, sizes: dict[str, int]) -> list[Event]:
 
 
 def histories() -> st.SearchStrategy[list[Event]]:
-    """Any of them. What hypothesis makes smaller is how many events there are."""
+    """A strategy for such histories. Hypothesis shrinks only the number of events."""
     sizes = st.fixed_dictionaries({name: st.integers(0, most) for name, most in SIZES.items()})
     return st.builds(arbitrary, st.randoms(use_true_random=True), sizes)

@@ -1,4 +1,4 @@
-"""The fast checkers beside the slow ones."""
+"""Run each production checker and its reference implementation in a comparable form."""
 
 from collections.abc import Callable, Sized
 from typing import Any
@@ -12,7 +12,7 @@ from chaos.checkers.verdict import Finding
 from chaos.events import Operation, Read
 
 Answer = tuple[int, dict[str, float]]
-"""How much was found, and the figures."""
+"""The number of violations, and the measured figures."""
 
 FAST: dict[str, Callable[[Any], Any]] = {
     "lost": lambda history: acknowledged.lost(history),
@@ -59,7 +59,7 @@ SLOW: dict[str, Callable[[Events], Any]] = {
 
 
 def fast(checker: str, events: Events) -> Answer:
-    """Ask a checker, and see that what it finds bears its name."""
+    """Run a production checker, and assert that its findings carry its name."""
     found, figures = _parts(FAST[checker](HistoryIndex(events)))
     findings: list[Finding] = list(found)  # type: ignore[call-overload]
     assert {one.checker for one in findings} <= {checker}
@@ -68,7 +68,7 @@ def fast(checker: str, events: Events) -> Answer:
 
 
 def obvious(checker: str, events: Events) -> Answer:
-    """Ask the reference."""
+    """Run the reference implementation."""
     found, figures = _parts(SLOW[checker](events))
     return len(found), figures
 

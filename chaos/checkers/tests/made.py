@@ -1,4 +1,4 @@
-"""Short words for made-up events."""
+"""Short constructors for the events of test histories."""
 
 from collections.abc import Iterable
 from dataclasses import replace

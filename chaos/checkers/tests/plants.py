@@ -1,4 +1,4 @@
-"""One broken promise each, planted in the history of a system that kept them all."""
+"""Functions that each plant one violation in an otherwise correct history."""
 
 from collections.abc import Callable
 from dataclasses import replace
@@ -24,9 +24,9 @@ __all__ = ["PLANTS"]
 
 Events = list[Event]
 Plant = Callable[[Random, Events], None]
-"""Changes the list in place."""
+"""A function that plants a violation by changing the list of events in place."""
 PLANTS: dict[Plant, set[str]] = {}
-"""Each with the checkers that must find it, and no others."""
+"""Each such function, with exactly the checkers that must report it."""
 T = TypeVar("T")
 
 
@@ -64,13 +64,13 @@ def store(events: Events, value: str, *members: str) -> None:
 
 
 def unread(rng: Random, events: Events) -> Operation:
-    """Return an acknowledged write that no read was shown."""
+    """Return an acknowledged write that no read has returned."""
     shown = {read.value for read in of(events, Read)}
     return rng.choice([op for op in of(events, Operation) if op.outcome == "ok" and op.value not in shown])
 
 
 def deposed(events: Events) -> tuple[str, float]:
-    """Return who was deposed first, and when its successor was seen."""
+    """Return the first deposed primary, and the time at which its successor was seen."""
     primaries = [s for s in of(events, Sample) if s.role == "primary"]
     first = primaries[0]
     return first.member, next(s.at for s in primaries if s.timeline > first.timeline)

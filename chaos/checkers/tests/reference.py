@@ -1,7 +1,7 @@
-"""The same judgements once more: slow, obvious, and written without a look at the fast ones.
+"""Slow, obvious reference implementations of the checkers, written independently of the production ones.
 
-Each returns the keys of what is wrong, in nested loops over the plain events. Its answers are compared with the
-checkers' for made-up histories, so a mistake must be made twice to stay hidden.
+Each returns the keys of the violations, using nested loops over the plain events. Tests compare both implementations on
+generated histories, so a mistake would have to be made twice to stay hidden.
 """
 
 import math
@@ -28,7 +28,7 @@ def run_of(events: Events) -> Run:
 
 
 def rows(events: Events, member: str, of: str) -> list[str] | None:
-    """What was read last and to its end; None when that is not known."""
+    """Return the rows of the last read if it was complete, else None."""
     so_far: list[str] = []
     ended = False
     for e in events:
@@ -41,7 +41,7 @@ def rows(events: Events, member: str, of: str) -> list[str] | None:
 
 
 def any_rows(events: Events) -> dict[tuple[str, str], list[str]]:
-    """The same for all, and of what was not read to its end, what there is."""
+    """Return the rows of the last read of every instance, even if it was incomplete."""
     found: dict[tuple[str, str], list[str]] = {}
     for e in events:
         if isinstance(e, Present):
@@ -146,7 +146,7 @@ def non_monotonic_read(events: Events) -> list[Read]:
 
 
 def present(events: Events, begin: float, end: float) -> list[FaultMark]:
-    """The injections whose fault was present between two moments, seen healthy after the heal at last."""
+    """Return the injections whose fault was present in an interval. A fault lasts until the platform is healthy."""
     marks = in_time([e for e in events if isinstance(e, FaultMark)])
     healed: list[FaultMark] = []
     found = []
@@ -196,7 +196,7 @@ def eviction(events: Events) -> list[Eviction]:
 
 
 def beside(events: Events, one: Eviction, other: Eviction) -> bool:
-    """Whether nobody asked for an eviction between these two."""
+    """Return whether no other eviction was requested between these two."""
     asked = in_time([e for e in events if isinstance(e, Eviction)])
     places = [number for number, e in enumerate(asked) if e is one or e is other]
     return len(places) == 2 and places[1] - places[0] == 1

@@ -1,4 +1,4 @@
-"""The slow and obvious judgements about time: who was primary when, and how long clients waited."""
+"""Slow, obvious reference checkers for time: which instance was primary when, and how long clients waited."""
 
 import math
 from collections.abc import Sequence
@@ -32,7 +32,7 @@ def primaries(events: Events, until: float) -> list[Reign]:
 
 
 def struck(events: Events, member: str, asked: float) -> float:
-    """When the fault struck that a deposed member should have fallen silent after."""
+    """Return the time of the fault after which a deposed primary had to stop answering."""
     seen = primaries(events, asked)
     since, began = math.inf, -math.inf
     if any(who == member for _, who, _ in seen):
@@ -50,7 +50,7 @@ def struck(events: Events, member: str, asked: float) -> float:
 
 
 def confirmed(events: Events, member: str, until: float) -> list[float]:
-    """When a member was sent what it acknowledged: with synchronous standbys one of them has confirmed it since."""
+    """Return when the writes that an instance acknowledged were sent. A synchronous standby heard from it later."""
     if not run_of(events).sync_standbys:
         return []
     acked = [e for e in events if isinstance(e, Operation) and e.outcome == "ok" and e.server == member]
@@ -62,7 +62,7 @@ def is_last_of(seen: Sequence[Reign], member: str) -> bool:
 
 
 def deposed(events: Events) -> list[tuple[str, float]]:
-    """Every answer of a deposed member, and how long after the fault it came."""
+    """Return every answer of a deposed primary, with the seconds since the fault."""
     wrong = []
     for s in samples(events):
         if s.role == "primary":
@@ -76,7 +76,7 @@ def deposed(events: Events) -> list[tuple[str, float]]:
 
 
 def awake(events: Events, member: str, begin: float, end: float) -> float:
-    """The seconds between two moments in which the node of a member did not stand still."""
+    """Return the seconds of an interval in which an instance's node was not frozen."""
     own = {s.at for s in samples(events) if s.member == member and s.where == "node"}
     left = end - begin
     for slept in own:
@@ -145,7 +145,7 @@ def promotion(events: Events) -> list[object]:
 
 
 def newest(events: Events) -> str | None:
-    """Who acknowledged last in the highest term in which somebody did."""
+    """Return the instance that acknowledged last in the highest term with any acknowledgement."""
     claims = [s for s in samples(events) if s.role == "primary"]
     for wanted in sorted({term(events, s) for s in claims}, reverse=True):
         last: tuple[float, str] | None = None

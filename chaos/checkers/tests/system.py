@@ -1,4 +1,4 @@
-"""A tiny system that keeps every promise, and what an instrument would write down about it."""
+"""Simulate a small, correct cluster, and produce the history that the chaos suite would record for it."""
 
 from random import Random
 
@@ -24,21 +24,21 @@ WRITERS = {"pgpool": "", "pgpool-session": "pgpool-session/1", "todos": "todos/1
 
 
 class System:
-    """Three members, of which the primary of the highest timeline stores what it acknowledges on all of them."""
+    """Three instances. The primary with the highest timeline stores every acknowledged write on all of them."""
 
     def __init__(self, rng: Random) -> None:
         self.rng = rng
         self.now, self.number = 100.0, 0
         self.primary, self.timeline = MEMBERS[0], 1
         self.stored: list[tuple[str, str, str]] = []
-        """Value, kind, session."""
+        """The stored rows, as value, table and session."""
         run = Run("r", "made-up", "system", MEMBERS, 1, "v", "", self.now, bounds=BOUNDS, expected_pods=3)
         self.events: list[Event] = [run]
 
     def write(
         self, workload: str, outcome: Outcome, took: float, session: str = "", server: str = ""
     ) -> None:
-        """Write one value; what was acknowledged is stored, and so is half of what nobody knows about."""
+        """Write one value. Acknowledged writes are stored, and so are half of those with an unknown outcome."""
         self.number += 1
         value = f"r-{workload}-{self.number}"
         sent = self.now + self.rng.random() * 0.01
@@ -49,7 +49,7 @@ class System:
             self.stored.append((value, "todos" if workload == "todos" else "ledger", session))
 
     def read(self, outcome: Outcome) -> None:
-        """Look for a value of a session in that session, and for any value in none; a standby answers."""
+        """Read a session's own value in that session, and any value without a session. A standby answers."""
         own = [(value, kind, session) for value, kind, session in self.stored[:-10] if session]
         for value, kind, session in self.rng.sample(own, min(1, len(own))):
             workload = "todos-read" if kind == "todos" else "pgpool-read"
@@ -62,7 +62,7 @@ class System:
         return [member for member in MEMBERS if member != self.primary]
 
     def look(self, down: str = "") -> None:
-        """Write down what the observers see; one member may be down."""
+        """Record the observers' samples. One instance may be down."""
         for member in MEMBERS:
             if member == down:
                 self.events.append(Sample(member, self.now, 0.2, "silent", error="timeout"))
@@ -76,7 +76,7 @@ class System:
         self.events.append(Machine(self.now, 0.5, 0.01))
 
     def serve(self, seconds: float) -> None:
-        """Answer everybody."""
+        """Serve all workloads for a while."""
         for _ in range(round(seconds / STEP)):
             for workload, session in WRITERS.items():
                 self.write(workload, "ok", 0.02, session, self.primary)
@@ -88,9 +88,11 @@ class System:
             self.now += STEP
 
     def fail_over(self, seconds: float) -> None:
-        """Lose the primary, be silent for a while, and go on with another one."""
+        """Lose the primary, and promote another instance after some downtime."""
         old = self.primary
-        self.write("pgpool", "ok", seconds + 0.5, server=old)  # a confirmation that lay in a socket
+        self.write(
+            "pgpool", "ok", seconds + 0.5, server=old
+        )  # an acknowledgement that was delayed in a socket
         self.now += STEP / 2
         self.events.append(FaultMark("node-killed", "inject", self.now, old))
         for _ in range(round(seconds / STEP)):
@@ -116,7 +118,7 @@ class System:
 
 
 def good(rng: Random, failovers: int) -> list[Event]:
-    """Return the history of a run in which every promise is kept."""
+    """Return the history of a run without any violation."""
     system = System(rng)
     system.serve(2)
     for _ in range(failovers):

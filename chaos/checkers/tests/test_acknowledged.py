@@ -21,7 +21,7 @@ from chaos.events import Event, Outcome, Present, Read
     ("outcome", "present", "expected"),
     [
         ("ok", ["v"], 0),
-        ("ok", [], 1),  # the bad history
+        ("ok", [], 1),  # the violation
         ("ok", ["b"], 1),
         ("unknown", [], 0),
         ("unknown", ["v"], 0),
@@ -32,11 +32,11 @@ def test_only_what_was_acknowledged_can_be_lost(outcome: Outcome, present: list[
     assert len(lost(indexed(op("v", 1, outcome), holds(*present)))) == expected
 
 
-def test_what_was_not_read_back_to_its_end_may_be_there() -> None:
+def test_an_incomplete_read_back_loses_nothing() -> None:
     assert lost(indexed(op("v", 1), Present("a", "ledger", 9, (), last=False))) == []
 
 
-def test_what_is_lost_is_told_with_who_lacks_it() -> None:
+def test_a_lost_write_names_the_instances_that_lack_it() -> None:
     told = indexed(op("v", 3, server="a"), holds("v", members="b"), holds(members="a"))
     assert lost(told)[0].examples == ("v (w, acknowledged at +3.000 s by a) is not on a",)
 
@@ -53,11 +53,13 @@ def test_rows_of_the_todos_are_looked_for_among_the_todos() -> None:
         ("ok", ["v"], 0),
         ("unknown", ["v"], 0),
         ("fail", [], 0),
-        ("fail", ["v"], 1),  # "surely not applied" was wrong
+        ("fail", ["v"], 1),  # the write was reported as definitely failed
         ("ok", ["v", "ghost"], 1),
     ],
 )
-def test_nothing_appears_from_nowhere(outcome: Outcome, present: list[str], expected: int) -> None:
+def test_a_row_without_a_possible_write_is_unexpected(
+    outcome: Outcome, present: list[str], expected: int
+) -> None:
     found = unexpected(indexed(op("v", 1, outcome), holds(*present, members="a")))
     assert sum(one.count for one in found) == expected
 
@@ -68,29 +70,29 @@ def test_a_value_is_stored_once(present: list[str], count: int) -> None:
     assert sum(one.count for one in found) == count
 
 
-def test_what_was_shown_stays() -> None:
+def test_a_row_that_was_read_must_not_be_lost() -> None:
     assert shown_then_lost(indexed(op("v", 1, "unknown"), read("v", 2, True), holds())) != []
     assert shown_then_lost(indexed(op("v", 1, "unknown"), read("v", 2, False), holds())) == []
 
 
-def test_rows_that_are_read_once_more_replace_the_former() -> None:
+def test_a_second_read_back_replaces_the_first() -> None:
     told = indexed(op("v", 1), holds("v"), holds("v"))
     assert duplicated(told) == lost(told) == []
 
 
-def test_parts_make_a_whole() -> None:
+def test_a_read_back_in_parts_is_joined() -> None:
     parts = [Present(m, "ledger", 9, (v,), last) for m in "ab" for v, last in (("v", False), ("w", True))]
     told = indexed(op("v", 1), op("w", 1), parts)
     assert lost(told) == convergence(told) == []
 
 
-def test_members_that_differ_are_named() -> None:
+def test_instances_that_differ_are_named() -> None:
     found = convergence(indexed(holds("v", "w", members="a"), holds("w", "w", members="b")))
     assert found[0].examples == ("v (ledger) is on a, not on b", "w (ledger) is not equally often on all")
 
 
 @pytest.mark.parametrize(("one", "other"), ["ab", "ba"])
-def test_it_does_not_matter_which_member_has_more(one: str, other: str) -> None:
+def test_it_does_not_matter_which_instance_has_more(one: str, other: str) -> None:
     assert len(convergence(indexed(holds("v", members=one), holds(members=other)))) == 1
 
 
@@ -106,14 +108,17 @@ def test_all_are_counted_and_the_first_are_shown() -> None:
     [
         ([op("v", 1, session="s"), read("v", 2, found=False)], True),
         ([op("v", 1, session="s"), read("v", 2, found=True)], False),
-        ([op("v", 1, session="t"), read("v", 2, found=False)], False),  # somebody else's
-        ([op("v", 1, session="s"), read("v", 2, found=False, fresh=False)], False),  # nobody promised it
+        ([op("v", 1, session="t"), read("v", 2, found=False)], False),  # another session's write
+        (
+            [op("v", 1, session="s"), read("v", 2, found=False, fresh=False)],
+            False,
+        ),  # a read without that guarantee
         ([op("v", 1, session=""), read("v", 2, found=False, session="")], False),  # two connections
         ([op("v", 2, session="s", sent=1), read("v", 1.5, found=False)], False),  # not acknowledged yet
         ([op("v", 1, "unknown", session="s"), read("v", 2, found=False)], False),
     ],
 )
-def test_a_session_sees_what_it_was_acknowledged(events: list[Event], stale: bool) -> None:
+def test_a_session_sees_its_own_acknowledged_writes(events: list[Event], stale: bool) -> None:
     assert bool(stale_read(indexed(events))) == stale
     assert bool(stale_read(indexed(reversed(events)))) == stale
 
@@ -132,7 +137,7 @@ def test_a_session_sees_what_it_was_acknowledged(events: list[Event], stale: boo
         ([replace(read("v", 1, found=True), outcome="unknown"), read("v", 2, found=False)], False),
     ],
 )
-def test_what_a_session_saw_it_sees_again(events: list[Read], gone: bool) -> None:
+def test_a_session_keeps_seeing_what_it_has_read(events: list[Read], gone: bool) -> None:
     assert bool(non_monotonic_read(indexed(events))) == gone
     assert bool(non_monotonic_read(indexed(reversed(events)))) == gone
 

@@ -12,7 +12,7 @@ NEW: list[Event] = [primary("b", 4, timeline=2), op("new", 4.5, server="b")]
 SILENT = Sample("a", 6, 1, "silent")
 
 
-def test_a_write_that_the_newest_history_lacks_names_who_acknowledged_it_and_when() -> None:
+def test_a_write_missing_on_the_newest_primary_names_its_server_and_time() -> None:
     told = indexed(OLD, NEW, op("bad", 6, server="a"), holds("first", "new"))
     [found] = outside_newest_history(told)
     assert found.what.endswith("in the history of b, the newest primary that acknowledged")
@@ -27,7 +27,7 @@ def test_a_late_acknowledgement_of_what_the_newest_history_has_is_harmless() -> 
     assert deposed_answer(told) == ([], {"deposed_s": 0})
 
 
-def test_a_member_that_was_promoted_and_never_acknowledged_is_not_the_newest() -> None:
+def test_an_instance_that_was_promoted_and_never_acknowledged_is_not_the_newest() -> None:
     silent = [standby("a", 4.9), primary("a", 5, timeline=3)]
     told = indexed(
         OLD, NEW, silent, op("b", 6, server="b"), holds("first", members="a"), holds("b", members="b")
@@ -46,15 +46,15 @@ def test_an_epoch_ranks_above_a_timeline() -> None:
 @pytest.mark.parametrize(
     ("one", "other", "outside"),
     [
-        (primary("a", 1, timeline=2), primary("b", 2, timeline=2), "x"),  # who acknowledged last counts
+        (primary("a", 1, timeline=2), primary("b", 2, timeline=2), "x"),  # the last to acknowledge counts
         (
             primary("a", 1, timeline=3),
             primary("b", 2, timeline=2, epoch=5),
             "y",
-        ),  # one epoch alone tells nothing
+        ),  # epochs are ignored unless both have one
     ],
 )
-def test_whose_history_counts_where_terms_do_not_tell(one: Event, other: Event, outside: str) -> None:
+def test_which_primary_counts_when_terms_are_equal(one: Event, other: Event, outside: str) -> None:
     writes = [op("x", 5, server="a"), op("y", 6, server="b")]
     told = indexed(one, other, writes, holds("x", members="a"), holds("y", members="b"))
     [found] = outside_newest_history(told)
@@ -69,13 +69,13 @@ def test_a_second_primary_of_the_same_term_is_one_too_many() -> None:
     ("answer", "took"),
     [
         (op("x", 5, server="a", sent=4.9), 3),
-        (op("x", 5, server="a", sent=3.9), 0),  # asked before there was another one
+        (op("x", 5, server="a", sent=3.9), 0),  # sent before there was another primary
         (primary("a", 5), 3),
         (read("x", 5, True, server="a"), 3.01),
         (op("x", 5, server="b", sent=4.9), 0),
         (op("x", 5, "unknown", server="a", sent=4.9), 0),
-        (op("x", 5, server="pgpool-x2x5z", sent=4.9), 0),  # not a member
-        (acks(5)[0], 0),  # nobody knows who
+        (op("x", 5, server="pgpool-x2x5z", sent=4.9), 0),  # not an instance
+        (acks(5)[0], 0),  # the server is unknown
     ],
 )
 def test_what_a_deposed_primary_answers_counts_from_the_fault(answer: Event, took: float) -> None:
@@ -89,13 +89,15 @@ def test_what_a_deposed_primary_answers_counts_from_the_fault(answer: Event, too
     ("then", "late"),
     [
         ([SILENT], True),
-        ([replace(SILENT, at=4.8), SILENT], True),  # what it was before it fell silent
-        ([standby("a", 6)], False),  # it may have been one already
+        ([replace(SILENT, at=4.8), SILENT], True),  # it was primary before it stopped answering
+        ([standby("a", 6)], False),  # it may already have been a standby
         ([primary("a", 6, timeline=3)], False),  # or the next primary
         ([replace(SILENT, at=5.5), primary("a", 6, timeline=3)], False),
     ],
 )
-def test_a_read_is_a_deposed_primarys_when_it_was_none_other_around_it(then: list[Event], late: bool) -> None:
+def test_a_read_counts_as_deposed_only_if_its_server_was_primary_around_it(
+    then: list[Event], late: bool
+) -> None:
     found, _ = deposed_answer(indexed(OLD, NEW, read("x", 5, True, server="a"), then, bounds={"deposed": 1}))
     assert bool(found) == late
 
@@ -115,17 +117,17 @@ def test_without_a_fault_the_promotion_is_what_counts() -> None:
 @pytest.mark.parametrize(
     ("confirmed", "standbys", "took"),
     [
-        ([], 1, 13),  # cut off: silent since the fault
-        ([op("x", 14, server="a", sent=13.8)], 1, 1.2),  # lossy: a standby still confirmed
-        ([op("x", 14, server="a", sent=13.8)], 0, 13),  # nobody had to confirm it
+        ([], 1, 13),  # cut off since the fault
+        ([op("x", 14, server="a", sent=13.8)], 1, 1.2),  # lossy: a standby still acknowledged
+        ([op("x", 14, server="a", sent=13.8)], 0, 13),  # asynchronous: no standby had to acknowledge
         ([op("x", 14, "unknown", server="a", sent=13.8)], 1, 13),
         ([op("x", 14, server="b", sent=13.8)], 1, 13),
     ],
 )
-def test_a_fault_deposes_nobody_as_long_as_a_standby_confirms(
+def test_a_primary_is_not_deposed_while_a_standby_acknowledges(
     confirmed: list[Event], standbys: int, took: float
 ) -> None:
-    # Seen in a soak: 30 % of the packets were lost, and it took 14 s until somebody else was promoted.
+    # With 30 % packet loss, it can take 14 s until another instance is promoted.
     events = [primary("a", 1), *fault(2), *confirmed, primary("b", 14.5, timeline=2), primary("a", 15)]
     told = HistoryIndex([replace(RUN, sync_standbys=standbys, bounds={"deposed": 5}), *events])
     found, figures = deposed_answer(told)
@@ -133,8 +135,8 @@ def test_a_fault_deposes_nobody_as_long_as_a_standby_confirms(
     assert bool(found) == (took > 5)
 
 
-def test_whoever_wins_after_a_fault_and_is_outvoted_at_once_was_not_deposed_by_the_fault() -> None:
-    # Seen in CI: two won one after the other, and the first of them was seen to be promoted last.
+def test_a_primary_promoted_after_the_fault_was_not_deposed_by_that_fault() -> None:
+    # Two instances win one after the other, and the first one's promotion is observed last.
     old = [primary("a", 1, epoch=3), *fault(2)]
     outvoted = [primary("b", at, timeline=2, epoch=4) for at in (7, 8)]
     newest = [primary("a", 6.5, timeline=2, epoch=6)]
@@ -147,8 +149,8 @@ def on_node(*times: float) -> list[Event]:
     return [replace(primary("a", at), where="node") for at in times]
 
 
-def test_whoever_stands_still_with_its_node_has_its_time_from_when_it_wakes() -> None:
-    # Seen in a soak: a frozen primary answered in the 0.3 s in which it had woken up and the heal had not returned.
+def test_a_frozen_primarys_time_counts_from_its_thaw() -> None:
+    # A frozen primary can answer in the 0.3 s between its thaw and the return of the heal command.
     paused = [*fault(2, healed=20, name="node-paused", on="worker"), *on_node(19.5)]
     from_outside = [replace(SILENT, at=float(at)) for at in range(3, 19)]
     frozen = [*on_node(1.9, 2.1), *paused, *from_outside]
@@ -158,21 +160,21 @@ def test_whoever_stands_still_with_its_node_has_its_time_from_when_it_wakes() ->
     assert figures["deposed_s"] == pytest.approx(0.1)
     late = indexed(OLD, NEW, frozen, on_node(20.5, 21.5, 22.5, 23.5, 24.5, 25), bounds={"deposed": 5})
     assert len(deposed_answer(late)[0]) == 1
-    # Whoever is not asked once the freeze is over does not stand still.
+    # A gap in the samples after the freeze is not frozen time.
     unasked = indexed(OLD, NEW, frozen, well(20.2), on_node(20.5, 25.9), bounds={"deposed": 5})
     assert len(deposed_answer(unasked)[0]) == 1
-    # What it slept before it was deposed is no part of that time.
+    # Frozen time before it was deposed is not subtracted.
     asleep = indexed(OLD, NEW, on_node(1.5), paused, on_node(21.5))
     assert deposed_answer(asleep)[1]["deposed_s"] == pytest.approx(2)
 
 
-def test_whoever_is_only_not_asked_is_not_taken_for_frozen() -> None:
+def test_a_gap_in_the_samples_without_a_freeze_is_not_frozen_time() -> None:
     cut = [*on_node(1.9, 2.1), *fault(2, healed=20, name="node-cut", on="worker"), *on_node(19.5)]
     assert len(deposed_answer(indexed(OLD, NEW, cut, bounds={"deposed": 5}))[0]) == 1
 
 
 def test_two_timelines_of_one_number_are_told_apart_by_their_epochs() -> None:
-    # Seen in a soak: a winner was deposed before anybody followed it, and its successor took the same number.
+    # A winner that is deposed before any standby follows it leaves its timeline number to its successor.
     two = [primary("a", 1, timeline=67, epoch=546), primary("b", 2, timeline=67, epoch=548)]
     later = [primary("b", 20, timeline=67, epoch=548)]
     assert deposed_answer(indexed(two, later, bounds={"deposed": 5})) == ([], {"deposed_s": 0})

@@ -24,22 +24,24 @@ def asked(at: float, status: int, ready: int) -> Eviction:
         ([look(1, current=2)], 0),
         ([look(1, current=1)], 1),
         ([look(1, expected=0)], 1),  # its selector is wrong
-        ([*fault(0.5), look(1, current=1), well(2)], 0),  # a fault does not ask
-        ([*fault(0.5, name="node-drained"), look(1, current=1), well(2)], 1),  # a drain does
+        ([*fault(0.5), look(1, current=1), well(2)], 0),  # an involuntary fault may violate it
+        ([*fault(0.5, name="node-drained"), look(1, current=1), well(2)], 1),  # a drain must not
         ([*fault(0.5), well(2), look(3, current=1)], 1),
-        ([*fault(0.5), Health(0.8, ("x",)), look(1, current=1), well(2)], 0),  # not well yet
-        ([*ALL_LOST, NO_PODS, well(2)], 0),  # none of their successors exists yet
+        ([*fault(0.5), Health(0.8, ("x",)), look(1, current=1), well(2)], 0),  # not healthy yet
+        ([*ALL_LOST, NO_PODS, well(2)], 0),  # no replacement pod exists yet
         ([*fault(0.5, on="a"), *fault(0.6, on="b"), NO_PODS, well(2)], 0),
         ([*fault(0.5, on="a"), NO_PODS, well(2)], 1),
         ([*ALL_LOST, well(0.8), NO_PODS], 1),
         ([*ALL_LOST, look(1, current=2, expected=2), well(2)], 1),
     ],
 )
-def test_the_budget_counts_its_pods_and_is_not_undercut_on_purpose(events: list[Event], count: int) -> None:
+def test_the_budget_counts_its_pods_and_voluntary_disruptions_respect_it(
+    events: list[Event], count: int
+) -> None:
     assert sum(found.count for found in budget(indexed(events, expected_pods=3))) == count
 
 
-def test_pods_nobody_promised_are_not_missed() -> None:
+def test_without_expected_pods_the_count_is_not_checked() -> None:
     assert budget(indexed(look(1, expected=0))) == []
 
 
@@ -52,9 +54,9 @@ def test_pods_nobody_promised_are_not_missed() -> None:
         ([asked(1, 201, 3), asked(1 + SETTLED_S / 2, 201, 2)], 0),  # the budget does not know yet
         ([asked(1, 201, 2), asked(1 + SETTLED_S / 2, 201, 3)], 0),  # or the pod was ready when it was decided
         ([asked(1, 201, 3), asked(1.2, 429, 2), asked(1 + SETTLED_S / 2, 201, 2)], 0),
-        ([asked(1, 429, 2), asked(3, 201, 2), asked(6, 201, 3)], 0),  # looks are rare on a busy machine
+        ([asked(1, 429, 2), asked(3, 201, 2), asked(6, 201, 3)], 0),  # samples are rare on a busy machine
         ([asked(1, 201, 3), asked(3, 429, 2), asked(6, 201, 2)], 1),
-        ([*fault(0.5, name=BLIND), asked(1, 201, 2), well(2)], 0),  # nobody updates the budget
+        ([*fault(0.5, name=BLIND), asked(1, 201, 2), well(2)], 0),  # the budget's status is not updated
         ([*fault(0.5, name=BLIND), well(2), asked(3, 201, 2)], 1),
         ([*fault(0.5), asked(1, 201, 2), well(2)], 1),  # no other fault is an excuse
     ],

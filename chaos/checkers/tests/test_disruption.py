@@ -61,7 +61,9 @@ def test_only_sessions_that_the_platform_closed_count(
 def test_a_bound_on_sessions_without_a_patient_client_proves_nothing() -> None:
     events = good(Random(1), 0)
     bound(events, ended_sessions=0)
-    assert judge(events).invalid_because == ("It bounds ended_sessions, and no -patient workload ran.",)
+    assert judge(events).invalid_because == (
+        "The experiment bounds ended_sessions, but no -patient workload ran.",
+    )
 
 
 @pytest.mark.parametrize(("workload", "found"), [("bulk@index", 1), ("load@ddl", 0)])

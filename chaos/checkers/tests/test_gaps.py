@@ -14,8 +14,8 @@ END = well(50)
     [
         ((1, 2, 5, 6), 2.5, 3, 2.5),
         ((6, 5, 2, 1), 2.5, 3, 2.5),  # the order of the file does not matter
-        ((1, 9, 10, 11), 9.5, 1, 0.5),  # a long silence before the fault is not the fault's
-        ((1, 2, 3, 7), 1.5, 4, 4),  # nor need the gap begin at once
+        ((1, 9, 10, 11), 9.5, 1, 0.5),  # downtime before the fault does not count
+        ((1, 2, 3, 7), 1.5, 4, 4),  # downtime may begin after the fault
         ((1, 2), 2.5, math.inf, math.inf),  # nothing was acknowledged any more
     ],
 )
@@ -42,14 +42,14 @@ def test_a_silence_that_lasts_until_the_clients_stop_counts_too() -> None:
     assert gaps(told, "write_gap")[1]["write_gap.w"] == 7
 
 
-def test_who_is_not_served_after_the_heal_waits_for_ever() -> None:
+def test_a_client_that_is_not_served_after_the_heal_has_infinite_downtime() -> None:
     told = indexed(acks(1, 2.1), op("x", 9, "fail", sent=8), fault(2, healed=7), END)
     found, figures = gaps(told, "write_gap")
     assert figures["write_gap.w"] == math.inf
     assert found[0].examples == ("w: nothing was acknowledged any more after +0.100 s",)
 
 
-def test_who_asks_no_more_after_the_heal_waits_until_then() -> None:
+def test_downtime_ends_with_the_last_attempt_if_none_follows_the_heal() -> None:
     told = indexed(acks(1, 3), op("x", 6.5, "fail", sent=6), fault(2, healed=7), END)
     assert gaps(told, "write_gap")[1]["write_gap.w"] == 3.5
 
@@ -61,9 +61,12 @@ def test_who_asks_no_more_after_the_heal_waits_until_then() -> None:
         ([*fault(2), END], True),  # heals by itself
         ([*fault(2, healed=3), *fault(4, on="b"), END], False),
         ([*fault(2, healed=3), *fault(20, on="b"), END], True),  # the second one comes later
-        ([*fault(0.5, healed=0.6), *fault(2, on="b"), END], False),  # nobody saw it well in between
+        ([*fault(0.5, healed=0.6), *fault(2, on="b"), END], False),  # not seen healthy in between
         ([*fault(0.5, healed=0.6), well(0.9), *fault(2, on="b"), END], True),
-        ([*fault(0.5, healed=1.8), well(0.9), *fault(2, on="b"), END], False),  # well before it was healed
+        (
+            [*fault(0.5, healed=1.8), well(0.9), *fault(2, on="b"), END],
+            False,
+        ),  # seen healthy only before the heal
     ],
 )
 def test_only_a_gap_with_one_fault_in_it_is_judged(events: list[Event], judged: bool) -> None:
@@ -83,7 +86,7 @@ def test_a_workload_may_have_a_bound_of_its_own() -> None:
     assert [example[:2] for example in found[0].examples] == ["x:"]
 
 
-def test_who_is_bound_to_one_member_may_be_silent_for_as_long_as_it_is_no_primary() -> None:
+def test_a_workload_pinned_to_one_instance_has_no_downtime_bound() -> None:
     probe = [op(f"p{at}", at, workload="probe@a") for at in (1.0, 90.0)]
     assert gaps(indexed(probe, fault(2), END, bounds={"write_gap": 10}), "write_gap") == ([], {})
 
@@ -93,17 +96,17 @@ def test_who_is_bound_to_one_member_may_be_silent_for_as_long_as_it_is_no_primar
     [
         (fault(2, healed=5), [Health(6, ("x",)), well(8), well(9)], 3),
         (fault(2), [well(8)], 6),  # heals by itself
-        (fault(2, healed=5), [well(6), Health(7, ("x",)), well(9)], 4),  # for good
+        (fault(2, healed=5), [well(6), Health(7, ("x",)), well(9)], 4),  # counts from when it stays healthy
         (fault(2, healed=5), [well(6), Health(7, ("x",))], math.inf),
         (fault(2, healed=5), [well(4)], 0),
     ],
 )
-def test_redundancy_is_full_from_when_on_nobody_complains(
+def test_redundancy_counts_until_the_platform_stays_healthy(
     marks: list[Event], looks: list[Event], took: float
 ) -> None:
     found, figures = redundancy(indexed(marks, looks, bounds={"redundancy": 3.5}))
     assert figures == {"redundancy": took}
-    assert bool(found) == (3.5 < took < math.inf)  # what never came is found by `health`
+    assert bool(found) == (3.5 < took < math.inf)  # the checker `health` reports an infinite time
 
 
 SAID = '{"stood": 0.5, "won": 0.25, "promoted": 0.125, "led": 0.125, "confirmed": 1.0, "total": 2.0}'
@@ -123,18 +126,18 @@ def test_each_step_is_timed_from_the_fault() -> None:
     assert figures(fault(10), LED) == {f"until.{step}": at for step, at in STEPS.items()}
 
 
-def test_a_handover_that_nobody_noticed_begins_when_somebody_stands() -> None:
+def test_a_switchover_has_no_detection_phase() -> None:
     line = Decision("b", 9, 'ha.phases: phases of 7, seconds: {"won": 1, "promoted": 2, "total": 3}')
     assert steps_of(line) == {"stood": 6, "won": 7, "promoted": 9}
 
 
-def test_the_last_pool_that_can_be_reached_counts() -> None:
+def test_the_last_reachable_pooler_counts() -> None:
     views = [sees("p", 11, "a"), sees("p", 12, "b"), sees("q", 13, "b"), sees("p", 14, "b")]
     assert figures(fault(10), LED, views)["until.pools"] == 3
     assert figures(fault(10, healed=12.5), LED, views)["until.pools"] == 2
 
 
-def test_what_the_new_primary_acknowledged_first() -> None:
+def test_the_first_acknowledgement_of_the_new_primary_counts() -> None:
     acks = [
         op("x", 11, workload="direct"),
         op("y", 12, "fail", workload="direct"),
@@ -144,7 +147,7 @@ def test_what_the_new_primary_acknowledged_first() -> None:
 
 
 @pytest.mark.parametrize("events", [[LED], [fault(10)], [fault(13), LED], [fault(10), fault(11), LED]])
-def test_only_what_one_fault_led_to_is_told(events: list[object]) -> None:
+def test_phases_are_measured_only_for_a_single_fault(events: list[object]) -> None:
     assert figures(*events) == {}
 
 
@@ -154,7 +157,7 @@ def test_of_two_winners_the_one_that_stayed_counts() -> None:
 
 
 @pytest.mark.parametrize("took", ['"confirmed": 1, "total": 1', '"led": 1, "confirmed": 1, "total": 2'])
-def test_a_primary_that_goes_on_in_place_was_not_elected(took: str) -> None:
+def test_a_primary_that_restarts_in_place_has_no_phases(took: str) -> None:
     in_place = Decision("a", 11, f"ha.phases: phases of 6, seconds: {{{took}}}")
     assert figures(fault(10), in_place) == {}
     assert figures(fault(10), LED, in_place) == figures(fault(10), LED)

@@ -1,4 +1,4 @@
-"""Histories as files, judged as they would be on another machine. A violation that was found once is kept here."""
+"""Stored history files keep their verdicts. Each violation that was once found is kept as such a file."""
 
 import json
 import lzma
@@ -14,8 +14,8 @@ EXPECTED = {
     # PostgreSQL 15 with synchronous_commit = off, restarted with -m immediate; recorded with --dsn.
     "asynchronous-commit": ["lost", "shown-then-lost", "outside-newest-history"],
     "good": [],
-    # A soak on kind, 2026-11-29: the recorder on a node that had been paused ended before it told what it wrote.
-    # The rows were right and the recorder wrong; it tells what it begins since.
+    # The recorder on a paused node exited before it had reported a write. The rows are correct, but the history is
+    # incomplete, so the checkers must report them.
     "recorder-ended-first": ["unexpected"],
 }
 

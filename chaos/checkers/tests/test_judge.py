@@ -16,7 +16,7 @@ from chaos.events import Budget, Event, FaultMark, Health, Machine, Operation, P
 
 RANDOMS = st.integers(0, 10_000).map(Random)
 FEW = max(1, settings().max_examples // 3)
-"""Of each of many: what differs between them is the promise that is broken."""
+"""The number of histories for each planted violation."""
 
 
 @given(RANDOMS, st.integers(0, 3))
@@ -92,39 +92,42 @@ def one_part_lost(events: Events) -> Events:
 @pytest.mark.parametrize(
     ("change", "why"),
     [
-        (without(Run), "No line tells which run it is"),
-        (lambda events: [*events, of(events, Run)[0]], "It holds 2 runs"),
-        (changed(Run, members=()), "Its run has no members"),
+        (without(Run), "The history has no run event"),
+        (lambda events: [*events, of(events, Run)[0]], "The history has 2 runs"),
+        (changed(Run, members=()), "The run lists no instances"),
         (lambda events: [*events, of(events, Operation)[0]], "was written by two operations"),
-        (without(Present), "What postgres-0 holds of ledger was not read back to its end"),
-        (one_part_lost, "What postgres-2 holds of todos was not read back to its end"),
+        (without(Present), "The table ledger on postgres-0 was not read back completely"),
+        (one_part_lost, "The table todos on postgres-2 was not read back completely"),
         (changed(Present, at=101.0), "was read back while clients still wrote"),
-        (lambda events: events[: len(events) // 2], "was not read back to its end"),
-        (without(Operation), "Nobody wrote anything"),
+        (lambda events: events[: len(events) // 2], "was not read back completely"),
+        (without(Operation), "No client wrote anything"),
         (changed(Read, outcome="fail"), "Nothing of pgpool-read was acknowledged at all"),
         (served_only_after_the_fault, "Nothing of todos was acknowledged before the fault"),
-        (without(Read), "It bounds read_gap, and nobody read anything"),
-        (bounded(**{"write_gap.direct": 5}), "It bounds write_gap of direct, of which there is nothing"),
+        (without(Read), "The experiment bounds read_gap, but no client read anything"),
+        (
+            bounded(**{"write_gap.direct": 5}),
+            "The experiment bounds write_gap of direct, but that workload did not run",
+        ),
         (
             bounded(**{"write_gap.pgpool-read": 5}),
-            "It bounds write_gap of pgpool-read, of which there is nothing",
+            "The experiment bounds write_gap of pgpool-read, but that workload did not run",
         ),
-        (without(Sample), "Nobody was seen as primary"),
-        (without(Budget), "Nobody looked at the disruption budget"),
-        (without(Health), "Nobody looked whether it got well"),
-        (changed(Health, at=101.0), "Nobody looked whether it got well"),
+        (without(Sample), "No instance was seen as primary"),
+        (without(Budget), "The disruption budget was never sampled"),
+        (without(Health), "health was not checked"),
+        (changed(Health, at=101.0), "health was not checked"),
         (late, "The generator was late: 1 of 100 attempts began 0.060 s or more"),
         (changed(Machine, restored=True), "The virtual machine was moved or restored from a snapshot"),
     ],
 )
-def test_a_run_that_did_not_look_proves_nothing(change: Callable[[Events], Events], why: str) -> None:
+def test_a_run_with_missing_observations_is_invalid(change: Callable[[Events], Events], why: str) -> None:
     verdict: Verdict = judge(change(good(Random(1), 1)))
     assert not verdict.valid
     assert not verdict.passed
     assert why in " ".join(verdict.invalid_because)
 
 
-def test_whoever_stays_away_is_no_excuse() -> None:
+def test_an_instance_that_never_recovers_fails_the_run_instead_of_invalidating_it() -> None:
     events = without(Present)(good(Random(1), 1))
     last = max(mark.at for mark in of(events, FaultMark))
     early, late = (Health(last + s, ("Nobody is primary.",)) for s in (1, DEADLINES.healthy))
@@ -135,11 +138,11 @@ def test_whoever_stays_away_is_no_excuse() -> None:
 
 
 def test_an_empty_history_proves_nothing() -> None:
-    assert judge([]).invalid_because[0].startswith("No line tells which run it is")
+    assert judge([]).invalid_because[0].startswith("The history has no run event")
     assert judge([]).to_json()["run"]["experiment"] == "unknown"
 
 
-def test_a_punctual_generator_is_believed() -> None:
+def test_a_punctual_generator_gives_a_valid_run() -> None:
     verdict = judge(good(Random(1), 1))
     assert verdict.valid
     assert verdict.figures["lateness_p99"] <= 0.011

@@ -1,4 +1,4 @@
-"""A million operations are to be judged within 30 s and 1 GB; here some of them, in proportion."""
+"""A million operations must be judged within 30 s and 1 GB. These tests use fewer, with proportional limits."""
 
 import json
 import time
@@ -18,10 +18,9 @@ SECONDS_PER_OPERATION = 30 / 1_000_000
 BYTES_PER_OPERATION = 1_000_000_000 / 1_000_000
 PART = 5_000
 TIMES_PARSING = 5
-"""On a machine too slow for the 30 s, judging a file still costs no more than so many times reading its JSON (measured:
-3.5 times, where a million operations took 40 s)."""
+"""On a machine too slow for 30 s, judging may take this many times as long as parsing the JSON (measured: 3.5)."""
 TRIES = 3
-"""Whoever else uses the machine makes even processor time longer."""
+"""Other load on the machine inflates even CPU time, so the best attempt counts."""
 
 
 def large(path: Path, operations: int) -> Path:
@@ -69,7 +68,7 @@ def test_a_large_history_is_judged_in_time(tmp_path: Path, operations: int) -> N
 
 def test_a_large_history_is_judged_in_little_memory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     path, interned = large(tmp_path / "h.jsonl", 5_000), {}
-    # Python's own table has all names of pytest's process, megabytes, and is copied whenever it happens to be full.
+    # Python's table of interned strings has megabytes in pytest's process, and is copied whenever it fills up.
     monkeypatch.setattr(
         chaos.events, "sys", SimpleNamespace(intern=lambda text: interned.setdefault(text, text))
     )

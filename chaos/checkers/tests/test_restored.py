@@ -1,4 +1,4 @@
-"""A restore is judged by what clients were told around one call."""
+"""A restore is checked against the writes before and after the call that set its target."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ ALL = (BEFORE, ACROSS, WITHIN, AFTER, op("unknown", 9.0, 9.5, "unknown"), op("fa
     "values",
     [{"before"}, {"before", "across"}, {"before", "across", "within"}, {"before", "unknown", "within"}],
 )
-def test_what_the_call_leaves_open_may_be_there_or_not(values: set[str]) -> None:
+def test_writes_during_the_call_may_be_restored_or_not(values: set[str]) -> None:
     assert restored(ALL, CALL, values) == []
 
 
@@ -43,6 +43,6 @@ def test_what_began_after_must_not_be_there(outcome: Outcome) -> None:
     assert found.examples == ("after, begun 0.100 s after",)
 
 
-def test_a_cluster_as_it_is_now_is_not_restored() -> None:
+def test_a_cluster_with_later_writes_fails() -> None:
     assert len(restored(ALL, CALL, {one.value for one in ALL})) == 1
     assert len(restored(ALL, CALL, set())) == 1
