@@ -1,38 +1,43 @@
-"""The promotion vote: why no acknowledged write is lost when links fail one way. Pure decisions and one durable file.
+"""The election protocol: pure decision functions, one durable file, and the proof that no acknowledged write is lost.
 
-docs/design/failover.md has the numbered rules, the invariants I0 to I6 and the words used here.
+The rule numbers and the invariants I0 to I6 refer to docs/design/failover.md.
 
-Comparing positions is not enough. Between the candidate's look and its promotion, a sibling that still
-hears the old primary goes on confirming to it. So a vote is more than an opinion: an instance that grants
-an epoch first stops receiving, and stays bound until the candidate has led or has durably given up.
+Terms. An *epoch* numbers one election attempt, and the term of the primary that wins it. Each instance stores a *vote
+record* on disk. It contains the *promise* (the instance votes only for higher epochs), the *holds* (epochs that it
+voted for and that may still produce a primary) and the *floor* (the highest epoch in which it was or followed a
+primary). A *position* is the pair (epoch that wrote the last flushed WAL record, flushed LSN).
 
-The argument. Write N for the members and k for the standbys that must confirm (`ANY k`).
+Promoting the standby with the highest LSN is not safe. Between the comparison and the promotion, another standby that
+still reaches the old primary can acknowledge more commits. So a voter first stops receiving WAL. It does not reconnect
+to an older primary unless the candidate has recorded on disk that it gave up.
 
-  A write acknowledged in epoch e is on k+1 instances: its primary, and k standbys that flushed it while they
-  received in e. The winner of a later epoch f has the grants of at least N-k instances, itself included. As
-  (k+1) + (N-k) > N, some instance X is in both sets.
+Proof. Let N be the number of voting instances, and k the number of standbys that must acknowledge a commit (`ANY k`).
 
-  Did X hold the write before it granted f? Then the position that it told includes the write, the winner
-  was not behind that position, and so the winner holds the write.
+  A write that was acknowledged in epoch e is on k+1 instances: the primary of e, and k standbys that flushed it while
+  they followed that primary. The winner of a later epoch f has the votes of at least N-k instances, its own included.
+  Since (k+1) + (N-k) > N, some instance X is in both sets. There are two cases.
 
-  Did X grant f first? From then on its hold of f, or its floor once it has followed f or newer, forbids it
-  to receive in e, its upstream was cleared before it answered, and no restart brings it back; and if X was
-  the primary of e, granting stopped it. Only one answer ends a hold: that f was closed, durably, without
-  having been led. But f was led. So X can never have confirmed the write, against what we assumed.
+  1. X had the write before it voted for f. Then the position in its vote includes the write. A vote counts only if
+     the winner is not behind the voter, so the winner has the write too.
 
-  Does "not behind" mean "contains"? Positions are (epoch of the writer of the last flushed record, LSN).
-  Within one epoch one primary wrote, so the higher LSN contains the lower. A higher epoch contains what was
-  acknowledged in lower ones by this same argument, one epoch earlier; what it may lack was never
-  acknowledged. LSNs alone would let a long unacknowledged branch outrank a short acknowledged one, and
-  timelines do not name histories: two winners from one parent both create the same number.
+  2. X voted for f first. It cleared primary_conninfo before it answered, and if it was the primary of e, it stopped.
+     From then on its hold on f forbids it to receive WAL in e, also after a restart. The hold can end in two ways:
+     X becomes or follows a primary of f or later, and then its floor forbids e; or the candidate closes f without a
+     promotion, but f was promoted. So X cannot have flushed the write after its vote, and this case is impossible.
 
-  I1 is the same statement read from the other end: had a deposed primary of e gathered k confirmations
-  after f was led, its write would be on k+1 instances and not in f, which was just excluded.
+  "Not behind" implies "has the write", because positions compare the epoch first. Within one epoch there is one
+  writer, so a higher LSN includes a lower one. A higher epoch includes everything that was acknowledged in lower
+  epochs, by induction over the elections; whatever it lacks was never acknowledged. LSNs alone would rank a long
+  unacknowledged branch above a short acknowledged one. Timeline numbers would not help either: two standbys that are
+  promoted from the same parent choose the same number.
 
-What remains is that all of this survives crashes (the record is fsynced before the act it licenses), and
-that there can always be a candidate: a promise only forbids what is lower, so a higher epoch is always free.
+  The same argument excludes split brain (I1). If the old primary of e got k acknowledgements after f was promoted,
+  that write would be on k+1 instances and missing from f, which was just shown to be impossible.
 
-Where each rule is decided:
+The proof holds across crashes, because the record is fsynced before any action that depends on it. An election is
+always possible, because a promise never forbids a higher epoch.
+
+The function that implements each rule:
 
   1 record.Store, recovery.rebuilt_record    9 candidacy.close, says
   2 record.Epoch.above                      10 next_action.release
@@ -43,16 +48,17 @@ Where each rule is decided:
   8 candidacy.lead                          15 next_action.next_action
   17 to 20 sizes, and all of the above      16 recovery.may_unlock
 
-Two things in rules 3 and 11 look like details, and the model (ha.quorum.model) finds a counter-example without
-either. The epoch of a WAL record is told by the recorded history (epoch, switch LSN), noted before the first
-byte of that epoch can arrive: a primary that dies between its end-of-recovery record and its epoch's row
-leaves records that look like the epoch before. And a connection is bound to its epoch (a replication slot
-that exists for that epoch only): a walreceiver that reconnects by itself to an address where a newer
-primary now runs would receive without having raised its floor.
+Two details of rules 3 and 11 are essential: the model checker (ha.quorum.model) loses a write without either.
 
-How to call it. Every function takes the present record and facts, and says what to record and then to do.
-One lock serves all of them: read the facts under it, decide, `Store.write` the record, do the acts in their
-order, and only then let go. Nothing may be told, stopped, cleared or promoted before the record is on disk.
+- The LSN at which an epoch begins is stored in the vote record before any WAL of that epoch can arrive. The epoch's
+  row in `kube_flask.epochs` is not enough: a primary can crash between its end-of-recovery record and that row, and
+  its WAL would then be attributed to the previous epoch.
+- A standby connects through a replication slot that exists for one epoch only. Otherwise its walreceiver could
+  reconnect by itself to a newer primary at the same address, and receive WAL without having raised its floor.
+
+How to call these functions. Each takes the current record and facts, and returns the record to store and the actions
+to take. Hold one lock throughout: read the facts, decide, `Store.write` the record, then perform the actions in order.
+Never answer a candidate, stop PostgreSQL, clear the upstream or promote before the record is on disk.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""Decide which WAL may leave the cluster (rule B1): what enough standbys have flushed in this epoch.
+"""Decide which WAL may be archived: only what enough standbys have flushed in the current epoch (backup rule B1).
 
-That is when a commit at its end would have been acknowledged. What has left is part of every later primary's history.
+A commit at the end of such WAL would be acknowledged, so the WAL is part of every later primary's history.
 """
 
 from __future__ import annotations
@@ -11,10 +11,9 @@ __all__ = ["may_leave", "released"]
 
 
 def released(flushed: Iterable[int], sync_standbys: int, own: int) -> int:
-    """Return the LSN up to which the WAL is on as many members as a commit needs.
+    """Return the LSN up to which enough standbys have flushed the WAL to acknowledge a commit.
 
-    flushed: the LSNs of this epoch's standbys. own: the primary's, which counts only where no commit waits for a
-    standby.
+    flushed: the flush LSNs of this epoch's standbys. own: the primary's LSN, used only if commits wait for no standby.
     """
     if not sync_standbys:
         return own
@@ -23,8 +22,8 @@ def released(flushed: Iterable[int], sync_standbys: int, own: int) -> int:
 
 
 def may_leave(end: int, released: int) -> bool:
-    """Return whether a file that ends before the LSN `end` may be archived.
+    """Return whether a file whose WAL ends before the LSN `end` may be archived.
 
-    For a history file `end` is the first LSN after it.
+    For a timeline history file, `end` is the first LSN after the timeline switch.
     """
     return end <= released

@@ -1,6 +1,6 @@
-"""Decide as a candidate: ask for votes, count them, and lead or give up (failover.md, rules 2, 7 to 9 and 19).
+"""The candidate's side of an election: start, count the votes, then promote or give up.
 
-One candidacy is one epoch, which ends as led or as closed for good.
+Each attempt has its own epoch, which ends either promoted or permanently closed (failover.md, rules 2, 7 to 9 and 19).
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from ha.quorum.timeline import written
 from ha.quorum.vote import Act, Answer, Bound, Facts, Granted, Refused, Silent, answer
 
 __all__ = [
-    "ASK_FOR_S",
+    "RETRY_FOR_S",
     "WAIT_FOR_S",
     "YIELD_AFTER_S",
     "EpochState",
@@ -30,49 +30,53 @@ __all__ = [
     "start_election",
 ]
 
-ASK_FOR_S = 2.0
-"""How long a refused candidate asks again with new epochs (rule 6): longer than an assurance lives (1 s)."""
+RETRY_FOR_S = 2.0
+"""How long a refused candidate retries with new epochs (rule 6).
+
+This is longer than a voter relies on its primary's last report of progress.
+"""
 WAIT_FOR_S = 4.0
-"""How long a candidate without a refusal waits for votes: a former primary must first start as a standby."""
+"""How long a candidate waits for votes if none was refused. A former primary must first restart as a standby."""
 
 YIELD_AFTER_S = 1.5
-"""How long one that is behind a voter waits for those that answer "not yet": they detach in less than 1 s."""
+"""How long a candidate that is behind one voter waits for undecided voters. They stop receiving WAL within 1 s."""
 
 
 def start_election(
     quorum: Quorum,
-    memory: Memory,
+    record: Memory,
     facts: Facts,
     seen: Iterable[Epoch] = (),
     sizes: Sizes = (),
     members: int | None = None,
 ) -> Bound | Silent:
-    """Take a new epoch above everything known here or `seen` at the peers, and bind this instance to it.
+    """Start an election with an epoch above all in the record and in `seen`, and vote for this instance.
 
-    sizes: what voters have told with their refusals. members: the number that a primary hands over with (rule 21).
+    sizes: the cluster sizes that voters returned with their refusals. members: the new number of voting instances, if
+    this is a switchover that changes it (rule 21).
     """
-    if isinstance(memory, Lost):
-        return Silent(memory.why)
+    if isinstance(record, Lost):
+        return Silent(record.why)
     if facts.primary or not facts.whole:
-        return Silent("it is primary" if facts.primary else "a clone or rewind is unfinished")
-    known = memory.sizes or ((quorum.members, memory.promise),)
-    kept = replace(memory.without_candidacy(), sizes=merged(known, sizes))
-    own = proposed(quorum, kept)
+        return Silent("this instance is primary" if facts.primary else "a clone or rewind is unfinished")
+    known = record.sizes or ((quorum.members, record.promise),)
+    base = replace(record.without_candidacy(), sizes=merged(known, sizes))
+    own = proposed(quorum, base)
     if own is None or quorum.ordinal >= (members or own):
-        return Silent("it is no member")
-    epoch = Epoch.above((memory.highest, *seen, *(at for _, at in kept.sizes)), quorum)
-    sizes = merged(kept.sizes, ((members or own, epoch),))
-    record = replace(kept, promise=epoch, asking=epoch, holds=kept.holds | {epoch}, sizes=sizes)
-    return Bound(record, (Act.DETACH, Act.ASK))
+        return Silent("this is not a voting instance")
+    epoch = Epoch.above((record.highest, *seen, *(at for _, at in base.sizes)), quorum)
+    sizes = merged(base.sizes, ((members or own, epoch),))
+    updated = replace(base, promise=epoch, asking=epoch, holds=base.holds | {epoch}, sizes=sizes)
+    return Bound(updated, (Act.DETACH,))
 
 
 @dataclass(frozen=True)
 class Verdict:
-    """Whether a candidate may lead.
+    """The result of counting votes: whether the candidate may be promoted, and why.
 
-    lost: waiting for more answers cannot help. ended: this instance has voted for another candidate meanwhile.
-    behind: a voter has more, so that its vote does not count, and it might be a candidate itself. own: this instance
-    is not ready, whatever the others answer.
+    lost: waiting for more answers cannot help. ended: this instance has since voted for another candidate. behind: a
+    voter has more WAL, so its vote does not count and it may start an election itself. own: this instance is not ready,
+    whatever the voters answer.
     """
 
     allowed: bool
@@ -84,30 +88,33 @@ class Verdict:
 
 
 def count(
-    quorum: Quorum, memory: Memory, facts: Facts, answers: Mapping[int, Answer], forced: int | None = None
+    quorum: Quorum, record: Memory, facts: Facts, answers: Mapping[int, Answer], forced: int | None = None
 ) -> Verdict:
-    """Count the other members' answers to this instance's candidacy, keyed by ordinal (rules 7 and 19).
+    """Count the answers to this instance's election, keyed by ordinal (rules 7 and 19).
 
-    A voter that is ahead does not count, and does no harm where the others are enough: the argument needs N-k voters
-    that the winner is not behind. So a primary that was cut off, and holds what nobody confirmed, prevents no election.
-    forced: so many votes under its own number are enough, this instance's included, because an operator said so.
+    A voter that is ahead of the candidate does not count, but it is no veto: the proof only needs N-k voters that are
+    not ahead. So an isolated former primary with unacknowledged WAL cannot block an election. forced: set by `ha
+    unlock` to the number of votes that suffice, the candidate's included, under the new epoch's cluster size alone.
     """
-    epoch = memory.asking if isinstance(memory, Record) else None
+    epoch = record.asking if isinstance(record, Record) else None
     if epoch is None:
-        return Verdict(False, "this node has no candidacy", lost=True, ended=True)
-    own = answer(memory, facts, epoch)
+        return Verdict(False, "this instance has no open election", lost=True, ended=True)
+    own = answer(record, facts, epoch)
     if not isinstance(own, Granted):
-        return Verdict(False, f"its own vote: {own.why}", lost=isinstance(own, Refused), own=True)
+        return Verdict(
+            False, f"the candidate is not ready: {own.why}", lost=isinstance(own, Refused), own=True
+        )
     if not facts.replayed:
-        # Its epoch begins where its replay ends, and a promotion would wait for the replay anyway.
-        return Verdict(False, "its own vote: not all local WAL is replayed", own=True)
-    numbers = counting(memory, facts.lsn) or (quorum.members,)
+        # The new epoch begins where replay ends, and a promotion would wait for the replay anyway.
+        return Verdict(False, "the candidate is not ready: not all local WAL is replayed", own=True)
+    numbers = counting(record, facts.lsn) or (quorum.members,)
     for ordinal, other in answers.items():
         if isinstance(other, Refused) and ordinal < max(numbers):
             return Verdict(False, f"ordinal {ordinal} refused: {other.why}", lost=True)
-    assert isinstance(memory, Record)
-    if len(memory.sizes) > 1:
-        # An older agent has not recorded this epoch's number, and would not tell the next candidate of it.
+    assert isinstance(record, Record)
+    if len(record.sizes) > 1:
+        # An agent of an older release does not record this epoch's cluster size, so it could not pass that size on to
+        # the next candidate. Ignore its vote.
         answers = {o: a for o, a in answers.items() if not isinstance(a, Granted) or a.size == own.size}
     verdicts = [
         _count_under(quorum.resized(members), own, answers, forced)
@@ -119,7 +126,7 @@ def count(
 
 
 def _count_under(quorum: Quorum, own: Granted, answers: Mapping[int, Answer], forced: int | None) -> Verdict:
-    """Count the votes under one number of members (rule 7); an instance outside has no vote."""
+    """Count the votes for one cluster size (rule 7). Ordinals at or above that size have no vote."""
     epoch, answers = own.epoch, {o: a for o, a in answers.items() if o < quorum.members}
     given = [a for a in answers.values() if isinstance(a, Granted) and a.epoch == epoch]
     ahead = [a.position for a in given if a.position > own.position]
@@ -129,13 +136,15 @@ def _count_under(quorum: Quorum, own: Granted, answers: Mapping[int, Answer], fo
         undecided = sum(isinstance(a, Silent) and a.heard for a in answers.values())
         lost = forced is not None or votes + undecided < needed
         return Verdict(False, f"a voter is ahead: {max(ahead)} against {own.position}", lost, behind=True)
-    by = "" if forced is None else " by the operator's word"
-    verdict = f"{votes} of {quorum.members} granted {epoch} and are not ahead, {needed} are needed{by}"
+    by = "" if forced is None else " (forced by `ha unlock`)"
+    verdict = (
+        f"{votes} of {quorum.members} voted for epoch {epoch} and are not ahead, {needed} are needed{by}"
+    )
     return Verdict(votes >= needed, verdict)
 
 
 class Next(Enum):
-    """What a candidate does after an answer, or after a while without one."""
+    """What a candidate does next, after an answer or a period without one."""
 
     LEAD = "lead"
     WAIT = "wait for more answers"
@@ -144,59 +153,59 @@ class Next(Enum):
 
 
 def next_try(verdict: Verdict, answers: Mapping[int, Answer], candidate_s: float) -> Next:
-    """Decide a candidate's next step. candidate_s: the seconds since it became one, over all epochs of the attempt."""
+    """Decide a candidate's next step. candidate_s: seconds since its first attempt, retries included."""
     if verdict.allowed:
         return Next.LEAD
     if not verdict.lost:
         return Next.WAIT if candidate_s < (YIELD_AFTER_S if verdict.behind else WAIT_FOR_S) else Next.GIVE_UP
-    if verdict.ended or candidate_s >= ASK_FOR_S:
-        # The candidate that it voted for may win any moment: a higher epoch now would depose that one.
+    if verdict.ended or candidate_s >= RETRY_FOR_S:
+        # If it has voted for another candidate, that one may be about to win, and a higher epoch would depose it.
         return Next.GIVE_UP
     refused = [a for a in answers.values() if isinstance(a, Refused)]
-    # Where another instance leads, or is about to, there is one to follow.
+    # Do not retry if another instance is primary or about to be promoted: follow that one instead.
     return Next.AGAIN if refused and not any(a.taken for a in refused) else Next.GIVE_UP
 
 
-def promised_since(memory: Memory, epoch: Epoch) -> str | None:
-    """Return why a candidate whose `epoch` was closed does not try again: it has voted for another one meanwhile.
+def promised_since(record: Memory, epoch: Epoch) -> str | None:
+    """Return a reason not to retry after `epoch` if this instance has since voted for another candidate, else None.
 
-    That one may win any moment, and a higher epoch would depose it.
+    That candidate may be about to win, and a higher epoch would depose it.
     """
-    if isinstance(memory, Record) and memory.promise > epoch:
-        return f"this node has promised {memory.promise} since it stood with {epoch}"
+    if isinstance(record, Record) and record.promise > epoch:
+        return f"this instance has promised epoch {record.promise} since its election for epoch {epoch}"
     return None
 
 
-def lead(memory: Memory, facts: Facts, epoch: Epoch, *, forced: bool = False) -> Bound | Refused | Silent:
-    """Rule 8: under the lock that also serves votes, look again, and only then promote.
+def lead(record: Memory, facts: Facts, epoch: Epoch, *, forced: bool = False) -> Bound | Refused | Silent:
+    """Check once more that `epoch` is still open, and return the record to store before the promotion (rule 8).
 
-    A higher epoch that was granted or followed meanwhile has ended the candidacy, and is seen here.
-    forced: with fewer votes than are needed, because an operator said so.
+    Call this under the lock that also guards votes. Voting for or following a higher epoch ends the election, and is
+    detected here. forced: `ha unlock` allowed the promotion without a quorum.
     """
-    if isinstance(memory, Lost):
-        return Silent(memory.why)
-    if memory.promise != epoch or memory.asking != epoch:
-        return Refused(f"this node has promised {memory.promise} meanwhile", memory.highest)
-    # Its floor now forbids all that its holds did: every one of them is at most the promise.
-    record = replace(
-        memory,
+    if isinstance(record, Lost):
+        return Silent(record.why)
+    if record.promise != epoch or record.asking != epoch:
+        return Refused(f"this instance has since promised epoch {record.promise}", record.highest)
+    # The holds can be dropped: none is above the promise, so the new floor forbids everything that they did.
+    updated = replace(
+        record,
         asking=None,
         leading=epoch,
         floor=epoch,
         holds=frozenset(),
-        history=(*written(memory.history, facts.lsn), Term(epoch, facts.lsn)),
+        history=(*written(record.history, facts.lsn), Term(epoch, facts.lsn)),
         forced=epoch if forced else NEVER,
     )
-    return Bound(record, (Act.PROMOTE, Act.WRITE_EPOCH))
+    return Bound(updated)
 
 
 def close(record: Record) -> Record:
-    """Rule 9: give the candidacy up, durably, before telling any other."""
+    """Return the record with the open election given up. Store it before reporting that to any peer (rule 9)."""
     return record.without_candidacy()
 
 
 class EpochState(Enum):
-    """What becomes of an epoch, as its owner tells those that hold it."""
+    """The state of an epoch, as its candidate reports it to the instances that voted for it."""
 
     OPEN = "may still be led"
     CLOSED = "was never led and never will be"
@@ -204,12 +213,12 @@ class EpochState(Enum):
     UNKNOWN = "its owner does not know it"
 
 
-def says(memory: Memory, epoch: Epoch) -> EpochState:
-    """Return the state of one of this instance's own epochs (rule 9); only CLOSED lets a hold end."""
-    if isinstance(memory, Lost):
+def says(record: Memory, epoch: Epoch) -> EpochState:
+    """Return the state of one of this instance's own epochs (rule 9). Only CLOSED releases its voters."""
+    if isinstance(record, Lost):
         return EpochState.UNKNOWN
-    if epoch <= memory.leading:
+    if epoch <= record.leading:
         return EpochState.LED
-    if epoch <= memory.closed:
+    if epoch <= record.closed:
         return EpochState.CLOSED
-    return EpochState.OPEN if epoch == memory.asking else EpochState.UNKNOWN
+    return EpochState.OPEN if epoch == record.asking else EpochState.UNKNOWN

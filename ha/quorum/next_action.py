@@ -1,6 +1,6 @@
-"""Decide what an instance does next by itself, and whom it may follow (failover.md, rules 10, 11, 15 and 20).
+"""Decide what an instance does next, and which primary it may follow (failover.md, rules 10, 11, 15 and 20).
 
-`next_action` is asked at every tick; the agent carries out what it says.
+The agent calls `next_action` in every iteration of its loop and carries out the result.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from ha.quorum.candidacy import EpochState, says
 from ha.quorum.record import NEVER, Epoch, Lost, Memory, Position, Quorum, Record, Sizes, Term
 from ha.quorum.recovery import rebuilt_record
 from ha.quorum.sizes import largest, largest_known, merged, newest, proposed
-from ha.quorum.vote import Act, Bound, Facts, Peer
+from ha.quorum.vote import Bound, Facts, Peer
 
 __all__ = [
     "Follow",
@@ -41,21 +41,21 @@ class Stay:
 
 @dataclass(frozen=True)
 class StepDown:
-    """Stop this primary at once; it starts again as a standby without upstream and votes."""
+    """Stop this primary immediately. It restarts as a standby without an upstream, and can then vote."""
 
     why: str
 
 
 @dataclass(frozen=True)
 class Release:
-    """These holds have ended: `release` the record."""
+    """The candidates of these epochs have given up: call `release` to drop the holds on them."""
 
     closed: tuple[tuple[Epoch, EpochState], ...]
 
 
 @dataclass(frozen=True)
 class Follow:
-    """Receive from this member from now on: `follow`."""
+    """Replicate from this primary: call `follow`."""
 
     ordinal: int
     epoch: Epoch
@@ -63,14 +63,14 @@ class Follow:
 
 @dataclass(frozen=True)
 class StartElection:
-    """Become a candidate: `start_election`."""
+    """Become a candidate: call `start_election`."""
 
     why: str
 
 
 @dataclass(frozen=True)
 class Reclone:
-    """Write this record in place of the lost one, then clone from that member."""
+    """Store this record in place of the lost one, then clone from the instance with this ordinal."""
 
     record: Record
     ordinal: int
@@ -80,150 +80,161 @@ NextAction = Stay | StepDown | Release | Follow | StartElection | Reclone
 
 
 def next_action(
-    quorum: Quorum, memory: Memory, facts: Facts, peers: Sequence[Peer], *, election_due: bool
+    quorum: Quorum, record: Memory, facts: Facts, peers: Sequence[Peer], *, election_due: bool
 ) -> NextAction:
-    """Decide one tick's action.
+    """Decide the action for one iteration of the agent's loop.
 
-    election_due: this instance has followed no primary for longer than its random back-off.
+    election_due: this instance has been without a primary for longer than its random back-off.
     """
-    known = largest_known(quorum, memory, {peer.ordinal: peer.memory for peer in peers})
-    leader = max((p for p in peers if p.leads is not None and p.ordinal < known), key=_led, default=None)
-    if isinstance(memory, Lost):
-        return _reclone(quorum, memory, peers, leader)
+    known = largest_known(quorum, record, {peer.ordinal: peer.memory for peer in peers})
+    leader = max(
+        (p for p in peers if p.leads is not None and p.ordinal < known), key=_primary_epoch, default=None
+    )
+    if isinstance(record, Lost):
+        return _reclone(quorum, record, peers, leader)
     if facts.primary:
-        return _primary(quorum, memory, facts, peers)
-    if closed := _closed(quorum, memory, peers):
+        return _primary(quorum, record, facts, peers)
+    if closed := _closed(quorum, record, peers):
         return Release(closed)
-    why = "no member says that it is primary"
+    why = "no instance reports that it is primary"
     if leader is not None:
-        forbidden = why_not_follow(memory, _led(leader))
+        forbidden = why_not_follow(record, _primary_epoch(leader))
         if forbidden is None and facts.following == leader.leads:
-            return Stay(f"it follows {leader.leads}")
+            return Stay(f"following the primary of epoch {leader.leads}")
         if (forbidden := forbidden or _why_not_yet(quorum, leader)) is None:
-            return Follow(leader.ordinal, _led(leader))
+            return Follow(leader.ordinal, _primary_epoch(leader))
         why = forbidden
-    if memory.asking is not None:
-        return Stay(f"it stands with {memory.asking}")
-    if not election_due or not facts.whole or proposed(quorum, memory) is None:
+    if record.asking is not None:
+        return Stay(f"its election for epoch {record.asking} is open")
+    if not election_due or not facts.whole or proposed(quorum, record) is None:
         return Stay(why if facts.whole else "a clone or rewind is unfinished")
     return StartElection(why)
 
 
 def _why_not_yet(quorum: Quorum, leader: Peer) -> str | None:
-    """Return why a non-member waits: it follows last (rule 20), or it alone could hold this primary's first record."""
+    """Return why a non-voting instance must wait before it follows this primary, or None (rule 20).
+
+    It follows last. Otherwise it could be the only instance with the new primary's first WAL record.
+    """
     theirs = quorum.resized(newest(leader.memory) or quorum.members)
     if quorum.ordinal < theirs.members or leader.confirming >= theirs.sync_standbys:
         return None
-    return f"it is no member, and the members do not confirm to {leader.leads} yet"
+    return f"this instance does not vote, and the primary of epoch {leader.leads} lacks synchronous standbys"
 
 
-def _led(peer: Peer) -> Epoch:
+def _primary_epoch(peer: Peer) -> Epoch:
     return NEVER if peer.leads is None else peer.leads
 
 
 def _primary(quorum: Quorum, record: Record, facts: Facts, peers: Sequence[Peer]) -> NextAction:
     if record.promise != record.leading:
-        return StepDown(f"it has promised {record.promise}, which is above its {record.leading}")
+        return StepDown(
+            f"this primary of epoch {record.leading} has promised the higher epoch {record.promise}"
+        )
     known = [p.memory for p in peers if isinstance(p.memory, Record) and p.ordinal < quorum.members]
     latest = max((max(r.leading, r.floor) for r in known), default=NEVER)
     if latest > record.leading:
-        return StepDown(f"a member has led or followed {latest}, which is newer than its {record.leading}")
+        return StepDown(f"a peer knows a primary of epoch {latest}, newer than this epoch {record.leading}")
     held = max((hold for r in known for hold in r.holds), default=NEVER)
     if held > record.leading and facts.confirming < quorum.sync_standbys:
-        return StepDown(f"{facts.confirming} standbys confirm, and a member is bound to {held}")
-    return Stay("it is primary")
+        return StepDown(
+            f"{facts.confirming} standbys acknowledge commits, and a peer has voted for epoch {held}"
+        )
+    return Stay("this instance is primary")
 
 
 def _closed(quorum: Quorum, record: Record, peers: Sequence[Peer]) -> tuple[tuple[Epoch, EpochState], ...]:
-    """Return the holds whose owners call them closed (rule 10), read from their records as polled."""
+    """Return the holds whose candidates have given up, according to their last polled records (rule 10)."""
     owners = {peer.ordinal: peer.memory for peer in peers}
     members = largest(record) or quorum.members
-    told = [
+    states = [
         (hold, says(owners[hold.owner(members)], hold))
         for hold in sorted(record.holds)
         if hold.owner(members) in owners
     ]
-    return tuple((hold, state) for hold, state in told if state is EpochState.CLOSED)
+    return tuple((hold, state) for hold, state in states if state is EpochState.CLOSED)
 
 
-def _reclone(quorum: Quorum, memory: Lost, peers: Sequence[Peer], leader: Peer | None) -> NextAction:
+def _reclone(quorum: Quorum, record: Lost, peers: Sequence[Peer], leader: Peer | None) -> NextAction:
     if leader is None:
-        return Stay(f"{memory.why}; no primary to clone from yet")
+        return Stay(f"{record.why}; no primary to clone from yet")
     lsns = {peer.ordinal: peer.lsn for peer in peers if peer.whole}
-    record = rebuilt_record(quorum, {peer.ordinal: peer.memory for peer in peers}, lsns)
-    if isinstance(record, str):
-        return Stay(record)
-    why = why_not_follow(record, _led(leader)) or _why_not_yet(quorum, leader)
-    return Stay(why) if why else Reclone(record, leader.ordinal)
+    updated = rebuilt_record(quorum, {peer.ordinal: peer.memory for peer in peers}, lsns)
+    if isinstance(updated, str):
+        return Stay(updated)
+    why = why_not_follow(updated, _primary_epoch(leader)) or _why_not_yet(quorum, leader)
+    return Stay(why) if why else Reclone(updated, leader.ordinal)
 
 
 def rank(quorum: Quorum, position: Position, peers: Sequence[Peer]) -> int:
-    """Return how many members should be candidates before this one: those ahead, and equals of a lower ordinal.
+    """Return how many better candidates there are: those with more WAL, or the same WAL and a lower ordinal.
 
-    For the back-off only, so that the likely winner asks first; safety never depends on it. One that was receiving
-    when it told its position may hold as much as this instance by now, or two would both take themselves for the first.
+    The rank only sets the back-off, so that the likely winner goes first; safety never depends on it. A peer that was
+    still receiving WAL when it reported its position is assumed to have caught up with this instance. Otherwise both
+    could rank themselves first.
     """
-    able = [p for p in peers if p.whole and (p.replayed or p.receiving) and _may_stand(quorum, p)]
+    able = [p for p in peers if p.whole and (p.replayed or p.receiving) and _may_be_candidate(quorum, p)]
     likely = [max(p.position, position) if p.receiving else p.position for p in able]
     return sum(
         (where, -p.ordinal) > (position, -quorum.ordinal) for p, where in zip(able, likely, strict=True)
     )
 
 
-def _may_stand(quorum: Quorum, peer: Peer) -> bool:
+def _may_be_candidate(quorum: Quorum, peer: Peer) -> bool:
     theirs = replace(quorum, ordinal=peer.ordinal)
     return isinstance(peer.memory, Record) and proposed(theirs, peer.memory) is not None
 
 
-def may_take_over(memory: Memory, handoff: Epoch) -> bool:
-    """Return whether to take over from the stopped primary of `handoff` (rule 14): only if it was followed last.
+def may_take_over(record: Memory, handoff: Epoch) -> bool:
+    """Return whether to accept a switchover request from the stopped primary of epoch `handoff` (rule 14).
 
-    The candidacy itself is an ordinary one; this only keeps a late request from disturbing a newer primary.
+    A normal election follows. This check only keeps a late request from disturbing a newer primary.
     """
-    return isinstance(memory, Record) and memory.floor == handoff
+    return isinstance(record, Record) and record.floor == handoff
 
 
 def release(record: Record, states: Mapping[Epoch, EpochState]) -> Record:
-    """Rule 10: end those holds whose owner called them closed, and no others."""
+    """Return the record without the holds on epochs that their candidates report as closed (rule 10)."""
     done = {epoch for epoch, state in states.items() if state is EpochState.CLOSED}
     return replace(record, holds=record.holds - done)
 
 
-def why_not_follow(memory: Memory, epoch: Epoch) -> str | None:
-    """Return what forbids receiving from the primary of `epoch` (rule 11), or None."""
-    if isinstance(memory, Lost):
-        return memory.why
-    if epoch < memory.floor:
-        return f"it has led or followed {memory.floor}, which is newer than {epoch}"
-    if higher := [hold for hold in memory.holds if hold > epoch]:
-        return f"it is bound to {max(higher)}, which may still be led, and {epoch} is older"
-    if epoch == memory.leading:
-        return f"it led {epoch} itself"
+def why_not_follow(record: Memory, epoch: Epoch) -> str | None:
+    """Return why this instance must not replicate from the primary of `epoch`, or None if it may (rule 11)."""
+    if isinstance(record, Lost):
+        return record.why
+    if epoch < record.floor:
+        return f"this instance was or followed the primary of epoch {record.floor}, newer than epoch {epoch}"
+    if higher := [hold for hold in record.holds if hold > epoch]:
+        return f"this instance voted for epoch {max(higher)}, which may still win, and epoch {epoch} is older"
+    if epoch == record.leading:
+        return f"this instance was the primary of epoch {epoch} itself"
     return None
 
 
-def follow(memory: Memory, epoch: Epoch, history: tuple[Term, ...] | None, sizes: Sizes = ()) -> Bound | str:
-    """Bind this instance to the primary of `epoch` and everything newer, then connect; or why not.
+def follow(record: Memory, epoch: Epoch, history: tuple[Term, ...] | None, sizes: Sizes = ()) -> Bound | str:
+    """Return the record to store before connecting to the primary of `epoch`, or the reason not to follow it.
 
-    history: that primary's, when the data here is the beginning of its history (Way.STREAM); None when a
-    rewind or clone comes first, after which `adopt` records them. An own lower candidacy is given up.
-    sizes: that primary's, which has all that count (rule 18); an older agent tells none, and has changed no number.
+    The record rules out all older primaries, and closes this instance's own open election. history: the primary's
+    history if the local data is a prefix of it (Way.STREAM). Pass None if a rewind or clone must come first, and call
+    `adopt` afterwards. sizes: the primary's cluster sizes, which include all that still count (rule 18). An agent of an
+    older release sends none, and has never changed the size.
     """
-    why = why_not_follow(memory, epoch)
-    if why is not None or isinstance(memory, Lost):
+    why = why_not_follow(record, epoch)
+    if why is not None or isinstance(record, Lost):
         return why or ""
-    if not sizes and memory.sizes:
-        sizes = merged(memory.sizes, ((newest(memory), epoch),))
-    record = replace(
-        memory.without_candidacy(),
+    if not sizes and record.sizes:
+        sizes = merged(record.sizes, ((newest(record), epoch),))
+    updated = replace(
+        record.without_candidacy(),
         floor=epoch,
-        promise=max(memory.promise, epoch),
+        promise=max(record.promise, epoch),
         holds=frozenset(),
         sizes=sizes,
     )
-    return Bound(record if history is None else adopt(record, history), (Act.CONNECT,))
+    return Bound(updated if history is None else adopt(updated, history))
 
 
 def adopt(record: Record, history: tuple[Term, ...]) -> Record:
-    """Record that the data is now the beginning of this history, with nothing of another one left in it."""
+    """Return the record with `history` adopted. The local data must be a prefix of that history by now."""
     return replace(record, history=history)

@@ -1,7 +1,4 @@
-"""Keep what an instance must never forget in one file beside its data (failover.md, rules 1 to 3).
-
-Epochs and positions, which votes compare; the record of an instance's own promises; and the file that holds it.
-"""
+"""Epochs, WAL positions, and the vote record with its file `vote.json` (failover.md, rules 1 to 3)."""
 
 from __future__ import annotations
 
@@ -34,30 +31,36 @@ __all__ = [
 ]
 
 STRIDE = 15
-"""Between two epochs of one instance. As a multiple of 3 and 5 it lets the remainder by either number name the owner,
-also for older agents, whose stride is their number of members."""
+"""The distance between two epochs of one instance.
+
+It is a multiple of 3 and 5, so an epoch modulo either cluster size gives the owner's ordinal. Agents of older releases,
+whose stride is their cluster size, therefore compute the same owner.
+"""
 
 
 @dataclass(frozen=True)
 class Quorum:
-    """N, k and this instance's ordinal, from the record (never repmgr.nodes, which may be stale)."""
+    """An instance's ordinal, the number of voting instances (N), and of standbys that must acknowledge (k).
+
+    The values come from the vote record, never from repmgr.nodes, which may be stale.
+    """
 
     ordinal: int
     members: int
     sync_standbys: int
 
     def resized(self, members: int) -> Quorum:
-        """Return this instance's quorum under that number of members."""
+        """Return this instance's quorum for another cluster size."""
         return self if members == self.members else Quorum(self.ordinal, members, members // 2)
 
     @property
     def needed(self) -> int:
-        """Votes that win (rule 7): with so many, one voter holds whatever was acknowledged."""
+        """The votes needed to win: enough that some voter has every acknowledged write (rule 7)."""
         return max(self.members - self.sync_standbys, self.members // 2 + 1)
 
 
 class Epoch(int):
-    """The number of a candidacy, and of the primary that results: counter x 15 + ordinal (rule 2)."""
+    """The number of an election attempt and of its winner's term as primary: counter x 15 + ordinal (rule 2)."""
 
     __slots__ = ()
 
@@ -74,14 +77,14 @@ class Epoch(int):
 
 
 NEVER = Epoch(-1)
-"""Lower than every epoch. Epoch 0 is that of the initdb on ordinal 0, the only one without a vote."""
+"""Lower than every epoch. Epoch 0 belongs to the initdb on ordinal 0, the only primary that is not elected."""
 
 
 class Position(NamedTuple):
-    """How much history an instance holds (rule 3), ordered.
+    """How much WAL an instance has, in the order that elections compare (rule 3).
 
-    The epoch of the primary that wrote its last flushed record, then the flushed LSN. Never the timeline:
-    two winners from one parent both create the same number.
+    The epoch of the primary that wrote the last flushed record comes first, then the flushed LSN. The timeline is not
+    used, because two standbys that are promoted from the same parent choose the same timeline number.
     """
 
     epoch: Epoch
@@ -92,9 +95,9 @@ class Position(NamedTuple):
 
 
 class Term(NamedTuple):
-    """One stretch of history: everything above LSN `after` was written by the primary of `epoch`.
+    """One primary's part of the WAL history: the primary of `epoch` wrote the WAL that follows the LSN `after`.
 
-    timeline: the number PostgreSQL gave it, 0 while it is not known.
+    timeline: the timeline that PostgreSQL chose at the promotion, or 0 while it is unknown.
     """
 
     epoch: Epoch
@@ -103,32 +106,32 @@ class Term(NamedTuple):
 
 
 Sizes = tuple[tuple[int, Epoch], ...]
-"""For each number of members, in their order, the newest epoch that has it or may get it (rule 17)."""
+"""Sorted pairs of a cluster size and the newest epoch that has, or may get, that size (rule 17)."""
 
 
 def sizes_to_json(sizes: Sizes) -> dict[str, Any]:
-    """Return the key that a record, request or answer has for them."""
+    """Return the `sizes` key of a JSON record, request or answer; an empty dict if there are no sizes."""
     return {"sizes": {str(members): epoch for members, epoch in sizes}} if sizes else {}
 
 
 def sizes_from_json(raw: Mapping[str, Any]) -> Sizes:
-    """Read that key; an older agent writes none. Raises TypeError and ValueError."""
+    """Parse the `sizes` key, which agents of older releases omit. Raises TypeError and ValueError."""
     pairs = dict(raw.get("sizes", {})).items()
-    sizes = tuple(sorted((int(members), Epoch(_whole(epoch))) for members, epoch in pairs))
+    sizes = tuple(sorted((int(members), Epoch(_integer(epoch))) for members, epoch in pairs))
     if any(members not in (1, 3, 5) for members, _ in sizes):
-        raise ValueError(f"{raw['sizes']} has a number of members that no cluster has")
+        raise ValueError(f"{raw['sizes']} contains an unsupported cluster size")
     return sizes
 
 
 @dataclass(frozen=True)
 class Record:
-    """One instance's durable memory of the vote.
+    """The election state that an instance must keep across crashes.
 
-    promise: never lowered; no epoch up to it is granted any more. floor: the highest epoch led or followed.
-    holds: granted epochs that may still be led. asking, closed, leading: its own epochs, the one it is a candidate
-    with now, the highest it gave up for good and the highest it led. history: who wrote its data,
-    oldest first (rule 12). forced: the epoch that it led because an operator said so (`ha unlock`). lineage: where the
-    archive keeps this cluster's WAL (ha/backup/lineage.py); no vote asks for it, and it may be empty.
+    promise: the instance votes only for higher epochs; never lowered. floor: the highest epoch in which it was or
+    followed a primary. holds: epochs that it voted for and that may still produce a primary. asking: its own open
+    election. closed: the highest own epoch that it gave up. leading: the highest epoch in which it was primary.
+    history: which epoch wrote which part of its WAL, oldest first (rule 12). forced: the epoch in which `ha unlock`
+    promoted it. lineage: this cluster's folder in the backup repository; elections ignore it, and it may be empty.
     """
 
     promise: Epoch = NEVER
@@ -143,32 +146,36 @@ class Record:
     sizes: Sizes = ()
 
     def __post_init__(self) -> None:
-        """Raises ValueError for what no sequence of votes can write."""
+        """Raise ValueError for a state that no sequence of elections can produce."""
         if self.promise < self.highest:
-            raise ValueError(f"the promise {self.promise} is below {self.highest}, which it has seen")
+            raise ValueError(
+                f"the promise {self.promise} is below {self.highest}, the highest recorded epoch"
+            )
         if self.asking is not None and (self.asking not in self.holds or self.asking <= self.leading):
-            raise ValueError(f"it asks with {self.asking} without holding it, or having led {self.leading}")
+            raise ValueError(
+                f"the open election {self.asking} has no hold, or is not above epoch {self.leading}"
+            )
         if list(self.history) != sorted(self.history):
             raise ValueError(f"the terms {self.history} are not in order")
 
     @property
     def highest(self) -> Epoch:
-        """The highest epoch in it."""
+        """The highest epoch in the record."""
         return max(self.promise, self.floor, self.closed, self.leading, self.asking or NEVER, *self.holds)
 
     @property
     def is_forced(self) -> bool:
-        """Whether an operator made it lead its highest epoch, and not all members have come back since."""
+        """Whether `ha unlock` forced its last promotion, and not all voting instances have returned since."""
         return self.forced != NEVER and self.forced == self.leading
 
     def without_candidacy(self) -> Record:
-        """Return the record with its own open epoch, if any, given up for good (rule 9)."""
+        """Return the record with this instance's open election, if any, permanently closed (rule 9)."""
         if self.asking is None:
             return self
         return replace(self, asking=None, closed=self.asking, holds=self.holds - {self.asking})
 
     def to_json(self) -> dict[str, Any]:
-        """Return the record as JSON, for the file and for the peers, who read each other's holds and candidacies."""
+        """Return the record as JSON, for the file and for peers, which read each other's holds and elections."""
         return {
             "promise": self.promise,
             "floor": self.floor,
@@ -184,36 +191,36 @@ class Record:
 
     @classmethod
     def from_json(cls, raw: Any) -> Record:
-        """Parse a record. Raises ValueError when it is none, or an impossible one."""
+        """Parse a record. Raises ValueError if it is malformed or inconsistent."""
         try:
             return cls(
                 promise=_epoch(raw, "promise"),
                 floor=_epoch(raw, "floor"),
-                holds=frozenset(Epoch(_whole(epoch)) for epoch in raw["holds"]),
+                holds=frozenset(Epoch(_integer(epoch)) for epoch in raw["holds"]),
                 asking=None if raw["asking"] is None else _epoch(raw, "asking"),
                 closed=_epoch(raw, "closed"),
                 leading=_epoch(raw, "leading"),
                 history=tuple(
-                    Term(Epoch(_whole(e)), _whole(after), _whole(tl)) for e, after, tl in raw["reigns"]
+                    Term(Epoch(_integer(e)), _integer(after), _integer(tl)) for e, after, tl in raw["reigns"]
                 ),
-                # Records that are older than `ha unlock` have none.
+                # Records from releases without `ha unlock` lack this key.
                 forced=_epoch(raw, "forced") if "forced" in raw else NEVER,
                 lineage=str(raw.get("lineage", "")),
                 sizes=sizes_from_json(raw),
             )
         except (KeyError, TypeError) as error:
-            raise ValueError(f"not a record of the vote: {error}") from error
+            raise ValueError(f"not a vote record: {error}") from error
 
 
 GENESIS = Record(promise=Epoch(0), floor=Epoch(0), leading=Epoch(0), history=(Term(Epoch(0), 0, timeline=1),))
-"""What ordinal 0 records at the very first initdb, before that PostgreSQL is started."""
+"""The record that ordinal 0 stores at the first initdb, before it starts PostgreSQL."""
 
 
 @dataclass(frozen=True)
 class Lost:
-    """The record cannot be read: this instance neither votes, leads nor follows until it is cloned again.
+    """The record is missing or unreadable. Until it is recloned, the instance cannot vote, be primary or follow.
 
-    blank: there is no record and no data either, as on a volume that was never used.
+    blank: the volume has no data either, as if it had never been used.
     """
 
     why: str
@@ -223,22 +230,22 @@ class Lost:
 Memory = Record | Lost
 
 
-def memory_to_json(memory: Memory) -> dict[str, Any]:
-    """Return a record, or its loss, as JSON: the peers must tell the two apart."""
-    return memory.to_json() if isinstance(memory, Record) else {"lost": memory.why, "blank": memory.blank}
+def memory_to_json(record: Memory) -> dict[str, Any]:
+    """Return a record, or the reason why it is lost, as JSON that lets peers tell the two apart."""
+    return record.to_json() if isinstance(record, Record) else {"lost": record.why, "blank": record.blank}
 
 
 def memory_from_json(raw: Any) -> Memory:
-    """Parse a record, or its loss. Raises ValueError when it is neither."""
+    """Parse the output of `memory_to_json`. Raises ValueError for anything else."""
     if isinstance(raw, dict) and "lost" in raw:
         return Lost(str(raw["lost"]), raw.get("blank") is True)
     return Record.from_json(raw)
 
 
 class Store:
-    """The record's file: whole and fsynced before anybody acts on it, or known to be lost.
+    """Reads and writes `vote.json`. Writes are atomic and fsynced; a damaged file is reported as `Lost`.
 
-    Its `seat` has the ordinal, and N and k for older agents, which know no sizes.
+    The file's `seat` key holds the ordinal, plus N and k for agents of older releases, which do not read `sizes`.
     """
 
     def __init__(self, path: Path, quorum: Quorum) -> None:
@@ -247,20 +254,20 @@ class Store:
         self._quorum = quorum
 
     def read(self) -> Memory:
-        """Return the record, or why it is lost. Raises OSError only when the volume itself fails.
+        """Return the record, or why it is lost. Raises OSError only if the volume itself fails.
 
-        Also sees to it that the next one can be written when the disk is full.
+        Also reserves space, so that the next write succeeds on a full disk.
         """
         self._file.prepare()
         try:
             text = self._path.read_text()
         except FileNotFoundError:
-            return self._lost("there is none", blank=True)
+            return self._lost("the file does not exist", blank=True)
         except UnicodeDecodeError as error:
             return self._lost(str(error))
         body, _, check = text.partition("\n")
-        if check.strip() != _sum(body):
-            return self._lost("it is torn: its checksum does not fit")
+        if check.strip() != _checksum(body):
+            return self._lost("its checksum does not match")
         try:
             raw = json.loads(body)
             quorum = Quorum(**raw["seat"])
@@ -274,35 +281,36 @@ class Store:
         return record if record.sizes else replace(record, sizes=((quorum.members, record.promise),))
 
     def write(self, record: Record) -> None:
-        """Return only when the record is on disk under its name. Raises OSError; then nothing may be acted on."""
+        """Write the record and return once it is durable. After an OSError the caller must not act on it."""
         body = json.dumps({"seat": vars(self._seat(record)), "record": record.to_json()})
-        self._file.write(f"{body}\n{_sum(body)}\n")
+        self._file.write(f"{body}\n{_checksum(body)}\n")
 
     def _seat(self, record: Record) -> Quorum:
-        """Return the quorum to store. While two numbers count it has 0 members, so an older agent sees a lost record.
+        """Return the quorum to store in the `seat` key.
 
-        That agent would drop the sizes with its next write, and then elect under one number alone.
+        While two cluster sizes count, it has 0 members, so that an agent of an older release treats the record as lost.
+        That agent would otherwise drop `sizes` with its next write, and then hold elections under one size only.
         """
         numbers = [members for members, epoch in record.sizes if epoch >= record.floor]
         return self._quorum.resized(0 if len(numbers) > 1 else next(iter(numbers), self._quorum.members))
 
     def _lost(self, why: str, *, blank: bool = False) -> Lost:
         return Lost(
-            f"the record of the vote {self._path} cannot be used: {why}; this node does not vote until it is "
-            "cloned again from a primary, with every other member answering",
+            f"the vote record {self._path} cannot be used: {why}; this instance does not vote until it is "
+            "cloned again from a primary, which needs an answer from every other voting instance",
             blank,
         )
 
 
-def _sum(body: str) -> str:
+def _checksum(body: str) -> str:
     return f"{zlib.crc32(body.encode()):08x}"
 
 
 def _epoch(raw: Mapping[str, Any], name: str) -> Epoch:
-    return Epoch(_whole(raw[name]))
+    return Epoch(_integer(raw[name]))
 
 
-def _whole(value: Any) -> int:
+def _integer(value: Any) -> int:
     if not isinstance(value, int) or isinstance(value, bool):
         raise TypeError(f"{value!r} is not a whole number")
     return value

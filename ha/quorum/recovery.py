@@ -1,7 +1,4 @@
-"""Recover from the loss of the process, of the vote record, or of too many members.
-
-Failover.md, rules 13, 1 and 16.
-"""
+"""Recover from a restart, a lost vote record, or a lost quorum (failover.md, rules 13, 1 and 16)."""
 
 from __future__ import annotations
 
@@ -15,22 +12,22 @@ from ha.quorum.vote import Act, Bound, Peer
 __all__ = ["Unlock", "all_back", "may_unlock", "rebuilt_record", "restart", "without_promises"]
 
 
-def restart(memory: Memory) -> Bound | Lost:
-    """Rules 9, 11 and 13: an open candidacy is closed, and PostgreSQL starts without an upstream.
+def restart(record: Memory) -> Bound | Lost:
+    """Decide how PostgreSQL starts after a restart, and close any open election (rules 9, 11 and 13).
 
-    Only a primary that has promised nothing higher than the epoch it led goes on in place; it may have died
-    anywhere between its record and its epoch's row, so the row is written again.
+    Only a primary that has not voted for or followed a higher epoch may resume as primary. Every other instance starts
+    as a standby without an upstream.
     """
-    if isinstance(memory, Lost):
-        return memory
-    record = memory.without_candidacy()
-    if record.leading != NEVER and record.promise == record.leading:
-        return Bound(record, (Act.RESUME, Act.WRITE_EPOCH, Act.SERVE_CONFIRMED))
-    return Bound(record, (Act.START_STANDBY,))
+    if isinstance(record, Lost):
+        return record
+    updated = record.without_candidacy()
+    if updated.leading != NEVER and updated.promise == updated.leading:
+        return Bound(updated, (Act.RESUME,))
+    return Bound(updated)
 
 
 def without_promises(record: Record) -> Record:
-    """Return what a crash would leave of a record whose promises are not durable; it serves to weaken that rule."""
+    """Return the record as a crash would leave it if votes were not durable. Only for tests that weaken rule 1."""
     kept = record.without_candidacy()
     return replace(kept, promise=max(kept.floor, kept.leading, kept.closed), holds=frozenset())
 
@@ -38,36 +35,42 @@ def without_promises(record: Record) -> Record:
 def rebuilt_record(
     quorum: Quorum, peers: Mapping[int, Memory], lsns: Mapping[int, int] | None = None
 ) -> Record | str:
-    """Return the record for an instance that lost its own, to be written before its clone begins; or why not yet.
+    """Rebuild a lost record from the peers' records, or return why that is not possible yet.
 
-    What it had granted it does not know, but each candidate that asked for it does: so every other member must answer,
-    and all their holds and candidacies become holds here. A member with neither record nor data counts as having
-    answered while there was never an election: it is new, or what it asked for died with its record. And no member is
-    waited for while a primary leads because an operator said that the others are gone.
+    Store the result before the clone begins. The instance has forgotten its votes, but each candidate still knows its
+    own election. So every other voting instance must answer, and all their holds become holds here. There are two
+    exceptions. Before the first election, a peer with an empty volume counts as having answered: it is new, or its
+    election was lost with its record. And no peer is awaited while the primary was promoted by `ha unlock`.
 
-    The members are those under each number that counts for an instance that answers, not those of the settings: two
-    empty newcomers would wait for each other. lsns: of the instances whose data is whole.
+    The voting instances are those under every cluster size that counts for a peer that answered. The size in the
+    settings is not used, because two new, empty instances would wait for each other. lsns: the LSNs of peers with
+    complete data.
     """
-    records = {o: memory for o, memory in peers.items() if o != quorum.ordinal and isinstance(memory, Record)}
+    records = {o: record for o, record in peers.items() if o != quorum.ordinal and isinstance(record, Record)}
     numbers = [n for o, record in records.items() for n in counting(record, (lsns or {}).get(o))]
     members = max(numbers, default=quorum.members)
     others = set(range(members)) - {quorum.ordinal}
-    founders = {o for o, memory in peers.items() if o in others and isinstance(memory, Lost) and memory.blank}
+    empty_peers = {
+        o for o, record in peers.items() if o in others and isinstance(record, Lost) and record.blank
+    }
     answered = set(records)
     if records and max(record.highest for record in records.values()) == GENESIS.leading:
-        answered |= founders
+        answered |= empty_peers
     known_to = largest_known(quorum, Record(), records)
     if any(record.is_forced for o, record in records.items() if o < known_to):
         answered |= others
     if missing := sorted(others - answered):
         names = " and ".join(f"ordinal {ordinal}" for ordinal in missing)
-        return f"its record is lost, and {names} did not tell theirs; `ha unlock` on one with data goes on without"
+        return (
+            f"the vote record is lost, and rebuilding it needs that of {names}; "
+            "to continue without it, run `ha unlock` on an instance that has data"
+        )
     holds = frozenset[Epoch]().union(*(record.holds for record in records.values()))
     floor = max(max(record.floor, record.leading) for record in records.values())
     promise = max(record.highest for record in records.values())
     stride = max(members, *map(largest, records.values()))
     own = {epoch for epoch in holds if epoch.owner(stride) == quorum.ordinal}
-    # Its lost candidacies end here, unless one of them may have been led: then another may have followed it.
+    # Close its own forgotten elections, unless one of them may have produced a primary that a peer followed.
     closed = max(own, default=NEVER) if all(epoch > floor for epoch in own) else NEVER
     return Record(
         promise=promise,
@@ -80,79 +83,80 @@ def rebuilt_record(
 
 @dataclass(frozen=True)
 class Unlock:
-    """A promotion with all the votes there are. Both hold ordinals, in order."""
+    """The plan for a forced promotion without a quorum. Both fields are sorted ordinals."""
 
     voters: tuple[int, ...]
-    """Those that are members of the new epoch, this instance included."""
+    """The instances that will vote in the new epoch, this one included."""
     absent: tuple[int, ...]
-    """Members that were not reached, cannot vote, or hold more and may not stand: what only they hold is lost."""
+    """Instances that are unreachable, cannot vote, or are ahead but ineligible. WAL that only they have is lost."""
 
 
 def may_unlock(
     quorum: Quorum, me: Peer, peers: Sequence[Peer], without: frozenset[int] = frozenset()
 ) -> Unlock | str:
-    """Decide whether to promote this instance with too few votes (rule 16), or say why not. peers: those that answered.
+    """Plan the promotion of this instance without a quorum (`ha unlock`, rule 16), or return why it is refused.
 
-    An ordinary winner has so many votes that some voter holds every acknowledged write. With fewer, what only the
-    others hold is lost, and only a person can know that they will not come back. Everything else is as in any vote:
-    all that are reached grant, are bound, and must not be ahead. without: the ordinals that a person gives up although
-    they answer, as one that cannot tell what it holds might never be able to.
+    With a quorum, some voter has every acknowledged write. Without one, writes that only the missing instances have are
+    lost, and only an operator can know that those will not return. The rest is a normal election: all reachable
+    instances vote, and none may be ahead. peers: those that answered. without: ordinals that the operator excludes
+    although they answer, because an instance that cannot report its position may never be able to.
     """
     known_to = largest_known(quorum, me.memory, {peer.ordinal: peer.memory for peer in peers})
     peers = [peer for peer in peers if peer.ordinal < known_to]
     if why := _why_not_unlock(me, peers):
         return why
-    sizes = _sizes_told(me, peers)
+    sizes = _sizes_after_refusals(me, peers)
     own = _proposed_by(quorum, me, sizes)
     if own is None:
-        return "this node cannot lead: it is no member; choose another"
+        return "this instance cannot become primary: it is not a voting instance; choose another"
     numbers = _counting_for(me, sizes)
     quorum = quorum.resized(max(numbers, default=quorum.members))
     members = [peer for peer in (me, *peers) if peer.ordinal < quorum.members and peer.ordinal not in without]
     heard = [peer for peer in members if peer.whole and isinstance(peer.memory, Record)]
     if why := _why_wait(quorum, numbers, heard):
         return why
-    # An instance that may not stand is no choice, however much it holds.
+    # Do not point the operator to an instance that cannot be a candidate, however much WAL it has.
     able = [peer for peer in heard if _proposed_by(quorum, peer, sizes) is not None]
     best = max((me, *able), key=lambda peer: peer.position)
     if best.position > me.position:
-        return f"ordinal {best.ordinal} holds more ({best.position} against {me.position}); choose that one"
+        return f"ordinal {best.ordinal} has more WAL ({best.position} against {me.position}); choose that one"
     kept = sorted(peer.ordinal for peer in heard if peer.position <= me.position)
     return Unlock(tuple(o for o in kept if o < own), tuple(o for o in range(quorum.members) if o not in kept))
 
 
 def _why_not_unlock(me: Peer, peers: Sequence[Peer]) -> str | None:
-    """Return why this instance cannot be made to lead, whatever the others hold."""
+    """Return why this instance cannot be promoted, whatever WAL the others have."""
     if leads := [peer for peer in (me, *peers) if peer.leads is not None]:
-        return f"ordinal {leads[0].ordinal} leads epoch {leads[0].leads}, so there is nothing to unlock"
+        return f"ordinal {leads[0].ordinal} is the primary of epoch {leads[0].leads}, so there is nothing to unlock"
     if isinstance(me.memory, Lost) or not me.whole:
         why = me.memory.why if isinstance(me.memory, Lost) else "a clone or rewind is unfinished"
-        return f"this node cannot lead: {why}; choose another"
+        return f"this instance cannot become primary: {why}; choose another"
     if not me.replayed:
         return (
-            "this node cannot lead now: it still replays its WAL, lacks some, or its PostgreSQL does not run"
+            "this instance cannot become primary yet: it is still replaying WAL, is missing WAL, or its "
+            "PostgreSQL is down"
         )
     return None
 
 
 def _why_wait(quorum: Quorum, numbers: Sequence[int], heard: Sequence[Peer]) -> str | None:
-    """Return why the members that were heard may still do without a loss."""
+    """Return a reason to wait, if the reachable instances may still elect a primary without data loss."""
     voters = {peer.ordinal for peer in heard if peer.replayed or peer.receiving}
     if is_majority(quorum, numbers, voters):
         return (
-            f"{len(voters)} of {quorum.members} members can vote and {quorum.needed} are needed: they elect a "
-            "primary by themselves, and lose nothing; see `ha status`"
+            f"{len(voters)} of {quorum.members} instances can vote and {quorum.needed} are needed: they will elect "
+            "a primary by themselves, without data loss; see `ha status`"
         )
     if unknown := sorted({peer.ordinal for peer in heard} - voters):
         return (
-            f"ordinal {unknown[0]} still replays its WAL, lacks some, or its PostgreSQL does not run, so nobody knows "
-            f"what it holds: wait for it, or give up what only it has (--without ordinal {unknown[0]})"
+            f"ordinal {unknown[0]} is still replaying WAL, is missing WAL, or its PostgreSQL is down, so its position "
+            f"is unknown: wait for it, or give up the writes that only it has (--without ordinal {unknown[0]})"
         )
     return None
 
 
-def _sizes_told(me: Peer, peers: Sequence[Peer]) -> Sizes:
-    """Return the sizes that this instance has as a candidate, after the refusals of those that it asks (rule 18)."""
+def _sizes_after_refusals(me: Peer, peers: Sequence[Peer]) -> Sizes:
+    """Return the sizes that this instance would know as a candidate, after its voters' refusals (rule 18)."""
     sizes, asked = sizes_of(me.memory), 0
     while (members := max(_counting_for(me, sizes), default=0)) > asked:
         asked = members
@@ -162,20 +166,23 @@ def _sizes_told(me: Peer, peers: Sequence[Peer]) -> Sizes:
     return sizes
 
 
-def _knowing(peer: Peer, sizes: Sizes) -> Record:
+def _with_sizes(peer: Peer, sizes: Sizes) -> Record:
     assert isinstance(peer.memory, Record)
     return replace(peer.memory, sizes=sizes if peer.memory.sizes else ())
 
 
 def _counting_for(peer: Peer, sizes: Sizes) -> tuple[int, ...]:
-    return counting(_knowing(peer, sizes), peer.position.lsn)
+    return counting(_with_sizes(peer, sizes), peer.position.lsn)
 
 
 def _proposed_by(quorum: Quorum, peer: Peer, sizes: Sizes) -> int | None:
-    return proposed(replace(quorum, ordinal=peer.ordinal), _knowing(peer, sizes))
+    return proposed(replace(quorum, ordinal=peer.ordinal), _with_sizes(peer, sizes))
 
 
 def all_back(quorum: Quorum, peers: Sequence[Peer]) -> bool:
-    """Return whether every other member has a record again: from now on none comes in without asking the rest."""
+    """Return whether every other voting instance has a record again, which ends the exception for `ha unlock`.
+
+    From then on, an instance that loses its record must again hear from all the others.
+    """
     members = [peer for peer in peers if peer.ordinal < quorum.members]
     return sum(isinstance(peer.memory, Record) for peer in members) == quorum.members - 1

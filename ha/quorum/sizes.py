@@ -1,6 +1,7 @@
-"""The number of members belongs to the epoch, and changes by a vote (failover.md, rules 17 to 20).
+"""Track the cluster size N, the number of voting instances (failover.md, rules 17 to 20).
 
-A record without sizes is an older agent's: its cluster has never had another number.
+N belongs to an epoch and changes only through an election. A record's `sizes` map each N to the newest epoch that has
+it. A record without sizes comes from an agent of an older release, whose cluster has never been resized.
 """
 
 from __future__ import annotations
@@ -24,55 +25,57 @@ __all__ = [
 ]
 
 FEWEST = 3
-"""The ordinals below are members whatever the number is."""
+"""The smallest cluster size: ordinals below it always vote."""
 
 
-def sizes_of(memory: Memory) -> Sizes:
-    """Return the sizes on a record; a lost record has none."""
-    return memory.sizes if isinstance(memory, Record) else ()
+def sizes_of(record: Memory) -> Sizes:
+    """Return the sizes in a record. A lost record has none."""
+    return record.sizes if isinstance(record, Record) else ()
 
 
-def newest(memory: Memory) -> int:
-    """Return the number of members of the newest epoch on record, or 0."""
-    return max(sizes_of(memory), key=lambda size: size[1], default=(0, NEVER))[0]
+def newest(record: Memory) -> int:
+    """Return the cluster size of the newest epoch in the record, or 0."""
+    return max(sizes_of(record), key=lambda size: size[1], default=(0, NEVER))[0]
 
 
-def largest(memory: Memory) -> int:
-    """Return the largest number of members on record, or 0."""
-    return max((members for members, _ in sizes_of(memory)), default=0)
+def largest(record: Memory) -> int:
+    """Return the largest cluster size in the record, or 0."""
+    return max((members for members, _ in sizes_of(record)), default=0)
 
 
-def largest_known(quorum: Quorum, memory: Memory, peers: Mapping[int, Memory]) -> int:
-    """Return the largest number that this instance or a permanent member has on record (rule 20).
+def largest_known(quorum: Quorum, record: Memory, peers: Mapping[int, Memory]) -> int:
+    """Return the largest cluster size in this instance's record or in those of ordinals 0 to 2 (rule 20).
 
-    An instance beyond it was never a member. Its volume may be of an earlier cluster, whose epochs mean nothing here.
+    An instance with a higher ordinal has never voted in this cluster. Its volume may be left over from an earlier
+    cluster, whose epochs mean nothing here.
     """
-    records = [memory, *(other for ordinal, other in peers.items() if ordinal < FEWEST)]
+    records = [record, *(other for ordinal, other in peers.items() if ordinal < FEWEST)]
     return max(map(largest, records)) or quorum.members
 
 
-def counting(memory: Memory, lsn: int | None = None) -> tuple[int, ...]:
-    """Return the numbers under which this instance must win: of the epochs not older than its data (rule 19).
+def counting(record: Memory, lsn: int | None = None) -> tuple[int, ...]:
+    """Return the cluster sizes under which this instance needs a quorum to win (rule 19).
 
-    Without an LSN it goes by the floor, which gives those that count at the least.
+    These are the sizes of all epochs that are not older than its data. Without an LSN, the record's floor stands in for
+    the epoch of the data, which gives the sizes that count in any case.
     """
-    if not isinstance(memory, Record):
+    if not isinstance(record, Record):
         return ()
-    since = memory.floor if lsn is None else position(memory, lsn).epoch
-    return tuple(members for members, epoch in memory.sizes if epoch >= since)
+    since = record.floor if lsn is None else position(record, lsn).epoch
+    return tuple(members for members, epoch in record.sizes if epoch >= since)
 
 
 def is_majority(quorum: Quorum, numbers: Collection[int], ordinals: Collection[int]) -> bool:
-    """Tell whether these instances have enough votes under each of the numbers."""
+    """Return whether these ordinals form a quorum under each of the cluster sizes `numbers`."""
     quorums = [quorum.resized(members) for members in numbers] or [quorum]
     return all(sum(ordinal < each.members for ordinal in ordinals) >= each.needed for each in quorums)
 
 
 def proposed(quorum: Quorum, record: Record) -> int | None:
-    """Return the number that this instance's next epoch has; None when it is outside (rule 20).
+    """Return the cluster size for this instance's next epoch, or None if it may not be a candidate (rule 20).
 
-    It stays a possible candidate until it follows a primary that leaves it out: it may be the only one left that has
-    what was acknowledged before.
+    An instance that is being removed remains eligible until it follows a primary that excludes it, because it may hold
+    the only surviving copy of an acknowledged write.
     """
     sizes = record.sizes or ((quorum.members, record.floor),)
     able = [
@@ -82,7 +85,7 @@ def proposed(quorum: Quorum, record: Record) -> int | None:
 
 
 def merged(*known: Sizes) -> Sizes:
-    """Return the newest epoch for each number that any of them has."""
+    """Merge several `Sizes`, keeping the newest epoch for each cluster size."""
     epochs: dict[int, Epoch] = {}
     for sizes in known:
         for members, epoch in sizes:
@@ -91,5 +94,5 @@ def merged(*known: Sizes) -> Sizes:
 
 
 def lacks(candidates: Sizes, voters: Sizes) -> bool:
-    """Tell whether a candidate misses one of a voter's sizes, or knows an older epoch for it (rule 18)."""
+    """Return whether a candidate lacks one of a voter's sizes, or knows an older epoch for it (rule 18)."""
     return merged(candidates, voters) != merged(candidates)

@@ -1,7 +1,7 @@
-"""Tell whose history an instance's data is, and how it gets onto a primary's (failover.md, rules 3 and 12).
+"""Compare WAL histories, and choose between streaming, pg_rewind and a clone (failover.md, rules 3 and 12).
 
-Where an epoch begins is recorded before its first byte can arrive (`follow`, `lead`), so that the epoch of every
-flushed record is known even when the primary died before its epoch's row was in the WAL.
+`follow` and `lead` store the LSN at which an epoch begins before any of its WAL can arrive. So the epoch of every
+flushed record is known, even if the primary crashed before it wrote the epoch's row in `kube_flask.epochs`.
 """
 
 from __future__ import annotations
@@ -16,22 +16,22 @@ __all__ = [
     "LSN_ONLY",
     "Way",
     "fork_point",
-    "is_own_end",
     "noted_timeline",
     "opens_at_once",
     "position",
     "way_back",
     "went_on",
     "written",
+    "wrote_own_wal_end",
 ]
 
 
 LSN_ONLY = (Term(Epoch(0), -1),)
-"""The history of data whose writers are not told apart: its position is an LSN alone. Exists to be weakened."""
+"""A history with a single writer, so that positions compare by LSN alone. Only for tests that weaken rule 3."""
 
 
 class Way(Enum):
-    """How an instance gets onto a primary's history."""
+    """How an instance rejoins a primary."""
 
     STREAM = "its data is the beginning of that history"
     REWIND = "it has left that history on another timeline: pg_rewind, and a clone if that fails"
@@ -39,7 +39,7 @@ class Way(Enum):
 
 
 def written(history: Sequence[Term], lsn: int) -> tuple[Term, ...]:
-    """Return the terms that wrote data up to `lsn`: an instance may have followed a primary and received nothing."""
+    """Return the terms that wrote WAL up to `lsn`. An instance may have followed a primary and received nothing."""
     return tuple(term for term in history if term.after < lsn)
 
 
@@ -55,28 +55,28 @@ def noted_timeline(record: Record, timeline: int) -> Record:
     return replace(record, history=(*older, Term(last.epoch, last.after, timeline)))
 
 
-def is_own_end(record: Record, quorum: Quorum) -> bool:
-    """Return whether a new primary wrote the end of its data itself, when it was primary before.
+def wrote_own_wal_end(record: Record, quorum: Quorum) -> bool:
+    """Return whether a new primary wrote the end of its WAL itself, in an earlier term as primary.
 
-    Then no other instance need have that end. What a standby received is on the primary that wrote it, too.
+    If so, no other instance may have that WAL. WAL that it received as a standby is also on the primary that sent it.
     """
     wrote = position(record, record.history[-1].after).epoch
-    # Under whichever number that epoch had.
+    # The owner of an epoch depends on the cluster size, so try every size that the epoch may have had.
     numbers = [members for members, epoch in record.sizes if epoch >= wrote] or [quorum.members]
     return wrote == NEVER or any(wrote.owner(members) == quorum.ordinal for members in numbers)
 
 
 def opens_at_once(record: Record, quorum: Quorum, *, resuming: bool) -> bool:
-    """Return whether a new primary lets clients in before its standbys have confirmed.
+    """Return whether a new primary may accept clients before its standbys have acknowledged its WAL.
 
-    Not to what it wrote itself in an earlier epoch: after its restart all of that can be read, and only standbys that
-    confirm show that it stays (I6). An operator who made it lead has been told so.
+    It must wait if its WAL ends with its own earlier writes. After the restart these are visible, but they can still be
+    lost until standbys have them (I6). `ha unlock` skips the wait, and warns the operator.
     """
-    return record.is_forced or not (resuming or is_own_end(record, quorum))
+    return record.is_forced or not (resuming or wrote_own_wal_end(record, quorum))
 
 
 def fork_point(mine: Sequence[Term], theirs: Sequence[Term]) -> int | None:
-    """Return the LSN up to which both histories are one; None when neither has left the other."""
+    """Return the LSN up to which two histories are identical, or None if they have the same terms."""
     for own, other in zip(mine, theirs, strict=False):
         if (own.epoch, own.after) != (other.epoch, other.after):
             return min(own.after, other.after)
@@ -86,13 +86,13 @@ def fork_point(mine: Sequence[Term], theirs: Sequence[Term]) -> int | None:
 
 
 def went_on(mine: Sequence[Term], theirs: Sequence[Term]) -> bool:
-    """Return whether `theirs` is `mine`, or began with it, up to the last term of which nothing is written yet."""
+    """Return whether `theirs` equals or extends `mine`, including terms that have written no WAL yet."""
     begun = theirs[: len(mine)]
     return [(term.epoch, term.after) for term in mine] == [(term.epoch, term.after) for term in begun]
 
 
 def way_back(mine: Sequence[Term], lsn: int, theirs: Sequence[Term]) -> Way:
-    """Return how data flushed up to `lsn` gets onto the primary's history `theirs`."""
+    """Return how an instance that has flushed up to `lsn` rejoins a primary with the history `theirs`."""
     fork = fork_point(mine, theirs)
     if mine and (fork is None or lsn <= fork):
         return Way.STREAM
@@ -100,7 +100,7 @@ def way_back(mine: Sequence[Term], lsn: int, theirs: Sequence[Term]) -> Way:
     shared = {(term.epoch, term.after) for term in theirs}
     numbers = {term.timeline for term in theirs}
     for term in own:
-        # pg_rewind knows numbers only: the same one for two epochs looks to it like one history.
+        # pg_rewind compares only timeline numbers, so it would not notice two epochs that share a number.
         if (term.epoch, term.after) not in shared and term.timeline in {0, *numbers}:
             return Way.CLONE
     return Way.REWIND if own else Way.CLONE

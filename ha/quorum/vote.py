@@ -1,6 +1,6 @@
-"""Decide as a voter how to answer a candidate (failover.md, rules 4 to 6, 18 and 20).
+"""The voter's side of an election, and the JSON of requests and answers (failover.md, rules 4 to 6, 18 and 20).
 
-`consider` decides and binds, `answer` tells the position. Requests and answers travel as JSON.
+`consider` decides whether to vote. `answer` reports the WAL position once the voter has stopped receiving.
 """
 
 from __future__ import annotations
@@ -45,31 +45,29 @@ __all__ = [
 
 
 class Act(Enum):
-    """What the agent does after the record is durable, in the order given, each only when the last is done."""
+    """A step that the agent takes after it has stored the record. Each step finishes before the next begins.
 
-    STOP_PRIMARY = "stop the postmaster at once; it starts again as a standby without upstream"
-    DETACH = "clear primary_conninfo, wait until no walreceiver is left and the startup process has reread it"
-    TELL = "answer with the position, once the end of the local WAL is known"
-    ASK = "ask every other member"
-    PROMOTE = "promote, by repmgr"
-    WRITE_EPOCH = "write the epoch's row and flush it; only then say that this instance leads"
-    CONNECT = "stream from that primary, over a slot that exists only for its epoch"
-    START_STANDBY = "start with standby.signal and an empty primary_conninfo"
-    RESUME = "start in place; promote first where the end-of-recovery record was not reached"
-    SERVE_CONFIRMED = "let clients in only when k standbys have confirmed the LSN it started from"
+    The model checker interprets the same steps; test_agent_follows_acts.py checks that the agent performs them.
+    """
+
+    STOP_PRIMARY = "stop the postmaster immediately; it restarts as a standby without an upstream"
+    DETACH = "clear primary_conninfo, wait until the startup process has reread it and no walreceiver is left"
+    RESUME = "may restart as the primary of its epoch; without this step it starts as a standby"
 
 
 @dataclass(frozen=True)
 class Facts:
-    """What an agent knows about its own PostgreSQL at the moment of a decision.
+    """What an agent knows about its own PostgreSQL when it takes a decision.
 
-    whole: no clone or rewind is unfinished. receiving: an upstream is set, or a walreceiver process is left;
-    following: the epoch it was set for. replayed: all local WAL is replayed. lsn: the end of the replayed
-    WAL, or of a primary's flushed WAL. flushed: the end of the last whole record in pg_wal, where a standby that has
-    stopped receiving has not replayed it yet; else None. confirming: on a primary, the standbys with which replication
-    has made progress in the last 3 s. assured: on a standby that streams, the epoch of the primary that has just
-    reported progress. settling: it became primary so recently that its standbys may still be connecting. voted_for: the
-    epoch of another candidate that has this instance's vote and may be about to become primary.
+    whole: no clone or rewind is unfinished. receiving: an upstream is configured, or a walreceiver still runs.
+    following: the epoch of that upstream. replayed: all local WAL is replayed. lsn: the replay LSN, or a primary's
+    flush LSN. flushed: the end of the last complete record in pg_wal, on a standby that has stopped receiving but is
+    still replaying; else None.
+
+    confirming: on a primary, the number of standbys whose replication advanced in the last 3 s. assured: on a streaming
+    standby, the epoch of the primary that has just reported progress. settling: it was promoted so recently that its
+    standbys may still be connecting. voted_for: the epoch of another candidate that has this instance's vote and may be
+    about to win.
     """
 
     primary: bool = False
@@ -95,11 +93,11 @@ NOWHERE = Position(NEVER, 0)
 
 @dataclass(frozen=True)
 class Peer:
-    """Another member as it described itself a moment ago; those that are silent are not in the list.
+    """The status that another instance last reported. Instances that did not answer have no `Peer`.
 
-    leads: the epoch whose row it has written and as whose primary it runs now. whole, replayed: as in Facts.
-    receiving: it had an upstream when it told its position, and may hold more by now. confirming: the members that
-    confirm to it. lsn: it has at least so much; 0 where it cannot tell.
+    leads: the epoch in which it runs as primary, once it has written the epoch's row. whole, replayed: as in `Facts`.
+    receiving: it had an upstream when it reported, so it may have more WAL by now. confirming: the number of voting
+    standbys that acknowledge its commits. lsn: a lower bound of its LSN, or 0 if unknown.
     """
 
     ordinal: int
@@ -115,9 +113,10 @@ class Peer:
 
 @dataclass(frozen=True)
 class Request:
-    """A candidate asks for a vote; handoff is the epoch of a primary that has stopped and wants this one.
+    """A candidate's request for a vote.
 
-    sizes: those of its record, with this epoch's; an older agent sends none.
+    handoff: in a switchover, the epoch of the stopped primary that chose this candidate. sizes: the cluster sizes in
+    the candidate's record, including that of this epoch; agents of older releases send none.
     """
 
     epoch: Epoch
@@ -127,17 +126,17 @@ class Request:
 
 @dataclass(frozen=True)
 class Bound:
-    """Make `record` durable, then do these acts, and keep the lock until they are done."""
+    """A positive decision: store `record`, then perform `acts` in order, all while holding the decision lock."""
 
     record: Record
-    acts: tuple[Act, ...]
+    acts: tuple[Act, ...] = ()
 
 
 @dataclass(frozen=True)
 class Granted:
-    """The vote, with all the history that this instance will hold for as long as it is bound.
+    """A vote. The voter's position cannot advance for as long as the vote binds it.
 
-    size: the number of members that it has recorded for this epoch; an older agent records none.
+    size: the cluster size that the voter recorded for this epoch; 0 from an agent of an older release.
     """
 
     epoch: Epoch
@@ -147,10 +146,10 @@ class Granted:
 
 @dataclass(frozen=True)
 class Refused:
-    """A refusal; `seen` is the highest epoch this instance knows, for the candidate's next one.
+    """A refused vote. `seen` is the highest epoch that the voter knows, so that the candidate can retry above it.
 
-    taken: another instance leads or is about to, so that a new candidacy would only be in its way.
-    sizes: the voter's, where the candidate lacks one of them.
+    taken: another instance is primary or about to be promoted, so the candidate should not retry. sizes: the voter's
+    cluster sizes, if the candidate lacks one of them.
     """
 
     why: str
@@ -161,9 +160,9 @@ class Refused:
 
 @dataclass(frozen=True)
 class Silent:
-    """Neither yes nor no: counts like no answer.
+    """Neither a vote nor a refusal; it counts like no answer.
 
-    heard: it did answer, and may grant in a moment; False where no answer came.
+    heard: the voter did answer and may vote shortly. False if no valid answer arrived.
     """
 
     why: str
@@ -173,70 +172,74 @@ class Silent:
 Answer = Granted | Refused | Silent
 
 
-def consider(quorum: Quorum, memory: Memory, facts: Facts, request: Request) -> Bound | Refused | Silent:
-    """Decide whether to vote for the epoch, under the lock that also serves promotions.
+def consider(quorum: Quorum, record: Memory, facts: Facts, request: Request) -> Bound | Refused | Silent:
+    """Decide whether to vote for the requested epoch. Call this under the lock that also guards promotions.
 
-    Bound's acts end with TELL, which is `answer`. Asked again for what it granted, it binds itself again.
+    After performing the acts of a `Bound`, reply with `answer`. A repeated request for the same epoch is granted again.
     """
-    if isinstance(memory, Lost):
-        return Silent(memory.why)
+    if isinstance(record, Lost):
+        return Silent(record.why)
     if not facts.whole:
         return Silent("a clone or rewind is unfinished")
     epoch = request.epoch
-    granted = epoch == memory.promise and epoch in memory.holds
-    if epoch <= memory.promise and not granted:
-        return Refused(f"this node has promised {memory.promise}", memory.highest)
-    if not granted and (why := _working(quorum, facts, request)):
-        return Refused(why, memory.highest, taken=facts.primary or facts.voted_for is not None)
-    sizes = _sizes_to_record(memory, facts.lsn, request)
+    granted = epoch == record.promise and epoch in record.holds
+    if epoch <= record.promise and not granted:
+        return Refused(f"this instance has promised epoch {record.promise}", record.highest)
+    if not granted and (why := _why_no_election(quorum, facts, request)):
+        return Refused(why, record.highest, taken=facts.primary or facts.voted_for is not None)
+    sizes = _sizes_to_record(record, facts.lsn, request)
     if not isinstance(sizes, tuple):
         return sizes
-    kept = memory if granted else memory.without_candidacy()
-    record = replace(kept, promise=epoch, holds=kept.holds | {epoch}, sizes=sizes)
+    base = record if granted else record.without_candidacy()
+    updated = replace(base, promise=epoch, holds=base.holds | {epoch}, sizes=sizes)
     stop = (Act.STOP_PRIMARY,) if facts.primary else ()
-    return Bound(record, (*stop, Act.DETACH, Act.TELL))
+    return Bound(updated, (*stop, Act.DETACH))
 
 
 def _sizes_to_record(record: Record, lsn: int, request: Request) -> Sizes | Refused | Silent:
-    """Return the sizes that a vote records (rule 18), or why they forbid the vote."""
+    """Return the cluster sizes to store with this vote (rule 18), or the answer if they rule the vote out."""
     if not request.sizes:
         if len(record.sizes) > 1:
-            return Silent("the candidate's agent is too old to know that the number of members has changed")
+            return Silent("the candidate's agent is too old to know that the cluster size has changed")
         return tuple((members, request.epoch) for members, _ in record.sizes)
-    # A vote for a former member would make its number count again, although its pod may be about to end.
+    # A vote for a removed instance would make its cluster size count again, although its pod may be terminating.
     if request.epoch.owner(STRIDE) >= max(counting(record, lsn), default=STRIDE):
-        return Refused("the candidate is no member under any number that counts here", record.highest)
+        return Refused("the candidate is not a voting instance at any current cluster size", record.highest)
     if lacks(request.sizes, record.sizes):
-        return Refused("the candidate lacks a number of members", record.highest, sizes=record.sizes)
+        return Refused(
+            "the candidate does not know one of this voter's cluster sizes",
+            record.highest,
+            sizes=record.sizes,
+        )
     return request.sizes
 
 
-def _working(quorum: Quorum, facts: Facts, request: Request) -> str | None:
-    """Return why no election is needed (rule 6); a primary that stopped for a switchover may still ask for one."""
+def _why_no_election(quorum: Quorum, facts: Facts, request: Request) -> str | None:
+    """Return why no election is needed, or None (rule 6). A switchover overrides the reasons of a standby."""
     if facts.primary and facts.confirming >= quorum.sync_standbys:
-        return f"this node is primary with {facts.confirming} standbys confirming"
+        return f"this instance is primary, and {facts.confirming} standbys acknowledge its commits"
     if facts.primary and facts.settling:
-        # Else a new primary would fall to a standby that was late to notice it.
-        return "this node leads only since a moment"
+        # Otherwise a standby that is late to notice the new primary would depose it.
+        return "this instance was promoted moments ago"
     if facts.assured is not None and facts.assured != request.handoff:
-        return f"the primary of epoch {facts.assured} says that its standbys confirm"
+        return f"the primary of epoch {facts.assured} reports that its standbys acknowledge commits"
     if facts.voted_for is not None and request.handoff is None:
-        # Two winners in a row would cost the clients a second promotion.
-        return f"this node has just voted for {facts.voted_for}"
+        # Two winners in a row would make clients wait for a second promotion.
+        return f"this instance has just voted for epoch {facts.voted_for}"
     return None
 
 
-def answer(memory: Memory, facts: Facts, epoch: Epoch) -> Answer:
-    """Return the answer to a candidate that this instance is bound to; after Silent it asks again."""
-    if isinstance(memory, Lost):
-        return Silent(memory.why)
-    if memory.promise != epoch or epoch not in memory.holds:
-        return Refused(f"this node has promised {memory.promise} meanwhile", memory.highest)
+def answer(record: Memory, facts: Facts, epoch: Epoch) -> Answer:
+    """Return the answer for the candidate that has this instance's vote. After Silent the candidate retries."""
+    if isinstance(record, Lost):
+        return Silent(record.why)
+    if record.promise != epoch or epoch not in record.holds:
+        return Refused(f"this instance has since promised epoch {record.promise}", record.highest)
     if facts.primary or facts.receiving:
-        return Silent("the primary here is still stopping, or a walreceiver is left")
+        return Silent("this instance is still stopping as primary, or still has a walreceiver")
     if not facts.whole or facts.wal_end is None:
         return Silent("the end of the local WAL is not known yet")
-    return Granted(epoch, position(memory, facts.wal_end), newest(memory))
+    return Granted(epoch, position(record, facts.wal_end), newest(record))
 
 
 def request_to_json(request: Request) -> dict[str, Any]:
@@ -245,7 +248,7 @@ def request_to_json(request: Request) -> dict[str, Any]:
 
 
 def request_from_json(raw: Any) -> Request:
-    """Parse a vote request. Raises ValueError when it is none."""
+    """Parse a vote request. Raises ValueError if it is malformed."""
     try:
         handoff = raw["handoff"]
         return Request(
@@ -256,7 +259,7 @@ def request_from_json(raw: Any) -> Request:
 
 
 def answer_to_json(answer: Answer) -> dict[str, Any]:
-    """Return what POST /vote returns."""
+    """Return the response body of POST /vote."""
     match answer:
         case Granted(epoch, position, size):
             return {"granted": epoch, "position": list(position), **({"size": size} if size else {})}
@@ -267,7 +270,7 @@ def answer_to_json(answer: Answer) -> dict[str, Any]:
 
 
 def answer_from_json(raw: Any) -> Answer:
-    """Parse a voter's answer; what cannot be parsed counts as silence."""
+    """Parse a voter's answer. A malformed answer counts as no answer."""
     try:
         if "granted" in raw:
             epoch, lsn = raw["position"]
@@ -280,7 +283,7 @@ def answer_from_json(raw: Any) -> Answer:
             )
         return Silent(str(raw["silent"]))
     except (KeyError, TypeError, ValueError):
-        return Silent("no answer" if raw is None else "an answer that is none", heard=False)
+        return Silent("no answer" if raw is None else "a malformed answer", heard=False)
 
 
 def _epoch(value: Any) -> Epoch:

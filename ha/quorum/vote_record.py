@@ -1,4 +1,4 @@
-"""Hold an instance's vote record, the lock that every decision takes, and the facts that end with the process."""
+"""An instance's vote record in memory, the lock that guards every decision, and its current role."""
 
 from __future__ import annotations
 
@@ -17,19 +17,20 @@ __all__ = ["Busy", "Voter", "quorum_of"]
 
 
 class Busy(RuntimeError):
-    """Another decision about this instance is being taken."""
+    """Another thread holds the decision lock."""
 
 
 def quorum_of(settings: Settings) -> Quorum:
-    """Return N, k and the ordinal from the settings; they hold until there is a record."""
+    """Return N, k and the ordinal from the settings. They apply until the instance has a vote record."""
     return Quorum(settings.self_member.ordinal, len(settings.members), settings.sync_standbys)
 
 
 class Voter:
-    """The record as it is on disk, and the volatile facts that belong to it.
+    """The stored vote record, and the related state that does not survive a restart.
 
-    leads: set from the moment the epoch's row is written until PostgreSQL stops. following: the epoch that the
-    present upstream was set for. Everything is changed under `lock`; the record is on disk before it is here.
+    leads: this primary's epoch, set from when the epoch's row is written until PostgreSQL stops. following: the epoch
+    of the configured upstream. Change them only under the decision lock. A new record is written to disk before it
+    becomes visible here.
     """
 
     def __init__(self, settings: Settings) -> None:
@@ -37,70 +38,73 @@ class Voter:
         self._settings, self._quorum = settings, quorum_of(settings)
         self._lock = threading.RLock()
         self._failpoints = settings.failpoints
-        self.memory: Memory = Lost("the agent has not read it yet")
+        self.memory: Memory = Lost("the agent has not read the vote record yet")
         self.leads: Epoch | None = None
         self.following: Epoch | None = None
         self.handing_over = False
         self.started_with = settings
-        """The members in PostgreSQL's synchronous_standby_names: on a primary, those of its epoch (rule 17)."""
+        """The settings behind PostgreSQL's synchronous_standby_names; on a primary, those of its epoch (rule 17)."""
 
     @property
     def quorum(self) -> Quorum:
-        """N and k of the epoch that it leads, else of the newest one on record."""
+        """N and k of this primary's epoch; on a standby, those of the newest epoch in the record."""
         members = newest(self.memory) if self.leads is None else len(self.started_with.members)
         return self._quorum.resized(members or self._quorum.members)
 
     @property
     def is_member(self) -> bool:
-        """Whether this instance has a vote under that N."""
+        """Whether this instance votes at the current cluster size."""
         return self._quorum.ordinal < self.quorum.members
 
     @property
     def peers(self) -> tuple[Member, ...]:
-        """The other members under that N."""
+        """The other voting instances at the current cluster size."""
         members = self._settings.possible[: self.quorum.members]
         return tuple(member for member in members if member.ordinal != self._quorum.ordinal)
 
     def owner(self, epoch: Epoch) -> Member:
-        """Return the candidate or primary of an epoch. An older agent's is told only by its own N."""
-        memory = self.memory
-        members = next((members for members, at in sizes_of(memory) if at == epoch), largest(memory))
+        """Return the candidate or primary of an epoch.
+
+        An epoch from an agent of an older release identifies its owner only modulo that epoch's own cluster size.
+        """
+        record = self.memory
+        members = next((members for members, at in sizes_of(record) if at == epoch), largest(record))
         return self._settings.member_at(epoch.owner(members or self._quorum.members))
 
     @property
     def told(self) -> Memory:
-        """The record by which positions are told and compared in a vote."""
+        """The record from which elections compute positions: the real one, unless a failpoint hides its history."""
         if self._failpoints.on("lineage-off") and isinstance(self.memory, Record):
-            # Without epochs every number of members that it ever had would count, and no vote be won.
+            # Without a history, every past cluster size would count and no election could be won.
             sizes = sorted(self.memory.sizes, key=lambda size: size[1])[-1:]
             return replace(self.memory, history=LSN_ONLY, sizes=tuple(sizes))
         return self.memory
 
     @contextmanager
     def alone(self, within_s: float = -1) -> Iterator[None]:
-        """Hold the lock; -1 waits as long as it takes. Raises Busy."""
+        """Hold the decision lock. Raises Busy after `within_s` seconds; -1 waits indefinitely."""
         if self._failpoints.on("lock-off"):
             yield
             return
         if not self._lock.acquire(timeout=within_s):
-            raise Busy("this node is busy with another decision")
+            raise Busy("this instance is busy with another decision")
         try:
             yield
         finally:
             self._lock.release()
 
     def recall(self, *, empty: bool) -> Memory:
-        """Read the record once more. empty: the volume holds no data, so a missing record was never written."""
-        memory = self._store.read()
-        self.memory = Lost(memory.why) if isinstance(memory, Lost) and not empty else memory
+        """Load the record from disk. empty: the volume has no data, so a missing record was never written."""
+        record = self._store.read()
+        self.memory = Lost(record.why) if isinstance(record, Lost) and not empty else record
         return self.memory
 
     def keep(self, record: Record) -> None:
-        """Return only when the record is durable; nothing it licenses may be done before. Raises OSError."""
+        """Store the record and return once it is durable. Act on it only afterwards. Raises OSError."""
         if record != self.memory:
             self._store.write(without_promises(record) if self._failpoints.on("promise-volatile") else record)
             self.memory = record
 
     def stopped(self) -> None:
-        """Note that PostgreSQL does not run: it is no primary, and starts again without an upstream."""
+        """Note that PostgreSQL has stopped: it is not primary, and will restart without an upstream."""
         self.leads, self.following = None, None

@@ -1,7 +1,7 @@
-"""The archive as one more observer: no file in it ever has two contents, whoever led and whoever archived it.
+"""Check that no file in the WAL archive can get two different contents, whichever primary archives it.
 
-What may leave a cluster leaves it at once here. Later is possible, too, but a file that may leave never changes any
-more, so that later shows nothing new. One record stands for one segment of WAL.
+The model archives a file as soon as that is allowed. Archiving later would show nothing new, because such a file never
+changes again. One record of the model stands for one WAL segment.
 """
 
 from __future__ import annotations
@@ -13,11 +13,11 @@ from ha.quorum.model.state import Log, Shared
 __all__ = ["clash", "files"]
 
 Name = tuple[int, int]
-"""The timeline, and the number of the record."""
+"""The name of an archived file: its timeline and record number."""
 
 
 def clash(shared: Shared, may_leave: Callable[[int, int], bool]) -> str | None:
-    """The name of which the archive would have two contents, as a sentence; None when there is none."""
+    """Describe a file that would be archived with two contents, or return None."""
     confirmed, archive = dict(shared.acked), dict[Name, Log]()
     for epoch, history in shared.histories:
         released = confirmed.get(epoch, 0)
@@ -34,9 +34,9 @@ def clash(shared: Shared, may_leave: Callable[[int, int], bool]) -> str | None:
 
 
 def files(history: Log) -> Iterator[tuple[Name, Log]]:
-    """Every file that a primary has, and all that was written up to its end.
+    """Yield the name of each of a primary's WAL files, with all the WAL up to its end.
 
-    Each epoch has a timeline of its own, whose number is one more than that of the data which it began with.
+    Each epoch starts a new timeline, numbered one higher than that of the data it was promoted with.
     """
     writers: set[int] = set()
     for number, record in enumerate(history):

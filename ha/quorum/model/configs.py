@@ -1,6 +1,6 @@
-"""What is explored: a few seconds' worth in every run of the unit tests, and deeper when asked for.
+"""The configurations to explore: UNIT takes seconds and runs with the unit tests, DEEP runs with --deep.
 
-All bounds are counts of what may happen, never of time.
+All bounds are numbers of events, never times.
 """
 
 from __future__ import annotations
@@ -10,99 +10,101 @@ from dataclasses import replace
 
 from ha.quorum.model import resize_configs
 from ha.quorum.model.rules import REAL, WEAKENED
-from ha.quorum.model.state import Config, Label, Left
+from ha.quorum.model.state import Budget, Config, Label
 
 __all__ = ["DEEP", "UNIT", "WEAK", "same_bounds"]
 
 ALL = (0, 1, 2)
 
 UNIT: tuple[Config, ...] = (
-    Config("3 instances, a candidacy, a write, a crash", 3, 1, Left(1, 1, 1), ALL),
-    Config("3 instances, two candidacies", 3, 1, Left(elections=2), ALL),
-    Config("3 instances, a candidacy, a write, a lost volume", 3, 1, Left(1, 1, 0, 1), ALL),
-    Config("3 instances, a winner dies before its row", 3, 1, Left(elections=1, crashes=1), ALL, split=True),
-    Config("5 instances, k=2, a candidacy, a write", 5, 2, Left(1, 1), (1,)),
-    Config("5 instances, k=1, a candidacy, a write", 5, 1, Left(1, 1), (1,)),
-    Config("3 instances, slow replay, a candidacy, a write", 3, 1, Left(1, 1), ALL, slow_replay=True),
+    Config("3 instances, an election, a write, a crash", 3, 1, Budget(1, 1, 1), ALL),
+    Config("3 instances, two elections", 3, 1, Budget(elections=2), ALL),
+    Config("3 instances, an election, a write, a lost volume", 3, 1, Budget(1, 1, 0, 1), ALL),
+    Config(
+        "3 instances, a winner dies before its row", 3, 1, Budget(elections=1, crashes=1), ALL, split=True
+    ),
+    Config("5 instances, k=2, an election, a write", 5, 2, Budget(1, 1), (1,)),
+    Config("5 instances, k=1, an election, a write", 5, 1, Budget(1, 1), (1,)),
+    Config("3 instances, slow replay, an election, a write", 3, 1, Budget(1, 1), ALL, slow_replay=True),
     *resize_configs.UNIT,
 )
 
 DEEP: tuple[Config, ...] = (
-    Config("3 instances, two candidacies, a write, a crash", 3, 1, Left(2, 1, 1), ALL),
-    Config("3 instances, three candidacies of two instances", 3, 1, Left(elections=3), (1, 2)),
-    Config("3 instances, a lost volume and a crash", 3, 1, Left(1, 1, 1, 1), ALL),
+    Config("3 instances, two elections, a write, a crash", 3, 1, Budget(2, 1, 1), ALL),
+    Config("3 instances, three elections of two instances", 3, 1, Budget(elections=3), (1, 2)),
+    Config("3 instances, a lost volume and a crash", 3, 1, Budget(1, 1, 1, 1), ALL),
     Config(
-        "3 instances, two candidacies, a winner dies before its row", 3, 1, Left(2, 0, 1), ALL, split=True
+        "3 instances, two elections, a winner dies before its row", 3, 1, Budget(2, 0, 1), ALL, split=True
     ),
-    Config("5 instances, k=2, a candidacy, a write, a crash", 5, 2, Left(1, 1, 1), (1,)),
-    Config("5 instances, k=2, two candidacies of one instance", 5, 2, Left(elections=2), (1,)),
-    Config("5 instances, k=1, a candidacy, a write, a crash", 5, 1, Left(1, 1, 1), (1,)),
-    Config("3 instances, three candidacies, a crash", 3, 1, Left(elections=3, crashes=1), ALL),
-    Config("3 instances, two candidacies, two writes, two crashes", 3, 1, Left(2, 2, 2), ALL),
-    Config("3 instances, three candidacies, a write", 3, 1, Left(elections=3, writes=1), ALL),
-    Config("3 instances, two candidacies, a write, a lost volume", 3, 1, Left(2, 1, 0, 1), ALL),
+    Config("5 instances, k=2, an election, a write, a crash", 5, 2, Budget(1, 1, 1), (1,)),
+    Config("5 instances, k=2, two elections of one instance", 5, 2, Budget(elections=2), (1,)),
+    Config("5 instances, k=1, an election, a write, a crash", 5, 1, Budget(1, 1, 1), (1,)),
+    Config("3 instances, three elections, a crash", 3, 1, Budget(elections=3, crashes=1), ALL),
+    Config("3 instances, two elections, two writes, two crashes", 3, 1, Budget(2, 2, 2), ALL),
+    Config("3 instances, three elections, a write", 3, 1, Budget(elections=3, writes=1), ALL),
+    Config("3 instances, two elections, a write, a lost volume", 3, 1, Budget(2, 1, 0, 1), ALL),
     Config(
-        "3 instances, three candidacies, winners die before their rows", 3, 1, Left(3, 0, 2), ALL, split=True
+        "3 instances, three elections, winners die before their rows", 3, 1, Budget(3, 0, 2), ALL, split=True
     ),
-    Config("5 instances, k=2, two candidacies", 5, 2, Left(elections=2), (1, 2)),
-    Config("5 instances, k=2, two candidacies, a write", 5, 2, Left(elections=2, writes=1), (1, 2)),
-    Config("5 instances, k=1, two candidacies, a write", 5, 1, Left(elections=2, writes=1), (1, 2)),
+    Config("5 instances, k=2, two elections", 5, 2, Budget(elections=2), (1, 2)),
+    Config("5 instances, k=2, two elections, a write", 5, 2, Budget(elections=2, writes=1), (1, 2)),
+    Config("5 instances, k=1, two elections, a write", 5, 1, Budget(elections=2, writes=1), (1, 2)),
     Config(
-        "3 instances, slow replay, a candidacy, two writes, a crash",
+        "3 instances, slow replay, an election, two writes, a crash",
         3,
         1,
-        Left(1, 2, 1),
+        Budget(1, 2, 1),
         ALL,
         slow_replay=True,
     ),
-    Config("3 instances, slow replay, two candidacies, a write", 3, 1, Left(2, 1), ALL, slow_replay=True),
-    Config("5 instances, k=2, slow replay, a candidacy, a write", 5, 2, Left(1, 1), (1,), slow_replay=True),
+    Config("3 instances, slow replay, two elections, a write", 3, 1, Budget(2, 1), ALL, slow_replay=True),
+    Config("5 instances, k=2, slow replay, an election, a write", 5, 2, Budget(1, 1), (1,), slow_replay=True),
     *resize_configs.DEEP,
 )
 
 
 def _elected(ordinal: int, epoch: int, voter: int) -> tuple[Label, ...]:
-    """The steps of one election, for a prefix."""
+    """Return the scripted steps of one election, for `Config.prefix`."""
     return ("start_election", ordinal, epoch), ("grant", voter, epoch), ("lead", ordinal, epoch)
 
 
-ONE = Config("a candidacy, a write", 3, 1, Left(elections=1, writes=1), (1, 2))
-CRASH = Config("a candidacy, a write, a crash", 3, 1, Left(1, 1, 1), (1, 2))
-TWO = Config("two candidacies", 3, 1, Left(elections=2), ALL)
-LOSS = Config("a candidacy, a write, a lost volume", 3, 1, Left(1, 1, 0, 1), (1, 2))
-AFTER_ONE = Config("two candidacies after one", 3, 1, Left(elections=3), (0, 1), prefix=_elected(1, 1, 2))
+ONE = Config("an election, a write", 3, 1, Budget(elections=1, writes=1), (1, 2))
+CRASH = Config("an election, a write, a crash", 3, 1, Budget(1, 1, 1), (1, 2))
+TWO = Config("two elections", 3, 1, Budget(elections=2), ALL)
+LOSS = Config("an election, a write, a lost volume", 3, 1, Budget(1, 1, 0, 1), (1, 2))
+AFTER_ONE = Config("two elections after one", 3, 1, Budget(elections=3), (0, 1), prefix=_elected(1, 1, 2))
 AFTER_TWO = Config(
-    "a candidacy after two",
+    "an election after two",
     3,
     1,
-    Left(elections=3),
+    Budget(elections=3),
     (0, 1),
     prefix=(*_elected(0, 15, 1), *_elected(0, 30, 1)),
 )
 ONE_IS_AHEAD: tuple[Label, ...] = (("write", 0, 0), ("receive", 4, 0), ("start_election", 1, 1))
 OTHERS: Mapping[str, Config] = {
-    "LSNs alone are compared": Config("two candidacies, a write", 3, 1, Left(2, 1), (0, 1)),
+    "LSNs alone are compared": Config("two elections, a write", 3, 1, Budget(2, 1), (0, 1)),
     "a position is (timeline, LSN)": AFTER_ONE,
     "a promise is not durable": CRASH,
     "a voter reports its replayed position": replace(ONE, slow_replay=True),
     "divergence is judged by the replayed position": Config(
-        "5 instances, slow replay", 5, 2, Left(1, 1), (1,), slow_replay=True, prefix=ONE_IS_AHEAD
+        "5 instances, slow replay", 5, 2, Budget(1, 1), (1,), slow_replay=True, prefix=ONE_IS_AHEAD
     ),
-    "a majority of the members is enough": Config("5 instances, k=1", 5, 1, Left(1, 1), (1,)),
-    "a candidate grants a higher epoch and still promotes": TWO,
+    "a simple majority is enough": Config("5 instances, k=1", 5, 1, Budget(1, 1), (1,)),
+    "a candidate votes for a higher epoch and still promotes": TWO,
     "a cold start needs no vote": CRASH,
     "a stored upstream reconnects after a restart": CRASH,
     "a half-cloned instance votes": LOSS,
-    "a later grant ends the holds before it": Config("two candidacies, a write", 3, 1, Left(2, 1), (1, 2)),
-    "an instance that lost its record asks nobody": LOSS,
+    "a later vote ends earlier holds": Config("two elections, a write", 3, 1, Budget(2, 1), (1, 2)),
+    "a lost record is replaced by an empty one": LOSS,
     "a deposed primary restarts in place": Config(
-        "a candidacy after one, a crash", 3, 1, Left(2, 0, 1), (1, 2), prefix=_elected(1, 1, 0)
+        "an election after one, a crash", 3, 1, Budget(2, 0, 1), (1, 2), prefix=_elected(1, 1, 0)
     ),
     "divergence is seen by timelines": TWO,
-    "a term that was followed in vain stays recorded": AFTER_ONE,
-    "the epoch is read from its row alone": Config("split", 3, 1, Left(2, 0, 1), ALL, split=True),
+    "a term without WAL stays in the history": AFTER_ONE,
+    "the epoch is read from its row alone": Config("split", 3, 1, Budget(2, 0, 1), ALL, split=True),
     "a receiver reconnects whatever the epoch": AFTER_TWO,
-    "a primary archives what nobody has confirmed": TWO,
+    "a primary archives unacknowledged WAL": TWO,
 }
 
 
@@ -112,11 +114,11 @@ def _weak() -> Iterator[tuple[str, Config]]:
 
 
 WEAK: Mapping[str, Config] = {**dict(_weak()), **resize_configs.WEAK}
-"""Every weakened rule, in the smallest bounds that show its bug."""
+"""Every weakened rule, with the smallest bounds that produce a counterexample."""
 
 
 def same_bounds() -> list[Config]:
-    """The bounds of WEAK with the real rules, which hold there: what is found above is not the model's own bug."""
-    weak = (*WEAK.values(), *resize_configs.NO_WAY_ON.values())
+    """Return the bounds of WEAK with the real rules. These must pass, or a counterexample could be a model bug."""
+    weak = (*WEAK.values(), *resize_configs.WEAK_LIVENESS.values())
     names = {replace(config, name="", rules=REAL): config.name for config in weak}
     return [replace(config, name=f"real rules: {name}") for config, name in names.items()]

@@ -1,4 +1,4 @@
-"""Breadth first through every reachable state, and back along the shortest way to a broken one."""
+"""Search all reachable states breadth-first, and print the shortest path to one that violates an invariant."""
 
 from __future__ import annotations
 
@@ -7,22 +7,22 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 
 from ha.quorum.model.healed import dead_end
-from ha.quorum.model.state import NOBODY, Config, Instance, Label, Log, State
+from ha.quorum.model.state import NO_EPOCH, Config, Instance, Label, Log, State
 from ha.quorum.model.system import System
 from ha.quorum.record import Lost
 
 __all__ = ["Result", "Trace", "explore", "show", "summary"]
 
 Trace = tuple[tuple[Label | None, State], ...]
-"""The healthy cluster, then every step and what it led to."""
+"""The initial healthy state, then each step with the state that it leads to."""
 
 
 @dataclass(frozen=True)
 class Result:
-    """What one exploration saw; seconds of CPU.
+    """The result of one exploration.
 
-    complete: no state within the bounds was left out. why, trace: the invariant that is broken, and the
-    shortest way there. sample: every so many-th state, for other questions than the invariants.
+    seconds: CPU time. complete: every state within the bounds was visited. why, trace: the violated invariant and the
+    shortest path to it. sample: every n-th state, for the recovery check.
     """
 
     config: Config
@@ -35,15 +35,17 @@ class Result:
     sample: tuple[State, ...] = field(default=(), repr=False)
 
 
-def explore(system: System, *, most: int | None = None, every: int = 0, way_on: bool = False) -> Result:
-    """Look at all states within the configuration's bounds; stop at the first broken one, or at `most` states.
+def explore(
+    system: System, *, most: int | None = None, every: int = 0, check_liveness: bool = False
+) -> Result:
+    """Visit all states within the configuration's bounds. Stop at the first violation, or after `most` states.
 
-    way_on: a state is broken, too, when no primary comes of it without those that the configuration calls gone.
-    Raises ValueError when the configuration's prefix has an impossible step.
+    check_liveness: also report a state that cannot elect a primary without the instances in `Config.gone`. Raises
+    ValueError if the configuration's prefix contains an impossible step.
     """
 
     def broken(state: State) -> str | None:
-        return system.broken(state.shared) or (dead_end(system, state) if way_on else None)
+        return system.broken(state.shared) or (dead_end(system, state) if check_liveness else None)
 
     begun = time.process_time()
     way = _prefix(system)
@@ -71,7 +73,7 @@ def _layer(
     frontier: list[State],
     broken: Callable[[State], str | None],
 ) -> tuple[list[State], State | None]:
-    """All states that are one step further, and the first broken one among them."""
+    """Return the new states one step beyond the frontier, and the first of them that violates an invariant."""
     reached: list[State] = []
     for state in frontier:
         for _, after in system.successors(state):
@@ -97,7 +99,7 @@ def _prefix(system: System) -> Trace:
 
 
 def _trace(system: System, way: Trace, parents: dict[State, State | None], end: State) -> Trace:
-    """Alike instances keep their places in it, whatever was swapped on the way."""
+    """Replay the path to `end`, so that instances keep their ordinals although the search swaps symmetric ones."""
     path = [end]
     while (parent := parents[path[-1]]) is not None:
         path.append(parent)
@@ -108,23 +110,23 @@ def _trace(system: System, way: Trace, parents: dict[State, State | None], end: 
     return tuple(trace)
 
 
-SAYINGS = {
+STEP_DESCRIPTIONS = {
     "start_election": "starts an election with epoch {}",
-    "try again": "was told sizes by a refusal, and starts an election with epoch {}",
-    "change to 3": "is asked to take over with three members, and starts an election with epoch {}",
-    "change to 5": "is asked to take over with five members, and starts an election with epoch {}",
-    "discard": "drops what it has of an earlier life, as members confirm to the primary of epoch {}",
-    "grant": "grants epoch {}",
-    "lead": "has the votes for epoch {}, and leads",
+    "try again": "learns cluster sizes from a refusal, and starts an election with epoch {}",
+    "change to 3": "is asked to shrink the cluster to three, and starts an election with epoch {}",
+    "change to 5": "is asked to grow the cluster to five, and starts an election with epoch {}",
+    "discard": "discards an earlier cluster's data, as the primary of epoch {} has its standbys",
+    "grant": "votes for epoch {}",
+    "lead": "has the votes for epoch {}, and is promoted",
     "lead and die": "has the votes for epoch {}, and dies before its row is written",
     "close": "gives epoch {} up",
-    "follow": "turns to the primary of epoch {}",
-    "finish": "ends its rewind or clone from the primary of epoch {}, and confirms",
+    "follow": "follows the primary of epoch {}",
+    "finish": "finishes its rewind or clone from the primary of epoch {}, and acknowledges",
     "replay": "replays a record",
-    "receive": "receives a record of epoch {}'s primary, and confirms",
-    "reconnect": "reconnects by itself to the same address, where epoch {} leads now",
+    "receive": "receives a record of epoch {}'s primary, and acknowledges",
+    "reconnect": "reconnects by itself to the same address, where the primary of epoch {} runs now",
     "write": "flushes a client's write, as primary of epoch {}",
-    "step down": "stops its primary of epoch {}, and asks those that hold everything to take over",
+    "step down": "stops its primary of epoch {}, and asks the standbys that have all its WAL to take over",
     "take_over": "is asked to take over",
     "crash": "crashes, and starts again",
     "lose": "loses its volume",
@@ -132,15 +134,17 @@ SAYINGS = {
 
 
 def show(result: Result) -> str:
-    """The whole way, numbered from the healthy cluster; ends with what is broken."""
+    """Return the summary, the numbered steps from the healthy cluster, and the violated invariant."""
     return "\n".join([summary(result), *_steps(result)])
 
 
 def summary(result: Result) -> str:
-    """One line: what was explored, how far, and what came out."""
+    """Return one line with the configuration, the extent of the search and the verdict."""
     end = "every reachable state" if result.complete else f"up to {result.depth} steps"
     verdict = (
-        f"BROKEN after {result.depth} steps" if result.why else "I0 and I1 hold, and the archive is one line"
+        f"BROKEN after {result.depth} steps"
+        if result.why
+        else "I0 and I1 hold, and the archive has no conflict"
     )
     return f"{result.config.name}: {result.states:,} states, {end}, {result.seconds:.1f} s CPU: {verdict}"
 
@@ -152,7 +156,7 @@ def _steps(result: Result) -> Iterator[str]:
             yield "  a healthy cluster:"
         else:
             what, ordinal, epoch = label
-            yield f"  {number}. instance {ordinal} {SAYINGS[what].format(epoch)}"
+            yield f"  {number}. instance {ordinal} {STEP_DESCRIPTIONS[what].format(epoch)}"
         for i, instance in enumerate(state.instances):
             if not before or instance is not before[i]:
                 yield f"       {i}: {_instance(instance)}"
@@ -162,22 +166,22 @@ def _steps(result: Result) -> Iterator[str]:
 
 
 def _instance(instance: Instance) -> str:
-    if isinstance(instance.memory, Lost):
+    if isinstance(instance.record, Lost):
         return "has lost its record"
-    words = [f"promise {instance.memory.promise}", f"floor {instance.memory.floor}"]
-    if len(instance.memory.sizes) > 1:
-        words.append(f"sizes {dict(instance.memory.sizes)}")
+    parts = [f"promise {instance.record.promise}", f"floor {instance.record.floor}"]
+    if len(instance.record.sizes) > 1:
+        parts.append(f"sizes {dict(instance.record.sizes)}")
     if instance.holds:
-        words.append(f"holds {', '.join(str(hold) for hold in instance.holds)}")
+        parts.append(f"holds {', '.join(str(hold) for hold in instance.holds)}")
     if instance.primary:
-        words.append(f"primary of {instance.leads}")
-    elif instance.upstream != NOBODY:
-        words.append(f"receives from {instance.upstream}")
+        parts.append(f"primary of {instance.leads}")
+    elif instance.upstream != NO_EPOCH:
+        parts.append(f"receives from {instance.upstream}")
     if instance.backlog:
-        words.append(f"{instance.backlog} not replayed")
-    words += [f"told {epoch}: {position}" for epoch, position in instance.sent]
-    words.append(f"log {_log(instance.log)}" if instance.whole else "its data is not whole")
-    return ", ".join(words)
+        parts.append(f"{instance.backlog} not replayed")
+    parts += [f"voted for {epoch}: {position}" for epoch, position in instance.sent]
+    parts.append(f"log {_log(instance.log)}" if instance.whole else "its data is incomplete")
+    return ", ".join(parts)
 
 
 def _log(log: Log) -> str:

@@ -1,4 +1,4 @@
-"""Does a healed cluster get a primary again? From any state, every agent ticks, and every message arrives."""
+"""Check liveness: from any state, the cluster must elect a primary once all agents run and all messages arrive."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import replace
 
 from ha.quorum.candidacy import Next, count, next_try
-from ha.quorum.model.state import EARLIER, NOBODY, Instance, State
+from ha.quorum.model.state import EARLIER, NO_EPOCH, Instance, State
 from ha.quorum.model.system import System
 from ha.quorum.next_action import Follow, Reclone, Release, StartElection, StepDown, rank, why_not_follow
 from ha.quorum.record import NEVER, Epoch, Lost, Position, Record
@@ -19,24 +19,24 @@ from ha.quorum.vote import Answer, Bound, Facts, Granted, Peer, Refused, Request
 __all__ = ["Healed", "dead_end", "recovers", "stuck"]
 
 ROUNDS = 40
-"""More than enough for two elections by every instance: what needs longer is taken for stuck."""
+"""More than enough for two elections per instance. A cluster that needs longer counts as stuck."""
 TRIES = 4
-"""The epochs that a refused candidate has time for."""
+"""How many epochs a refused candidate has time to try."""
 
 
 def stuck(system: System, state: State) -> Iterator[tuple[str, str | None]]:
-    """Heal the state in every way: all at once, after a restart of all, and with any one instance gone for good.
+    """Yield each recovery scenario for this state, with None if a primary results, else the final state.
 
-    Yields each way and, if no primary comes of it, what does. Beyond what is promised, and left out: the loss
-    of an instance, or of a volume, while another one is not whole.
+    The scenarios: all instances return, all restart, or any one has failed permanently. Losing an instance or a volume
+    while another instance has incomplete data is not guaranteed to recover, and is skipped.
 
-    And with an instance that nobody can ask: its agent answers, and PostgreSQL will never say what it holds, as it
-    lacks WAL or ends at every start. It is cloned from whoever leads. Where another one is gone for good as well, a
-    person must be able to make one of the rest lead. One that merely lets nobody in is no exception: its files tell
-    what it holds (ha/postgres/status_from_files.py).
+    Further scenarios have one mute instance: its agent answers, but its PostgreSQL never reports a position, because it
+    lacks WAL or crashes at every start. It is recloned from the next primary. If another instance has failed too, `ha
+    unlock` must be able to promote a survivor. An instance that only refuses logins is not mute, because its agent
+    reads the position from the files.
     """
     unfinished = _unfinished(state)
-    lost = any(isinstance(state.instances[i].memory, Lost) for i in unfinished)
+    lost = any(isinstance(state.instances[i].record, Lost) for i in unfinished)
     if len(unfinished) <= 1 or not lost:
         yield "all return", recovers(system, state)
         yield "all restart", recovers(system, state, restarted=True)
@@ -51,14 +51,14 @@ def stuck(system: System, state: State) -> Iterator[tuple[str, str | None]]:
         yield "several are gone", dead_end(system, state)
     if not unfinished and not lost:
         for i in range(len(state.instances)):
-            yield f"nobody can ask instance {i}", recovers(system, state, mute={i}, restarted=True)
+            yield f"instance {i} is mute", recovers(system, state, mute={i}, restarted=True)
             gone = (i + 1) % len(state.instances)
             why = recovers(system, state, dead={gone}, mute={i}, restarted=True)
-            yield f"nobody can ask instance {i}, and {gone} is gone", why
+            yield f"instance {i} is mute, and {gone} is gone", why
 
 
 def dead_end(system: System, state: State) -> str | None:
-    """Return which of the configuration's `gone` leave the others without a primary, as a sentence; or None."""
+    """Describe a set in `Config.gone` whose failure leaves the other instances without a primary, or return None."""
     unfinished = _unfinished(state)
     for dead in system.config.gone:
         if unfinished.issubset(dead) and recovers(system, state, dead=dead):
@@ -67,8 +67,8 @@ def dead_end(system: System, state: State) -> str | None:
 
 
 def _unfinished(state: State) -> set[int]:
-    """Return the ordinals whose data is not whole, but for those that were never members."""
-    members = max(largest(n.memory) for n in state.instances if not n.foreign)
+    """Return the ordinals with incomplete data, except instances that have never had a vote."""
+    members = max(largest(n.record) for n in state.instances if not n.foreign)
     return {i for i in range(members) if not state.instances[i].whole}
 
 
@@ -80,10 +80,10 @@ def recovers(
     mute: Iterable[int] = (),
     restarted: bool = False,
 ) -> str | None:
-    """None when those that live end with one primary that has all and its standbys; else what they ended with.
+    """Return None if the survivors end with a primary that has standbys and all acknowledged writes, else why not.
 
-    dead: those that never come back. mute: those that nobody can ask, so that it is enough if a person can go on.
-    restarted: the others crash once first (the cold start).
+    dead: instances that never return. mute: instances that cannot report a position; with any of them, recovery by `ha
+    unlock` is enough. restarted: all survivors crash once first (a cold start).
     """
     healed = Healed(system, state, set(dead), set(mute))
     if restarted:
@@ -92,7 +92,7 @@ def recovers(
             if i in healed.mute:
                 healed.put(i, system.steps[i].step_down(healed.instances[i]))
     for _ in range(ROUNDS):
-        if healed.round() and healed.well():
+        if healed.round() and healed.is_healthy():
             return healed.lost(state)
     if healed.mute and healed.unlock():
         return None
@@ -100,12 +100,12 @@ def recovers(
 
 
 class Healed:
-    """The instances of one state, that from now on hear one another at once."""
+    """Simulates the instances of one state on a network that delivers every message immediately."""
 
     def __init__(self, system: System, state: State, dead: set[int], mute: set[int]) -> None:
         self.system = system
         self.mute = mute
-        # Every replay ends at some time.
+        # Assume that every standby eventually finishes its replay.
         self.instances = [
             (steps.replay(n, n.backlog) if n.backlog else None) or n
             for steps, n in zip(system.steps, state.instances, strict=True)
@@ -113,26 +113,26 @@ class Healed:
         self.alive = [i for i in range(len(self.instances)) if i not in dead]
         self._quiet = 0
         self._failed = Counter[int]()
-        self._handed_over = False
+        self._switched_over = False
         self._described: dict[tuple[int, Instance, bool, int], Peer] = {}
 
     def put(self, i: int, after: Instance | None) -> None:
-        """Instance `i` has become `after`, if it could."""
+        """Replace instance `i` with `after`, unless the step was impossible (None)."""
         self.instances[i] = self.instances[i] if after is None else after
 
     def round(self) -> bool:
-        """Every agent ticks once; whether nothing has changed."""
+        """Run one iteration of every agent's loop, and return whether nothing changed."""
         before = list(self.instances)
         for i in self.alive:
             self._tick(i)
         self._quiet = self._quiet + 1 if before == self.instances else 0
         return self._quiet > 0
 
-    def well(self) -> bool:
-        """Whether one of them is primary and all others stream from it; at least k, when one is gone for good.
+    def is_healthy(self) -> bool:
+        """Return whether there is a primary and all others stream from it; k suffice if an instance is dead.
 
-        With five instances one may stay bound to an epoch that only the lost instance can close, until a handoff
-        begins a newer one.
+        With five instances, one may keep a hold on an epoch that only the dead instance could close. It stays detached
+        until a switchover starts a newer epoch.
         """
         leader = self._leader()
         if leader is None:
@@ -146,7 +146,7 @@ class Healed:
         return sum(streams[: leader.members]) >= self._sync_standbys(leader)
 
     def lost(self, state: State) -> str | None:
-        """What the primary lacks of what was ever acknowledged; None when it lacks nothing."""
+        """Describe an acknowledged write that the primary lacks, or return None."""
         leader = self._leader()
         assert leader is not None
         for epoch, lsn in state.shared.acked:
@@ -155,26 +155,26 @@ class Healed:
         return None
 
     def unlock(self) -> bool:
-        """Whether one of them wins because a person says so, and gives up those that nobody can ask."""
+        """Return whether `ha unlock`, excluding the mute instances, can promote some instance."""
         for i in self.alive:
             quorum = self.system.steps[i].quorum(self.instances[i])
             decided = may_unlock(quorum, self._peer(i), self._peers(i), frozenset(self.mute))
             if isinstance(decided, Unlock) and not self.instances[i].foreign:
-                self._stand(i)
+                self._start_election(i)
                 return self._win(i, forced=len(decided.voters)) is not None
         return False
 
     def facts(self, i: int) -> Facts:
-        """The truth about instance `i`, now that all can be heard."""
+        """Return the facts that the agent of instance `i` observes on a working network."""
         instance = self.instances[i]
-        upstream = next((n for n in self._living() if n.leads == instance.upstream != NOBODY), None)
+        upstream = next((n for n in self._living() if n.leads == instance.upstream != NO_EPOCH), None)
         assured = upstream is not None and self._is_confirmed(upstream)
         return Facts(
             primary=instance.primary,
             whole=instance.whole,
-            receiving=instance.upstream != NOBODY,
+            receiving=instance.upstream != NO_EPOCH,
             replayed=i not in self.mute,
-            following=Epoch(instance.upstream) if instance.upstream != NOBODY else None,
+            following=Epoch(instance.upstream) if instance.upstream != NO_EPOCH else None,
             lsn=len(instance.log),
             confirming=self._confirming(instance) if instance.primary else 0,
             assured=Epoch(instance.upstream) if assured else None,
@@ -182,16 +182,16 @@ class Healed:
 
     def _tick(self, i: int) -> None:
         instance, steps = self.instances[i], self.system.steps[i]
-        if instance.asks != NOBODY:
+        if instance.asks != NO_EPOCH:
             return self._campaign(i)
         if i >= FEWEST and self._join(i):
             return None
         peers, quorum = self._peers(i), steps.quorum(instance)
-        # The random pause of rule 15 lets others ask between the tries of one that fails.
+        # Model the random back-off of rule 15, which gives others a turn between a failing candidate's attempts.
         pause = self._failed[i]
         due = i not in self.mute and self._quiet > pause
         due = due and self._quiet > pause + rank(quorum, self._position(instance), peers)
-        match self.system.rules.decide(quorum, instance.memory, self.facts(i), peers, election_due=due):
+        match self.system.rules.decide(quorum, instance.record, self.facts(i), peers, election_due=due):
             case StepDown():
                 self.put(i, steps.step_down(instance))
             case Release(closed):
@@ -199,43 +199,43 @@ class Healed:
             case Follow(ordinal) if instance.foreign and not self.instances[ordinal].foreign:
                 pass
             case Follow(ordinal) | Reclone(_, ordinal):
-                heard = tuple((j, self.instances[j]) for j in self.alive)
+                respondents = tuple((j, self.instances[j]) for j in self.alive)
                 begun = replace(instance, whole=False) if i in self.mute else instance
-                self.put(i, steps.follow(begun, self.instances[ordinal], heard))
+                self.put(i, steps.follow(begun, self.instances[ordinal], respondents))
             case StartElection():
-                self._stand(i)
+                self._start_election(i)
                 self._campaign(i)
             case _:
                 self._stream(i)
 
     def _join(self, i: int) -> bool:
-        """Do what the agents do for one outside that cannot follow a confirmed primary; tell whether they did."""
+        """Unblock a non-voting instance that cannot follow the primary, as the agents do. Return whether it acted."""
         instance, leader = self.instances[i], self._leader()
         if leader is None or i < leader.members or not self._is_confirmed(leader):
             return False
         if instance.foreign:
             self.put(i, self.system.steps[i].discard(instance))
             return True
-        barred = isinstance(instance.memory, Record) and why_not_follow(instance.memory, Epoch(leader.leads))
-        if not barred or not self._quiet or self._handed_over:
+        barred = isinstance(instance.record, Record) and why_not_follow(instance.record, Epoch(leader.leads))
+        if not barred or not self._quiet or self._switched_over:
             return False
-        owner, self._handed_over = self.instances.index(leader), True
+        owner, self._switched_over = self.instances.index(leader), True
         self.put(owner, self.system.steps[owner].step_down(leader))
         return True
 
     def _stream(self, i: int) -> None:
         instance = self.instances[i]
         for leader in self._living():
-            if leader.leads == instance.upstream != NOBODY:
+            if leader.leads == instance.upstream != NO_EPOCH:
                 self.put(i, self.system.steps[i].finish(instance, leader))
                 self.mute.discard(i)
 
-    def _stand(self, i: int) -> None:
-        seen = max(n.memory.highest for n in self._living() if isinstance(n.memory, Record))
+    def _start_election(self, i: int) -> None:
+        seen = max(n.record.highest for n in self._living() if isinstance(n.record, Record))
         self.put(i, self.system.steps[i].start_election(self.instances[i], (seen,), (), None))
 
     def _campaign(self, i: int) -> None:
-        """All of a candidacy at once: ask, count, lead or close."""
+        """Run a whole election in one step: request votes, count them, then promote or close the epoch."""
         votes, steps = self._win(i), self.system.steps[i]
         if votes is None:
             self._failed[i] += 1
@@ -244,31 +244,31 @@ class Healed:
             self.put(i, steps.lead(self.instances[i], votes, False))
 
     def _win(self, i: int, forced: int | None = None) -> tuple[tuple[int, Position], ...] | None:
-        """Return the votes that let it lead, or None; it tries again when refusals tell it sizes."""
+        """Return the winning votes, or None. The candidate retries if refusals report cluster sizes that it lacks."""
         steps = self.system.steps[i]
         for _ in range(TRIES):
             instance = self.instances[i]
-            request = Request(Epoch(instance.asks), sizes=sizes_of(instance.memory))
+            request = Request(Epoch(instance.asks), sizes=sizes_of(instance.record))
             asked = self.system.asked(instance)
             answers = {j: self._ask(j, request) for j in self.alive if j != i and j < asked}
-            verdict = count(steps.quorum(instance), instance.memory, self.facts(i), answers, forced)
+            verdict = count(steps.quorum(instance), instance.record, self.facts(i), answers, forced)
             step = next_try(verdict, answers, 0.0)
             if step is Next.LEAD:
                 return tuple((j, a.position) for j, a in answers.items() if isinstance(a, Granted))
             refusals = [a for a in answers.values() if isinstance(a, Refused)]
-            told = merged(*(refusal.sizes for refusal in refusals))
-            if step is not Next.AGAIN or not told:
+            sizes = merged(*(refusal.sizes for refusal in refusals))
+            if step is not Next.AGAIN or not sizes:
                 break
-            self.put(i, steps.start_election(instance, tuple(a.seen for a in refusals), told, None))
+            self.put(i, steps.start_election(instance, tuple(a.seen for a in refusals), sizes, None))
         return None
 
     def _ask(self, j: int, request: Request) -> Answer:
         instance, steps = self.instances[j], self.system.steps[j]
-        bound = self.system.rules.consider(steps.quorum(instance), instance.memory, self.facts(j), request)
+        bound = self.system.rules.consider(steps.quorum(instance), instance.record, self.facts(j), request)
         if not isinstance(bound, Bound):
             return bound
         self.put(j, steps.grant(instance, request.epoch, request.sizes))
-        return answer(self.instances[j].memory, self.facts(j), request.epoch)
+        return answer(self.instances[j].record, self.facts(j), request.epoch)
 
     def _peers(self, i: int) -> list[Peer]:
         return [self._peer(j) for j in self.alive if j != i]
@@ -280,7 +280,7 @@ class Healed:
         if key not in self._described:
             self._described[key] = Peer(
                 j,
-                instance.memory,
+                instance.record,
                 Epoch(instance.leads) if instance.primary else None,
                 self._position(instance),
                 whole=instance.whole,
@@ -291,7 +291,7 @@ class Healed:
         return self._described[key]
 
     def _position(self, instance: Instance) -> Position:
-        record = instance.memory
+        record = instance.record
         return position(record, len(instance.log)) if isinstance(record, Record) else Position(NEVER, 0)
 
     def _living(self) -> list[Instance]:

@@ -1,6 +1,6 @@
-"""What is explored of a change of the number of members.
+"""The configurations that change the cluster size between three and five.
 
-Five instances have many states, so most explorations begin after scripted steps.
+Five instances have many states, so most explorations start after a scripted prefix.
 """
 
 from __future__ import annotations
@@ -9,9 +9,9 @@ from collections.abc import Mapping
 from dataclasses import replace
 
 from ha.quorum.model.resize_rules import WEAKENED
-from ha.quorum.model.state import NOBODY, Config, Label, Left, Volume
+from ha.quorum.model.state import NO_EPOCH, Budget, Config, Label, Volume
 
-__all__ = ["DEEP", "NO_WAY_ON", "UNIT", "WEAK"]
+__all__ = ["DEEP", "UNIT", "WEAK", "WEAK_LIVENESS"]
 
 Script = tuple[Label, ...]
 
@@ -32,37 +32,41 @@ def _written(epoch: int, *standbys: int) -> Script:
     return ("write", epoch % 5, epoch), *_each("receive", epoch, *standbys)
 
 
-def _five(name: str, left: Left, candidates: tuple[int, ...], prefix: Script = ()) -> Config:
-    return Config(f"resize from 5: {name}", 5, 2, left, candidates, prefix=prefix, gone=((3, 4),))
+def _five(name: str, budget: Budget, candidates: tuple[int, ...], prefix: Script = ()) -> Config:
+    return Config(f"resize from 5: {name}", 5, 2, budget, candidates, prefix=prefix, gone=((3, 4),))
 
 
 def _three(
-    name: str, left: Left, candidates: tuple[int, ...], prefix: Script = (), volume: Volume = Volume.STREAMING
+    name: str,
+    budget: Budget,
+    candidates: tuple[int, ...],
+    prefix: Script = (),
+    volume: Volume = Volume.STREAMING,
 ) -> Config:
     name, outside = f"resize from 3: {name}", (volume, volume)
-    return Config(name, 3, 1, left, candidates, prefix=prefix, outside=outside, gone=((3, 4),))
+    return Config(name, 3, 1, budget, candidates, prefix=prefix, outside=outside, gone=((3, 4),))
 
 
 TO_THREE = _elected("change to 3", 1, 0, 2)
 TO_FIVE = _elected("change to 5", 1, 2, 3)
 WRITE = _written(0)
-LOSS = _each("lose", NOBODY, 1)
+LOSS = _each("lose", NO_EPOCH, 1)
 
-SHRINK = _five("a write on 0, 3 and 4", Left(1, 1, changes=1), (1,), _written(0, 3, 4))
-SHRINK_WRITING = _five("a write on 0 and 2", Left(1, 1, changes=1), (1,), _written(0, 2))
-GROW = _three("a write on 0 and 2", Left(1, 1, changes=1), (1,), _written(0, 2))
-GROW_WRITING = _three("a write on 0 and 3", Left(1, 1, changes=1), (1,), _written(0, 3))
+SHRINK = _five("a write on 0, 3 and 4", Budget(1, 1, changes=1), (1,), _written(0, 3, 4))
+SHRINK_WRITING = _five("a write on 0 and 2", Budget(1, 1, changes=1), (1,), _written(0, 2))
+GROW = _three("a write on 0 and 2", Budget(1, 1, changes=1), (1,), _written(0, 2))
+GROW_WRITING = _three("a write on 0 and 3", Budget(1, 1, changes=1), (1,), _written(0, 3))
 UNRECEIVED = _five(
-    "nobody has the first record of the three",
-    Left(2, 1, changes=1),
+    "no standby has the first record after shrinking",
+    Budget(2, 1, changes=1),
     (0, 1),
     _written(0, 3, 4) + _elected("change to 3", 15, 1, 3, 4) + _each("follow", 15, 1, 2),
 )
-GROWN = _three("1, 3 and 4 have acknowledged", Left(2, changes=1), (1, 2), TO_FIVE + _followed(1, 3, 4))
+GROWN = _three("1, 3 and 4 have acknowledged", Budget(2, changes=1), (1, 2), TO_FIVE + _followed(1, 3, 4))
 GROWN_UNSEEN = replace(GROWN, name=f"{GROWN.name}, 0 knows nothing", candidates=(0, 1))
 FAILED_OVER = _three(
-    "0 has asked for five in vain, and missed a failover",
-    Left(3, 1, changes=1),
+    "0 failed to grow the cluster, and missed a failover",
+    Budget(3, 1, changes=1),
     (0, 1),
     (
         ("change to 5", 0, 15),
@@ -73,35 +77,37 @@ FAILED_OVER = _three(
     ),
 )
 VOTER_LOST = _three(
-    "a voter loses its volume", Left(1, 1, 0, 1, 1), (2,), WRITE + _elected("change to 5", 2, 1, 3) + LOSS
+    "a voter loses its volume", Budget(1, 1, 0, 1, 1), (2,), WRITE + _elected("change to 5", 2, 1, 3) + LOSS
 )
 OUTSIDER_ASKS = _three(
     "only a lost volume knew of the candidate 3",
-    Left(3, 1, 0, 1, 2),
+    Budget(3, 1, 0, 1, 2),
     (1, 2, 3),
     (*WRITE, ("change to 5", 1, 1), ("grant", 3, 1), ("start_election", 3, 3), ("grant", 1, 3), *LOSS),
 )
 NEVER_LED = _five(
-    "three were asked for in vain, and only a lost volume knew that 3 leads",
-    Left(2, 1, 0, 1, 1),
+    "shrinking failed, and only a lost volume knew that 3 is primary",
+    Budget(2, 1, 0, 1, 1),
     (2, 3),
     (*WRITE, *_elected("start_election", 3, 1, 4), *LOSS, ("change to 3", 2, 2), ("close", 2, 2)),
 )
-FOREIGN = _three("foreign volumes, 3 stands", Left(1), (3,), volume=Volume.FOREIGN)
-FOREIGN_ASKED = _three("foreign volumes, 1 and 3 stand", Left(2), (1, 3), volume=Volume.FOREIGN)
+FOREIGN = _three("foreign volumes, 3 is a candidate", Budget(1), (3,), volume=Volume.FOREIGN)
+FOREIGN_ASKED = _three("foreign volumes, 1 and 3 are candidates", Budget(2), (1, 3), volume=Volume.FOREIGN)
 FOREIGN_ASKS = _three(
     "foreign volumes, 4 has voted for 3",
-    Left(2, changes=1),
+    Budget(2, changes=1),
     (1, 3),
     (("try again", 3, 918), ("grant", 4, 918)),
     Volume.FOREIGN,
 )
-PROMOTED = replace(_five("1 leads the three", Left(1, changes=1), (1,), TO_THREE), gone=((1,), (3, 4)))
+PROMOTED = replace(
+    _five("1 is primary after shrinking", Budget(1, changes=1), (1,), TO_THREE), gone=((1,), (3, 4))
+)
 LEFT_OVER = replace(
-    _five("3 and 4 return with their volumes", Left(2, changes=1), (1, 3), TO_THREE + _followed(1, 0, 2)),
+    _five("3 and 4 return with their volumes", Budget(2, changes=1), (1, 3), TO_THREE + _followed(1, 0, 2)),
     gone=((1, 3, 4),),
 )
-AND_BACK = _three("and back", Left(2, changes=2), (1, 2), TO_FIVE + _followed(1, 0, 2, 3, 4))
+AND_BACK = _three("and back", Budget(2, changes=2), (1, 2), TO_FIVE + _followed(1, 0, 2, 3, 4))
 
 
 def _weakened(bounds: Mapping[str, Config]) -> Mapping[str, Config]:
@@ -110,57 +116,57 @@ def _weakened(bounds: Mapping[str, Config]) -> Mapping[str, Config]:
 
 WEAK = _weakened(
     {
-        "the new number alone elects": SHRINK,
-        "the old number alone elects": GROWN,
-        "the old number ends with the election": UNRECEIVED,
-        "the old number ends when the new primary is followed": UNRECEIVED,
-        "a voter does not tell what the candidate lacks": GROWN_UNSEEN,
+        "only the new size needs a quorum": SHRINK,
+        "only the old size needs a quorum": GROWN,
+        "the old size stops counting with the election": UNRECEIVED,
+        "the old size stops counting when the new primary is followed": UNRECEIVED,
+        "a voter accepts a candidate that lacks a size": GROWN_UNSEEN,
         "a vote does not record the sizes": GROWN,
-        "a follower does not take the sizes over": FAILED_OVER,
-        "an instance outside has a vote": GROW,
-        "an instance outside confirms": GROW_WRITING,
+        "a standby does not adopt its primary's sizes": FAILED_OVER,
+        "a non-voting instance's vote counts": GROW,
+        "a non-voting instance acknowledges commits": GROW_WRITING,
         "ANY k follows the settings": SHRINK_WRITING,
         "an empty instance asks its primary only": VOTER_LOST,
-        "an empty instance asks members only": OUTSIDER_ASKS,
-        "an empty instance waits for the newest number only": NEVER_LED,
-        "anybody may be a candidate": FOREIGN,
-        "anybody may be followed": FOREIGN,
-        "a candidate asks those outside": FOREIGN_ASKED,
-        "five are asked for before 3 and 4 stream": FOREIGN_ASKS,
+        "an empty instance asks voting instances only": OUTSIDER_ASKS,
+        "an empty instance waits for the newest size only": NEVER_LED,
+        "any instance may be a candidate": FOREIGN,
+        "any primary may be followed": FOREIGN,
+        "a candidate asks non-voting instances": FOREIGN_ASKED,
+        "the cluster grows before 3 and 4 stream": FOREIGN_ASKS,
     }
 )
 """The weakened rules that lose a write."""
 
-NO_WAY_ON = _weakened(
+WEAK_LIVENESS = _weakened(
     {
-        "an instance outside follows before members confirm": PROMOTED,
-        "a former member may be a candidate": LEFT_OVER,
+        "a non-voting instance follows too early": PROMOTED,
+        "a removed instance may be a candidate": LEFT_OVER,
     }
 )
-"""The weakened rules that leave the others without a primary when those in `gone` are gone."""
+"""The weakened rules that prevent an election once the instances in `Config.gone` have failed."""
 
 UNIT: tuple[Config, ...] = (
-    _five("a crash", Left(1, 0, 1, changes=1), (1,)),
-    _three("a crash", Left(1, 0, 1, changes=1), (1,)),
+    _five("a crash", Budget(1, 0, 1, changes=1), (1,)),
+    _three("a crash", Budget(1, 0, 1, changes=1), (1,)),
     AND_BACK,
     LEFT_OVER,
     FOREIGN,
 )
 
 DEEP: tuple[Config, ...] = (
-    _five("a write, a crash", Left(1, 1, 1, changes=1), (1,)),
-    _three("a write, a crash", Left(1, 1, 1, changes=1), (1,)),
-    _five("a write, a lost volume", Left(1, 1, 0, 1, 1), (1,)),
-    _three("a write, a lost volume", Left(1, 1, 0, 1, 1), (1,)),
-    replace(_five("a winner dies before its row", Left(1, 0, 1, changes=1), (1,)), split=True),
-    replace(_three("a winner dies before its row", Left(1, 0, 1, changes=1), (1,)), split=True),
-    _three("empty volumes, a write", Left(1, 1, changes=1), (1,), volume=Volume.EMPTY),
-    _three("foreign volumes, a lost one", Left(1, 0, 0, 1, 1), (1, 3), volume=Volume.FOREIGN),
-    _three("and back at once, a crash", Left(2, 0, 1, changes=2), (1, 2), TO_FIVE),
-    _five("and back at once, a crash", Left(2, 0, 1, changes=2), (1, 2), TO_THREE),
+    _five("a write, a crash", Budget(1, 1, 1, changes=1), (1,)),
+    _three("a write, a crash", Budget(1, 1, 1, changes=1), (1,)),
+    _five("a write, a lost volume", Budget(1, 1, 0, 1, 1), (1,)),
+    _three("a write, a lost volume", Budget(1, 1, 0, 1, 1), (1,)),
+    replace(_five("a winner dies before its row", Budget(1, 0, 1, changes=1), (1,)), split=True),
+    replace(_three("a winner dies before its row", Budget(1, 0, 1, changes=1), (1,)), split=True),
+    _three("empty volumes, a write", Budget(1, 1, changes=1), (1,), volume=Volume.EMPTY),
+    _three("foreign volumes, a lost one", Budget(1, 0, 0, 1, 1), (1, 3), volume=Volume.FOREIGN),
+    _three("and back at once, a crash", Budget(2, 0, 1, changes=2), (1, 2), TO_FIVE),
+    _five("and back at once, a crash", Budget(2, 0, 1, changes=2), (1, 2), TO_THREE),
     _five(
-        "4 leads, a write, a crash",
-        Left(2, 1, 1, changes=1),
+        "4 is primary, a write, a crash",
+        Budget(2, 1, 1, changes=1),
         (1, 4),
         _elected("start_election", 4, 0, 1) + _followed(4, 0, 1, 2, 3),
     ),

@@ -1,4 +1,4 @@
-"""The decisions as the model calls them, and with one of them weakened: what it must find a counter-example for."""
+"""The decision functions that the model calls, and weakened versions for which it must find counterexamples."""
 
 from __future__ import annotations
 
@@ -26,8 +26,8 @@ History = tuple[Term, ...]
 Unvoted = Callable[[Quorum, Memory, Facts], Epoch | None]
 
 
-def _asked(memory: Memory, lsn: int) -> int:
-    return max(counting(memory, lsn), default=5)
+def _asked(record: Memory, lsn: int) -> int:
+    return max(counting(record, lsn), default=5)
 
 
 def _of_its_epoch(quorum: Quorum) -> Quorum:
@@ -36,17 +36,16 @@ def _of_its_epoch(quorum: Quorum) -> Quorum:
 
 @dataclass(frozen=True)
 class Rules:
-    """What decides.
+    """The decision functions of one exploration; by default those of the real agent.
 
-    Three stand for what the agents do. asked: a candidate asks the ordinals below this number. standby_names: whose
-    confirmations a primary waits for, and for how many. wal_end: the LSN that a standby compares with a new primary's
-    history.
+    Three fields model agent code outside ha.quorum. asked: a candidate requests votes from the ordinals below this
+    number. standby_names: which standbys a primary waits for, and how many. wal_end: the LSN that a standby compares
+    with a new primary's history.
 
-    The last five exist only to be weakened. hasty: a primary asks for five before 3 and 4 have joined.
-    stored: the upstream that was followed last comes back with the
-    next start of PostgreSQL. unbound: a walreceiver reconnects by itself to whatever runs at that address.
-    start, take_over: the epoch with which an instance leads without a vote after a start, or when
-    a stopped primary that found it to hold everything asks it to.
+    The last five fields only introduce bugs. hasty: a primary grows the cluster to five before 3 and 4 have joined.
+    stored: the last upstream survives a restart of PostgreSQL. unbound: a walreceiver reconnects by itself to any
+    primary at the same address. start, take_over: return an epoch in which an instance is promoted without an election,
+    after a restart or in a switchover.
     """
 
     consider: Callable[[Quorum, Memory, Facts, Request], Bound | Refused | Silent] = vote.consider
@@ -80,20 +79,20 @@ class Rules:
 REAL = Rules()
 
 
-See = Callable[[History], History]
+Distortion = Callable[[History], History]
 
 
-def _compare(see: See) -> Rules:
-    """Positions are told and compared as if the data had another history."""
+def _compare(distort: Distortion) -> Rules:
+    """Return rules that compute and compare positions from a history distorted by `distort`."""
 
-    def seen(memory: Memory) -> Memory:
-        return replace(memory, history=see(memory.history)) if isinstance(memory, Record) else memory
+    def seen(record: Memory) -> Memory:
+        return replace(record, history=distort(record.history)) if isinstance(record, Record) else record
 
-    def answer(memory: Memory, facts: Facts, epoch: Epoch) -> Answer:
-        return vote.answer(seen(memory), facts, epoch)
+    def answer(record: Memory, facts: Facts, epoch: Epoch) -> Answer:
+        return vote.answer(seen(record), facts, epoch)
 
-    def count(quorum: Quorum, memory: Memory, facts: Facts, answers: Mapping[int, Answer]) -> Verdict:
-        return candidacy.count(quorum, seen(memory), facts, answers)
+    def count(quorum: Quorum, record: Memory, facts: Facts, answers: Mapping[int, Answer]) -> Verdict:
+        return candidacy.count(quorum, seen(record), facts, answers)
 
     return Rules(answer=answer, count=count)
 
@@ -103,7 +102,7 @@ def _by_timeline(history: History) -> History:
 
 
 def _by_row(history: History) -> History:
-    # The row is the second record of a term: the first one still looks like the term before.
+    # The epoch's row is the second record of a term, so the first record is attributed to the previous term.
     return tuple(term._replace(after=term.after + (term.epoch > 0)) for term in history)
 
 
@@ -117,98 +116,98 @@ def _way_by_timeline(mine: History, lsn: int, theirs: History) -> Way:
     return timeline.way_back(_by_timeline(entered), lsn, _by_timeline(theirs))
 
 
-def _forgets_promise(memory: Memory) -> Bound | Lost:
-    return recovery.restart(recovery.without_promises(memory) if isinstance(memory, Record) else memory)
+def _forgets_promise(record: Memory) -> Bound | Lost:
+    return recovery.restart(recovery.without_promises(record) if isinstance(record, Record) else record)
 
 
-def _always_in_place(memory: Memory) -> Bound | Lost:
-    bound = recovery.restart(memory)
+def _always_in_place(record: Memory) -> Bound | Lost:
+    bound = recovery.restart(record)
     if isinstance(bound, Bound) and bound.record.leading != NEVER:
-        return Bound(bound.record, (Act.RESUME, Act.WRITE_EPOCH))
+        return Bound(bound.record, (Act.RESUME,))
     return bound
 
 
-def _timer(record: Record, words: Mapping[Epoch, EpochState]) -> Record:
+def _timer(record: Record, states: Mapping[Epoch, EpochState]) -> Record:
     return replace(record, holds=frozenset() if record.asking is None else frozenset({record.asking}))
 
 
 def _still_receiving(
-    quorum: Quorum, memory: Memory, facts: Facts, request: Request
+    quorum: Quorum, record: Memory, facts: Facts, request: Request
 ) -> Bound | Refused | Silent:
-    bound = vote.consider(quorum, memory, facts, request)
-    return Bound(bound.record, (Act.TELL,)) if isinstance(bound, Bound) and not facts.primary else bound
+    bound = vote.consider(quorum, record, facts, request)
+    return Bound(bound.record) if isinstance(bound, Bound) and not facts.primary else bound
 
 
-def _receiving_or_not(memory: Memory, facts: Facts, epoch: Epoch) -> Answer:
-    return vote.answer(memory, replace(facts, receiving=False), epoch)
+def _receiving_or_not(record: Memory, facts: Facts, epoch: Epoch) -> Answer:
+    return vote.answer(record, replace(facts, receiving=False), epoch)
 
 
-def _replayed_position(memory: Memory, facts: Facts, epoch: Epoch) -> Answer:
-    return vote.answer(memory, replace(facts, flushed=facts.lsn), epoch)
+def _replayed_position(record: Memory, facts: Facts, epoch: Epoch) -> Answer:
+    return vote.answer(record, replace(facts, flushed=facts.lsn), epoch)
 
 
-def _one_hold(quorum: Quorum, memory: Memory, facts: Facts, request: Request) -> Bound | Refused | Silent:
-    bound = vote.consider(quorum, memory, facts, request)
+def _one_hold(quorum: Quorum, record: Memory, facts: Facts, request: Request) -> Bound | Refused | Silent:
+    bound = vote.consider(quorum, record, facts, request)
     if isinstance(bound, Bound):
         bound = replace(bound, record=replace(bound.record, holds=frozenset({request.epoch})))
     return bound
 
 
-def _overwritten(quorum: Quorum, memory: Memory, facts: Facts, request: Request) -> Bound | Refused | Silent:
-    """The vote is told, and its record lost to one that was made before it."""
-    bound = vote.consider(quorum, memory, facts, request)
-    return replace(bound, record=memory) if isinstance(bound, Bound) and isinstance(memory, Record) else bound
+def _overwritten(quorum: Quorum, record: Memory, facts: Facts, request: Request) -> Bound | Refused | Silent:
+    """Vote, but lose the new record, as if a concurrent earlier decision had overwritten it."""
+    bound = vote.consider(quorum, record, facts, request)
+    return replace(bound, record=record) if isinstance(bound, Bound) and isinstance(record, Record) else bound
 
 
-def _told_all_the_same(memory: Memory, facts: Facts, epoch: Epoch) -> Answer:
-    if isinstance(memory, Record):
-        memory = replace(memory, promise=max(memory.promise, epoch), holds=memory.holds | {epoch})
-    return vote.answer(memory, facts, epoch)
+def _answers_anyway(record: Memory, facts: Facts, epoch: Epoch) -> Answer:
+    if isinstance(record, Record):
+        record = replace(record, promise=max(record.promise, epoch), holds=record.holds | {epoch})
+    return vote.answer(record, facts, epoch)
 
 
-def _visible(quorum: Quorum, memory: Memory, facts: Facts, answers: Mapping[int, Answer]) -> Verdict:
-    heard = len(answers) + 1
-    return candidacy.count(quorum, memory, facts, answers, forced=heard // 2 + 1)
+def _visible(quorum: Quorum, record: Memory, facts: Facts, answers: Mapping[int, Answer]) -> Verdict:
+    respondents = len(answers) + 1
+    return candidacy.count(quorum, record, facts, answers, forced=respondents // 2 + 1)
 
 
-def _majority(quorum: Quorum, memory: Memory, facts: Facts, answers: Mapping[int, Answer]) -> Verdict:
-    return candidacy.count(replace(quorum, sync_standbys=quorum.members), memory, facts, answers)
+def _majority(quorum: Quorum, record: Memory, facts: Facts, answers: Mapping[int, Answer]) -> Verdict:
+    return candidacy.count(replace(quorum, sync_standbys=quorum.members), record, facts, answers)
 
 
-def _unbound(memory: Memory, epoch: Epoch, history: History | None, sizes: Sizes) -> Bound | str:
-    bound = next_action.follow(memory, epoch, history, sizes)
-    if isinstance(bound, Bound) and isinstance(memory, Record):
-        bound = replace(bound, record=replace(bound.record, floor=memory.floor, promise=memory.promise))
+def _unbound(record: Memory, epoch: Epoch, history: History | None, sizes: Sizes) -> Bound | str:
+    bound = next_action.follow(record, epoch, history, sizes)
+    if isinstance(bound, Bound) and isinstance(record, Record):
+        bound = replace(bound, record=replace(bound.record, floor=record.floor, promise=record.promise))
     return bound
 
 
 def _stays_candidate(
-    quorum: Quorum, memory: Memory, facts: Facts, request: Request
+    quorum: Quorum, record: Memory, facts: Facts, request: Request
 ) -> Bound | Refused | Silent:
-    bound = vote.consider(quorum, memory, facts, request)
-    if isinstance(bound, Bound) and isinstance(memory, Record) and memory.asking is not None:
-        holds = bound.record.holds | {memory.asking}
-        kept = replace(bound.record, asking=memory.asking, closed=memory.closed, holds=holds)
-        bound = replace(bound, record=kept)
+    bound = vote.consider(quorum, record, facts, request)
+    if isinstance(bound, Bound) and isinstance(record, Record) and record.asking is not None:
+        holds = bound.record.holds | {record.asking}
+        base = replace(bound.record, asking=record.asking, closed=record.closed, holds=holds)
+        bound = replace(bound, record=base)
     return bound
 
 
-def _unpromised(memory: Memory) -> Memory:
-    """A candidate that looks at its own epoch only."""
-    if not isinstance(memory, Record) or memory.asking is None:
-        return memory
-    return replace(memory, promise=memory.asking, holds=frozenset({memory.asking}))
+def _unpromised(record: Memory) -> Memory:
+    """Return the record as seen by a candidate that ignores every epoch but its own."""
+    if not isinstance(record, Record) or record.asking is None:
+        return record
+    return replace(record, promise=record.asking, holds=frozenset({record.asking}))
 
 
-def _counts_anyway(quorum: Quorum, memory: Memory, facts: Facts, answers: Mapping[int, Answer]) -> Verdict:
-    return candidacy.count(quorum, _unpromised(memory), facts, answers)
+def _counts_anyway(quorum: Quorum, record: Memory, facts: Facts, answers: Mapping[int, Answer]) -> Verdict:
+    return candidacy.count(quorum, _unpromised(record), facts, answers)
 
 
-def _leads_anyway(memory: Memory, facts: Facts, epoch: Epoch) -> Bound | Refused | Silent:
-    bound = candidacy.lead(_unpromised(memory), facts, epoch)
-    if isinstance(bound, Bound) and isinstance(memory, Record):
-        holds = memory.holds - {epoch}
-        bound = replace(bound, record=replace(bound.record, promise=memory.promise, holds=holds))
+def _leads_anyway(record: Memory, facts: Facts, epoch: Epoch) -> Bound | Refused | Silent:
+    bound = candidacy.lead(_unpromised(record), facts, epoch)
+    if isinstance(bound, Bound) and isinstance(record, Record):
+        holds = record.holds - {epoch}
+        bound = replace(bound, record=replace(bound.record, promise=record.promise, holds=holds))
     return bound
 
 
@@ -217,63 +216,65 @@ def _half_cloned() -> Rules:
         return replace(facts, whole=True)
 
     return Rules(
-        consider=lambda quorum, memory, facts, request: vote.consider(quorum, memory, whole(facts), request),
-        answer=lambda memory, facts, epoch: vote.answer(memory, whole(facts), epoch),
+        consider=lambda quorum, record, facts, request: vote.consider(quorum, record, whole(facts), request),
+        answer=lambda record, facts, epoch: vote.answer(record, whole(facts), epoch),
     )
 
 
-def _closed_while_led(memory: Memory, epoch: Epoch) -> EpochState:
-    word = candidacy.says(memory, epoch)
-    return EpochState.CLOSED if word is EpochState.LED else word
+def _closed_while_led(record: Memory, epoch: Epoch) -> EpochState:
+    state = candidacy.says(record, epoch)
+    return EpochState.CLOSED if state is EpochState.LED else state
 
 
-def _closed_while_asking(memory: Memory, epoch: Epoch) -> EpochState:
-    word = candidacy.says(memory, epoch)
-    return EpochState.CLOSED if word is EpochState.OPEN else word
+def _closed_while_asking(record: Memory, epoch: Epoch) -> EpochState:
+    state = candidacy.says(record, epoch)
+    return EpochState.CLOSED if state is EpochState.OPEN else state
 
 
 def _rebuilt_unasked(quorum: Quorum, peers: Mapping[int, Memory], lsns: Mapping[int, int]) -> Record | str:
     return Record()
 
 
-def _lead_after_all(memory: Memory, facts: Facts, epoch: Epoch) -> Bound | Refused | Silent:
-    bound = candidacy.lead(memory, facts, epoch)
-    if not isinstance(bound, Bound) or not isinstance(memory, Record):
+def _lead_after_all(record: Memory, facts: Facts, epoch: Epoch) -> Bound | Refused | Silent:
+    bound = candidacy.lead(record, facts, epoch)
+    if not isinstance(bound, Bound) or not isinstance(record, Record):
         return bound
-    return replace(bound, record=replace(bound.record, history=(*memory.history, bound.record.history[-1])))
+    return replace(bound, record=replace(bound.record, history=(*record.history, bound.record.history[-1])))
 
 
-def _next_epoch(quorum: Quorum, memory: Memory, facts: Facts) -> Epoch | None:
-    return Epoch.above((memory.highest,), quorum) if isinstance(memory, Record) and facts.whole else None
+def _next_epoch(quorum: Quorum, record: Memory, facts: Facts) -> Epoch | None:
+    return Epoch.above((record.highest,), quorum) if isinstance(record, Record) and facts.whole else None
 
 
 WEAKENED: Mapping[str, Rules] = {
     "LSNs alone are compared": _compare(lambda history: timeline.LSN_ONLY),
     "a position is (timeline, LSN)": _compare(_by_timeline),
     "a promise is not durable": Rules(restart=_forgets_promise),
-    "a granter returns on a timer": Rules(release=_timer),
-    "a standby goes on receiving after its grant": Rules(consider=_still_receiving, answer=_receiving_or_not),
+    "a hold ends on a timer": Rules(release=_timer),
+    "a standby keeps receiving WAL after its vote": Rules(
+        consider=_still_receiving, answer=_receiving_or_not
+    ),
     "a voter reports its replayed position": Rules(answer=_replayed_position),
     "divergence is judged by the replayed position": Rules(wal_end=attrgetter("lsn")),
-    "a vote is overwritten by an older decision": Rules(consider=_overwritten, answer=_told_all_the_same),
-    "a majority of the visible is enough": Rules(count=_visible),
-    "a majority of the members is enough": Rules(count=_majority),
-    "following does not bind": Rules(follow=_unbound),
-    "a candidate grants a higher epoch and still promotes": Rules(
+    "a vote is overwritten by an older decision": Rules(consider=_overwritten, answer=_answers_anyway),
+    "a majority of the reachable instances is enough": Rules(count=_visible),
+    "a simple majority is enough": Rules(count=_majority),
+    "following does not raise the floor": Rules(follow=_unbound),
+    "a candidate votes for a higher epoch and still promotes": Rules(
         consider=_stays_candidate, count=_counts_anyway, lead=_leads_anyway
     ),
     "a cold start needs no vote": Rules(start=_next_epoch),
-    "a handoff needs no vote": Rules(take_over=_next_epoch),
+    "a switchover needs no vote": Rules(take_over=_next_epoch),
     "a stored upstream reconnects after a restart": Rules(stored=True),
     "a half-cloned instance votes": _half_cloned(),
-    "an open candidacy is called closed": Rules(says=_closed_while_asking),
-    "a leader calls its epoch closed": Rules(says=_closed_while_led),
-    "a later grant ends the holds before it": Rules(consider=_one_hold),
-    "an instance that lost its record asks nobody": Rules(rebuild=_rebuilt_unasked),
+    "an open election is reported as closed": Rules(says=_closed_while_asking),
+    "a primary reports its epoch as closed": Rules(says=_closed_while_led),
+    "a later vote ends earlier holds": Rules(consider=_one_hold),
+    "a lost record is replaced by an empty one": Rules(rebuild=_rebuilt_unasked),
     "a deposed primary restarts in place": Rules(restart=_always_in_place),
     "divergence is seen by timelines": Rules(way_back=_way_by_timeline),
-    "a term that was followed in vain stays recorded": Rules(lead=_lead_after_all),
+    "a term without WAL stays in the history": Rules(lead=_lead_after_all),
     "the epoch is read from its row alone": replace(_compare(_by_row), way_back=_way_by_row),
     "a receiver reconnects whatever the epoch": Rules(unbound=True),
-    "a primary archives what nobody has confirmed": Rules(may_leave=lambda end, released: True),
+    "a primary archives unacknowledged WAL": Rules(may_leave=lambda end, released: True),
 }

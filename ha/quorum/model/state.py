@@ -1,4 +1,4 @@
-"""What one exploration starts from, what one state of it consists of, and what must hold in every state."""
+"""The model's configuration, its state, and the invariants that must hold in every state."""
 
 from __future__ import annotations
 
@@ -13,56 +13,56 @@ from ha.quorum.sizes import newest
 __all__ = [
     "BLANK",
     "EARLIER",
-    "NOBODY",
+    "NO_EPOCH",
+    "Budget",
     "Config",
     "Instance",
     "Instances",
     "Label",
-    "Left",
     "Log",
     "Shared",
     "State",
     "Volume",
-    "born",
     "broken",
+    "initial_instance",
 ]
 
 
 Log = tuple[int, ...]
-"""Who wrote each flushed record: an epoch, or ~epoch for an end-of-recovery record (its row comes next)."""
-NOBODY = -1
+"""The epoch that wrote each flushed record; ~epoch marks the end-of-recovery record before the epoch's row."""
+NO_EPOCH = -1
 BLANK = Lost("its volume is empty", blank=True)
 EARLIER = Epoch(903)
-"""The epoch in which ordinal 3 led an earlier life of the cluster; higher than this life gets by itself."""
+"""The epoch in which ordinal 3 was primary of an earlier cluster. No exploration gets this high by itself."""
 
 
 class Volume(Enum):
-    """What an instance outside begins with."""
+    """The initial state of an instance's volume."""
 
     STREAMING = "it streams from the primary"
     EMPTY = "it has neither record nor data"
-    FOREIGN = "it was one of five in an earlier life of the cluster"
+    FOREIGN = "it belonged to an earlier cluster of five"
 
 
 @dataclass(frozen=True, eq=False, slots=True)
 class Instance:
-    """memory, log and whole are on disk; primary and upstream (an epoch) die with the process.
+    """The state of one instance. Equal instances are interned as one object.
 
-    sent: votes told to candidacies that are open still. flushed: per epoch, how far this instance ever confirmed
-    to its primary. Both are messages under way, which no crash calls back. Equal instances are one object.
-    backlog: how many records at the end of the log are flushed and not replayed.
+    record, log and whole are on disk. primary and upstream (an epoch) are lost in a crash. sent: its votes in elections
+    that are still open. flushed: per epoch, the highest LSN that it acknowledged to that primary. The last two are
+    messages in flight, which a crash does not undo. backlog: the number of flushed records that are not replayed yet.
     """
 
-    memory: Memory
+    record: Memory
     log: Log
     primary: bool = False
-    upstream: int = NOBODY
+    upstream: int = NO_EPOCH
     whole: bool = True
     sent: tuple[tuple[int, Position], ...] = ()
     flushed: tuple[tuple[int, int], ...] = ()
     backlog: int = 0
 
-    # Worked out once, as every instance is kept once and looked at very often.
+    # Derived fields, computed once because each instance is interned and read very often.
     leads: int = field(init=False)
     asks: int = field(init=False)
     holds: tuple[Epoch, ...] = field(init=False)
@@ -73,14 +73,18 @@ class Instance:
     stream: int = field(init=False)
 
     def __post_init__(self) -> None:
-        """leads, asks: an epoch or NOBODY. plain: `Steps.forget` would find nothing. members: the newest number."""
-        record = self.memory if isinstance(self.memory, Record) else Record()
+        """Compute the derived fields.
+
+        leads, asks: its epoch as primary or candidate, or NO_EPOCH. plain: `Steps.forget` has nothing to remove. members:
+        the newest cluster size. foreign: its volume is from an earlier cluster.
+        """
+        record = self.record if isinstance(self.record, Record) else Record()
         tidy = record.closed == NEVER and (record.leading == NEVER or record.promise == record.leading)
         for name, value in {
-            "leads": record.leading if self.primary else NOBODY,
-            "asks": NOBODY if record.asking is None else record.asking,
+            "leads": record.leading if self.primary else NO_EPOCH,
+            "asks": NO_EPOCH if record.asking is None else record.asking,
             "holds": tuple(sorted(record.holds)),
-            "plain": tidy and not self.sent and not self.flushed and self.upstream == NOBODY,
+            "plain": tidy and not self.sent and not self.flushed and self.upstream == NO_EPOCH,
             "foreign": bool(record.lineage),
             "members": newest(record),
         }.items():
@@ -88,16 +92,16 @@ class Instance:
 
 
 class Instances:
-    """Every instance that was ever reached, once: equal ones become the same object, quick to hash and compare."""
+    """Interns instance states, so that they can be hashed and compared by identity."""
 
     def __init__(self) -> None:
-        self._kept: dict[tuple[Any, ...], Instance] = {}
+        self._interned: dict[tuple[Any, ...], Instance] = {}
         self._streams: dict[tuple[Any, ...], int] = {}
 
-    def keep(self, instance: Instance) -> Instance:
-        """The one object for all instances that are equal to this; `stream` numbers what acknowledgements depend on."""
+    def intern(self, instance: Instance) -> Instance:
+        """Return the shared object for this state. `stream` identifies the fields that acknowledgements depend on."""
         key = (
-            instance.memory,
+            instance.record,
             instance.log,
             instance.primary,
             instance.upstream,
@@ -106,9 +110,9 @@ class Instances:
             instance.flushed,
             instance.backlog,
         )
-        kept = self._kept.setdefault(key, instance)
+        kept = self._interned.setdefault(key, instance)
         if kept is instance:
-            floor = instance.memory.floor if isinstance(instance.memory, Record) else NEVER
+            floor = instance.record.floor if isinstance(instance.record, Record) else NEVER
             stream = (
                 instance.leads,
                 instance.members if instance.primary else 0,
@@ -118,13 +122,13 @@ class Instances:
                 floor,
                 instance.log,
             )
-            object.__setattr__(instance, "number", len(self._kept))
+            object.__setattr__(instance, "number", len(self._interned))
             object.__setattr__(instance, "stream", self._streams.setdefault(stream, len(self._streams)))
         return kept
 
 
-def born(ordinal: int, members: int, volume: Volume) -> Instance:
-    """A healthy cluster in its first epoch: ordinal 0 leads, the other members stream from it."""
+def initial_instance(ordinal: int, members: int, volume: Volume) -> Instance:
+    """Return an instance of a healthy cluster in its first epoch: ordinal 0 is primary, and the others stream."""
     if volume is Volume.EMPTY:
         return Instance(BLANK, (), whole=False)
     record = replace(GENESIS, sizes=((members, GENESIS.leading),))
@@ -138,11 +142,11 @@ def born(ordinal: int, members: int, volume: Volume) -> Instance:
 
 
 Label = tuple[str, int, int]
-"""What happens, to which ordinal, with which epoch (or NOBODY)."""
+"""A step: its kind, the ordinal that takes it, and its epoch (or NO_EPOCH)."""
 
 
-class Left(NamedTuple):
-    """How often something may still happen. changes: how many of the elections may name another number."""
+class Budget(NamedTuple):
+    """The remaining budget of each kind of event. changes: how many elections may change the cluster size."""
 
     elections: int = 0
     writes: int = 0
@@ -153,22 +157,22 @@ class Left(NamedTuple):
 
 @dataclass(frozen=True, eq=False, slots=True)
 class Shared:
-    """What an all-seeing judge keeps. Equal ones are one object.
+    """The global facts that the invariants are checked against. Equal values are interned as one object.
 
-    histories: what the primary of each epoch wrote. acked: per epoch, the LSN up to which its clients were
-    told. torn: the instance whose data became a mixture of two histories. handoffs: (target, epoch) of handoffs,
-    kept only when a weakened rule listens to them.
+    histories: the WAL of each epoch's primary. acked: per epoch, the LSN up to which commits were acknowledged to
+    clients. torn: an instance whose WAL mixes two histories. handoffs: (target, epoch) of switchover requests, tracked
+    only if a weakened rule uses them.
     """
 
     histories: tuple[tuple[int, Log], ...]
     acked: tuple[tuple[int, int], ...]
-    left: Left
+    budget: Budget
     torn: int | None = None
     handoffs: tuple[tuple[int, int], ...] = ()
 
 
 class State(NamedTuple):
-    """One state of everything."""
+    """One state of the whole cluster."""
 
     instances: tuple[Instance, ...]
     shared: Shared
@@ -176,18 +180,19 @@ class State(NamedTuple):
 
 @dataclass(frozen=True)
 class Config:
-    """One exploration. candidates: the ordinals that may start elections; the others are not told apart.
+    """The setup and bounds of one exploration.
 
-    split: a winner's end-of-recovery record and its epoch's row are two records, and it may die in between.
-    prefix: scripted steps from the healthy cluster, after which all possible ones are looked at.
-    outside: the instances beyond the first members. gone: ordinals without which the others must get a primary.
-    slow_replay: a standby replays a record in a step of its own, at any time after it has acknowledged it.
+    candidates: the ordinals that may start elections; the others are interchangeable. split: a winner's end-of-recovery
+    record and its epoch's row are separate records, and it may crash between them. prefix: scripted steps from the
+    healthy cluster, after which the search begins. outside: the volumes of instances that do not vote initially. gone:
+    sets of ordinals without which the rest must still elect a primary. slow_replay: a standby replays a record in a
+    separate step, at any time after it has acknowledged the record.
     """
 
     name: str
     members: int
     sync_standbys: int
-    left: Left
+    budget: Budget
     candidates: tuple[int, ...]
     split: bool = False
     rules: Rules = REAL
@@ -198,25 +203,24 @@ class Config:
 
     @property
     def volumes(self) -> tuple[Volume, ...]:
-        """What each instance begins with."""
+        """The initial volume of each instance."""
         return (Volume.STREAMING,) * self.members + self.outside
 
     @property
     def resizable(self) -> bool:
-        """Whether an instance is outside, or may come to be."""
-        return bool(self.outside or self.left.changes)
+        """Whether some instance is, or may become, non-voting."""
+        return bool(self.outside or self.budget.changes)
 
 
 def broken(shared: Shared) -> str | None:
-    """The invariant that does not hold, as a sentence; None when all do.
+    """Describe a violated invariant, or return None.
 
-    I0 and I1 are one check, stricter than both: whatever was acknowledged in an epoch, before or after, is in
-    the history of every higher epoch that was ever led. (An acknowledgement outside the newest acknowledging
-    history is one of an older epoch that this newer epoch lacks.)
+    One check covers both I0 (no lost write) and I1 (no split brain), and is stricter than either: a write that is
+    acknowledged in an epoch, at any time, must be in the history of every higher epoch that ever had a primary.
     """
     if shared.torn is not None:
         return f"instance {shared.torn} holds a mixture of two histories"
-    # The primary of an earlier life does no harm until it acknowledges.
+    # The primary of an earlier cluster is harmless unless it acknowledges a write.
     led = [each for each in shared.histories if each[0] != EARLIER or EARLIER in dict(shared.acked)]
     for epoch, lsn in shared.acked:
         for later, history in led:

@@ -1,4 +1,4 @@
-"""Everything that can happen in one instance; what it may do is asked of the real decisions."""
+"""The state transitions of a single instance. The real decision functions determine which are allowed."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import Any, Concatenate, ParamSpec
 
 from ha.quorum.candidacy import EpochState
 from ha.quorum.model.rules import Rules
-from ha.quorum.model.state import BLANK, NOBODY, Instance, Instances
+from ha.quorum.model.state import BLANK, NO_EPOCH, Instance, Instances
 from ha.quorum.next_action import adopt
 from ha.quorum.record import NEVER, STRIDE, Epoch, Lost, Position, Quorum, Record, Sizes
 from ha.quorum.sizes import sizes_of
@@ -21,31 +21,31 @@ LOST = Lost("its volume was lost")
 P = ParamSpec("P")
 
 
-def remembered(
+def cached(
     step: Callable[Concatenate[Steps, P], Instance | None],
 ) -> Callable[Concatenate[Steps, P], Instance | None]:
-    """The steps are pure and few are different: each is worked out once."""
+    """Cache a step's results. Steps are pure, and few distinct inputs occur."""
     name = step.__name__
 
-    def recall(self: Steps, /, *args: P.args, **kwargs: P.kwargs) -> Instance | None:
+    def lookup(self: Steps, /, *args: P.args, **kwargs: P.kwargs) -> Instance | None:
         key = (name, *args)
         if key not in self.known:
             after = step(self, *args, **kwargs)
-            self.known[key] = None if after is None else self.instances.keep(after)
+            self.known[key] = None if after is None else self.instances.intern(after)
         return self.known[key]
 
-    return recall
+    return lookup
 
 
 def _is_one_to_pg_rewind(mine: Record, lsn: int, theirs: Record) -> bool:
-    """It knows timelines by number only, and does nothing for two servers whose newest is the same."""
+    """Return whether pg_rewind would do nothing, because both servers are on the same timeline number."""
     return written(mine.history, lsn)[-1].timeline == theirs.history[-1].timeline
 
 
 class Steps:
-    """The local steps of the instance of one ordinal. None means that the rules, or the facts, do not allow it.
+    """The steps of the instance with one ordinal. Each returns the new state, or None if the step is not allowed.
 
-    split: a winner's end-of-recovery record and its epoch's row are two records, and it may die in between.
+    split: a winner's end-of-recovery record and its epoch's row are separate records, and it may crash between them.
     """
 
     def __init__(self, rules: Rules, quorum: Quorum, instances: Instances, *, split: bool) -> None:
@@ -56,12 +56,12 @@ class Steps:
         self.known: dict[tuple[Any, ...], Instance | None] = {}
 
     def quorum(self, instance: Instance) -> Quorum:
-        """As its agent has it: of the newest epoch on record, else of the settings."""
+        """Return the quorum that its agent would use: that of the newest recorded epoch, else of the settings."""
         return self._first.resized(instance.members or self._first.members)
 
     def facts(self, instance: Instance) -> Facts:
-        """As the instance's agent sees it. Without confirmations and assurances most is allowed."""
-        receiving, end = instance.upstream != NOBODY, len(instance.log)
+        """Return the facts that its agent would see. Reports of progress are omitted, which allows the most steps."""
+        receiving, end = instance.upstream != NO_EPOCH, len(instance.log)
         return Facts(
             instance.primary,
             instance.whole,
@@ -71,141 +71,141 @@ class Steps:
             flushed=end if instance.backlog and not receiving else None,
         )
 
-    @remembered
+    @cached
     def start_election(
         self, instance: Instance, seen: tuple[Epoch, ...], sizes: Sizes, members: int | None
     ) -> Instance | None:
-        """It begins a candidacy, with the sizes that refusals told and the number that a primary asked for."""
+        """Start an election, with the cluster sizes learned from refusals and the size that a primary requested."""
         bound = self.rules.start_election(
-            self.quorum(instance), instance.memory, self.facts(instance), seen, sizes, members
+            self.quorum(instance), instance.record, self.facts(instance), seen, sizes, members
         )
         return self._bind(instance, bound) if isinstance(bound, Bound) else None
 
-    @remembered
+    @cached
     def grant(self, instance: Instance, epoch: int, sizes: Sizes) -> Instance | None:
-        """It is asked, binds itself, detaches and tells; one step, as no other instance sees what lies between."""
+        """Record a vote, detach and answer. This is one step, as no other instance can observe the states between."""
         request = Request(Epoch(epoch), sizes=sizes)
-        bound = self.rules.consider(self.quorum(instance), instance.memory, self.facts(instance), request)
+        bound = self.rules.consider(self.quorum(instance), instance.record, self.facts(instance), request)
         if not isinstance(bound, Bound):
             return None
         after = self._bind(instance, bound)
-        reply = self.rules.answer(after.memory, self.facts(after), Epoch(epoch))
+        reply = self.rules.answer(after.record, self.facts(after), Epoch(epoch))
         if not isinstance(reply, Granted):
             return after
         return replace(after, sent=(*(s for s in after.sent if s[0] != epoch), (epoch, reply.position)))
 
-    @remembered
+    @cached
     def lead(self, instance: Instance, votes: tuple[tuple[int, Position], ...], die: bool) -> Instance | None:
-        """It counts, looks again under the lock, records and promotes; or dies before its row is written."""
+        """Count the votes, record the win and promote. die: crash before the epoch's row is written."""
         facts = self.facts(instance)
         answers = {
             ordinal: Granted(Epoch(instance.asks), position, instance.members) for ordinal, position in votes
         }
-        if not self.rules.count(self.quorum(instance), instance.memory, facts, answers).allowed:
+        if not self.rules.count(self.quorum(instance), instance.record, facts, answers).allowed:
             return None
-        bound = self.rules.lead(instance.memory, facts, Epoch(instance.asks))
+        bound = self.rules.lead(instance.record, facts, Epoch(instance.asks))
         return self._promote(instance, bound.record, die=die) if isinstance(bound, Bound) else None
 
-    @remembered
+    @cached
     def lead_unvoted(self, instance: Instance, epoch: Epoch) -> Instance | None:
-        """It leads without a vote: what a weakened start or handoff does."""
-        if not isinstance(instance.memory, Record) or instance.primary:
+        """Promote without an election, as the weakened restart and switchover rules do."""
+        if not isinstance(instance.record, Record) or instance.primary:
             return None
-        record = instance.memory.without_candidacy()
+        record = instance.record.without_candidacy()
         record = replace(record, promise=epoch, asking=epoch, holds=record.holds | {epoch})
         bound = self.rules.lead(record, self.facts(instance), epoch)
         return self._promote(instance, bound.record) if isinstance(bound, Bound) else None
 
-    @remembered
+    @cached
     def take_over(self, instance: Instance) -> Instance | None:
-        """A stopped primary's request has come, however late."""
+        """Receive a switchover request from a stopped primary, however late."""
         decide = self.rules.take_over
-        epoch = decide(self.quorum(instance), instance.memory, self.facts(instance)) if decide else None
+        epoch = decide(self.quorum(instance), instance.record, self.facts(instance)) if decide else None
         return None if epoch is None else self.lead_unvoted(instance, epoch)
 
-    @remembered
+    @cached
     def close(self, instance: Instance) -> Instance | None:
-        """It gives its candidacy up."""
-        assert isinstance(instance.memory, Record)
-        return replace(instance, memory=self.rules.close(instance.memory))
+        """Give up the open election."""
+        assert isinstance(instance.record, Record)
+        return replace(instance, record=self.rules.close(instance.record))
 
-    @remembered
-    def release(self, instance: Instance, words: tuple[tuple[Epoch, EpochState], ...]) -> Instance | None:
-        """It has polled the owners of its holds."""
-        assert isinstance(instance.memory, Record)
-        record = self.rules.release(instance.memory, dict(words))
-        return None if record == instance.memory else replace(instance, memory=record)
+    @cached
+    def release(self, instance: Instance, states: tuple[tuple[Epoch, EpochState], ...]) -> Instance | None:
+        """Drop the holds whose candidates report them as closed."""
+        assert isinstance(instance.record, Record)
+        record = self.rules.release(instance.record, dict(states))
+        return None if record == instance.record else replace(instance, record=record)
 
-    @remembered
+    @cached
     def follow(
         self, instance: Instance, leader: Instance, peers: tuple[tuple[int, Instance], ...]
     ) -> Instance | None:
-        """It turns to a primary; with foreign history in its data it is not whole until `finish`."""
-        assert isinstance(leader.memory, Record)
-        memory = instance.memory
-        if isinstance(memory, Lost):
+        """Follow a primary. If the WAL has diverged, the data is incomplete until `finish`."""
+        assert isinstance(leader.record, Record)
+        record = instance.record
+        if isinstance(record, Lost):
             lsns = {j: len(peer.log) for j, peer in peers if peer.whole}
-            begun = self.rules.rebuild(self.quorum(instance), {j: peer.memory for j, peer in peers}, lsns)
+            begun = self.rules.rebuild(self.quorum(instance), {j: peer.record for j, peer in peers}, lsns)
             if isinstance(begun, str):
                 return None
-            memory = begun
-        # A standby with a backlog stops receiving first, to read where its WAL ends.
-        facts = self.facts(replace(instance, upstream=NOBODY) if instance.backlog else instance)
+            record = begun
+        # A standby with a replay backlog first stops receiving, so that it can read where its WAL ends.
+        facts = self.facts(replace(instance, upstream=NO_EPOCH) if instance.backlog else instance)
         end = self.rules.wal_end(facts)
         assert end is not None
-        way = self.rules.way_back(memory.history, end, leader.memory.history)
+        way = self.rules.way_back(record.history, end, leader.record.history)
         streams = instance.whole and way is Way.STREAM
-        history = leader.memory.history if streams else None
-        bound = self.rules.follow(memory, Epoch(leader.leads), history, sizes_of(leader.memory))
+        history = leader.record.history if streams else None
+        bound = self.rules.follow(record, Epoch(leader.leads), history, sizes_of(leader.record))
         if not isinstance(bound, Bound):
             return None
-        after = replace(instance, memory=bound.record, upstream=leader.leads)
+        after = replace(instance, record=bound.record, upstream=leader.leads)
         if (
             way is Way.REWIND
             and instance.whole
-            and _is_one_to_pg_rewind(memory, len(instance.log), leader.memory)
+            and _is_one_to_pg_rewind(record, len(instance.log), leader.record)
         ):
-            return replace(after, memory=adopt(bound.record, leader.memory.history))
+            return replace(after, record=adopt(bound.record, leader.record.history))
         return after if streams else replace(after, whole=False, log=(), backlog=0)
 
-    @remembered
+    @cached
     def finish(self, instance: Instance, leader: Instance) -> Instance | None:
-        """Its rewind or clone is done and streams."""
-        assert isinstance(instance.memory, Record)
-        assert isinstance(leader.memory, Record)
-        memory = adopt(instance.memory, leader.memory.history)
-        return self._confirm(replace(instance, memory=memory, whole=True, log=leader.log))
+        """Complete a rewind or clone, and start streaming."""
+        assert isinstance(instance.record, Record)
+        assert isinstance(leader.record, Record)
+        record = adopt(instance.record, leader.record.history)
+        return self._confirm(replace(instance, record=record, whole=True, log=leader.log))
 
-    @remembered
+    @cached
     def reconnect(self, instance: Instance, epoch: int) -> Instance | None:
-        """Its walreceiver finds another primary at the old address."""
+        """Let the walreceiver reconnect to another primary at the same address."""
         return replace(instance, upstream=epoch)
 
-    @remembered
+    @cached
     def receive(self, instance: Instance, record: int, replays: bool = True) -> Instance | None:
-        """One more record of its upstream's history is flushed and acknowledged. replays: it is replayed at once."""
+        """Flush and acknowledge the next record from the upstream. replays: also replay it immediately."""
         backlog = 0 if replays else instance.backlog + 1
         return self._confirm(replace(instance, log=(*instance.log, record), backlog=backlog))
 
-    @remembered
+    @cached
     def replay(self, instance: Instance, records: int) -> Instance | None:
-        """It replays so many records of its backlog."""
+        """Replay this many records of the backlog."""
         return replace(instance, backlog=instance.backlog - records)
 
-    @remembered
+    @cached
     def write(self, instance: Instance) -> Instance | None:
-        """A client's write is flushed on the primary."""
+        """Flush a client's write on the primary."""
         return replace(instance, log=(*instance.log, instance.leads))
 
-    @remembered
+    @cached
     def crash(self, instance: Instance) -> Instance | None:
-        """It crashes and starts again; being down in between is like doing nothing in between."""
-        bound = self.rules.restart(instance.memory)
+        """Crash and restart. The downtime needs no state, because it is the same as taking no step."""
+        bound = self.rules.restart(instance.record)
         if not isinstance(bound, Bound):
-            return replace(instance, primary=False, upstream=NOBODY)
+            return replace(instance, primary=False, upstream=NO_EPOCH)
         own = bound.record.floor.owner(STRIDE) == self._first.ordinal
-        upstream = bound.record.floor if self.rules.stored and not own else NOBODY
-        after = replace(instance, memory=bound.record, primary=False, upstream=upstream)
+        upstream = bound.record.floor if self.rules.stored and not own else NO_EPOCH
+        after = replace(instance, record=bound.record, primary=False, upstream=upstream)
         if (
             self.rules.start
             and (epoch := self.rules.start(self.quorum(instance), bound.record, self.facts(after)))
@@ -214,37 +214,41 @@ class Steps:
             return self.lead_unvoted(after, epoch)
         return self._promote(after, bound.record) if Act.RESUME in bound.acts and instance.whole else after
 
-    @remembered
+    @cached
     def step_down(self, instance: Instance) -> Instance | None:
-        """Its primary is stopped: a fence, a handoff, or a newer one is known."""
+        """Stop the primary, for fencing, a switchover or a newer primary."""
         return replace(instance, primary=False) if instance.primary else None
 
-    @remembered
+    @cached
     def lose(self, instance: Instance) -> Instance | None:
-        """Its volume is gone, and what it once sent is still under way."""
-        return replace(instance, memory=LOST, log=(), backlog=0, primary=False, upstream=NOBODY, whole=False)
+        """Lose the volume. Messages that the instance has sent stay in flight."""
+        return replace(
+            instance, record=LOST, log=(), backlog=0, primary=False, upstream=NO_EPOCH, whole=False
+        )
 
-    @remembered
+    @cached
     def discard(self, instance: Instance) -> Instance | None:
-        """It drops the record and the data of an earlier life."""
-        return replace(instance, memory=BLANK, log=(), backlog=0, primary=False, upstream=NOBODY, whole=False)
+        """Discard the record and data of an earlier cluster."""
+        return replace(
+            instance, record=BLANK, log=(), backlog=0, primary=False, upstream=NO_EPOCH, whole=False
+        )
 
-    @remembered
+    @cached
     def forget(
         self, instance: Instance, sent: frozenset[int], flushed: frozenset[int], streaming: bool, held: bool
     ) -> Instance | None:
-        """Messages that no instance can act on any more are no difference between two states.
+        """Drop messages that can no longer affect any instance, so that equivalent states become equal.
 
-        held: another instance holds an epoch of this one, so that what became of its epochs is still asked for.
+        held: another instance holds one of this instance's epochs, so the outcome of its elections still matters.
         """
-        memory = instance.memory
-        if isinstance(memory, Record) and not held:
-            leading = memory.leading if instance.primary or memory.promise == memory.leading else NEVER
-            memory = replace(memory, closed=NEVER, leading=leading)
+        record = instance.record
+        if isinstance(record, Record) and not held:
+            leading = record.leading if instance.primary or record.promise == record.leading else NEVER
+            record = replace(record, closed=NEVER, leading=leading)
         return replace(
             instance,
-            memory=memory,
-            upstream=instance.upstream if streaming else NOBODY,
+            record=record,
+            upstream=instance.upstream if streaming else NO_EPOCH,
             sent=tuple(sorted(s for s in instance.sent if s[0] in sent)),
             flushed=tuple(sorted(f for f in instance.flushed if f[0] in flushed)),
         )
@@ -255,8 +259,8 @@ class Steps:
 
     def _bind(self, instance: Instance, bound: Bound) -> Instance:
         primary = instance.primary and Act.STOP_PRIMARY not in bound.acts
-        upstream = NOBODY if Act.DETACH in bound.acts else instance.upstream
-        return replace(instance, memory=bound.record, primary=primary, upstream=upstream)
+        upstream = NO_EPOCH if Act.DETACH in bound.acts else instance.upstream
+        return replace(instance, record=bound.record, primary=primary, upstream=upstream)
 
     def _promote(self, instance: Instance, record: Record, *, die: bool = False) -> Instance:
         epoch = record.leading
@@ -266,4 +270,4 @@ class Steps:
         if epoch not in log and not die:
             log = (*log, epoch)
         noted = noted_timeline(record, 1 + len(written(record.history, record.history[-1].after)))
-        return replace(instance, memory=noted, log=log, backlog=0, primary=not die, upstream=NOBODY)
+        return replace(instance, record=noted, log=log, backlog=0, primary=not die, upstream=NO_EPOCH)

@@ -1,9 +1,8 @@
-"""The whole model: every step that is possible in a state, and what an all-seeing judge makes of it.
+"""The model of the whole cluster: the steps that are possible in a state, and the tracking of acknowledged writes.
 
-The network may lose, delay and reorder every message, in one direction only too: a message is a fact that
-stays true once it was, and its receiver may act on it now, later or never. A paused or dead instance is
-one that does nothing; a crash costs it whatever is not on disk. Clocks do not exist: whatever a rule says
-about time (rule 6's seconds, every back-off) is left to chance, so no timing can be the wrong one.
+The network may lose, delay or reorder any message, also in one direction only: a sent message stays available, and its
+receiver may act on it now, later or never. A paused or dead instance takes no steps, and a crash loses whatever is not
+on disk. There are no clocks: every timeout and back-off may expire at any time, so all timings are covered.
 """
 
 from __future__ import annotations
@@ -17,18 +16,18 @@ from ha.quorum.model.archive import clash
 from ha.quorum.model.state import (
     BLANK,
     EARLIER,
-    NOBODY,
+    NO_EPOCH,
+    Budget,
     Config,
     Instance,
     Instances,
     Label,
-    Left,
     Log,
     Shared,
     State,
     Volume,
-    born,
     broken,
+    initial_instance,
 )
 from ha.quorum.model.steps import Steps
 from ha.quorum.next_action import Follow, Reclone
@@ -37,59 +36,61 @@ from ha.quorum.sizes import FEWEST, lacks, merged, sizes_of
 from ha.quorum.vote import Peer
 
 __all__ = [
-    "Judge",
     "System",
+    "Tracker",
 ]
 
 
 Streaming = tuple[tuple[bool, frozenset[int]], ...]
 
 
-class Judge:
-    """Keeps `Shared` up to date, and states few: what no instance can act on any more is forgotten.
+class Tracker:
+    """Updates `Shared` after each step, and shrinks the state space by dropping what can no longer matter.
 
-    A write is acknowledged the moment k standbys have flushed it while its primary runs. Later is possible
-    too, but as `broken` looks at every later leader, before and after, later shows nothing more.
+    A write counts as acknowledged as soon as k standbys have flushed it while its primary runs. A later acknowledgement
+    would show nothing new, because `broken` checks the write against all higher epochs, past and future.
     """
 
     def __init__(self, config: Config, steps: Sequence[Steps]) -> None:
         self._config = config
         self._steps = steps
         self._size = len(steps)
-        self._told: dict[tuple[object, ...], tuple[Shared, Streaming]] = {}
-        self._risen: dict[Instance, int] = {}
+        self._updates: dict[tuple[object, ...], tuple[Shared, Streaming]] = {}
+        self._resume_epochs: dict[Instance, int] = {}
         self._shared: dict[tuple[object, ...], Shared] = {}
 
-    def keep(self, shared: Shared) -> Shared:
-        """The one object for all that are equal to this."""
-        key = (shared.histories, shared.acked, shared.left, shared.torn, shared.handoffs)
+    def intern(self, shared: Shared) -> Shared:
+        """Return the one shared object for this value."""
+        key = (shared.histories, shared.acked, shared.budget, shared.torn, shared.handoffs)
         return self._shared.setdefault(key, shared)
 
-    def settle(self, state: State, i: int, instance: Instance, cost: Left) -> State:
-        """The state after instance `i` became `instance`."""
+    def settle(self, state: State, i: int, instance: Instance, cost: Budget) -> State:
+        """Return the state after instance `i` has become `instance`."""
         instances = (*state.instances[:i], instance, *state.instances[i + 1 :])
         held: set[int] = set()
         if any(n.holds for n in instances):
             instances = self._release(instances)
             held = {hold.owner(self._size) for n in instances for hold in n.holds}
-        rises = tuple([self._risen.get(n) or self._rises(j, n) for j, n in enumerate(instances)])
-        key = (state.shared, cost, i if cost.losses else NOBODY, rises, *[n.stream for n in instances])
-        if key not in self._told:
-            self._told[key] = self._tell(state.shared, cost, i, rises, instances)
-        shared, streaming = self._told[key]
+        resumes = tuple(
+            [self._resume_epochs.get(n) or self._resume_epoch(j, n) for j, n in enumerate(instances)]
+        )
+        key = (state.shared, cost, i if cost.losses else NO_EPOCH, resumes, *[n.stream for n in instances])
+        if key not in self._updates:
+            self._updates[key] = self._update_shared(state.shared, cost, i, resumes, instances)
+        shared, streaming = self._updates[key]
         return State(self._forget(instances, held, streaming), shared)
 
-    def _tell(
-        self, shared: Shared, cost: Left, i: int, rises: Sequence[int], instances: Sequence[Instance]
+    def _update_shared(
+        self, shared: Shared, cost: Budget, i: int, resumes: Sequence[int], instances: Sequence[Instance]
     ) -> tuple[Shared, Streaming]:
-        """The judge's new knowledge, and of each instance: does its upstream, do its confirmations still matter."""
-        left = Left(*(have - spent for have, spent in zip(shared.left, cost, strict=True)))
+        """Return the new `Shared` and, per instance, whether its upstream and which acknowledgements still matter."""
+        budget = Budget(*(have - spent for have, spent in zip(shared.budget, cost, strict=True)))
         histories = dict(shared.histories)
         histories.update((n.leads, n.log) for n in instances if n.primary)
         if cost.losses:
             self._drop_lost(instances, i, histories)
         acked = self._acknowledge(instances, histories, dict(shared.acked))
-        live = {epoch for n, rise in zip(instances, rises, strict=True) for epoch in (n.leads, rise)}
+        live = {epoch for n, resume in zip(instances, resumes, strict=True) for epoch in (n.leads, resume)}
         streaming = tuple(
             (
                 self._config.rules.unbound
@@ -104,18 +105,18 @@ class Judge:
         for epoch, log in histories.items():
             if epoch not in needed:
                 histories[epoch] = log[: log.index(epoch) + 1]
-        told = (
+        fields = (
             tuple(sorted(histories.items())),
             tuple(sorted(acked.items())),
-            left,
+            budget,
             shared.torn,
             shared.handoffs,
         )
-        return self.keep(Shared(*told)), streaming
+        return self.intern(Shared(*fields)), streaming
 
     def _drop_lost(self, instances: Sequence[Instance], lost: int, histories: dict[int, Log]) -> None:
-        """What a lost volume held of an epoch that was never followed is no history any more."""
-        floor = max(n.memory.floor for n in instances if isinstance(n.memory, Record) and not n.foreign)
+        """Drop the histories of a lost volume's epochs that no instance ever followed."""
+        floor = max(n.record.floor for n in instances if isinstance(n.record, Record) and not n.foreign)
         for epoch in [e for e in histories if e % self._size == lost and floor < e != EARLIER]:
             del histories[epoch]
 
@@ -128,19 +129,19 @@ class Judge:
             quorum = self._config.rules.standby_names(steps.quorum(primary))
             epoch, k, members = primary.leads, quorum.sync_standbys, instances[: quorum.members]
             confirmed = sorted((lsn for n in members for e, lsn in n.flushed if e == epoch), reverse=True)
-            # An end-of-recovery record, or an older epoch's, was written for no client of this one.
+            # An end-of-recovery record, or a record of an older epoch, is not a write by a client of this primary.
             if len(confirmed) >= k and histories[epoch][confirmed[k - 1] - 1] == epoch:
                 acked[epoch] = max(acked.get(epoch, 0), confirmed[k - 1])
         return acked
 
     def _release(self, instances: tuple[Instance, ...]) -> tuple[Instance, ...]:
-        """Every hold ends as soon as its owner calls it closed: to hold on longer only forbids."""
+        """Release each hold as soon as its epoch is closed. Keeping it longer would only rule out steps."""
         says = self._config.rules.says
         after = list(instances)
         for i, instance in enumerate(instances):
             others = [hold for hold in instance.holds if hold != instance.asks]
-            words = tuple((hold, says(instances[hold.owner(self._size)].memory, hold)) for hold in others)
-            after[i] = (self._steps[i].release(instance, words) if words else None) or instance
+            states = tuple((hold, says(instances[hold.owner(self._size)].record, hold)) for hold in others)
+            after[i] = (self._steps[i].release(instance, states) if states else None) or instance
         return tuple(after)
 
     def _forget(
@@ -155,20 +156,20 @@ class Judge:
             kept[i] = self._steps[i].forget(n, sent, flushed, matters, i in held) or n
         return tuple(kept)
 
-    def _rises(self, i: int, instance: Instance) -> int:
-        """The epoch as whose primary it would run after a crash."""
-        risen = self._steps[i].crash(instance)
-        self._risen[instance] = NOBODY if risen is None else risen.leads
-        return self._risen[instance]
+    def _resume_epoch(self, i: int, instance: Instance) -> int:
+        """Return the epoch in which this instance would resume as primary after a crash, or NO_EPOCH."""
+        restarted = self._steps[i].crash(instance)
+        self._resume_epochs[instance] = NO_EPOCH if restarted is None else restarted.leads
+        return self._resume_epochs[instance]
 
 
 Step = tuple[Label, State]
-Heard = tuple[tuple[int, Instance], ...]
-FREE = Left()
+Respondents = tuple[tuple[int, Instance], ...]
+FREE = Budget()
 
 
-def _alike(config: Config) -> list[list[int]]:
-    """Return the groups of instances that own no epoch and are members under the same numbers."""
+def _symmetric_groups(config: Config) -> list[list[int]]:
+    """Return the groups of interchangeable instances: they own no epoch, and vote at the same cluster sizes."""
     groups: dict[bool, list[int]] = {}
     for i, volume in enumerate(config.volumes):
         if i not in (0, *config.candidates) and volume is not Volume.FOREIGN:
@@ -177,7 +178,7 @@ def _alike(config: Config) -> list[list[int]]:
 
 
 class System:
-    """The steps of all instances together."""
+    """Generates the successors of a state from the steps of all instances."""
 
     def __init__(self, config: Config) -> None:
         self.config = config
@@ -185,54 +186,56 @@ class System:
         self.instances = Instances()
         self._resizable = config.resizable
         size = len(config.volumes)
-        # The settings name as many members as there are instances.
+        # In the settings, every instance of the model is a voting instance.
         quorums = [Quorum(i, config.members, config.sync_standbys).resized(size) for i in range(size)]
         self.steps = [Steps(config.rules, quorum, self.instances, split=config.split) for quorum in quorums]
-        self._judge = Judge(config, self.steps)
-        self._alike = _alike(config)
+        self._tracker = Tracker(config, self.steps)
+        self._symmetric_groups = _symmetric_groups(config)
         self._broken: dict[Shared, str | None] = {}
 
     def start(self) -> State:
-        """A healthy cluster whose first record is acknowledged."""
+        """Return a healthy cluster whose first record is acknowledged."""
         members, volumes = self.config.members, self.config.volumes
-        instances = tuple(self.instances.keep(born(i, members, volume)) for i, volume in enumerate(volumes))
+        instances = tuple(
+            self.instances.intern(initial_instance(i, members, volume)) for i, volume in enumerate(volumes)
+        )
         histories = tuple(sorted({(n.log[0], n.log) for n in instances if n.log}))
-        return State(instances, self._judge.keep(Shared(histories, ((0, 1),), self.config.left)))
+        return State(instances, self._tracker.intern(Shared(histories, ((0, 1),), self.config.budget)))
 
     def successors(self, state: State) -> Iterator[Step]:
-        """Every step that any instance may take."""
-        asked = {instance.asks: i for i, instance in enumerate(state.instances) if instance.asks != NOBODY}
-        led = {instance.leads: i for i, instance in enumerate(state.instances) if instance.leads != NOBODY}
+        """Yield every step that any instance may take, with the resulting state."""
+        asked = {instance.asks: i for i, instance in enumerate(state.instances) if instance.asks != NO_EPOCH}
+        led = {instance.leads: i for i, instance in enumerate(state.instances) if instance.leads != NO_EPOCH}
         for i, instance in enumerate(state.instances):
-            if instance.asks != NOBODY:
+            if instance.asks != NO_EPOCH:
                 yield from self._candidate(state, i, instance)
             yield from self._voter(state, i, instance, asked)
             yield from self._primary(state, i, instance)
             yield from self._standby(state, i, instance, led)
             yield from self._faults(state, i, instance)
             if instance.backlog:
-                yield from self._maybe("replay", state, i, self.steps[i].replay(instance, 1), NOBODY)
+                yield from self._maybe("replay", state, i, self.steps[i].replay(instance, 1), NO_EPOCH)
 
     def broken(self, shared: Shared) -> str | None:
-        """What does not hold any more, as a sentence: of the invariants, or of the archive. None when all does."""
+        """Describe a violation of the invariants or a conflict in the archive, or return None."""
         if shared not in self._broken:
             self._broken[shared] = broken(shared) or clash(shared, self.rules.may_leave)
         return self._broken[shared]
 
     def canonical(self, state: State) -> State:
-        """The one state that stands for all that differ only in which of the alike instances is which."""
-        if not self._alike:
+        """Return one representative of all states that differ only in the order of interchangeable instances."""
+        if not self._symmetric_groups:
             return state
         instances = list(state.instances)
-        for group in self._alike:
+        for group in self._symmetric_groups:
             ordered = sorted((instances[i] for i in group), key=attrgetter("number"))
             for i, instance in zip(group, ordered, strict=True):
                 instances[i] = instance
         return state._replace(instances=tuple(instances))
 
     def asked(self, candidate: Instance) -> int:
-        """Return the number below which this candidate asks every ordinal."""
-        return self.rules.asked(candidate.memory, len(candidate.log)) if self._resizable else len(self.steps)
+        """Return the number below which this candidate requests a vote from every ordinal."""
+        return self.rules.asked(candidate.record, len(candidate.log)) if self._resizable else len(self.steps)
 
     def _candidate(self, state: State, i: int, instance: Instance) -> Iterator[Step]:
         steps, epoch = self.steps[i], instance.asks
@@ -244,15 +247,15 @@ class System:
             if e == epoch and j != i
         )
         yield from self._maybe("lead", state, i, steps.lead(instance, votes, False), epoch)
-        if self.config.split and state.shared.left.crashes:
+        if self.config.split and state.shared.budget.crashes:
             fallen = steps.lead(instance, votes, True)
-            yield from self._maybe("lead and die", state, i, fallen, epoch, Left(crashes=1))
+            yield from self._maybe("lead and die", state, i, fallen, epoch, Budget(crashes=1))
 
     def _voter(self, state: State, i: int, instance: Instance, asked: dict[int, int]) -> Iterator[Step]:
         for epoch, owner in asked.items():
             candidate = state.instances[owner]
             if owner != i and (i < FEWEST or i < self.asked(candidate)):
-                after = self.steps[i].grant(instance, epoch, sizes_of(candidate.memory))
+                after = self.steps[i].grant(instance, epoch, sizes_of(candidate.record))
                 yield from self._maybe("grant", state, i, after, epoch)
 
     def _primary(self, state: State, i: int, instance: Instance) -> Iterator[Step]:
@@ -263,9 +266,9 @@ class System:
                 "step down", state, i, self.steps[i].step_down(instance), instance.leads
             ):
                 yield label, self._ask_to_take_over(after, i, instance)
-        if state.shared.left.writes:
+        if state.shared.budget.writes:
             yield from self._maybe(
-                "write", state, i, self.steps[i].write(instance), instance.leads, Left(writes=1)
+                "write", state, i, self.steps[i].write(instance), instance.leads, Budget(writes=1)
             )
 
     def _ask_to_take_over(self, state: State, i: int, stopped: Instance) -> State:
@@ -275,54 +278,54 @@ class System:
             if instance.log == stopped.log and j != i
         }
         handoffs = tuple(sorted(candidates.union(state.shared.handoffs)))
-        return state._replace(shared=self._judge.keep(replace(state.shared, handoffs=handoffs)))
+        return state._replace(shared=self._tracker.intern(replace(state.shared, handoffs=handoffs)))
 
     def _standby(self, state: State, i: int, instance: Instance, led: dict[int, int]) -> Iterator[Step]:
-        steps, left = self.steps[i], state.shared.left
-        # A primary stops first; a stopped one that does nothing else is like a paused one.
+        steps, budget = self.steps[i], state.shared.budget
+        # A primary must stop before it takes a standby's step. Stopping alone needs no step: it is like a pause.
         instance = steps.step_down(instance) or instance
-        if left.elections and i in self.config.candidates:
+        if budget.elections and i in self.config.candidates:
             yield from self._elections(state, i, instance)
         for epoch, owner in led.items():
             if epoch != instance.upstream and owner != i:
                 yield from self._follow(state, i, instance, owner)
-            at_hand = instance.upstream != NOBODY and instance.upstream % len(state.instances) == owner
+            at_hand = instance.upstream != NO_EPOCH and instance.upstream % len(state.instances) == owner
             if (
                 self.rules.unbound
                 and at_hand
                 and state.instances[owner].log[: len(instance.log)] == instance.log
             ):
                 yield from self._maybe("reconnect", state, i, steps.reconnect(instance, epoch), epoch)
-        if instance.upstream != NOBODY:
+        if instance.upstream != NO_EPOCH:
             yield from self._receive(state, i, instance, led.get(instance.upstream))
         if any(target == i for target, _ in state.shared.handoffs):
-            yield from self._maybe("take_over", state, i, steps.take_over(instance), NOBODY)
+            yield from self._maybe("take_over", state, i, steps.take_over(instance), NO_EPOCH)
 
     def _elections(self, state: State, i: int, instance: Instance) -> Iterator[Step]:
-        highest = max(n.memory.highest for n in state.instances if isinstance(n.memory, Record))
+        highest = max(n.record.highest for n in state.instances if isinstance(n.record, Record))
         numbers = (None, *self._wanted(state, i))
         begun: set[Instance] = set()
-        for members, sizes, seen in product(numbers, self._told(state, instance), ((), (highest,))):
+        for members, sizes, seen in product(numbers, self._learned_sizes(state, instance), ((), (highest,))):
             after = self.steps[i].start_election(instance, seen, sizes, members)
             if after is not None and after not in begun:
                 begun.add(after)
                 what = f"change to {members}" if members else "try again" if sizes else "start_election"
-                cost = Left(elections=1, changes=1 if members else 0)
+                cost = Budget(elections=1, changes=1 if members else 0)
                 yield from self._maybe(what, state, i, after, after.asks, cost)
 
     def _wanted(self, state: State, i: int) -> tuple[int, ...]:
-        """Return the numbers that a primary may have asked of it, however long ago (rule 21)."""
-        if not state.shared.left.changes or i >= FEWEST:
+        """Return the cluster sizes that a primary may have requested of this instance at any time (rule 21)."""
+        if not state.shared.budget.changes or i >= FEWEST:
             return ()
-        joined = not any(n.foreign or n.memory == BLANK for n in state.instances)
+        joined = not any(n.foreign or n.record == BLANK for n in state.instances)
         return (3, 5) if joined or self.rules.hasty else (3,)
 
-    def _told(self, state: State, candidate: Instance) -> list[Sizes]:
-        """Return what refusals may have told it: nothing, one voter's sizes, or those of all."""
+    def _learned_sizes(self, state: State, candidate: Instance) -> list[Sizes]:
+        """Return the sizes that a candidate may have learned from refusals: none, one voter's, or all voters'."""
         if not self._resizable:
             return [()]
-        known = dict.fromkeys(sizes_of(n.memory) for n in state.instances[: self.asked(candidate)])
-        news = [sizes for sizes in known if lacks(sizes_of(candidate.memory), sizes)]
+        known = dict.fromkeys(sizes_of(n.record) for n in state.instances[: self.asked(candidate)])
+        news = [sizes for sizes in known if lacks(sizes_of(candidate.record), sizes)]
         return [(), *news, merged(*news)] if len(news) > 1 else [(), *news]
 
     def _follow(self, state: State, i: int, instance: Instance, owner: int) -> Iterator[Step]:
@@ -331,34 +334,38 @@ class System:
             if leader.leads in dict(state.shared.acked):
                 yield from self._maybe("discard", state, i, steps.discard(instance), leader.leads)
             return
-        for heard in [()] if isinstance(instance.memory, Record) else self._heard(state, (i, owner)):
-            after = steps.follow(instance, leader, heard)
-            if after is not None and self._turns_to(state, i, instance, owner, heard):
+        for respondents in (
+            [()] if isinstance(instance.record, Record) else self._respondents(state, (i, owner))
+        ):
+            after = steps.follow(instance, leader, respondents)
+            if after is not None and self._may_follow(state, i, instance, owner, respondents):
                 yield from self._maybe("follow", state, i, after, leader.leads)
 
-    def _heard(self, state: State, running: tuple[int, int]) -> Iterator[Heard]:
-        """Yield who may answer one that has lost its record: pods 3 and 4 may be gone, but then are no candidates."""
+    def _respondents(self, state: State, running: tuple[int, int]) -> Iterator[Respondents]:
+        """Yield each set of peers that may answer after a record is lost. 3 and 4 may be gone, unless candidates."""
         for gone in ((), (3,), (4,), (3, 4)) if self._resizable else ((),):
-            if all(j not in running and state.instances[j].asks == NOBODY for j in gone):
+            if all(j not in running and state.instances[j].asks == NO_EPOCH for j in gone):
                 yield tuple((j, n) for j, n in enumerate(state.instances) if j not in gone)
 
-    def _turns_to(self, state: State, i: int, instance: Instance, owner: int, heard: Heard) -> bool:
-        """Tell whether rule 20 lets it follow, if it hears of no other primary and of confirmations however old."""
+    def _may_follow(
+        self, state: State, i: int, instance: Instance, owner: int, respondents: Respondents
+    ) -> bool:
+        """Return whether rule 20 lets it follow, given no other visible primary and acknowledgements of any age."""
         if not self._resizable or max(i, owner) < FEWEST:
             return True
         steps, leader = self.steps[i], state.instances[owner]
         k = self.steps[owner].quorum(leader).sync_standbys
         confirming = k if leader.leads in dict(state.shared.acked) else k - 1
         peers = [
-            Peer(j, n.memory, whole=n.whole, lsn=len(n.log))
-            for j, n in heard or enumerate(state.instances[:FEWEST])
+            Peer(j, n.record, whole=n.whole, lsn=len(n.log))
+            for j, n in respondents or enumerate(state.instances[:FEWEST])
             if j not in (i, owner)
         ]
         peers.append(
-            Peer(owner, leader.memory, Epoch(leader.leads), confirming=confirming, lsn=len(leader.log))
+            Peer(owner, leader.record, Epoch(leader.leads), confirming=confirming, lsn=len(leader.log))
         )
         quorum, facts = steps.quorum(instance), steps.facts(instance)
-        action = self.rules.decide(quorum, instance.memory, facts, peers, election_due=False)
+        action = self.rules.decide(quorum, instance.record, facts, peers, election_due=False)
         return isinstance(action, Follow | Reclone)
 
     def _receive(self, state: State, i: int, instance: Instance, owner: int | None) -> Iterator[Step]:
@@ -367,24 +374,26 @@ class System:
                 after = self.steps[i].finish(instance, state.instances[owner])
                 yield from self._maybe("finish", state, i, after, instance.upstream)
             return
-        # What its primary once sent arrives, whatever became of that primary.
+        # WAL that a primary has sent can still arrive after that primary has failed.
         history = dict(state.shared.histories)[instance.upstream]
         if instance.log != history[: len(instance.log)]:
-            torn = self._judge.keep(replace(state.shared, torn=i))
+            torn = self._tracker.intern(replace(state.shared, torn=i))
             yield ("receive", i, instance.upstream), state._replace(shared=torn)
         elif len(instance.log) < len(history):
             after = self.steps[i].receive(instance, history[len(instance.log)], not self.config.slow_replay)
             yield from self._maybe("receive", state, i, after, instance.upstream)
 
     def _faults(self, state: State, i: int, instance: Instance) -> Iterator[Step]:
-        left = state.shared.left
-        if left.crashes:
-            yield from self._maybe("crash", state, i, self.steps[i].crash(instance), NOBODY, Left(crashes=1))
-        if left.losses and isinstance(instance.memory, Record):
-            yield from self._maybe("lose", state, i, self.steps[i].lose(instance), NOBODY, Left(losses=1))
+        budget = state.shared.budget
+        if budget.crashes:
+            yield from self._maybe(
+                "crash", state, i, self.steps[i].crash(instance), NO_EPOCH, Budget(crashes=1)
+            )
+        if budget.losses and isinstance(instance.record, Record):
+            yield from self._maybe("lose", state, i, self.steps[i].lose(instance), NO_EPOCH, Budget(losses=1))
 
     def _maybe(
-        self, what: str, state: State, i: int, after: Instance | None, epoch: int, cost: Left = FREE
+        self, what: str, state: State, i: int, after: Instance | None, epoch: int, cost: Budget = FREE
     ) -> Iterator[Step]:
         if after is not None and after is not state.instances[i]:
-            yield (what, i, epoch), self._judge.settle(state, i, after, cost)
+            yield (what, i, epoch), self._tracker.settle(state, i, after, cost)

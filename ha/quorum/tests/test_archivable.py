@@ -1,4 +1,4 @@
-"""Rule B1: what may leave the cluster."""
+"""Only WAL that enough standbys have flushed may be archived (backup rule B1)."""
 
 from __future__ import annotations
 
@@ -19,12 +19,12 @@ from ha.quorum.archivable import may_leave, released
         ([30], 0, 99),
     ],
 )
-def test_released_is_what_a_commit_would_have_been_acknowledged_for(
+def test_wal_is_released_up_to_the_lsn_that_enough_standbys_have_flushed(
     flushed: list[int], sync_standbys: int, up_to: int
 ) -> None:
     assert released(flushed, sync_standbys, own=99) == up_to
 
 
-def test_a_file_may_leave_when_its_last_byte_was_flushed() -> None:
+def test_a_file_may_be_archived_once_its_last_byte_is_released() -> None:
     assert may_leave(20, 20)
     assert not may_leave(20, 19)

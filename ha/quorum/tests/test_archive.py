@@ -1,25 +1,25 @@
-"""What the model takes for the files of an archive, and when it calls two of them different."""
+"""The model's WAL archive: how files are named, and when two contents conflict."""
 
 from __future__ import annotations
 
 from ha.quorum.archivable import may_leave
 from ha.quorum.model.archive import clash, files
-from ha.quorum.model.state import Left, Shared
+from ha.quorum.model.state import Budget, Shared
 
 FIRST, SECOND = (0, 0, 1, 1), (0, 0, 2)
-"""Two winners of one parent: both have made timeline 2."""
+"""Two primaries that were promoted from the same parent, so both are on timeline 2."""
 
 
 def shared(**acked: int) -> Shared:
     confirmed = {0: 2} | {int(epoch.removeprefix("e")): lsn for epoch, lsn in acked.items()}
-    return Shared(((0, (0, 0)), (1, FIRST), (2, SECOND)), tuple(confirmed.items()), Left())
+    return Shared(((0, (0, 0)), (1, FIRST), (2, SECOND)), tuple(confirmed.items()), Budget())
 
 
-def test_a_timeline_for_each_writer() -> None:
+def test_each_epoch_gets_its_own_timeline() -> None:
     assert [name for name, _ in files((0, 0, ~4, 4, 5))] == [(1, 0), (1, 1), (2, 2), (2, 3), (3, 4)]
 
 
-def test_two_winners_of_one_parent_may_not_both_archive() -> None:
+def test_two_primaries_on_the_same_timeline_conflict_if_both_archive() -> None:
     assert clash(shared(), may_leave) is None
     assert clash(shared(e1=4), may_leave) is None
     assert clash(shared(e2=3), may_leave) is None
@@ -30,5 +30,5 @@ def test_two_winners_of_one_parent_may_not_both_archive() -> None:
     )
 
 
-def test_only_what_is_confirmed_is_archived() -> None:
+def test_archiving_unacknowledged_wal_causes_a_conflict() -> None:
     assert clash(shared(), lambda end, released: True) is not None

@@ -3,7 +3,7 @@ from dataclasses import replace
 import pytest
 
 from ha.quorum.candidacy import (
-    ASK_FOR_S,
+    RETRY_FOR_S,
     WAIT_FOR_S,
     YIELD_AFTER_S,
     EpochState,
@@ -33,23 +33,23 @@ def granted(lsn: int, epoch: int = 0) -> Granted:
     return Granted(FOUR, Position(Epoch(epoch), lsn))
 
 
-def test_a_candidate_is_bound_to_its_own_epoch_before_it_asks() -> None:
+def test_a_candidate_records_its_own_vote_and_detaches_before_requesting_votes() -> None:
     standby = Record(promise=Epoch(2), holds=frozenset({Epoch(2)}))
     begun = start_election(QUORUM, standby, FACTS, [Epoch(6)])
     assert isinstance(begun, Bound)
     assert begun.record.asking == begun.record.promise == Epoch(16)
     assert begun.record.holds == {Epoch(2), Epoch(16)}
-    assert begun.acts == (Act.DETACH, Act.ASK)
+    assert begun.acts == (Act.DETACH,)
 
 
-def test_a_new_candidacy_closes_the_last() -> None:
+def test_a_new_election_closes_the_previous_epoch() -> None:
     begun = start_election(QUORUM, CANDIDATE, FACTS)
     assert isinstance(begun, Bound)
     assert (begun.record.asking, begun.record.closed, begun.record.holds) == (16, 4, frozenset({16}))
 
 
 @pytest.mark.parametrize("facts", [Facts(primary=True), Facts(whole=False)])
-def test_a_primary_and_a_half_made_copy_do_not_stand(facts: Facts) -> None:
+def test_a_primary_or_an_unfinished_clone_starts_no_election(facts: Facts) -> None:
     assert isinstance(start_election(QUORUM, CANDIDATE, facts), Silent)
     assert isinstance(start_election(QUORUM, Lost("torn"), FACTS), Silent)
 
@@ -73,7 +73,7 @@ def test_a_primary_and_a_half_made_copy_do_not_stand(facts: Facts) -> None:
         pytest.param({0: Granted(Epoch(1), Position(Epoch(0), 1))}, False, False, id="a vote for another"),
     ],
 )
-def test_enough_votes_none_ahead_and_nobody_against(
+def test_winning_needs_enough_voters_that_are_not_ahead_and_no_refusal(
     answers: dict[int, Answer], allowed: bool, lost: bool
 ) -> None:
     verdict = count(QUORUM, CANDIDATE, FACTS, answers)
@@ -96,34 +96,34 @@ def test_the_candidate_itself_must_be_able_to_vote() -> None:
     assert count(QUORUM, GENESIS, FACTS, {0: granted(100)}).lost
 
 
-def test_leading_is_recorded_before_promotion_and_replaces_all_holds() -> None:
+def test_the_win_is_recorded_before_promotion_and_clears_all_holds() -> None:
     bound = lead(CANDIDATE, FACTS, FOUR)
     assert isinstance(bound, Bound)
     assert (bound.record.leading, bound.record.floor, bound.record.holds) == (4, 4, frozenset())
     assert bound.record.history[-1] == Term(FOUR, 100)
-    assert bound.acts == (Act.PROMOTE, Act.WRITE_EPOCH)
+    assert bound.acts == ()
 
 
-def test_whoever_was_followed_in_vain_has_no_part_in_the_history_of_the_next_one() -> None:
+def test_a_followed_primary_that_sent_no_wal_is_dropped_from_the_history() -> None:
     followed = replace(
         CANDIDATE, history=(Term(Epoch(0), 0, 1), Term(Epoch(2), 100, 2), Term(Epoch(3), 140, 2))
     )
     bound = lead(followed, FACTS, FOUR)
     assert isinstance(bound, Bound)
     assert bound.record.history == (Term(Epoch(0), 0, 1), Term(FOUR, 100))
-    # A former primary that did write as 3, on the number that 4 got, must not be left to pg_rewind.
+    # A former primary that wrote in epoch 3, on the timeline number that epoch 4 reused, must be cloned.
     theirs = noted_timeline(bound.record, 2).history
     assert way_back(followed.history, 150, theirs) is Way.CLONE
 
 
-def test_who_granted_a_higher_epoch_since_the_count_does_not_lead() -> None:
+def test_a_candidate_that_voted_for_a_higher_epoch_after_the_count_is_not_promoted() -> None:
     since = replace(CANDIDATE, promise=Epoch(5), asking=None, closed=FOUR, holds=frozenset({Epoch(5)}))
     assert isinstance(lead(since, FACTS, FOUR), Refused)
     assert isinstance(lead(close(CANDIDATE), FACTS, FOUR), Refused)
     assert isinstance(lead(Lost("torn"), FACTS, FOUR), Silent)
 
 
-def test_a_closed_epoch_stays_promised_and_is_held_no_more() -> None:
+def test_closing_an_epoch_keeps_the_promise_and_drops_the_hold() -> None:
     closed = close(CANDIDATE)
     assert (closed.promise, closed.closed, closed.asking, closed.holds) == (4, 4, None, frozenset())
     assert close(GENESIS) == GENESIS
@@ -145,14 +145,14 @@ LED = Record(promise=Epoch(7), leading=FOUR, closed=Epoch(7), floor=FOUR)
         (Lost("torn"), FOUR, EpochState.UNKNOWN),
     ],
 )
-def test_only_what_was_never_led_is_called_closed(
+def test_an_epoch_is_reported_closed_only_if_it_never_had_a_primary(
     memory: Record | Lost, epoch: Epoch, word: EpochState
 ) -> None:
     assert says(memory, epoch) is word
 
 
-NO = {0: Refused("its standbys confirm", NEVER)}
-LEADER = {0: Refused("it leads since a moment", NEVER, taken=True), 2: Refused("its standbys confirm", NEVER)}
+NO = {0: Refused("its primary is healthy", NEVER)}
+LEADER = {0: Refused("it was just promoted", NEVER, taken=True), 2: Refused("its primary is healthy", NEVER)}
 
 
 @pytest.mark.parametrize(
@@ -160,31 +160,31 @@ LEADER = {0: Refused("it leads since a moment", NEVER, taken=True), 2: Refused("
     [
         (Verdict(True, ""), {}, 9.0, Next.LEAD),
         (Verdict(False, ""), {}, 0.1, Next.WAIT),
-        (Verdict(False, ""), {}, ASK_FOR_S, Next.WAIT),
+        (Verdict(False, ""), {}, RETRY_FOR_S, Next.WAIT),
         (Verdict(False, ""), {}, WAIT_FOR_S, Next.GIVE_UP),
         (Verdict(False, "", behind=True), {}, 0.1, Next.WAIT),
         (Verdict(False, "", behind=True), {}, YIELD_AFTER_S, Next.GIVE_UP),
         (Verdict(False, "", lost=True), NO, 0.1, Next.AGAIN),
-        (Verdict(False, "", lost=True), NO, ASK_FOR_S, Next.GIVE_UP),
+        (Verdict(False, "", lost=True), NO, RETRY_FOR_S, Next.GIVE_UP),
         (Verdict(False, "", lost=True), LEADER, 0.1, Next.GIVE_UP),
         (Verdict(False, "", lost=True, ended=True), NO, 0.1, Next.GIVE_UP),
         (Verdict(False, "", lost=True), {0: granted(101)}, 0.1, Next.GIVE_UP),
     ],
 )
-def test_a_refused_candidate_asks_again_a_beaten_one_does_not_and_nobody_waits_for_ever(
+def test_a_candidate_retries_after_a_refusal_and_gives_up_after_a_defeat_or_timeout(
     verdict: Verdict, answers: dict[int, Answer], candidate_s: float, what: Next
 ) -> None:
     assert next_try(verdict, answers, candidate_s) is what
 
 
-def test_a_candidate_that_has_voted_for_somebody_since_does_not_stand_again() -> None:
+def test_a_candidate_that_has_since_voted_for_another_does_not_retry() -> None:
     closed = close(CANDIDATE)
     assert promised_since(closed, FOUR) is None
     voted = replace(closed, promise=Epoch(5), holds=frozenset({Epoch(5)}))
-    assert promised_since(voted, FOUR) == "this node has promised 5 since it stood with 4"
+    assert promised_since(voted, FOUR) == "this instance has promised epoch 5 since its election for epoch 4"
 
 
-def test_an_operators_word_lowers_the_number_of_votes_and_nothing_else() -> None:
+def test_unlock_lowers_the_required_votes_and_changes_nothing_else() -> None:
     assert not count(QUORUM, CANDIDATE, FACTS, {}).allowed
     assert count(QUORUM, CANDIDATE, FACTS, {}, forced=1).allowed
     assert not count(QUORUM, CANDIDATE, FACTS, {2: granted(101)}, forced=1).allowed
@@ -192,7 +192,7 @@ def test_an_operators_word_lowers_the_number_of_votes_and_nothing_else() -> None
     assert not count(QUORUM, CANDIDATE, FACTS, {2: Refused("it is primary", FOUR)}, forced=1).allowed
 
 
-def test_the_record_says_that_an_operator_made_it_lead_until_its_next_epoch() -> None:
+def test_a_forced_promotion_is_recorded_until_the_next_epoch() -> None:
     for forced in (True, False):
         bound = lead(CANDIDATE, FACTS, FOUR, forced=forced)
         assert isinstance(bound, Bound)

@@ -1,4 +1,4 @@
-"""What the code cites of docs/design/failover.md is there, and so is what the page names."""
+"""Every rule and invariant that the code cites by number exists in docs/design/failover.md."""
 
 import re
 from pathlib import Path

@@ -18,7 +18,7 @@ from ha.quorum.next_action import (
     why_not_follow,
 )
 from ha.quorum.record import GENESIS, Epoch, Lost, Memory, Position, Quorum, Record, Term
-from ha.quorum.vote import Act, Bound, Facts, Peer
+from ha.quorum.vote import Bound, Facts, Peer
 
 QUORUM = Quorum(2, 3, 1)
 STANDBY = Record(promise=Epoch(0), floor=Epoch(0))
@@ -41,14 +41,14 @@ def test_a_standby_follows_the_newest_primary() -> None:
     assert isinstance(move(STANDBY, Facts(following=Epoch(4)), LEADER, NEWER, election_due=True), Stay)
 
 
-def test_a_bound_instance_follows_no_older_primary_and_in_the_end_starts_an_election() -> None:
+def test_a_voter_follows_no_older_primary_and_eventually_starts_an_election() -> None:
     facts = Facts(following=None)
     owner = Peer(1, ASKING)
     assert isinstance(move(HOLDING, facts, LEADER, owner), Stay)
     assert isinstance(move(HOLDING, facts, LEADER, owner, election_due=True), StartElection)
 
 
-def test_a_bound_instance_is_free_when_the_owner_says_so() -> None:
+def test_a_voter_is_released_when_the_candidate_closes_its_epoch() -> None:
     assert move(HOLDING, ALONE, LEADER, Peer(1, CLOSED)) == Release(((Epoch(4), EpochState.CLOSED),))
     assert move(HOLDING, ALONE, Peer(0, CLOSED), election_due=False) != Release(
         ((Epoch(4), EpochState.CLOSED),)
@@ -65,28 +65,33 @@ def test_without_a_primary_an_election_starts_when_it_is_due() -> None:
 @pytest.mark.parametrize(
     ("facts", "peer", "stops"),
     [
-        pytest.param(Facts(primary=True, confirming=1), NEWER, True, id="somebody leads a newer epoch"),
+        pytest.param(Facts(primary=True, confirming=1), NEWER, True, id="a peer is primary in a newer epoch"),
         pytest.param(
             Facts(primary=True, confirming=1),
             Peer(1, Record(promise=Epoch(5), floor=Epoch(5))),
             True,
-            id="somebody followed a newer one",
+            id="a peer followed a newer epoch",
         ),
-        pytest.param(Facts(primary=True), Peer(1, HOLDING), True, id="alone, and somebody is bound higher"),
         pytest.param(
-            Facts(primary=True, confirming=1), Peer(1, HOLDING), False, id="a mere request, all confirm"
+            Facts(primary=True), Peer(1, HOLDING), True, id="no standbys, and a peer voted for a higher epoch"
         ),
-        pytest.param(Facts(primary=True), Peer(1, STANDBY), False, id="alone, and without a candidate"),
-        pytest.param(Facts(primary=True), Peer(1, Lost("torn")), False, id="one that remembers nothing"),
+        pytest.param(
+            Facts(primary=True, confirming=1),
+            Peer(1, HOLDING),
+            False,
+            id="a peer voted, but the standbys acknowledge",
+        ),
+        pytest.param(Facts(primary=True), Peer(1, STANDBY), False, id="no standbys and no candidate"),
+        pytest.param(Facts(primary=True), Peer(1, Lost("torn")), False, id="a peer with a lost record"),
     ],
 )
-def test_a_primary_stops_for_a_newer_one_and_alone_for_a_higher_hold(
+def test_a_primary_steps_down_for_a_newer_primary_or_for_a_higher_hold_if_it_lacks_standbys(
     facts: Facts, peer: Peer, stops: bool
 ) -> None:
     assert isinstance(move(GENESIS, facts, peer, quorum=Quorum(0, 3, 1)), StepDown if stops else Stay)
 
 
-def test_a_primary_that_has_promised_more_than_it_led_stops() -> None:
+def test_a_primary_that_has_promised_a_higher_epoch_steps_down() -> None:
     granted = replace(GENESIS, promise=Epoch(4), holds=frozenset({Epoch(4)}))
     assert isinstance(move(granted, Facts(primary=True, confirming=1)), StepDown)
 
@@ -105,7 +110,7 @@ def test_an_instance_without_its_record_waits_for_all_others_and_a_primary() -> 
 AT = Position(Epoch(0), 100)
 
 
-def test_those_ahead_stand_first_and_of_equals_the_lowest_ordinal() -> None:
+def test_candidates_are_ranked_by_position_then_by_lowest_ordinal() -> None:
     me = Quorum(1, 3, 1)
     equal = [Peer(0, STANDBY, position=AT), Peer(2, STANDBY, position=AT)]
     assert rank(me, AT, equal) == 1
@@ -114,7 +119,7 @@ def test_those_ahead_stand_first_and_of_equals_the_lowest_ordinal() -> None:
     assert rank(me, AT, [replace(equal[0], whole=False), Peer(2, Lost("torn"), position=AT)]) == 0
 
 
-def test_of_two_that_received_until_a_moment_ago_the_lowest_ordinal_is_the_first_candidate() -> None:
+def test_standbys_that_were_still_receiving_are_ranked_by_ordinal() -> None:
     behind = Position(Epoch(0), 99)
     first, last = Quorum(0, 3, 1), Quorum(2, 3, 1)
     assert rank(first, AT, [Peer(2, STANDBY, position=behind, receiving=True)]) == 0
@@ -123,7 +128,7 @@ def test_of_two_that_received_until_a_moment_ago_the_lowest_ordinal_is_the_first
     assert rank(last, AT, [Peer(0, STANDBY, position=behind)]) == 0
 
 
-def test_only_the_primary_that_was_followed_last_may_hand_over() -> None:
+def test_only_the_last_followed_primary_may_request_a_switchover() -> None:
     assert may_take_over(STANDBY, Epoch(0))
     assert not may_take_over(Record(promise=Epoch(4), floor=Epoch(4)), Epoch(0))
     assert not may_take_over(Lost("torn"), Epoch(0))
@@ -134,7 +139,7 @@ HISTORY = (Term(Epoch(0), 0, 1), Term(Epoch(7), 100, 2))
 
 
 @pytest.mark.parametrize(("word", "ends"), [(w, w is EpochState.CLOSED) for w in EpochState])
-def test_a_hold_ends_only_when_its_owner_calls_it_closed(word: EpochState, ends: bool) -> None:
+def test_a_hold_ends_only_when_its_candidate_reports_it_closed(word: EpochState, ends: bool) -> None:
     assert (Epoch(5) not in release(HELD, {Epoch(5): word}).holds) is ends
     assert Epoch(7) in release(HELD, {Epoch(5): word}).holds
 
@@ -143,7 +148,7 @@ def test_a_hold_ends_only_when_its_owner_calls_it_closed(word: EpochState, ends:
     ("epoch", "allowed"),
     [(Epoch(0), False), (Epoch(3), False), (Epoch(5), False), (Epoch(7), True), (Epoch(9), True)],
 )
-def test_nobody_older_than_the_floor_or_a_hold_is_followed(epoch: Epoch, allowed: bool) -> None:
+def test_no_primary_below_the_floor_or_a_hold_is_followed(epoch: Epoch, allowed: bool) -> None:
     assert (why_not_follow(HELD, epoch) is None) is allowed
     assert isinstance(follow(HELD, epoch, None), Bound) is allowed
 
@@ -154,15 +159,15 @@ def test_after_its_holds_are_closed_an_instance_returns_to_the_old_primary() -> 
     assert isinstance(follow(free, Epoch(0), None), str)
 
 
-def test_following_binds_before_it_connects() -> None:
+def test_following_raises_floor_and_promise() -> None:
     bound = follow(HELD, Epoch(9), HISTORY)
     assert isinstance(bound, Bound)
     assert (bound.record.floor, bound.record.promise, bound.record.holds) == (9, 9, frozenset())
     assert bound.record.history == HISTORY
-    assert bound.acts == (Act.CONNECT,)
+    assert bound.acts == ()
 
 
-def test_to_follow_an_older_one_lowers_no_promise() -> None:
+def test_following_an_older_epoch_does_not_lower_the_promise() -> None:
     bound = follow(replace(HELD, holds=frozenset()), Epoch(3), None)
     assert isinstance(bound, Bound)
     assert (bound.record.promise, bound.record.history) == (7, HELD.history)
@@ -176,6 +181,6 @@ def test_a_candidate_follows_a_newer_primary_and_closes_its_epoch() -> None:
     assert isinstance(follow(candidate, Epoch(3), None), str)
 
 
-def test_nobody_follows_itself_or_without_a_record() -> None:
+def test_an_instance_follows_neither_itself_nor_without_a_record() -> None:
     assert isinstance(follow(GENESIS, Epoch(0), None), str)
     assert follow(Lost("torn"), Epoch(5), None) == "torn"

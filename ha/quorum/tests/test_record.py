@@ -9,7 +9,7 @@ from ha.quorum.record import GENESIS, NEVER, Epoch, Lost, Memory, Position, Quor
 
 
 @pytest.mark.parametrize(("members", "k", "needed"), [(3, 1, 2), (5, 2, 3), (5, 1, 4), (3, 0, 3), (5, 4, 3)])
-def test_the_grants_meet_every_set_that_acknowledged_and_one_another(
+def test_a_quorum_intersects_every_acknowledging_set_and_every_other_quorum(
     members: int, k: int, needed: int
 ) -> None:
     assert Quorum(0, members, k).needed == needed
@@ -26,7 +26,7 @@ def test_a_candidate_takes_the_lowest_epoch_of_its_own_above_all_it_knows(
     assert (taken, taken.owner(3), taken.owner(5)) == (epoch, ordinal, ordinal)
 
 
-def test_a_position_is_ordered_by_who_wrote_its_end_before_how_far_it_goes() -> None:
+def test_positions_are_ordered_by_epoch_before_lsn() -> None:
     assert Position(Epoch(1), 900) < Position(Epoch(2), 100) < Position(Epoch(2), 101)
     assert str(Position(Epoch(7), 0x1_0000_00FF)) == "7@1/FF"
 
@@ -51,12 +51,12 @@ def path(tmp_path: Path) -> Path:
 
 
 @pytest.mark.parametrize("record", [FIRST, FULL])
-def test_what_was_written_is_read(path: Path, record: Record) -> None:
+def test_a_written_record_is_read_back(path: Path, record: Record) -> None:
     Store(path, QUORUM).write(record)
     assert Store(path, QUORUM).read() == record
 
 
-def test_a_missing_record_is_a_lost_one_and_says_what_follows(path: Path) -> None:
+def test_a_missing_record_is_lost_and_the_message_names_the_consequence(path: Path) -> None:
     lost = Store(path, QUORUM).read()
     assert isinstance(lost, Lost)
     assert "does not vote until it is cloned again" in lost.why
@@ -90,7 +90,7 @@ def test_a_crash_while_writing_leaves_the_old_record(path: Path, monkeypatch: py
     assert Store(path, QUORUM).read() == FIRST
 
 
-def test_the_file_is_synced_before_it_gets_its_name_and_the_folder_after(
+def test_the_file_is_synced_before_the_rename_and_the_directory_after(
     path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     seen: list[Memory] = []
@@ -101,7 +101,7 @@ def test_the_file_is_synced_before_it_gets_its_name_and_the_folder_after(
     assert seen == [FIRST, FULL]
 
 
-def test_a_record_of_another_instance_is_no_record(path: Path) -> None:
+def test_the_record_of_another_ordinal_is_rejected(path: Path) -> None:
     Store(path, QUORUM).write(FULL)
     lost = Store(path, Quorum(2, 3, 1)).read()
     assert isinstance(lost, Lost)
@@ -109,7 +109,9 @@ def test_a_record_of_another_instance_is_no_record(path: Path) -> None:
 
 
 @pytest.mark.parametrize(("then", "now"), [(3, 3), (3, 5), (5, 3)])
-def test_a_record_without_sizes_has_the_number_of_its_seat(path: Path, then: int, now: int) -> None:
+def test_a_record_without_sizes_takes_the_cluster_size_from_the_seat_key(
+    path: Path, then: int, now: int
+) -> None:
     Store(path, QUORUM.resized(then)).write(replace(FULL, sizes=()))
     assert Store(path, QUORUM.resized(now)).read() == replace(FULL, sizes=((then, FULL.promise),))
 
@@ -118,7 +120,7 @@ def test_a_record_without_sizes_has_the_number_of_its_seat(path: Path, then: int
     ("sizes", "members", "k"),
     [({3: 7}, 3, 1), ({5: 7}, 5, 2), ({3: 2, 5: 7}, 5, 2), ({3: 7, 5: 2}, 3, 1), ({3: 3, 5: 7}, 0, 0)],
 )
-def test_the_seat_has_the_one_number_that_counts_or_none(
+def test_the_seat_key_has_the_only_size_that_counts_or_zero(
     path: Path, sizes: dict[int, int], members: int, k: int
 ) -> None:
     record = replace(FULL, sizes=tuple((n, Epoch(epoch)) for n, epoch in sizes.items()))
@@ -136,13 +138,13 @@ def test_the_seat_has_the_one_number_that_counts_or_none(
         {"history": (Term(Epoch(3), 1), Term(Epoch(0), 0))},
     ],
 )
-def test_a_record_that_no_votes_can_write_is_refused(wrong: dict[str, object]) -> None:
-    with pytest.raises(ValueError, match=r"promise|asks|order"):
+def test_an_inconsistent_record_is_rejected(wrong: dict[str, object]) -> None:
+    with pytest.raises(ValueError, match=r"promise|open election|order"):
         Record(**wrong)  # type: ignore[arg-type]
 
 
 def test_agents_of_the_first_release_read_it(path: Path) -> None:
-    """They take the first line for the record, and the rest without white space for its checksum."""
+    """Those agents parse the first line as the record, and the stripped remainder as its checksum."""
     store = Store(path, QUORUM)
     store.write(FIRST)
     store.write(FULL)

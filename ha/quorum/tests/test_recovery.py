@@ -24,16 +24,10 @@ STANDBY = Record(promise=Epoch(3), floor=Epoch(3))
         pytest.param(Record(), False, id="one that never did anything"),
     ],
 )
-def test_only_a_primary_that_promised_nothing_since_restarts_in_place(record: Record, in_place: bool) -> None:
+def test_only_a_primary_without_a_higher_promise_may_resume(record: Record, in_place: bool) -> None:
     bound = restart(record)
     assert isinstance(bound, Bound)
-    assert (Act.RESUME in bound.acts, Act.START_STANDBY in bound.acts) == (in_place, not in_place)
-
-
-def test_a_primary_in_place_serves_nobody_before_its_standbys_have_confirmed() -> None:
-    bound = restart(GENESIS)
-    assert isinstance(bound, Bound)
-    assert bound.acts[-1] is Act.SERVE_CONFIRMED
+    assert bound.acts == ((Act.RESUME,) if in_place else ())
 
 
 def test_a_restarted_candidate_has_closed_its_epoch() -> None:
@@ -49,20 +43,22 @@ def test_a_lost_record_stays_lost() -> None:
 CANDIDATE = Record(promise=Epoch(7), asking=Epoch(7), holds=frozenset({Epoch(5), Epoch(7)}), floor=Epoch(3))
 
 
-def test_a_forgetful_instance_is_bound_to_whatever_it_may_have_granted() -> None:
+def test_a_rebuilt_record_holds_every_epoch_that_the_instance_may_have_voted_for() -> None:
     record = rebuilt_record(Quorum(0, 3, 1), {1: CANDIDATE, 2: STANDBY})
     assert isinstance(record, Record)
     assert (record.promise, record.floor, record.holds) == (7, 3, frozenset({5, 7}))
 
 
 @pytest.mark.parametrize("peers", [{2: Lost("torn")}, {1: CANDIDATE}, {1: CANDIDATE, 2: Lost("torn")}])
-def test_without_every_other_member_it_cannot_know(peers: dict[int, Record | Lost]) -> None:
+def test_a_record_is_not_rebuilt_until_every_other_voting_instance_answers(
+    peers: dict[int, Record | Lost],
+) -> None:
     why = rebuilt_record(Quorum(0, 3, 1), dict(peers))
     assert isinstance(why, str)
-    assert "ordinal 2 did not tell" in why
+    assert "needs that of ordinal 2;" in why
 
 
-def test_what_a_forgetful_instance_asked_for_ends_unless_somebody_followed_it() -> None:
+def test_a_rebuilt_record_closes_own_elections_unless_a_peer_followed_one() -> None:
     granter = Record(promise=Epoch(4), holds=frozenset({Epoch(4)}))
     record = rebuilt_record(Quorum(1, 3, 1), {0: granter, 2: STANDBY})
     assert isinstance(record, Record)
@@ -73,10 +69,10 @@ def test_what_a_forgetful_instance_asked_for_ends_unless_somebody_followed_it() 
     assert (says(record, Epoch(4)), record.floor, record.leading) == (EpochState.UNKNOWN, 4, NEVER)
 
 
-FOUNDER = Lost("there is none", blank=True)
+FOUNDER = Lost("no file", blank=True)
 
 
-def test_founders_do_not_wait_for_one_another() -> None:
+def test_empty_instances_of_a_new_cluster_do_not_wait_for_each_other() -> None:
     record = rebuilt_record(Quorum(1, 3, 1), {0: GENESIS, 2: FOUNDER})
     assert isinstance(record, Record)
     assert (record.promise, record.floor, record.holds) == (0, 0, frozenset())
@@ -86,17 +82,17 @@ def test_founders_do_not_wait_for_one_another() -> None:
     "peers",
     [
         pytest.param({0: GENESIS, 2: Lost("torn")}, id="a record that was there"),
-        pytest.param(
-            {0: STANDBY, 2: FOUNDER}, id="there was an election: what the blank one granted is unknown"
-        ),
-        pytest.param({0: FOUNDER, 2: FOUNDER}, id="nobody knows anything"),
+        pytest.param({0: STANDBY, 2: FOUNDER}, id="after an election, an empty peer's votes are unknown"),
+        pytest.param({0: FOUNDER, 2: FOUNDER}, id="all peers are empty"),
     ],
 )
-def test_a_blank_volume_is_a_founder_only_before_the_first_election(peers: dict[int, Record | Lost]) -> None:
+def test_an_empty_volume_counts_as_an_answer_only_before_the_first_election(
+    peers: dict[int, Record | Lost],
+) -> None:
     assert isinstance(rebuilt_record(Quorum(1, 3, 1), dict(peers)), str)
 
 
-def test_nobody_waits_for_those_whom_an_operator_called_gone() -> None:
+def test_missing_instances_are_not_awaited_after_an_unlock() -> None:
     leader = Record(promise=Epoch(6), floor=Epoch(6), leading=Epoch(6))
     assert isinstance(rebuilt_record(Quorum(1, 3, 1), {0: leader, 2: FOUNDER}), str)
     record = rebuilt_record(Quorum(1, 3, 1), {0: replace(leader, forced=Epoch(6)), 2: FOUNDER})
@@ -106,7 +102,7 @@ def test_nobody_waits_for_those_whom_an_operator_called_gone() -> None:
 
 
 RECORD = Record(promise=Epoch(4), floor=Epoch(4))
-LOST = Lost("there is none", blank=True)
+LOST = Lost("no file", blank=True)
 
 
 def member(ordinal: int, lsn: int = 100, epoch: int = 4) -> Peer:
@@ -120,35 +116,43 @@ EMPTY = Peer(1, LOST, whole=False, replayed=False)
 @pytest.mark.parametrize(
     ("me", "peers", "decided"),
     [
-        pytest.param(ME, [], Unlock((0,), (1, 2)), id="nobody else is there"),
+        pytest.param(ME, [], Unlock((0,), (1, 2)), id="no peer answers"),
         pytest.param(
             ME, [EMPTY, replace(EMPTY, ordinal=2)], Unlock((0,), (1, 2)), id="two volumes were lost"
         ),
-        pytest.param(ME, [member(2)], "2 of 3 members can vote and 2 are needed", id="enough for a vote"),
+        pytest.param(ME, [member(2)], "2 of 3 instances can vote and 2 are needed", id="enough for a vote"),
         pytest.param(
-            ME, [replace(EMPTY, leads=Epoch(5))], "ordinal 1 leads epoch 5", id="somebody leads already"
+            ME,
+            [replace(EMPTY, leads=Epoch(5))],
+            "ordinal 1 is the primary of epoch 5",
+            id="a peer is primary",
         ),
-        pytest.param(replace(ME, leads=Epoch(6)), [], "ordinal 0 leads epoch 6", id="it leads itself"),
-        pytest.param(replace(ME, memory=LOST), [], "cannot lead: there is none; choose", id="no record"),
+        pytest.param(
+            replace(ME, leads=Epoch(6)), [], "ordinal 0 is the primary of epoch 6", id="it is primary itself"
+        ),
+        pytest.param(replace(ME, memory=LOST), [], "cannot become primary: no file; choose", id="no record"),
         pytest.param(replace(ME, whole=False), [], "a clone or rewind is unfinished", id="half a clone"),
         pytest.param(
-            replace(ME, replayed=False), [], "it still replays its WAL, lacks", id="it does not know itself"
+            replace(ME, replayed=False),
+            [],
+            "it is still replaying WAL, is missing",
+            id="its own position is unknown",
         ),
         pytest.param(
             ME,
             [replace(member(1), replayed=False), replace(member(2), replayed=False)],
-            "ordinal 1 still replays its WAL, lacks some, or its PostgreSQL does not run",
-            id="two that nobody can ask do not make a majority",
+            "ordinal 1 is still replaying WAL, is missing WAL, or its PostgreSQL is down",
+            id="peers with unknown positions make no quorum",
         ),
         pytest.param(
             ME,
             [replace(member(1), replayed=False, receiving=True)],
-            "2 of 3 members can vote",
+            "2 of 3 instances can vote",
             id="one that still receives can vote in a moment",
         ),
     ],
 )
-def test_when_an_operator_may_make_a_primary(me: Peer, peers: list[Peer], decided: Unlock | str) -> None:
+def test_when_unlock_is_allowed(me: Peer, peers: list[Peer], decided: Unlock | str) -> None:
     found = may_unlock(Quorum(0, 3, 1), me, peers)
     assert found == decided if isinstance(decided, Unlock) else decided in str(found)
 
@@ -156,25 +160,27 @@ def test_when_an_operator_may_make_a_primary(me: Peer, peers: list[Peer], decide
 @pytest.mark.parametrize(
     ("other", "decided"),
     [
-        pytest.param(member(3), Unlock((0, 3), (1, 2, 4)), id="as much"),
-        pytest.param(member(3, 99), Unlock((0, 3), (1, 2, 4)), id="less"),
-        pytest.param(member(3, 999, epoch=3), Unlock((0, 3), (1, 2, 4)), id="more, of an older history"),
-        pytest.param(member(3, 101), "ordinal 3 holds more (4@0/65 against 4@0/64)", id="more"),
-        pytest.param(replace(member(3), replayed=False), "ordinal 3 still replays", id="nobody knows"),
+        pytest.param(member(3), Unlock((0, 3), (1, 2, 4)), id="same position"),
+        pytest.param(member(3, 99), Unlock((0, 3), (1, 2, 4)), id="peer is behind"),
+        pytest.param(member(3, 999, epoch=3), Unlock((0, 3), (1, 2, 4)), id="higher LSN in an older epoch"),
+        pytest.param(member(3, 101), "ordinal 3 has more WAL (4@0/65 against 4@0/64)", id="peer is ahead"),
+        pytest.param(replace(member(3), replayed=False), "ordinal 3 is still replaying", id="unknown"),
     ],
 )
-def test_only_who_holds_most_of_those_reached_may_lead(other: Peer, decided: Unlock | str) -> None:
+def test_unlock_promotes_only_the_most_advanced_reachable_instance(
+    other: Peer, decided: Unlock | str
+) -> None:
     found = may_unlock(Quorum(0, 5, 2), ME, [other])
     assert found == decided if isinstance(decided, Unlock) else decided in str(found)
 
 
-def test_a_person_may_give_up_a_member_that_cannot_tell_what_it_holds() -> None:
+def test_unlock_can_exclude_an_instance_that_cannot_report_its_position() -> None:
     mute = replace(member(1), replayed=False)
     assert may_unlock(Quorum(0, 3, 1), ME, [mute], frozenset({1})) == Unlock((0,), (1, 2))
-    assert "ordinal 1 still" in str(may_unlock(Quorum(0, 3, 1), ME, [mute], frozenset({2})))
+    assert "ordinal 1 is still" in str(may_unlock(Quorum(0, 3, 1), ME, [mute], frozenset({2})))
 
 
-def test_all_are_back_when_everybody_else_has_a_record() -> None:
+def test_all_are_back_when_every_other_voting_instance_has_a_record() -> None:
     assert all_back(Quorum(0, 3, 1), [member(1), member(2)])
     assert not all_back(Quorum(0, 3, 1), [member(1)])
     assert not all_back(Quorum(0, 3, 1), [EMPTY, member(2)])

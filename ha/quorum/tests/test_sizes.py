@@ -1,4 +1,4 @@
-"""Rules 17 to 20: the sizes of a record, and what each decision makes of them."""
+"""How the cluster sizes in a vote record affect each decision (failover.md, rules 17 to 20)."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ from ha.quorum.vote import (
 
 Pairs = dict[int, int]
 BEFORE, AFTER = 100, 101
-"""The LSN without and with the first record of a second epoch."""
+"""The LSN before and after the first WAL record of a second epoch."""
 
 
 def sizes(pairs: Pairs) -> Sizes:
@@ -69,7 +69,7 @@ EMPTY = Lost("there is none", blank=True)
     ("memory", "numbers"),
     [(THREE, (3, 3)), (GROWING, (5, 5)), (SHRUNK, (3, 5)), (GENESIS, (0, 0)), (EMPTY, (0, 0))],
 )
-def test_the_newest_and_the_largest_number(memory: Memory, numbers: tuple[int, int]) -> None:
+def test_the_newest_and_the_largest_size(memory: Memory, numbers: tuple[int, int]) -> None:
     assert (newest(memory), largest(memory)) == numbers
 
 
@@ -87,7 +87,7 @@ def test_the_newest_and_the_largest_number(memory: Memory, numbers: tuple[int, i
         (EMPTY, 0, ()),
     ],
 )
-def test_a_number_counts_until_the_data_is_newer(
+def test_a_size_counts_until_the_data_is_from_a_newer_epoch(
     memory: Memory, lsn: int | None, numbers: tuple[int, ...]
 ) -> None:
     assert counting(memory, lsn) == numbers
@@ -105,7 +105,7 @@ def test_a_number_counts_until_the_data_is_newer(
         (5, FIVE, None),
     ],
 )
-def test_a_candidate_names_the_newest_number_that_has_it(
+def test_a_candidate_proposes_the_newest_size_that_includes_it(
     ordinal: int, memory: Record, members: int | None
 ) -> None:
     assert proposed(quorum(ordinal, memory), memory) == members
@@ -115,41 +115,45 @@ def test_a_candidate_names_the_newest_number_that_has_it(
     ("own", "other", "both"),
     [({3: 15}, {3: 0}, {3: 15}), ({3: 15}, {5: 1}, {3: 15, 5: 1}), ({3: 0, 5: 15}, {3: 1}, {3: 1, 5: 15})],
 )
-def test_a_candidate_lacks_what_a_voter_would_add(own: Pairs, other: Pairs, both: Pairs) -> None:
+def test_a_candidate_lacks_sizes_if_merging_the_voters_changes_them(
+    own: Pairs, other: Pairs, both: Pairs
+) -> None:
     assert merged(sizes(own), sizes(other)) == sizes(both)
     assert lacks(sizes(own), sizes(other)) is (both != own)
 
 
 @pytest.mark.parametrize(
-    ("ordinal", "memory", "told", "members", "recorded"),
+    ("ordinal", "memory", "reported", "members", "recorded"),
     [
-        pytest.param(1, THREE, {}, 5, {3: 0, 5: 1}, id="a change"),
-        pytest.param(1, THREE, {5: 17}, None, {3: 0, 5: 31}, id="above what refusals told"),
-        pytest.param(0, GENESIS, {}, 5, {3: 0, 5: 15}, id="a record without sizes keeps its number"),
-        pytest.param(3, THREE, {}, 5, None, id="outside before"),
-        pytest.param(3, FIVE, {}, 3, None, id="outside after"),
+        pytest.param(1, THREE, {}, 5, {3: 0, 5: 1}, id="a resize"),
+        pytest.param(1, THREE, {5: 17}, None, {3: 0, 5: 31}, id="above the epochs from refusals"),
+        pytest.param(0, GENESIS, {}, 5, {3: 0, 5: 15}, id="a record without sizes keeps its cluster size"),
+        pytest.param(3, THREE, {}, 5, None, id="non-voting before the resize"),
+        pytest.param(3, FIVE, {}, 3, None, id="non-voting after the resize"),
     ],
 )
-def test_what_a_candidate_records(
-    ordinal: int, memory: Record, told: Pairs, members: int | None, recorded: Pairs | None
+def test_the_sizes_that_a_candidate_records(
+    ordinal: int, memory: Record, reported: Pairs, members: int | None, recorded: Pairs | None
 ) -> None:
-    bound = start_election(Quorum(ordinal, 3, 1), memory, Facts(), (), sizes(told), members)
+    bound = start_election(Quorum(ordinal, 3, 1), memory, Facts(), (), sizes(reported), members)
     assert (dict(bound.record.sizes) if isinstance(bound, Bound) else None) == recorded
 
 
 @pytest.mark.parametrize(
     ("memory", "lsn", "epoch", "asked", "kind", "known"),
     [
-        pytest.param(THREE, AFTER, 16, {3: 0, 5: 16}, Bound, {3: 0, 5: 16}, id="it takes the sizes over"),
-        pytest.param(GROWING, AFTER, 15, {3: 15}, Refused, {3: 0, 5: 1}, id="it tells what is lacking"),
-        pytest.param(THREE, AFTER, 18, {3: 0, 5: 18}, Refused, {}, id="never a member"),
-        pytest.param(SHRUNK, BEFORE, 18, {3: 1, 5: 18}, Bound, {3: 1, 5: 18}, id="still a member"),
-        pytest.param(SHRUNK, AFTER, 18, {3: 1, 5: 18}, Refused, {}, id="no member any more"),
+        pytest.param(THREE, AFTER, 16, {3: 0, 5: 16}, Bound, {3: 0, 5: 16}, id="adopts the sizes"),
+        pytest.param(GROWING, AFTER, 15, {3: 15}, Refused, {3: 0, 5: 1}, id="returns the missing sizes"),
+        pytest.param(THREE, AFTER, 18, {3: 0, 5: 18}, Refused, {}, id="candidate never had a vote"),
+        pytest.param(
+            SHRUNK, BEFORE, 18, {3: 1, 5: 18}, Bound, {3: 1, 5: 18}, id="candidate still has a vote"
+        ),
+        pytest.param(SHRUNK, AFTER, 18, {3: 1, 5: 18}, Refused, {}, id="candidate was removed"),
         pytest.param(THREE, AFTER, 4, {}, Bound, {3: 4}, id="an older agent"),
-        pytest.param(GROWING, AFTER, 4, {}, Silent, {}, id="an older agent in a change"),
+        pytest.param(GROWING, AFTER, 4, {}, Silent, {}, id="an older agent during a resize"),
     ],
 )
-def test_what_a_voter_records_or_tells(
+def test_a_voter_records_the_candidates_sizes_or_returns_its_own(
     memory: Record, lsn: int, epoch: int, asked: Pairs, kind: type, known: Pairs
 ) -> None:
     said = consider(quorum(2, memory), memory, Facts(lsn=lsn), Request(Epoch(epoch), sizes=sizes(asked)))
@@ -170,7 +174,9 @@ def test_what_a_voter_records_or_tells(
         (SHRUNK, [1], True),
     ],
 )
-def test_every_number_that_counts_must_elect(memory: Record, voters: list[int], wins: bool) -> None:
+def test_winning_needs_a_quorum_under_every_size_that_counts(
+    memory: Record, voters: list[int], wins: bool
+) -> None:
     me = standing(0, memory)
     answers = dict.fromkeys(voters, Granted(me.promise, position(me, AFTER), newest(me)))
     assert count(quorum(0, me), me, Facts(lsn=AFTER), answers).allowed is wins
@@ -178,23 +184,23 @@ def test_every_number_that_counts_must_elect(memory: Record, voters: list[int], 
 
 
 @pytest.mark.parametrize(("memory", "wins"), [(THREE, True), (GROWING, False), (SHRUNK, False)])
-def test_an_older_agents_vote_counts_only_where_the_number_never_changed(memory: Record, wins: bool) -> None:
+def test_an_older_agents_vote_counts_only_if_the_size_never_changed(memory: Record, wins: bool) -> None:
     me = standing(0, memory)
     answers = dict.fromkeys([1, 2], Granted(me.promise, position(me, AFTER)))
     assert count(quorum(0, me), me, Facts(lsn=AFTER), answers).allowed is wins
 
 
-def test_a_refusal_from_outside_prevents_nothing() -> None:
+def test_a_refusal_from_a_non_voting_instance_is_ignored() -> None:
     me = standing(0, SHRUNK)
     answers: dict[int, Answer] = {1: Granted(me.promise, position(me, AFTER), 3), 3: Refused("no", Epoch(18))}
     assert count(quorum(0, me), me, Facts(lsn=AFTER), answers).allowed
 
 
 @pytest.mark.parametrize(
-    ("memory", "told"), [(GROWING, {3: 15}), (THREE, {})], ids=["told", "an older agent"]
+    ("memory", "reported"), [(GROWING, {3: 15}), (THREE, {})], ids=["reported", "an older agent"]
 )
-def test_a_follower_has_the_sizes_of_its_primary(memory: Record, told: Pairs) -> None:
-    bound = follow(memory, Epoch(15), None, sizes(told))
+def test_a_follower_has_the_sizes_of_its_primary(memory: Record, reported: Pairs) -> None:
+    bound = follow(memory, Epoch(15), None, sizes(reported))
     assert isinstance(bound, Bound)
     assert bound.record.sizes == sizes({3: 15})
 
@@ -212,14 +218,16 @@ def test_a_follower_has_the_sizes_of_its_primary(memory: Record, told: Pairs) ->
         (5, EMPTY, 1, Reclone),
     ],
 )
-def test_an_instance_outside_follows_last(ordinal: int, memory: Memory, confirming: int, kind: type) -> None:
+def test_a_non_voting_instance_follows_last(
+    ordinal: int, memory: Memory, confirming: int, kind: type
+) -> None:
     leader = replace(peer(1, SHRUNK, AFTER), leads=Epoch(1), confirming=confirming)
     peers = [leader, *(peer(other, SHRUNK, AFTER) for other in {0, 2} - {ordinal})]
     assert type(next_action(quorum(ordinal, memory), memory, Facts(), peers, election_due=False)) is kind
 
 
 @pytest.mark.parametrize(("primary", "kind"), [(True, Stay), (False, StartElection)])
-def test_the_primary_of_an_earlier_life_means_nothing_to_a_member(primary: bool, kind: type) -> None:
+def test_a_voting_instance_ignores_the_primary_of_an_earlier_cluster(primary: bool, kind: type) -> None:
     me, peers = replace(THREE, leading=Epoch(0)), [Peer(3, FOREIGN, leads=FOREIGN.leading)]
     assert type(next_action(quorum(0, me), me, Facts(primary=primary), peers, election_due=True)) is kind
 
@@ -234,46 +242,57 @@ def test_the_primary_of_an_earlier_life_means_nothing_to_a_member(primary: bool,
         ({0: THREE, 3: replace(FOREIGN, forced=FOREIGN.leading), 4: FOREIGN}, AFTER, "ordinal 1"),
     ],
 )
-def test_whom_an_instance_without_a_record_waits_for(
+def test_which_peers_an_instance_without_a_record_waits_for(
     peers: dict[int, Memory], lsn: int, missing: str | None
 ) -> None:
     rebuilt = rebuilt_record(Quorum(2, 5, 2), peers, dict.fromkeys(peers, lsn))
-    assert f", and {missing} did not" in str(rebuilt) if missing else rebuilt == replace(SHRUNK, history=())
+    assert f"needs that of {missing};" in str(rebuilt) if missing else rebuilt == replace(SHRUNK, history=())
 
 
 @pytest.mark.parametrize(
     ("me", "peers", "decided"),
     [
         pytest.param(peer(0, GROWING), [peer(1, GROWING)], Unlock((0, 1), (2, 3, 4)), id="two of five"),
-        pytest.param(peer(0, THREE), [peer(1, GROWING)], Unlock((0, 1), (2, 3, 4)), id="a refusal tells it"),
+        pytest.param(
+            peer(0, THREE), [peer(1, GROWING)], Unlock((0, 1), (2, 3, 4)), id="size learned from a refusal"
+        ),
         pytest.param(
             peer(0, GROWING), [peer(3, THREE), peer(4, THREE)], Unlock((0, 3, 4), (1, 2)), id="one of three"
         ),
-        pytest.param(peer(0, GROWING), [peer(1, THREE), peer(3, THREE)], "they elect", id="both majorities"),
-        pytest.param(peer(0, THREE), [peer(3, FOREIGN, AFTER)], Unlock((0,), (1, 2)), id="an earlier life"),
-        pytest.param(peer(3, SHRUNK), [], "it is no member", id="outside"),
-        pytest.param(peer(0, SHRINKING), [peer(3, FIVE, AFTER)], "ordinal 3 holds more", id="it may stand"),
+        pytest.param(
+            peer(0, GROWING), [peer(1, THREE), peer(3, THREE)], "they will elect", id="both majorities"
+        ),
+        pytest.param(
+            peer(0, THREE), [peer(3, FOREIGN, AFTER)], Unlock((0,), (1, 2)), id="an earlier cluster"
+        ),
+        pytest.param(peer(3, SHRUNK), [], "it is not a voting instance", id="non-voting"),
+        pytest.param(
+            peer(0, SHRINKING),
+            [peer(3, FIVE, AFTER)],
+            "ordinal 3 has more WAL",
+            id="the peer that is ahead is eligible",
+        ),
         pytest.param(
             peer(0, SHRINKING),
             [peer(3, SHRUNK, AFTER), peer(4, SHRUNK)],
             Unlock((0,), (1, 2, 3)),
-            id="one that holds more may not stand",
+            id="the peer that is ahead is ineligible",
         ),
         pytest.param(
             peer(0, SHRUNK, AFTER),
             [peer(3, record({5: 18}))],
             Unlock((0,), (1, 2)),
-            id="a former member that it does not ask",
+            id="a removed instance is not asked",
         ),
     ],
 )
-def test_unlock_during_a_change(me: Peer, peers: list[Peer], decided: Unlock | str) -> None:
+def test_unlock_during_a_resize(me: Peer, peers: list[Peer], decided: Unlock | str) -> None:
     found = may_unlock(quorum(me.ordinal, me.memory), me, peers)
     assert found == decided if isinstance(decided, Unlock) else decided in str(found)
 
 
 @pytest.mark.parametrize(("ahead", "wins"), [(3, True), (2, False)])
-def test_an_operators_word_counts_under_the_candidates_own_number(ahead: int, wins: bool) -> None:
+def test_unlock_counts_votes_under_the_candidates_own_size(ahead: int, wins: bool) -> None:
     me = standing(0, SHRINKING)
     answers = {ahead: Granted(me.promise, position(SHRUNK, AFTER), 3)}
     assert count(quorum(0, me), me, Facts(lsn=BEFORE), answers, forced=1).allowed is wins
@@ -283,7 +302,7 @@ def _sent(body: dict[str, Any]) -> Any:
     return json.loads(json.dumps(body))
 
 
-def test_sizes_survive_the_wire() -> None:
+def test_sizes_round_trip_through_json() -> None:
     request = Request(Epoch(1), sizes=GROWN.sizes)
     assert request_to_json(request) == {"epoch": 1, "handoff": None, "sizes": {"3": 0, "5": 1}}
     assert request_from_json(_sent(request_to_json(request))) == request
@@ -293,7 +312,7 @@ def test_sizes_survive_the_wire() -> None:
 
 
 @pytest.mark.parametrize("junk", [None, "3", [3], {"4": 1}, {"x": 1}, {"3": "1"}, {"3": True}, float("inf")])
-def test_anything_else_is_no_sizes(junk: Any) -> None:
+def test_malformed_sizes_are_rejected(junk: Any) -> None:
     with pytest.raises(ValueError, match=r"."):
         request_from_json({"epoch": 1, "handoff": None, "sizes": junk})
     with pytest.raises(ValueError, match=r"."):

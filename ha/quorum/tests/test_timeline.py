@@ -4,12 +4,12 @@ from ha.quorum.record import NEVER, Epoch, Quorum, Record, Term
 from ha.quorum.timeline import (
     Way,
     fork_point,
-    is_own_end,
     noted_timeline,
     opens_at_once,
     position,
     way_back,
     went_on,
+    wrote_own_wal_end,
 )
 
 HISTORY = (Term(Epoch(0), 0, 1), Term(Epoch(7), 100, 2))
@@ -30,12 +30,12 @@ def test_the_epoch_of_a_record_is_known_before_the_row_that_names_it() -> None:
         pytest.param(
             [Term(Epoch(3), 0), Term(Epoch(4), 100), Term(Epoch(7), 100)], False, id="wrote nothing"
         ),
-        pytest.param([Term(Epoch(7), 0)], True, id="nobody knows"),
+        pytest.param([Term(Epoch(7), 0)], True, id="unknown"),
     ],
 )
-def test_who_wrote_the_end_of_what_a_winner_holds(history: list[Term], own: bool) -> None:
+def test_whether_a_winner_wrote_the_end_of_its_own_wal(history: list[Term], own: bool) -> None:
     record = Record(promise=Epoch(7), floor=Epoch(7), leading=Epoch(7), history=tuple(history))
-    assert is_own_end(record, Quorum(1, 3, 1)) is own
+    assert wrote_own_wal_end(record, Quorum(1, 3, 1)) is own
 
 
 @pytest.mark.parametrize(
@@ -43,11 +43,11 @@ def test_who_wrote_the_end_of_what_a_winner_holds(history: list[Term], own: bool
     [
         pytest.param(Epoch(3), False, False, True, id="it was a standby"),
         pytest.param(Epoch(4), False, False, False, id="it was the last primary"),
-        pytest.param(Epoch(3), True, False, False, id="it goes on after a restart"),
-        pytest.param(Epoch(4), False, True, True, id="an operator made it lead"),
+        pytest.param(Epoch(3), True, False, False, id="it resumes after a restart"),
+        pytest.param(Epoch(4), False, True, True, id="promoted by unlock"),
     ],
 )
-def test_who_lets_clients_in_before_its_standbys_confirm(
+def test_when_a_new_primary_accepts_clients_before_its_standbys_acknowledge(
     before: Epoch, resuming: bool, forced: bool, opens: bool
 ) -> None:
     history = (Term(before, 0), Term(Epoch(7), 100))
@@ -65,11 +65,11 @@ MINE = (Term(Epoch(0), 0, 1), Term(Epoch(4), 100, 2))
         pytest.param(MINE[:1], 100, HISTORY, Way.STREAM, id="stopped where the other one began"),
         pytest.param(MINE[:1], 101, HISTORY, Way.REWIND, id="one record more than that, on the old timeline"),
         pytest.param(MINE, 100, HISTORY, Way.STREAM, id="followed another, and received nothing"),
-        pytest.param(MINE, 101, HISTORY, Way.CLONE, id="the same number for another epoch"),
+        pytest.param(MINE, 101, HISTORY, Way.CLONE, id="same timeline, other epoch"),
         pytest.param(
-            (MINE[0], Term(Epoch(4), 90, 3)), 95, HISTORY, Way.REWIND, id="another number for another epoch"
+            (MINE[0], Term(Epoch(4), 90, 3)), 95, HISTORY, Way.REWIND, id="other timeline, other epoch"
         ),
-        pytest.param((MINE[0], Term(Epoch(4), 90)), 95, HISTORY, Way.CLONE, id="a number that is not known"),
+        pytest.param((MINE[0], Term(Epoch(4), 90)), 95, HISTORY, Way.CLONE, id="unknown timeline"),
         pytest.param(HISTORY, 500, HISTORY, Way.STREAM, id="the same history"),
         pytest.param(HISTORY[:1], 50, (HISTORY[0],), Way.STREAM, id="behind in the same term"),
         pytest.param((), 0, HISTORY, Way.CLONE, id="nothing at all"),
@@ -85,21 +85,23 @@ def test_divergence_is_decided_by_epochs_and_where_they_began(
     ("theirs", "expected"),
     [
         pytest.param((*MINE, Term(Epoch(8), 120, 3)), True, id="its next primary"),
-        pytest.param((MINE[0], Term(Epoch(4), 100)), True, id="the same one, whose number was not known"),
+        pytest.param((MINE[0], Term(Epoch(4), 100)), True, id="same term, timeline was unknown"),
         pytest.param(HISTORY, False, id="another one from the same parent"),
         pytest.param(MINE[:1], False, id="one that never heard of it"),
     ],
 )
-def test_a_history_that_went_on_has_all_terms(theirs: tuple[Term, ...], expected: bool) -> None:
+def test_a_history_extends_another_only_if_it_has_all_its_terms(
+    theirs: tuple[Term, ...], expected: bool
+) -> None:
     assert went_on(MINE, theirs) is expected
 
 
-def test_two_histories_are_one_up_to_where_the_first_left() -> None:
+def test_the_fork_point_is_where_the_first_history_diverged() -> None:
     assert fork_point(MINE, HISTORY) == 100
     assert fork_point(MINE, MINE[:1]) == 100
     assert fork_point(MINE, MINE) is None
 
 
-def test_a_winner_notes_the_number_its_timeline_got() -> None:
+def test_a_winner_records_its_timeline_number() -> None:
     record = Record(history=(Term(Epoch(0), 0, 1), Term(Epoch(4), 100)))
     assert noted_timeline(record, 2).history == (Term(Epoch(0), 0, 1), Term(Epoch(4), 100, 2))

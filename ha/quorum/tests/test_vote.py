@@ -45,23 +45,23 @@ def bound(record: Record, facts: Facts, epoch: Epoch = SIX) -> Bound:
     return result
 
 
-def test_a_vote_promises_holds_and_detaches_before_it_is_told() -> None:
+def test_a_voter_records_promise_and_hold_and_detaches_before_it_answers() -> None:
     vote = bound(STANDBY, STREAMING)
     assert (vote.record.promise, vote.record.holds) == (SIX, frozenset({SIX}))
-    assert vote.acts == (Act.DETACH, Act.TELL)
+    assert vote.acts == (Act.DETACH,)
 
 
-def test_what_was_held_before_is_still_held() -> None:
+def test_a_vote_keeps_earlier_holds() -> None:
     held = replace(STANDBY, promise=Epoch(5), holds=frozenset({Epoch(5)}))
     assert bound(held, DETACHED).record.holds == {Epoch(5), SIX}
 
 
 def test_a_primary_without_its_standbys_stops_before_it_votes() -> None:
     vote = bound(GENESIS, Facts(primary=True, lsn=150))
-    assert vote.acts == (Act.STOP_PRIMARY, Act.DETACH, Act.TELL)
+    assert vote.acts == (Act.STOP_PRIMARY, Act.DETACH)
 
 
-def test_a_vote_for_another_ends_the_own_candidacy_for_good() -> None:
+def test_voting_for_another_candidate_closes_the_own_election() -> None:
     candidate = replace(STANDBY, promise=Epoch(5), asking=Epoch(5), holds=frozenset({Epoch(5)}))
     record = bound(candidate, DETACHED).record
     assert (record.asking, record.closed, record.holds) == (None, Epoch(5), frozenset({SIX}))
@@ -87,40 +87,42 @@ def test_a_released_vote_is_not_given_again() -> None:
 @pytest.mark.parametrize(
     ("facts", "refused"),
     [
-        pytest.param(Facts(primary=True, confirming=1), True, id="a primary whose standbys confirm"),
-        pytest.param(Facts(primary=True, confirming=0), False, id="a primary nobody confirms to"),
-        pytest.param(Facts(primary=True, settling=True), True, id="a primary of a moment ago"),
-        pytest.param(Facts(receiving=True, assured=Epoch(0)), True, id="a standby told so by its primary"),
-        pytest.param(Facts(receiving=True), False, id="a standby that only hears its primary"),
+        pytest.param(Facts(primary=True, confirming=1), True, id="a primary whose standbys acknowledge"),
+        pytest.param(Facts(primary=True, confirming=0), False, id="a primary without standbys"),
+        pytest.param(Facts(primary=True, settling=True), True, id="a primary that was just promoted"),
+        pytest.param(
+            Facts(receiving=True, assured=Epoch(0)), True, id="a standby whose primary reports progress"
+        ),
+        pytest.param(Facts(receiving=True), False, id="a standby that is only connected"),
         pytest.param(Facts(voted_for=Epoch(5)), True, id="one that has just voted for another candidate"),
     ],
 )
-def test_who_has_a_working_primary_refuses_and_is_not_bound(facts: Facts, refused: bool) -> None:
+def test_an_instance_with_a_working_primary_refuses_and_records_nothing(facts: Facts, refused: bool) -> None:
     assert isinstance(consider(QUORUM, GENESIS, facts, Request(SIX)), Refused) is refused
 
 
 @pytest.mark.parametrize(("handoff", "refused"), [(Epoch(3), False), (Epoch(0), True), (None, True)])
-def test_only_the_primary_that_gave_the_assurance_can_take_it_back(
+def test_only_a_switchover_from_the_same_primary_overrides_its_report_of_progress(
     handoff: Epoch | None, refused: bool
 ) -> None:
     assured = replace(STREAMING, assured=Epoch(3))
     assert isinstance(consider(QUORUM, STANDBY, assured, Request(SIX, handoff)), Refused) is refused
 
 
-def test_a_switchover_goes_before_a_vote_of_a_moment_ago() -> None:
+def test_a_switchover_overrides_a_recent_vote_for_another_candidate() -> None:
     voted_for = replace(DETACHED, voted_for=Epoch(5))
     assert consider(QUORUM, STANDBY, voted_for, Request(SIX)) == Refused(
-        "this node has just voted for 5", STANDBY.highest, taken=True
+        "this instance has just voted for epoch 5", STANDBY.highest, taken=True
     )
     assert isinstance(consider(QUORUM, STANDBY, voted_for, Request(SIX, Epoch(3))), Bound)
 
 
-def test_with_five_instances_one_confirming_standby_is_no_working_primary() -> None:
+def test_with_five_instances_a_primary_with_one_standby_does_not_refuse() -> None:
     facts = Facts(primary=True, confirming=1)
     assert isinstance(consider(Quorum(0, 5, 2), GENESIS, facts, Request(SIX)), Bound)
 
 
-def test_a_half_made_copy_and_a_lost_record_are_silent() -> None:
+def test_an_unfinished_clone_or_a_lost_record_neither_votes_nor_refuses() -> None:
     assert isinstance(consider(QUORUM, STANDBY, Facts(whole=False), Request(SIX)), Silent)
     assert isinstance(consider(QUORUM, Lost("torn"), DETACHED, Request(SIX)), Silent)
     assert isinstance(answer(Lost("torn"), DETACHED, SIX), Silent)
@@ -136,7 +138,7 @@ def test_a_half_made_copy_and_a_lost_record_are_silent() -> None:
         pytest.param(replace(DETACHED, whole=False), id="a rewind is unfinished"),
     ],
 )
-def test_a_position_that_may_still_change_is_not_told(facts: Facts) -> None:
+def test_a_position_that_may_still_change_is_not_reported(facts: Facts) -> None:
     assert isinstance(answer(bound(STANDBY, STREAMING).record, facts, SIX), Silent)
 
 
@@ -151,20 +153,20 @@ def test_a_voter_with_a_replay_backlog_reports_its_flushed_position() -> None:
     assert answer(bound(STANDBY, STREAMING).record, behind, SIX) == Granted(SIX, Position(Epoch(3), 150))
 
 
-def test_a_vote_that_a_higher_one_overtook_is_not_told() -> None:
+def test_a_vote_superseded_by_a_higher_one_is_refused() -> None:
     overtaken = bound(bound(STANDBY, STREAMING).record, DETACHED, Epoch(7)).record
     assert isinstance(answer(overtaken, DETACHED, SIX), Refused)
 
 
 @pytest.mark.parametrize("request_", [Request(Epoch(4)), Request(Epoch(4), handoff=Epoch(0))])
-def test_a_request_survives_the_wire(request_: Request) -> None:
+def test_a_request_round_trips_through_json(request_: Request) -> None:
     assert request_from_json(request_to_json(request_)) == request_
 
 
 @pytest.mark.parametrize(
     "raw", [None, [], {}, {"epoch": True, "handoff": None}, {"epoch": "4", "handoff": 1}]
 )
-def test_anything_else_is_no_request(raw: Any) -> None:
+def test_a_malformed_request_is_rejected(raw: Any) -> None:
     with pytest.raises(ValueError, match="request"):
         request_from_json(raw)
 
@@ -178,17 +180,17 @@ def test_anything_else_is_no_request(raw: Any) -> None:
         Silent("not yet"),
     ],
 )
-def test_an_answer_survives_the_wire(answer: Answer) -> None:
+def test_an_answer_round_trips_through_json(answer: Answer) -> None:
     assert answer_from_json(answer_to_json(answer)) == answer
 
 
 @pytest.mark.parametrize(
     "raw", [None, 7, {}, {"granted": True, "position": [1, 2]}, {"granted": 4, "position": [1]}]
 )
-def test_what_cannot_be_understood_is_no_vote(raw: Any) -> None:
+def test_a_malformed_answer_is_not_a_vote(raw: Any) -> None:
     assert isinstance(answer_from_json(raw), Silent)
 
 
 @pytest.mark.parametrize("memory", [GENESIS, Lost("torn"), Lost("there is none", blank=True)])
-def test_a_memory_survives_the_wire(memory: Memory) -> None:
+def test_a_record_or_its_loss_round_trips_through_json(memory: Memory) -> None:
     assert memory_from_json(memory_to_json(memory)) == memory

@@ -21,14 +21,14 @@ def mutant(settings: Settings, name: str) -> Voter:
     return Voter(replace(settings, failpoints=Failpoints({name: True})))
 
 
-def test_a_mutant_forgets_its_promise_with_its_process_and_nothing_else(settings: Settings) -> None:
+def test_the_failpoint_promise_volatile_loses_only_the_promise_at_a_restart(settings: Settings) -> None:
     voter, record = mutant(settings, "promise-volatile"), replace(PROMISE, floor=Epoch(3))
     voter.keep(replace(record, holds=frozenset({Epoch(7)})))
     assert voter.memory == replace(record, holds=frozenset({Epoch(7)}))
     assert Voter(settings).recall(empty=False) == replace(record, promise=Epoch(3))
 
 
-def test_a_mutant_tells_how_much_it_holds_and_not_whose_it_is(settings: Settings) -> None:
+def test_the_failpoint_lineage_off_reports_the_lsn_without_its_epoch(settings: Settings) -> None:
     behind, ahead = (
         Record(history=(Term(Epoch(0), 0),)),
         Record(history=(Term(Epoch(0), 0), Term(Epoch(4), 8))),
@@ -41,14 +41,14 @@ def test_a_mutant_tells_how_much_it_holds_and_not_whose_it_is(settings: Settings
         assert (told[0] > told[1]) is expected
 
 
-def test_a_missing_record_beside_data_was_there_once(settings: Settings) -> None:
+def test_a_missing_record_beside_data_counts_as_lost_not_blank(settings: Settings) -> None:
     for empty in (True, False):
         memory = Voter(settings).recall(empty=empty)
         assert isinstance(memory, Lost)
         assert memory.blank is empty
 
 
-def test_two_decisions_about_one_node_wait_for_each_other(settings: Settings) -> None:
+def test_the_lock_serialises_decisions(settings: Settings) -> None:
     voter, refused = Voter(settings), threading.Event()
 
     def second() -> None:
@@ -65,7 +65,7 @@ def test_two_decisions_about_one_node_wait_for_each_other(settings: Settings) ->
     assert refused.is_set()
 
 
-def test_two_decisions_of_a_mutant_do_not(settings: Settings) -> None:
+def test_the_failpoint_lock_off_disables_the_lock(settings: Settings) -> None:
     voter, entered = mutant(settings, "lock-off"), threading.Event()
 
     def second() -> None:
@@ -79,14 +79,14 @@ def test_two_decisions_of_a_mutant_do_not(settings: Settings) -> None:
     assert entered.is_set()
 
 
-def test_what_dies_with_postgresql(settings: Settings) -> None:
+def test_stopping_postgresql_clears_the_role(settings: Settings) -> None:
     voter = Voter(settings)
     voter.leads = voter.following = Epoch(3)
     voter.stopped()
     assert {voter.leads, voter.following} == {None}
 
 
-def test_a_primary_goes_by_its_list_also_when_it_has_voted_for_another_number(settings: Settings) -> None:
+def test_a_primary_keeps_its_own_cluster_size_after_voting_for_another(settings: Settings) -> None:
     voter = Voter(settings)
     voter.keep(Record(Epoch(18), Epoch(4), sizes=((3, Epoch(4)), (5, Epoch(18)))))
     assert voter.quorum.sync_standbys == 2
