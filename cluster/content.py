@@ -1,4 +1,4 @@
-"""Content keys: what was made from unchanged inputs is not made again."""
+"""Hash the inputs of a build, so that it can be skipped when they have not changed."""
 
 import hashlib
 import os
@@ -6,16 +6,18 @@ from collections.abc import Iterable
 from pathlib import Path
 
 IGNORED = frozenset({"__pycache__", "tests", ".mypy_cache", ".pytest_cache", ".ruff_cache", "node_modules"})
+MODEL_CHECKER = "ha/quorum/model"
+"""Excluded from the images by .dockerignore, so editing it must not change their tags."""
 KEY_LENGTH = 12
 
 
 def files_of(path: Path) -> list[Path]:
-    """Return the files under a folder (or the file itself) that count as its content, sorted."""
+    """Return the files under a folder (or the file itself) that are build inputs, sorted."""
     if path.is_file():
         return [path]
     found: list[Path] = []
     for folder, below, names in os.walk(path):
-        below[:] = set(below) - IGNORED
+        below[:] = [name for name in set(below) - IGNORED if not Path(folder, name).match(MODEL_CHECKER)]
         found += (Path(folder, name) for name in names if name not in IGNORED and not name.endswith(".pyc"))
     return sorted(file for file in found if file.is_file())
 
@@ -42,21 +44,21 @@ def content_key(paths: Iterable[Path], *also: str, root: Path) -> str:
 
 
 class Stamp:
-    """A marker beside something made: written last, so an interruption leaves none."""
+    """A file with the content key of a finished build. It is written last, so an interrupted build has none."""
 
     def __init__(self, path: Path) -> None:
         self.path = path
 
     def says(self, key: str) -> bool:
-        """Tell whether the thing was made to its end from the inputs of `key`."""
+        """Return whether a build with this content key has finished."""
         return self.path.exists() and self.path.read_text() == key
 
     def clear(self) -> None:
-        """Forget the thing, before it is touched."""
+        """Remove the stamp. Call this before changing the build's output."""
         self.path.unlink(missing_ok=True)
 
     def write(self, key: str) -> None:
-        """Mark the thing as made, in one step."""
+        """Mark the build as finished, atomically."""
         self.path.parent.mkdir(parents=True, exist_ok=True)
         draft = self.path.with_suffix(".draft")
         draft.write_text(key)

@@ -1,7 +1,7 @@
-"""Which files a wheel and an sdist carry: those that git tracks, never one that merely lies there.
+"""Select the files of the wheel and the sdist: only those that git tracks.
 
-hatchling calls `Shipped` at each build (pyproject.toml). The folders of the repository go into the wheel as data below
-`kube_flask/platform`, so that no `app` or `synth` lands in anybody's site-packages; `kube_flask.unpacked` reads them.
+hatchling calls `Shipped` at each build (pyproject.toml). The repository's folders go into the wheel as data below
+`kube_flask/platform`, so that no top-level `app` or `synth` package is installed. `kube_flask.unpacked` reads them.
 """
 
 from __future__ import annotations
@@ -28,20 +28,22 @@ PLATFORM = (
     ".dockerignore",
     "Dockerfile",
 )
-"""What the program works with: the folders, and what its images are built from."""
+"""The code that the `kube-flask` command runs, and the sources of its images."""
 PROGRAM = "kube_flask"
 HERE = f"{PROGRAM}/shipped.py"
 SOURCE = (".gitignore", "LICENSE", "README.md", "pyproject.toml")
-"""What an sdist needs besides to become a wheel."""
+"""The additional files that an sdist needs to build a wheel."""
+MODEL_CHECKER = "ha/quorum/model/"
+"""Only for development: nothing imports it at run time."""
 
 
 class Shipped(BuildHookInterface[Any]):
-    """Names every file of the wheel or the sdist."""
+    """The build hook that lists every file of the wheel or the sdist."""
 
     PLUGIN_NAME = "custom"
 
     def initialize(self, version: str, build_data: dict[str, Any]) -> None:
-        """Add the files; an editable install has them where they are."""
+        """Add the files to the build. An editable install uses them in place."""
         if version == "editable":
             return
         include = build_data["force_include"]
@@ -53,17 +55,18 @@ class Shipped(BuildHookInterface[Any]):
 
 
 def tracked(root: Path, parts: tuple[str, ...]) -> list[str]:
-    """Return the files below these parts that git tracks, tests left out.
+    """Return the files below these parts that git tracks, without tests and the model checker.
 
-    A tree without git's records is an sdist or a downloaded archive, which holds nothing else; what was made in it
-    since (`.venv`, compiled files) is named in .gitignore.
+    A tree without `.git` is an sdist or a downloaded archive, and started with tracked files only. There, .gitignore
+    excludes what was generated since, such as `.venv` and compiled files.
     """
     if (root / ".git").exists():
-        # A checkout of somebody else's, as in a container, is read all the same.
+        # safe.directory lets git read a checkout that another user owns, as in a container.
         git = ["git", "-c", "safe.directory=*", "-C", str(root), "ls-files", "-z", "--", *parts]
         names = subprocess.run(git, check=True, stdout=subprocess.PIPE).stdout.decode().split("\0")
     else:
         ignored = pathspec.GitIgnoreSpec.from_lines((root / ".gitignore").read_text().splitlines())
         found = [path for part in parts for path in ((root / part), *(root / part).rglob("*"))]
         names = [name for path in found if not ignored.match_file(name := os.path.relpath(path, root))]
+    names = [name for name in names if not name.startswith(MODEL_CHECKER)]
     return sorted(name for name in names if (root / name).is_file() and "tests" not in Path(name).parts)

@@ -1,8 +1,12 @@
+import re
+import runpy
+import sys
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
-from cluster.content import KEY_LENGTH, Stamp, content_key
+from cluster.content import KEY_LENGTH, MODEL_CHECKER, Stamp, content_key
 
 
 @pytest.fixture
@@ -41,14 +45,41 @@ def test_every_change_changes_the_key(tree: Path, change: str) -> None:
 
 
 @pytest.mark.parametrize("path", ["tests/test_b.py", "__pycache__/a.pyc", "a.pyc"])
-def test_what_no_image_carries_does_not_count(tree: Path, path: str) -> None:
+def test_files_that_no_image_contains_do_not_change_the_key(tree: Path, path: str) -> None:
     before = key(tree)
     (tree / path).parent.mkdir(exist_ok=True)
     (tree / path).write_text("x")
     assert key(tree) == before
 
 
-def test_what_is_said_beside_the_files_counts(tree: Path) -> None:
+@pytest.mark.parametrize(
+    ("folder", "counts"), [(MODEL_CHECKER, False), ("ha/model", True), ("ha/quorum", True)]
+)
+def test_only_the_model_checker_is_left_out(tmp_path: Path, folder: str, counts: bool) -> None:
+    (tmp_path / folder).mkdir(parents=True)
+    before = key(tmp_path / "ha")
+    (tmp_path / folder / "rules.py").write_text("x")
+    assert (key(tmp_path / "ha") != before) is counts
+
+
+def test_the_model_checker_is_not_shipped_and_no_shipped_code_imports_it(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    root = Path(__file__).parents[2]
+    assert MODEL_CHECKER in (root / ".dockerignore").read_text().splitlines()
+    # hatchling is installed only in the isolated environment of a build.
+    hooks = SimpleNamespace(BuildHookInterface=list)
+    monkeypatch.setitem(sys.modules, "hatchling.builders.hooks.plugin.interface", hooks)
+    names = runpy.run_path(str(root / "kube_flask/shipped.py"))["tracked"](root, ("ha",))
+    assert "ha/quorum/vote.py" in names
+    assert [name for name in names if name.startswith(MODEL_CHECKER)] == []
+    imports = re.compile(r"^\s*(from|import) ha\.quorum(\.| import .*\b)model\b", re.MULTILINE)
+    assert [
+        name for name in names if name.endswith(".py") and imports.search((root / name).read_text())
+    ] == []
+
+
+def test_extra_strings_change_the_key(tree: Path) -> None:
     assert len({key(tree), key(tree, "a"), key(tree, "b"), key(tree, "a", "b"), key(tree, "ab")}) == 5
 
 
@@ -57,7 +88,7 @@ def test_a_missing_input_is_an_error(tmp_path: Path) -> None:
         content_key([tmp_path / "none"], root=tmp_path)
 
 
-def test_a_stamp_says_its_key_and_no_other(tmp_path: Path) -> None:
+def test_a_stamp_matches_only_its_own_key(tmp_path: Path) -> None:
     stamp = Stamp(tmp_path / "deep" / "x.key")
     assert not stamp.says("1")
     stamp.write("1")
