@@ -1,13 +1,13 @@
-# What users may rely on, in the order of docs/reference/results.md. An experiment's promise stands in its own file.
-# lose: what one loses in it, for README's headline rows. measured: what a test measured in that release, as it leaves no line.
+# The guarantees in docs/reference/results.md, in order. An experiment's own file has its `promise` unless one is given here.
+# lose: the experiment's label in the README's table. measured: a test's figures in `release`, entered by hand.
 - experiment: pod-lost
-  lose: the primary's pod
+  lose: primary pod killed
 - experiment: node-killed
-  lose: the primary's Kubernetes node
+  lose: primary's node killed
 - experiment: node-cut
-  lose: the network of that node
+  lose: primary's node cut off
 - experiment: drain
-  lose: that node, by a planned drain
+  lose: primary's node drained
 - experiment: postmaster-killed
 - experiment: postmaster-paused
 - experiment: postgres-paused
@@ -20,99 +20,101 @@
 - experiment: two-faults
 - experiment: node-killed-while-standby-cut
 - experiment: soak
-  promise: Random faults, up to three at once, cost time but never an acknowledged write.
+  promise: Up to three simultaneous random faults lose no acknowledged write.
 - experiment: single-faults
-  promise: One random fault after the other, each kind equally often, costs time but never an acknowledged write or manual work.
+  promise: Random faults, one at a time, lose no acknowledged write and need no manual repair.
 - experiment: disks-slow
+- experiment: standby-disks-slow
 - experiment: primary-disk-stalled
 - experiment: disks-stalled
+- experiment: logins-slow
 - experiment: api-server-stopped
 - experiment: dns-stopped
 - experiment: node-busy
 - experiment: quiet
-- promise: The old primary returns by itself as a standby, and there is one primary.
-  tests: [e2e/test_experiments.py]
-- promise: A primary that dies while it sends a record leaves no candidate without a vote.
-  tests: [e2e/test_torn_record.py]
-- promise: All PostgreSQL nodes may be lost at once in the middle of an import, and there is a primary again by itself.
-  tests: [e2e/test_blackout.py]
-- promise: A standby that is promoted by hand does not become the primary, and returns as a standby.
-  tests: [e2e/test_promoted_by_hand.py]
-- promise: Reads go to both standbys and never to the primary, writes only to the primary.
-  tests: [e2e/test_routing.py]
-- promise: Three members become five, and three again, by an apply. No acknowledged write is lost, also when the primary is killed meanwhile.
-  tests: [e2e/test_scaling.py -m 'full or not full']
-- promise: Writers wait for one handover when three members become five, or five three.
-  tests: [e2e/test_scaling.py -m full -k ten_changes]
+- promise: A failed primary rejoins as a standby by itself.
+  tests: ["e2e/test_experiments.py"]
+- promise: A primary that crashes while sending a WAL record does not block the election.
+  tests: ["e2e/test_torn_record.py"]
+- promise: The cluster recovers by itself when all instances crash during an import.
+  tests: ["e2e/test_blackout.py"]
+- promise: A standby that is promoted by hand is stopped and rejoins as a standby.
+  tests: ["e2e/test_promoted_by_hand.py"]
+- promise: Reads go only to the standbys, and writes only to the primary.
+  tests: ["e2e/test_routing.py"]
+- promise: Scaling between three and five instances loses no acknowledged write, even if the primary is killed meanwhile.
+  tests: ["e2e/test_scaling.py -m 'full or not full'"]
+- promise: Scaling between three and five instances costs one switchover.
+  tests: ["e2e/test_scaling.py -m full -k ten_changes"]
   release: 0.12.0
-  measured: "Ten changes each way, nothing lost. Longest pause, median / max: 2.1 / 3.4 s growing, 3.0 / 5.4 s shrinking; no other pause above 1.3 s. A change takes 31 and 25 s. In a second series the cores were up to 96 % busy, and a pause up to 9.8 s"
-- promise: Open sessions at `pgpool:6432` get no error when the primary's node is drained, unless their own pool is on it.
-  tests: [e2e/test_planned_handover.py -m full -k documented_clients]
+  measured: "Ten changes each way. Write downtime, median / max: 2.1 / 3.4 s growing, 3.0 / 5.4 s shrinking; up to 9.8 s with the CPU 96 % busy. The changes take 31 and 25 s"
+- promise: PgBouncer sessions survive a drain of the primary's node, unless their pooler pod is on it.
+  tests: ["e2e/test_planned_handover.py -m full -k documented_clients"]
   release: 0.12.0
-  measured: "20 drains of a node without a pool, 200 sessions of psql, Django, SQLAlchemy, JDBC and Node: 0 errors in 22,553 transactions. Longest wait in a drain, median / p95: 0.8 / 1.1 s"
-- promise: Open sessions at `pgpool:6432` get no error in a switchover, a rollout of the servers or a changed parameter.
-  tests: [e2e/test_planned_handover.py -m 'full or not full' -k "nobody_notices or outlasts"]
+  measured: "20 drains, 200 sessions of psql, Django, SQLAlchemy, JDBC and Node: 0 errors in 22,553 transactions. Longest wait, median / p95: 0.8 / 1.1 s"
+- promise: PgBouncer sessions survive a switchover, a PostgreSQL rollout and a parameter change.
+  tests: ["e2e/test_planned_handover.py -m 'full or not full' -k \"nobody_notices or outlasts\""]
   release: 0.12.0
-  measured: "One run each, 200 sessions and a login a second: 0 errors in 3,658 transactions, longest wait 0.8 s. Beside a transaction that is cut off in the end, 2.6 s"
-- promise: When the primary is lost, nobody at `pgpool:6432` waits behind connections to it.
-  tests: [e2e/test_planned_handover.py -m 'full or not full' -k "lost_primary or node_that_is_cut_off"]
+  measured: "One run each, 200 sessions: 0 errors in 3,658 transactions. Longest wait 0.8 s, or 2.6 s when a long transaction had to be terminated"
+- promise: In a failover, PgBouncer clients do not queue behind connections to the failed primary.
+  tests: ["e2e/test_planned_handover.py -m 'full or not full' -k \"lost_primary or node_that_is_cut_off\""]
   release: 0.12.0
-  measured: "40 transactions a second. Its pod lost, four runs: 2 to 4 errors, nobody turned away by the pool, longest wait 1.1 s. Its node cut off, one run: 25 errors, 2.9 s"
-- promise: Two pools hold 5,000 open clients at `pgpool:6432` while 50 work.
-  tests: [e2e/test_many_clients.py -m full]
+  measured: "40 transactions/s. Pod killed, four runs: 2 to 4 errors, longest wait 1.1 s. Node cut off, one run: 25 errors, 2.9 s"
+- promise: Two pooler pods hold 5,000 PgBouncer clients, 50 of them active.
+  tests: ["e2e/test_many_clients.py -m full"]
   release: 0.12.0
-  measured: "Each PgBouncer has 14 MB instead of 12. A write at 100 a second, median / p95: direct 2.3 / 8.4 ms, at 5432 2.8 / 9.8 ms, at 6432 3.6 / 13.4 ms. The pools' pods take 0.10, 0.14 and 0.17 of a core"
-- promise: A pool whose node is drained ends its sessions at `pgpool:6432` between two transactions.
-  tests: [e2e/test_planned_handover.py -m full -k pool_that_is_drained]
+  measured: "14 MB per PgBouncer (12 MB idle). Latency at 100 writes/s, median / p95: 2.3 / 8.4 ms direct, 2.8 / 9.8 ms on 5432, 3.6 / 13.4 ms on 6432; the pooler pods use 0.10, 0.14 and 0.17 of a core"
+- promise: A drained pooler pod closes its PgBouncer sessions between transactions.
+  tests: ["e2e/test_planned_handover.py -m full -k pool_that_is_drained"]
   release: 0.12.0
-  measured: "One run: each of 10 plain sessions got one error, SQLAlchemy with `pool_pre_ping` none and waited up to 0.9 s, the other pool's 100 sessions none"
-- promise: PostgreSQL's own regression and isolation tests pass, at the primary and through the pools.
-  tests: [e2e/test_regression.py -m full]
+  measured: "One run: one error in each of 10 plain sessions; none with `pool_pre_ping` (wait up to 0.9 s) or on the other pod"
+- promise: PostgreSQL's regression and isolation tests pass, directly and through the poolers.
+  tests: ["e2e/test_regression.py -m full"]
   release: 0.12.0
-  measured: "Directly and at 5432: 228 of 229 and 128 of 128; one names a locale without its encoding. At 6432, of those that keep nothing in their session: 69 of 70 and 82 of 82; one counts on login triggers"
-- promise: Each of six safeguards of `pgpool:6432` is needed, and a test goes red without it.
-  tests: [e2e/test_pooled_safeguards.py -m full]
-- promise: No session between the platform's parts is in clear text, and a running platform comes to require TLS by an apply.
-  tests: [e2e/test_tls.py -m 'full or not full' -k "in_clear or require"]
-- promise: All parts show a certificate of your own, and keep it when a wrong one takes its place.
-  tests: [e2e/test_tls.py -m full -k your_own]
-- promise: No client notices a renewed certificate or a new authority, where TLS is required.
-  tests: [e2e/test_tls.py -m full -k hour]
+  measured: "Direct and on 5432: 228 of 229 and 128 of 128 (one needs a locale alias). On 6432, tests without session state: 69 of 70 and 82 of 82 (one needs login triggers)"
+- promise: Disabling any of the six PgBouncer safeguards makes a test fail.
+  tests: ["e2e/test_pooled_safeguards.py -m full"]
+- promise: All internal database sessions are encrypted, and a running cluster can switch to requiring TLS.
+  tests: ["e2e/test_tls.py -m 'full or not full' -k \"in_clear or require\""]
+- promise: All components present your own certificate, and keep it if an invalid one replaces it.
+  tests: ["e2e/test_tls.py -m full -k your_own"]
+- promise: With TLS required, clients do not notice a renewed certificate or a new CA.
+  tests: ["e2e/test_tls.py -m full -k hour"]
   release: 0.12.0
-  measured: "An hour with certificates of ten minutes, 12 of them, and a new authority: 0 errors in 14,546 writes, by open sessions and by logins that check the certificate. Longest wait 0.3 s"
-- promise: With network policies only who is named reaches a port, and a failover is as ever.
-  tests: [e2e/test_network_policies.py -m full]
-- promise: Passwords and tokens change, and no pod logs a refused login for it, also with a failover in the middle.
-  tests: [e2e/test_rotation.py -m full]
+  measured: "12 certificates and a new CA in one hour: 0 errors in 14,546 writes, longest wait 0.3 s"
+- promise: Network policies admit only the named clients, and do not affect failover.
+  tests: ["e2e/test_network_policies.py -m full"]
+- promise: Rotating passwords and tokens causes no failed login, even during a failover.
+  tests: ["e2e/test_rotation.py -m full"]
 - promise: Applying the manifests twice changes nothing.
-  tests: [e2e/test_deploy.py]
-- promise: No HTTP request fails when the primary's pod, its postmaster, a standby or a pgpool is lost, its node is drained, or everything is rolled out.
+  tests: ["e2e/test_deploy.py"]
+- promise: No HTTP request fails during a drain, a rollout, or the loss of a postmaster, database pod or pooler pod.
   tests: ["e2e/test_requests.py -m full"]
   release: 0.12.0
-  measured: 0 of 4,771 requests failed at 20 writes/s. Writes paused for 0.2 to 1.7 s, the longest request took 2.0 s
-- promise: Who sends an HTTP request again with its key, because the application's pod was lost, has it done once.
+  measured: "0 of 4,771 failed at 20 writes/s. Write downtime 0.2 to 1.7 s, slowest request 2.0 s"
+- promise: A request that is retried with its idempotency key after a todo pod fails takes effect once.
   tests: ["e2e/test_requests.py -m full -k served_once"]
   release: 0.12.0
-  measured: 201 of 201. Writes paused for 0.41 s, the longest request took 0.57 s
-- promise: The same when a Kubernetes node was lost with one of its pods. Half of all new connections go there until Kubernetes notices, which takes it 40 s or more.
+  measured: "201 of 201. Write downtime 0.41 s, slowest request 0.57 s"
+- promise: Retried requests also take effect once when a todo pod's node fails.
   tests: ["e2e/test_requests.py -m full -k node_is_lost"]
   release: 0.12.0
-  measured: 778 of 778. Writes paused for 1.7 s, the longest request took 13.2 s
-- promise: Who sends more HTTP requests than the database can serve has the rest refused at once, with a time to come again, and all others served.
+  measured: "778 of 778. Write downtime 1.7 s, slowest request 13.2 s, because Kubernetes keeps routing to the node"
+- promise: Under overload, excess HTTP requests get an immediate 503 with `Retry-After`, and the others succeed.
   tests: ["e2e/test_requests.py -m full -k refused"]
   release: 0.12.0
-  measured: 468 served, 631 refused within 0.12 s
-- promise: Who writes over HTTP is shown it by the next read, also during faults; without them standbys give 99 % of the answers.
+  measured: "468 served, 631 refused within 0.12 s"
+- promise: HTTP clients read their own writes, even during faults. Without faults, standbys serve 99 % of reads.
   tests: ["e2e/test_own_writes.py -m 'full or not full' -k 'not 100000'"]
   release: 0.12.0
-  measured: 0 of 45,125 reads were stale
-- promise: All that takes at most 40 % more processor time for a request than a plain Flask application on the same server does.
-  tests: [e2e/test_cost.py -m full]
+  measured: "0 of 45,125 reads were stale"
+- promise: The todo application uses at most 40 % more CPU per request than plain Flask.
+  tests: ["e2e/test_cost.py -m full"]
   release: 0.12.0
-  measured: 2.7 instead of 2.3 ms; 279 instead of 321 requests/s
-- promise: The database and pooler pods of an idle platform take at most 0.1 of a core.
-  tests: [e2e/test_idle_cost.py -m full]
+  measured: "2.7 against 2.3 ms; 279 against 321 requests/s"
+- promise: Idle database and pooler pods together use at most 0.1 of a core.
+  tests: ["e2e/test_idle_cost.py -m full"]
   release: 0.13.0
-  measured: "0.093 by the pods' cgroups, over a minute. Not measured with 100 databases, for which the test has the same bound"
-- promise: Any moment can be restored, beside the running cluster and in place, whoever was primary before and after it.
-  tests: [e2e/test_restore.py -m full]
+  measured: "0.093 of a core over one minute, from the pods' cgroups. The test's variant with 100 databases has not been measured"
+- promise: Point-in-time recovery works across failovers, in place and into a new cluster.
+  tests: ["e2e/test_restore.py -m full"]
