@@ -75,8 +75,8 @@ class Instance:
     def __post_init__(self) -> None:
         """Compute the derived fields.
 
-        leads, asks: its epoch as primary or candidate, or NO_EPOCH. plain: `Steps.forget` has nothing to remove. members:
-        the newest cluster size. foreign: its volume is from an earlier cluster.
+        leads, asks: its epoch as primary or candidate, or NO_EPOCH. plain: `Steps.forget` has nothing to remove.
+        members: the newest cluster size. foreign: its volume is from an earlier cluster.
         """
         record = self.record if isinstance(self.record, Record) else Record()
         tidy = record.closed == NEVER and (record.leading == NEVER or record.promise == record.leading)

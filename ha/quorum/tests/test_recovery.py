@@ -55,7 +55,7 @@ def test_a_record_is_not_rebuilt_until_every_other_voting_instance_answers(
 ) -> None:
     why = rebuilt_record(Quorum(0, 3, 1), dict(peers))
     assert isinstance(why, str)
-    assert "needs that of ordinal 2;" in why
+    assert "ordinal 2; to continue without it" in why
 
 
 def test_a_rebuilt_record_closes_own_elections_unless_a_peer_followed_one() -> None:
