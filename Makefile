@@ -10,7 +10,7 @@ UNIT := app ha cluster chaos synth kube_flask
 # Hundreds of tests start a python: without compiled files each would compile everything anew.
 # Many wait for a process or a server, so that one more at a time than there are cores takes a fifth less.
 TESTS = env -u PYTHONDONTWRITEBYTECODE $(PY) -m pytest $(wildcard $(UNIT)) --dist worksteal \
-  --numprocesses $$(($$(getconf _NPROCESSORS_ONLN) + 1))
+  --numprocesses $$(($$(getconf _NPROCESSORS_ONLN) + 1)) docs/tests
 
 help: ## what there is to do
 	@sed -nE 's/^([a-z0-9-]+):.*## (.*)/\1\t\2/p' $(MAKEFILE_LIST) | while IFS=$$'\t' read -r t d; do printf '  make %-9s%s\n' "$$t" "$$d"; done

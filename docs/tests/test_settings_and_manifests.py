@@ -1,4 +1,4 @@
-"""What the manual says of settings and manifests is true of them."""
+"""The manual's settings examples are valid, and its tables match the manifests."""
 
 from __future__ import annotations
 
@@ -17,16 +17,16 @@ from synth.settings.quantity import cpu_cores, memory_bytes
 ROOT = Path(__file__).parents[2]
 PAGES = [ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md"))]
 YAML = re.compile(r"^```yaml\n(.*?)^```", re.MULTILINE | re.DOTALL)
-INSTALL, OPERATIONS = (
-    (ROOT / "docs" / "how-to" / page).read_text() for page in ("install.md", "operations.md")
+INSTALL, PASSWORDS = (
+    (ROOT / "docs" / "how-to" / page).read_text() for page in ("install.md", "passwords.md")
 )
 OBJECTS = documents(ROOT / "dist")
 SERVING = {"StatefulSet", "Deployment"}
 GIB = 1024**3
 
 
-def asked(workload: dict[str, Any]) -> tuple[int, float, float, float]:
-    """Pods, cores, GiB of memory, GiB of volumes."""
+def requested(workload: dict[str, Any]) -> tuple[int, float, float, float]:
+    """Return a workload's total pods, cores, GiB of memory and GiB of storage."""
     spec, pods = workload["spec"], workload["spec"]["replicas"]
     [container] = spec["template"]["spec"]["containers"]
     requests = container["resources"]["requests"]
@@ -42,31 +42,31 @@ def asked(workload: dict[str, Any]) -> tuple[int, float, float, float]:
     )
 
 
-def test_what_the_platform_asks_for() -> None:
-    rows = {each["metadata"]["name"]: asked(each) for each in OBJECTS if each["kind"] in SERVING}
-    rows["together"] = tuple(map(sum, zip(*rows.values(), strict=True)))  # type: ignore[assignment]
+def test_the_table_of_resource_requests_matches_the_manifests() -> None:
+    rows = {each["metadata"]["name"]: requested(each) for each in OBJECTS if each["kind"] in SERVING}
+    rows["total"] = tuple(map(sum, zip(*rows.values(), strict=True)))  # type: ignore[assignment]
     for name, (pods, cores, memory, volumes) in rows.items():
-        room = f"{volumes:.0f} GiB |" if volumes else "|"
-        line = f"| {name} | {pods} | {cores:.1f} | {memory:.1f} GiB | {room}"
+        storage = f"{volumes:.0f} GiB |" if volumes else "|"
+        line = f"| {name} | {pods} | {cores:.1f} | {memory:.1f} GiB | {storage}"
         assert line in INSTALL.replace("`", "").replace("*", ""), line
 
 
-def test_every_port_is_on_the_page() -> None:
+def test_every_container_port_is_documented() -> None:
     pods = (each["spec"]["template"]["spec"] for each in OBJECTS if each["kind"] in SERVING)
     ports = {str(port["containerPort"]) for pod in pods for one in pod["containers"] for port in one["ports"]}
-    table = INSTALL[INSTALL.index("| port |") :]
+    table = INSTALL[INSTALL.index("| Port |") :]
     assert ports <= set(re.findall(r"\d{4}", table[: table.index("\n\n")]))
 
 
-def test_every_key_of_the_platforms_secret_is_on_the_page() -> None:
-    # cdk8s starts a node when it is imported, and each process of a run would.
+def test_every_required_key_of_the_main_secret_is_documented() -> None:
+    # Imported here because importing cdk8s starts Node.js, which every test worker would do during collection.
     from synth.constructs.secret_job import keys
 
-    assert [key for key in keys(Settings()) if f"`{key}`" not in OPERATIONS] == []
+    assert [key for key in keys(Settings()) if f"`{key}`" not in PASSWORDS] == []
 
 
 def fragments() -> list[str]:
-    """Every example of settings; others are Kubernetes' objects, or lists."""
+    """Return the YAML blocks that contain settings, as opposed to Kubernetes objects or lists."""
     found = [text for page in PAGES for text in YAML.findall(page.read_text())]
     return [
         text for text in found if set(map(str, yaml.safe_load(text))) <= {"preset", *settings_of(Settings)}
@@ -74,21 +74,21 @@ def fragments() -> list[str]:
 
 
 @pytest.mark.parametrize("fragment", fragments())
-def test_every_example_of_settings_is_taken(fragment: str, tmp_path: Path) -> None:
-    """Beside the first lines of others: a copy reads the backups of its source."""
+def test_every_settings_example_is_valid(fragment: str, tmp_path: Path) -> None:
+    """Each example is loaded with backups enabled, because the restore examples require them."""
     files = [tmp_path / "my.yaml", tmp_path / "more.yaml"]
     for file, text in zip(files, ("backup: {kind: volume}", fragment), strict=True):
         file.write_text(text)
     assert load(None, files) != Settings()
 
 
-def test_each_example_can_follow_the_one_of_readme(tmp_path: Path) -> None:
+def test_no_example_overwrites_the_registry_from_the_readme() -> None:
     first, *more = fragments()
     assert yaml.safe_load(first) == {"images": {"registry": "host/path"}}
     assert not [text for text in more if "images" in yaml.safe_load(text)]
 
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: page.name)
-def test_no_command_forgets_what_was_settled_before(page: Path) -> None:
-    typed = re.findall(r"^ *kube-flask (?:synth|images)\b.*", page.read_text(), re.MULTILINE)
-    assert [command for command in typed if "--settings my.yaml" not in command] == []
+def test_every_synth_and_images_command_passes_my_yaml(page: Path) -> None:
+    commands = re.findall(r"^ *kube-flask (?:synth|images)\b.*", page.read_text(), re.MULTILINE)
+    assert [command for command in commands if "--settings my.yaml" not in command] == []

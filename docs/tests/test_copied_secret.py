@@ -1,4 +1,4 @@
-"""The command of docs/how-to/connect.md that copies a Secret, against an API server that is as strict as a real one."""
+"""The command in docs/how-to/connect.md that copies a Secret also works when the copy already exists."""
 
 from pathlib import Path
 
@@ -25,7 +25,7 @@ KUBECTL = """#!/bin/sh
 case "$*" in
   *get*) cat {folder}/source ;;
   *) cat > {folder}/given
-     # An object that says which version it is of replaces only that one (store.go, Update).
+     # Like the API server, reject an update that carries another object's resourceVersion or uid.
      if [ -e {folder}/copy ] && grep -q "resourceVersion\\|uid:" {folder}/given; then echo Conflict; exit 1; fi
      cp {folder}/given {folder}/copy ;;
 esac

@@ -1,4 +1,4 @@
-"""The tables of Secrets and of rights in docs/reference/security.md say what synth writes, no more and no less."""
+"""The tables of Secrets and RBAC permissions in docs/reference/security.md match the manifests exactly."""
 
 from __future__ import annotations
 
@@ -13,27 +13,30 @@ from synth.tests.platform import Doc, Platform
 
 PAGE = (Path(__file__).parents[2] / "docs" / "reference" / "security.md").read_text()
 EVERYTHING = ["databases.shop=", "postgres.readers=1", "monitoring.exporter=true", "tls.mode=require"]
-STORES = (
+REPOSITORIES = (
     ["backup.kind=volume"],
     ["backup.kind=gcs", "backup.bucket=acme", "backup.credentials=own-keys"],
 )
 SETTINGS = {"own-keys": "backup.credentials"}
-"""The page names the user's own Secrets by their settings."""
+"""The page refers to a user-supplied Secret by the setting that names it."""
 ALL = "*"
 
 
 @pytest.fixture(scope="module")
 def objects(tmp_path_factory: pytest.TempPathFactory) -> list[Doc]:
-    """With everything switched on that brings a pod, a Secret or a right."""
+    """Return the manifests with every feature enabled that adds a pod, a Secret or a permission."""
     made = (
-        Platform.written(load(sets=[*EVERYTHING, *store]), tmp_path_factory.mktemp("security") / "dist")
-        for store in STORES
+        Platform.written(load(sets=[*EVERYTHING, *backup]), tmp_path_factory.mktemp("security") / "dist")
+        for backup in REPOSITORIES
     )
     return [doc for platform in made for doc in platform.docs]
 
 
 def table(heading: str, columns: int) -> set[tuple[str, ...]]:
-    """Every combination of the names in a row's first cells. A cell without one means all, or none if it says so."""
+    """Return every combination of the `names` in the first cells of each row.
+
+    A cell without a name stands for ALL, unless it contains "none".
+    """
     section = PAGE.split(f"\n## {heading}\n")[1].split("\n## ")[0]
     rows = [line.split("|")[1 : columns + 1] for line in section.splitlines() if line.startswith("|")][2:]
     names = ([re.findall("`(.+?)`", cell) or [ALL] * ("none" not in cell) for cell in row] for row in rows)
@@ -47,7 +50,7 @@ def pods(objects: list[Doc]) -> list[tuple[str, Doc]]:
     return [(pod["metadata"]["labels"]["app.kubernetes.io/name"], pod["spec"]) for pod in found]
 
 
-def test_who_mounts_which_secret(objects: list[Doc]) -> None:
+def test_the_table_of_secrets_matches_the_mounts(objects: list[Doc]) -> None:
     mounted = {
         (SETTINGS.get(name, name), item["key"], pod)
         for pod, spec in pods(objects)
@@ -62,7 +65,7 @@ def test_who_mounts_which_secret(objects: list[Doc]) -> None:
     assert in_variables == {"exporter"}
 
 
-def test_who_may_do_what(objects: list[Doc]) -> None:
+def test_the_table_of_permissions_matches_the_roles(objects: list[Doc]) -> None:
     assert not [doc for doc in objects if doc["kind"].startswith("ClusterRole")]
     users = [
         (spec.get("serviceAccountName", "default"), pod)
@@ -79,6 +82,6 @@ def test_who_may_do_what(objects: list[Doc]) -> None:
         for subject, rule in product(binding["subjects"], role["rules"])
         for right in product(rule["verbs"], rule["resources"], rule.get("resourceNames", [ALL]))
     }
-    said = table("Rights in Kubernetes", 5)
-    assert {row[:2] for row in said} == set(users)
-    assert {(row[0], *row[2:]) for row in said} == rights
+    documented = table("Rights in Kubernetes", 5)
+    assert {row[:2] for row in documented} == set(users)
+    assert {(row[0], *row[2:]) for row in documented} == rights

@@ -1,4 +1,4 @@
-"""Every link of the manual leads to a file, and to a heading, that is there."""
+"""Every link in the manual points to an existing file and heading."""
 
 import re
 from pathlib import Path
@@ -13,24 +13,30 @@ LINK = re.compile(r"""\]\(([^)\s]+)\)|src="([^"]+)\"""")
 
 
 def headings(page: Path) -> set[str]:
-    """The anchors that GitHub makes of them."""
+    """Return the anchors that GitHub generates for a page's headings."""
     found = re.findall(r"^#+ (.*)$", page.read_text(), re.MULTILINE)
     return {re.sub(r"[^\w\- ]", "", heading.lower()).strip().replace(" ", "-") for heading in found}
 
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: page.name)
-def test_links(page: Path) -> None:
+def test_every_link_resolves(page: Path) -> None:
     broken = []
     for link in (a or b for a, b in LINK.findall(page.read_text())):
         path, _, anchor = link.partition("#")
-        there = page.parent / path if path else page
+        target = page.parent / path if path else page
         if not link.startswith("http") and (
-            not there.exists() or (anchor and there.suffix == ".md" and anchor not in headings(there))
+            not target.exists() or (anchor and target.suffix == ".md" and anchor not in headings(target))
         ):
             broken.append(link)
     assert broken == []
 
 
-def test_the_page_on_installing_names_the_images_of_this_release() -> None:
+def test_the_index_links_to_every_page() -> None:
+    index = ROOT / "docs" / "README.md"
+    linked = {index.parent / link.partition("#")[0] for link, _ in LINK.findall(index.read_text())}
+    assert set(PAGES) - linked == {ROOT / "README.md", index}
+
+
+def test_the_install_page_names_the_images_of_this_release() -> None:
     named = re.findall(r"kube-flask/\w+:(\S+)", (ROOT / "docs/how-to/install.md").read_text())
     assert set(named) == {RELEASE}
