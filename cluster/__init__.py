@@ -1,1 +1,1 @@
-"""Gives you a Kubernetes cluster with the platform on it: kind, from pulled or self-built images."""
+"""Create a Kubernetes cluster (kind or GKE), deploy kube-flask on it, and run operator commands against it."""

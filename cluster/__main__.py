@@ -1,4 +1,4 @@
-"""`python -m cluster up | down | status | images | grow | rotate`."""
+"""The command line of `python -m cluster up | down | status | images | grow | rotate`."""
 
 import argparse
 import fcntl
@@ -14,7 +14,7 @@ from rich.console import Console
 
 from cluster.gke import cli as gke
 from cluster.images import builder, packages, publish
-from cluster.kind import status, up
+from cluster.kind import down, status, up
 from cluster.offline import sources
 from cluster.operations import grow_volumes, rotate_passwords
 from cluster.settings import IMAGE_SOURCES, PRESETS, Settings, cache_dir, for_preset
@@ -23,104 +23,169 @@ from cluster.steps import run_steps, selected
 from kube_flask.typed import typed
 
 INTERRUPTED = 130
-"""As a shell tells of SIGINT."""
+"""The exit code that shells use for SIGINT."""
 
 
 def parser(program: str = "python -m cluster") -> argparse.ArgumentParser:
-    """Return the command line."""
+    """Return the argument parser; `program` is the name shown in the usage."""
     top = argparse.ArgumentParser(
-        prog=program, description="A cluster with the platform on it: kind here, or GKE."
+        prog=program, description="Create a kind or GKE cluster with kube-flask on it, and operate it."
     )
     commands = top.add_subparsers(dest="command", required=True)
-    made = {
-        "up": commands.add_parser("up", help="bring everything up; safe to run again at any time"),
-        "images": commands.add_parser("images", help="build (and push) the images that dist/ names"),
-        "status": commands.add_parser("status", help="show what stands"),
-        "down": commands.add_parser("down", help="delete the cluster and its data"),
-        "grow": commands.add_parser(
-            "grow",
-            help="enlarge the PostgreSQL instances' volumes, on any cluster",
-            description="Enlarge the volumes of a running platform, whose pods go on. Where more than one cluster or "
-            "platform may be meant, it must be named.",
-        ),
-        "rotate": commands.add_parser(
-            "rotate",
-            help="new passwords and tokens while clients go on, on any cluster",
-            description="Give the platform's own passwords and tokens new values, or with --role move an application "
-            "to its role's twin. Where more than one cluster or platform may be meant, it must be named.",
-        ),
-    }
-    for name in ("up", "images"):
-        made[name].add_argument(
-            "--images", choices=IMAGE_SOURCES, default="auto", help="where node and base images come from"
-        )
-        made[name].add_argument(
-            "--settings",
-            action="append",
-            default=[],
-            type=Path,
-            metavar="FILE",
-            help="as synth has it: a file with settings of the platform; of several the later one wins",
-        )
-        made[name].add_argument(
-            "--set",
-            action="append",
-            default=[],
-            metavar="SETTING=VALUE",
-            help="as synth has it: one setting, such as timing=safe",
-        )
-    for name in ("up", "status", "down"):
-        made[name].add_argument(
-            "--preset",
-            choices=PRESETS,
-            default="kind",
-            help="kind: four nodes; single-node: one (default: kind)",
-        )
-        made[name].add_argument("--on", choices=("kind", "gke"), default="kind", help="where; default kind")
-        gke.add_options(made[name], name)
-    made["up"].add_argument(
-        "--allow-unsafe-timing",
-        action="store_true",
-        help="as synth has it: take --set timing=bitnami, only to measure a baseline",
+    _define_up(commands.add_parser("up", help="create a kind or GKE cluster and deploy kube-flask on it"))
+    _define_images(commands.add_parser("images", help="build and push the images that the manifests use"))
+    _define_status(
+        commands.add_parser("status", help="show the cluster's health and which instance is primary")
     )
-    made["up"].add_argument("--until", metavar="STEP", help="stop after this step")
-    made["images"].add_argument("--registry", metavar="HOST/PATH", help="name the images so, and push them")
-    made["images"].add_argument(
-        "--tags",
-        choices=publish.TAGS,
-        default="release",
-        help="with --registry: tags of dist/, or of the content",
-    )
-    made["images"].add_argument(
-        "--update",
-        action="store_true",
-        help="with today's packages of Debian, PostgreSQL's fixes among them, and tags of their own",
-    )
-    made["grow"].add_argument("size", metavar="SIZE", help="of each volume, such as 20Gi")
-    made["rotate"].add_argument("--role", metavar="NAME", help="an application's role that has a twin")
-    made["rotate"].add_argument(
-        "--finish",
-        action="store_true",
-        help="with --role, once the application was restarted: end its former login",
-    )
-    for name in ("grow", "rotate"):
-        made[name].add_argument(
-            "--kubeconfig",
-            type=Path,
-            metavar="FILE",
-            help="default: KUBECONFIG, as kubectl, and the clusters of `up`",
-        )
-        made[name].add_argument("--context", metavar="NAME", help="the cluster, where there are several")
-        made[name].add_argument("--namespace", metavar="NAME", help="the platform, where there are several")
+    _define_down(commands.add_parser("down", help="delete the cluster that `up` created"))
+    _define_grow(commands.add_parser("grow", help="enlarge the PostgreSQL volumes online, on any cluster"))
+    _define_rotate(commands.add_parser("rotate", help="rotate passwords and tokens online, on any cluster"))
     return top
 
 
+def _define_up(command: argparse.ArgumentParser) -> None:
+    command.description = (
+        "Create a Kubernetes cluster, build the images, deploy kube-flask and wait until it is ready. "
+        "Safe to run again at any time: work that is already done is skipped."
+    )
+    _add_cluster_options(command)
+    _add_build_options(command)
+    command.add_argument(
+        "--allow-unsafe-timing",
+        action="store_true",
+        help="accept --set timing=bitnami, which is meant only for baseline measurements",
+    )
+    command.add_argument(
+        "--until",
+        metavar="STEP",
+        help=f"stop after this step. On kind: {', '.join(up.STEP_NAMES)}. On GKE: {', '.join(gke.STEP_NAMES)}",
+    )
+    gke.add_up_options(command)
+
+
+def _define_images(command: argparse.ArgumentParser) -> None:
+    command.description = (
+        "Build the todo, postgres and pgpool images under the names in dist/ or in your settings. "
+        "Push them if --registry or your settings name a registry."
+    )
+    _add_build_options(command)
+    command.add_argument(
+        "--registry", metavar="HOST/PATH", help="tag the images for this registry and push them"
+    )
+    command.add_argument(
+        "--tags",
+        choices=publish.TAGS,
+        default="release",
+        help="release: the tags in the manifests (default); content: a hash of the sources, requires --registry",
+    )
+    command.add_argument(
+        "--update",
+        action="store_true",
+        help="rebuild with the latest Debian packages, including PostgreSQL fixes, and add a timestamp to the tags",
+    )
+
+
+def _define_status(command: argparse.ArgumentParser) -> None:
+    command.description = (
+        "Show the cluster that `up` created, its pods and the output of `ha status`, and write, read and delete a "
+        "test todo. Exits with 1 if the Kubernetes cluster is unhealthy or that test fails."
+    )
+    _add_cluster_options(command)
+    gke.add_status_options(command)
+
+
+def _define_down(command: argparse.ArgumentParser) -> None:
+    command.description = (
+        "Delete the cluster that `up` created. On kind this deletes all data, without asking. "
+        "On GKE it asks first, and keeps the database disks unless you pass --delete-disks."
+    )
+    _add_cluster_options(command)
+    gke.add_down_options(command)
+
+
+def _define_grow(command: argparse.ArgumentParser) -> None:
+    command.description = (
+        "Enlarge the volumes of the PostgreSQL instances without restarting their pods. "
+        "If interrupted, run the same command again to resume."
+    )
+    command.add_argument("size", metavar="SIZE", help="new size of each volume, such as 20Gi")
+    _add_installation_options(command)
+
+
+def _define_rotate(command: argparse.ArgumentParser) -> None:
+    command.description = (
+        "Rotate kube-flask's internal passwords and tokens while clients keep working. With --role, switch an "
+        "application to the other of its two alternating roles (the setting twin_of), with a new password."
+    )
+    command.add_argument("--role", metavar="NAME", help="an application's role that has a twin role")
+    command.add_argument(
+        "--finish",
+        action="store_true",
+        help="with --role, after restarting the application: invalidate its old password and terminate those sessions",
+    )
+    _add_installation_options(command)
+
+
+def _add_cluster_options(command: argparse.ArgumentParser) -> None:
+    command.add_argument(
+        "--on", choices=("kind", "gke"), default="kind", help="where the cluster runs (default: kind)"
+    )
+    command.add_argument(
+        "--preset",
+        choices=PRESETS,
+        default="kind",
+        help="size of the kind cluster; kind: four nodes (default), single-node: one node",
+    )
+
+
+def _add_build_options(command: argparse.ArgumentParser) -> None:
+    command.add_argument(
+        "--images",
+        choices=IMAGE_SOURCES,
+        default="auto",
+        help="pull the node and base images, or build them from package mirrors "
+        "(default: auto, which repeats the last choice, or else pulls if Docker Hub is reachable)",
+    )
+    command.add_argument(
+        "--settings",
+        action="append",
+        default=[],
+        type=Path,
+        metavar="FILE",
+        help="a settings file, as for synth; repeatable, and later files override earlier ones",
+    )
+    command.add_argument(
+        "--set",
+        action="append",
+        default=[],
+        metavar="SETTING=VALUE",
+        help="one setting, as for synth, such as timing=safe; repeatable",
+    )
+
+
+def _add_installation_options(command: argparse.ArgumentParser) -> None:
+    command.add_argument(
+        "--kubeconfig",
+        type=Path,
+        metavar="FILE",
+        help="kubeconfig to use (default: kubectl's own, and those of the clusters that `up` created)",
+    )
+    command.add_argument(
+        "--context",
+        metavar="NAME",
+        help="kubeconfig context; required if there are several, because the current context is ignored",
+    )
+    command.add_argument(
+        "--namespace", metavar="NAME", help="required if kube-flask is installed in several namespaces"
+    )
+
+
 @contextmanager
-def only_one(settings: Settings) -> Iterator[None]:
-    """Hold the machine's bring-up lock.
+def exclusive_lock(settings: Settings) -> Iterator[None]:
+    """Lock the cache directory, so that only one `up`, `down` or `images` uses it at a time.
 
     Raises:
-        SystemExit: another bring-up holds it.
+        SystemExit: another process holds the lock.
 
     """
     settings.cache.mkdir(parents=True, exist_ok=True)
@@ -128,92 +193,95 @@ def only_one(settings: Settings) -> Iterator[None]:
         try:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
-            sys.exit("another `kube-flask` is at work on this machine; wait for it")
+            sys.exit("another `kube-flask` command is running on this machine; wait for it to finish")
         yield
 
 
 def main(arguments: Sequence[str] | None = None, program: str = "python -m cluster") -> int:
-    """Run one command and return its exit code; `program` is its name in the usage."""
-    told = parser(program).parse_args(arguments)
+    """Run one command and return its exit code; `program` is the name shown in the usage."""
+    args = parser(program).parse_args(arguments)
     console = Console(highlight=False)
     try:
-        if getattr(told, "on", "kind") == "gke":
-            if _synth(told) or getattr(told, "settings", None):
-                raise ValueError(
-                    "--set, --settings and --allow-unsafe-timing belong to --on kind; leave them out"
-                )
-            gke_settings = gke.made(told)
-            with only_one(gke_settings):
-                return gke.act(told, gke_settings, console)
-        if sentence := gke.misplaced(told):
-            raise ValueError(sentence)
-        plain = Settings(
-            root=Path(__file__).resolve().parent.parent,
-            cache=cache_dir(os.environ),
-            images=getattr(told, "images", "auto"),
-            until=getattr(told, "until", None),
-            synth=_synth(told),
-            updated=f"{datetime.now(UTC):%Y%m%d%H%M}" if getattr(told, "update", False) else "",
-            files=tuple(file.resolve() for file in getattr(told, "settings", ())),
-        )
-        if told.command in ("grow", "rotate"):
-            aim = {"kubeconfig": told.kubeconfig, "context": told.context, "namespace": told.namespace}
-            if told.command == "rotate":
-                return rotate_passwords.run(plain, console, told.role, finish=told.finish, **aim)
-            return grow_volumes.run(plain, console, told.size, **aim)
-        settings = _asked(told, for_preset(plain, getattr(told, "preset", "kind")))
-        if told.command == "status":
-            return status.show(settings, console)
-        with only_one(settings):
-            return _act(told, settings, console)
+        return _run_on_gke(args, console) if getattr(args, "on", "kind") == "gke" else _run(args, console)
     except KeyboardInterrupt:
-        console.print("interrupted; the same command goes on from here")
+        console.print("interrupted; run the same command again to resume")
         return INTERRUPTED
     except (StepFailed, ValueError) as error:
         advice = getattr(error, "advice", "")
         sys.exit(typed(f"{error}" + (f"\ntry: {advice}" if advice else "")))
 
 
-def _synth(told: argparse.Namespace) -> tuple[str, ...]:
-    sets = [word for one in getattr(told, "set", ()) for word in ("--set", one)]
-    return (*sets, *(("--allow-unsafe-timing",) if getattr(told, "allow_unsafe_timing", False) else ()))
+def _run_on_gke(args: argparse.Namespace, console: Console) -> int:
+    if _synth_options(args) or getattr(args, "settings", None):
+        raise ValueError("--set, --settings and --allow-unsafe-timing work only with --on kind")
+    settings = gke.made(args)
+    with exclusive_lock(settings):
+        return gke.run_command(args, settings, console)
 
 
-def _asked(told: argparse.Namespace, settings: Settings) -> Settings:
-    """Return the settings with what those of the platform say of images. Raises ValueError."""
-    sets = list(getattr(told, "set", ()))
+def _run(args: argparse.Namespace, console: Console) -> int:
+    if option := gke.first_option_given(args):
+        raise ValueError(f"{option} requires --on gke")
+    defaults = Settings(
+        root=Path(__file__).resolve().parent.parent,
+        cache=cache_dir(os.environ),
+        images=getattr(args, "images", "auto"),
+        until=getattr(args, "until", None),
+        synth=_synth_options(args),
+        updated=f"{datetime.now(UTC):%Y%m%d%H%M}" if getattr(args, "update", False) else "",
+        files=tuple(file.resolve() for file in getattr(args, "settings", ())),
+    )
+    if args.command in ("grow", "rotate"):
+        target = {"kubeconfig": args.kubeconfig, "context": args.context, "namespace": args.namespace}
+        if args.command == "rotate":
+            return rotate_passwords.run(defaults, console, args.role, finish=args.finish, **target)
+        return grow_volumes.run(defaults, console, args.size, **target)
+    settings = _with_image_settings(args, for_preset(defaults, getattr(args, "preset", "kind")))
+    if args.command == "status":
+        return status.show(settings, console)
+    with exclusive_lock(settings):
+        if args.command == "down":
+            return down.run(settings, console)
+        return _images(args, settings, console) if args.command == "images" else _up(settings, console)
+
+
+def _synth_options(args: argparse.Namespace) -> tuple[str, ...]:
+    sets = [word for one in getattr(args, "set", ()) for word in ("--set", one)]
+    return (*sets, *(("--allow-unsafe-timing",) if getattr(args, "allow_unsafe_timing", False) else ()))
+
+
+def _with_image_settings(args: argparse.Namespace, settings: Settings) -> Settings:
+    """Validate the user's settings, and copy their extra packages and image names. Raises ValueError."""
+    sets = list(getattr(args, "set", ()))
     if not sets and not settings.files:
         return settings
-    if getattr(told, "allow_unsafe_timing", False):
+    if getattr(args, "allow_unsafe_timing", False):
         sets.append("timing.allow_unsafe=true")
-    platform = packages.asked(settings.preset if told.command == "up" else None, settings.files, sets)
-    if told.command == "up" and platform.namespace != settings.namespace:
+    preset = settings.preset if args.command == "up" else None
+    platform = packages.platform_settings(preset, settings.files, sets)
+    if args.command == "up" and platform.namespace != settings.namespace:
         raise ValueError(
-            f"namespace is {platform.namespace}; the platform of `up` is in {settings.namespace}, where the other "
-            f"commands look for it: add --set namespace={settings.namespace}"
+            f"namespace is {platform.namespace}, but `up` installs only into {settings.namespace}, where the other "
+            f"commands expect it: add --set namespace={settings.namespace}"
         )
-    names = tuple(platform.image(target) for target in builder.INPUTS) if told.command == "images" else ()
+    names = tuple(platform.image(target) for target in builder.INPUTS) if args.command == "images" else ()
     return replace(settings, packages=platform.postgres.packages, names=names)
 
 
-def _act(told: argparse.Namespace, settings: Settings, console: Console) -> int:
-    if told.command == "down":
-        return status.down(settings, console)
-    if told.command == "images" and told.tags == "content" and not told.registry:
-        raise ValueError(
-            "--tags content needs --registry; the tags of kind's own images are not for a registry"
-        )
-    source = sources.choose(settings)
-    if told.command == "images":
-        return (
-            0
-            if run_steps(publish.steps(settings, source, told.registry, told.tags), settings.logs, console)
-            else 1
-        )
-    succeeded = run_steps(selected(up.steps(settings, source), settings.until), settings.logs, console)
-    if succeeded and settings.until is None:
-        status.farewell(settings, console)
-    return 0 if succeeded else 1
+def _images(args: argparse.Namespace, settings: Settings, console: Console) -> int:
+    if args.tags == "content" and not args.registry:
+        raise ValueError("--tags content needs --registry; for kind, `up` builds and tags the images itself")
+    steps = publish.steps(settings, sources.choose(settings), args.registry, args.tags)
+    return 0 if run_steps(steps, settings.logs, console) else 1
+
+
+def _up(settings: Settings, console: Console) -> int:
+    steps = selected(up.steps(settings, sources.choose(settings)), settings.until)
+    if not run_steps(steps, settings.logs, console):
+        return 1
+    if settings.until is None:
+        status.print_next_steps(settings, console)
+    return 0
 
 
 if __name__ == "__main__":

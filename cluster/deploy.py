@@ -1,187 +1,177 @@
-"""The platform on the cluster: applied, then waited for until it keeps a todo."""
+"""Applies the manifests and waits until the workloads are rolled out and a todo can be written and read back."""
 
 import json
+import shlex
 import time
 from collections.abc import Mapping, Sequence
-from pathlib import Path
 
 import requests
 
 from cluster import manifests
+from cluster.kubectl import Kubectl
 from cluster.settings import Preset, Settings
-from cluster.shell import Shell, StepFailed
+from cluster.shell import Shell, StepFailed, as_step_failure
 from cluster.volumes import number
+from cluster.waiting import attempts
 
 REQUEST_TIMEOUT_S = 5.0
 WORKLOADS = ("statefulset/postgres", "deployment/pgpool", "deployment/todo")
 TODO = ("deployment/todo", "service/todo", "poddisruptionbudget/todo")
 ROLLED_OUT = ("successfully rolled out", "roll out complete", "rolling update complete")
-MOST_RESTARTS = 4
+MAX_RESTARTS = 4
 POLL_S = 1.0
 SHOW_EVERY_S = 15.0
-LIVE = "{.spec.volumeClaimTemplates[0].spec.resources.requests.storage}"
+SIZE_JSONPATH = "{.spec.volumeClaimTemplates[0].spec.resources.requests.storage}"
 APPLY: Mapping[Preset, tuple[str, ...]] = {
-    # Several hands write to this cluster (chaos/mutants), and what is applied wins over all of them.
+    # The chaos suite's mutants also modify these objects, and this apply must override their changes.
     "kind": ("apply", "--server-side", "--force-conflicts"),
-    # As the README says it to people with a cluster of their own.
+    # Client-side apply, which users may also run on a cluster of their own.
     "single-node": ("apply",),
 }
 
 
-def resized(live: str, wanted: str) -> str | None:
-    """Return why manifests with this size of volumes must not be applied over what runs, None when they may."""
+def size_change_error(live: str, wanted: str) -> str | None:
+    """Return an error message if applying the manifests would change the volume size, else None."""
     if not live or not wanted or number(live) == number(wanted):
         return None
     return (
-        f"the StatefulSet has volumes of {live} and the manifests ask for {wanted}, which no apply can change"
+        f"the StatefulSet has volumes of {live} but the manifests request {wanted}; "
+        "kubectl apply cannot resize volumes"
     )
 
 
 def apply(shell: Shell, settings: Settings) -> str:
-    """Apply the manifests; applying them again changes nothing.
+    """Apply the manifests. Idempotent.
 
     Raises:
-        StepFailed: the API refused an object, or the size of the volumes would change.
+        StepFailed: the API server rejected an object, or the volume size would change.
 
     """
     documents = manifests.documents(manifests.folder(settings))
-    query = ["get", "statefulset", "postgres", "--ignore-not-found", f"--output=jsonpath={LIVE}"]
-    size = shell.need([*settings.kubectl, "--namespace", settings.namespace, *query])
+    kubectl = shell.kubectl(settings.namespaced_kubectl)
+    query = ["get", "statefulset", "postgres", "--ignore-not-found", f"--output=jsonpath={SIZE_JSONPATH}"]
+    with as_step_failure("cannot read the StatefulSet postgres"):
+        size = kubectl.run(*query).strip()
     wanted = manifests.postgres_size(documents)
-    if sentence := resized(size, wanted):
+    if message := size_change_error(size, wanted):
         larger = f"kube-flask grow {wanted}, or " if number(wanted) > number(size) else ""
-        raise StepFailed(sentence, f"{larger}set storage.size to {size}")
-    advice = f"a field that cannot change on a running cluster: {settings.renewal}"
-    lines = shell.need(command(settings), timeout_s=120, advice=advice).splitlines()
-    left = "" if manifests.has_todo(manifests.folder(settings)) else _end_todo(shell, settings)
-    return f"{len(lines)} objects{left}"
+        raise StepFailed(message, f"{larger}set storage.size to {size}")
+    folder = manifests.folder(settings)
+    with as_step_failure("kubectl apply failed", f"if an immutable field changed: {settings.renewal}"):
+        # No --namespace: the manifests name their own.
+        applied = shell.kubectl(settings.kubectl).run(
+            *APPLY[settings.preset], "--filename", str(folder), timeout_s=120
+        )
+    removed = "" if manifests.has_todo(folder) else _remove_todo(kubectl)
+    return f"{len(applied.splitlines())} objects{removed}"
 
 
-def _end_todo(shell: Shell, settings: Settings) -> str:
-    """An apply removes nothing, and the application would go on without a role to log in as. Its data stays."""
-    gone = shell.need(
-        [*settings.kubectl, "--namespace", settings.namespace, "delete", "--ignore-not-found", *TODO]
-    )
-    return ", the todo application removed" if gone.strip() else ""
+def _remove_todo(kubectl: Kubectl) -> str:
+    """Delete the disabled todo application, but not its data.
 
-
-def command(settings: Settings) -> list[str | Path]:
-    """Return the command that applies the manifests."""
-    return [*settings.kubectl, *APPLY[settings.preset], "--filename", manifests.folder(settings)]
+    `kubectl apply` deletes nothing, so the application would keep running without a role to log in as.
+    """
+    with as_step_failure("cannot delete the todo application"):
+        deleted = kubectl.run("delete", "--ignore-not-found", *TODO)
+    return ", removed the todo application" if deleted.strip() else ""
 
 
 def wait(shell: Shell, settings: Settings, url: str | None = None) -> str:
-    """Wait until a todo written through the application's Service is read back; the todo is then removed.
+    """Wait until a todo can be written and read back through the application's Service, then delete that todo.
 
-    Where the settings leave the application out, all is ready when the workloads are.
-
-    `url` is where that Service is reached, by default on this machine.
+    If the todo application is disabled, wait only for the rollouts. `url` defaults to `settings.url`.
 
     Raises:
-        StepFailed: that did not happen within `settings.ready_timeout_s`.
+        StepFailed: `settings.ready_timeout_s` passed, or a pod is crash-looping.
 
     """
     url, has_todo = url or settings.url, manifests.has_todo(manifests.folder(settings))
     workloads = WORKLOADS if has_todo else [name for name in WORKLOADS if name != "deployment/todo"]
-    deadline = time.monotonic() + settings.ready_timeout_s
-    shown = time.monotonic() - SHOW_EVERY_S
-    while True:
+    kubectl = shell.kubectl(settings.namespaced_kubectl)
+    shown, problem = time.monotonic() - SHOW_EVERY_S, None
+    for _ in attempts(settings.ready_timeout_s, POLL_S):
         problem = rollout(shell, settings, workloads) or (round_trip(url) if has_todo else None)
         if problem is None:
             return f"a todo was written and read back at {url}" if has_todo else "the database is ready"
         shell.note(problem)
-        if time.monotonic() > deadline:
-            _collect(shell, settings)
-            raise StepFailed(
-                f"not ready within {settings.ready_timeout_s} s: {problem}", _look_at("get pods", settings)
-            )
         if time.monotonic() - shown > SHOW_EVERY_S:
             shown = time.monotonic()
-            if pod := _hopeless_pod(shell, settings):
-                shell.ask([*settings.kubectl, "--namespace", settings.namespace, "logs", pod, "--tail=20"])
-                raise StepFailed(f"{pod} ends again and again", _look_at(f"logs {pod} --previous", settings))
-            shell.say(_summary(shell, settings))
-        time.sleep(POLL_S)
+            _fail_if_crash_looping(kubectl)
+            shell.say(pod_summary((kubectl.try_run("get", "pods", "--no-headers") or "").strip()))
+    _log_diagnostics(kubectl)
+    raise StepFailed(
+        f"not ready within {settings.ready_timeout_s} s: {problem}",
+        shlex.join(kubectl.command("get", "pods")),
+    )
 
 
-def hopeless(pods: str) -> str | None:
-    """Return a pod that has started and ended more than `MOST_RESTARTS` times, from `kubectl get pods -o json`."""
+def crash_looping_pod(pods: str) -> str | None:
+    """Return a pod in CrashLoopBackOff with more than `MAX_RESTARTS` restarts, from `kubectl get pods -o json`."""
     for pod in json.loads(pods)["items"]:
         for container in pod["status"].get("containerStatuses", ()):
             waiting = container["state"].get("waiting", {}).get("reason")
-            if waiting == "CrashLoopBackOff" and container["restartCount"] > MOST_RESTARTS:
+            if waiting == "CrashLoopBackOff" and container["restartCount"] > MAX_RESTARTS:
                 return str(pod["metadata"]["name"])
     return None
 
 
-def _hopeless_pod(shell: Shell, settings: Settings) -> str | None:
-    pods = shell.ask([*settings.kubectl, "--namespace", settings.namespace, "get", "pods", "--output=json"])
-    return hopeless(pods) if pods else None
-
-
-def _look_at(words: str, settings: Settings) -> str:
-    return f"{' '.join(settings.kubectl)} -n {settings.namespace} {words}"
+def _fail_if_crash_looping(kubectl: Kubectl) -> None:
+    pods = kubectl.try_run("get", "pods", "--output=json")
+    if pods and (pod := crash_looping_pod(pods)):
+        kubectl.try_run("logs", pod, "--tail=20")
+        raise StepFailed(f"{pod} keeps crashing", shlex.join(kubectl.command("logs", pod, "--previous")))
 
 
 def rollout(shell: Shell, settings: Settings, workloads: Sequence[str] = WORKLOADS) -> str | None:
-    """Return which workload does not yet run as applied, None when all do: an old pod would answer for a new one."""
-    kubectl = [*settings.kubectl, "--namespace", settings.namespace, "rollout", "status", "--watch=false"]
+    """Return the status of the first unfinished rollout, or None if all are complete.
+
+    Check this before testing the application, or an old pod could answer in place of a new one.
+    """
+    kubectl = shell.kubectl(settings.namespaced_kubectl)
     for workload in workloads:
-        said = shell.ask([*kubectl, workload])
-        if said is None or not any(word in said for word in ROLLED_OUT):
-            return said or f"{workload} cannot be asked for"
+        status = (kubectl.try_run("rollout", "status", "--watch=false", workload) or "").strip()
+        if not any(phrase in status for phrase in ROLLED_OUT):
+            return status or f"cannot get the rollout status of {workload}"
     return None
 
 
 def round_trip(url: str) -> str | None:
-    """Write a todo, read it back and remove it; return what went wrong, None when nothing did."""
+    """Write a todo, read it back and delete it. Return an error message, or None on success."""
     todos = f"{url}/api/todos"
     try:
-        made = requests.post(todos, json={"title": "kube-flask is up"}, timeout=REQUEST_TIMEOUT_S)
-        if made.status_code != 201:
-            return f"POST answered {made.status_code}: {made.text[:200]}"
-        path = f"{todos}/{made.json()['todo_id']}"
+        created = requests.post(todos, json={"title": "kube-flask is up"}, timeout=REQUEST_TIMEOUT_S)
+        if created.status_code != 201:
+            return f"POST returned {created.status_code}: {created.text[:200]}"
+        path = f"{todos}/{created.json()['todo_id']}"
         read = requests.get(path, timeout=REQUEST_TIMEOUT_S)
         requests.delete(path, timeout=REQUEST_TIMEOUT_S)
     except requests.RequestException as error:
         return str(error)
     if read.status_code != 200 or read.json().get("title") != "kube-flask is up":
-        return f"GET answered {read.status_code}: {read.text[:200]}"
+        return f"GET returned {read.status_code}: {read.text[:200]}"
     return None
 
 
-def unfinished(pods: str) -> str:
-    """Return the pods that are neither ready nor done, from `kubectl get pods --no-headers`."""
+def pod_summary(pods: str) -> str:
+    """Summarize the pods that are neither ready nor completed, from `kubectl get pods --no-headers`."""
     rows = [line.split() for line in pods.splitlines()]
-    open_ones = [
-        f"{name} {state}" for name, ready, state, *_ in rows if state != "Completed" and is_part(ready)
+    if not rows:
+        return "no pods yet"
+    waiting = [
+        f"{name} {state}" for name, ready, state, *_ in rows if state != "Completed" and _unready(ready)
     ]
-    return (
-        f"waiting for {', '.join(open_ones)}"
-        if open_ones
-        else "all pods are ready"
-        if rows
-        else "no pods yet"
-    )
+    return f"waiting for {', '.join(waiting)}" if waiting else "all pods are ready"
 
 
-def is_part(ready: str) -> bool:
-    """Tell whether `READY` as kubectl prints it, such as `0/1`, is less than all."""
-    done, _, of = ready.partition("/")
-    return done != of
+def _unready(ready: str) -> bool:
+    """Return whether kubectl's READY column, such as `0/1`, shows a container that is not ready."""
+    count, _, total = ready.partition("/")
+    return count != total
 
 
-def _summary(shell: Shell, settings: Settings) -> str:
-    pods = (
-        shell.ask([*settings.kubectl, "--namespace", settings.namespace, "get", "pods", "--no-headers"]) or ""
-    )
-    return unfinished(pods)
-
-
-def _collect(shell: Shell, settings: Settings) -> None:
-    """Leave in the log what a person would look at first; the pods come last, to be in the shown tail."""
-    kubectl = [*settings.kubectl, "--namespace", settings.namespace]
+def _log_diagnostics(kubectl: Kubectl) -> None:
+    """Write pod logs, events and pods to the step's log. Pods come last, because a failure shows the log's tail."""
     for name in ("postgres", "pgpool", "todo"):
-        shell.ask([*kubectl, "logs", "--selector", f"app.kubernetes.io/name={name}", "--tail=10", "--prefix"])
-    shell.ask([*kubectl, "get", "events", "--sort-by=.lastTimestamp"])
-    shell.ask([*kubectl, "get", "pods", "--output=wide"])
+        kubectl.try_run("logs", "--selector", f"app.kubernetes.io/name={name}", "--tail=10", "--prefix")
+    kubectl.try_run("get", "events", "--sort-by=.lastTimestamp")
+    kubectl.try_run("get", "pods", "--output=wide")

@@ -1,4 +1,4 @@
-"""The docker engine: asked, started when none answers, and the few commands that more than one step needs."""
+"""Finds or starts the Docker engine, and wraps the Docker commands that several steps share."""
 
 import os
 import platform
@@ -6,28 +6,28 @@ import re
 import shutil
 import subprocess
 import sys
-import time
 from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
 from cluster.settings import Settings
 from cluster.shell import Shell, StepFailed
+from cluster.waiting import attempts
 
 RUNTIME = "kube-flask-runc"
 START_TIMEOUT_S = 60
 PID_FILES = (Path("/var/run/docker.pid"), Path("/var/run/docker/containerd/containerd.pid"))
 PLATFORM = "DOCKER_DEFAULT_PLATFORM"
-"""The variable with what docker builds for, such as linux/amd64 or linux/arm64/v8; without it for this machine."""
+"""Environment variable with Docker's target platform, such as linux/arm64/v8. If unset, the host's is used."""
 ARCHITECTURES = {"x86_64": "amd64", "amd64": "amd64", "aarch64": "arm64", "arm64": "arm64"}
-"""As machines and people call them → as docker does."""
+"""Maps common architecture names to Docker's."""
 CAP_SYS_RESOURCE = 24
 """Bit number in the capability masks of /proc/PID/status (linux/capability.h)."""
 
 
 @dataclass(frozen=True)
 class Engine:
-    """What the engine says about itself."""
+    """Engine properties from `docker info`."""
 
     version: str
     cgroup: str
@@ -35,7 +35,7 @@ class Engine:
 
 
 def parse_engine(text: str) -> Engine | None:
-    """Return the engine described by `docker info` in the format `version|cgroup|runtime`, None if it has none."""
+    """Parse `docker info` output in the format `version|cgroup|runtime`; return None if no engine responded."""
     parts = text.split("|")
     if len(parts) != 3 or not parts[0]:
         return None
@@ -43,38 +43,38 @@ def parse_engine(text: str) -> Engine | None:
 
 
 def engine(shell: Shell) -> Engine | None:
-    """Return the engine the docker client reaches, or None."""
+    """Return the engine that the Docker client connects to, or None."""
     words = "{{.ServerVersion}}|{{.CgroupVersion}}|{{.DefaultRuntime}}"
-    answer = shell.ask(["docker", "info", "--format", words], timeout_s=15)
-    return parse_engine(answer) if answer else None
+    output = shell.ask(["docker", "info", "--format", words], timeout_s=15)
+    return parse_engine(output) if output else None
 
 
 def image_id(shell: Shell, image: str) -> str | None:
-    """Return the id of a local image, None when there is none of that name."""
+    """Return the ID of a local image, or None if it does not exist."""
     return shell.ask(["docker", "image", "inspect", "--format", "{{.Id}}", image])
 
 
-def architecture(machine: str = "", told: str | None = None) -> str:
-    """Return the architecture that images are built for: `told` as in PLATFORM, else the machine's own.
+def architecture(machine: str = "", target_platform: str | None = None) -> str:
+    """Return the architecture to build images for: that of `target_platform` if it names one, else `machine`.
 
-    Without them those of this process count.
+    `target_platform` defaults to $DOCKER_DEFAULT_PLATFORM, and `machine` to this host's architecture.
 
     Raises:
-        StepFailed: it is neither amd64 nor arm64.
+        StepFailed: the architecture is neither amd64 nor arm64.
 
     """
-    told = os.environ.get(PLATFORM, "") if told is None else told
-    # Docker takes `arm64` alone, too, and `linux` for the machine's own.
-    words = [word for word in told.lower().split("/") if word not in ("", "linux")]
+    target_platform = os.environ.get(PLATFORM, "") if target_platform is None else target_platform
+    # Docker also accepts a bare `arm64`, and a bare `linux` for the host's architecture.
+    words = [word for word in target_platform.lower().split("/") if word not in ("", "linux")]
     wanted = (words or [(machine or platform.machine()).lower()])[0]
     if wanted not in ARCHITECTURES:
-        why = f"{PLATFORM} is {told!r}" if words else f"this machine is {wanted}"
-        raise StepFailed(f"{why}, and the images are for linux/amd64 and linux/arm64")
+        why = f"{PLATFORM} is {target_platform!r}" if words else f"this machine is {wanted}"
+        raise StepFailed(f"{why}, but the images support only linux/amd64 and linux/arm64")
     return ARCHITECTURES[wanted]
 
 
-def has(shell: Shell, image: str, architecture: str) -> bool:
-    """Tell whether there is a local image of that name that is not for another architecture."""
+def has_image(shell: Shell, image: str, architecture: str) -> bool:
+    """Return whether the image exists locally and was not built for the other architecture."""
     found = shell.ask(["docker", "image", "inspect", "--format", "{{.Architecture}}", image])
     return found is not None and found not in {*ARCHITECTURES.values()} - {architecture}
 
@@ -88,7 +88,7 @@ def build(
     args: Mapping[str, str] | None = None,
     dockerfile: Path | None = None,
 ) -> None:
-    """Build one target of a Dockerfile, with the legacy builder where the client has no buildx.
+    """Build one target of a Dockerfile. Falls back to the legacy builder if buildx is not installed.
 
     Raises:
         StepFailed: the build failed; its output is in the log.
@@ -102,35 +102,36 @@ def build(
 
 
 def lacks_sys_resource(status: str) -> bool:
-    """Tell from the text of /proc/self/status whether CAP_SYS_RESOURCE is out of reach for good.
+    """Return whether CAP_SYS_RESOURCE is missing from the bounding set, given the text of /proc/self/status.
 
-    Without it no `docker run --privileged` starts: runc asks for all capabilities.
+    Without it `docker run --privileged` fails, because runc requests all capabilities.
     """
     bounding = re.search(r"^CapBnd:\s*([0-9a-fA-F]+)$", status, re.MULTILINE)
     return bounding is not None and not int(bounding[1], 16) >> CAP_SYS_RESOURCE & 1
 
 
 def dockerd_command(wrapper: Path | None) -> list[str]:
-    """Return the command that starts the engine, with our runtime where one is needed."""
+    """Return the dockerd command, with the runc wrapper as the default runtime if one is given."""
     if wrapper is None:
         return ["dockerd"]
     return ["dockerd", "--add-runtime", f"{RUNTIME}={wrapper}", "--default-runtime", RUNTIME]
 
 
 def runtime_text() -> str:
-    """Return the runtime as a program of this very Python, without `site`: it runs at every `docker exec`.
+    """Return the runc wrapper script, with a shebang for this Python interpreter and without importing `site`.
 
-    Looked for on PATH, Python may be a shell script that looks on (pyenv: 0.2 s each time).
+    The wrapper runs at every `docker exec`, so it must start quickly. The Python on PATH may be a shim (pyenv adds 0.2
+    s per call).
     """
     _, program = (Path(__file__).parent / "offline" / "runtime_wrapper.py").read_text().split("\n", 1)
     return f"#!{os.path.realpath(sys.executable)} -IS\n{program}"
 
 
 def ensure(shell: Shell, settings: Settings) -> str:
-    """Make an engine answer that can start privileged containers.
+    """Make sure that a Docker engine is running and can start privileged containers.
 
     Raises:
-        StepFailed: there is none and none can be started, or the one there is cannot do it.
+        StepFailed: no engine can be started, or the running one cannot start privileged containers.
 
     """
     status = Path("/proc/self/status")
@@ -139,13 +140,13 @@ def ensure(shell: Shell, settings: Settings) -> str:
     if running:
         if restricted and running.runtime != RUNTIME and sys.platform == "linux":
             raise StepFailed(
-                "this machine has no CAP_SYS_RESOURCE, and the running docker engine is not set up for that",
-                "stop dockerd and run this again: it is then started with a runtime that leaves the capability out",
+                "this machine lacks CAP_SYS_RESOURCE, and the running Docker engine is not configured for that",
+                "stop dockerd and run this again; it is then started with a runtime that drops the capability",
             )
         outcome = f"using the running engine {running.version}"
     else:
         outcome = _start(shell, settings, restricted)
-    _keep_inside(shell, settings)
+    _block_stray_routes(shell, settings)
     return outcome
 
 
@@ -157,17 +158,19 @@ def _start(shell: Shell, settings: Settings, restricted: bool) -> str:
             return f"started engine {started.version} with systemctl"
     if sys.platform != "linux" or os.geteuid() != 0:
         if shutil.which("docker") is None:
-            raise StepFailed("docker is not installed", "install Docker Desktop, or the package docker.io")
-        raise StepFailed("no docker engine answers", "start Docker Desktop, or `sudo systemctl start docker`")
+            raise StepFailed("Docker is not installed", "install Docker Desktop, or the package docker.io")
+        raise StepFailed(
+            "cannot connect to the Docker engine", "start Docker Desktop, or `sudo systemctl start docker`"
+        )
     for file in PID_FILES:
-        _forget_stale(file)
+        _remove_stale_pid_file(file)
     wrapper = settings.cache / RUNTIME if restricted else None
     if wrapper:
         wrapper.write_text(runtime_text())
         wrapper.chmod(0o755)
     log = settings.cache / "dockerd.log"
     with log.open("ab") as out:
-        # close_fds (the default) and a session of its own: it outlives the caller and holds nothing of it.
+        # With its own session and close_fds (the default), dockerd outlives this process and inherits no locks.
         process = subprocess.Popen(
             dockerd_command(wrapper),
             stdin=subprocess.DEVNULL,
@@ -176,19 +179,18 @@ def _start(shell: Shell, settings: Settings, restricted: bool) -> str:
             cwd="/",
             start_new_session=True,
         )
-    deadline = time.monotonic() + START_TIMEOUT_S
-    while time.monotonic() < deadline and process.poll() is None:
-        started = engine(shell)
-        if started:
+    for _ in attempts(START_TIMEOUT_S, 0.5):
+        if process.poll() is not None:
+            break
+        if started := engine(shell):
             measures = ", privileged without CAP_SYS_RESOURCE" if restricted else ""
-            return f"started engine {started.version}{measures} (its log: {log})"
-        time.sleep(0.5)
+            return f"started engine {started.version}{measures} (log: {log})"
     shell.note(log.read_text(errors="replace")[-4000:])
-    raise StepFailed("dockerd did not come up", f"read {log}, start dockerd by hand, then run this again")
+    raise StepFailed("dockerd did not start", f"read {log}, start dockerd manually, then run this again")
 
 
-def _forget_stale(pid_file: Path) -> None:
-    """Remove a pid file whose process is gone or, its number reused, is somebody else."""
+def _remove_stale_pid_file(pid_file: Path) -> None:
+    """Remove a PID file whose process has exited, or whose PID now belongs to another program."""
     if not pid_file.exists():
         return
     comm = Path(f"/proc/{pid_file.read_text().strip()}/comm")
@@ -196,8 +198,8 @@ def _forget_stale(pid_file: Path) -> None:
         pid_file.unlink()
 
 
-def _keep_inside(shell: Shell, settings: Settings) -> None:
-    """Let packets to pod and Service addresses that stray out of a node end here with an error."""
+def _block_stray_routes(shell: Shell, settings: Settings) -> None:
+    """Add unreachable routes, so that packets for pod and Service addresses that leak from a node fail here."""
     if sys.platform != "linux" or os.geteuid() != 0:
         return
     for subnet in (settings.service_subnet, settings.pod_subnet):

@@ -1,4 +1,4 @@
-"""What one bring-up is told: frozen, made once from the command line and the environment."""
+"""Settings of one `kube-flask` cluster command, read once from the command line and the environment."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
@@ -9,103 +9,108 @@ ImageSource = Literal["auto", "pull", "build"]
 IMAGE_SOURCES: tuple[ImageSource, ...] = get_args(ImageSource)
 Preset = Literal["kind", "single-node"]
 PRESETS: tuple[Preset, ...] = get_args(Preset)
-"""The presets of synth that a kind cluster can be made for."""
+"""The synth presets for which `up` can create a kind cluster."""
 
 
 @dataclass(frozen=True)
 class Settings:
-    """The knobs of a bring-up; paths are absolute."""
+    """Describes the Kubernetes cluster and what to deploy on it. All paths are absolute."""
 
     root: Path
-    """The repository."""
+    """The repository root."""
     cache: Path
-    """Everything that is kept between runs and is not in the repository."""
+    """Directory for state that persists between runs: built programs, kubeconfigs, manifests and logs."""
     images: ImageSource = "auto"
-    """Where node and base images come from."""
+    """Whether the node and base images are pulled or built."""
     until: str | None = None
     """The name of the last step to run; None runs all."""
     preset: Preset = "kind"
-    """The preset that synth writes the manifests with; `for_preset` sets what depends on it."""
+    """The synth preset for the manifests. Use `for_preset` to also set the fields that depend on it."""
     synth: tuple[str, ...] = ()
-    """Further options of synth, such as `--set timing=safe`; without them the manifests are the preset's."""
+    """Extra command-line options for synth, such as `--set timing=safe`."""
     files: tuple[Path, ...] = ()
-    """The user's files with settings for synth; the later one wins."""
+    """The user's settings files for synth. Later files override earlier ones."""
     packages: tuple[str, ...] = ()
-    """Debian packages that those settings add to the postgres image."""
+    """Extra Debian packages for the postgres image, from the setting `postgres.packages`."""
     updated: str = ""
-    """When all Debian packages were asked for anew, as a part of the images' tags; empty = docker's cache decides."""
+    """Timestamp of `images --update`: it invalidates Docker's cached Debian packages and goes into the image tags."""
     names: tuple[str, ...] = ()
-    """The images that those settings name; empty = those of dist/."""
+    """Image names from the user's settings. If empty, the names in dist/ are used."""
     name: str = "kube-flask"
-    """The kind cluster and, with the prefix `kind-`, the kubectl context."""
+    """Name of the kind cluster. The kubectl context is this name with the prefix `kind-`."""
     namespace: str = "kube-flask"
     workers: int = 3
-    """One per PostgreSQL node, because those refuse to share one; 0 = the control plane carries everything."""
+    """One per PostgreSQL instance, because of their anti-affinity. With 0, all pods run on the control plane."""
     host_port: int = 8080
-    """The application on this machine, at 127.0.0.1."""
+    """Port of the todo application on 127.0.0.1."""
     node_port: int = 30080
-    """The application on every node; fixed by synth."""
+    """NodePort of the todo application; must match the manifests."""
     service_subnet: str = "10.96.0.0/16"
     pod_subnet: str = "10.244.0.0/16"
     ready_timeout_s: int = 420
-    """How long the applied platform may take to answer with a todo it was given."""
+    """How long to wait after the apply until a todo can be written and read back."""
 
     @property
     def state(self) -> Path:
-        """What is kept about this cluster alone."""
+        """Directory for the state that belongs to this cluster only."""
         return self.cache if self.preset == "kind" else self.cache / self.name
 
     @property
     def kubeconfig(self) -> Path:
-        """The kubeconfig that holds nothing but this cluster."""
+        """The kubeconfig that contains only this cluster."""
         return self.state / "kubeconfig"
 
     @property
     def context(self) -> str:
-        """The kubectl context that kind makes."""
+        """The kubectl context that kind creates."""
         return f"kind-{self.name}"
 
     @property
     def logs(self) -> Path:
-        """One log file per step, of the newest run."""
+        """Directory with one log file per step of the latest run."""
         return self.cache / "logs"
 
     @property
     def url(self) -> str:
-        """The application as this machine reaches it."""
+        """URL of the todo application on this machine."""
         return f"http://127.0.0.1:{self.host_port}"
 
     @property
     def renewal(self) -> str:
-        """How a person gets a new cluster in place of this one."""
+        """The commands that delete and recreate this cluster, for use in advice."""
         return f"{self.words('down')}, then {self.words('up')}"
 
     @property
     def kubectl(self) -> tuple[str, ...]:
-        """The kubectl of the lock file, aimed at this cluster and at no other."""
+        """The command prefix for the project's pinned kubectl, with this cluster's kubeconfig and context."""
         binary = self.root / ".venv" / "bin" / "kubectl"
         return (str(binary), f"--kubeconfig={self.kubeconfig}", f"--context={self.context}")
 
     @property
+    def namespaced_kubectl(self) -> tuple[str, ...]:
+        """Like `kubectl`, with the namespace that kube-flask is installed in."""
+        return (*self.kubectl, "--namespace", self.namespace)
+
+    @property
     def nodes(self) -> tuple[str, ...]:
-        """The docker containers of the cluster, as kind names them, control plane first."""
+        """Names of the cluster's Docker containers, control plane first."""
         workers = ("-worker" + (str(i) if i > 1 else "") for i in range(1, self.workers + 1))
         return (f"{self.name}-control-plane", *(self.name + w for w in workers))
 
     def words(self, command: str) -> str:
-        """Return how a person types a command for this cluster."""
+        """Return the `kube-flask` command line that runs `command` on this cluster."""
         return f"kube-flask {command}" + ("" if self.preset == "kind" else f" --preset {self.preset}")
 
     @property
     def carriers(self) -> tuple[str, ...]:
-        """The nodes that run our pods: a control plane is tainted unless it is the only node."""
+        """The nodes that can run workloads: the control plane is tainted unless it is the only node."""
         return self.nodes[1:] or self.nodes
 
 
 def for_preset(settings: Settings, preset: Preset) -> Settings:
-    """Return the settings of the cluster that a preset is made for, with a name and a state of its own.
+    """Return the settings for a preset's kind cluster, which has its own name and state directory.
 
-    The ports stay the same: two of these clusters would not fit on one machine anyway.
+    All presets use the same host port: two of these clusters would not fit on one machine anyway.
     """
     if preset == "kind":
         return settings

@@ -1,45 +1,54 @@
-"""Runs commands for a step: what they print goes to its log, a failure names the log and a way on."""
+"""Runs the commands of one step and writes their output to the step's log file."""
 
 import re
 import shlex
 import shutil
 import subprocess
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from pathlib import Path
+
+from cluster.kubectl import Kubectl, KubectlError
 
 
 class StepFailed(Exception):
-    """A step could not do its work.
+    """A step failed. `advice` is what the user should try next, or empty."""
 
-    `advice` is the next thing for a person to try, or empty.
-    """
-
-    def __init__(self, sentence: str, advice: str = "") -> None:
-        super().__init__(sentence)
+    def __init__(self, message: str, advice: str = "") -> None:
+        super().__init__(message)
         self.advice = advice
 
 
+@contextmanager
+def as_step_failure(context: str = "", advice: str = "") -> Iterator[None]:
+    """Convert a KubectlError into StepFailed, with `context` before kubectl's own error message."""
+    try:
+        yield
+    except KubectlError as error:
+        raise StepFailed(f"{context}: {error.reason}" if context else error.reason, advice) from error
+
+
 def short(words: Sequence[str]) -> str:
-    """Return a command as a person would name it: `env A=b /x/python -m synth --out y` → `python -m synth`."""
+    """Abbreviate a command for an error message: `env A=b /x/python -m synth --out y` → `python -m synth`."""
     named = [w for w in words if w != "env" and not re.match(r"[A-Z_]+=|--kubeconfig|--context", w)]
     return " ".join([Path(named[0]).name, *named[1:3]])
 
 
 class Shell:
-    """Commands of one step, all logged to one file; `say` and `tell` also show a line to whoever watches."""
+    """Runs commands and logs them to one file. `show` displays progress, `announce` prints a permanent line."""
 
     def __init__(
         self,
         log: Path,
         show: Callable[[str], None] = lambda text: None,
-        tell: Callable[[str], None] = lambda text: None,
+        announce: Callable[[str], None] = lambda text: None,
     ) -> None:
         self.log = log
         self._show = show
-        self._tell = tell
+        self._announce = announce
         log.parent.mkdir(parents=True, exist_ok=True)
         log.write_text("")
-        # A killed bring-up must not leave a build behind that works against the next one.
+        # Kill child processes when this process dies: an orphaned build would interfere with the next run.
         self.prefix = ("setpriv", "--pdeathsig", "KILL") if shutil.which("setpriv") else ()
 
     def note(self, text: str) -> None:
@@ -48,14 +57,18 @@ class Shell:
             out.write(text.rstrip("\n") + "\n")
 
     def say(self, text: str) -> None:
-        """Tell what is going on now, on the screen and in the log."""
+        """Report progress on the screen and in the log. On a terminal, the next report replaces this one."""
         self.note(f"# {text}")
         self._show(text)
 
-    def tell(self, text: str) -> None:
-        """Say something that stays on the screen."""
+    def announce(self, text: str) -> None:
+        """Log a message and print it as a permanent line."""
         self.note(f"# {text}")
-        self._tell(text)
+        self._announce(text)
+
+    def kubectl(self, program: Sequence[str]) -> Kubectl:
+        """Return a kubectl that writes its commands and their output to this log."""
+        return Kubectl(program, log=self.note, log_output=True)
 
     def run(
         self,
@@ -66,10 +79,10 @@ class Shell:
         stdin: Path | None = None,
         advice: str = "",
     ) -> None:
-        """Run a command to its end with its output in the log.
+        """Run a command without a timeout, streaming its output to the log.
 
         Raises:
-            StepFailed: it could not be started or did not exit with 0.
+            StepFailed: the command could not be started or exited with an error.
 
         """
         words = [str(w) for w in command]
@@ -88,12 +101,12 @@ class Shell:
             except OSError as error:
                 raise StepFailed(f"{words[0]} could not be started: {error}", advice) from error
         if code != 0:
-            raise StepFailed(f"{short(words)} ended with {code}", advice)
+            raise StepFailed(f"{short(words)} exited with code {code}", advice)
 
     def ask(
         self, command: Sequence[str | Path], *, timeout_s: float = 60, text: str | None = None
     ) -> str | None:
-        """Return what a command prints, or None when it fails or takes longer than `timeout_s`."""
+        """Return a command's stdout, or None if it fails or times out. `text` is its standard input."""
         words = [str(w) for w in command]
         self.note(f"$ {shlex.join(words)}")
         try:
@@ -114,13 +127,13 @@ class Shell:
         text: str | None = None,
         advice: str = "",
     ) -> str:
-        """Return what a command prints.
+        """Return a command's stdout.
 
         Raises:
-            StepFailed: it fails or takes longer than `timeout_s`.
+            StepFailed: the command failed or timed out.
 
         """
-        answer = self.ask(command, timeout_s=timeout_s, text=text)
-        if answer is None:
+        output = self.ask(command, timeout_s=timeout_s, text=text)
+        if output is None:
             raise StepFailed(f"{short([str(w) for w in command])} failed", advice)
-        return answer
+        return output

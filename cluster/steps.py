@@ -1,4 +1,4 @@
-"""Runs the steps of a bring-up: shows each with its time and log, and stops at the first that fails."""
+"""Runs a list of steps, shows the duration and log file of each, and stops at the first failure."""
 
 import time
 from collections.abc import Callable, Sequence
@@ -15,12 +15,12 @@ from cluster.shell import Shell, StepFailed
 from kube_flask.typed import typed
 
 TAIL_LINES = 15
-GO_ON = "the same command again, it goes on where this stopped; when it stops here again, read the log"
+DEFAULT_ADVICE = "run the same command again to resume; if it fails at the same step, read the log"
 
 
 @dataclass(frozen=True)
 class Step:
-    """One step: `ensure` makes its result true and returns in a few words what it found or did."""
+    """One idempotent step. `ensure` does whatever is still needed and returns a short summary."""
 
     name: str
     title: str
@@ -28,7 +28,7 @@ class Step:
 
 
 def selected(steps: Sequence[Step], until: str | None) -> list[Step]:
-    """Return the steps up to and with the one named `until`.
+    """Return the steps up to and including the one named `until`.
 
     Raises:
         ValueError: there is no such step.
@@ -43,12 +43,12 @@ def selected(steps: Sequence[Step], until: str | None) -> list[Step]:
 
 
 def relevant_tail(log: str, lines: int = TAIL_LINES) -> list[str]:
-    """Return the last lines of a log that say something, cut to a readable length."""
+    """Return the last non-empty lines of a log, each truncated to a readable length."""
     return [line[:300] for line in log.splitlines() if line.strip()][-lines:]
 
 
 def duration(seconds: float) -> str:
-    """Return a duration as people read it: `0.4 s`, `12 s`, `3 min 05 s`."""
+    """Format a duration: `0.4 s`, `12 s`, `3 min 05 s`."""
     if seconds < 10:
         return f"{seconds:.1f} s"
     if seconds < 60:
@@ -57,32 +57,34 @@ def duration(seconds: float) -> str:
 
 
 def run_steps(steps: Sequence[Step], logs: Path, console: Console) -> bool:
-    """Run the steps in order and tell whether all of them succeeded."""
-    begun = time.monotonic()
+    """Run the steps in order and return whether all of them succeeded."""
+    run_started = time.monotonic()
     for number, step in enumerate(steps, 1):
         started = time.monotonic()
         label = f"{number}/{len(steps)} {escape(step.title)}"
         log = logs / f"{number:02d}-{step.name}.log"
         try:
-            with console.status(_Running(f"{label} [dim](log {log})[/]", started)) as spinner:
+            with console.status(_SpinnerText(f"{label} [dim](log {log})[/]", started)) as spinner:
                 shell = Shell(
-                    log, _shower(label, console, spinner, started), partial(console.print, markup=False)
+                    log,
+                    _progress_reporter(label, console, spinner, started),
+                    partial(console.print, markup=False),
                 )
                 outcome = step.ensure(shell)
         except StepFailed as failure:
-            _explain(failure, label, log, time.monotonic() - started, console)
+            _print_failure(failure, label, log, time.monotonic() - started, console)
             return False
         took = duration(time.monotonic() - started)
         console.print(
             f"[green]ok[/] {label}: {escape(typed(outcome))} [dim]({took}, log {log})[/]", soft_wrap=True
         )
-    console.print(f"[bold]all of it took {duration(time.monotonic() - begun)}[/]")
+    console.print(f"[bold]finished in {duration(time.monotonic() - run_started)}[/]")
     return True
 
 
 @dataclass(frozen=True)
-class _Running:
-    """A line of the spinner, with the time that has passed whenever it is drawn."""
+class _SpinnerText:
+    """The spinner's text, with the elapsed time recomputed at every redraw."""
 
     markup: str
     started: float
@@ -91,12 +93,14 @@ class _Running:
         return Text.from_markup(f"{self.markup} [dim]{duration(round(time.monotonic() - self.started))}[/]")
 
 
-def _shower(label: str, console: Console, spinner: Status, started: float) -> Callable[[str], None]:
-    """Return what shows progress: in the spinner of a terminal, as a line of its own elsewhere."""
+def _progress_reporter(
+    label: str, console: Console, spinner: Status, started: float
+) -> Callable[[str], None]:
+    """Return a progress callback. It updates the spinner on a terminal, and prints a line otherwise."""
 
     def show(text: str) -> None:
         if console.is_terminal:
-            spinner.update(_Running(f"{label}: {escape(text)}", started))
+            spinner.update(_SpinnerText(f"{label}: {escape(text)}", started))
         else:
             line = f"   {label}: {escape(text)} (at {duration(time.monotonic() - started)})"
             console.print(f"[dim]{line}[/]", soft_wrap=True)
@@ -104,10 +108,10 @@ def _shower(label: str, console: Console, spinner: Status, started: float) -> Ca
     return show
 
 
-def _explain(failure: StepFailed, label: str, log: Path, seconds: float, console: Console) -> None:
+def _print_failure(failure: StepFailed, label: str, log: Path, seconds: float, console: Console) -> None:
     console.print(f"[red]failed[/] {label} [dim]({duration(seconds)})[/]")
     for line in relevant_tail(log.read_text(errors="replace")):
         console.print(f"  [dim]{escape(line)}[/]", soft_wrap=True)
     console.print(f"[red bold]{escape(typed(str(failure)))}[/]", soft_wrap=True)
-    console.print(f"[bold]try:[/] {escape(typed(failure.advice or GO_ON))}", soft_wrap=True)
+    console.print(f"[bold]try:[/] {escape(typed(failure.advice or DEFAULT_ADVICE))}", soft_wrap=True)
     console.print(f"log: {log}", soft_wrap=True)

@@ -1,4 +1,4 @@
-"""Programs the bring-up calls: found, installed on Debian and Ubuntu, or listed in one message."""
+"""Checks for the programs that `up` needs. Installs missing ones on Debian and Ubuntu, and lists them elsewhere."""
 
 import os
 import shutil
@@ -12,35 +12,33 @@ from cluster.settings import Settings
 from cluster.shell import Shell, StepFailed
 
 OLDEST_GO = "1.19"
-"""Debian 12's, which can fetch the one that builds (offline/gobuild.py)."""
+"""The version in Debian 12. It can download the newer toolchain that the build uses."""
 
 
 @dataclass(frozen=True)
 class Tool:
-    """A program, the Debian package it is in, and what to say to people of other systems."""
+    """A program, its Debian package, and the description shown to users who must install it themselves."""
 
     program: str
     package: str
     wanted: str
 
 
-DOCKER = Tool(
-    "docker", "docker.io", "docker, the client and an engine, 20.10 or newer (Docker Desktop has both)"
-)
+DOCKER = Tool("docker", "docker.io", "docker client and engine, 20.10 or newer (Docker Desktop has both)")
 DOCKERD = Tool("dockerd", "docker.io", "dockerd, the docker engine, 20.10 or newer")
 IP = Tool("ip", "iproute2", "ip (iproute2)")
 IPTABLES = Tool("iptables", "iptables", "iptables 1.8 or newer")
-DEBOOTSTRAP = Tool("debootstrap", "debootstrap", "debootstrap, for images without a registry")
+DEBOOTSTRAP = Tool("debootstrap", "debootstrap", "debootstrap, to build images without a registry")
 COMPOSE = Tool("docker-compose", "docker-compose", "docker compose, or docker-compose 1.29 or newer")
 GO = Tool(
     "go", "golang-go", f"go {OLDEST_GO} or newer (it fetches {versions.GO} itself), or kind {versions.KIND}"
 )
 
 
-def wanted_tools(*, engine_answers: bool, linux: bool, building: bool, has_kind: bool) -> list[Tool]:
-    """Return the programs this bring-up will call."""
+def required_tools(*, engine_running: bool, linux: bool, building: bool, has_kind: bool) -> list[Tool]:
+    """Return the programs that this run of `up` will call."""
     wanted = [DOCKER]
-    if linux and not engine_answers:
+    if linux and not engine_running:
         wanted += [DOCKERD, IP, IPTABLES]
     if building:
         wanted.append(DEBOOTSTRAP)
@@ -50,20 +48,20 @@ def wanted_tools(*, engine_answers: bool, linux: bool, building: bool, has_kind:
 
 
 def missing_tools(wanted: Sequence[Tool], has: Callable[[Tool], bool]) -> list[Tool]:
-    """Return the wanted programs that are not there."""
+    """Return the required programs that are not installed."""
     return [tool for tool in wanted if not has(tool)]
 
 
 def missing_message(missing: Sequence[Tool]) -> str:
-    """Return one sentence that lists everything to install."""
+    """Return one error message that lists everything to install."""
     return "please install, then run this again: " + "; ".join(tool.wanted for tool in missing)
 
 
 def kind_on_path(shell: Shell) -> Path | None:
     """Return the `kind` on PATH if it is new enough for the node image."""
     found = shutil.which("kind")
-    answer = shell.ask([found, "version"]) if found else None
-    return Path(found) if found and answer and versions.at_least(answer, versions.KIND) else None
+    output = shell.ask([found, "version"]) if found else None
+    return Path(found) if found and output and versions.at_least(output, versions.KIND) else None
 
 
 def _usable(shell: Shell, tool: Tool) -> bool:
@@ -72,32 +70,32 @@ def _usable(shell: Shell, tool: Tool) -> bool:
         return False
     if tool is not GO:
         return True
-    answer = shell.ask([found, "version"])
-    return answer is not None and versions.at_least(answer, OLDEST_GO)
+    output = shell.ask([found, "version"])
+    return output is not None and versions.at_least(output, OLDEST_GO)
 
 
 def ensure(shell: Shell, settings: Settings, *, building: bool) -> str:
-    """Find every program, installing with apt-get where that is possible.
+    """Check for every required program, and install missing ones with apt-get if possible.
 
     Raises:
-        StepFailed: something is missing and cannot be installed from here.
+        StepFailed: a program is missing and cannot be installed automatically.
 
     """
-    wanted = wanted_tools(
-        engine_answers=shutil.which("docker") is not None and docker.engine(shell) is not None,
+    wanted = required_tools(
+        engine_running=shutil.which("docker") is not None and docker.engine(shell) is not None,
         linux=sys.platform == "linux",
         building=building,
         has_kind=(settings.cache / "bin" / "kind").exists() or kind_on_path(shell) is not None,
     )
     missing = missing_tools(wanted, lambda tool: _usable(shell, tool))
-    return _install(shell, missing) if missing else "all there"
+    return _install(shell, missing) if missing else "all installed"
 
 
 def compose(shell: Shell) -> list[str]:
-    """Return the command of docker compose: the client's plugin, else the older program, which is installed if need be.
+    """Return the Docker Compose command: the plugin if present, else `docker-compose`, installed if necessary.
 
     Raises:
-        StepFailed: there is neither, and it cannot be installed from here.
+        StepFailed: neither is present, and it cannot be installed automatically.
 
     """
     plugin = ["docker", "compose"]
@@ -123,7 +121,7 @@ def _install(shell: Shell, missing: Sequence[Tool]) -> str:
 
 
 def is_debian_like(os_release: str) -> bool:
-    """Tell from the text of /etc/os-release whether apt-get installs what is missing."""
+    """Return whether the system uses apt-get, given the text of /etc/os-release."""
     fields = dict(line.split("=", 1) for line in os_release.splitlines() if "=" in line)
     words = f"{fields.get('ID', '')} {fields.get('ID_LIKE', '')}".replace('"', "").split()
     return bool({"debian", "ubuntu"} & set(words))

@@ -1,4 +1,4 @@
-"""The volumes of the PostgreSQL instances as Kubernetes describes them, and what may be done with them."""
+"""Pure logic for resizing the PostgreSQL volumes: quantities, claims, and the steps that replace the StatefulSet."""
 
 import json
 import re
@@ -10,37 +10,37 @@ from typing import Any, Literal
 __all__ = [
     "MANAGER",
     "Claim",
-    "Due",
+    "ReplaceStep",
     "claim_of",
-    "due",
-    "misspelt",
+    "next_step",
     "number",
-    "owners",
-    "refusal",
-    "renewed",
+    "original_managed_fields",
+    "resize_error",
+    "size_error",
     "size_of",
+    "with_size",
 ]
 
 Object = dict[str, Any]
-Due = Literal["save", "remove", "create", "own", "forget"]
+ReplaceStep = Literal["save", "delete", "create", "restore-managers", "clean-up"]
 
 UNITS = {"n": Decimal(10) ** -9, "u": Decimal(10) ** -6, "m": Decimal(10) ** -3, "": Decimal(1)}
 UNITS |= {unit: Decimal(1000) ** power for power, unit in enumerate("kMGTPE", 1)}
 UNITS |= {f"{unit}i": Decimal(1024) ** power for power, unit in enumerate("KMGTPE", 1)}
 QUANTITY = re.compile(r"(\d+\.?\d*|\.\d+)(?:([eE][+-]?\d+)|(" + "|".join(UNITS) + "))")
 SETTING = re.compile(r"[1-9][0-9]*([kMGT]|[KMGT]i)")
-"""What `storage.size` takes (synth/settings/quantity.py), a bare number left out: bytes are never meant."""
+"""The format of the setting `storage.size`, except that a unit is required: a size in bytes is surely a typo."""
 MANAGER = "kube-flask-grow"
-"""Who has written what, in `managedFields`."""
-WRITTEN = ("uid", "resourceVersion", "generation", "creationTimestamp", "managedFields", "selfLink")
-"""What the API server writes itself."""
+"""The field manager that `grow` uses in `managedFields`."""
+SERVER_FIELDS = ("uid", "resourceVersion", "generation", "creationTimestamp", "managedFields", "selfLink")
+"""Metadata fields that the API server sets."""
 
 
 def number(quantity: str) -> Decimal:
-    """Return the bytes in a quantity as the API server writes it. Raises ValueError."""
+    """Return the bytes in a Kubernetes quantity. Raises ValueError."""
     found = QUANTITY.fullmatch(quantity)
     if not found:
-        raise ValueError(f"{quantity!r} is no quantity")
+        raise ValueError(f"{quantity!r} is not a Kubernetes quantity")
     return Decimal(found[1] + found[2]) if found[2] else Decimal(found[1]) * UNITS[found[3]]
 
 
@@ -50,20 +50,20 @@ class Claim:
 
     name: str
     asked: str
-    """The size that it asks for."""
+    """The requested size."""
     capacity: str
-    """The size that it has; empty while it has no volume."""
+    """The actual size; empty while the claim is unbound."""
     storage_class: str
     reports: tuple[str, ...] = ()
-    """What the storage driver and the kubelet say of a resize."""
+    """Resize conditions and statuses reported by the storage driver and the kubelet."""
 
     def has(self, size: str) -> bool:
-        """Tell whether the volume is as large as that."""
+        """Return whether the volume's capacity is at least `size`."""
         return bool(self.capacity) and number(self.capacity) >= number(size)
 
 
 def claim_of(item: Mapping[str, Any]) -> Claim:
-    """Return a claim from its JSON."""
+    """Parse a PersistentVolumeClaim object."""
     spec, status = item["spec"], item.get("status", {})
     reports = [
         f"{one['type']}: {one['message']}" if one.get("message") else one["type"]
@@ -81,25 +81,25 @@ def claim_of(item: Mapping[str, Any]) -> Claim:
 
 
 def size_of(stateful_set: Mapping[str, Any]) -> str:
-    """Return the size that a StatefulSet gives to new volumes."""
+    """Return the size in a StatefulSet's volume claim template."""
     [template] = stateful_set["spec"]["volumeClaimTemplates"]
     return str(template["spec"]["resources"]["requests"]["storage"])
 
 
-def misspelt(size: str) -> str | None:
-    """Return what is wrong with a size that the settings would not take either, None when nothing is."""
-    return None if SETTING.fullmatch(size) else f"{size!r} is no size; write one such as 20Gi"
+def size_error(size: str) -> str | None:
+    """Return an error message if `size` is not a valid value for `storage.size`, else None."""
+    return None if SETTING.fullmatch(size) else f"{size!r} is not a valid size; use a value such as 20Gi"
 
 
-def refusal(wanted: str, template: str, claims: Sequence[Claim], fixed: Sequence[str]) -> str | None:
-    """Return why the volumes cannot get this size, None when they can.
+def resize_error(wanted: str, template: str, claims: Sequence[Claim], fixed: Sequence[str]) -> str | None:
+    """Return an error message if the volumes cannot be resized to `wanted`, else None.
 
-    `fixed` are the storage classes that do not expand volumes.
+    `template` is the size in the StatefulSet. `fixed` lists the storage classes that do not allow expansion.
     """
     sizes = {"the StatefulSet": template} | {claim.name: claim.asked for claim in claims}
     holder, largest = max(sizes.items(), key=lambda one: number(one[1]))
     if number(wanted) < number(largest):
-        return f"{holder} has {largest} already, and volumes never shrink; choose that or more"
+        return f"{holder} already has {largest}, and volumes cannot shrink; choose at least that size"
     rigid = sorted({claim.storage_class for claim in claims if claim.storage_class in fixed})
     if rigid and any(number(claim.asked) < number(wanted) for claim in claims):
         return (
@@ -109,46 +109,52 @@ def refusal(wanted: str, template: str, claims: Sequence[Claim], fixed: Sequence
     return None
 
 
-def renewed(stateful_set: Mapping[str, Any], size: str) -> Object:
-    """Return the StatefulSet to create in the place of this one: the same but for the size of its volumes."""
+def with_size(stateful_set: Mapping[str, Any], size: str) -> Object:
+    """Return a copy of the StatefulSet with a new volume size, ready for `kubectl create`."""
     copy: Object = json.loads(json.dumps(stateful_set))
     copy.pop("status", None)
-    for name in WRITTEN:
+    for name in SERVER_FIELDS:
         copy["metadata"].pop(name, None)
     copy["spec"]["volumeClaimTemplates"][0]["spec"]["resources"]["requests"]["storage"] = size
     return copy
 
 
-def due(live: Mapping[str, Any] | None, saved: Mapping[str, Any] | None, size: str) -> Due | None:
-    """Return the next thing to do until the StatefulSet gives new volumes this size, None when all is done.
+def next_step(
+    live: Mapping[str, Any] | None, saved: Mapping[str, Any] | None, size: str
+) -> ReplaceStep | None:
+    """Return the next step in replacing the StatefulSet with one of this volume size, or None when finished.
 
-    Whatever was interrupted, and whoever applied other manifests meanwhile, what is there decides. Raises LookupError
-    when there is nothing to go on with.
+    `live` is the current StatefulSet and `saved` the copy in the ConfigMap. The result depends only on these, so the
+    replacement resumes after an interruption or a concurrent apply.
+
+    Raises:
+        LookupError: neither exists, or another client is deleting the StatefulSet.
+
     """
     if live is None:
         if saved is None:
             raise LookupError("there is no StatefulSet postgres")
         return "create"
     meta = live["metadata"]
-    kept = saved["metadata"] if saved else {}
-    same = kept.get("uid") == meta["uid"]
+    saved_meta = saved["metadata"] if saved else {}
+    same = saved_meta.get("uid") == meta["uid"]
     if "deletionTimestamp" in meta:
         if not same:
-            raise LookupError("somebody is deleting the StatefulSet postgres")
-        return "remove"
+            raise LookupError("another client is deleting the StatefulSet postgres")
+        return "delete"
     if saved and not same and any(one.get("manager") == MANAGER for one in meta.get("managedFields") or ()):
-        return "own"
+        return "restore-managers"
     if number(size_of(live)) != number(size):
-        return "remove" if same and kept["generation"] == meta["generation"] else "save"
-    return "forget" if saved else None
+        return "delete" if same and saved_meta["generation"] == meta["generation"] else "save"
+    return "clean-up" if saved else None
 
 
-def owners(stateful_set: Mapping[str, Any]) -> list[Object]:
-    """Return who has written which of its fields, for the one that took its place.
+def original_managed_fields(stateful_set: Mapping[str, Any]) -> list[Object]:
+    """Return the old StatefulSet's `managedFields`, to be set on its replacement.
 
-    Whoever creates an object owns all of it, and the next `kubectl apply --server-side` would be refused for that.
+    The creator of an object owns all its fields, so the next `kubectl apply --server-side` would otherwise conflict.
     """
     entries = stateful_set["metadata"].get("managedFields") or ()
-    kept = [one for one in entries if not one.get("subresource") and one.get("manager") != MANAGER]
-    # One that is empty means none; an empty list would be taken for a client that knows no such field.
-    return kept or [{}]
+    entries = [one for one in entries if not one.get("subresource") and one.get("manager") != MANAGER]
+    # `[{}]` clears managedFields. The API server ignores an empty list, as if the client did not know the field.
+    return entries or [{}]

@@ -1,1 +1,1 @@
-"""The program `kube-flask`: everything that the repository's folders do, from a package."""
+"""The installable `kube-flask` command, which bundles the repository's other packages."""

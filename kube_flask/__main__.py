@@ -1,7 +1,8 @@
-"""`kube-flask up | down | status | grow | rotate | images | synth | settings | chaos`."""
+"""The `kube-flask` command. It passes each subcommand to the package that implements it."""
 
 from __future__ import annotations
 
+import argparse
 import importlib
 import re
 import sys
@@ -10,53 +11,45 @@ from importlib import metadata
 
 from kube_flask.unpacked import CacheError, folder
 
-__all__ = ["main"]
+__all__ = ["main", "parser"]
 
-USAGE = """\
-usage: kube-flask COMMAND [--help]
+CLUSTER = "cluster.__main__"
 
-PostgreSQL with automatic failover on Kubernetes, and a suite that breaks it on purpose.
 
-  up        a cluster with the platform on it, ready to use: kind on this machine, or GKE
-  status    what stands, and who is the primary
-  down      delete the cluster and its data
-  grow      enlarge the database's volumes while it runs, on any cluster
-  rotate    new passwords and tokens, the platform's or an application's, on any cluster
-  synth     write the manifests to dist/, for `kubectl apply --server-side -f dist`
-  images    build the images that the manifests name, and push them
-  settings  every setting with its default and its reason
-  chaos     break a database on purpose and judge what its clients saw
-"""
-COMMANDS = {
-    "up": "cluster.__main__",
-    "status": "cluster.__main__",
-    "down": "cluster.__main__",
-    "grow": "cluster.__main__",
-    "rotate": "cluster.__main__",
-    "images": "cluster.__main__",
-    "synth": "synth.__main__",
-    "settings": "synth.reference",
-    "chaos": "chaos.cli",
-}
-"""Module whose `main` does it."""
+def parser() -> argparse.ArgumentParser:
+    """Return the parser for the first argument. Each subcommand's module parses the remaining ones itself."""
+    top = argparse.ArgumentParser(
+        prog="kube-flask",
+        description="Highly available PostgreSQL on Kubernetes, with automatic failover and a chaos test suite.",
+        epilog="Run `kube-flask COMMAND --help` for a command's options.",
+        allow_abbrev=False,
+    )
+    version = metadata.version("kube-flask") if _installed("kube-flask") else "from a checkout"
+    top.add_argument("--version", action="version", version=f"kube-flask {version}")
+    commands = top.add_subparsers(title="commands", dest="command", metavar="COMMAND", required=True)
+
+    def add(name: str, module: str, summary: str) -> None:
+        commands.add_parser(name, help=summary).set_defaults(module=module)
+
+    add("up", CLUSTER, "create a kind or GKE cluster and deploy kube-flask on it")
+    add("status", CLUSTER, "show the cluster's health and which instance is primary")
+    add("down", CLUSTER, "delete the cluster that `up` created")
+    add("grow", CLUSTER, "enlarge the PostgreSQL volumes online, on any cluster")
+    add("rotate", CLUSTER, "rotate passwords and tokens online, on any cluster")
+    add("synth", "synth.__main__", "generate the Kubernetes manifests in dist/")
+    add("images", CLUSTER, "build and push the images that the manifests use")
+    add("settings", "synth.reference", "list every setting with its default and purpose")
+    add("chaos", "chaos.cli", "inject faults into a database and check what its clients saw")
+    return top
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
-    """Run one command and return its exit code."""
+    """Run one command and return its exit code. Raises SystemExit for --help, --version and usage errors."""
     command, *rest = (sys.argv[1:] if arguments is None else arguments) or ["--help"]
-    if command in ("-h", "--help"):
-        print(USAGE, end="")
-        return 0
-    if command == "--version":
-        version = metadata.version("kube-flask") if _installed("kube-flask") else "from a checkout"
-        print(f"kube-flask {version}")
-        return 0
-    if command not in COMMANDS:
-        print(f"kube-flask: {command} is no command; there are {', '.join(COMMANDS)}", file=sys.stderr)
-        return 2
-    if lacking := missing(command):
+    module = parser().parse_args([command]).module
+    if packages := missing_packages(command):
         print(
-            f"kube-flask: {command} needs {', '.join(lacking)}; "
+            f"kube-flask: {command} needs {', '.join(packages)}; "
             f"run `{sys.executable} -m pip install 'kube-flask[{command}]'`",
             file=sys.stderr,
         )
@@ -66,16 +59,16 @@ def main(arguments: Sequence[str] | None = None) -> int:
     except CacheError as error:
         print(f"kube-flask: {error}", file=sys.stderr)
         return 2
-    run = importlib.import_module(COMMANDS[command]).main
-    if COMMANDS[command] == "cluster.__main__":
+    run = importlib.import_module(module).main
+    if module == CLUSTER:
         return int(run([command, *rest], "kube-flask"))
     return int(run(rest, f"kube-flask {command}"))
 
 
-def missing(extra: str) -> list[str]:
-    """Return the packages of an extra that are not installed."""
+def missing_packages(extra: str) -> list[str]:
+    """Return the packages of an optional dependency group that are not installed."""
     if not _installed("kube-flask"):
-        # A checkout, whose environment has all of them.
+        # Running from a checkout, whose virtual environment has every extra.
         return []
     wanted = [
         text for text in metadata.requires("kube-flask") or () if re.search(rf"extra == .{extra}\W", text)

@@ -1,5 +1,5 @@
 #!/bin/sh
-# .venv/bin/kube-flask of a clone, from any folder and by a link: the sources beside that .venv, as they are now.
+# Installed as .venv/bin/kube-flask in a clone. Runs the clone's current sources, from any directory or through a symlink.
 exec "$(dirname "$(readlink "$0" || echo "$0")")/python" -P -c '
 import sys
 from pathlib import Path

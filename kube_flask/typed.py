@@ -1,4 +1,4 @@
-"""Our own commands in what we say, so that they can be typed as they stand there."""
+"""Rewrites `kube-flask ...` commands in messages so that the user can copy and run them."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ COMMAND = re.compile(
 
 
 def typed(text: str) -> str:
-    """Return the text with `kube-flask status` as it is, or with the program's path where PATH has none or another."""
+    """Replace `kube-flask` in suggested commands with this program's path, unless PATH already resolves to it."""
     return COMMAND.sub(lambda _: _program(), text)
 
 

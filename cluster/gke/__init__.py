@@ -1,1 +1,1 @@
-"""The platform on Google Kubernetes Engine: facts in, an ordered list of commands out, a thin loop that runs them."""
+"""Deploys kube-flask on Google Kubernetes Engine: queries the current state, plans the commands, and runs them."""

@@ -1,4 +1,4 @@
-"""The part of `kube-flask up | down | status` that is about GKE."""
+"""The options and entry points of `kube-flask up | down | status --on gke`."""
 
 import argparse
 import os
@@ -6,7 +6,6 @@ import sys
 import webbrowser
 from dataclasses import replace
 from pathlib import Path
-from typing import Any
 
 from rich.console import Console
 
@@ -21,103 +20,137 @@ from cluster.shell import Shell, StepFailed
 from cluster.steps import run_steps, selected
 from kube_flask.typed import typed
 
-SWITCH: dict[str, Any] = {"action": "store_true", "default": None}
-ALL = ("up", "down", "status")
 CHANNELS = ("rapid", "regular", "stable")
-OPTIONS: dict[str, tuple[tuple[str, ...], dict[str, Any]]] = {
-    "--project": (ALL, {"metavar": "P", "help": "the Google Cloud project's id"}),
-    "--region": (ALL, {"metavar": "R", "help": f"default {GkeSettings.region}"}),
-    "--name": (ALL, {"help": f"of the cluster, default {GkeSettings.name}"}),
-    "--dry-run": (("up", "down"), SWITCH | {"help": "print every command, change nothing"}),
-    "--zones": (("up",), {"metavar": "A,B", "help": "default: the first two of the region that are up"}),
-    "--machine-type": (("up",), {"metavar": "T", "help": f"default {GkeSettings.machine_type}"}),
-    "--nodes-per-zone": (("up",), {"type": int, "metavar": "N", "help": "default 2"}),
-    "--channel": (("up",), {"choices": CHANNELS, "help": "release channel, default regular"}),
-    "--private-nodes": (("up",), SWITCH | {"help": "nodes without public addresses"}),
-    "--no-browser": (("up",), SWITCH | {"help": "do not open the URL"}),
-    "--yes": (("down",), SWITCH | {"help": "do not ask"}),
-    "--delete-disks": (("down",), SWITCH | {"help": "the data too; without it disks stay"}),
-    "--kubectl": (ALL, {"metavar": "PATH", "help": "another kubectl, for a cluster much older than ours"}),
-}
-"""Option → the commands that have it, and what argparse is told."""
+STEP_NAMES = tuple(outline.name for outline in UP)
 AFTER = {
     "tools": lambda shell, settings: tool.found(),
-    "credentials": waiting.reached,
-    "balancer": waiting.balanced,
-    "todo": waiting.answering,
+    "credentials": waiting.check_version,
+    "balancer": waiting.wait_for_load_balancer,
+    "todo": waiting.wait_for_application,
 }
-"""Step of `up` → what it waits for once its commands have run."""
+"""Maps a step of `up` to the check or wait that follows its commands."""
 
 
-def add_options(parser: argparse.ArgumentParser, command: str) -> None:
-    """Let a command be told which cluster on GKE it is about."""
+def add_status_options(parser: argparse.ArgumentParser) -> None:
+    """Add the GKE options of `status`."""
+    _cluster_options(parser)
+
+
+def add_up_options(parser: argparse.ArgumentParser) -> None:
+    """Add the GKE options of `up`."""
+    group = _cluster_options(parser)
+    _add_switch(group, "--dry-run", "print every command, change nothing")
+    group.add_argument(
+        "--zones", metavar="A,B", help="zones of the nodes (default: the region's first two available zones)"
+    )
+    group.add_argument(
+        "--machine-type", metavar="T", help=f"machine type of the nodes (default: {GkeSettings.machine_type})"
+    )
+    group.add_argument(
+        "--nodes-per-zone",
+        type=int,
+        metavar="N",
+        help=f"nodes in each zone (default: {GkeSettings.nodes_per_zone})",
+    )
+    group.add_argument(
+        "--channel", choices=CHANNELS, help=f"release channel (default: {GkeSettings.channel})"
+    )
+    _add_switch(group, "--private-nodes", "create nodes without public IP addresses")
+    _add_switch(group, "--no-browser", "do not open the application in a browser")
+
+
+def add_down_options(parser: argparse.ArgumentParser) -> None:
+    """Add the GKE options of `down`."""
+    group = _cluster_options(parser)
+    _add_switch(group, "--dry-run", "print every command, change nothing")
+    _add_switch(group, "--yes", "do not ask for confirmation")
+    _add_switch(group, "--delete-disks", "also delete the database disks and their data")
+
+
+def _cluster_options(parser: argparse.ArgumentParser) -> argparse._ArgumentGroup:
     group = parser.add_argument_group("with --on gke")
-    for flag, (commands, told) in OPTIONS.items():
-        if command in commands:
-            group.add_argument(flag, **told)
+    group.add_argument("--project", metavar="P", help="Google Cloud project ID (required)")
+    group.add_argument("--region", metavar="R", help=f"region of the cluster (default: {GkeSettings.region})")
+    group.add_argument("--name", help=f"name of the cluster (default: {GkeSettings.name})")
+    group.add_argument(
+        "--kubectl",
+        metavar="PATH",
+        help="kubectl to use if the cluster is much older than the bundled kubectl",
+    )
+    return group
 
 
-def misplaced(told: argparse.Namespace) -> str | None:
-    """Return the sentence about an option of GKE that was given for kind, None when there is none."""
-    values = {flag: getattr(told, flag[2:].replace("-", "_"), None) for flag in OPTIONS}
-    given = next((flag for flag, value in values.items() if value is not None), None)
-    return f"{given} belongs to --on gke; add that, or leave it out" if given else None
+def _add_switch(group: argparse._ArgumentGroup, flag: str, text: str) -> None:
+    # Every GKE option defaults to None, so that `first_option_given` can detect its use.
+    group.add_argument(flag, action="store_true", default=None, help=text)
 
 
-def made(told: argparse.Namespace) -> GkeSettings:
-    """Return the settings. Raises ValueError."""
+def first_option_given(args: argparse.Namespace) -> str | None:
+    """Return the first GKE option on the command line, or None. Without --on gke, any of them is an error."""
+    up, down = argparse.ArgumentParser(), argparse.ArgumentParser()
+    add_up_options(up)
+    add_down_options(down)
+    names = vars(up.parse_args([])) | vars(down.parse_args([]))
+    given = (name for name in names if getattr(args, name, None) is not None)
+    return next((f"--{name.replace('_', '-')}" for name in given), None)
+
+
+def made(args: argparse.Namespace) -> GkeSettings:
+    """Build the settings from the parsed arguments. Raises ValueError."""
     plain = ("region", "name", "machine_type", "nodes_per_zone", "channel", "private_nodes", "images")
-    zones = (getattr(told, "zones", None) or "").split(",")
+    zones = (getattr(args, "zones", None) or "").split(",")
     settings = GkeSettings(
         root=Path(__file__).resolve().parents[2],
         cache=cache_dir(os.environ) / "gke",
-        until=getattr(told, "until", None),
-        project=told.project or "",
+        until=getattr(args, "until", None),
+        project=args.project or "",
         zones=tuple(zone.strip() for zone in zones if zone.strip()),
-        own_kubectl=Path(told.kubectl).resolve() if told.kubectl else None,
-        **{name: value for name in plain if (value := getattr(told, name, None)) is not None},
+        own_kubectl=Path(args.kubectl).resolve() if args.kubectl else None,
+        **{name: value for name in plain if (value := getattr(args, name, None)) is not None},
     )
-    # Only now: a name with a slash in it was refused, and does not become a folder somewhere.
+    # Derive the cache directory only after validation, so that a name with a slash never becomes a path.
     return replace(settings, cache=settings.cache / settings.context.removeprefix("gke_"))
 
 
-def act(told: argparse.Namespace, settings: GkeSettings, console: Console) -> int:
+def run_command(args: argparse.Namespace, settings: GkeSettings, console: Console) -> int:
     """Run one command and return its exit code. Raises StepFailed and ValueError."""
-    if told.command == "status":
+    if args.command == "status":
         return status.show(settings, console)
-    if told.command == "up":
-        return _up(told, settings, console)
+    if args.command == "up":
+        return _up(args, settings, console)
 
-    def agreed(question: str) -> bool:
-        if not told.yes and not sys.stdin.isatty():
-            raise StepFailed("nobody is there to be asked (no terminal), so nothing was deleted", "add --yes")
-        return told.yes or input(question).strip() == settings.name
+    def confirm(question: str) -> bool:
+        if not args.yes and not sys.stdin.isatty():
+            raise StepFailed(
+                "cannot ask for confirmation without a terminal, so nothing was deleted", "add --yes"
+            )
+        return args.yes or input(question).strip() == settings.name
 
-    done = removal.down(settings, console, agreed, delete_disks=told.delete_disks, dry=told.dry_run)
+    done = removal.down(settings, console, confirm, delete_disks=args.delete_disks, dry=args.dry_run)
     return 0 if done else 1
 
 
-def _up(told: argparse.Namespace, settings: GkeSettings, console: Console) -> int:
+def _up(args: argparse.Namespace, settings: GkeSettings, console: Console) -> int:
     source = sources.choose(settings)
     settings = replace(settings, images=source.kind)
     wanted = publish.by_content(settings, source, settings.registry)
 
-    run = Run(settings, plan.to_make, facts=Facts(wanted), after=AFTER)
+    run = Run(settings, plan.to_create, facts=Facts(wanted), after=AFTER)
     steps = selected([run.step(outline) for outline in UP], settings.until)
-    if told.dry_run:
-        console.out(*run.rehearsed(UP[: len(steps)], Shell(settings.logs / "rehearsal.log")), sep="\n")
+    if args.dry_run:
+        console.out(*run.rehearsed(UP[: len(steps)], Shell(settings.logs / "dry-run.log")), sep="\n")
         return 0
     if not run_steps(steps, settings.logs, console):
         return 1
     if settings.until is None:
-        url = waiting.balanced(Shell(settings.logs / "farewell.log"), settings)
+        url = waiting.wait_for_load_balancer(Shell(settings.logs / "next-steps.log"), settings)
         console.print(f"\n[bold green]open {url}[/]\n", soft_wrap=True)
         console.out(
             f"export KUBECONFIG={settings.kubeconfig}   # context {settings.context}",
-            typed(f"{settings.again('status')}   # what stands"),
-            typed(f"{settings.again('down')}   # removes all of it; it costs money until then"),
+            typed(f"{settings.again('status')}   # shows the cluster's health"),
+            typed(f"{settings.again('down')}   # deletes the cluster; it costs money until then"),
             sep="\n",
         )
-        if console.is_terminal and not told.no_browser:
+        if console.is_terminal and not args.no_browser:
             webbrowser.open(url)
     return 0

@@ -1,6 +1,7 @@
-# Every command on GKE, in order. A step asks its questions, then runs each of its commands for what stands before it
-# and is still to be made or removed (plan.py); `it` is that thing. {s.…} is a setting.
-questions:
+# The commands of `up` and `down` on GKE, in order. A step first runs the queries listed under `ask`. It then runs each
+# command under `run` once for every item that plan.py returns under the command's key. In a command, {it} is that item
+# and {s.…} is a setting; run.py defines the other placeholders.
+queries:
   account: gcloud auth list --filter=status:ACTIVE --format=json
   project_state: gcloud projects describe {s.project} --format=json
   services: gcloud services list --enabled {json}
@@ -34,13 +35,13 @@ up:
   run:
   - repository: gcloud artifacts repositories create {s.name} --repository-format=docker {there} --labels={s.mark} {project}
 - name: account
-  title: the nodes' account
+  title: node service account
   ask: [node_account, roles, readers]
   run:
-  # The project's default account may do more than nodes need.
+  # The project's default service account has more permissions than the nodes need.
   - account: >-
       gcloud iam service-accounts create {s.name}-nodes '--display-name=kube-flask nodes' --description={s.mark} {project}
-  # To log and be measured and no more (docs.cloud.google.com, configure-node-service-accounts).
+  # Allows only writing logs and metrics (docs.cloud.google.com, configure-node-service-accounts).
   - role: gcloud projects add-iam-policy-binding {s.project} {member} --role={it} --condition=None --format=none
   - reader: >-
       gcloud artifacts repositories add-iam-policy-binding {s.name} {there} {member} --role={it} --format=none {project}
@@ -49,7 +50,8 @@ up:
   ask: [cluster, operation]
   run:
   - operation: &wait gcloud container operations wait {it} {there} {project}
-  # An upgrade adds one node at a time and never takes one before: a drain waits for the budgets, and pods find room.
+  # An upgrade adds a node before it removes one, so that drained pods can be scheduled and the PodDisruptionBudgets do
+  # not block the drain.
   - cluster: >-
       {own} gcloud container clusters create {s.name} {there} --node-locations={it[zones]} --num-nodes={s.nodes_per_zone}
       --machine-type={s.machine_type} --disk-type=pd-balanced --disk-size={s.disk_gb}
@@ -59,11 +61,11 @@ up:
       --service-account={s.node_account} --enable-ip-alias {it[private]} --labels={s.mark} {project}
 - name: credentials
   title: kubeconfig
-  note: asks the cluster for its version
+  note: checks the cluster's Kubernetes version
   run:
   - always: &credentials "{own} gcloud container clusters get-credentials {s.name} {there} {project}"
 - name: images
-  title: our images
+  title: kube-flask images
   ask: [images]
   run:
   - images: gcloud auth configure-docker {s.registry_host} --quiet
@@ -77,15 +79,15 @@ up:
   run:
   - always: "{kubectl} apply --server-side --force-conflicts --filename {manifests}"
 - {name: balancer, title: load balancer, note: waits until `kubectl get service todo` shows an address}
-- {name: todo, title: the application, note: "writes a todo through that address, reads it back and removes it"}
+- {name: todo, title: readiness check, note: "writes a todo through that address, reads it back and deletes it"}
 - name: disks
-  title: labels of the disks
+  title: disk labels
   ask: [volumes, disks]
   note: labels each disk that has no label yet
   run:
   - unlabelled: &label gcloud compute disks add-labels {it.name} --zone={it.zone} --labels={s.disk_mark} {project}
 
-# These ask the cluster, as long as it answers.
+# These steps need the Kubernetes API, so they run only while the cluster is reachable.
 down inside:
 - name: reach
   title: kubeconfig
@@ -94,13 +96,13 @@ down inside:
 - name: balancer
   title: load balancer
   run:
-  # While somebody is there who gives it back.
+  # Delete the Service while the cluster's controller still exists to release the load balancer.
   - always: "{kubectl} delete service todo --namespace={s.namespace} --ignore-not-found --timeout=240s"
 - name: keep
-  title: the disks are kept by Kubernetes
+  title: retain the disks
   ask: [volumes]
   run:
-  # GKE may remove the disks of a cluster with it.
+  # Otherwise GKE may delete the disks together with the cluster.
   - unlabelled: *label
   - unretained: >-
       {kubectl} patch pv {it.volume} --type=merge '--patch={{"spec":{{"persistentVolumeReclaimPolicy":"Retain"}}}}'
@@ -114,11 +116,11 @@ down:
   title: disks
   ask: [disks, strays]
   run:
-  - doomed: gcloud compute disks delete {it.name} --zone={it.zone} --quiet {project}
+  - disks_to_delete: gcloud compute disks delete {it.name} --zone={it.zone} --quiet {project}
 - name: account
-  title: the nodes' account
+  title: node service account
   run:
-  # In this order: a role of nobody stays for ever.
+  # Remove the role binding first: the binding of a deleted account would stay in the policy forever.
   - role: gcloud projects remove-iam-policy-binding {s.project} {member} --role={it} --condition=None --format=none
   - account: gcloud iam service-accounts delete {s.node_account} --quiet {project}
 - name: registry

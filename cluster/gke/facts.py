@@ -1,4 +1,4 @@
-"""What is there already: the questions to gcloud and kubectl, and what their JSON tells."""
+"""The current state of the Google Cloud project and the cluster, parsed from gcloud's and kubectl's JSON output."""
 
 import json
 import re
@@ -11,14 +11,14 @@ from cluster.gke.settings import DISK_LABEL, LABEL, ZONE, GkeSettings
 DRIVER = "pd.csi.storage.gke.io"
 """The CSI driver of persistent disks; its volume handles are projects/P/zones/Z/disks/NAME."""
 CLAIM = "kubernetes.io/created-for/pvc/"
-"""In a disk's description, which that driver writes as JSON: whose claim it was made for."""
+"""Key prefix in the JSON that the CSI driver writes into a disk's description, naming the disk's claim."""
 BOOT = "goog-gke-node"
-"""GKE's label of the disk that a node starts from. Its label of the node pool is on volumes, too."""
+"""GKE's label on boot disks. The node pool label cannot identify them, because data volumes have it too."""
 
 
 @dataclass(frozen=True)
 class Cluster:
-    """A GKE cluster as `clusters list` shows it; `about` is its nodes and version in words."""
+    """A GKE cluster from `clusters list`. `ours`: it has our label. `about` describes its nodes and version."""
 
     status: str
     ours: bool
@@ -34,54 +34,54 @@ class Disk:
     zone: str
     size_gb: int = 0
     volume: str = ""
-    """The PersistentVolume, while the cluster stands."""
+    """The PersistentVolume's name, while the cluster exists."""
     retained: bool = False
-    """Kubernetes would keep it when its claim goes."""
+    """Whether the reclaim policy is Retain."""
     claim: str = ""
-    """NAMESPACE/NAME of the claim that it was made for, where the disk itself tells."""
+    """NAMESPACE/NAME of the claim that the disk was created for, if its description records it."""
 
 
 @dataclass(frozen=True)
 class Facts:
-    """Everything a plan depends on. A field that was not asked for is what an empty project has."""
+    """Everything that a plan depends on. A field that has not been queried has the value of an empty project."""
 
     wanted: Mapping[str, str] = field(default_factory=dict)
-    """Our images, each with the reference that tells its content: a fact about this checkout."""
+    """The images that this checkout needs: target → reference with a content-hash tag."""
     account: str = ""
     project_state: str = ""
     services: frozenset[str] = frozenset()
     zones: tuple[str, ...] = ()
-    """The zones of the region that are up."""
+    """The region's zones whose status is UP."""
     quota: Mapping[str, float] = field(default_factory=dict)
-    """What is left of each quota of the region; `cpus`: of the project."""
+    """The remaining amount of each regional quota. `cpus` holds the same for the project-wide quotas."""
     cpus: Mapping[str, float] = field(default_factory=dict)
     repository: bool | None = None
-    """Whether the repository of the cluster's name carries our mark; None = there is none."""
+    """Whether the Artifact Registry repository named after the cluster has our label; None if it does not exist."""
     node_account: bool | None = None
-    """The same of the nodes' service account."""
+    """Whether the nodes' service account has our label; None if it does not exist."""
     roles: frozenset[str] = frozenset()
-    """Roles of that account in the project; `readers`: in the repository."""
+    """That account's IAM roles in the project. `readers` holds its roles on the repository."""
     readers: frozenset[str] = frozenset()
     cluster: Cluster | None = None
     operation: str = ""
-    """An operation on the cluster that has not ended."""
+    """The name of an unfinished operation on the cluster."""
     images: frozenset[str] = frozenset()
-    """References in the repository, with their tags."""
+    """The tagged image references in the repository."""
     volumes: tuple[Disk, ...] = ()
-    """Disks of our namespace, as the cluster knows them."""
+    """The disks behind the PersistentVolumes of our namespace, according to Kubernetes."""
     disks: tuple[Disk, ...] = ()
-    """The database's disks by their label, as the project knows them."""
+    """The disks with the database label, according to Compute Engine."""
     strays: tuple[Disk, ...] = ()
-    """Volumes with the cluster's label alone: the database's of an older release, or another application's."""
+    """Disks with only the cluster's label: database disks from an older release, or another application's disks."""
 
     @property
     def all_disks(self) -> tuple[Disk, ...]:
-        """The disks that are labelled and those that only the cluster knows, each once."""
+        """The union of `volumes` and `disks`."""
         return tuple({disk.name: disk for disk in (*self.volumes, *self.disks)}.values())
 
 
 def read(name: str, found: Any, s: GkeSettings) -> Any:
-    """Return what the answer to a question tells: the value of that field of Facts."""
+    """Parse the JSON result of the query `name` into the value of the Facts field with that name."""
     match name:
         case "account":
             return found[0]["account"] if found else ""
@@ -97,7 +97,7 @@ def read(name: str, found: Any, s: GkeSettings) -> Any:
         case "repository":
             return next((_marked(item, s) for item in found if item["name"].endswith(f"/{s.name}")), None)
         case "node_account":
-            # Having no labels, it is ours by its description.
+            # Service accounts have no labels, so ours is marked in its description.
             named = (item for item in found if item["email"] == s.node_account)
             return next((s.mark in item.get("description", "") for item in named), None)
         case "roles" | "readers":
@@ -112,7 +112,7 @@ def read(name: str, found: Any, s: GkeSettings) -> Any:
             begun = (item for item in found if item.get("status") != "DONE")
             return next((item["name"] for item in begun if target.search(item.get("targetLink", ""))), "")
         case "images":
-            # gcloud prints the tags of an image as one text with commas in some formats, as a list in others.
+            # Depending on the format, gcloud prints an image's tags as a comma-separated string or as a list.
             tags = ((item["package"], re.findall(r"[\w.-]+", str(item.get("tags") or ""))) for item in found)
             return frozenset(f"{package}:{tag}" for package, given in tags for tag in given)
         case "volumes":
@@ -122,7 +122,7 @@ def read(name: str, found: Any, s: GkeSettings) -> Any:
         case "strays":
             ours = _disks(found, s, DISK_LABEL)
             return tuple(disk for disk in _disks(found, s, LABEL) if disk not in ours)
-    raise ValueError(f"{name} is no question")
+    raise ValueError(f"unknown query {name}")
 
 
 def _cluster(item: Mapping[str, Any], s: GkeSettings) -> Cluster:
@@ -139,8 +139,8 @@ def _volume(item: Mapping[str, Any], s: GkeSettings) -> Disk | None:
     if claim.get("namespace") != s.namespace or csi.get("driver") != DRIVER or handle[2:3] != ["zones"]:
         return None
     size = int(spec["capacity"]["storage"].removesuffix("Gi"))
-    kept = spec.get("persistentVolumeReclaimPolicy") == "Retain"
-    return Disk(handle[5], handle[3], size, item["metadata"]["name"], kept)
+    retained = spec.get("persistentVolumeReclaimPolicy") == "Retain"
+    return Disk(handle[5], handle[3], size, item["metadata"]["name"], retained)
 
 
 def _disks(found: Any, s: GkeSettings, label: str) -> tuple[Disk, ...]:
@@ -155,8 +155,8 @@ def _disks(found: Any, s: GkeSettings, label: str) -> tuple[Disk, ...]:
 
 def _claim(description: str) -> str:
     try:
-        told = json.loads(description)
-        return f"{told[f'{CLAIM}namespace']}/{told[f'{CLAIM}name']}"
+        fields = json.loads(description)
+        return f"{fields[f'{CLAIM}namespace']}/{fields[f'{CLAIM}name']}"
     except (ValueError, KeyError, TypeError):
         return ""
 

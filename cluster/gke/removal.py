@@ -1,4 +1,4 @@
-"""`down`: says what goes and what stays, asks, and removes exactly what `up` made; the data only when that was said."""
+"""`kube-flask down --on gke`: deletes what `up` created, after confirmation. Disks are kept unless requested."""
 
 from collections.abc import Callable
 from dataclasses import replace
@@ -12,11 +12,11 @@ from cluster.gke.settings import GkeSettings
 from cluster.shell import Shell
 from cluster.steps import run_steps
 
-LOOK = ("project_state", "cluster", "operation", "repository", "node_account", "disks", "strays")
+QUERIES = ("project_state", "cluster", "operation", "repository", "node_account", "disks", "strays")
 
 
-def removed(s: GkeSettings, f: Facts, delete_disks: bool) -> list[str]:
-    """Return what will go, one line each, for the question before it."""
+def deleted_resources(s: GkeSettings, f: Facts, delete_disks: bool) -> list[str]:
+    """List the resources that will be deleted, for the confirmation prompt."""
     status = f.cluster.status if f.cluster else ""
     lines = {
         f"{s.place} ({status}), its nodes and its load balancer": f.cluster and f.cluster.ours,
@@ -32,61 +32,65 @@ def _named(disk: Disk) -> str:
 
 
 def unclaimed(s: GkeSettings, f: Facts) -> list[str]:
-    """Return what only a person can decide on, one line each: whose a disk is that has the cluster's label alone."""
+    """List the leftover disks that have only the cluster's label. The user must decide whether to delete them."""
     return [
-        f"{_named(disk)}, made for {disk.claim or 'an unknown claim'}: any application's in the cluster; if it is"
-        f" yours to delete: gcloud compute disks delete {disk.name} --zone={disk.zone} --project={s.project}"
+        f"{_named(disk)}, created for {disk.claim or 'an unknown claim'}, may belong to another application;"
+        f" to delete it: gcloud compute disks delete {disk.name} --zone={disk.zone} --project={s.project}"
         for disk in f.strays
         if f.cluster is None
     ]
 
 
-def left(s: GkeSettings, f: Facts, delete_disks: bool) -> list[str]:
-    """Return what stays, one line each."""
+def kept_resources(s: GkeSettings, f: Facts, delete_disks: bool) -> list[str]:
+    """List the resources that are kept."""
     return [
         *(_named(disk) for disk in f.all_disks if not delete_disks),
         *unclaimed(s, f),
         "the APIs that were enabled in the project (they cost nothing)",
-        f"the line for {s.registry_host} in docker's configuration",
+        f"the entry for {s.registry_host} in Docker's configuration",
         f"{s.cache} (kubeconfig, manifests, logs)",
     ]
 
 
 def down(
-    s: GkeSettings, console: Console, agreed: Callable[[str], bool], *, delete_disks: bool, dry: bool
+    s: GkeSettings, console: Console, confirm: Callable[[str], bool], *, delete_disks: bool, dry: bool
 ) -> bool:
-    """Remove what `up` made, if `agreed` says yes to the list; tell whether nothing went wrong. Raises StepFailed."""
+    """Delete what `up` created if `confirm` returns True, and return whether that succeeded. Raises StepFailed."""
 
-    def left_over(s: GkeSettings, f: Facts) -> plan.Things:
-        # What an earlier step of a dry run only said it would label carries no label yet.
+    def left_over(s: GkeSettings, f: Facts) -> plan.Pending:
+        # A dry run does not really label disks, so also include those that an earlier step would have labelled.
         labelled = f.all_disks if dry else f.disks
         return plan.to_remove(s, f, labelled if delete_disks else ())
 
-    run, shell = Run(s, left_over, plan.guard), Shell(s.logs / "look.log")
-    run.glance(shell, *LOOK, "roles")
+    run, shell = Run(s, left_over, plan.guard), Shell(s.logs / "preflight.log")
+    run.glance(shell, *QUERIES, "roles")
     plan.guard("", s, run.facts)
     steps = [*(INSIDE if plan.standing(run.facts) else ()), *DOWN]
     if plan.standing(run.facts):
-        # Only the cluster knows disks that an interrupted `up` has not labelled.
+        # If `up` was interrupted before it labelled the disks, only Kubernetes knows about them.
         run.ensure(shell, INSIDE[0])
-        run.look(shell, "volumes")
+        run.query(shell, "volumes")
     if dry:
-        console.out(*run.rehearsed(steps, Shell(s.logs / "rehearsal.log")), sep="\n")
+        console.out(*run.rehearsed(steps, Shell(s.logs / "dry-run.log")), sep="\n")
         return True
     before = after = run.facts
-    if going := removed(s, before, delete_disks):
-        console.out("This goes:", *going, sep="\n  ")
-        console.out("This stays:", *left(s, before, delete_disks), sep="\n  ")
-        if not agreed(f"Delete it? Type the cluster's name, {s.name}: "):
+    if going := deleted_resources(s, before, delete_disks):
+        console.out("Will be deleted:", *going, sep="\n  ")
+        console.out("Will be kept:", *kept_resources(s, before, delete_disks), sep="\n  ")
+        if not confirm(f"To confirm, type the cluster's name ({s.name}): "):
             console.out("nothing was deleted")
             return False
         if not run_steps([run.step(outline) for outline in steps], s.logs, console):
             return False
         after = replace(run.facts, cluster=None, volumes=())
     else:
-        console.out(f"nothing of {s.place} is there")
+        console.out(f"nothing to delete for {s.place}")
     there = {disk.name for disk in after.disks}
     if lost := [disk.name for disk in before.all_disks if disk.name not in there and not delete_disks]:
-        console.out("GKE removed these with the cluster although they were to be kept:", *lost, sep="\n  ")
-    console.out("What stays:", *left(s, after, delete_disks), sep="\n  ")
+        console.out(
+            "GKE deleted these disks with the cluster, although they should have been kept:",
+            *lost,
+            sep="\n  ",
+        )
+    console.out("Kept:", *kept_resources(s, after, delete_disks), sep="\n  ")
     return True

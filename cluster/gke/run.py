@@ -1,4 +1,4 @@
-"""The thin loop over commands.yaml: a step asks its questions, its check looks, what is left to do is run."""
+"""Executes the steps in commands.yaml. Each step runs its queries, its checks, and the commands still needed."""
 
 import json
 import shlex
@@ -18,121 +18,124 @@ from cluster.shell import Shell, StepFailed
 from cluster.steps import Step
 
 COMMANDS: Mapping[str, Any] = yaml.safe_load(Path(__file__).with_name("commands.yaml").read_text())
-FIRST = frozenset({"account", "project_state"})
-"""Who gets no answer to these gets none to any other, and each silence takes its time."""
+REQUIRED_QUERIES = frozenset({"account", "project_state"})
+"""If one of these queries fails, all others would fail too, each slowly. So a dry run stops there."""
 
 
 @dataclass(frozen=True)
 class Outline:
-    """A step before it runs."""
+    """A step as defined in commands.yaml."""
 
     name: str
     title: str
     ask: Sequence[str] = ()
-    """Names of questions."""
+    """The names of the queries to run first."""
     run: Sequence[Mapping[str, str]] = ()
-    """A thing that is to be made or removed → the command that does it."""
+    """Commands, each keyed by the kind of resource that it creates or deletes."""
     note: str = ""
-    """What a dry run says of it beside its commands."""
+    """A comment that a dry run prints after the step's commands."""
 
 
-UP, INSIDE, DOWN = ([Outline(**told) for told in COMMANDS[name]] for name in ("up", "down inside", "down"))
+UP, INSIDE, DOWN = ([Outline(**step) for step in COMMANDS[name]] for name in ("up", "down inside", "down"))
 
 
 def filled(line: str, s: GkeSettings, it: object = None) -> str:
-    """Return a command of commands.yaml as it can be pasted into a shell."""
-    told = {
+    """Fill in a command template from commands.yaml, and return it quoted for a shell."""
+    placeholders = {
         "there": f"--location={s.region}",
         "project": f"--project={s.project}",
         "json": f"--format=json --project={s.project}",
         "member": f"--member=serviceAccount:{s.node_account}",
-        # Without it gcloud edits the kubeconfig that it finds, and switches its context.
+        # Without this, gcloud edits the user's kubeconfig and switches its current context.
         "own": f"env {shlex.quote(f'KUBECONFIG={s.kubeconfig}')}",
         "kubectl": shlex.join(s.kubectl),
         "python": shlex.quote(sys.executable),
         "manifests": shlex.quote(str(folder(s))),
     }
-    return shlex.join(shlex.split(line.format(s=s, it=it, **told)))
+    return shlex.join(shlex.split(line.format(s=s, it=it, **placeholders)))
 
 
 @dataclass
 class Run:
-    """One bring-up or removal: facts grow from step to step."""
+    """One run of `up` or `down`. Its facts accumulate from step to step."""
 
     settings: GkeSettings
-    left: Callable[[GkeSettings, Facts], plan.Things]
-    """Returns what is still to be made or removed."""
+    pending: Callable[[GkeSettings, Facts], plan.Pending]
+    """Returns the resources that still have to be created or deleted."""
     check: Callable[[str, GkeSettings, Facts], str] = plan.check
-    """Looks before a step's commands; returns a warning, or raises StepFailed where going on would be wrong."""
+    """Runs before a step's commands. Returns a warning, or raises StepFailed to stop the run."""
     facts: Facts = field(default_factory=Facts)
     after: Mapping[str, Callable[[Shell, GkeSettings], str]] = field(default_factory=dict)
-    """Step → what it waits for once its commands have run."""
+    """Maps a step to the check or wait that follows its commands."""
 
     def commands(self, outline: Outline) -> list[str]:
-        """Return the commands that are left of a step."""
-        left, rows = self.left(self.settings, self.facts), [row for one in outline.run for row in one.items()]
-        return [filled(line, self.settings, it) for thing, line in rows for it in left[thing]]
+        """Return the step's commands that still have to run."""
+        pending, rows = (
+            self.pending(self.settings, self.facts),
+            [row for one in outline.run for row in one.items()],
+        )
+        return [filled(line, self.settings, it) for thing, line in rows for it in pending[thing]]
 
     def step(self, outline: Outline) -> Step:
-        """Return the step as the progress display runs it."""
+        """Wrap an outline as a Step for `run_steps`."""
         return Step(outline.name, outline.title, lambda shell: self.ensure(shell, outline))
 
     def ensure(self, shell: Shell, outline: Outline) -> str:
-        """Ask, check and act. Raises StepFailed."""
+        """Run a step's queries, checks and commands, and return a summary. Raises StepFailed."""
         for name in outline.ask:
-            self.look(shell, name)
-        told = [self.check(outline.name, self.settings, self.facts)]
+            self.query(shell, name)
+        lines = [self.check(outline.name, self.settings, self.facts)]
         for line in self.commands(outline):
-            tool.act(shell, line, self.settings)
-            told.append(tool.named(line))
+            tool.change(shell, line, self.settings)
+            lines.append(tool.named(line))
         if outline.name in self.after:
-            told.append(self.after[outline.name](shell, self.settings))
-        return "; ".join(filter(None, told)) or "nothing to do"
+            lines.append(self.after[outline.name](shell, self.settings))
+        return "; ".join(filter(None, lines)) or "nothing to do"
 
-    def question(self, name: str) -> str:
-        """Return the command that changes nothing and answers in JSON."""
-        return filled(COMMANDS["questions"][name], self.settings)
+    def query_command(self, name: str) -> str:
+        """Return the command line of a read-only query that prints JSON."""
+        return filled(COMMANDS["queries"][name], self.settings)
 
-    def look(self, shell: Shell, name: str, *, patient: bool = True) -> None:
-        """Learn the answer of a question. Raises StepFailed."""
-        answer = tool.ask(shell, self.question(name), self.settings, patient=patient)
+    def query(self, shell: Shell, name: str, *, retry: bool = True) -> None:
+        """Run a query and store its result in `facts`. Raises StepFailed."""
+        output = tool.output(shell, self.query_command(name), self.settings, retry=retry)
         try:
-            self.facts = replace(self.facts, **{name: read(name, json.loads(answer), self.settings)})
+            self.facts = replace(self.facts, **{name: read(name, json.loads(output), self.settings)})
         except (ValueError, KeyError, TypeError) as error:
-            told = f"the answer to `{self.question(name)}` cannot be read ({error!r})"
-            raise StepFailed(told, "gcloud components update") from error
+            message = f"cannot parse the output of `{self.query_command(name)}` ({error!r})"
+            raise StepFailed(message, "gcloud components update") from error
 
     def glance(self, shell: Shell, *names: str) -> None:
-        """Learn the answers at once or not at all; where the API is not enabled is nothing. Raises StepFailed."""
+        """Run queries without retries. A disabled API counts as an empty result. Raises StepFailed."""
         for name in names:
             try:
-                self.look(shell, name, patient=False)
+                self.query(shell, name, retry=False)
             except StepFailed as failure:
-                if not tool.NOT_YET.search(str(failure)):
+                if not tool.NOT_PROPAGATED.search(str(failure)):
                     raise
 
     def rehearsed(self, outlines: Sequence[Outline], shell: Shell) -> list[str]:
-        """Return every command that would run, in order.
+        """Perform a dry run: return every command that would run, in order.
 
-        The questions are asked, for they change nothing, so that the list is what is left to do; about what is not
-        there yet nobody answers. Raises StepFailed where a check would stop the run, and without an account or the
-        project.
+        The read-only queries really run, so that the list contains only the remaining work. A query about a resource
+        that does not exist yet fails, which is noted in the list. Raises StepFailed if a check would stop the real run,
+        or if the account or the project cannot be queried.
         """
-        told: list[str] = []
+        lines: list[str] = []
         for number, outline in enumerate(outlines, 1):
-            told.append(f"# {number}/{len(outlines)} {outline.title}")
-            unanswered = False
+            lines.append(f"# {number}/{len(outlines)} {outline.title}")
+            query_failed = False
             for name in outline.ask:
-                told.append(self.question(name))
+                lines.append(self.query_command(name))
                 try:
-                    self.look(shell, name, patient=False)
+                    self.query(shell, name, retry=False)
                 except StepFailed as error:
-                    if name in FIRST:
+                    if name in REQUIRED_QUERIES:
                         raise
-                    unanswered = True
-                    told.append(f"#   no answer now: {str(error).splitlines()[:2][-1]}")
-            warning = "" if unanswered else self.check(outline.name, self.settings, self.facts)
-            told += [f"#   {warning}"] if warning else []
-            told += self.commands(outline)
-            told += [f"#   {outline.note}"] if outline.note else []
-        return told
+                    query_failed = True
+                    lines.append(f"#   this query fails for now: {str(error).splitlines()[:2][-1]}")
+            warning = "" if query_failed else self.check(outline.name, self.settings, self.facts)
+            lines += [f"#   {warning}"] if warning else []
+            lines += self.commands(outline)
+            lines += [f"#   {outline.note}"] if outline.note else []
+        return lines

@@ -1,4 +1,4 @@
-"""What stands on GKE, and whether it answers."""
+"""`kube-flask status --on gke`: the cloud resources, the pods, and whether the application works."""
 
 from rich.console import Console
 
@@ -7,21 +7,21 @@ from cluster.gke import plan, removal, waiting
 from cluster.gke.facts import Facts
 from cluster.gke.run import Run
 from cluster.gke.settings import GkeSettings
-from cluster.kind import status as platform
+from cluster.kind.status import ha_status, pod_table
 from cluster.shell import Shell, StepFailed
 from kube_flask.typed import typed
 
 
 def lines(s: GkeSettings, f: Facts) -> list[str]:
-    """Return what stands in the project, one line each."""
-    told = f"{s.place}: there is none"
+    """Describe the cloud resources that exist, one per line."""
+    summary = f"{s.place}: does not exist"
     if f.cluster:
-        told = "; ".join(
+        summary = "; ".join(
             filter(None, (f"{s.place}: {f.cluster.status}, {f.cluster.about}", f.cluster.message))
         )
     rows = {
-        told: True,
-        f"operation {f.operation} has not ended": f.operation,
+        summary: True,
+        f"operation {f.operation} is in progress": f.operation,
         f"repository {s.registry}": f.repository is not None,
         f"service account {s.node_account}": f.node_account is not None,
     }
@@ -30,25 +30,25 @@ def lines(s: GkeSettings, f: Facts) -> list[str]:
 
 
 def show(s: GkeSettings, console: Console) -> int:
-    """Print what stands and return 0 if all of it does and answers, else 1. Raises StepFailed."""
-    shell, run = Shell(s.logs / "status.log"), Run(s, plan.to_make)
-    run.glance(shell, *removal.LOOK)
-    pods, problem, url = _answers(shell, s, run.facts)
-    told = f"application: {problem or f'a todo was written and read back at {url}'}"
-    console.out(*lines(s, run.facts), *pods, typed(told), sep="\n")
+    """Print the status, and return 0 if the application works, else 1. Raises StepFailed."""
+    shell, run = Shell(s.logs / "status.log"), Run(s, plan.to_create)
+    run.glance(shell, *removal.QUERIES)
+    pods, problem, url = _check_application(shell, s, run.facts)
+    summary = f"application: {problem or f'a todo was written and read back at {url}'}"
+    console.out(*lines(s, run.facts), *pods, typed(summary), sep="\n")
     return 1 if problem else 0
 
 
-def _answers(shell: Shell, s: GkeSettings, f: Facts) -> tuple[list[str], str, str | None]:
-    """Return pods and members, why the application does not answer (empty when it does), and where it is."""
+def _check_application(shell: Shell, s: GkeSettings, f: Facts) -> tuple[list[str], str, str | None]:
+    """Return the pod and `ha status` tables, the application's error (empty if it works), and its URL."""
     if not plan.standing(f):
-        return [], "there is no cluster of ours that runs", None
+        return [], "no running cluster that `up` created", None
     if not s.kubeconfig.exists():
         return [], f"no kubeconfig on this machine; {s.again('up')} writes it", None
     try:
-        url = waiting.asked(shell, s, patient=False)
+        url = waiting.application_url(shell, s)
     except StepFailed as error:
         return [], str(error), None
-    pods = shell.ask([*s.kubectl, "--namespace", s.namespace, "get", "pods", "--output=wide"])
+    pods = pod_table(shell, s)
     problem = deploy.round_trip(url) or "" if url else "its load balancer has no address"
-    return [pods or "no pods", platform.table(shell, s)], problem, url
+    return [pods, ha_status(shell, s)], problem, url

@@ -1,4 +1,4 @@
-"""Runs gcloud, kubectl and this project's own programs: what they say is logged, and shown when they fail."""
+"""Runs the command lines from commands.yaml with progress reports and retries, and logs their output."""
 
 import os
 import re
@@ -14,71 +14,76 @@ from cluster.gke.settings import GkeSettings
 from cluster.shell import Shell, StepFailed
 from cluster.steps import duration, relevant_tail
 
-ASK_S = 120
-ACT_S = 45 * 60
-"""A regional cluster takes 5 to 10 min as a rule; its deletion about the same."""
+QUERY_TIMEOUT_S = 120
+CHANGE_TIMEOUT_S = 45 * 60
+"""Creating or deleting a regional cluster usually takes 5 to 10 minutes."""
 SHOW_EVERY_S = 15.0
 ATTEMPTS = 6
 PAUSE_S = 10.0
-"""Six times with pauses of 10 s: a new service account is known everywhere within about a minute."""
-NOT_YET = re.compile(
+"""Six attempts, 10 s apart: a new service account takes up to about a minute to propagate."""
+NOT_PROPAGATED = re.compile(
     r"SERVICE_DISABLED|API has not been used in project|should enable service:|[Ss]ervice account .*does not exist",
     re.DOTALL,
 )
-"""How gcloud says that something which was just made, or enabled, is not known everywhere yet."""
+"""Matches gcloud's errors for a new resource or a newly enabled API that has not propagated yet."""
 PROGRAMS = {
     "gcloud": "install the Google Cloud CLI (cloud.google.com/sdk/docs/install), then gcloud auth login",
     "gke-gcloud-auth-plugin": "gcloud components install gke-gcloud-auth-plugin",
 }
-"""Program → how to get it."""
+"""Maps each required program to its installation instructions."""
 
 
 def found() -> str:
-    """Find the programs that a bring-up on GKE calls. Raises StepFailed."""
+    """Check that the required programs are on PATH. Raises StepFailed."""
     for program, advice in PROGRAMS.items():
         if shutil.which(program) is None:
             raise StepFailed(f"{program} is not on PATH", advice)
-    return "all there"
+    return "all installed"
 
 
 def named(command: str) -> str:
-    """Return a command as a person names it: `gcloud container clusters create kube-flask`."""
+    """Abbreviate a command for messages, such as `gcloud container clusters create kube-flask`."""
     program, *rest = [word for word in shlex.split(command) if not re.match(r"env$|[A-Z_]+=", word)]
     while rest and rest[0].startswith("--"):
         rest.pop(0)
     return " ".join([Path(program).name, *takewhile(lambda word: not word.startswith("--"), rest[:4])])
 
 
-def act(shell: Shell, command: str, settings: GkeSettings) -> None:
-    """Run a command that changes something. Raises StepFailed with its own words."""
+def change(shell: Shell, command: str, settings: GkeSettings) -> None:
+    """Run a command that changes something, with a long timeout. Raises StepFailed with its error output."""
     shell.say(named(command))
-    ask(shell, command, settings, timeout_s=ACT_S)
+    output(shell, command, settings, timeout_s=CHANGE_TIMEOUT_S)
 
 
-def ask(
-    shell: Shell, command: str, settings: GkeSettings, *, patient: bool = True, timeout_s: float = ASK_S
+def output(
+    shell: Shell,
+    command: str,
+    settings: GkeSettings,
+    *,
+    retry: bool = True,
+    timeout_s: float = QUERY_TIMEOUT_S,
 ) -> str:
-    """Return what a command prints. Raises StepFailed with its own words.
+    """Run a command and return its stdout. Raises StepFailed with its error output.
 
-    `patient`: where what it lacks comes by itself, it is run again.
+    With `retry`, the command is repeated while it fails because a recent change has not propagated yet.
     """
-    attempts = ATTEMPTS if patient else 1
+    attempts = ATTEMPTS if retry else 1
     while True:
         code, out, err = _once(shell, command, settings.root, timeout_s)
         if code == 0:
             return out
         attempts -= 1
-        if not attempts or not NOT_YET.search(err or out):
+        if not attempts or not NOT_PROPAGATED.search(err or out):
             raise StepFailed("\n".join([f"{named(command)} failed:", *relevant_tail(err or out)]))
-        shell.say(f"not known everywhere yet, once more in {PAUSE_S:.0f} s")
+        shell.say(f"a recent change has not propagated yet; retrying in {PAUSE_S:.0f} s")
         time.sleep(PAUSE_S)
 
 
 def _once(shell: Shell, command: str, root: Path, timeout_s: float) -> tuple[int, str, str]:
-    """Run it; return its exit code and what it printed. Raises StepFailed, also when it had to be ended."""
+    """Run a command and return its exit code, stdout and stderr. Raises StepFailed if it cannot start or times out."""
     shell.note(f"$ {command}")
     words, started = shlex.split(command), time.monotonic()
-    # Nobody answers a prompt here, and a question that is not answered must not be a wait.
+    # There is no terminal to answer a gcloud prompt, so a prompt would hang.
     environment = os.environ | {"CLOUDSDK_CORE_DISABLE_PROMPTS": "1"}
     try:
         process = subprocess.Popen(
@@ -96,13 +101,13 @@ def _once(shell: Shell, command: str, root: Path, timeout_s: float) -> tuple[int
                     break
                 except subprocess.TimeoutExpired as running:
                     ran, newest = time.monotonic() - started, (running.stdout or b"").splitlines()[-1:]
-                    told = b"".join(newest).decode(errors="replace").strip()[:120]
+                    last_line = b"".join(newest).decode(errors="replace").strip()[:120]
                     shell.say(
-                        ": ".join(filter(None, (f"{named(command)} has run for {duration(ran)}", told)))
+                        ": ".join(filter(None, (f"{named(command)} has run for {duration(ran)}", last_line)))
                     )
                     if ran > timeout_s:
                         raise StepFailed(
-                            f"{named(command)} did not end within {duration(timeout_s)}"
+                            f"{named(command)} timed out after {duration(timeout_s)}"
                         ) from running
         finally:
             process.kill()

@@ -1,37 +1,44 @@
-"""What `up` waits for in the cluster; while it does, Kubernetes' own reasons are shown as soon as they are known."""
+"""Waits for the load balancer and the application on GKE, and meanwhile shows why pods are not running."""
 
 import json
 import re
 import shlex
-import time
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
 from cluster import deploy
-from cluster.gke import tool
 from cluster.gke.settings import GkeSettings
-from cluster.shell import Shell, StepFailed
+from cluster.shell import Shell, StepFailed, as_step_failure
+from cluster.waiting import attempts
 
 OLDEST_KUBERNETES = "1.33.1-gke.1779000"
-"""For the load balancer's class (docs.cloud.google.com, LoadBalancer Service parameters); dist/ needs 1.33.1."""
+"""The load balancer class needs this (docs.cloud.google.com, LoadBalancer Service parameters); dist/ needs 1.33.1."""
+KUBECTL_TIMEOUT_S = 120.0
 POLL_S = 2.0
 SHOW_EVERY_S = 15.0
 STARTING = frozenset({"ContainerCreating", "PodInitializing"})
-"""Why a container waits when all is well."""
+"""The waiting reasons of a container that is starting normally."""
 VOLUME_TROUBLES = frozenset({"ProvisioningFailed", "FailedAttachVolume", "FailedMount"})
-"""What only events tell, such as a quota that does not hold the disks."""
-HOPELESS = re.compile(r"no match for platform|InvalidImageName|ends again and again")
+"""Volume problems that appear only as events, such as an exceeded disk quota."""
+FATAL = re.compile(r"no match for platform|InvalidImageName|keeps crashing")
+"""Problems that waiting will not fix."""
 
 
 def numbers(version: str) -> list[int]:
-    """Return all numbers of a version, for GKE's own patch counts, too."""
+    """Return all numbers in a version string, including GKE's own patch number."""
     return [int(number) for number in re.findall(r"\d+", version)]
 
 
-def reached(shell: Shell, s: GkeSettings) -> str:
-    """Ask the cluster for its version. Raises StepFailed when it is silent or too old."""
-    answer = tool.ask(shell, f"{shlex.join(s.kubectl)} version --output=json", s)
-    version = str(json.loads(answer)["serverVersion"]["gitVersion"])
+def _query(shell: Shell, s: GkeSettings, *arguments: str) -> Any:
+    """Run kubectl and return its parsed JSON output. Raises StepFailed."""
+    with as_step_failure("kubectl failed"):
+        output = shell.kubectl(s.kubectl).run(*arguments, "--output=json", timeout_s=KUBECTL_TIMEOUT_S)
+    return json.loads(output)
+
+
+def check_version(shell: Shell, s: GkeSettings) -> str:
+    """Query the cluster's Kubernetes version. Raises StepFailed if it is unreachable or too old."""
+    version = str(_query(shell, s, "version")["serverVersion"]["gitVersion"])
     if numbers(version) < numbers(OLDEST_KUBERNETES):
         raise StepFailed(
             f"{s.place} runs Kubernetes {version}; the manifests need {OLDEST_KUBERNETES} or newer",
@@ -41,7 +48,7 @@ def reached(shell: Shell, s: GkeSettings) -> str:
 
 
 def reasons(found: Mapping[str, Any]) -> Iterator[str]:
-    """Yield why pods do not run, in Kubernetes' own words, from its pods, claims and events."""
+    """Yield the reasons why pods are not running, from a list of pods, claims and events."""
     items = found["items"]
     pending = [it["metadata"]["name"] for it in items if it.get("status", {}).get("phase") == "Pending"]
     for item in items:
@@ -58,50 +65,50 @@ def _reasons(pod: str, status: Mapping[str, Any]) -> Iterator[str]:
             yield f"{pod} is Pending: {condition.get('message', condition.get('reason'))}"
     for container in (*status.get("initContainerStatuses", ()), *status.get("containerStatuses", ())):
         waits = container.get("state", {}).get("waiting", {})
-        if container.get("restartCount", 0) > deploy.MOST_RESTARTS and waits:
-            yield f"{pod} ends again and again"
+        if container.get("restartCount", 0) > deploy.MAX_RESTARTS and waits:
+            yield f"{pod} keeps crashing"
         elif waits.get("reason", "ContainerCreating") not in STARTING:
             yield f"{pod}: {waits['reason']}: {waits.get('message', '')}".rstrip(": ")
 
 
-def _until(shell: Shell, s: GkeSettings, lacking: Callable[[], str | None], timeout_s: float) -> None:
-    """Wait until nothing is lacking. Raises StepFailed with Kubernetes' reason when that takes too long."""
-    kubectl = (*s.kubectl, f"--namespace={s.namespace}")
-    look = f"{shlex.join(kubectl)} get pods,persistentvolumeclaims,events --output=json"
-    started = shown = time.monotonic()
-    told = ""
-    while problem := lacking():
-        why = "; ".join(dict.fromkeys(reasons(json.loads(tool.ask(shell, look, s)))))
-        now = time.monotonic()
-        if why != told or now - shown > SHOW_EVERY_S:
-            told, shown = why, now
+def _wait(shell: Shell, s: GkeSettings, check: Callable[[], str | None], timeout_s: float) -> None:
+    """Poll until `check` reports no problem. Raises StepFailed on a timeout or a problem that will not go away."""
+    namespace = f"--namespace={s.namespace}"
+    shown, shown_at, failure = "", 0.0, ""
+    for elapsed in attempts(timeout_s, POLL_S):
+        if not (problem := check()):
+            return
+        objects = _query(shell, s, namespace, "get", "pods,persistentvolumeclaims,events")
+        why = "; ".join(dict.fromkeys(reasons(objects)))
+        if why != shown or elapsed - shown_at > SHOW_EVERY_S:
+            shown, shown_at = why, elapsed
             shell.say(why or problem)
-        if HOPELESS.search(why) or now - started > timeout_s:
-            shell.ask([*kubectl, "logs", "--selector=app.kubernetes.io/part-of=kube-flask", "--prefix"])
-            shell.ask([*kubectl, "get", "pods"])
-            late = f"not ready after {now - started:.0f} s: {why or problem}"
-            raise StepFailed(late, shlex.join((*kubectl, "describe", "pods,services")))
-        time.sleep(POLL_S)
+        failure = f"not ready after {elapsed:.0f} s: {why or problem}"
+        if FATAL.search(why):
+            break
+    kubectl = shell.kubectl((*s.kubectl, namespace))
+    kubectl.try_run("logs", "--selector=app.kubernetes.io/part-of=kube-flask", "--prefix")
+    kubectl.try_run("get", "pods")
+    raise StepFailed(failure, shlex.join(kubectl.command("describe", "pods,services")))
 
 
-def asked(shell: Shell, s: GkeSettings, *, patient: bool = True) -> str | None:
-    """Return the application's URL, None while its load balancer has no address. Raises StepFailed."""
-    line = f"{shlex.join(s.kubectl)} get service todo --namespace={s.namespace} --output=json"
-    service = json.loads(tool.ask(shell, line, s, patient=patient))
-    given = (service.get("status", {}).get("loadBalancer", {}).get("ingress") or [{}])[0]
-    host, port = given.get("ip") or given.get("hostname"), service["spec"]["ports"][0]["port"]
+def application_url(shell: Shell, s: GkeSettings) -> str | None:
+    """Return the application's URL, or None while its load balancer has no address. Raises StepFailed."""
+    service = _query(shell, s, "get", "service", "todo", f"--namespace={s.namespace}")
+    ingress = (service.get("status", {}).get("loadBalancer", {}).get("ingress") or [{}])[0]
+    host, port = ingress.get("ip") or ingress.get("hostname"), service["spec"]["ports"][0]["port"]
     return f"http://{host}{'' if port == 80 else f':{port}'}" if host else None
 
 
-def balanced(shell: Shell, s: GkeSettings) -> str:
-    """Wait for the load balancer and return its URL. Raises StepFailed."""
-    lacking = "the load balancer has no address"
-    _until(shell, s, lambda: None if asked(shell, s) else lacking, s.balancer_timeout_s)
-    return asked(shell, s) or ""
+def wait_for_load_balancer(shell: Shell, s: GkeSettings) -> str:
+    """Wait until the load balancer has an address, and return its URL. Raises StepFailed."""
+    problem = "the load balancer has no address"
+    _wait(shell, s, lambda: None if application_url(shell, s) else problem, s.balancer_timeout_s)
+    return application_url(shell, s) or ""
 
 
-def answering(shell: Shell, s: GkeSettings) -> str:
-    """Wait until a todo is written and read back; the todo is then removed. Raises StepFailed."""
-    url = balanced(shell, s)
-    _until(shell, s, lambda: deploy.rollout(shell, s) or deploy.round_trip(url), s.ready_timeout_s)
+def wait_for_application(shell: Shell, s: GkeSettings) -> str:
+    """Wait until a todo can be written and read back, then delete that todo. Raises StepFailed."""
+    url = wait_for_load_balancer(shell, s)
+    _wait(shell, s, lambda: deploy.rollout(shell, s) or deploy.round_trip(url), s.ready_timeout_s)
     return f"a todo was written and read back at {url}"

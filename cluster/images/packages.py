@@ -1,4 +1,4 @@
-"""Debian packages of the images: those that the user's settings add, such as `postgresql-17-pgvector`, and updates."""
+"""Extra Debian packages in the postgres image, such as `postgresql-17-pgvector`, and package updates."""
 
 import re
 from collections.abc import Sequence
@@ -9,38 +9,38 @@ from cluster.settings import Settings
 from synth.settings import Settings as Platform
 from synth.settings.load import load
 
-__all__ = ["ARGUMENT", "TARGET", "asked", "build_args", "key", "release", "unknown"]
+__all__ = ["ARGUMENT", "TARGET", "build_args", "key", "platform_settings", "release", "unknown"]
 
 TARGET = "postgres"
-"""Of the Dockerfile; no other image gets any."""
+"""The only Dockerfile target that gets extra packages."""
 ARGUMENT, UPDATED = "PACKAGES", "UPDATED"
 UNKNOWN = re.compile(
     r"E: (?:Unable to locate package|Package) '?([a-z0-9][a-z0-9+.-]*[a-z0-9+])'?", re.MULTILINE
 )
 COLOUR = re.compile(r"\x1b\[[0-9;]*m")
-"""docker paints each piece of an error as it comes, so also within a line."""
+"""ANSI colour codes. Docker colours each chunk of stderr separately, so they also occur within a line."""
 
 
-def asked(preset: str | None, files: Sequence[Path], sets: Sequence[str]) -> Platform:
-    """Return the platform's settings as synth will read them. Raises synth's UsageError, a ValueError."""
-    # synth says it where it writes the manifests.
+def platform_settings(preset: str | None, files: Sequence[Path], sets: Sequence[str]) -> Platform:
+    """Load the user's settings as synth will. Raises synth's UsageError, which is a ValueError."""
+    # Suppress warnings here: synth prints them when it writes the manifests.
     return load(preset, files, sets, say=lambda line: None)
 
 
 def build_args(settings: Settings, target: str) -> dict[str, str]:
-    """Return the build arguments of one image; without any docker's cache stays good."""
+    """Return one image's build arguments. Empty ones are omitted, so that Docker's build cache stays valid."""
     added = " ".join(settings.packages) if target == TARGET else ""
     return {name: value for name, value in ((ARGUMENT, added), (UPDATED, settings.updated)) if value}
 
 
 def key(settings: Settings, target: str, inputs: Sequence[str], base: str) -> str:
-    """Return the content hash of an image: of its sources, its base and its packages."""
+    """Return the content hash of an image's sources, base image and packages."""
     more = build_args(settings, target).values()
     return content_key([settings.root / path for path in inputs], base, *more, root=settings.root)
 
 
 def release(target: str) -> str:
-    """Return the name of the released image, which has no further packages."""
+    """Return the name of the released image, which has no extra packages."""
     return Platform().image(target)
 
 

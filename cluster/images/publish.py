@@ -1,4 +1,4 @@
-"""`kube-flask images`: exactly the images that dist/ names, for people who apply dist/ to a cluster of their own."""
+"""`kube-flask images`: builds and pushes the images that the manifests refer to, for use on your own cluster."""
 
 import re
 from collections.abc import Mapping, Sequence
@@ -15,13 +15,13 @@ from cluster.steps import Step
 Tags = Literal["release", "content"]
 TAGS: tuple[Tags, ...] = get_args(Tags)
 UPDATE = re.compile(r"-\d{12}$")
-"""At the end of a tag: when its packages were new (Settings.updated)."""
+"""Matches the timestamp that `--update` appends to a tag."""
 
 
 def by_content(settings: Settings, source: Source, registry: str) -> dict[str, str]:
-    """Return Dockerfile target → reference whose tag is a hash of the sources: known before anything is built.
+    """Return Dockerfile target → image reference, tagged with a content hash that is known before the build.
 
-    Unlike on kind, where the base image's id counts too, only its name does: this must be the same on every machine.
+    Unlike the tags for kind, this hashes the base image's name and not its ID, so it is the same on every machine.
     """
     name, inputs = base.name(source), builder.INPUTS
     keys = {target: packages.key(settings, target, inputs[target], name) for target in inputs}
@@ -32,14 +32,14 @@ def references(names: Sequence[str], registry: str | None) -> dict[str, str]:
     """Return Dockerfile target → reference to build, with `registry` (host/path) in place of the prefix in `names`.
 
     Raises:
-        StepFailed: an image is none of ours.
+        StepFailed: an image has no target in the Dockerfile.
 
     """
     found = {}
     for name in names:
         target = name.rsplit("/", 1)[-1].partition(":")[0]
         if target not in builder.INPUTS:
-            raise StepFailed(f"dist/ names {name}, which the Dockerfile has no target for")
+            raise StepFailed(f"dist/ refers to {name}, but the Dockerfile has no target for it")
         found[target] = f"{registry.rstrip('/')}/{name.rsplit('/', 1)[-1]}" if registry else name
     return found
 
@@ -48,7 +48,7 @@ def named(settings: Settings, source: Source, registry: str | None, tags: Tags) 
     """Return Dockerfile target → reference to build.
 
     Raises:
-        StepFailed: an image is none of ours.
+        StepFailed: an image has no target in the Dockerfile.
 
     """
     if tags == "content" and registry:
@@ -56,32 +56,32 @@ def named(settings: Settings, source: Source, registry: str | None, tags: Tags) 
     names = settings.names or manifests.image_names(manifests.documents(settings.root / "dist"))
     found = references(names, registry)
     if settings.updated:
-        # A node never asks again for an image that it has.
+        # Use a new tag, because a node does not pull a tag that it already has.
         found = {target: f"{UPDATE.sub('', name)}-{settings.updated}" for target, name in found.items()}
     if settings.packages and packages.release(packages.TARGET) in names:
-        # The release's tag is that of an image without them.
+        # The release tag is reserved for the image without extra packages.
         prefix = found[packages.TARGET].rpartition("/")[0]
         found[packages.TARGET] = by_content(settings, source, prefix)[packages.TARGET]
     return found
 
 
-def to_set(wanted: Mapping[str, str], names: Sequence[str], registry: str | None) -> str:
-    """Return the options with which synth names these images where its settings name others; empty when they do not."""
+def as_set_options(wanted: Mapping[str, str], names: Sequence[str], registry: str | None) -> str:
+    """Return the synth options that change the images from `names` to `wanted`; empty if none are needed."""
     sets = [f"images.registry={registry}"] if registry else []
     sets += [f"images.tag.{target}={tag}" for target, tag in _other_tags(wanted, names).items()]
     return " ".join(f"--set {one}" for one in sets)
 
 
-def to_write(wanted: Mapping[str, str], names: Sequence[str], registry: str | None) -> str:
-    """Return the same as a line of a settings file."""
+def as_settings_line(wanted: Mapping[str, str], names: Sequence[str], registry: str | None) -> str:
+    """Return the equivalent of `as_set_options` as a line for a settings file."""
     tags = ", ".join(f'{target}: "{tag}"' for target, tag in _other_tags(wanted, names).items())
-    lines = [f"registry: {registry}"] if registry and registry != in_registry(names) else []
+    lines = [f"registry: {registry}"] if registry and registry != registry_of(names) else []
     lines += [f"tag: {{{tags}}}"] if tags else []
     return f"images: {{{', '.join(lines)}}}" if lines else ""
 
 
-def in_registry(names: Sequence[str]) -> str:
-    """Return the registry that settings name for these images; empty for those that are on the nodes already."""
+def registry_of(names: Sequence[str]) -> str:
+    """Return the registry in these image names; empty for images that are loaded directly into the nodes."""
     registries = {name.rpartition("/")[0] for name in names} - {manifests.PREFIX}
     return next(iter(registries), "")
 
@@ -100,7 +100,7 @@ def push(shell: Shell, wanted: Mapping[str, str]) -> None:
     """Push the images (target → reference).
 
     Raises:
-        StepFailed: the registry did not take one.
+        StepFailed: a push failed.
 
     """
     for reference in wanted.values():
@@ -109,21 +109,23 @@ def push(shell: Shell, wanted: Mapping[str, str]) -> None:
 
 
 def steps(settings: Settings, source: Source, registry: str | None, tags: Tags = "release") -> list[Step]:
-    """Return the steps that build the images, and push them when there is a registry to push to."""
-    registry = registry or in_registry(settings.names)
+    """Return the steps that build the images, and push them if a registry is configured."""
+    registry = registry or registry_of(settings.names)
 
     def wanted() -> dict[str, str]:
         return named(settings, source, registry, tags)
 
     def advice() -> str:
         names = settings.names or manifests.image_names(manifests.documents(settings.root / "dist"))
-        line = to_write(wanted(), names, registry)
-        return f"; write into your settings: {line}" if line else ""
+        line = as_settings_line(wanted(), names, registry)
+        return f"; add this to your settings: {line}" if line else ""
 
     def build(shell: Shell) -> str:
-        # The release tag does not change with the sources, so what has it may be old: docker's cache decides.
-        anew = tags == "release"
-        built = ", ".join(builder.build(shell, settings, source, wanted(), anew=anew)) or "nothing changed"
+        # A release tag does not change with the sources, so an existing image may be stale. Always run the build.
+        rebuild = tags == "release"
+        built = (
+            ", ".join(builder.build(shell, settings, source, wanted(), rebuild=rebuild)) or "nothing changed"
+        )
         return built if registry else f"{built}{advice()}"
 
     def pushed(shell: Shell) -> str:
@@ -131,12 +133,12 @@ def steps(settings: Settings, source: Source, registry: str | None, tags: Tags =
         return f"to {registry}{advice()}"
 
     made = [
-        Step("engine", "docker engine", lambda shell: docker.ensure(shell, settings)),
+        Step("engine", "Docker engine", lambda shell: docker.ensure(shell, settings)),
         Step(
             "base",
             f"base image ({source.kind}: {source.reason})",
             lambda sh: base.ensure(sh, settings, source),
         ),
-        Step("build", "the images of dist/", build),
+        Step("build", "kube-flask images", build),
     ]
     return [*made, Step("push", "push", pushed)] if registry else made

@@ -1,4 +1,4 @@
-"""The nodes' share of the processors, where others want them too: a cgroup of docker counts as one process."""
+"""Raises the CPU weight of Docker's cgroup, which by default gets the same share as one process on a busy host."""
 
 from collections.abc import Mapping
 from contextlib import suppress
@@ -6,19 +6,19 @@ from pathlib import Path
 
 __all__ = ["GROUPS", "raise_weights"]
 
-# A node has the work of a machine, so four in one group of the default weight starve beside two busy processes:
-# with clients on the same two cores, failovers take twice as long without this.
+# Each kind node does the work of a whole machine, so four nodes in one cgroup of default weight starve next to two busy
+# processes. With clients on the same two cores, failovers take twice as long without this.
 GROUPS: Mapping[Path, int] = {
     Path("/sys/fs/cgroup/cpu/docker/cpu.shares"): 16 * 1024,
     Path("/sys/fs/cgroup/docker/cpu.weight"): 16 * 100,
 }
-"""cgroup v1 and v2 as dockerd's cgroupfs driver makes them, with 16 times the kernel's default weight of each."""
+"""The cgroup v1 and v2 files of dockerd's cgroupfs driver, each with 16 times the kernel's default weight."""
 
 
 def raise_weights(groups: Mapping[Path, int] = GROUPS) -> list[Path]:
-    """Raise the weight of docker's cgroup where there is one and it is lower; return the files that were changed.
+    """Raise the weight of Docker's cgroup if it exists and is lower; return the files that were changed.
 
-    It is a favour: without root, or with systemd's cgroups, everything works and is only slower on a busy machine.
+    Best effort: without root, or with systemd's cgroup driver, the cluster is just slower on a busy machine.
     """
     raised = []
     for file, weight in groups.items():

@@ -7,7 +7,7 @@ import json
 import re
 
 from cluster.settings import Settings
-from cluster.shell import Shell
+from cluster.shell import Shell, as_step_failure
 
 EXEMPTION = re.compile(r"^[ \t]*disable (success|denial)\b.*\n", re.MULTILINE)
 
@@ -21,16 +21,17 @@ def ensure(shell: Shell, settings: Settings, timeout_s: int) -> None:
     """Turn the cache on and restart CoreDNS, unless it is on already.
 
     Raises:
-        StepFailed: the configuration could not be changed, or CoreDNS did not come back.
+        StepFailed: the configuration could not be changed, or CoreDNS did not restart.
 
     """
-    kubectl = [*settings.kubectl, "--namespace=kube-system"]
-    corefile = shell.need([*kubectl, "get", "configmap/coredns", "--output=jsonpath={.data.Corefile}"])
+    kubectl = shell.kubectl((*settings.kubectl, "--namespace=kube-system"))
+    with as_step_failure("cannot read the CoreDNS configuration"):
+        corefile = kubectl.run("get", "configmap/coredns", "--output=jsonpath={.data.Corefile}").strip()
     if with_cache(corefile) == corefile:
         return
     shell.say("making CoreDNS cache the cluster's names for 30 s")
     patch = json.dumps({"data": {"Corefile": with_cache(corefile) + "\n"}})
-    shell.run([*kubectl, "patch", "configmap/coredns", "--type=merge", "--patch", patch])
+    shell.run(kubectl.command("patch", "configmap/coredns", "--type=merge", "--patch", patch))
     # Without a restart the change would take effect up to two minutes later.
-    shell.run([*kubectl, "rollout", "restart", "deployment/coredns"])
-    shell.run([*kubectl, "rollout", "status", "deployment/coredns", f"--timeout={timeout_s}s"])
+    shell.run(kubectl.command("rollout", "restart", "deployment/coredns"))
+    shell.run(kubectl.command("rollout", "status", "deployment/coredns", f"--timeout={timeout_s}s"))

@@ -1,20 +1,20 @@
-"""Is the cluster that stands one to go on with? Facts are gathered by a thin loop, judged by a pure function."""
+"""Checks whether an existing kind cluster can be reused. `observe` gathers the facts and `judge` evaluates them."""
 
 import json
-import time
 from collections.abc import Mapping
 from dataclasses import dataclass
 from enum import Enum
 
 from cluster.settings import Settings
 from cluster.shell import Shell
+from cluster.waiting import attempts
 
-PATIENCE_S = 60.0
-"""How long a cluster whose addresses are right may take to answer: a loaded machine, a node that restarts."""
+SETTLE_TIMEOUT_S = 60.0
+"""How long a cluster with correct addresses may take to respond, to allow for a busy host or a restarting node."""
 
 
 class Verdict(Enum):
-    """What to do with the cluster."""
+    """The state of the cluster. WAIT means that it may still become healthy."""
 
     ABSENT = "absent"
     HEALTHY = "healthy"
@@ -24,42 +24,42 @@ class Verdict(Enum):
 
 @dataclass(frozen=True)
 class Facts:
-    """What was seen of a cluster."""
+    """The observed state of a cluster."""
 
     running: Mapping[str, bool]
-    """Every container of the cluster: does it run?"""
+    """Whether each node container is running."""
     addresses: Mapping[str, str]
-    """The containers' addresses now."""
+    """The containers' current IP addresses."""
     known_addresses: Mapping[str, str]
-    """The addresses after creation, which certificates and routes carry; empty when creation did not end."""
+    """The addresses at creation, which certificates and routes depend on. Empty if creation did not finish."""
     ready: Mapping[str, bool] | None
-    """Every node the API lists: is it Ready? None when the API does not answer."""
-    service_answers: Mapping[str, bool]
-    """On every node: does the API answer through its Service address?"""
+    """Whether each node is Ready. None if the API server does not respond."""
+    service_reachable: Mapping[str, bool]
+    """Whether each node can reach the API server through its Service address."""
 
 
 def judge(expected: frozenset[str], facts: Facts) -> tuple[Verdict, str]:
-    """Return what to do with the cluster, and the reason in a few words."""
+    """Return the cluster's state and a short reason."""
     if not facts.running:
-        return Verdict.ABSENT, "there is none"
+        return Verdict.ABSENT, "no cluster exists"
     if set(facts.running) != expected:
         return Verdict.BROKEN, f"it has {len(facts.running)} nodes, not {len(expected)}"
     if not facts.known_addresses:
         return Verdict.BROKEN, "its creation was interrupted"
     stopped = sorted(n for n, runs in facts.running.items() if not runs)
     if stopped:
-        return Verdict.BROKEN, f"{', '.join(stopped)} does not run"
+        return Verdict.BROKEN, f"{', '.join(stopped)} is not running"
     if facts.addresses != facts.known_addresses:
-        return Verdict.BROKEN, "docker gave its nodes other addresses when it restarted them"
+        return Verdict.BROKEN, "Docker restarted its nodes with different addresses"
     if facts.ready is None:
-        return Verdict.WAIT, "its API does not answer"
+        return Verdict.WAIT, "its API server does not respond"
     unready = sorted(n for n in expected if not facts.ready.get(n))
     if unready:
         return Verdict.WAIT, f"{', '.join(unready)} is not Ready"
-    deaf = sorted(n for n in expected if not facts.service_answers.get(n))
-    if deaf:
-        return Verdict.WAIT, f"Services do not answer on {', '.join(deaf)}"
-    return Verdict.HEALTHY, "every node is Ready and Services answer"
+    cut_off = sorted(n for n in expected if not facts.service_reachable.get(n))
+    if cut_off:
+        return Verdict.WAIT, f"Services are unreachable from {', '.join(cut_off)}"
+    return Verdict.HEALTHY, "every node is Ready and Services are reachable"
 
 
 def parse_ready(nodes: str) -> dict[str, bool]:
@@ -73,7 +73,7 @@ def parse_ready(nodes: str) -> dict[str, bool]:
 
 
 def containers(shell: Shell, settings: Settings) -> dict[str, tuple[bool, str]]:
-    """Return the cluster's containers: name → (runs, address)."""
+    """Return the cluster's containers: name → (is running, IP address)."""
     label = f"label=io.x-k8s.kind.cluster={settings.name}"
     names = (shell.ask(["docker", "ps", "--all", "--filter", label, "--format", "{{.Names}}"]) or "").split()
     if not names:
@@ -84,38 +84,35 @@ def containers(shell: Shell, settings: Settings) -> dict[str, tuple[bool, str]]:
     return {row[0].lstrip("/"): (row[1] == "true", row[2] if len(row) > 2 else "") for row in rows}
 
 
-def look(shell: Shell, settings: Settings, known_addresses: Mapping[str, str]) -> Facts:
-    """Gather the facts, each within seconds."""
+def observe(shell: Shell, settings: Settings, known_addresses: Mapping[str, str]) -> Facts:
+    """Observe the cluster once, with short timeouts."""
     seen = containers(shell, settings)
-    ready, answers = None, {}
+    ready, reachable = None, {}
     if seen and settings.kubeconfig.exists():
-        nodes = shell.ask(
-            [*settings.kubectl, "--request-timeout=5s", "get", "nodes", "-o", "json"], timeout_s=10
-        )
+        kubectl = shell.kubectl(settings.kubectl)
+        nodes = kubectl.try_run("--request-timeout=5s", "get", "nodes", "-o", "json", timeout_s=10)
         ready = parse_ready(nodes) if nodes else None
     if ready is not None:
         first_address = settings.service_subnet.rsplit(".", 1)[0] + ".1"
         probe = ["curl", "--silent", "--insecure", "--max-time", "3", f"https://{first_address}/readyz"]
-        answers = {name: shell.ask(["docker", "exec", name, *probe], timeout_s=10) == "ok" for name in seen}
+        reachable = {name: shell.ask(["docker", "exec", name, *probe], timeout_s=10) == "ok" for name in seen}
     return Facts(
         running={name: runs for name, (runs, _) in seen.items()},
         addresses={name: address for name, (_, address) in seen.items()},
         known_addresses=known_addresses,
         ready=ready,
-        service_answers=answers,
+        service_reachable=reachable,
     )
 
 
 def settle(
-    shell: Shell, settings: Settings, known_addresses: Mapping[str, str], patience_s: float = PATIENCE_S
+    shell: Shell, settings: Settings, known_addresses: Mapping[str, str], timeout_s: float = SETTLE_TIMEOUT_S
 ) -> tuple[Verdict, str]:
-    """Look until the cluster is judged without doubt, for at most so long; a doubt that stays is `BROKEN`."""
+    """Poll while the verdict is WAIT, and return the final verdict. A timeout counts as BROKEN."""
     expected = frozenset(settings.nodes)
-    deadline = time.monotonic() + patience_s
-    while True:
-        verdict, reason = judge(expected, look(shell, settings, known_addresses))
+    reason = ""
+    for _ in attempts(timeout_s, 1.0):
+        verdict, reason = judge(expected, observe(shell, settings, known_addresses))
         if verdict is not Verdict.WAIT:
             return verdict, reason
-        if time.monotonic() > deadline:
-            return Verdict.BROKEN, f"{reason}, for {patience_s:.0f} s"
-        time.sleep(1)
+    return Verdict.BROKEN, f"{reason} (waited {timeout_s:.0f} s)"

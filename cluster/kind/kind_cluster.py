@@ -1,4 +1,4 @@
-"""The kind cluster: reused while healthy, made again when broken."""
+"""Creates the kind cluster. A healthy one is reused, and a broken one is recreated."""
 
 import json
 from collections.abc import Iterable
@@ -19,7 +19,7 @@ from cluster.shell import Shell, StepFailed
 
 READY_TIMEOUT_S = 180
 
-# kubeadm places both replicas while the control plane is the only node.
+# kubeadm schedules both CoreDNS replicas while the control plane is the only node, so they need spreading.
 SPREAD_DNS = {
     "spec": {
         "template": {
@@ -40,72 +40,70 @@ SPREAD_DNS = {
 
 
 def binary(shell: Shell, settings: Settings) -> Path:
-    """Return a kind: the one on PATH if it is new enough, else our own.
+    """Return the path of kind: the one on PATH if it is new enough, else one built from source.
 
     Raises:
-        StepFailed: it had to be built and could not be.
+        StepFailed: the build failed.
 
     """
     return tools.kind_on_path(shell) or gobuild.ensure(shell, settings, gobuild.KIND)
 
 
-def memory(settings: Settings) -> Stamp:
-    """Return the record of a creation that ended: the nodes' addresses, as JSON."""
+def addresses_file(settings: Settings) -> Stamp:
+    """Return the file that marks a finished creation. It holds the nodes' addresses as JSON."""
     return Stamp(settings.state / "cluster.json")
 
 
 def known_addresses(settings: Settings) -> dict[str, str]:
-    """Return the addresses the nodes had after creation, empty when none ended."""
-    path = memory(settings).path
+    """Return the nodes' addresses at creation, or an empty dict if no creation finished."""
+    path = addresses_file(settings).path
     return dict(json.loads(path.read_text())) if path.exists() else {}
 
 
-def in_the_way(standing: Iterable[str], settings: Settings) -> Settings | None:
-    """Return our other cluster among the kind clusters that stand: it holds the same port and all of the machine."""
+def conflicting_cluster(running: Iterable[str], settings: Settings) -> Settings | None:
+    """Return the settings of another preset's cluster if it is running: it uses the same port and the whole machine."""
     plain = Settings(root=settings.root, cache=settings.cache)
     ours = {other.name: other for other in (for_preset(plain, preset) for preset in PRESETS)}
-    return next((ours[name] for name in standing if name in ours and name != settings.name), None)
+    return next((ours[name] for name in running if name in ours and name != settings.name), None)
 
 
 def ensure_image(shell: Shell, settings: Settings, source: Source) -> str:
-    """Make the node image local if a cluster has to be created from it.
+    """Pull or build the node image, unless an existing cluster is healthy or can be restarted.
 
     Raises:
-        StepFailed: it could not be pulled or built, or another cluster of ours stands.
+        StepFailed: the pull or the build failed, or another preset's cluster is running.
 
     """
     known = known_addresses(settings)
-    facts = health.look(shell, settings, known)
+    facts = health.observe(shell, settings, known)
     if health.judge(frozenset(settings.nodes), facts)[0] is Verdict.HEALTHY:
-        return "not needed, a healthy cluster stands"
+        return "not needed, the existing cluster is healthy"
     label = "io.x-k8s.kind.cluster"
     listed = ["docker", "ps", "--filter", f"label={label}", "--format", f'{{{{.Label "{label}"}}}}']
-    if other := in_the_way(shell.need(listed).split(), settings):
+    if other := conflicting_cluster(shell.need(listed).split(), settings):
         raise StepFailed(
-            f"cluster {other.name} stands and holds port {other.host_port}; there is room for one of them",
-            f"{other.words('down')} (its data goes), then this again",
+            f"cluster {other.name} is running and uses port {other.host_port}; only one can run at a time",
+            f"{other.words('down')} (deletes its data), then run this again",
         )
     restart.ensure(shell, settings, known)
-    verdict, reason = health.settle(shell, settings, known, restart.PATIENCE_S)
+    verdict, reason = health.settle(shell, settings, known, restart.SETTLE_TIMEOUT_S)
     if verdict is Verdict.HEALTHY:
-        return "not needed, the cluster runs again"
+        return "not needed, the existing cluster is running again"
     shell.note(f"a cluster has to be created: {reason}")
     return nodeimage.ensure(shell, settings, source)
 
 
 def ensure(shell: Shell, settings: Settings, source: Source) -> str:
-    """Make the cluster healthy, creating it where there is none or a broken one.
+    """Create the cluster unless a healthy one exists. A broken one is deleted first.
 
     Raises:
-        StepFailed: it could not be created.
+        StepFailed: the cluster could not be created.
 
     """
     outcome = _ensure(shell, settings, source)
     dns_cache.ensure(shell, settings, READY_TIMEOUT_S)
     for file in cgroup.raise_weights():
-        shell.note(
-            f"raised {file}: the nodes come before other processes where the processors do not suffice"
-        )
+        shell.note(f"raised {file}: the nodes get priority over other processes when CPU is scarce")
     return outcome
 
 
@@ -113,14 +111,14 @@ def _ensure(shell: Shell, settings: Settings, source: Source) -> str:
     kind = binary(shell, settings)
     verdict, reason = health.settle(shell, settings, known_addresses(settings))
     if verdict is Verdict.HEALTHY:
-        made_of = shell.ask(["docker", "inspect", "--format", "{{.Config.Image}}", settings.nodes[0]])
-        renewed = nodeimage.name(shell, settings, source)
+        current_image = shell.ask(["docker", "inspect", "--format", "{{.Config.Image}}", settings.nodes[0]])
+        latest_image = nodeimage.name(shell, settings, source)
         return f"reused, {reason}" + (
             ""
-            if made_of == renewed
-            else f"; its node image is an older one, {settings.words('down')} renews it"
+            if current_image == latest_image
+            else f"; its node image is outdated, run {settings.words('down')} first to replace it"
         )
-    memory(settings).clear()
+    addresses_file(settings).clear()
     if verdict is Verdict.BROKEN:
         shell.say(f"removing the old cluster, because {reason}")
         delete(shell, settings, kind)
@@ -130,13 +128,13 @@ def _ensure(shell: Shell, settings: Settings, source: Source) -> str:
 
 
 def delete(shell: Shell, settings: Settings, kind: Path) -> None:
-    """Remove the cluster with its volumes, half-made ones too.
+    """Delete the cluster and its volumes, even if it was only partly created.
 
     Raises:
-        StepFailed: docker did not remove a container.
+        StepFailed: Docker could not remove a container.
 
     """
-    memory(settings).clear()
+    addresses_file(settings).clear()
     shell.run([kind, "delete", "cluster", "--name", settings.name, "--kubeconfig", settings.kubeconfig])
 
 
@@ -153,53 +151,45 @@ def _create(shell: Shell, settings: Settings, source: Source, kind: Path) -> Non
     image = nodeimage.name(shell, settings, source)
     files: list[str | Path] = ["--config", config, "--kubeconfig", settings.kubeconfig]
     shell.say(f"kind create cluster, {len(settings.nodes)} nodes")
-    # --retain keeps the containers of a failure for a look at their logs; the next run removes them.
+    # --retain keeps the containers after a failure, so that their logs can be read. The next run removes them.
     shell.run(
         [kind, "create", "cluster", "--name", settings.name, "--image", image, *files, "--retain"],
-        advice=f"docker logs {settings.nodes[0]}; or run this again, it starts over",
+        advice=f"docker logs {settings.nodes[0]}; or run this again to start over",
     )
-    shell.run(
-        [
-            *settings.kubectl,
-            "wait",
-            "--for=condition=Ready",
-            "nodes",
-            "--all",
-            f"--timeout={READY_TIMEOUT_S}s",
-        ]
-    )
+    kubectl, timeout = shell.kubectl(settings.kubectl), f"--timeout={READY_TIMEOUT_S}s"
+    shell.run(kubectl.command("wait", "--for=condition=Ready", "nodes", "--all", timeout))
     dns = ["--namespace=kube-system", "deployment/coredns"]
     if settings.workers:
         shell.say("spreading CoreDNS over the nodes")
-        shell.run([*settings.kubectl, "patch", *dns, "--patch", json.dumps(SPREAD_DNS)])
-    shell.run([*settings.kubectl, "rollout", "status", *dns, f"--timeout={READY_TIMEOUT_S}s"])
+        shell.run(kubectl.command("patch", *dns, "--patch", json.dumps(SPREAD_DNS)))
+    shell.run(kubectl.command("rollout", "status", *dns, timeout))
     addresses = {name: address for name, (_, address) in health.containers(shell, settings).items()}
-    memory(settings).write(json.dumps(addresses))
+    addresses_file(settings).write(json.dumps(addresses))
 
 
 @dataclass(frozen=True)
 class Host:
-    """The conditions of a machine that a node's configuration depends on."""
+    """The properties of the host that the nodes' configuration depends on."""
 
     cgroup_v1: bool
     lacks_sys_resource: bool
     built_node: bool
-    """The node image is our own, and so are the versions of the images in it."""
+    """The node image was built locally, so kubeadm must be given the tag of the etcd image inside it."""
 
 
 def kubelet_patch(host: Host) -> dict[str, Any]:
-    """Return what the kubelet needs on this host; empty on an ordinary one."""
+    """Return the kubelet configuration that this host requires; empty on most hosts."""
     patch: dict[str, Any] = {}
     if host.cgroup_v1:
         patch |= {"cgroupDriver": "cgroupfs", "failCgroupV1": False}
     if host.lacks_sys_resource:
-        # oom_score_adj cannot be lowered: the kubelet forgives that only in this mode.
+        # Without the capability, oom_score_adj cannot be lowered. The kubelet tolerates that only in this mode.
         patch["featureGates"] = {"KubeletInUserNamespace": True}
     return patch
 
 
 def containerd_patch(host: Host) -> str:
-    """Return what containerd needs on this host, as TOML; empty on an ordinary one."""
+    """Return the containerd configuration that this host requires, as TOML; empty on most hosts."""
     lines = []
     cri = '[plugins."io.containerd.grpc.v1.cri"'
     if host.lacks_sys_resource:
@@ -210,7 +200,7 @@ def containerd_patch(host: Host) -> str:
 
 
 def render_config(settings: Settings, host: Host) -> str:
-    """Return the configuration file of the cluster."""
+    """Return the cluster's kind configuration file."""
     patches = []
     if kubelet := kubelet_patch(host):
         patches.append({"kind": "KubeletConfiguration"} | kubelet)

@@ -1,7 +1,8 @@
-"""After this machine was restarted: the nodes run again, with the addresses that certificates and routes carry.
+"""Restarts the kind nodes after a host reboot at their original IP addresses, which certificates and routes need.
 
-docker gives a container the lowest free address of its network when it starts, so nodes that start together swap
-theirs; and the network that kind makes takes no address of our choice.
+Docker gives a starting container the lowest free address, so nodes that start together can swap addresses, and kind's
+network does not accept static ones. So the nodes are started one at a time, while placeholder containers occupy the
+lower free addresses.
 """
 
 import ipaddress
@@ -15,17 +16,17 @@ from cluster.kind import health
 from cluster.settings import Settings
 from cluster.shell import Shell, StepFailed
 
-PATIENCE_S = 300.0
-"""For a cluster whose nodes have just started, and which holds somebody's data."""
-HELD_S = 60
-"""An address that is held ends to be so by itself, should we be killed."""
+SETTLE_TIMEOUT_S = 300.0
+"""How long a restarted cluster may take to become healthy. Generous, because recreating it deletes user data."""
+PLACEHOLDER_S = 60
+"""Lifetime of a placeholder container, so that its address is released even if this process is killed."""
 
 
 def displaced(known: Mapping[str, str], now: Mapping[str, tuple[bool, str]]) -> list[str]:
-    """Return the nodes that do not run where they did, in the order of their addresses.
+    """Return the nodes that are stopped or have a different address, ordered by their original addresses.
 
-    known: the address of each after the creation. now: as health.containers says. Nothing can be said, and the list is
-    empty, when these are not the same nodes.
+    `known` holds the addresses at creation, and `now` the result of `health.containers`. The list is empty if the two
+    name different nodes.
     """
     if known.keys() != now.keys():
         return []
@@ -34,23 +35,23 @@ def displaced(known: Mapping[str, str], now: Mapping[str, tuple[bool, str]]) -> 
 
 
 def free_below(subnet: str, taken: Collection[str], address: str) -> int:
-    """Return how many lower addresses docker would give away before this one."""
+    """Return how many free addresses Docker would assign before this one."""
     lower = takewhile(lambda host: str(host) != address, ipaddress.ip_network(subnet).hosts())
     return sum(str(host) not in taken for host in lower)
 
 
 def ensure(shell: Shell, settings: Settings, known: Mapping[str, str]) -> None:
-    """Start the nodes that do not run where they did.
+    """Start every stopped or displaced node at its original address.
 
     Raises:
-        StepFailed: docker does not start one, or not where it was. Nothing is lost by that.
+        StepFailed: a node did not start, or got another address. No data is lost in that case.
 
     """
     now = health.containers(shell, settings)
     names = displaced(known, now)
     if not names:
         return
-    shell.say(f"starting {len(names)} nodes at their former addresses")
+    shell.say(f"starting {len(names)} nodes at their original addresses")
     if running := [name for name in names if now[name][0]]:
         shell.run(["docker", "stop", *running])
     for name in names:
@@ -60,31 +61,31 @@ def ensure(shell: Shell, settings: Settings, known: Mapping[str, str]) -> None:
 def _start(shell: Shell, settings: Settings, name: str, address: str) -> None:
     facts = _inspect(shell, "container", name)
     [network] = facts["NetworkSettings"]["Networks"]
-    told = _inspect(shell, "network", network)
-    [subnet] = [one for one in told["IPAM"]["Config"] if ":" not in one["Subnet"]]
-    taken = {one["IPv4Address"].partition("/")[0]: one["Name"] for one in told["Containers"].values()}
+    network_info = _inspect(shell, "network", network)
+    [subnet] = [one for one in network_info["IPAM"]["Config"] if ":" not in one["Subnet"]]
+    taken = {one["IPv4Address"].partition("/")[0]: one["Name"] for one in network_info["Containers"].values()}
     if address in taken:
         raise StepFailed(
-            f"{taken[address]} has the address of {name} in docker's network {network}",
+            f"{taken[address]} has the address of {name} in the Docker network {network}",
             f"docker stop {taken[address]}, and run this again",
         )
     before = free_below(subnet["Subnet"], {subnet.get("Gateway", ""), *taken}, address)
     with ExitStack() as stack:
         for _ in range(before):
-            stack.enter_context(_held(shell, network, facts["Image"]))
-        shell.run(["docker", "start", name], advice=f"see its log; or {settings.renewal} (its data goes)")
+            stack.enter_context(_placeholder(shell, network, facts["Image"]))
+        shell.run(["docker", "start", name], advice=f"read its log; or {settings.renewal} (deletes all data)")
     if (got := health.containers(shell, settings)[name]) != (True, address):
         raise StepFailed(
-            f"{name} was at {address}, and docker started it at {got[1] or 'no address'}",
-            f"{settings.renewal} (its data goes)",
+            f"{name} had the address {address}, but Docker started it with {got[1] or 'no address'}",
+            f"{settings.renewal} (deletes all data)",
         )
 
 
 @contextmanager
-def _held(shell: Shell, network: str, image: str) -> Iterator[None]:
-    """Keep the lowest free address of a network from being given away."""
+def _placeholder(shell: Shell, network: str, image: str) -> Iterator[None]:
+    """Occupy the network's lowest free address with a placeholder container."""
     flags = ("--detach", "--rm", f"--network={network}", "--entrypoint=sleep")
-    container = shell.need(["docker", "run", *flags, image, str(HELD_S)])
+    container = shell.need(["docker", "run", *flags, image, str(PLACEHOLDER_S)])
     try:
         yield
     finally:

@@ -1,9 +1,7 @@
-"""What stands: engine, cluster, pods, application, and the database's own view."""
+"""`kube-flask status` on kind: the Docker engine, the cluster, its pods, the application and `ha status`."""
 
 import shlex
 import shutil
-import time
-from collections.abc import Callable
 
 from rich.console import Console
 
@@ -15,54 +13,49 @@ from kube_flask.typed import typed
 
 
 def show(settings: Settings, console: Console) -> int:
-    """Print what stands and return 0 if all of it does, else 1."""
+    """Print the status. Return 0 if the kind cluster is healthy and the todo application works, else 1."""
     shell = Shell(settings.logs / "status.log")
     if shutil.which("docker") is None or (running := docker.engine(shell)) is None:
-        console.print(typed(f"docker engine: none answers (`{settings.words('up')}` starts one)"))
+        console.print(typed(f"Docker engine: not reachable (`{settings.words('up')}` starts one)"))
         return 1
-    console.print(f"docker engine: {running.version}, cgroup v{running.cgroup}, runtime {running.runtime}")
+    console.print(f"Docker engine: {running.version}, cgroup v{running.cgroup}, runtime {running.runtime}")
     known = kind_cluster.known_addresses(settings)
-    verdict, reason = health.judge(frozenset(settings.nodes), health.look(shell, settings, known))
+    verdict, reason = health.judge(frozenset(settings.nodes), health.observe(shell, settings, known))
     console.print(f"cluster {settings.name}: {verdict.value}, {reason}")
     if restart.displaced(known, health.containers(shell, settings)):
-        console.print(typed(f"`{settings.words('up')}` starts the nodes where they were, with all data"))
+        console.print(typed(f"`{settings.words('up')}` restarts the nodes and keeps all data"))
     if verdict is not health.Verdict.HEALTHY:
         return 1
-    kubectl = [*settings.kubectl, "--namespace", settings.namespace]
-    console.print(
-        shell.ask([*kubectl, "get", "pods", "--output=wide"]) or "no pods", soft_wrap=True, markup=False
-    )
+    console.print(pod_table(shell, settings), soft_wrap=True, markup=False)
     problem = None
     if manifests.has_todo(manifests.folder(settings)):
         problem = deploy.round_trip(settings.url)
         console.print(
             f"application {settings.url}: {problem or 'a todo was written and read back'}", markup=False
         )
-    console.print(table(shell, settings), soft_wrap=True, markup=False)
+    console.print(ha_status(shell, settings), soft_wrap=True, markup=False)
     return 0 if problem is None else 1
 
 
-def ha_status(shell: Shell, settings: Settings) -> list[Callable[[], str | None]]:
-    """Return one attempt per postgres pod at the table of `ha status`: any of them knows all."""
-    kubectl = [*settings.kubectl, "--namespace", settings.namespace]
+def pod_table(shell: Shell, settings: Settings) -> str:
+    """Return the output of `kubectl get pods --output=wide`."""
+    pods = shell.kubectl(settings.namespaced_kubectl).try_run("get", "pods", "--output=wide")
+    return (pods or "").strip() or "no pods"
+
+
+def ha_status(shell: Shell, settings: Settings) -> str:
+    """Return the output of `ha status` from the first postgres pod that responds. Each reports on all instances."""
+    kubectl = shell.kubectl(settings.namespaced_kubectl)
     selector = ["--selector=app.kubernetes.io/name=postgres", "--field-selector=status.phase=Running"]
-    pods = (shell.ask([*kubectl, "get", "pods", *selector, "--output=name"]) or "").split()
-
-    def attempt(pod: str) -> Callable[[], str | None]:
-        return lambda: shell.ask([*kubectl, "exec", pod, "--", "ha", "status"], timeout_s=20)
-
-    return [attempt(pod) for pod in pods]
-
-
-def table(shell: Shell, settings: Settings) -> str:
-    """Return the table of `ha status`, or that nobody answers."""
-    attempts = ha_status(shell, settings)
-    return next((table for one in attempts if (table := one())), "no postgres pod answers `ha status`")
+    for pod in (kubectl.try_run("get", "pods", *selector, "--output=name") or "").split():
+        if table := (kubectl.try_run("exec", pod, "--", "ha", "status", timeout_s=20) or "").strip():
+            return table
+    return "`ha status` failed or timed out on every postgres pod"
 
 
 def primary(shell: Shell, settings: Settings) -> str:
-    """Return the name of the primary's pod as its Service sees it, `postgres-0` when nobody can tell."""
-    kubectl = [*settings.kubectl, "--namespace", settings.namespace]
+    """Return the name of the first pod that is not in recovery, or `postgres-0` if none is found."""
+    kubectl = shell.kubectl(settings.namespaced_kubectl)
     query = [
         "psql",
         "--no-align",
@@ -72,28 +65,29 @@ def primary(shell: Shell, settings: Settings) -> str:
     ]
     for ordinal in range(manifests.postgres_replicas(manifests.documents(manifests.folder(settings))) or 0):
         pod = f"postgres-{ordinal}"
-        if shell.ask([*kubectl, "exec", pod, "--", *query], timeout_s=10) == "f":
+        if (kubectl.try_run("exec", pod, "--", *query, timeout_s=10) or "").strip() == "f":
             return pod
     return "postgres-0"
 
 
-def farewell(settings: Settings, console: Console) -> None:
-    """Print where everything is and how to break it."""
-    shell = Shell(settings.logs / "farewell.log")
+def print_next_steps(settings: Settings, console: Console) -> None:
+    """After `up`, print how to reach the cluster and how to trigger a failover."""
+    shell = Shell(settings.logs / "next-steps.log")
     victim = primary(shell, settings)
     kubectl = f"kubectl -n {settings.namespace}"
     ready, watched = f"the database is ready: {kubectl} get services", ""
     if manifests.has_todo(manifests.folder(settings)):
         ready = f"open {settings.url}"
         watched = (
-            "[bold]Break it:[/] watch in one terminal, kill the primary in another, look at your todos again.\n"
+            "[bold]Try a failover:[/] run this loop in one terminal, kill the primary in another, then reload "
+            "your todos.\n"
             "  while sleep 0.2; do date +%T.%1N; curl -s -m 1 -o /dev/null -w '%{http_code}\\n' "
             f"{settings.url}/; done\n"
         )
     console.print(
         f"\n[bold green]{ready}[/]\n\n"
         f"export KUBECONFIG={shlex.quote(str(settings.kubeconfig))}   [dim]# context {settings.context}[/]\n"
-        f"export PATH={shlex.quote(str(settings.root / '.venv/bin'))}:$PATH   [dim]# its kubectl[/]\n\n"
+        f"export PATH={shlex.quote(str(settings.root / '.venv/bin'))}:$PATH   [dim]# provides kubectl[/]\n\n"
         f"{watched}"
         f"  {kubectl} delete pod {victim} --grace-period=0 --force   [dim]# {victim} is the primary now[/]\n"
         f"  {kubectl} get pods -w\n"
@@ -102,23 +96,7 @@ def farewell(settings: Settings, console: Console) -> None:
     )
     if secret := manifests.backup_secret(manifests.folder(settings)):
         console.print(
-            "\n[bold]Keep the passphrase of the backups[/] somewhere else, too: nobody can read them without it.\n"
+            "\n[bold]Store the backup passphrase outside the cluster:[/] backups cannot be restored without it.\n"
             f"  {kubectl} get secret {secret} -o jsonpath='{{.data.password}}' | base64 -d; echo",
             soft_wrap=True,
         )
-
-
-def down(settings: Settings, console: Console) -> int:
-    """Delete the cluster, and say what stays."""
-    started = time.monotonic()
-    shell = Shell(settings.logs / "down.log")
-    if shutil.which("docker") is None or docker.engine(shell) is None:
-        console.print("no docker engine answers: there is no cluster to delete")
-        return 0
-    kind_cluster.delete(shell, settings, kind_cluster.binary(shell, settings))
-    console.print(
-        f"cluster {settings.name} is deleted with its data ({time.monotonic() - started:.0f} s). What stays: the docker"
-        f" engine, its images (docker image ls 'kube-flask/*'), and {settings.cache} (built programs, logs).",
-        soft_wrap=True,
-    )
-    return 0

@@ -1,1 +1,1 @@
-"""What only machines without an image registry need: images and programs built from package mirrors."""
+"""Builds images and programs from package mirrors, for machines that cannot reach an image registry."""

@@ -1,11 +1,11 @@
-"""The Debian image everything is built on: pulled, or made by debootstrap."""
+"""The Debian base image of all other images: pulled, or built with debootstrap."""
 
 from cluster import docker, versions
 from cluster.offline.sources import Source
 from cluster.settings import Settings
 from cluster.shell import Shell, StepFailed
 
-# What debian:*-slim leaves out; kept out of every later apt-get too.
+# The paths that debian:*-slim omits. DPKG also excludes those under usr/ from later package installations.
 UNWANTED = (
     "usr/share/doc",
     "usr/share/man",
@@ -18,8 +18,6 @@ DPKG = (
     "\n".join(f"path-exclude /{p}/*" for p in UNWANTED if p.startswith("usr"))
     + "\npath-include /usr/share/doc/*/copyright\n"
 )
-# In namespaces of its own: when it is killed, every process and every mount of it is gone too.
-ALONE = ("unshare", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc")
 
 
 def name(source: Source) -> str:
@@ -28,30 +26,30 @@ def name(source: Source) -> str:
 
 
 def ensure(shell: Shell, settings: Settings, source: Source) -> str:
-    """Make the base image local.
+    """Pull or build the base image unless it exists locally.
 
     Raises:
-        StepFailed: the registry or the Debian mirror did not give it, or it cannot be made here.
+        StepFailed: the download failed, or the image would have to be built for another architecture.
 
     """
     image = name(source)
-    wanted, own = docker.architecture(), docker.architecture(told="")
-    if docker.has(shell, image, wanted):
-        return f"{image.partition('@')[0]} is here"
+    wanted, own = docker.architecture(), docker.architecture(target_platform="")
+    if docker.has_image(shell, image, wanted):
+        return f"{image.partition('@')[0]} is present"
     if source.kind == "pull":
         shell.run(["docker", "pull", image], advice="kube-flask up --images build")
         return f"pulled {image}"
     if wanted != own:
         raise StepFailed(
             f"without an image registry this machine builds images for {own} only, not for {wanted}",
-            f"unset {docker.PLATFORM}, or run this where a registry answers",
+            f"unset {docker.PLATFORM}, or run this on a machine that can reach a registry",
         )
     _bootstrap(shell, settings, image)
     return f"built {image} with debootstrap"
 
 
 def apt_sources(written: str) -> str:
-    """Return what debootstrap wrote, with the updates and the security archive of the same mirror."""
+    """Return debootstrap's sources.list, extended with the updates and security archives of the same mirror."""
     mirror = written.split()[1].rstrip("/")
     return (
         f"deb {mirror} trixie main\ndeb {mirror} trixie-updates main\n"
@@ -66,8 +64,8 @@ def _bootstrap(shell: Shell, settings: Settings, image: str) -> None:
     shell.run(
         [
             "debootstrap",
-            # Debian calls them as docker does.
-            f"--arch={docker.architecture(told='')}",
+            # Debian uses the same architecture names as Docker.
+            f"--arch={docker.architecture(target_platform='')}",
             "--variant=minbase",
             "trixie",
             tree,

@@ -1,4 +1,4 @@
-"""The Go programs of a cluster, built from the modules in `cluster/go` and kept by content."""
+"""Builds Kubernetes, kind and the other Go programs from the modules in `cluster/go`, cached by content hash."""
 
 import json
 import threading
@@ -12,12 +12,13 @@ from cluster.settings import Settings
 from cluster.shell import Shell
 from cluster.versions import GO, KUBERNETES, at_least
 
-FETCHES_ITSELF = "1.21"
+SELF_UPDATING_GO = "1.21"
+"""From this version on, Go downloads the toolchain that go.mod requires."""
 FETCH_S = 600
-LOOK_S = 30.0
-"""How often the progress of a build is shown."""
+PROGRESS_EVERY_S = 30.0
+"""Interval between progress reports of a build."""
 COLLECTOR = "GOGC=400"
-"""The compiler's garbage collector runs less often: a seventh less processor time for a fifth more memory."""
+"""Run the compiler's garbage collector less often: a seventh less CPU time for a fifth more memory."""
 
 _MAJOR, _MINOR, _ = KUBERNETES.split(".")
 _VARIABLES = {"gitVersion": f"v{KUBERNETES}", "gitMajor": _MAJOR, "gitMinor": _MINOR}
@@ -31,7 +32,7 @@ KUBERNETES_FLAGS = " ".join(
 
 @dataclass(frozen=True)
 class Program:
-    """A binary, the module folder it is built in and the package that is its main."""
+    """A Go binary, its module directory under `cluster/go`, and its main package."""
 
     binary: str
     folder: str
@@ -56,16 +57,16 @@ def key_of(program: Program, root: Path) -> str:
 
 
 def is_built(settings: Settings, program: Program) -> bool:
-    """Tell whether the cache has the program, built from today's module."""
+    """Return whether the cache holds an up-to-date build of the program."""
     target = settings.cache / "bin" / program.binary
     return target.exists() and Stamp(target.with_suffix(".key")).says(key_of(program, settings.root))
 
 
 def ensure(shell: Shell, settings: Settings, program: Program) -> Path:
-    """Build the program unless it is there, and return its path.
+    """Build the program unless it is cached, and return its path.
 
     Raises:
-        StepFailed: go is missing, or could not build it.
+        StepFailed: Go is missing, or the build failed.
 
     """
     target = settings.cache / "bin" / program.binary
@@ -90,14 +91,14 @@ def ensure(shell: Shell, settings: Settings, program: Program) -> Path:
 
 @contextmanager
 def _progress(shell: Shell, folder: Path, go: Path, program: Program) -> Iterator[None]:
-    """Show now and then how many packages are compiled: go names each in the log."""
+    """Report periodically how many packages are compiled, by counting the names that `go build -v` logs."""
     shell.say(f"go build {program.binary}")
     command: list[str | Path] = [go, "-C", folder, "list", "-deps", program.package]
     listed = shell.need(command, timeout_s=FETCH_S, advice="check `go env GOPROXY`, then run this again")
     wanted, begun, ended = set(listed.split()), shell.log.stat().st_size, threading.Event()
 
     def show() -> None:
-        while not ended.wait(LOOK_S):
+        while not ended.wait(PROGRESS_EVERY_S):
             lines = shell.log.read_bytes()[begun:].decode(errors="replace").splitlines()
             shell.say(
                 f"go build {program.binary}: {len(wanted.intersection(lines))} of {len(wanted)} packages"
@@ -113,26 +114,26 @@ def _progress(shell: Shell, folder: Path, go: Path, program: Program) -> Iterato
 
 
 def toolchain(shell: Shell) -> Path:
-    """Return a `go` as new as the programs need it, fetched by whatever Go is there, as any module and as well checked.
+    """Return a `go` that can build the programs, downloading a newer toolchain if necessary.
 
-    From 1.21 on it does so by itself. Debian 12 has 1.19, which fetches the same module when it is told its name
-    (https://go.dev/doc/toolchain).
+    Go 1.21 and newer download it automatically. Debian 12 has Go 1.19, which can download and verify the toolchain like
+    any other module when given its name (https://go.dev/doc/toolchain).
 
     Raises:
-        StepFailed: there is none, and it cannot be fetched.
+        StepFailed: Go is not installed, or the download failed.
 
     """
     version = shell.need(["go", "version"])
-    if at_least(version, FETCHES_ITSELF):
+    if at_least(version, SELF_UPDATING_GO):
         return Path("go")
     # "go version go1.19.8 linux/amd64"
     system = version.split()[-1].replace("/", "-")
     shell.say(f"fetching go {GO}")
     module = f"golang.org/toolchain@v0.0.1-go{GO}.{system}"
-    advice = f"check `go env GOPROXY`, or install go {FETCHES_ITSELF} or newer, then run this again"
-    told = shell.need(["go", "mod", "download", "-json", module], timeout_s=FETCH_S, advice=advice)
-    folder = Path(json.loads(told)["Dir"])
-    # No file of a module may be run; a newer Go gives these that right itself (cmd/go/internal/toolchain).
+    advice = f"check `go env GOPROXY`, or install go {SELF_UPDATING_GO} or newer, then run this again"
+    output = shell.need(["go", "mod", "download", "-json", module], timeout_s=FETCH_S, advice=advice)
+    folder = Path(json.loads(output)["Dir"])
+    # Files in a module are not executable. A newer Go sets these modes itself (cmd/go/internal/toolchain).
     for program in [*(folder / "bin").iterdir(), *(folder / "pkg" / "tool").rglob("*")]:
         if program.is_file():
             program.chmod(0o555)

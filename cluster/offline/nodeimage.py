@@ -14,14 +14,14 @@ from kube_flask.typed import typed
 REGISTRY = "registry.k8s.io"
 SYSTEM_COMMANDS = ("kube-apiserver", "kube-controller-manager", "kube-scheduler", "kube-proxy")
 MACHINE_COMMANDS = ("kubeadm", "kubelet", "kubectl")
-MEANWHILE = (
-    'Kubernetes is compiled once, in 10 minutes or more. Meanwhile the manual\'s page "Failover" follows one '
-    "step by step, and `kube-flask settings` lists what you can decide."
+LONG_BUILD_NOTICE = (
+    "Compiling Kubernetes takes 10 minutes or more, and happens only once. While you wait, read how failover "
+    "works in the manual, or list all settings with `kube-flask settings`."
 )
 
 
 def system_images() -> dict[str, str]:
-    """Return the images kubeadm and the node's manifests name, each with the Dockerfile target it is."""
+    """Map each image that kubeadm and the node's manifests need to the Dockerfile target that provides it."""
     kube = {f"{REGISTRY}/{name}:v{versions.KUBERNETES}": "system" for name in SYSTEM_COMMANDS}
     return kube | {
         f"{REGISTRY}/etcd:{versions.ETCD_TAG}": "system",
@@ -33,7 +33,7 @@ def system_images() -> dict[str, str]:
 
 
 def name(shell: Shell, settings: Settings, source: Source) -> str:
-    """Return the node image's reference; a built one is named by the content of all that went into it."""
+    """Return the node image's reference. A locally built image is tagged with the hash of all its inputs."""
     if source.kind == "pull":
         return versions.NODE_PULLED
     programs = [gobuild.key_of(p, settings.root) for p in gobuild.NODE_PROGRAMS]
@@ -43,30 +43,30 @@ def name(shell: Shell, settings: Settings, source: Source) -> str:
 
 
 def ensure(shell: Shell, settings: Settings, source: Source) -> str:
-    """Make the node image local.
+    """Pull or build the node image unless it exists locally.
 
     Raises:
-        StepFailed: it could not be pulled or built.
+        StepFailed: the pull or the build failed.
 
     """
     image = name(shell, settings, source)
     if docker.image_id(shell, image):
-        return f"{image.partition('@')[0]} is here"
+        return f"{image.partition('@')[0]} is present"
     if source.kind == "pull":
         shell.run(["docker", "pull", image], advice="kube-flask up --images build")
         return f"pulled {image}"
     if not gobuild.is_built(settings, gobuild.NODE_PROGRAMS[0]):
-        shell.tell(typed(MEANWHILE))
+        shell.announce(typed(LONG_BUILD_NOTICE))
     for program in gobuild.NODE_PROGRAMS:
         gobuild.ensure(shell, settings, program)
-    shell.say("docker build of the node")
+    shell.say("building the node image")
     _build(shell, settings, image, base.name(source))
     return f"built {image}"
 
 
 def _build(shell: Shell, settings: Settings, image: str, base_image: str) -> None:
     context = settings.cache / "node-context"
-    _fill(context, settings)
+    _create_context(context, settings)
     args = {"BASE": base_image, "VERSION": f"v{versions.KUBERNETES}"}
     for target in ("system", "pause", "coredns"):
         docker.build(shell, context, f"kube-flask/node-{target}", target=target, args=args)
@@ -77,12 +77,12 @@ def _build(shell: Shell, settings: Settings, image: str, base_image: str) -> Non
     shell.run(["docker", "image", "rm", *images])
     docker.build(shell, context, image, target="node", args=args)
     shutil.rmtree(context)
-    # The stage that only carried the images' archive is 1.5 GB that nothing uses again.
+    # The intermediate stage that held the image archive takes 1.5 GB and is never reused.
     shell.run(["docker", "image", "prune", "--force", "--filter", "label=kube-flask.stage=seed"])
 
 
-def _fill(context: Path, settings: Settings) -> None:
-    """Lay out what the node's Dockerfile copies. No links: docker takes one for the file of a former build."""
+def _create_context(context: Path, settings: Settings) -> None:
+    """Create the node image's build context. No links to binaries: Docker would reuse an earlier build's file."""
     if context.exists():
         shutil.rmtree(context)
     shutil.copytree(settings.root / "cluster" / "node", context)

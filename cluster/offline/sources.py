@@ -1,4 +1,4 @@
-"""Where the node and base images come from: pulled from a registry, or built from package mirrors."""
+"""Decides whether the node and base images are pulled from a registry or built from package mirrors."""
 
 from dataclasses import dataclass
 from typing import Literal
@@ -14,44 +14,44 @@ PROBE_TIMEOUT_S = 4.0
 
 @dataclass(frozen=True)
 class Source:
-    """The decision and the reason that is shown."""
+    """Whether to pull or build, and the reason shown to the user."""
 
     kind: Literal["pull", "build"]
     reason: str
 
 
-def registry_answers() -> bool:
-    """Tell whether Docker Hub speaks its protocol to this machine (401 = it asks for a token, as it should)."""
+def registry_reachable() -> bool:
+    """Return whether Docker Hub is reachable. A 401 is its normal response to a request without a token."""
     try:
         return requests.get(REGISTRY, timeout=PROBE_TIMEOUT_S).status_code in (200, 401)
     except requests.RequestException:
         return False
 
 
-def decide(flag: ImageSource, remembered: str | None, answers: bool | None) -> Source | None:
-    """Return the source, or None when only a probe of the registry can tell.
+def decide(flag: ImageSource, remembered: str | None, reachable: bool | None) -> Source | None:
+    """Return the image source, or None if the registry must be probed first.
 
-    `answers` is the result of that probe, None before it was made.
+    `remembered` is the previous run's choice. `reachable` is the probe's result, or None before the probe.
     """
     if flag != "auto":
         return Source(flag, f"--images {flag}")
     if remembered == "pull":
-        return Source("pull", "as the last time, --images build changes it")
+        return Source("pull", "same as the last run; override with --images build")
     if remembered == "build":
-        return Source("build", "as the last time, --images pull changes it")
-    if answers is None:
+        return Source("build", "same as the last run; override with --images pull")
+    if reachable is None:
         return None
-    if answers:
-        return Source("pull", f"{REGISTRY} answers")
-    return Source("build", f"{REGISTRY} gave no answer within {PROBE_TIMEOUT_S:.0f} s")
+    if reachable:
+        return Source("pull", f"{REGISTRY} is reachable")
+    return Source("build", f"{REGISTRY} did not respond within {PROBE_TIMEOUT_S:.0f} s")
 
 
 def choose(settings: Settings) -> Source:
-    """Decide, asking the registry only when nothing else tells, and remember it."""
-    memory = settings.cache / "source"
-    remembered = memory.read_text().strip() if memory.exists() else None
-    source = decide(settings.images, remembered, None) or decide(settings.images, None, registry_answers())
+    """Choose the image source and save the choice. Probe the registry only if no flag or earlier run decides."""
+    choice_file = settings.cache / "source"
+    remembered = choice_file.read_text().strip() if choice_file.exists() else None
+    source = decide(settings.images, remembered, None) or decide(settings.images, None, registry_reachable())
     if source is None:
         raise AssertionError("decide() with a probe always decides")
-    Stamp(memory).write(source.kind)
+    Stamp(choice_file).write(source.kind)
     return source

@@ -1,4 +1,4 @@
-"""The Python packages of the images, fetched on the host: a build without a registry has no HTTPS either."""
+"""Downloads the images' Python packages on the host: without a registry, builds have no HTTPS access either."""
 
 import sys
 from pathlib import Path
@@ -16,15 +16,15 @@ GLIBC_TAGS = ("manylinux_2_34", "manylinux_2_28", "manylinux_2_17", "manylinux20
 
 
 def platforms(machine: str) -> list[str]:
-    """Return pip's names of the platforms whose wheels run in images of this architecture."""
+    """Return the pip platform tags for images of this architecture."""
     return [f"{tag}_{ARCHITECTURES[machine]}" for tag in GLIBC_TAGS]
 
 
 def ensure(shell: Shell, settings: Settings) -> None:
-    """Make `wheels/` hold exactly what the requirement files pin.
+    """Make `wheels/` contain exactly the packages that the requirements files pin.
 
     Raises:
-        StepFailed: the package index did not give it, or the images' architecture has none.
+        StepFailed: the download failed, or the architecture is unsupported.
 
     """
     folder, draft = settings.root / "wheels", settings.root / "build" / "wheels"
@@ -33,7 +33,7 @@ def ensure(shell: Shell, settings: Settings) -> None:
     wanted = content_key([settings.root / r for r in REQUIREMENTS], *fitting, root=settings.root)
     if stamp.says(f"{wanted}\n{_listing(folder)}"):
         return
-    shell.say("pip download of the images' Python packages")
+    shell.say("downloading the images' Python packages")
     stamp.clear()
     for old in (*folder.glob("*.whl"), *draft.glob("*.whl")):
         old.unlink()
@@ -42,7 +42,8 @@ def ensure(shell: Shell, settings: Settings) -> None:
     for requirements in REQUIREMENTS:
         pip: list[str | Path] = [sys.executable, "-m", "pip", "download", "--quiet", "--dest", draft]
         shell.run(
-            [*pip, *only, "--requirement", settings.root / requirements], advice="check that PyPI answers"
+            [*pip, *only, "--requirement", settings.root / requirements],
+            advice="check that PyPI is reachable",
         )
     for wheel in draft.glob("*.whl"):
         wheel.rename(folder / wheel.name)

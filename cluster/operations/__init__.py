@@ -1,1 +1,1 @@
-"""Commands that operators run against a live platform on any cluster."""
+"""Commands that operators run against a live kube-flask installation on any Kubernetes cluster."""

@@ -1,7 +1,7 @@
-"""Which Kubernetes cluster a command is about, where it need not be the one of `make up`.
+"""Selects the kubeconfig context for commands that can act on any Kubernetes cluster.
 
-`kubectl` follows the context that was chosen last, perhaps days ago in another terminal. Here a cluster is taken
-without being named only when this machine knows no other.
+kubectl's current context may have been set days ago in another terminal, so it is ignored. The user must name the
+context unless this machine knows only one.
 """
 
 import json
@@ -10,9 +10,9 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from cluster.settings import PRESETS, Settings, for_preset
-from cluster.shell import Shell, StepFailed
+from cluster.shell import Shell, StepFailed, as_step_failure
 
-__all__ = ["Context", "aimed", "chosen", "known", "listed"]
+__all__ = ["Context", "discover", "kubectl_program", "parse", "select"]
 
 
 @dataclass(frozen=True)
@@ -21,13 +21,13 @@ class Context:
 
     name: str
     server: str
-    """Address of the API server, which tells clusters of one name apart."""
+    """Address of the API server, which distinguishes contexts with the same name."""
     file: Path | None = None
-    """The kubeconfig; None = what kubectl finds by itself, by KUBECONFIG or in the home."""
+    """The kubeconfig file; None for kubectl's default ($KUBECONFIG or ~/.kube/config)."""
 
 
-def listed(view: str, file: Path | None = None) -> list[Context]:
-    """Return the contexts in what `kubectl config view --output=json` prints."""
+def parse(view: str, file: Path | None = None) -> list[Context]:
+    """Return the contexts in the output of `kubectl config view --output=json`."""
     config = json.loads(view)
     servers = {one["name"]: one["cluster"].get("server", "") for one in config.get("clusters") or ()}
     return [
@@ -36,11 +36,11 @@ def listed(view: str, file: Path | None = None) -> list[Context]:
     ]
 
 
-def chosen(contexts: Iterable[Context], name: str | None) -> Context:
-    """Return the context of that name, or the only one there is.
+def select(contexts: Iterable[Context], name: str | None) -> Context:
+    """Return the context with this name or, without a name, the only context.
 
     Raises:
-        StepFailed: there is none, or more than one may be meant.
+        StepFailed: no context matches, or more than one does.
 
     """
     each = {(one.name, one.server): one for one in reversed(list(contexts))}
@@ -49,20 +49,22 @@ def chosen(contexts: Iterable[Context], name: str | None) -> Context:
     if len(found) == 1:
         return found[0]
     if not names:
-        raise StepFailed("no kubeconfig here names a cluster; give one with KUBECONFIG or --kubeconfig FILE")
+        raise StepFailed("no kubeconfig context found; set KUBECONFIG or pass --kubeconfig FILE")
     if not found:
-        raise StepFailed(f"there is no context {name}; there are {', '.join(names)}")
+        raise StepFailed(f"there is no context {name}; available: {', '.join(names)}")
     if len({one.name for one in found}) == 1:
         servers = " and ".join(sorted(one.server for one in found))
-        raise StepFailed(f"{found[0].name} is the name of {servers}; say which with --kubeconfig FILE")
-    raise StepFailed(f"which cluster? name it with --context; there are {', '.join(names)}")
+        raise StepFailed(
+            f"the context {found[0].name} exists for {servers}; choose one with --kubeconfig FILE"
+        )
+    raise StepFailed(f"choose a cluster with --context; available: {', '.join(names)}")
 
 
-def known(shell: Shell, settings: Settings, file: Path | None = None) -> list[Context]:
-    """Return the contexts of a kubeconfig, or of all that this machine uses: kubectl's own and those of bring-ups.
+def discover(shell: Shell, settings: Settings, file: Path | None = None) -> list[Context]:
+    """Return the contexts in `file` or, by default, in kubectl's kubeconfig and those that `up` wrote.
 
     Raises:
-        StepFailed: the file cannot be read.
+        StepFailed: a kubeconfig cannot be read.
 
     """
     if file and not file.is_file():
@@ -73,20 +75,18 @@ def known(shell: Shell, settings: Settings, file: Path | None = None) -> list[Co
     files: Sequence[Path | None] = [file] if file else [None, *(path for path in ours if path.exists())]
     found: list[Context] = []
     for path in files:
-        view = [binary(settings), *_of(path), "config", "view", "--output=json"]
-        found += listed(shell.need(view), path)
+        with as_step_failure(f"cannot read {path or 'the default kubeconfig'}"):
+            found += parse(
+                shell.kubectl(_program(settings, path)).run("config", "view", "--output=json"), path
+            )
     return found
 
 
-def aimed(settings: Settings, context: Context) -> tuple[str, ...]:
-    """Return the kubectl of the lock file, aimed at this cluster and at no other."""
-    return (binary(settings), *_of(context.file), f"--context={context.name}")
+def kubectl_program(settings: Settings, context: Context) -> tuple[str, ...]:
+    """Return the command prefix for the project's pinned kubectl with this context."""
+    return (*_program(settings, context.file), f"--context={context.name}")
 
 
-def binary(settings: Settings) -> str:
-    """Return the kubectl of the lock file."""
-    return settings.kubectl[0]
-
-
-def _of(file: Path | None) -> list[str]:
-    return [f"--kubeconfig={file}"] if file else []
+def _program(settings: Settings, kubeconfig: Path | None) -> tuple[str, ...]:
+    binary = settings.kubectl[0]
+    return (binary, f"--kubeconfig={kubeconfig}") if kubeconfig else (binary,)

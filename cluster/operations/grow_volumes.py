@@ -1,52 +1,35 @@
-"""`grow SIZE`: larger volumes for the PostgreSQL instances of a running platform, whose pods go on meanwhile.
+"""`kube-flask grow SIZE`: enlarges the volumes of the PostgreSQL instances without restarting their pods.
 
-Kubernetes expands a claim in place, but never lets the size in a StatefulSet change, which the next `apply` compares
-with. So the StatefulSet is deleted without its pods and made again with the new size. A ConfigMap keeps it in between:
-any step can be interrupted, and the same command goes on from what it finds (`volumes.due`).
+Kubernetes can expand a PersistentVolumeClaim in place, but the size in a StatefulSet is immutable, so the next
+`kubectl apply` with the new size would fail. The StatefulSet is therefore deleted without its pods and recreated with
+the new size. A ConfigMap holds a copy in between, so the command can be interrupted at any step and run again
+(`volumes.next_step`).
 """
 
 import json
-import time
-from dataclasses import dataclass
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
 from rich.console import Console
 
 from cluster import volumes
-from cluster.operations import contexts
+from cluster.kubectl import Kubectl
+from cluster.operations.installation import LABELS, SAVED_STATEFUL_SET, STATEFUL_SET, Installation, find
 from cluster.settings import Settings
-from cluster.shell import Shell, StepFailed
-from cluster.steps import Step, relevant_tail, run_steps
+from cluster.shell import Shell, StepFailed, as_step_failure
+from cluster.steps import Step, run_steps
 from cluster.volumes import Claim
+from cluster.waiting import WaitTimeout, wait_for
 
-__all__ = ["Platform", "grow", "look", "only_namespace", "run"]
+__all__ = ["grow", "run"]
 
-SET = "postgres"
-LABELS = {"app.kubernetes.io/name": SET, "app.kubernetes.io/part-of": "kube-flask"}
-KEPT = "postgres-grow"
-"""The ConfigMap that keeps the StatefulSet while there is none."""
 KEY = "statefulset.json"
 POLL_S = 2.0
-PATIENCE_S = 600.0
-"""How long no volume may have grown, and the driver have said nothing new, before it is given up."""
-MOST_TURNS = 20
-"""Steps of the replacement, each of which may find other manifests applied meanwhile."""
-
-
-@dataclass(frozen=True)
-class Platform:
-    """One platform: a namespace of a cluster."""
-
-    kubectl: tuple[str, ...]
-    namespace: str
-    where: str
-    """The cluster in words."""
-
-    @property
-    def here(self) -> tuple[str, ...]:
-        """Return kubectl for this namespace."""
-        return (*self.kubectl, f"--namespace={self.namespace}")
+STALL_TIMEOUT_S = 600.0
+"""Give up after this long without a volume growing or the storage driver reporting anything new."""
+MAX_REPLACE_STEPS = 20
+"""Replacing the StatefulSet takes five steps, but a concurrent apply can make it start over."""
 
 
 def run(
@@ -58,227 +41,220 @@ def run(
     context: str | None = None,
     namespace: str | None = None,
 ) -> int:
-    """Find the one platform that is meant, and give its volumes this size; return the exit code.
+    """Find the installation, resize its volumes and return the exit code.
 
     Raises:
-        StepFailed: no platform, or more than one, may be meant, or its volumes cannot get this size.
+        StepFailed: the options do not select exactly one installation, or its volumes cannot have this size.
 
     """
-    if sentence := volumes.misspelt(size):
-        raise StepFailed(sentence)
+    if message := volumes.size_error(size):
+        raise StepFailed(message)
     logs = settings.logs / "grow"
-    shell = Shell(logs / "look.log")
-    found = contexts.chosen(contexts.known(shell, settings, kubeconfig), context)
-    kubectl = contexts.aimed(settings, found)
-    where = f"{found.name} ({found.server})"
-    place = Platform(kubectl, namespace or only_namespace(shell, kubectl, where), where)
-    return grow(place, size, console, logs)
+    installation = find(Shell(logs / "preflight.log"), settings, kubeconfig, context, namespace)
+    return grow(installation, size, console, logs)
 
 
-def grow(place: Platform, size: str, console: Console, logs: Path) -> int:
-    """Give the volumes of this platform this size; return the exit code.
+def grow(installation: Installation, size: str, console: Console, logs: Path) -> int:
+    """Resize the installation's volumes and return the exit code.
 
     Raises:
-        StepFailed: they cannot get it, and nothing was changed.
+        StepFailed: a preflight check failed; nothing was changed.
 
     """
-    shell = Shell(logs / "look.log")
-    live, saved = _stateful_set(shell, place), _saved(shell, place)
-    given = live or saved
-    if given is None:
-        raise StepFailed(f"there is no platform in the namespace {place.namespace} of {place.where}")
-    claims = look(shell, place, given)
-    if sentence := volumes.refusal(size, volumes.size_of(given), claims, _fixed(shell, place, claims)):
-        raise StepFailed(sentence)
-    told = (
-        f"write it into your settings, as the next apply must say the same:\n\n    storage: {{size: {size}}}"
-        f"\n\nor add --set storage.size={size}"
-    )
-    readers = _get(shell, place, "statefulset", f"{SET}-reader")
-    if readers and volumes.number(volumes.size_of(readers)) != volumes.number(size):
-        told += (
-            "\n\nThe readers are made anew with that size; before that apply:"
-            f"\n\n    kubectl -n {place.namespace} delete statefulset {SET}-reader"
-        )
-    try:
-        left = volumes.due(live, saved, size)
-    except LookupError as error:
-        raise StepFailed(f"{error} in the namespace {place.namespace} of {place.where}") from error
-    if left is None and all(claim.has(size) for claim in claims):
-        console.print(f"every volume has {size} already, nothing was changed; {told}", markup=False)
+    kubectl = installation.kubectl(Shell(logs / "preflight.log"), log_output=True)
+    with as_step_failure(installation.cluster):
+        claims, finished = _preflight(installation, kubectl, size)
+        follow_up = _follow_up(kubectl, size)
+    if finished:
+        console.print(f"every volume already has {size}, nothing was changed; {follow_up}", markup=False)
         return 0
-    _rehearse(shell, place, claims, size)
-    console.print(
-        f"namespace {place.namespace} of {place.where}: {len(claims)} volumes, "
-        f"{', '.join(sorted({claim.capacity or claim.asked for claim in claims}))} -> {size}",
-        markup=False,
-        soft_wrap=True,
-    )
+    _dry_run(kubectl, claims, size)
+    current = ", ".join(sorted({claim.capacity or claim.asked for claim in claims}))
+    console.print(f"{installation}: {len(claims)} volumes, {current} -> {size}", markup=False, soft_wrap=True)
+
+    def step(name: str, title: str, action: Callable[[Shell, Kubectl, str], str]) -> Step:
+        def ensure(shell: Shell) -> str:
+            with as_step_failure(installation.cluster):
+                return action(shell, installation.kubectl(shell, log_output=True), size)
+
+        return Step(name, title, ensure)
+
     steps = [
-        Step("claims", "ask for larger volumes", lambda sh: _expand(sh, place, size)),
-        Step("resize", "the storage driver", lambda sh: _resized(sh, place, size)),
-        Step("statefulset", "the size of new volumes", lambda sh: _replace(sh, place, size)),
+        step("claims", "request larger volumes", _expand_claims),
+        step("resize", "wait for the storage driver", _wait_for_resize),
+        step("statefulset", "update the StatefulSet", _replace_stateful_set),
     ]
     if not run_steps(steps, logs, console):
         return 1
-    console.print(f"every volume has {size}; {told}", markup=False)
+    console.print(f"every volume has {size}; {follow_up}", markup=False)
     return 0
 
 
-def only_namespace(shell: Shell, kubectl: tuple[str, ...], where: str) -> str:
-    """Return where the only platform of a cluster is. Raises StepFailed."""
-    selector = ",".join(f"{name}={value}" for name, value in LABELS.items())
-    listed = ["get", "statefulsets,configmaps", "--all-namespaces", f"--selector={selector}", "--output=json"]
-    answer = shell.ask([*kubectl, *listed])
-    if answer is None:
-        raise StepFailed(f"{where}: {_said(shell)}", "--namespace NAME, if you may not look into all of them")
-    found = sorted(
-        {
-            item["metadata"]["namespace"]
-            for item in json.loads(answer)["items"]
-            if item["metadata"]["name"] in (SET, KEPT)
-        }
+def _preflight(installation: Installation, kubectl: Kubectl, size: str) -> tuple[list[Claim], bool]:
+    """Check that the resize is possible. Return the claims, and whether there is nothing left to do."""
+    live, saved = _live(kubectl), _saved(kubectl)
+    stateful_set = live or saved
+    if stateful_set is None:
+        raise StepFailed(f"kube-flask is not installed in {installation}")
+    claims = _claims(kubectl, stateful_set)
+    fixed = _classes_without_expansion(kubectl, claims)
+    if message := volumes.resize_error(size, volumes.size_of(stateful_set), claims, fixed):
+        raise StepFailed(message)
+    try:
+        replaced = volumes.next_step(live, saved, size) is None
+    except LookupError as error:
+        raise StepFailed(f"{error} in {installation}") from error
+    return claims, replaced and all(claim.has(size) for claim in claims)
+
+
+def _follow_up(kubectl: Kubectl, size: str) -> str:
+    """Return the instructions for what the user must do after the resize."""
+    text = (
+        f"add the size to your settings, because the next apply must match it:\n\n    storage: {{size: {size}}}"
+        f"\n\nor pass --set storage.size={size}"
     )
-    if len(found) == 1:
-        return str(found[0])
-    if not found:
-        raise StepFailed(f"there is no platform in {where}")
-    raise StepFailed(f"which platform? name it with --namespace; {where} has {', '.join(found)}")
+    readers = _get(kubectl, "statefulset", f"{STATEFUL_SET}-reader")
+    if readers and volumes.number(volumes.size_of(readers)) != volumes.number(size):
+        text += (
+            "\n\nThe read replicas must be recreated with the new size. Before that apply, run:"
+            f"\n\n    kubectl -n {kubectl.namespace} delete statefulset {STATEFUL_SET}-reader"
+        )
+    return text
 
 
-def _said(shell: Shell) -> str:
-    """Return the last line that kubectl has printed."""
-    return (relevant_tail(shell.log.read_text(errors="replace"), 1) or ["kubectl failed"])[0]
+def _get(kubectl: Kubectl, *what: str) -> Any:
+    """Return the objects, or None if none of them exists."""
+    return kubectl.get(*what, "--ignore-not-found")
 
 
-def _get(shell: Shell, place: Platform, *what: str) -> Any:
-    """Return objects as JSON, None when there is none of them. Raises StepFailed."""
-    answer = shell.ask([*place.here, "get", *what, "--ignore-not-found", "--output=json"])
-    if answer is None:
-        raise StepFailed(f"{place.where}: {_said(shell)}")
-    return json.loads(answer) if answer else None
+def _live(kubectl: Kubectl) -> Any:
+    return _get(kubectl, "statefulset", STATEFUL_SET, "--show-managed-fields")
 
 
-def _stateful_set(shell: Shell, place: Platform) -> Any:
-    return _get(shell, place, "statefulset", SET, "--show-managed-fields")
+def _saved(kubectl: Kubectl) -> Any:
+    config_map = _get(kubectl, "configmap", SAVED_STATEFUL_SET)
+    return json.loads(config_map["data"][KEY]) if config_map else None
 
 
-def _saved(shell: Shell, place: Platform) -> Any:
-    kept = _get(shell, place, "configmap", KEPT)
-    return json.loads(kept["data"][KEY]) if kept else None
-
-
-def look(shell: Shell, place: Platform, stateful_set: Any) -> list[Claim]:
-    """Return the claims of the StatefulSet's pods. Raises StepFailed."""
+def _claims(kubectl: Kubectl, stateful_set: Any) -> list[Claim]:
+    """Return the claims of the StatefulSet's pods."""
     [template] = stateful_set["spec"]["volumeClaimTemplates"]
-    prefix = f"{template['metadata']['name']}-{SET}-"
+    prefix = f"{template['metadata']['name']}-{STATEFUL_SET}-"
     names = [f"{prefix}{ordinal}" for ordinal in range(stateful_set["spec"]["replicas"])]
-    answer = _get(shell, place, "persistentvolumeclaims", *names) or {"items": []}
-    return [volumes.claim_of(item) for item in answer.get("items", [answer])]
+    found = _get(kubectl, "persistentvolumeclaims", *names) or {"items": []}
+    return [volumes.claim_of(item) for item in found.get("items", [found])]
 
 
-def _fixed(shell: Shell, place: Platform, claims: list[Claim]) -> list[str]:
-    """Return the storage classes that say that they cannot expand a volume."""
+def _classes_without_expansion(kubectl: Kubectl, claims: list[Claim]) -> list[str]:
+    """Return the claims' storage classes that do not set `allowVolumeExpansion`."""
     found = []
     for name in sorted({claim.storage_class for claim in claims} - {""}):
-        # Who may not read classes hears it from the API server in the rehearsal.
-        answer = shell.ask([*place.kubectl, "get", "storageclass", name, "--output=json"])
-        if answer and not json.loads(answer).get("allowVolumeExpansion"):
+        # If the user may not read storage classes, the server-side dry run reports the problem instead.
+        output = kubectl.try_run("get", "storageclass", name, "--output=json")
+        if output and not json.loads(output).get("allowVolumeExpansion"):
             found.append(name)
     return found
 
 
-def _patch(place: Platform, claim: Claim, size: str) -> list[str]:
+def _request_size(kubectl: Kubectl, claim: Claim, size: str, *options: str) -> None:
     patch = json.dumps({"spec": {"resources": {"requests": {"storage": size}}}})
-    return [*place.here, "patch", "persistentvolumeclaim", claim.name, "--type=merge", f"--patch={patch}"]
+    kubectl.run("patch", "persistentvolumeclaim", claim.name, "--type=merge", f"--patch={patch}", *options)
 
 
 def _smaller(claims: list[Claim], size: str) -> list[Claim]:
     return [claim for claim in claims if volumes.number(claim.asked) < volumes.number(size)]
 
 
-def _rehearse(shell: Shell, place: Platform, claims: list[Claim], size: str) -> None:
-    """Have the API server check every claim before the first one is changed. Raises StepFailed."""
+def _dry_run(kubectl: Kubectl, claims: list[Claim], size: str) -> None:
+    """Have the API server validate every patch before the first claim is changed. Raises StepFailed."""
     for claim in _smaller(claims, size):
-        if shell.ask([*_patch(place, claim, size), "--dry-run=server"]) is None:
-            raise StepFailed(f"{claim.name} cannot have {size}, so nothing was changed: {_said(shell)}")
+        with as_step_failure(f"cannot resize {claim.name} to {size}, so nothing was changed"):
+            _request_size(kubectl, claim, size, "--dry-run=server")
 
 
-def _expand(shell: Shell, place: Platform, size: str) -> str:
-    claims = look(shell, place, _stateful_set(shell, place) or _saved(shell, place))
+def _expand_claims(shell: Shell, kubectl: Kubectl, size: str) -> str:
+    claims = _claims(kubectl, _live(kubectl) or _saved(kubectl))
     smaller = _smaller(claims, size)
     for claim in smaller:
-        if shell.ask(_patch(place, claim, size)) is None:
-            raise StepFailed(f"{claim.name} cannot have {size}: {_said(shell)}")
-    return f"{len(smaller)} of {len(claims)} claims ask for {size} now"
+        with as_step_failure(f"cannot resize {claim.name} to {size}"):
+            _request_size(kubectl, claim, size)
+    return f"requested {size} for {len(smaller)} of {len(claims)} claims"
 
 
-def _resized(shell: Shell, place: Platform, size: str) -> str:
-    """Wait for every volume, and show what is said of it meanwhile. Raises StepFailed."""
-    given, told, changed = _stateful_set(shell, place) or _saved(shell, place), "", time.monotonic()
-    while True:
-        claims = look(shell, place, given)
-        waiting = [claim for claim in claims if not claim.has(size)]
-        if not waiting:
-            return f"{len(claims)} volumes have {size}"
-        reports = "; ".join(f"{claim.name} {_report(shell, place, claim)}" for claim in waiting)
-        if reports != told:
-            shell.say(reports)
-            told, changed = reports, time.monotonic()
-        if time.monotonic() - changed > PATIENCE_S:
+def _wait_for_resize(shell: Shell, kubectl: Kubectl, size: str) -> str:
+    """Wait until every volume has the size, showing each change of status. Raises StepFailed."""
+    stateful_set = _live(kubectl) or _saved(kubectl)
+
+    def pending() -> dict[str, str]:
+        claims = _claims(kubectl, stateful_set)
+        return {claim.name: _resize_status(kubectl, claim) for claim in claims if not claim.has(size)}
+
+    statuses = pending()
+    while statuses:
+        summary = "; ".join(f"{name} {status}" for name, status in statuses.items())
+        shell.say(summary)
+        try:
+            # Every change restarts the timeout.
+            statuses = wait_for(pending, until=statuses.__ne__, timeout_s=STALL_TIMEOUT_S, interval_s=POLL_S)
+        except WaitTimeout:
             raise StepFailed(
-                f"the storage driver has not resized them within {PATIENCE_S / 60:.0f} min: {told}",
-                f"kubectl -n {place.namespace} describe pvc {waiting[0].name}; then the same command again, it goes on."
-                " A driver that resizes only what no pod uses needs `kubectl delete pod`, one pod after the other",
-            )
-        time.sleep(POLL_S)
+                f"the storage driver made no progress for {STALL_TIMEOUT_S / 60:.0f} min: {summary}",
+                f"kubectl -n {kubectl.namespace} describe pvc {next(iter(statuses))}; then run the same command again"
+                " to resume. If the driver resizes only unused volumes, `kubectl delete pod` one pod at a time",
+            ) from None
+    return f"all volumes have {size}"
 
 
-def _report(shell: Shell, place: Platform, claim: Claim) -> str:
-    """Return what the driver and the kubelet say of one claim: conditions, else the newest event."""
+def _resize_status(kubectl: Kubectl, claim: Claim) -> str:
+    """Return the claim's resize conditions or, if it has none, its latest event."""
     if claim.reports:
         return ", ".join(claim.reports)
     about = f"--field-selector=involvedObject.kind=PersistentVolumeClaim,involvedObject.name={claim.name}"
-    answer = shell.ask([*place.here, "get", "events", about, "--sort-by=.lastTimestamp", "--output=json"])
-    events = json.loads(answer)["items"] if answer else []
-    newest = events[-1] if events else {"reason": "waits", "message": "nothing is said of it yet"}
-    return f"{newest['reason']}: {newest['message']}"
+    output = kubectl.try_run("get", "events", about, "--sort-by=.lastTimestamp", "--output=json")
+    events = json.loads(output)["items"] if output else []
+    latest = events[-1] if events else {"reason": "is waiting", "message": "no events yet"}
+    return f"{latest['reason']}: {latest['message']}"
 
 
-def _replace(shell: Shell, place: Platform, size: str) -> str:
-    """Make the StatefulSet one with this size; its pods keep running. Raises StepFailed."""
-    done: list[str] = []
-    for _ in range(MOST_TURNS):
-        live, saved = _stateful_set(shell, place), _saved(shell, place)
+def _replace_stateful_set(shell: Shell, kubectl: Kubectl, size: str) -> str:
+    """Recreate the StatefulSet with the new size while its pods keep running. Raises StepFailed."""
+    done: list[volumes.ReplaceStep] = []
+    for _ in range(MAX_REPLACE_STEPS):
+        live, saved = _live(kubectl), _saved(kubectl)
         try:
-            step = volumes.due(live, saved, size)
+            step = volumes.next_step(live, saved, size)
         except LookupError as error:
             raise StepFailed(str(error)) from error
         if step is None:
-            return "replaced, and no pod was touched" if "create" in done else "it says so"
+            return "recreated without restarting any pod" if "create" in done else "already up to date"
+        if step == "delete":
+            shell.say("deleting the StatefulSet briefly; its pods keep running")
         done.append(step)
-        _do(shell, place, step, live, saved, size)
-    raise StepFailed("somebody else goes on changing the StatefulSet", "the same command when that has ended")
+        _run_replace_step(kubectl, step, live, saved, size)
+    raise StepFailed(
+        "another client keeps changing the StatefulSet", "run the same command again when it has finished"
+    )
 
 
-def _do(shell: Shell, place: Platform, step: volumes.Due, live: Any, saved: Any, size: str) -> None:
+def _run_replace_step(kubectl: Kubectl, step: volumes.ReplaceStep, live: Any, saved: Any, size: str) -> None:
     manager = f"--field-manager={volumes.MANAGER}"
-    given: dict[str, Any] | None = None
     match step:
         case "save":
-            given = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": KEPT, "labels": LABELS}}
-            given["data"] = {KEY: json.dumps(live)}
-            words = ["apply", "--server-side", "--force-conflicts", manager, "--filename=-"]
-        case "remove":
-            shell.say("the StatefulSet goes for a moment, its pods stay")
-            words = ["delete", "statefulset", SET, "--cascade=orphan", "--ignore-not-found"]
+            config_map = {
+                "apiVersion": "v1",
+                "kind": "ConfigMap",
+                "metadata": {"name": SAVED_STATEFUL_SET, "labels": LABELS},
+                "data": {KEY: json.dumps(live)},
+            }
+            options = ("--server-side", "--force-conflicts", manager, "--filename=-")
+            kubectl.run("apply", *options, stdin=json.dumps(config_map))
+        case "delete":
+            kubectl.run("delete", "statefulset", STATEFUL_SET, "--cascade=orphan", "--ignore-not-found")
         case "create":
-            given = volumes.renewed(saved, size)
-            words = ["create", manager, "--filename=-"]
-        case "own":
-            patch = [{"op": "replace", "path": "/metadata/managedFields", "value": volumes.owners(saved)}]
-            words = ["patch", "statefulset", SET, "--type=json", f"--patch={json.dumps(patch)}"]
-        case "forget":
-            words = ["delete", "configmap", KEPT, "--ignore-not-found"]
-    if shell.ask([*place.here, *words], text=json.dumps(given) if given else None) is None:
-        raise StepFailed(_said(shell))
+            kubectl.run("create", manager, "--filename=-", stdin=json.dumps(volumes.with_size(saved, size)))
+        case "restore-managers":
+            fields = volumes.original_managed_fields(saved)
+            patch = [{"op": "replace", "path": "/metadata/managedFields", "value": fields}]
+            kubectl.run("patch", "statefulset", STATEFUL_SET, "--type=json", f"--patch={json.dumps(patch)}")
+        case "clean-up":
+            kubectl.run("delete", "configmap", SAVED_STATEFUL_SET, "--ignore-not-found")

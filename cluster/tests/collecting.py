@@ -1,10 +1,10 @@
-"""Which tests of e2e a command would run, asked within this process: the imports for it take seconds."""
+"""Lists the e2e tests that a pytest command selects. Runs in this process, because the imports take seconds."""
 
 from __future__ import annotations
 
 import pytest
 
-# Those add options that are not used here.
+# Plugins to disable: their options are not needed for collection.
 WITHOUT = ("hypothesispytest", "pytest-kind", "xdist", "cacheprovider")
 
 

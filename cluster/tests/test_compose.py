@@ -23,21 +23,21 @@ def test_a_service_is_a_target_of_the_dockerfile_and_locked_down(name: str) -> N
     assert "privileged" not in service
 
 
-def test_all_is_there_again_after_a_reboot() -> None:
-    # "on-failure" does not hold when the daemon itself begins anew.
+def test_services_restart_after_a_reboot() -> None:
+    # "on-failure" would not restart them when the Docker daemon restarts.
     assert {service["restart"] for service in SERVICES.values()} == {"unless-stopped"}
 
 
-def test_only_the_application_is_published_and_only_to_this_machine() -> None:
+def test_only_the_application_is_published_and_only_on_loopback() -> None:
     ports = {name: service.get("ports", []) for name, service in SERVICES.items()}
     assert ports == {"postgres": [], "todo": ["127.0.0.1:${KUBE_FLASK_PORT:-8000}:8000"]}
 
 
-def test_the_application_accepts_its_environment_and_is_told_no_password(tmp_path: Path) -> None:
-    told = dict(SERVICES["todo"]["environment"])
+def test_the_application_environment_is_valid_and_contains_no_password(tmp_path: Path) -> None:
+    environment = dict(SERVICES["todo"]["environment"])
     (file := tmp_path / "password").write_text("p\n")
-    assert told["TODO_PASSWORD_FILE"] == f"{PASSWORD}/todo-password"
-    url = Settings.from_env(told | {"TODO_PASSWORD_FILE": str(file)}).url
+    assert environment["TODO_PASSWORD_FILE"] == f"{PASSWORD}/todo-password"
+    url = Settings.from_env(environment | {"TODO_PASSWORD_FILE": str(file)}).url
     assert (url.host, url.username, url.database, url.password) == ("postgres", "todo", "todo", "p")
     assert SERVICES["todo"]["depends_on"] == {"postgres": {"condition": "service_healthy"}}
     assert "environment" not in SERVICES["postgres"]
@@ -50,7 +50,7 @@ def test_only_the_database_may_write_the_password() -> None:
     assert f"{mounted['source']}:{PASSWORD}" in SERVICES["postgres"]["volumes"]
 
 
-def test_what_the_images_copy_is_in_the_build_context() -> None:
+def test_dockerignore_allows_exactly_the_paths_that_the_images_copy() -> None:
     allowed = {line[1:] for line in (ROOT / ".dockerignore").read_text().splitlines() if line.startswith("!")}
     copied = [
         line.split()[1].split("/")[0]

@@ -21,7 +21,7 @@ def test_capability_is_read_from_the_bounding_set(bounding: str, lacks: bool) ->
     assert lacks_sys_resource(f"Name:\tx\nCapEff:\t0\nCapBnd:\t{bounding}\n") is lacks
 
 
-def test_a_system_without_capabilities_lacks_none() -> None:
+def test_a_status_without_capabilities_counts_as_unrestricted() -> None:
     assert not lacks_sys_resource("Name:\tx\n")
 
 
@@ -43,7 +43,7 @@ def test_the_wrapper_is_registered_only_where_it_is_needed() -> None:
     assert f"{RUNTIME}=/c/w" in dockerd_command(Path("/c/w"))
 
 
-def test_the_wrapper_takes_out_one_capability_everywhere() -> None:
+def test_the_wrapper_drops_the_capability_from_every_set() -> None:
     process = {
         "capabilities": {"bounding": ["CAP_SYS_RESOURCE", "CAP_KILL"], "effective": ["CAP_SYS_RESOURCE"]}
     }
@@ -59,6 +59,6 @@ def test_the_wrapper_is_a_program_that_calls_runc(tmp_path: Path) -> None:
     for program in (wrapper, runc):
         program.chmod(0o755)
     words = ["create", "--bundle", str(tmp_path), "name"]
-    said = subprocess.check_output([wrapper, *words], env={"PATH": str(tmp_path)}, text=True)
-    assert said.split() == words
+    output = subprocess.check_output([wrapper, *words], env={"PATH": str(tmp_path)}, text=True)
+    assert output.split() == words
     assert json.loads(config.read_text())["process"]["capabilities"]["bounding"] == []

@@ -5,8 +5,9 @@ from typing import Any
 import pytest
 
 from cluster import manifests
-from cluster.deploy import hopeless, resized, unfinished
+from cluster.deploy import crash_looping_pod, pod_summary, size_change_error
 from cluster.images import builder, publish
+from cluster.kind import load_images
 from cluster.shell import StepFailed
 
 
@@ -15,7 +16,7 @@ def pod(*images: str, init: tuple[str, ...] = ()) -> dict[str, Any]:
     return {"kind": "Deployment", "spec": {"template": {"spec": spec}}}
 
 
-def test_images_of_all_containers_once() -> None:
+def test_image_names_covers_all_containers_without_duplicates() -> None:
     objects = [
         pod("r/todo:1", init=("r/postgres:1",)),
         pod("r/todo:1"),
@@ -32,11 +33,11 @@ def test_images_of_all_containers_once() -> None:
         ("localhost:5000/x/", "localhost:5000/x/todo:0.1.0"),
     ],
 )
-def test_a_registry_takes_the_place_of_the_prefix(registry: str | None, expected: str) -> None:
+def test_the_registry_replaces_the_image_prefix(registry: str | None, expected: str) -> None:
     assert publish.references(["kube-flask/todo:0.1.0"], registry) == {"todo": expected}
 
 
-def test_an_image_without_a_target_is_named() -> None:
+def test_an_image_without_a_dockerfile_target_is_rejected() -> None:
     with pytest.raises(StepFailed, match="nginx:1"):
         publish.references(["nginx:1"], None)
 
@@ -48,8 +49,8 @@ def test_the_committed_manifests_name_only_our_images() -> None:
 
 def test_only_nodes_that_lack_an_image_get_it() -> None:
     present = {"a": "docker.io/k/x:1\ndocker.io/k/y:1", "b": "docker.io/k/x:1\nsha256:0"}
-    assert builder.to_load(["k/x:1", "k/y:1"], present) == {"k/y:1": ["b"]}
-    assert builder.to_load(["k/x:1"], present) == {}
+    assert load_images.missing_images(["k/x:1", "k/y:1"], present) == {"k/y:1": ["b"]}
+    assert load_images.missing_images(["k/x:1"], present) == {}
 
 
 @pytest.mark.parametrize(
@@ -62,8 +63,8 @@ def test_only_nodes_that_lack_an_image_get_it() -> None:
         ("10Gi", "", False),
     ],
 )
-def test_the_size_of_volumes_is_not_a_matter_of_applying(live: str, wanted: str, refused: bool) -> None:
-    assert bool(resized(live, wanted)) is refused
+def test_apply_refuses_to_change_the_volume_size(live: str, wanted: str, refused: bool) -> None:
+    assert bool(size_change_error(live, wanted)) is refused
 
 
 @pytest.mark.parametrize(
@@ -75,11 +76,11 @@ def test_the_size_of_volumes_is_not_a_matter_of_applying(live: str, wanted: str,
         (None, 9, None),
     ],
 )
-def test_a_pod_that_keeps_ending_is_hopeless(reason: str | None, restarts: int, expected: str | None) -> None:
+def test_a_crash_looping_pod_is_detected(reason: str | None, restarts: int, expected: str | None) -> None:
     state = {"waiting": {"reason": reason}} if reason else {"running": {}}
     status = {"containerStatuses": [{"state": state, "restartCount": restarts}]}
     pods = [{"metadata": {"name": "new"}, "status": {}}, {"metadata": {"name": "p"}, "status": status}]
-    assert hopeless(json.dumps({"items": pods})) == expected
+    assert crash_looping_pod(json.dumps({"items": pods})) == expected
 
 
 @pytest.mark.parametrize(
@@ -90,8 +91,8 @@ def test_a_pod_that_keeps_ending_is_hopeless(reason: str | None, restarts: int, 
         ("a 1/1 Running 0 1m\nb 0/1 Pending 0 1m\nc 1/2 Running 0 1m", "waiting for b Pending, c Running"),
     ],
 )
-def test_only_what_is_waited_for_is_shown(pods: str, expected: str) -> None:
-    assert unfinished(pods) == expected
+def test_the_pod_summary_lists_only_unready_pods(pods: str, expected: str) -> None:
+    assert pod_summary(pods) == expected
 
 
 def test_replicas_are_those_of_the_statefulset() -> None:

@@ -1,4 +1,4 @@
-"""Images and programs without a registry: when they are built, on what, and with which Go."""
+"""Building images and programs without a registry: when, for which architecture, and with which Go."""
 
 import json
 from itertools import pairwise
@@ -16,7 +16,7 @@ from cluster.shell import Shell, StepFailed
 
 
 @pytest.mark.parametrize(
-    ("flag", "remembered", "answers", "expected"),
+    ("flag", "remembered", "reachable", "expected"),
     [
         ("pull", "build", None, "pull"),
         ("build", "pull", True, "build"),
@@ -26,14 +26,16 @@ from cluster.shell import Shell, StepFailed
         ("auto", None, False, "build"),
     ],
 )
-def test_source(flag: Any, remembered: str | None, answers: bool | None, expected: str) -> None:
-    source = sources.decide(flag, remembered, answers)
+def test_the_flag_overrides_the_last_choice_which_overrides_the_probe(
+    flag: Any, remembered: str | None, reachable: bool | None, expected: str
+) -> None:
+    source = sources.decide(flag, remembered, reachable)
     assert source is not None
     assert source.kind == expected
     assert source.reason
 
 
-def test_only_a_probe_decides_the_first_time() -> None:
+def test_the_first_run_needs_a_registry_probe() -> None:
     assert sources.decide("auto", None, None) is None
     assert isinstance(sources.decide("auto", None, False), Source)
 
@@ -55,12 +57,12 @@ def test_the_long_wait_is_announced_only_when_kubernetes_is_compiled(
         (tmp_path / "bin").mkdir()
         (tmp_path / "bin" / "kubernetes").touch()
         Stamp(tmp_path / "bin" / "kubernetes.key").write(cached)
-    settings, told = Settings(root=Path(__file__).parents[2], cache=tmp_path), list[str]()
-    nodeimage.ensure(Shell(tmp_path / "log", tell=told.append), settings, Source("build", "asked for"))
-    assert any("is compiled" in text for text in told) == announced
+    settings, notices = Settings(root=Path(__file__).parents[2], cache=tmp_path), list[str]()
+    nodeimage.ensure(Shell(tmp_path / "log", announce=notices.append), settings, Source("build", "requested"))
+    assert any("Compiling Kubernetes" in text for text in notices) == announced
 
 
-def test_the_base_has_the_updates_of_the_mirror_it_came_from() -> None:
+def test_the_base_image_gets_updates_from_its_own_mirror() -> None:
     lines = base.apt_sources("deb http://mirror.example/debian trixie main\n").splitlines()
     assert [line.split()[1:3] for line in lines] == [
         ["http://mirror.example/debian", "trixie"],
@@ -75,7 +77,7 @@ def test_wheels_are_for_the_architecture_of_the_images(machine: str, suffix: str
 
 
 @pytest.mark.parametrize(
-    ("told", "machine", "expected"),
+    ("target_platform", "machine", "expected"),
     [
         ("", "x86_64", "amd64"),
         ("", "AMD64", "amd64"),
@@ -88,57 +90,65 @@ def test_wheels_are_for_the_architecture_of_the_images(machine: str, suffix: str
         ("linux", "arm64", "arm64"),
     ],
 )
-def test_images_are_for_what_docker_is_told_to_build(told: str, machine: str, expected: str) -> None:
-    assert docker.architecture(machine, told) == expected
+def test_the_architecture_follows_dockers_target_platform(
+    target_platform: str, machine: str, expected: str
+) -> None:
+    assert docker.architecture(machine, target_platform) == expected
 
 
 @pytest.mark.parametrize(
-    ("told", "machine", "sentence"),
+    ("target_platform", "machine", "message"),
     [
         ("linux/s390x", "arm64", "DOCKER_DEFAULT_PLATFORM is 'linux/s390x'"),
         ("", "riscv64", "this machine is riscv64"),
     ],
 )
-def test_other_processors_are_refused(told: str, machine: str, sentence: str) -> None:
-    with pytest.raises(StepFailed, match=f"{sentence}, and the images are for linux/amd64 and linux/arm64"):
-        docker.architecture(machine, told)
+def test_other_architectures_are_rejected(target_platform: str, machine: str, message: str) -> None:
+    with pytest.raises(
+        StepFailed, match=f"{message}, but the images support only linux/amd64 and linux/arm64"
+    ):
+        docker.architecture(machine, target_platform)
 
 
-@pytest.mark.parametrize(("told", "suffix"), [("linux/amd64", "x86_64"), ("linux/arm64", "aarch64")])
+@pytest.mark.parametrize(
+    ("target_platform", "suffix"), [("linux/amd64", "x86_64"), ("linux/arm64", "aarch64")]
+)
 def test_the_wheels_are_for_the_images_and_not_for_this_machine(
-    told: str, suffix: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    target_platform: str, suffix: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    asked: list[str] = []
-    monkeypatch.setenv(docker.PLATFORM, told)
-    monkeypatch.setattr(Shell, "run", lambda _, words, **__: asked.extend(map(str, words)))
+    arguments: list[str] = []
+    monkeypatch.setenv(docker.PLATFORM, target_platform)
+    monkeypatch.setattr(Shell, "run", lambda _, words, **__: arguments.extend(map(str, words)))
     for file in wheels.REQUIREMENTS:
         (tmp_path / file).parent.mkdir(parents=True)
         (tmp_path / file).touch()
     wheels.ensure(Shell(tmp_path / "log"), Settings(root=tmp_path, cache=tmp_path))
-    platforms = {after for before, after in pairwise(asked) if before == "--platform"}
+    platforms = {after for before, after in pairwise(arguments) if before == "--platform"}
     assert platforms
     assert all(name.endswith(suffix) for name in platforms)
 
 
-def docker_with(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, said: str) -> Shell:
-    """A docker that has every image, for the architecture that it says."""
+def docker_with(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, output: str) -> Shell:
+    """Put a fake docker on PATH that reports every image as present, with this architecture."""
     program = tmp_path / "docker"
-    program.write_text(f"#!/bin/sh\necho {said}\n")
+    program.write_text(f"#!/bin/sh\necho {output}\n")
     program.chmod(0o755)
     monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
     return Shell(tmp_path / "log")
 
 
-def test_an_image_for_another_architecture_is_none(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    shell = docker_with(tmp_path, monkeypatch, "arm64")
-    assert docker.has(shell, "x", "arm64")
-    assert not docker.has(shell, "x", "amd64")
-
-
-def test_without_a_registry_no_image_is_made_for_another_machine(
+def test_an_image_for_another_architecture_counts_as_missing(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    own = docker.architecture(told="")
+    shell = docker_with(tmp_path, monkeypatch, "arm64")
+    assert docker.has_image(shell, "x", "arm64")
+    assert not docker.has_image(shell, "x", "amd64")
+
+
+def test_cross_building_the_base_image_needs_a_registry(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    own = docker.architecture(target_platform="")
     (other,) = {"amd64", "arm64"} - {own}
     shell = docker_with(tmp_path, monkeypatch, own)
     monkeypatch.setenv(docker.PLATFORM, f"linux/{other}")
@@ -147,29 +157,29 @@ def test_without_a_registry_no_image_is_made_for_another_machine(
 
 
 def go(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, version: str) -> Path:
-    """A `go` of this version on PATH, which has fetched a newer one; return the folder of that."""
+    """Put a fake `go` of this version on PATH, and return the directory of the toolchain that it "downloads"."""
     folder, program = tmp_path / "fetched", tmp_path / "go"
     for part in ("bin/go", "pkg/tool/linux_amd64/link"):
         (folder / part).parent.mkdir(parents=True)
         (folder / part).touch(0o444)
-    told = json.dumps({"Dir": str(folder)})
-    said = f"go version go{version} linux/amd64"
+    download = json.dumps({"Dir": str(folder)})
+    output = f"go version go{version} linux/amd64"
     program.write_text(
-        f"#!/bin/sh\ncase $1 in version) echo '{said}';; *) echo \"$@\" >&2; echo '{told}';; esac\n"
+        f"#!/bin/sh\ncase $1 in version) echo '{output}';; *) echo \"$@\" >&2; echo '{download}';; esac\n"
     )
     program.chmod(0o755)
     monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
     return folder
 
 
-def test_a_go_that_fetches_its_successor_is_used_as_it_is(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_self_updating_go_is_used_directly(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     go(tmp_path, monkeypatch, "1.21.0")
     assert gobuild.toolchain(Shell(tmp_path / "log")) == Path("go")
 
 
-def test_an_older_one_is_told_what_to_fetch(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_older_go_downloads_the_toolchain_as_a_module(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     folder = go(tmp_path, monkeypatch, "1.19.8")
     assert gobuild.toolchain(Shell(tmp_path / "log")) == folder / "bin" / "go"
     assert (

@@ -7,10 +7,11 @@ import pytest
 
 import synth.settings.presets
 from cluster import deploy, manifests
-from cluster.__main__ import _synth, parser
+from cluster.__main__ import _synth_options, parser
 from cluster.images import builder
 from cluster.kind import health, kind_cluster, status
 from cluster.kind.health import Facts
+from cluster.kubectl import Kubectl
 from cluster.offline import nodeimage
 from cluster.offline.sources import Source
 from cluster.settings import PRESETS, Settings, for_preset
@@ -22,7 +23,7 @@ NOTHING = Facts({}, {}, {}, None, {})
 
 
 class Recorded(Shell):
-    """Remembers what it was to run; every question is answered alike."""
+    """A Shell that records commands instead of running them, and returns the same output for each."""
 
     def __init__(self, log: Path, answer: str = "") -> None:
         super().__init__(log)
@@ -38,24 +39,33 @@ class Recorded(Shell):
         self.commands.append([str(word) for word in command])
         return self._answer
 
+    def kubectl(self, program: Sequence[str]) -> Kubectl:
+        shell = self
 
-def test_two_clusters_share_what_is_costly_and_nothing_that_tells_them_apart() -> None:
+        class RecordedKubectl(Kubectl):
+            def run(self, *arguments: str, **_: Any) -> str:
+                return shell.ask(self.command(*arguments)) or ""
+
+        return RecordedKubectl(program)
+
+
+def test_presets_share_the_cache_but_not_their_state() -> None:
     for path in ("kubeconfig", "state", "logs"):
         assert (getattr(FOUR, path) == getattr(ONE, path)) == (path == "logs")
-    for of in (manifests.folder, kind_cluster.memory, builder.memory):
+    for of in (manifests.folder, kind_cluster.addresses_file, builder.loaded_tags_file):
         assert getattr(of(FOUR), "path", of(FOUR)) != getattr(of(ONE), "path", of(ONE))
     assert FOUR.cache == ONE.cache
     assert not set(FOUR.nodes) & set(ONE.nodes)
     assert FOUR.context != ONE.context
 
 
-def test_the_cluster_of_make_up_is_where_it_was() -> None:
+def test_the_default_preset_keeps_its_state_in_the_cache_root() -> None:
     assert for_preset(FOUR, "kind") == FOUR
     assert FOUR.kubeconfig == Path("/c/kubeconfig")
 
 
 @pytest.mark.parametrize("command", ["up", "status", "down"])
-def test_every_command_takes_a_preset_and_says_how_it_is_typed(command: str) -> None:
+def test_suggested_commands_include_the_preset(command: str) -> None:
     program, *words = ONE.words(command).split()
     assert (program, parser().parse_args(words).preset) == ("kube-flask", "single-node")
     assert parser().parse_args([command]).preset == "kind"
@@ -63,7 +73,7 @@ def test_every_command_takes_a_preset_and_says_how_it_is_typed(command: str) -> 
 
 
 @pytest.mark.parametrize(
-    ("standing", "settings", "other"),
+    ("running", "settings", "other"),
     [
         ((), ONE, None),
         (("kube-flask",) * 4, ONE, "kube-flask"),
@@ -72,10 +82,10 @@ def test_every_command_takes_a_preset_and_says_how_it_is_typed(command: str) -> 
         (("kube-flask-of-mine", "kind"), ONE, None),
     ],
 )
-def test_only_our_other_cluster_is_in_the_way(
-    standing: tuple[str, ...], settings: Settings, other: str | None
+def test_only_another_presets_cluster_conflicts(
+    running: tuple[str, ...], settings: Settings, other: str | None
 ) -> None:
-    found = kind_cluster.in_the_way(standing, settings)
+    found = kind_cluster.conflicting_cluster(running, settings)
     assert (found and found.name) == other
 
 
@@ -83,23 +93,23 @@ def test_a_second_cluster_is_refused_before_anything_is_built(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def built(*_: object) -> str:
-        raise AssertionError("a node image was made for a cluster that has no room")
+        raise AssertionError("a node image was built although another cluster is running")
 
-    monkeypatch.setattr(health, "look", lambda *_: NOTHING)
+    monkeypatch.setattr(health, "observe", lambda *_: NOTHING)
     monkeypatch.setattr(nodeimage, "ensure", built)
     shell = Recorded(tmp_path / "log", answer="kube-flask\nkube-flask")
-    with pytest.raises(StepFailed, match="kube-flask stands and holds port 8080") as refused:
+    with pytest.raises(StepFailed, match="kube-flask is running and uses port 8080") as refused:
         kind_cluster.ensure_image(shell, ONE, Source("build", "x"))
     assert refused.value.advice.startswith("kube-flask down")
 
 
 @pytest.mark.parametrize(("workers", "patched"), [(3, True), (0, False)])
-def test_one_node_gets_none_of_the_machinery_of_several(
+def test_coredns_is_spread_only_if_there_are_workers(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, workers: int, patched: bool
 ) -> None:
     settings = for_preset(Settings(root=tmp_path, cache=tmp_path), "kind" if workers else "single-node")
     monkeypatch.setattr(kind_cluster, "binary", lambda *_: Path("kind"))
-    monkeypatch.setattr(health, "settle", lambda *_: (health.Verdict.ABSENT, "there is none"))
+    monkeypatch.setattr(health, "settle", lambda *_: (health.Verdict.ABSENT, "no cluster exists"))
     monkeypatch.setattr(nodeimage, "ensure", lambda *_: "")
     monkeypatch.setattr(nodeimage, "name", lambda *_: "node:1")
     shell = Recorded(tmp_path / "log")
@@ -110,7 +120,7 @@ def test_one_node_gets_none_of_the_machinery_of_several(
 
 
 @pytest.mark.parametrize("preset", PRESETS)
-def test_the_manifests_are_those_of_the_preset_and_applied_its_way(
+def test_the_preset_selects_the_manifests_and_the_apply_mode(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, preset: Any
 ) -> None:
     (tmp_path / "synth").mkdir()
@@ -130,12 +140,10 @@ def test_the_manifests_are_those_of_the_preset_and_applied_its_way(
     assert shell.commands[-1][-1] == str(manifests.folder(settings))
 
 
-def test_a_setting_of_the_command_line_reaches_synth_and_goes_when_it_is_not_given_again(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_set_options_reach_synth_and_do_not_persist(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (tmp_path / "synth").mkdir()
     plain = Settings(root=tmp_path, cache=tmp_path)
-    told = replace(plain, synth=_synth(parser().parse_args(["up", "--set", "timing=safe"])))
+    with_set = replace(plain, synth=_synth_options(parser().parse_args(["up", "--set", "timing=safe"])))
     shell = Recorded(tmp_path / "log")
 
     def write(command: Sequence[str | Path], **options: Any) -> None:
@@ -143,12 +151,12 @@ def test_a_setting_of_the_command_line_reaches_synth_and_goes_when_it_is_not_giv
         Path(command[-1]).mkdir(parents=True)
 
     monkeypatch.setattr(shell, "run", write)
-    for settings in (told, told, plain):
+    for settings in (with_set, with_set, plain):
         manifests.ensure(shell, settings, {})
     assert ["timing=safe" in command for command in shell.commands] == [True, False]
 
 
-def test_the_primary_is_looked_for_among_all_postgres_pods(
+def test_the_primary_is_found_among_all_postgres_pods(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     settings = for_preset(Settings(root=tmp_path, cache=tmp_path), "single-node")
@@ -159,11 +167,11 @@ def test_the_primary_is_looked_for_among_all_postgres_pods(
     assert status.primary(shell, settings) == "postgres-2"
 
 
-def test_no_preset_is_one_that_synth_does_not_know() -> None:
+def test_synth_knows_every_preset() -> None:
     assert set(PRESETS) <= set(synth.settings.presets.PRESETS)
 
 
-def test_a_platform_without_the_application_is_up_when_its_workloads_are(tmp_path: Path) -> None:
+def test_without_the_todo_application_only_the_rollouts_are_awaited(tmp_path: Path) -> None:
     settings = Settings(root=tmp_path, cache=tmp_path)
     manifests.folder(settings).mkdir()
     (manifests.folder(settings) / "0.yaml").write_text("kind: Deployment\nmetadata: {name: pgpool}\n")
@@ -172,7 +180,16 @@ def test_a_platform_without_the_application_is_up_when_its_workloads_are(tmp_pat
     assert {command[-1] for command in shell.commands} == {"statefulset/postgres", "deployment/pgpool"}
 
 
-def test_who_has_backups_is_told_where_their_passphrase_is(tmp_path: Path) -> None:
+def test_a_wait_that_times_out_reports_the_unfinished_rollout(tmp_path: Path) -> None:
+    settings = Settings(root=tmp_path, cache=tmp_path, ready_timeout_s=0)
+    shell = Recorded(tmp_path / "log")
+    with pytest.raises(StepFailed, match="not ready within 0 s: cannot get the rollout status") as failure:
+        deploy.wait(shell, settings)
+    assert failure.value.advice.endswith("--namespace kube-flask get pods")
+    assert shell.commands[-1][-3:] == ["get", "pods", "--output=wide"]
+
+
+def test_the_backup_secret_is_found_in_the_manifests(tmp_path: Path) -> None:
     source = "        - secret:\n            name: {}\n            items: []\n"
     (tmp_path / "a.yaml").write_text(source.format("mine"))
     assert manifests.backup_secret(tmp_path) == ""

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from rich.console import Console
 
-from cluster.__main__ import only_one, parser
+from cluster.__main__ import exclusive_lock, parser
 from cluster.kind import up
 from cluster.offline.sources import Source
 from cluster.settings import Settings, cache_dir
@@ -23,9 +23,9 @@ def screen(steps: list[Step], logs: Path) -> tuple[bool, str]:
     return succeeded, out.getvalue()
 
 
-def test_the_order_of_a_bring_up(tmp_path: Path) -> None:
+def test_up_runs_its_steps_in_the_order_that_help_lists(tmp_path: Path) -> None:
     settings = Settings(root=tmp_path, cache=tmp_path)
-    assert [s.name for s in up.steps(settings, Source("build", "x"))] == NAMES
+    assert [s.name for s in up.steps(settings, Source("build", "x"))] == list(up.STEP_NAMES) == NAMES
 
 
 @pytest.mark.parametrize(("until", "count"), [(None, 2), ("a", 1), ("b", 2)])
@@ -40,9 +40,11 @@ def test_an_unknown_step_is_refused_with_the_known_ones() -> None:
 
 
 @pytest.mark.parametrize(
-    ("advice", "says"), [("do this", "try: do this"), ("", "try: the same command again")]
+    ("advice", "expected_text"), [("do this", "try: do this"), ("", "try: run the same command again")]
 )
-def test_a_failure_stops_and_shows_log_and_what_to_try(tmp_path: Path, advice: str, says: str) -> None:
+def test_a_failure_stops_and_shows_log_and_what_to_try(
+    tmp_path: Path, advice: str, expected_text: str
+) -> None:
     def fail(shell: Shell) -> str:
         shell.run(["sh", "-c", "echo the reason >&2; exit 3"], advice=advice)
         return ""
@@ -50,7 +52,7 @@ def test_a_failure_stops_and_shows_log_and_what_to_try(tmp_path: Path, advice: s
     succeeded, text = screen([Step("a", "first", fail), Step("b", "second", lambda sh: "")], tmp_path)
     assert not succeeded
     assert "second" not in text
-    assert all(part in text for part in ("the reason", "ended with 3", says, "01-a.log"))
+    assert all(part in text for part in ("the reason", "exited with code 3", expected_text, "01-a.log"))
 
 
 def test_success_shows_outcome_time_and_log(tmp_path: Path) -> None:
@@ -74,7 +76,7 @@ def test_duration(seconds: float, text: str) -> None:
     assert duration(seconds) == text
 
 
-def test_a_command_is_named_without_its_wrapping() -> None:
+def test_short_omits_env_and_the_program_path() -> None:
     assert short(["env", "A=b", "/x/bin/python", "-m", "synth", "--out", "y"]) == "python -m synth"
 
 
@@ -82,7 +84,7 @@ def test_the_tail_leaves_out_empty_lines() -> None:
     assert relevant_tail("a\n\nb\n\n\nc\n", lines=2) == ["b", "c"]
 
 
-def test_a_question_that_hangs_is_given_up(tmp_path: Path) -> None:
+def test_a_command_that_hangs_is_missing_or_fails_returns_no_output(tmp_path: Path) -> None:
     shell = Shell(tmp_path / "log")
     assert shell.ask(["sleep", "5"], timeout_s=0.1) is None
     assert shell.ask(["no-such-program"]) is None
@@ -90,7 +92,7 @@ def test_a_question_that_hangs_is_given_up(tmp_path: Path) -> None:
         shell.need(["false"])
 
 
-def test_what_runs_ends_with_its_caller(tmp_path: Path) -> None:
+def test_a_child_process_dies_with_its_parent(tmp_path: Path) -> None:
     code = (
         f"from cluster.shell import Shell; Shell(__import__('pathlib').Path({str(tmp_path / 'log')!r})).run("
     )
@@ -107,10 +109,10 @@ def test_what_runs_ends_with_its_caller(tmp_path: Path) -> None:
         time.sleep(0.01)
 
 
-def test_only_one_at_a_time(tmp_path: Path) -> None:
+def test_only_one_command_holds_the_lock(tmp_path: Path) -> None:
     settings = Settings(root=tmp_path, cache=tmp_path / "cache")
-    with only_one(settings), pytest.raises(SystemExit, match="another"), only_one(settings):
-        raise AssertionError("two bring-ups at once")
+    with exclusive_lock(settings), pytest.raises(SystemExit, match="another"), exclusive_lock(settings):
+        raise AssertionError("the lock was acquired twice")
 
 
 @pytest.mark.parametrize(
@@ -120,7 +122,7 @@ def test_cache_dir(environment: dict[str, str], end: str) -> None:
     assert str(cache_dir(environment)).endswith(end)
 
 
-def test_the_flags_are_refused_with_the_choices(capsys: pytest.CaptureFixture[str]) -> None:
+def test_an_invalid_flag_value_is_rejected_with_the_choices(capsys: pytest.CaptureFixture[str]) -> None:
     with pytest.raises(SystemExit):
         parser().parse_args(["up", "--images", "maybe"])
     assert "auto" in capsys.readouterr().err

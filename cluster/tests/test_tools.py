@@ -1,4 +1,4 @@
-"""Which programs a bring-up needs, and how those that are not there are got."""
+"""Which programs `up` needs, and how missing ones are installed."""
 
 from pathlib import Path
 
@@ -6,7 +6,7 @@ import pytest
 
 from cluster import tools
 from cluster.shell import Shell, StepFailed
-from cluster.tools import DEBOOTSTRAP, DOCKER, DOCKERD, GO, missing_message, missing_tools, wanted_tools
+from cluster.tools import DEBOOTSTRAP, DOCKER, DOCKERD, GO, missing_message, missing_tools, required_tools
 from cluster.versions import at_least
 
 
@@ -19,10 +19,10 @@ from cluster.versions import at_least
         (True, True, True, True, {DOCKER, DEBOOTSTRAP, GO}),
     ],
 )
-def test_only_what_will_be_called_is_wanted(
+def test_only_programs_that_will_be_called_are_required(
     engine: bool, linux: bool, building: bool, kind: bool, expected: set[object]
 ) -> None:
-    wanted = wanted_tools(engine_answers=engine, linux=linux, building=building, has_kind=kind)
+    wanted = required_tools(engine_running=engine, linux=linux, building=building, has_kind=kind)
     assert {t for t in wanted if t.program not in ("ip", "iptables")} == expected
 
 
@@ -42,7 +42,7 @@ def test_one_message_lists_everything_missing_with_versions() -> None:
         (False, False, False, None),
     ],
 )
-def test_the_plugin_is_preferred_and_the_older_program_installed_where_that_is_possible(
+def test_the_compose_plugin_is_preferred_and_docker_compose_is_installed_as_a_fallback(
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
     plugin: bool,
@@ -74,12 +74,12 @@ def test_the_plugin_is_preferred_and_the_older_program_installed_where_that_is_p
         ("", False),
     ],
 )
-def test_debian_and_its_children(text: str, expected: bool) -> None:
+def test_debian_and_its_derivatives_are_recognised(text: str, expected: bool) -> None:
     assert tools.is_debian_like(text) is expected
 
 
 @pytest.mark.parametrize(
-    ("said", "wanted", "enough"),
+    ("output", "wanted", "enough"),
     [
         ("kind v0.33.0 go1.26.8 linux/amd64", "0.33.0", True),
         ("kind v0.9.0", "0.33.0", False),
@@ -88,5 +88,5 @@ def test_debian_and_its_children(text: str, expected: bool) -> None:
         ("nonsense", "1.21", False),
     ],
 )
-def test_versions_compare_as_numbers(said: str, wanted: str, enough: bool) -> None:
-    assert at_least(said, wanted) is enough
+def test_versions_compare_as_numbers(output: str, wanted: str, enough: bool) -> None:
+    assert at_least(output, wanted) is enough

@@ -1,4 +1,4 @@
-"""The program of a clone: made and linked by `make install`, named in messages as it can be typed."""
+"""The `kube-flask` command of a clone: `make install` links it, and messages show a path that works."""
 
 from __future__ import annotations
 
@@ -20,10 +20,10 @@ def install(folder: Path) -> subprocess.CompletedProcess[str]:
     return subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
 
 
-def test_the_linked_program_works_in_a_folder_of_ones_own(tmp_path: Path) -> None:
-    said = install(tmp_path / "bin").stdout.splitlines()
-    assert "is not on PATH" in said[-2]
-    assert said[-1].startswith("next: kube-flask up ")
+def test_the_linked_program_works_from_any_directory(tmp_path: Path) -> None:
+    output = install(tmp_path / "bin").stdout.splitlines()
+    assert "is not on PATH" in output[-2]
+    assert output[-1].startswith("next: kube-flask up ")
     assert install(tmp_path / "bin").returncode == 0
     (tmp_path / "my.yaml").write_text("images: {registry: corp.example/db}\n")
     words = [tmp_path / "bin" / "kube-flask", "synth", "--settings", "my.yaml", "--out", "-"]
@@ -36,7 +36,7 @@ def test_the_linked_program_works_in_a_folder_of_ones_own(tmp_path: Path) -> Non
 
 
 @pytest.mark.parametrize("target", ["", "/nowhere/kube-flask"])
-def test_somebody_elses_program_stays(tmp_path: Path, target: str) -> None:
+def test_install_does_not_overwrite_another_program(tmp_path: Path, target: str) -> None:
     there = tmp_path / "kube-flask"
     there.symlink_to(target) if target else there.write_text("mine")
     done = install(tmp_path)
@@ -44,7 +44,7 @@ def test_somebody_elses_program_stays(tmp_path: Path, target: str) -> None:
     assert os.readlink(there) == target if target else there.read_text() == "mine"
 
 
-def test_commands_are_named_as_they_can_be_typed_here(
+def test_suggested_commands_use_the_full_path_unless_the_program_is_on_path(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     own = tmp_path / "bin" / "kube-flask"

@@ -1,4 +1,4 @@
-"""The package as a stranger meets it: built, installed into an empty environment, used in an empty folder."""
+"""The package as a new user gets it: built, installed into an empty environment, and run in an empty directory."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ def run(*command: str | Path, **more: object) -> str:
 
 @pytest.fixture(scope="module")
 def checkout(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A repository with the present files, and others that nobody wants to publish."""
+    """A git repository with the current files, plus ignored and untracked files that must not be published."""
     folder = tmp_path_factory.mktemp("checkout")
     names = run("git", "-C", ROOT, "ls-files", "-z", "--cached", "--others", "--exclude-standard").split("\0")
     for name in (name for name in names if (ROOT / name).is_file()):
@@ -81,7 +81,7 @@ def wheel(checkout: Path, python: Path, tmp_path_factory: pytest.TempPathFactory
 
 
 def installed(python: Path) -> dict[str, int]:
-    """Everything in site-packages, with its time."""
+    """Return every path in site-packages with its modification time."""
     (packages,) = python.parents[1].glob("lib/python3*/site-packages")
     return {str(path.relative_to(packages)): path.stat().st_mtime_ns for path in packages.rglob("*")}
 
@@ -94,19 +94,19 @@ def contents(wheel: Path) -> dict[str, tuple[int, int]]:
 def test_the_same_wheel_comes_from_git_and_from_an_sdist(
     checkout: Path, python: Path, wheel: Path, tmp_path: Path
 ) -> None:
-    """So it installs and works as the one below does."""
+    """The tests below install only the wheel, so this extends them to the other two sources."""
     tools, made = tmp_path / "tools", tmp_path / "made"
     run(python, "-m", "pip", "install", "--quiet", "--no-compile", "--target", tools, "hatchling")
-    told = {**os.environ, "PYTHONPATH": str(tools)}
+    variables = {**os.environ, "PYTHONPATH": str(tools)}
     run(
         *(python, "-m", "hatchling", "build", "--target", "sdist", "--directory", tmp_path),
         cwd=checkout,
-        env=told,
+        env=variables,
     )
     (archive,) = tmp_path.glob("*.tar.gz")
     for name, source in (("git", f"git+file://{checkout}"), ("sdist", archive)):
         options = ("--quiet", "--no-deps", "--no-build-isolation", "--wheel-dir", made / name)
-        run(python, "-m", "pip", "wheel", *options, source, env=told)
+        run(python, "-m", "pip", "wheel", *options, source, env=variables)
         (same,) = (made / name).iterdir()
         assert contents(same) == contents(wheel)
 
@@ -118,8 +118,10 @@ def test_a_wheel_holds_what_git_tracks_and_no_test(wheel: Path) -> None:
     assert not [name for name in names for other in (*IGNORED, UNTRACKED, "tests/") if other in name]
 
 
-def test_the_installed_wheel_does_the_main_job(wheel: Path, python: Path, tmp_path: Path) -> None:
-    """Several first starts at once, in an empty folder with an empty cache; one of them writes what dist/ has."""
+def test_the_installed_wheel_generates_the_committed_manifests(
+    wheel: Path, python: Path, tmp_path: Path
+) -> None:
+    """Several commands start concurrently with an empty cache, to test the first-run copy as well."""
     run(python, "-m", "pip", "install", "--quiet", wheel)
     before = installed(python)
     assert not {name.partition("/")[0] for name in before} & {
@@ -137,16 +139,16 @@ def test_the_installed_wheel_does_the_main_job(wheel: Path, python: Path, tmp_pa
         )
         for command in commands
     ]
-    said = [start.communicate()[0] for start in starts]
+    output = [start.communicate()[0] for start in starts]
     assert [start.returncode for start in starts] == [0] * len(commands)
-    assert all("usage:" in help for help in said[2:])
+    assert all("usage:" in help for help in output[2:])
     assert len(list((tmp_path / "cache" / "kube-flask" / "program").iterdir())) == 1
     for name in (path.name for path in (ROOT / "dist").iterdir()):
         assert (tmp_path / "dist" / name).read_bytes() == (ROOT / "dist" / name).read_bytes()
     assert installed(python) == before
 
 
-def test_a_missing_extra_is_named_with_the_command_that_brings_it(python: Path, tmp_path: Path) -> None:
+def test_a_missing_extra_is_reported_with_the_pip_command(python: Path, tmp_path: Path) -> None:
     done = subprocess.run(
         [python.parent / "kube-flask", "chaos", "heal"],
         cwd=tmp_path,
@@ -159,28 +161,36 @@ def test_a_missing_extra_is_named_with_the_command_that_brings_it(python: Path, 
     assert "-m pip install 'kube-flask[chaos]'`" in done.stderr
 
 
-def test_with_the_extra_it_judges_a_history(wheel: Path, python: Path, tmp_path: Path) -> None:
+def test_the_chaos_extra_can_check_a_history(wheel: Path, python: Path, tmp_path: Path) -> None:
     run(python, "-m", "pip", "install", "--quiet", "--no-compile", f"{wheel}[chaos]")
-    said = run(python.parent / "kube-flask", "chaos", "judge", HISTORY, cwd=tmp_path)
-    assert said.startswith("PASSED")
+    output = run(python.parent / "kube-flask", "chaos", "judge", HISTORY, cwd=tmp_path)
+    assert output.startswith("PASSED")
 
 
-def test_a_release_names_its_images_by_digest(checkout: Path, python: Path, tmp_path: Path) -> None:
-    """The workflow's own script, with a docker that only writes down what it was told."""
-    stand_in = tmp_path / "docker"
-    stand_in.write_text(DOCKER)
-    stand_in.chmod(0o755)
-    told = {"REGISTRY": "ghcr.io/me/kube-flask", "VERSION": "1.2", "GITHUB_REPOSITORY": "Me/kube-flask"}
+def test_a_release_pins_its_images_by_digest(checkout: Path, python: Path, tmp_path: Path) -> None:
+    """Runs the workflow's script with a fake docker that only logs its arguments."""
+    fake_docker = tmp_path / "docker"
+    fake_docker.write_text(DOCKER)
+    fake_docker.chmod(0o755)
+    variables = {"REGISTRY": "ghcr.io/me/kube-flask", "VERSION": "1.2", "GITHUB_REPOSITORY": "Me/kube-flask"}
     output = tmp_path / "output"
-    told |= {"PYTHON": str(python), "GH_TOKEN": "token", "GITHUB_ACTOR": "me", "GITHUB_OUTPUT": str(output)}
+    variables |= {
+        "PYTHON": str(python),
+        "GH_TOKEN": "token",
+        "GITHUB_ACTOR": "me",
+        "GITHUB_OUTPUT": str(output),
+    }
     path = f"{tmp_path}:{os.environ['PATH']}"
-    run("bash", checkout / ".github/workflows/publish.sh", env={**os.environ, **told, "PATH": path})
+    run("bash", checkout / ".github/workflows/publish.sh", env={**os.environ, **variables, "PATH": path})
     text = (checkout / "build/release/kube-flask.yaml").read_text()
     images = {line.split()[-1] for line in text.splitlines() if line.strip().startswith("image: ")}
-    assert images == {f"{told['REGISTRY']}/{name}:1.2@{DIGEST}" for name in ("todo", "postgres", "pgpool")}
+    assert images == {
+        f"{variables['REGISTRY']}/{name}:1.2@{DIGEST}" for name in ("todo", "postgres", "pgpool")
+    }
     assert text.count("kind: Deployment") == 2
     signed = output.read_text().splitlines()[1:-1]
     assert signed == [
-        f"{DIGEST.partition(':')[2]}  {told['REGISTRY']}/{name}" for name in ("todo", "postgres", "pgpool")
+        f"{DIGEST.partition(':')[2]}  {variables['REGISTRY']}/{name}"
+        for name in ("todo", "postgres", "pgpool")
     ]
     assert (tmp_path / "log").read_text().count("--platform linux/amd64,linux/arm64") == 3

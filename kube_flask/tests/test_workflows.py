@@ -1,4 +1,4 @@
-"""What the workflows are allowed, and whose programs they run."""
+"""The GitHub workflows' permissions, and the pinning of their third-party code."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ FOLDER = Path(__file__).parents[2] / ".github" / "workflows"
 WORKFLOWS: dict[str, Any] = {path.name: yaml.safe_load(path.read_text()) for path in FOLDER.glob("*.yml")}
 STEPS = [step for flow in WORKFLOWS.values() for job in flow["jobs"].values() for step in job["steps"]]
 WRITES = ("publish.sh images", "gh release create")
-"""What needs the token."""
+"""The commands that need the token."""
 
 
 def test_only_the_steps_that_write_with_the_token_have_it() -> None:
@@ -27,7 +27,7 @@ def test_only_the_steps_that_write_with_the_token_have_it() -> None:
 
 
 @pytest.mark.parametrize("step", [step for step in STEPS if "uses" in step], ids=lambda step: step["uses"])
-def test_what_others_wrote_is_pinned(step: dict[str, Any]) -> None:
+def test_third_party_actions_and_images_are_pinned(step: dict[str, Any]) -> None:
     assert re.fullmatch(r"[-\w]+/[-\w]+@[0-9a-f]{40}", step["uses"])
     images = re.findall(r"\w+/\w+:\S+", " ".join(map(str, step.get("with", {}).values())))
     assert all(re.search(r"@sha256:[0-9a-f]{64}$", image) for image in images)

@@ -1,4 +1,4 @@
-"""Settings and facts that several tables share."""
+"""Settings and facts shared by the GKE tests."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ ZONES = ("us-central1-a", "us-central1-b", "us-central1-c", "us-central1-f")
 
 
 def made(**given: Any) -> GkeSettings:
-    """Return settings of the project that all tests use, changed by what is given."""
+    """Return the settings of the test project, with the given overrides."""
     defaults = {"root": Path("/repository"), "cache": Path("/cache"), "project": "my-shop-1234"}
     return GkeSettings(**defaults | given)
 
@@ -41,4 +41,4 @@ ALL = Facts(
     volumes=DISKS,
     disks=DISKS,
 )
-"""Everything is there, as after a bring-up."""
+"""The state after a successful `up`."""

@@ -1,7 +1,7 @@
-"""The stand-in for gcloud and kubectl: it answers as in a recorded run, and insists on the same commands in order.
+"""A fake gcloud and kubectl that replay a recording, and require the same commands in the same order.
 
-A recording is `$ COMMAND` lines, each with what the command printed; `! ` begins what it said when it failed. The
-commands were taken by gcloud 578.0.0's own argument parser when they were recorded.
+A recording consists of `$ COMMAND` lines, each followed by its output. Output that starts with `! ` is the stderr of a
+failed command. The commands were validated by gcloud 578.0.0's argument parser when they were recorded.
 """
 
 from __future__ import annotations
@@ -29,44 +29,44 @@ START = subprocess.Popen
 
 
 def parts(name: str) -> list[tuple[str, str]]:
-    """Return the commands of a recording, each with its answer."""
+    """Return the commands of a recording, each with its output."""
     found = re.split(r"^\$ ", (FOLDER / f"{name}.txt").read_text(), flags=re.MULTILINE)[1:]
     return [(command, answer) for command, _, answer in (part.partition("\n") for part in found)]
 
 
 class Tools:
-    """Takes the place of `subprocess.Popen`, so that nothing but answers is printed by a real process."""
+    """Replaces `subprocess.Popen`, so that every command becomes a shell that prints the recorded output."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch, home: Path) -> None:
         self.left: list[tuple[str, str]] = []
         monkeypatch.setenv("XDG_CACHE_HOME", str(home))
         self.cache = cache_dir(os.environ) / "gke" / "my-shop-1234_us-central1_kube-flask"
         monkeypatch.setattr(subprocess, "Popen", self.started)
-        monkeypatch.setattr(tool, "found", lambda: "all there")
+        monkeypatch.setattr(tool, "found", lambda: "all installed")
         monkeypatch.setattr(waiting, "POLL_S", 0.0)
         monkeypatch.setattr(deploy, "round_trip", lambda url: None)
         monkeypatch.setattr(cli.publish, "by_content", self.wanted)
 
     @staticmethod
     def wanted(settings: object, source: object, registry: str) -> dict[str, str]:
-        """Return our images as if they never changed."""
+        """Return the image references with fixed tags."""
         return {name: f"{registry}/{name}:1" for name in ("pgpool", "postgres", "todo")}
 
     def plain(self, words: Sequence[str]) -> str:
-        """Return a command as recordings have it: without what differs between machines."""
+        """Normalize a command as in the recordings, without machine-specific paths."""
         line = shlex.join(words[len(PREFIX) :] if tuple(words[: len(PREFIX)]) == PREFIX else words)
         line = line.replace(str(self.cache), "CACHE").replace(sys.executable, "python")
         return re.sub(r"^\S+/kubectl ", "kubectl ", line)
 
     def started(self, args: Sequence[object], **options: Any) -> subprocess.Popen[Any]:
-        """Print the recorded answer, by a process that is as real as the tool's."""
+        """Check that the command is the next recorded one, and start a process that prints its output."""
         expected, answer = self.left.pop(0) if self.left else ("nothing more", "")
         assert self.plain([str(word) for word in args]) == expected
         script = 'printf %s "$0" >&2; exit 1' if answer.startswith("! ") else 'printf %s "$0"'
         return START(["sh", "-c", script, answer.removeprefix("! ")], **options)
 
     def run(self, answers: Sequence[tuple[str, str]], *words: str) -> int:
-        """Run `kube-flask ... --on gke`; what was not asked for stays in `left`."""
+        """Run `kube-flask ... --on gke`. Recorded commands that did not run remain in `left`."""
         self.left = list(answers)
         try:
             return main([*words, *ON, *(("--images", "build") if words[0] == "up" else ())])

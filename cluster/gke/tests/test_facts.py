@@ -1,4 +1,4 @@
-"""What the answers of gcloud and kubectl tell, where the recorded runs do not show it."""
+"""Parsing gcloud's and kubectl's output, for the cases that the recordings do not cover."""
 
 import json
 from typing import Any
@@ -12,7 +12,7 @@ from cluster.gke.settings import DISK_LABEL, LABEL
 from cluster.gke.tests.examples import SETTINGS
 
 OURS, DATABASE = {LABEL: "kube-flask"}, {DISK_LABEL: "kube-flask"}
-# As GKE labels what its nodes attach: the node pool's label is on volumes, too.
+# The labels that GKE puts on an attached disk. Data volumes get the node pool's label too.
 ATTACHED = {**OURS, "goog-gke-volume": "", "goog-k8s-node-pool-name": "default-pool"}
 CLUSTER: dict[str, Any] = {"name": "kube-flask", "location": "us-central1", "status": "RUNNING"}
 MEMBER = f"serviceAccount:{SETTINGS.node_account}"
@@ -25,8 +25,8 @@ def disk(name: str, labels: dict[str, str], zone: str = "us-central1-a", **more:
 
 def volume(**spec: Any) -> dict[str, Any]:
     csi = {"driver": facts.DRIVER, "volumeHandle": "projects/p/zones/us-central1-a/disks/d-0"}
-    told = {"capacity": {"storage": "20Gi"}, "csi": csi, "claimRef": {"namespace": "kube-flask"}}
-    return {"items": [{"metadata": {"name": "pv-0"}, "spec": told | spec}]}
+    defaults = {"capacity": {"storage": "20Gi"}, "csi": csi, "claimRef": {"namespace": "kube-flask"}}
+    return {"items": [{"metadata": {"name": "pv-0"}, "spec": defaults | spec}]}
 
 
 def operation(target: str, status: str = "RUNNING") -> list[dict[str, str]]:
@@ -38,7 +38,7 @@ def operation(target: str, status: str = "RUNNING") -> list[dict[str, str]]:
     [
         ("account", [], ""),
         ("project_state", {"lifecycleState": "DELETE_REQUESTED"}, "DELETE_REQUESTED"),
-        # An AI zone goes down with the one that it is named after.
+        # AI zones are skipped, because they fail together with their parent zone.
         (
             "zones",
             [
@@ -103,9 +103,9 @@ def operation(target: str, status: str = "RUNNING") -> list[dict[str, str]]:
         ),
     ],
 )
-def test_what_an_answer_tells(name: str, answer: Any, expected: Any) -> None:
+def test_query_output_is_parsed(name: str, answer: Any, expected: Any) -> None:
     assert read(name, answer, SETTINGS) == expected
 
 
-def test_every_question_fills_a_field() -> None:
-    assert {"wanted", *COMMANDS["questions"]} == set(Facts.__dataclass_fields__)
+def test_every_query_has_a_field() -> None:
+    assert {"wanted", *COMMANDS["queries"]} == set(Facts.__dataclass_fields__)

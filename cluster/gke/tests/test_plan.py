@@ -14,7 +14,7 @@ MAKING, STOPPING = replace(RUNNING, status="PROVISIONING"), replace(RUNNING, sta
 FOREIGN = replace(ALL, cluster=replace(RUNNING, ours=False), repository=False, node_account=False)
 
 
-def left(things: plan.Things) -> set[str]:
+def left(things: plan.Pending) -> set[str]:
     return {name for name, some in things.items() if some} - {"always", "manifests"}
 
 
@@ -26,7 +26,7 @@ def left(things: plan.Things) -> set[str]:
         (replace(ALL, services=frozenset({"compute.googleapis.com"})), {"apis"}),
         (replace(ALL, readers=frozenset({"roles/owner"})), {"reader"}),
         (replace(EMPTY, operation="op"), {"operation", "cluster"}),
-        # An upgrade of nodes may take hours, and the platform runs meanwhile.
+        # `up` does not wait for a node upgrade: it can take hours, and the cluster stays usable.
         (replace(ALL, operation="op"), set()),
         (replace(ALL, cluster=MAKING, operation="op"), {"operation"}),
         (replace(ALL, cluster=STOPPING, operation="op"), {"operation", "cluster"}),
@@ -34,8 +34,8 @@ def left(things: plan.Things) -> set[str]:
         (replace(ALL, disks=DISKS[:1]), {"unlabelled"}),
     ],
 )
-def test_what_up_still_has_to_make(facts: Facts, expected: set[str]) -> None:
-    assert left(plan.to_make(SETTINGS, facts)) == expected
+def test_up_creates_only_the_missing_resources(facts: Facts, expected: set[str]) -> None:
+    assert left(plan.to_create(SETTINGS, facts)) == expected
 
 
 @pytest.mark.parametrize(
@@ -48,41 +48,41 @@ def test_what_up_still_has_to_make(facts: Facts, expected: set[str]) -> None:
         (replace(NOTHING, cluster=STOPPING, operation="op"), {"operation"}),
         (replace(NOTHING, cluster=replace(RUNNING, status="ERROR")), {"cluster"}),
         (replace(NOTHING, volumes=DISKS[1:]), {"unlabelled"}),
-        # The database's disks go only when that is said.
+        # The database disks are deleted only with --delete-disks.
         (replace(NOTHING, disks=DISKS), set()),
     ],
 )
-def test_what_down_still_has_to_remove(facts: Facts, expected: set[str]) -> None:
+def test_down_deletes_only_our_remaining_resources(facts: Facts, expected: set[str]) -> None:
     assert left(plan.to_remove(SETTINGS, facts)) == expected
 
 
 @pytest.mark.parametrize("status", ["PROVISIONING", "ERROR", "STOPPING"])
-def test_only_a_cluster_of_ours_that_can_answer_is_asked(status: str) -> None:
+def test_only_a_running_cluster_with_our_label_counts_as_reachable(status: str) -> None:
     assert plan.standing(ALL)
     assert not plan.standing(replace(ALL, cluster=replace(RUNNING, status=status)))
     assert not plan.standing(FOREIGN)
 
 
-def test_every_command_has_its_things() -> None:
-    def remove(s: GkeSettings, f: Facts) -> plan.Things:
+def test_every_command_renders_and_names_the_project() -> None:
+    def remove(s: GkeSettings, f: Facts) -> plan.Pending:
         return plan.to_remove(s, f, DISKS)
 
-    for outlines, things in ((UP, plan.to_make), ([*INSIDE, *DOWN], remove)):
+    for outlines, things in ((UP, plan.to_create), ([*INSIDE, *DOWN], remove)):
         lines = [line for one in outlines for line in Run(SETTINGS, things, facts=EMPTY).commands(one)]
         for line in lines:
-            # None depends on gcloud's own project.
+            # No command may depend on gcloud's default project.
             assert "gcloud" not in line or "configure-docker" in line or "my-shop-1234" in line
 
 
 @pytest.mark.parametrize("facts", [ALL, EMPTY])
-def test_nothing_stops_a_bring_up_that_is_well(facts: Facts) -> None:
+def test_all_checks_pass_in_a_healthy_project(facts: Facts) -> None:
     assert {plan.check(one.name, SETTINGS, facts) for one in UP} == {""}
 
 
 @pytest.mark.parametrize(
-    ("step", "settings", "facts", "sentence", "advice"),
+    ("step", "settings", "facts", "message", "advice"),
     [
-        ("login", SETTINGS, Facts(), "nobody is logged in", "gcloud auth login"),
+        ("login", SETTINGS, Facts(), "gcloud is not logged in", "gcloud auth login"),
         (
             "project",
             SETTINGS,
@@ -94,15 +94,21 @@ def test_nothing_stops_a_bring_up_that_is_well(facts: Facts) -> None:
             "zones",
             made(zones=("us-central1-a", "us-central1-z")),
             EMPTY,
-            "us-central1-z of --zones is not up; up are: us-central1-a",
+            "us-central1-z in --zones is not available; available: us-central1-a",
             "--zones",
         ),
-        ("zones", SETTINGS, replace(EMPTY, zones=ZONES[:1]), "fewer than two zones are up", "--region"),
+        (
+            "zones",
+            SETTINGS,
+            replace(EMPTY, zones=ZONES[:1]),
+            "fewer than two zones are available",
+            "--region",
+        ),
         (
             "zones",
             SETTINGS,
             replace(EMPTY, quota={"CPUS": 6.0}),
-            "does not hold 4 nodes of e2-standard-2 (CPUS: 8 needed, 6 left)",
+            "too low for 4 nodes of e2-standard-2 (CPUS: 8 needed, 6 left)",
             "--region",
         ),
         (
@@ -110,37 +116,37 @@ def test_nothing_stops_a_bring_up_that_is_well(facts: Facts) -> None:
             made(machine_type="n2-standard-4"),
             replace(EMPTY, quota={"CPUS": 24.0, "N2_CPUS": 8.0}, cpus={"CPUS_ALL_REGIONS": 4.0}),
             "(N2_CPUS: 16 needed, 8 left, CPUS_ALL_REGIONS: 16 needed, 4 left)",
-            "ask for more under IAM",
+            "request an increase under IAM",
         ),
-        ("registry", SETTINGS, FOREIGN, "the repository kube-flask is there and was not made", "--name"),
+        ("registry", SETTINGS, FOREIGN, "the repository kube-flask exists but was not created", "--name"),
         ("account", SETTINGS, FOREIGN, "the service account kube-flask-nodes@my-shop-1234", "--name"),
         ("cluster", SETTINGS, FOREIGN, "not carry the label made-by-kube-flask=kube-flask", "--name"),
-        ("whose", SETTINGS, FOREIGN, "not carry the label made-by-kube-flask=kube-flask", "--name"),
+        ("ownership", SETTINGS, FOREIGN, "not carry the label made-by-kube-flask=kube-flask", "--name"),
         (
             "cluster",
             SETTINGS,
             replace(ALL, cluster=replace(RUNNING, status="ERROR", message="only 1 nodes have registered")),
-            "is half made and stays so: only 1 nodes have registered",
+            "is in the state ERROR and will not recover: only 1 nodes have registered",
             "kube-flask down --on gke --project my-shop-1234 --region us-central1",
         ),
     ],
 )
-def test_when_not_to_go_on(
-    step: str, settings: GkeSettings, facts: Facts, sentence: str, advice: str
+def test_a_failed_check_stops_with_a_message_and_advice(
+    step: str, settings: GkeSettings, facts: Facts, message: str, advice: str
 ) -> None:
     with pytest.raises(StepFailed) as refusal:
         plan.check(step, settings, facts)
-    assert sentence in str(refusal.value)
+    assert message in str(refusal.value)
     assert advice in refusal.value.advice
 
 
-def test_what_is_half_made_can_be_removed() -> None:
+def test_a_cluster_in_the_error_state_can_be_deleted() -> None:
     assert plan.guard("cluster", SETTINGS, replace(ALL, cluster=replace(RUNNING, status="ERROR"))) == ""
 
 
-def test_without_room_for_an_upgrade_it_goes_on_and_says_what_to_ask_for() -> None:
+def test_too_little_quota_for_an_upgrade_is_only_a_warning() -> None:
     warning = plan.check("zones", made(nodes_per_zone=3), EMPTY)
-    assert "holds no upgrade of 6 nodes of e2-standard-2 (CPUS_ALL_REGIONS: 16 needed, 12 left, " in warning
+    assert "too low to upgrade 6 nodes of e2-standard-2 (CPUS_ALL_REGIONS: 16 needed, 12 left, " in warning
 
 
 @pytest.mark.parametrize(
@@ -150,19 +156,19 @@ def test_without_room_for_an_upgrade_it_goes_on_and_says_what_to_ask_for() -> No
         (SETTINGS, NOTHING, ZONES[:2], False),
         (SETTINGS, replace(EMPTY, zones=ZONES[1:]), ZONES[1:3], False),
         (made(zones=ZONES[1:], private_nodes=True), EMPTY, ZONES[1:], True),
-        # Some new projects have four addresses.
+        # Some new projects have a quota of only four IP addresses.
         (SETTINGS, replace(EMPTY, quota={"IN_USE_ADDRESSES": 4.0}), ZONES[:2], True),
     ],
 )
-def test_where_the_nodes_are_and_whether_they_have_addresses(
+def test_zones_and_private_nodes_follow_the_settings_and_quota(
     settings: GkeSettings, facts: Facts, zones: tuple[str, ...], private: bool
 ) -> None:
-    told = {"zones": ",".join(zones), "private": "--enable-private-nodes" if private else ""}
-    assert plan.to_make(settings, facts)["cluster"] == [told]
+    expected = {"zones": ",".join(zones), "private": "--enable-private-nodes" if private else ""}
+    assert plan.to_create(settings, facts)["cluster"] == [expected]
 
 
 @pytest.mark.parametrize(
-    ("nodes", "machine", "told", "building"),
+    ("nodes", "machine", "target_platform", "building"),
     [
         ("e2-standard-2", "x86_64", "", ""),
         ("e2-standard-2", "arm64", "", "amd64"),
@@ -172,8 +178,8 @@ def test_where_the_nodes_are_and_whether_they_have_addresses(
         ("e2-standard-2", "arm64", "linux/s390x", "amd64"),
     ],
 )
-def test_images_fit_the_nodes_whatever_is_built_by_default(
-    nodes: str, machine: str, told: str, building: str
+def test_images_are_built_for_the_nodes_architecture(
+    nodes: str, machine: str, target_platform: str, building: str
 ) -> None:
     expected = f"env DOCKER_DEFAULT_PLATFORM=linux/{building}" if building else ""
-    assert plan.platform(made(machine_type=nodes), machine, told) == expected
+    assert plan.platform(made(machine_type=nodes), machine, target_platform) == expected

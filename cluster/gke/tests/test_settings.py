@@ -8,35 +8,38 @@ from cluster.__main__ import main
 from cluster.gke.tests.examples import SETTINGS, made
 
 WRONG: list[tuple[dict[str, Any], str]] = [
-    ({"project": ""}, "--project is ''; write the project's id"),
+    ({"project": ""}, "--project is ''; use the project ID"),
     ({"project": "My Shop"}, "--project is 'My Shop'"),
-    ({"region": "us-central1-a"}, "which is a zone; write its region, us-central1"),
-    ({"region": "Iowa"}, "--region is 'Iowa'; write a region such as us-central1"),
-    ({"name": "x" * 25}, "write at most 24 of a-z"),
+    ({"region": "us-central1-a"}, "which is a zone; use its region, us-central1"),
+    ({"region": "Iowa"}, "--region is 'Iowa'; use a region such as us-central1"),
+    ({"name": "x" * 25}, "use at most 24 characters from a-z"),
     ({"name": "../x"}, "--name is '../x'"),
-    ({"zones": ("us-central1-a", "us-east1-b")}, "--zones has 'us-east1-b'; write zones of us-central1"),
-    ({"zones": ("us-central1-a",)}, "--zones has 1; give at least 2, so that one can be lost"),
+    ({"zones": ("us-central1-a", "us-east1-b")}, "--zones has 'us-east1-b'; use zones of us-central1"),
+    ({"zones": ("us-central1-a",)}, "--zones has 1; give at least 2, so that one zone can fail"),
     ({"zones": ("us-central1-a", "us-central1-b", "us-central1-a")}, "--zones has one zone twice"),
-    ({"machine_type": "e2-medium"}, "write a predefined one of at least 2 cores"),
-    ({"machine_type": "n1-standard-1"}, "write a predefined one of at least 2 cores"),
-    ({"machine_type": "n4-standard-4"}, "which takes no persistent disk; write one such as e2-standard-2"),
-    ({"machine_type": "c4a-standard-4"}, "which takes no persistent disk"),
-    ({"nodes_per_zone": 1}, "--nodes-per-zone is 1; with 2 zones write 2 to 100"),
+    ({"machine_type": "e2-medium"}, "use a predefined type with at least 2 cores"),
+    ({"machine_type": "n1-standard-1"}, "use a predefined type with at least 2 cores"),
+    (
+        {"machine_type": "n4-standard-4"},
+        "does not support persistent disks; use a type such as e2-standard-2",
+    ),
+    ({"machine_type": "c4a-standard-4"}, "which does not support persistent disks"),
+    ({"nodes_per_zone": 1}, "--nodes-per-zone is 1; with 2 zones use 2 to 100"),
     ({"own_kubectl": Path("/nowhere")}, "--kubectl is '/nowhere'; give the path of a kubectl"),
 ]
 
 
-@pytest.mark.parametrize(("given", "sentence"), WRONG)
-def test_wrong_options_are_refused_with_one_sentence(given: dict[str, Any], sentence: str) -> None:
-    with pytest.raises(ValueError, match=re.escape(sentence)) as refusal:
+@pytest.mark.parametrize(("given", "message"), WRONG)
+def test_invalid_options_are_rejected_with_a_one_line_error(given: dict[str, Any], message: str) -> None:
+    with pytest.raises(ValueError, match=re.escape(message)) as refusal:
         made(**given)
     assert "\n" not in str(refusal.value)
 
 
-def test_one_node_for_each_member_at_least() -> None:
+def test_at_least_one_node_per_instance_is_required() -> None:
     three = tuple(f"us-central1-{letter}" for letter in "abc")
     assert made(zones=three, nodes_per_zone=1)
-    with pytest.raises(ValueError, match="with 2 zones write 2"):
+    with pytest.raises(ValueError, match="with 2 zones use 2"):
         made(zones=three[:2], nodes_per_zone=1)
 
 
@@ -51,21 +54,21 @@ def test_names_follow_from_project_region_and_name() -> None:
 
 
 @pytest.mark.parametrize(
-    ("words", "sentence"),
+    ("words", "message"),
     [
-        (["up", "--project", "p"], "--project belongs to --on gke; add that, or leave it out"),
-        (["down", "--delete-disks"], "--delete-disks belongs to --on gke"),
-        (["up", "--on", "gke", "--project", "p", "--set", "timing=safe"], "belong to --on kind"),
-        (["up", "--on", "gke"], "--project is ''; write the project's id"),
+        (["up", "--project", "p"], "--project requires --on gke"),
+        (["down", "--delete-disks"], "--delete-disks requires --on gke"),
+        (["up", "--on", "gke", "--project", "p", "--set", "timing=safe"], "work only with --on kind"),
+        (["up", "--on", "gke"], "--project is ''; use the project ID"),
         (["images", "--tags", "content"], "--tags content needs --registry"),
     ],
 )
-def test_the_command_line_is_refused_with_one_sentence(
-    words: list[str], sentence: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+def test_invalid_option_combinations_are_rejected_with_a_one_line_error(
+    words: list[str], message: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path))
     with pytest.raises(SystemExit) as refusal:
         main(words)
-    assert sentence in str(refusal.value)
+    assert message in str(refusal.value)
     assert "\n" not in str(refusal.value)
     assert not list(tmp_path.glob("kube-flask/gke/*"))

@@ -1,4 +1,4 @@
-"""Programs that take long: what they have said is shown, and in the end they are ended."""
+"""Running slow or missing programs."""
 
 from __future__ import annotations
 
@@ -11,19 +11,17 @@ from cluster.gke.tests.examples import made
 from cluster.shell import Shell, StepFailed
 
 
-def test_one_that_takes_long_is_shown_and_at_last_ended(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_slow_command_shows_progress_and_times_out(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(tool, "SHOW_EVERY_S", 0.5)
     shown: list[str] = []
     shell, talks = Shell(tmp_path / "log", shown.append), "sh -c 'echo begun; exec sleep 20'"
-    with pytest.raises(StepFailed, match=r"sh -c .* did not end within 0\.0 s"):
-        tool.ask(shell, talks, made(root=tmp_path), timeout_s=0)
+    with pytest.raises(StepFailed, match=r"sh -c .* timed out after 0\.0 s"):
+        tool.output(shell, talks, made(root=tmp_path), timeout_s=0)
     assert [line.rpartition(": ")[2] for line in shown] == ["begun"]
 
 
 @pytest.mark.parametrize("program", tool.PROGRAMS)
-def test_one_that_is_missing_is_named_with_how_to_get_it(
+def test_a_missing_program_is_reported_with_installation_advice(
     program: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     for other in tool.PROGRAMS.keys() - {program}:
@@ -33,4 +31,4 @@ def test_one_that_is_missing_is_named_with_how_to_get_it(
         tool.found()
     assert program in failure.value.advice or "install the Google Cloud CLI" in failure.value.advice
     with pytest.raises(StepFailed, match="could not be started"):
-        tool.ask(Shell(tmp_path / "log"), program, made(root=tmp_path))
+        tool.output(Shell(tmp_path / "log"), program, made(root=tmp_path))

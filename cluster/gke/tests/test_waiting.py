@@ -1,14 +1,13 @@
-"""What Kubernetes says about pods that do not run, and how long `up` listens to it."""
+"""How `up` reports pods that are not running, and when it stops waiting for them."""
 
 from __future__ import annotations
 
-import json
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from cluster.gke import tool, waiting
+from cluster.gke import waiting
 from cluster.gke.tests.examples import SETTINGS
 from cluster.shell import Shell, StepFailed
 
@@ -39,7 +38,7 @@ UNSCHEDULED = pod("postgres-0", scheduled="0/4 nodes are available: 4 Insufficie
             [pod("todo-a", reason="ImagePullBackOff", message=PLATFORM)],
             [f"todo-a: ImagePullBackOff: {PLATFORM}"],
         ),
-        ([pod("todo-a", restarts=9, reason="CrashLoopBackOff")], ["todo-a ends again and again"]),
+        ([pod("todo-a", restarts=9, reason="CrashLoopBackOff")], ["todo-a keeps crashing"]),
         (
             [CLAIM, event("data-0", "ProvisioningFailed", QUOTA), event("old", "ProvisioningFailed", "")],
             [f"data-0: ProvisioningFailed: {QUOTA}"],
@@ -47,7 +46,7 @@ UNSCHEDULED = pod("postgres-0", scheduled="0/4 nodes are available: 4 Insufficie
         ([pod("todo-a"), event("todo-a", "Unhealthy", "Startup probe failed")], []),
     ],
 )
-def test_why_pods_do_not_run(items: list[dict[str, Any]], expected: list[str]) -> None:
+def test_reasons_are_extracted_from_pods_and_events(items: list[dict[str, Any]], expected: list[str]) -> None:
     assert list(waiting.reasons({"items": items})) == expected
 
 
@@ -60,18 +59,18 @@ def test_why_pods_do_not_run(items: list[dict[str, Any]], expected: list[str]) -
         ("v1.37.2", False),
     ],
 )
-def test_a_patch_too_old_for_the_load_balancers_class_is_known(version: str, old: bool) -> None:
+def test_versions_too_old_for_the_load_balancer_class_are_detected(version: str, old: bool) -> None:
     assert (waiting.numbers(version) < waiting.numbers(waiting.OLDEST_KUBERNETES)) is old
 
 
-def test_a_reason_that_may_pass_is_shown_once_and_a_hopeless_one_ends_the_wait(
+def test_a_temporary_problem_is_shown_once_and_a_fatal_one_ends_the_wait(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     stuck = pod("todo-a", reason="ImagePullBackOff", message=PLATFORM)
-    looks = iter([[UNSCHEDULED], [UNSCHEDULED], [stuck]])
-    monkeypatch.setattr(tool, "ask", lambda *_: json.dumps({"items": next(looks)}))
+    polls = iter([[UNSCHEDULED], [UNSCHEDULED], [stuck]])
+    monkeypatch.setattr(waiting, "_query", lambda *_: {"items": next(polls)})
     monkeypatch.setattr(waiting, "POLL_S", 0.0)
     shown: list[str] = []
     with pytest.raises(StepFailed, match="not ready after 0 s: todo-a: ImagePullBackOff"):
-        waiting._until(Shell(tmp_path / "log", shown.append), SETTINGS, lambda: "no address", 60)
+        waiting._wait(Shell(tmp_path / "log", shown.append), SETTINGS, lambda: "no address", 60)
     assert [line.partition(":")[0] for line in shown] == ["postgres-0 is Pending", "todo-a"]

@@ -1,4 +1,4 @@
-"""Packages of the settings reach the image of the servers, and nothing else."""
+"""Extra Debian packages from the settings go into the postgres image only."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from cluster import docker
-from cluster.__main__ import _asked, parser
+from cluster.__main__ import _with_image_settings, parser
 from cluster.images import builder, packages, publish
 from cluster.offline import wheels
 from cluster.offline.sources import Source
@@ -23,29 +23,29 @@ PLAIN = Settings(root=ROOT, cache=Path("/c"))
 WITH = replace(PLAIN, packages=(VECTOR,))
 
 
-def asked(*words: str) -> Settings:
-    return _asked(parser().parse_args(words), PLAIN)
+def settings_from(*words: str) -> Settings:
+    return _with_image_settings(parser().parse_args(words), PLAIN)
 
 
 def test_settings_come_from_a_file_and_the_command_line(tmp_path: Path) -> None:
     file = tmp_path / "my.yaml"
     file.write_text(f"postgres: {{packages: [{VECTOR}]}}\nimages: {{registry: corp/db, tag: v1}}\n")
-    told = parser().parse_args(["images", "--settings", str(file), "--set", "images.tag.todo=v2"])
-    found = _asked(told, replace(PLAIN, files=(file,)))
+    args = parser().parse_args(["images", "--settings", str(file), "--set", "images.tag.todo=v2"])
+    found = _with_image_settings(args, replace(PLAIN, files=(file,)))
     assert found.packages == (VECTOR,)
     assert found.names == ("corp/db/todo:v2", "corp/db/postgres:v1", "corp/db/pgpool:v1")
 
 
-def test_without_settings_everything_is_as_it_was() -> None:
-    assert asked("up") == asked("images") == PLAIN
+def test_without_user_settings_the_defaults_are_unchanged() -> None:
+    assert settings_from("up") == settings_from("images") == PLAIN
 
 
-def test_a_bring_up_stays_where_the_other_commands_look() -> None:
+def test_up_rejects_another_namespace() -> None:
     with pytest.raises(ValueError, match="add --set namespace=kube-flask"):
-        asked("up", "--set", "namespace=shop")
+        settings_from("up", "--set", "namespace=shop")
 
 
-def test_only_the_image_of_the_servers_gets_another_tag_and_an_argument() -> None:
+def test_packages_change_only_the_postgres_images_tag_and_build_arguments() -> None:
     plain, more = (publish.by_content(one, SOURCE, "r") for one in (PLAIN, WITH))
     assert {target for target in plain if plain[target] != more[target]} == {"postgres"}
     assert packages.build_args(WITH, "postgres") == {"PACKAGES": VECTOR}
@@ -57,31 +57,37 @@ def test_the_released_tag_is_never_given_to_an_image_with_packages() -> None:
     assert plain["postgres"] == packages.release("postgres") != more["postgres"]
     assert more["postgres"].startswith("kube-flask/postgres:")
     names = list(plain.values())
-    assert publish.to_set(plain, names, None) == ""
+    assert publish.as_set_options(plain, names, None) == ""
     tag = more["postgres"].rpartition(":")[2]
     assert (
-        publish.to_set(more, names, "corp") == f"--set images.registry=corp --set images.tag.postgres={tag}"
+        publish.as_set_options(more, names, "corp")
+        == f"--set images.registry=corp --set images.tag.postgres={tag}"
     )
-    assert publish.to_set(more, names, None) == f"--set images.tag.postgres={tag}"
-    assert publish.to_write(plain, names, None) == ""
-    assert publish.to_write(more, names, "corp") == f'images: {{registry: corp, tag: {{postgres: "{tag}"}}}}'
+    assert publish.as_set_options(more, names, None) == f"--set images.tag.postgres={tag}"
+    assert publish.as_settings_line(plain, names, None) == ""
+    assert (
+        publish.as_settings_line(more, names, "corp")
+        == f'images: {{registry: corp, tag: {{postgres: "{tag}"}}}}'
+    )
 
 
-def test_images_are_pushed_where_the_settings_have_them() -> None:
+def test_images_are_pushed_if_the_settings_name_a_registry() -> None:
     ours, theirs = (replace(PLAIN, names=(f"{where}/todo:1",)) for where in ("kube-flask", "corp.example/db"))
     assert "push" not in [step.name for step in publish.steps(ours, SOURCE, None)]
     assert "push" in [step.name for step in publish.steps(theirs, SOURCE, None)]
-    assert publish.to_write({"todo": "corp.example/db/todo:1"}, theirs.names, "corp.example/db") == ""
+    assert publish.as_settings_line({"todo": "corp.example/db/todo:1"}, theirs.names, "corp.example/db") == ""
 
 
-def test_updated_images_have_new_tags_and_are_made_without_what_docker_has_kept() -> None:
+def test_updated_images_get_new_tags_and_bypass_the_build_cache() -> None:
     first, later = (replace(PLAIN, updated=at) for at in ("202612220915", "202701051200"))
     made = publish.named(first, SOURCE, "corp", "release")
     assert made["todo"] == f"corp/todo:{RELEASE}-202612220915"
-    # The next month's, where the settings name those by now.
+    # A month later, the settings already name the timestamped tags.
     again = publish.named(replace(later, names=tuple(made.values())), SOURCE, "corp", "release")
     assert again["todo"] == f"corp/todo:{RELEASE}-202701051200"
-    assert f"images.tag.pgpool={RELEASE}-202701051200" in publish.to_set(again, list(made.values()), "corp")
+    assert f"images.tag.pgpool={RELEASE}-202701051200" in publish.as_set_options(
+        again, list(made.values()), "corp"
+    )
     assert packages.build_args(later, "pgpool") == {"UPDATED": "202701051200"}
     with_packages = publish.named(replace(later, packages=WITH.packages), SOURCE, "corp", "release")
     assert with_packages["postgres"] != publish.named(WITH, SOURCE, "corp", "release")["postgres"]
@@ -100,13 +106,13 @@ def test_an_unknown_package_is_found_in_the_log(log: str, expected: list[str]) -
     assert packages.unknown(log) == expected
 
 
-def test_an_unknown_package_is_one_sentence(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_unknown_package_is_named_in_the_error(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     given: list[Mapping[str, str]] = []
 
     def build(shell: Shell, *_: object, args: Mapping[str, str], **__: Any) -> None:
         given.append(args)
         shell.note("E: Unable to locate package nothing")
-        raise StepFailed("docker build ended with 100")
+        raise StepFailed("docker build exited with code 100")
 
     def nothing(*_: object, **__: object) -> None:
         return None
@@ -123,7 +129,7 @@ def stages(lines: Sequence[str]) -> list[str]:
     return [line for line in lines if line.startswith("FROM ")]
 
 
-def test_the_stage_with_packages_is_part_of_an_image_only_when_there_are_some() -> None:
+def test_the_extra_packages_stage_is_used_only_if_packages_are_set() -> None:
     named = stages((ROOT / "Dockerfile").read_text().splitlines())
     assert "FROM postgres-packages${PACKAGES:+-more} AS postgres" in named
     assert "FROM postgres-packages AS postgres-packages-more" in named

@@ -1,4 +1,4 @@
-"""The nodes' share of the processors."""
+"""The CPU weight of Docker's cgroup."""
 
 from pathlib import Path
 
@@ -17,5 +17,5 @@ def test_a_weight_is_raised_and_never_lowered(tmp_path: Path, before: str, after
     assert file.read_text() == after
 
 
-def test_a_machine_without_such_a_group_is_left_alone(tmp_path: Path) -> None:
+def test_a_missing_cgroup_is_ignored(tmp_path: Path) -> None:
     assert raise_weights({tmp_path / "nowhere" / "cpu.shares": 16384}) == []

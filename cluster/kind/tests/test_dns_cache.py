@@ -18,7 +18,7 @@ KUBEADM = """.:53 {
 }"""
 
 
-def test_the_exemptions_go_and_the_cache_stays() -> None:
+def test_the_exemptions_are_removed_and_the_cache_is_kept() -> None:
     cached = with_cache(KUBEADM)
     assert cached == ".:53 {\n    cache 30 {\n    }\n    loop\n}"
     assert with_cache(cached) == cached

@@ -15,24 +15,24 @@ def facts(
     addresses: Mapping[str, str] = ADDRESSES,
     known: Mapping[str, str] = ADDRESSES,
     ready: Mapping[str, bool] | None = YES,
-    answers: Mapping[str, bool] = YES,
+    reachable: Mapping[str, bool] = YES,
 ) -> Facts:
-    return Facts(running, addresses, known, ready, answers)
+    return Facts(running, addresses, known, ready, reachable)
 
 
 @pytest.mark.parametrize(
     ("seen", "verdict", "reason"),
     [
         (facts(), Verdict.HEALTHY, "every node is Ready"),
-        (facts(running={}), Verdict.ABSENT, "none"),
+        (facts(running={}), Verdict.ABSENT, "no cluster exists"),
         (facts(running={"a": True}), Verdict.BROKEN, "1 nodes, not 2"),
         (facts(known={}), Verdict.BROKEN, "interrupted"),
-        (facts(running={"a": True, "b": False}), Verdict.BROKEN, "b does not run"),
-        (facts(addresses={"a": "10.0.0.2", "b": "10.0.0.1"}), Verdict.BROKEN, "other addresses"),
+        (facts(running={"a": True, "b": False}), Verdict.BROKEN, "b is not running"),
+        (facts(addresses={"a": "10.0.0.2", "b": "10.0.0.1"}), Verdict.BROKEN, "different addresses"),
         (facts(ready=None), Verdict.WAIT, "API"),
         (facts(ready={"a": True, "b": False}), Verdict.WAIT, "b is not Ready"),
         (facts(ready={"a": True}), Verdict.WAIT, "b is not Ready"),
-        (facts(answers={"a": True, "b": False}), Verdict.WAIT, "do not answer on b"),
+        (facts(reachable={"a": True, "b": False}), Verdict.WAIT, "unreachable from b"),
     ],
 )
 def test_verdict(seen: Facts, verdict: Verdict, reason: str) -> None:
@@ -41,7 +41,7 @@ def test_verdict(seen: Facts, verdict: Verdict, reason: str) -> None:
     assert reason in why
 
 
-def test_ready_is_the_ready_condition() -> None:
+def test_a_node_is_ready_only_if_its_ready_condition_is_true() -> None:
     def node(name: str, *conditions: tuple[str, str]) -> object:
         listed = [{"type": t, "status": s} for t, s in conditions]
         return {"metadata": {"name": name}, "status": {"conditions": listed} if listed else {}}

@@ -26,14 +26,14 @@ def test_an_ordinary_host_gets_no_patches() -> None:
     assert {"kubeadmConfigPatches", "containerdConfigPatches"}.isdisjoint(config(PLAIN))
 
 
-def test_one_control_plane_and_a_worker_per_postgres_node() -> None:
+def test_one_control_plane_and_one_worker_per_instance() -> None:
     assert [n["role"] for n in config(PLAIN)["nodes"]] == ["control-plane", "worker", "worker", "worker"]
     assert SETTINGS.nodes == (
         "kube-flask-control-plane", "kube-flask-worker", "kube-flask-worker2", "kube-flask-worker3",
     )  # fmt: skip
 
 
-def test_a_single_node_is_a_control_plane_that_carries_our_pods() -> None:
+def test_a_single_node_cluster_runs_workloads_on_the_control_plane() -> None:
     assert [n["role"] for n in config(PLAIN, SINGLE)["nodes"]] == ["control-plane"]
     assert SINGLE.carriers == SINGLE.nodes == ("kube-flask-single-node-control-plane",)
     assert SETTINGS.carriers == SETTINGS.nodes[1:]

@@ -1,4 +1,4 @@
-"""Nodes that docker started at other addresses come back to their own; the docker of these tests gives the lowest."""
+"""Restarting nodes at their original addresses, against a fake Docker that assigns the lowest free address."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ SETTINGS = Settings(root=Path("/r"), cache=Path("/c"), workers=2)
 NETWORK = "kind"
 SUBNET = "172.18.0.0/16"
 CREATED = dict(zip(SETTINGS.nodes, ("172.18.0.3", "172.18.0.2", "172.18.0.5"), strict=True))
-"""As docker gave them while another container was at .4."""
+"""The addresses at creation, when another container had .4."""
 
 NOW = [
     *permutations(("172.18.0.2", "172.18.0.3", "172.18.0.4", "172.18.0.5"), 3),
@@ -28,7 +28,7 @@ NOW = [
 
 
 class Docker(Shell):
-    """Containers in one network: name -> address, empty when it does not run."""
+    """A fake Docker with one network. `containers` maps a name to its address, which is empty while it is stopped."""
 
     def __init__(self, log: Path, containers: Mapping[str, str]) -> None:
         super().__init__(log)
@@ -59,9 +59,9 @@ class Docker(Shell):
 
     def _network(self, *_: str) -> str:
         there = {name: at for name, at in self.containers.items() if at}
-        told = {name: {"Name": name, "IPv4Address": f"{at}/16"} for name, at in there.items()}
+        attached = {name: {"Name": name, "IPv4Address": f"{at}/16"} for name, at in there.items()}
         config = [{"Subnet": "fc00::/64"}, {"Subnet": SUBNET, "Gateway": "172.18.0.1"}]
-        return json.dumps([{"IPAM": {"Config": config}, "Containers": told}])
+        return json.dumps([{"IPAM": {"Config": config}, "Containers": attached}])
 
     def _stop(self, *names: str) -> str:
         self.containers |= dict.fromkeys(names, "")
@@ -81,13 +81,13 @@ class Docker(Shell):
 
 
 @pytest.mark.parametrize("now", NOW)
-def test_all_are_where_they_were(now: tuple[str, ...], tmp_path: Path) -> None:
+def test_every_node_gets_its_original_address(now: tuple[str, ...], tmp_path: Path) -> None:
     docker = Docker(tmp_path / "log", dict(zip(SETTINGS.nodes, now, strict=True)))
     restart.ensure(docker, SETTINGS, CREATED)
     assert docker.containers == CREATED
 
 
-def test_none_is_touched_that_runs_where_it_did(tmp_path: Path) -> None:
+def test_a_node_at_its_original_address_is_not_restarted(tmp_path: Path) -> None:
     docker = Docker(tmp_path / "log", CREATED | {SETTINGS.nodes[-1]: ""})
     docker._stop = docker._run = None  # type: ignore[method-assign, assignment]
     docker.containers["other"] = "172.18.0.4"
@@ -95,7 +95,7 @@ def test_none_is_touched_that_runs_where_it_did(tmp_path: Path) -> None:
     assert docker.containers == CREATED | {"other": "172.18.0.4"}
 
 
-def test_who_has_a_nodes_address_is_named_and_nothing_is_lost(tmp_path: Path) -> None:
+def test_a_container_that_took_a_nodes_address_is_reported_and_a_retry_succeeds(tmp_path: Path) -> None:
     docker = Docker(tmp_path / "log", {**dict.fromkeys(SETTINGS.nodes, ""), "shop": "172.18.0.5"})
     with pytest.raises(StepFailed, match=f"shop has the address of {SETTINGS.nodes[2]}") as failure:
         restart.ensure(docker, SETTINGS, CREATED)
@@ -107,5 +107,5 @@ def test_who_has_a_nodes_address_is_named_and_nothing_is_lost(tmp_path: Path) ->
 
 
 @pytest.mark.parametrize("known", [{}, {"other": "172.18.0.2"}])
-def test_of_an_unfinished_or_another_cluster_nothing_is_known(known: dict[str, str]) -> None:
+def test_no_node_is_displaced_without_matching_recorded_addresses(known: dict[str, str]) -> None:
     assert restart.displaced(known, dict.fromkeys(SETTINGS.nodes, (False, ""))) == []

@@ -1,10 +1,11 @@
-"""`grow` against a stand-in for kubectl that keeps a StatefulSet, its pods and their claims as the API server does."""
+"""`grow` against a fake kubectl that stores a StatefulSet and its claims as the API server would."""
 
 from __future__ import annotations
 
 import copy
 import io
 import json
+import subprocess
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
@@ -13,14 +14,15 @@ import pytest
 from rich.console import Console
 
 from cluster import volumes
+from cluster.kubectl import Kubectl
 from cluster.operations import grow_volumes
-from cluster.operations.contexts import Context, chosen, listed
-from cluster.operations.grow_volumes import Platform
-from cluster.shell import Shell, StepFailed
+from cluster.operations.contexts import Context, parse, select
+from cluster.operations.installation import Installation, only_namespace
+from cluster.shell import StepFailed
 from cluster.volumes import MANAGER, Claim
 
 APPLIED = {"manager": "kubectl", "operation": "Apply", "apiVersion": "apps/v1", "fieldsType": "FieldsV1"}
-PLACE = Platform(("kubectl", "--context=shop"), "db", "shop (https://shop)")
+INSTALLATION = Installation(("kubectl", "--context=shop"), "db", "shop (https://shop)")
 
 
 def option(words: Sequence[str], name: str) -> str:
@@ -28,7 +30,7 @@ def option(words: Sequence[str], name: str) -> str:
 
 
 class Cluster:
-    """What kubectl shows and changes; `interrupt` says before which command the caller ends."""
+    """A fake cluster. `interrupt` is the index of the write before which the user presses Ctrl-C."""
 
     def __init__(self, size: str = "10Gi", *, expands: bool = True) -> None:
         request = {"resources": {"requests": {"storage": size}}}
@@ -45,27 +47,23 @@ class Cluster:
         }
         self.claims = {f"data-postgres-{n}": [size, size] for n in range(3)}
         self.pods = {f"postgres-{n}": f"uid-{n}" for n in range(3)}
-        self.kept: dict[str, Any] | None = None
+        self.saved: dict[str, Any] | None = None
         self.expands = expands
         self.driver = True
         self.changes: list[str] = []
         self.interrupt = -1
 
-    def ask(
-        self, shell: Shell, command: Sequence[str], *, timeout_s: float = 60, text: str | None = None
-    ) -> Any:
-        words = list(map(str, command))
-        assert words[:2] == ["kubectl", "--context=shop"], "a command that is aimed at no cluster"
+    def run(self, words: list[str], *, input: str, **_: Any) -> subprocess.CompletedProcess[str]:
+        assert words[:2] == ["kubectl", "--context=shop"], "the command does not select the cluster"
         verb, *rest = [word for word in words[2:] if not word.startswith("--")]
         if verb != "get" and "--dry-run=server" not in words:
             if len(self.changes) == self.interrupt:
                 raise KeyboardInterrupt
             self.changes.append(" ".join([verb, *rest]))
-        answer = getattr(self, f"_{verb}")(words, rest, json.loads(text) if text else None)
+        answer = getattr(self, f"_{verb}")(words, rest, json.loads(input) if input else None)
         if isinstance(answer, StepFailed):
-            shell.note(str(answer))
-            return None
-        return answer
+            return subprocess.CompletedProcess(words, 1, "", f"{answer}\n")
+        return subprocess.CompletedProcess(words, 0, f"{answer}\n" if answer else "", "")
 
     def _get(self, words: list[str], rest: list[str], text: Any) -> Any:
         kind, *names = rest
@@ -76,7 +74,7 @@ class Cluster:
                 assert "--show-managed-fields" in words
                 return json.dumps(self.set) if self.set else ""
             case "configmap":
-                return json.dumps(self.kept) if self.kept else ""
+                return json.dumps(self.saved) if self.saved else ""
             case "storageclass":
                 return json.dumps({"allowVolumeExpansion": True} if self.expands else {})
             case "events":
@@ -107,15 +105,15 @@ class Cluster:
         return "patched"
 
     def _apply(self, words: list[str], rest: list[str], text: Any) -> str:
-        self.kept = text
+        self.saved = text
         return "applied"
 
     def _delete(self, words: list[str], rest: list[str], text: Any) -> str:
         if rest[0] == "configmap":
-            self.kept = None
+            self.saved = None
         else:
             assert "--cascade=orphan" in words
-            assert self.kept, "nothing would know the StatefulSet any more"
+            assert self.saved, "the StatefulSet was deleted before it was saved"
             self.set = None
         return "deleted"
 
@@ -142,111 +140,111 @@ def cluster() -> Cluster:
 
 @pytest.fixture
 def run(cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Run:
-    monkeypatch.setattr(Shell, "ask", lambda self, command, **more: cluster.ask(self, command, **more))
+    monkeypatch.setattr(subprocess, "run", cluster.run)
     monkeypatch.setattr(grow_volumes, "POLL_S", 0)
 
     def started(size: str) -> tuple[int, str]:
         out = io.StringIO()
-        return grow_volumes.grow(PLACE, size, Console(file=out, width=200), tmp_path), out.getvalue()
+        return grow_volumes.grow(INSTALLATION, size, Console(file=out, width=200), tmp_path), out.getvalue()
 
     return started
 
 
-def test_volumes_and_the_stateful_set_get_the_size_and_nothing_else_changes(
+def test_claims_and_stateful_set_get_the_new_size_and_nothing_else_changes(
     cluster: Cluster, run: Run
 ) -> None:
     before = copy.deepcopy(cluster.set)
-    code, said = run("20Gi")
+    code, output = run("20Gi")
     assert code == 0
     assert set(map(tuple, cluster.claims.values())) == {("20Gi", "20Gi")}
     assert cluster.set
     assert before
     assert volumes.size_of(cluster.set) == "20Gi"
     assert cluster.set["spec"]["template"] == before["spec"]["template"]
-    assert cluster.set["metadata"]["managedFields"] == [APPLIED], "the next apply would meet a conflict"
-    assert cluster.kept is None
-    assert "storage: {size: 20Gi}" in said
-    assert "Resizing: the driver is at work" in said
+    assert cluster.set["metadata"]["managedFields"] == [APPLIED], "the next apply would conflict"
+    assert cluster.saved is None
+    assert "storage: {size: 20Gi}" in output
+    assert "Resizing: the driver is at work" in output
 
 
-def test_whatever_is_interrupted_the_same_command_ends(cluster: Cluster, run: Run) -> None:
+def test_resumes_after_an_interruption_at_any_write(cluster: Cluster, run: Run) -> None:
     run("20Gi")
     whole = len(cluster.changes)
     assert whole == 8
-    for moment in range(whole):
+    for write in range(whole):
         cluster.__init__()  # type: ignore[misc]
-        cluster.interrupt = moment
+        cluster.interrupt = write
         with pytest.raises(KeyboardInterrupt):
             run("20Gi")
         cluster.interrupt = -1
-        assert run("20Gi")[0] == 0, moment
-        assert cluster.set, moment
-        assert (volumes.size_of(cluster.set), cluster.kept) == ("20Gi", None), moment
-        assert cluster.set["metadata"]["managedFields"] == [APPLIED], moment
-        assert all(capacity == "20Gi" for _, capacity in cluster.claims.values()), moment
+        assert run("20Gi")[0] == 0, write
+        assert cluster.set, write
+        assert (volumes.size_of(cluster.set), cluster.saved) == ("20Gi", None), write
+        assert cluster.set["metadata"]["managedFields"] == [APPLIED], write
+        assert all(capacity == "20Gi" for _, capacity in cluster.claims.values()), write
 
 
-def test_after_an_interruption_another_size_may_be_asked_for(cluster: Cluster, run: Run) -> None:
-    for moment in range(3, 8):
+def test_resumes_with_a_different_size_after_an_interruption(cluster: Cluster, run: Run) -> None:
+    for write in range(3, 8):
         cluster.__init__()  # type: ignore[misc]
-        cluster.interrupt = moment
+        cluster.interrupt = write
         with pytest.raises(KeyboardInterrupt):
             run("20Gi")
         cluster.interrupt = -1
         assert run("30Gi")[0] == 0
         assert cluster.set
         assert volumes.size_of(cluster.set) == "30Gi"
-        assert cluster.set["metadata"]["managedFields"] == [APPLIED], moment
+        assert cluster.set["metadata"]["managedFields"] == [APPLIED], write
 
 
-def test_a_size_that_is_there_changes_nothing(cluster: Cluster, run: Run) -> None:
-    code, said = run("10240Mi")
+def test_the_current_size_changes_nothing(cluster: Cluster, run: Run) -> None:
+    code, output = run("10240Mi")
     assert (code, cluster.changes) == (0, [])
-    assert "already, nothing was changed" in said
+    assert "already has 10240Mi, nothing was changed" in output
 
 
 @pytest.mark.parametrize(
-    ("size", "expands", "sentence"),
+    ("size", "expands", "message"),
     [
-        ("9Gi", True, "has 10Gi already, and volumes never shrink"),
+        ("9Gi", True, "already has 10Gi, and volumes cannot shrink"),
         ("20Gi", False, "storage class disks does not expand volumes"),
     ],
 )
-def test_what_cannot_be_is_one_sentence_and_changes_nothing(
-    cluster: Cluster, run: Run, size: str, expands: bool, sentence: str
+def test_an_impossible_resize_is_rejected_without_changes(
+    cluster: Cluster, run: Run, size: str, expands: bool, message: str
 ) -> None:
     cluster.expands = expands
-    with pytest.raises(StepFailed, match=sentence) as refused:
+    with pytest.raises(StepFailed, match=message) as refused:
         run(size)
     assert (cluster.changes, refused.value.advice) == ([], "")
 
 
-def test_what_the_api_server_refuses_is_said_in_its_words_and_changes_nothing(
+def test_a_failed_dry_run_shows_the_api_servers_error_and_changes_nothing(
     cluster: Cluster, run: Run, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    # Whoever may not read storage classes.
-    monkeypatch.setattr(grow_volumes, "_fixed", lambda *_: [])
+    # As for a user who may not read storage classes.
+    monkeypatch.setattr(grow_volumes, "_classes_without_expansion", lambda *_: [])
     cluster.expands = False
     with pytest.raises(StepFailed, match=r"nothing was changed: Error from server \(Forbidden\)"):
         run("20Gi")
     assert cluster.changes == []
 
 
-def test_a_driver_that_does_nothing_is_given_up_with_its_own_words(
+def test_a_stalled_driver_times_out_with_its_last_event(
     cluster: Cluster, run: Run, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     cluster.driver = False
-    monkeypatch.setattr(grow_volumes, "PATIENCE_S", -1)
-    code, said = run("20Gi")
+    monkeypatch.setattr(grow_volumes, "STALL_TIMEOUT_S", -1)
+    code, output = run("20Gi")
     assert code == 1
-    assert "the driver is at work" in said
+    assert "the driver is at work" in output
     assert cluster.set
     assert volumes.size_of(cluster.set) == "10Gi"
 
 
 @pytest.mark.parametrize("size", ["", "20", "0Gi", "-1Gi", "20GB", "20 Gi", "1.5Ti", "much"])
-def test_what_the_settings_would_not_take_is_no_size(size: str) -> None:
-    assert "write one such as 20Gi" in (volumes.misspelt(size) or "")
+def test_a_size_that_the_settings_would_reject_is_invalid(size: str) -> None:
+    assert "use a value such as 20Gi" in (volumes.size_error(size) or "")
 
 
 @pytest.mark.parametrize(
@@ -260,20 +258,20 @@ def test_what_the_settings_would_not_take_is_no_size(size: str) -> None:
         ("1000m", 1),
     ],
 )
-def test_quantities_are_read_as_the_api_server_writes_them(quantity: str, bytes_: int) -> None:
+def test_kubernetes_quantities_are_parsed(quantity: str, bytes_: int) -> None:
     assert volumes.number(quantity) == bytes_
 
 
-def test_a_claim_that_is_larger_than_the_others_is_no_obstacle_to_its_own_size() -> None:
+def test_the_largest_claim_sets_the_minimum_size() -> None:
     claims = [
         Claim("data-postgres-0", "20Gi", "20Gi", "disks"),
         Claim("data-postgres-1", "10Gi", "10Gi", "disks"),
     ]
-    assert volumes.refusal("20Gi", "10Gi", claims, []) is None
-    assert "data-postgres-0 has 20Gi" in (volumes.refusal("15Gi", "10Gi", claims, []) or "")
+    assert volumes.resize_error("20Gi", "10Gi", claims, []) is None
+    assert "data-postgres-0 already has 20Gi" in (volumes.resize_error("15Gi", "10Gi", claims, []) or "")
 
 
-def test_a_claim_says_what_driver_and_kubelet_report() -> None:
+def test_a_claim_lists_its_true_conditions_and_resize_statuses() -> None:
     conditions = [
         {"type": "FileSystemResizePending", "status": "True", "message": "Waiting for a pod"},
         {"type": "Resizing", "status": "False"},
@@ -289,10 +287,10 @@ def test_a_claim_says_what_driver_and_kubelet_report() -> None:
     assert not claim.has("1Gi")
 
 
-def test_a_stateful_set_that_somebody_else_deletes_is_left_alone(cluster: Cluster, run: Run) -> None:
+def test_a_stateful_set_that_another_client_is_deleting_is_left_alone(cluster: Cluster, run: Run) -> None:
     assert cluster.set
     cluster.set["metadata"]["deletionTimestamp"] = "now"
-    with pytest.raises(StepFailed, match="somebody is deleting"):
+    with pytest.raises(StepFailed, match="another client is deleting"):
         run("20Gi")
     assert cluster.changes == []
 
@@ -310,50 +308,55 @@ MINE, HOME, PRODUCTION = (
         ([MINE], None, MINE),
         ([HOME, MINE], None, HOME),
         ([PRODUCTION, MINE], "production", PRODUCTION),
-        ([PRODUCTION, MINE], None, "name it with --context; there are kind-kube-flask, production"),
-        ([PRODUCTION], "prod", "there is no context prod; there are production"),
-        ([], None, "no kubeconfig here names a cluster"),
+        ([PRODUCTION, MINE], None, "with --context; available: kind-kube-flask, production"),
+        ([PRODUCTION], "prod", "there is no context prod; available: production"),
+        ([], None, "no kubeconfig context found"),
         (
             [PRODUCTION, Context("production", "https://10.0.0.2")],
             "production",
-            "say which with --kubeconfig",
+            "choose one with --kubeconfig",
         ),
     ],
 )
-def test_a_cluster_is_named_unless_there_is_only_one(
+def test_the_context_must_be_named_unless_there_is_only_one(
     contexts: list[Context], name: str | None, expected: Context | str
 ) -> None:
     if isinstance(expected, Context):
-        assert chosen(contexts, name) == expected
+        assert select(contexts, name) == expected
     else:
         with pytest.raises(StepFailed, match=expected):
-            chosen(contexts, name)
+            select(contexts, name)
 
 
-def test_contexts_are_read_with_the_address_of_their_cluster() -> None:
+def test_contexts_are_parsed_with_their_server_address() -> None:
     view = {
         "clusters": [{"name": "c", "cluster": {"server": "https://c"}}],
         "contexts": [{"name": "a", "context": {"cluster": "c", "user": "u"}}],
     }
-    assert listed(json.dumps(view)) == [Context("a", "https://c")]
-    assert listed('{"clusters": null, "contexts": null}') == []
+    assert parse(json.dumps(view)) == [Context("a", "https://c")]
+    assert parse('{"clusters": null, "contexts": null}') == []
 
 
 @pytest.mark.parametrize(
     ("namespaces", "expected"),
     [
         (["db"], "db"),
-        ([], "there is no platform"),
-        (["db", "shop"], "name it with --namespace; .* has db, shop"),
+        ([], "kube-flask is not installed"),
+        (["db", "shop"], "with --namespace; .* has db, shop"),
     ],
 )
-def test_a_platform_is_named_unless_there_is_only_one(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, namespaces: list[str], expected: str
-) -> None:
+def test_the_namespace_must_be_named_unless_there_is_only_one(namespaces: list[str], expected: str) -> None:
     items = [{"metadata": {"name": "postgres", "namespace": one}} for one in namespaces]
-    monkeypatch.setattr(Shell, "ask", lambda *_, **__: json.dumps({"items": items}))
+    kubectl = Kubectl(("sh", "-c", 'echo "$0"', json.dumps({"items": items})))
     if expected in namespaces and len(namespaces) == 1:
-        assert grow_volumes.only_namespace(Shell(tmp_path / "log"), ("kubectl",), "here") == expected
+        assert only_namespace(kubectl, "here") == expected
     else:
         with pytest.raises(StepFailed, match=expected):
-            grow_volumes.only_namespace(Shell(tmp_path / "log"), ("kubectl",), "here")
+            only_namespace(kubectl, "here")
+
+
+def test_a_forbidden_search_shows_kubectls_error_and_suggests_namespace() -> None:
+    kubectl = Kubectl(("sh", "-c", "echo Forbidden >&2; exit 1"))
+    with pytest.raises(StepFailed, match="here: Forbidden") as failure:
+        only_namespace(kubectl, "here")
+    assert failure.value.advice.startswith("--namespace NAME")

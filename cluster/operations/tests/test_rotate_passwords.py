@@ -1,4 +1,4 @@
-"""`rotate` against a stand-in for kubectl that keeps Secrets, and pods that say what they wait for."""
+"""`rotate` against a fake kubectl that stores Secrets and replies to requests for the pods."""
 
 from __future__ import annotations
 
@@ -14,8 +14,8 @@ import pytest
 from rich.console import Console
 
 from cluster.operations import pods, rotate_passwords, rotate_platform_passwords
-from cluster.operations.grow_volumes import Platform
-from cluster.operations.pods import OURS, encoded
+from cluster.operations.installation import Installation
+from cluster.operations.pods import PART_OF, encoded
 from cluster.shell import StepFailed
 from ha.base import twin_logins
 from ha.commands.rotation import REQUESTS
@@ -39,14 +39,14 @@ CURRENT = "db-shop-current"
 
 
 class Cluster:
-    """done: what was written and what the pods were asked, in order. waits: what they answer to a request."""
+    """A fake cluster. `done` lists the writes and pod requests in order; `waits` maps a request to the pods' reply."""
 
     def __init__(self, logs: Path) -> None:
-        self.logs, self.said = logs, io.StringIO()
+        self.logs, self.output = logs, io.StringIO()
         own = {key: f"former-{key}" for key in (*rotate_platform_passwords.KEYS, "todo-password")}
         values = {"mine": own, "db-shop": {"password": "former-1"}, "db-shop-2": {"password": "former-2"}}
         self.objects: dict[str, Any] = {
-            name: {"metadata": {"labels": dict([OURS]), "resourceVersion": "1"}, "data": encoded(one)}
+            name: {"metadata": {"labels": dict([PART_OF]), "resourceVersion": "1"}, "data": encoded(one)}
             for name, one in values.items()
         }
         self.objects["postgres"] = {"spec": {"template": {"spec": {"volumes": [VOLUME]}}}}
@@ -55,21 +55,21 @@ class Cluster:
         self.waits: dict[str, str] = {}
         self.volumes = [VOLUME]
         self.versions = [own]
-        """Of the platform's Secret."""
+        """Every version of the installation's Secret."""
 
     def values(self, name: str) -> dict[str, str]:
         return {key: base64.b64decode(value).decode() for key, value in self.objects[name]["data"].items()}
 
     def rotate(self, role: str | None = None, *, finish: bool = False) -> int:
         self.done = []
-        place, console = Platform(("kubectl",), "db", "shop"), Console(file=self.said)
-        return rotate_passwords.rotate(place, role, console, self.logs, finish=finish)
+        installation, console = Installation(("kubectl",), "db", "shop"), Console(file=self.output)
+        return rotate_passwords.rotate(installation, role, console, self.logs, finish=finish)
 
     def run(self, command: list[str], *, input: str, **_: Any) -> subprocess.CompletedProcess[str]:
-        self.said.write(" ".join(command))
+        self.output.write(" ".join(command))
         return subprocess.CompletedProcess(command, 0, self._answer(command[2:], json.loads(input)), "")
 
-    def _answer(self, words: list[str], given: Any) -> str:
+    def _answer(self, words: list[str], payload: Any) -> str:
         match words:
             case ["get", "pods", *_]:
                 pod = {"metadata": {"name": "a-pod"}, "status": {"phase": "Running"}}
@@ -77,19 +77,19 @@ class Cluster:
                 return json.dumps({"items": [pod]})
             case ["get", _, name, *_]:
                 return json.dumps(self.objects[name]) if name in self.objects else ""
-            case ["exec", *_, file] if given is None:
+            case ["exec", *_, file] if payload is None:
                 return self.values("mine").get(file.removeprefix(f"{kube.SECRETS_DIR}/"), "")
             case ["exec", *_]:
-                assert given["do"] in REQUESTS
-                self.done.append(given["do"])
-                return self.waits.get(given["do"], "") or self.waits.get(given.get("stage"), "")
+                assert payload["do"] in REQUESTS
+                self.done.append(payload["do"])
+                return self.waits.get(payload["do"], "") or self.waits.get(payload.get("stage"), "")
             case ["patch", "secret", name, *_]:
-                data = self.objects[name]["data"] | given["data"]
+                data = self.objects[name]["data"] | payload["data"]
                 self.objects[name]["data"] = {key: value for key, value in data.items() if value is not None}
                 self.versions += [self.values(name)] * (name == "mine")
                 self.done.append(name)
             case ["apply", *_]:
-                self.objects[CURRENT] = given
+                self.objects[CURRENT] = payload
                 self.done.append(CURRENT)
             case ["annotate", "secret", name, _]:
                 self.objects[name]["metadata"]["annotations"] = {}
@@ -100,12 +100,12 @@ class Cluster:
 def cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Cluster:
     found = Cluster(tmp_path)
     monkeypatch.setattr(subprocess, "run", found.run)
-    monkeypatch.setattr(pods, "PATIENCE_S", 0)
+    monkeypatch.setattr(pods, "STEP_TIMEOUT_S", 0)
     return found
 
 
 def login(values: dict[str, str], role: str) -> tuple[str, str]:
-    """Return which key a pod with this Secret logs in by, and its value."""
+    """Return the key and the password that a pod with this version of the Secret logs in with."""
     key = (
         rotation_keys.twin_password(role)
         if values.get("rotation", "").startswith("twins")
@@ -114,7 +114,7 @@ def login(values: dict[str, str], role: str) -> tuple[str, str]:
     return key, values[key]
 
 
-def test_pods_of_neighbouring_stages_let_each_other_in(cluster: Cluster) -> None:
+def test_credentials_of_adjacent_stages_are_compatible(cluster: Cluster) -> None:
     assert cluster.rotate() == 0
     first, *_, last = cluster.versions
     assert [one.get("rotation", "") for one in cluster.versions[1:]] == list(rotate_platform_passwords.STAGES)
@@ -130,7 +130,7 @@ def test_pods_of_neighbouring_stages_let_each_other_in(cluster: Cluster) -> None
 
 
 @pytest.mark.parametrize("stage", rotate_platform_passwords.STAGES[:-1])
-def test_no_stage_begins_before_the_last_one_holds_and_a_second_run_goes_on_there(
+def test_a_stage_waits_for_the_previous_one_and_a_second_run_resumes_there(
     cluster: Cluster, stage: str
 ) -> None:
     cluster.waits[stage] = "not yet"
@@ -143,27 +143,25 @@ def test_no_stage_begins_before_the_last_one_holds_and_a_second_run_goes_on_ther
 
 
 @pytest.mark.parametrize("stage", ["weekly", "twins"])
-def test_a_stage_that_is_somebody_elses_or_lacks_its_keys_gets_a_sentence(
-    cluster: Cluster, stage: str
-) -> None:
+def test_an_unknown_or_incomplete_stage_is_rejected(cluster: Cluster, stage: str) -> None:
     cluster.objects["mine"]["data"] |= encoded({"rotation": stage})
-    with pytest.raises(StepFailed, match="remove that key, and begin anew"):
+    with pytest.raises(StepFailed, match="remove that key and start again"):
         cluster.rotate()
     assert cluster.done == []
 
 
-def test_pods_that_would_not_follow_are_told_of_before_anything_is_written(cluster: Cluster) -> None:
+def test_pods_of_an_older_release_are_reported_before_any_write(cluster: Cluster) -> None:
     cluster.volumes = [{"name": "tmp", "emptyDir": {}}]
-    with pytest.raises(StepFailed, match="a-pod is of an older release; upgrade the platform first"):
+    with pytest.raises(StepFailed, match="a-pod runs an older release; upgrade kube-flask first"):
         cluster.rotate()
     assert cluster.done == []
 
 
-def test_no_value_is_on_a_command_line_the_screen_or_in_a_log(cluster: Cluster) -> None:
+def test_no_secret_appears_on_a_command_line_the_screen_or_in_a_log(cluster: Cluster) -> None:
     shown = ""
     for role, finish in ((None, False), ("shop", False), ("shop", True)):
         assert cluster.rotate(role, finish=finish) == 0
-        shown += cluster.said.getvalue() + "".join(log.read_text() for log in cluster.logs.iterdir())
+        shown += cluster.output.getvalue() + "".join(log.read_text() for log in cluster.logs.iterdir())
     values = [
         *(value for one in cluster.versions for key, value in one.items() if key != "rotation"),
         *(cluster.values(one)["password"] for one in (CURRENT, "db-shop")),
@@ -174,18 +172,18 @@ def test_no_value_is_on_a_command_line_the_screen_or_in_a_log(cluster: Cluster) 
 
 
 @pytest.mark.parametrize(
-    ("answer", "sentence"),
+    ("answer", "message"),
     [
         ("not yet", "a-pod: not yet"),
-        (f"python3: No module named {pods.HELPER}", "upgrade the platform first"),
-        ("KeyError: 'answers'", "upgrade the platform first"),
+        (f"python3: No module named {pods.HELPER}", "upgrade kube-flask first"),
+        ("KeyError: 'answers'", "upgrade kube-flask first"),
     ],
 )
-def test_nothing_is_written_while_a_pod_is_behind(cluster: Cluster, answer: str, sentence: str) -> None:
+def test_nothing_is_written_until_every_pod_responds(cluster: Cluster, answer: str, message: str) -> None:
     cluster.waits["answers"] = answer
     assert cluster.rotate("shop") == 1
     assert cluster.done == ["answers"]
-    assert sentence in cluster.said.getvalue()
+    assert message in cluster.output.getvalue()
 
 
 def test_two_roles_alternate_and_the_one_in_use_is_never_touched(cluster: Cluster) -> None:
@@ -195,12 +193,12 @@ def test_two_roles_alternate_and_the_one_in_use_is_never_touched(cluster: Cluste
         assert cluster.done[-4:] == ["pool_takes", "end_clients", "end_sessions", CURRENT]
         assert cluster.values(CURRENT) == cluster.values(its)
         assert cluster.values(CURRENT)["user"] == user
-        assert (cluster.rotate("shop"), cluster.done) == (0, []), "its former pods may still run"
+        assert (cluster.rotate("shop"), cluster.done) == (0, []), "old pods may still use the previous role"
         assert cluster.rotate("shop_2", finish=True) == 0
         assert [one for one in cluster.done if one.startswith("db-")] == [other]
 
 
-def test_an_application_is_not_sent_to_a_role_that_cannot_log_in_yet(cluster: Cluster) -> None:
+def test_an_application_is_not_switched_to_a_role_that_cannot_log_in_yet(cluster: Cluster) -> None:
     cluster.waits["pool_takes"] = "not yet"
     assert cluster.rotate("shop") == 1
     assert CURRENT not in cluster.objects
@@ -210,22 +208,22 @@ def test_an_application_is_not_sent_to_a_role_that_cannot_log_in_yet(cluster: Cl
 
 
 @pytest.mark.parametrize(
-    ("role", "finish", "metadata", "sentence"),
+    ("role", "finish", "metadata", "message"),
     [
-        ("shpo", False, {}, "the settings name no role shpo; there are: shop, "),
+        ("shpo", False, {}, "the settings define no role shpo; available: shop, "),
         ("blog", False, {}, "add `roles: {blog_2: {twin_of: blog}}` to the settings"),
         ("todo", False, {}, "todo has no Secret of its own"),
         ("shop", True, {}, "there is nothing to finish"),
-        ("shop", False, {"db-shop": {}}, "the Secret db-shop is your own"),
-        (None, False, {"mine": {"ownerReferences": [{"kind": "Vault", "name": "v"}]}}, "written by Vault v"),
+        ("shop", False, {"db-shop": {}}, "the Secret db-shop was not created by kube-flask"),
+        (None, False, {"mine": {"ownerReferences": [{"kind": "Vault", "name": "v"}]}}, "managed by Vault v"),
     ],
 )
-def test_what_cannot_be_done_gets_a_sentence_and_changes_nothing(
-    cluster: Cluster, role: str | None, finish: bool, metadata: dict[str, Any], sentence: str
+def test_an_impossible_rotation_is_rejected_without_changes(
+    cluster: Cluster, role: str | None, finish: bool, metadata: dict[str, Any], message: str
 ) -> None:
     for name, one in metadata.items():
         cluster.objects[name]["metadata"] = one
     with pytest.raises(StepFailed) as refused:
         cluster.rotate(role, finish=finish)
-    assert sentence in str(refused.value)
+    assert message in str(refused.value)
     assert cluster.done == []
