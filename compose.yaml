@@ -1,5 +1,5 @@
-# The application with one PostgreSQL, without Kubernetes and without failover: `docker compose up`, docs/how-to/install.md.
-# Nothing newer than docker-compose 1.29 knows; no password is in here, the database makes one at its first start.
+# Runs the todo application with one PostgreSQL instance, without Kubernetes or failover: `docker compose up`. See
+# docs/how-to/install.md. Compatible with docker-compose 1.29. The database generates its password at first start.
 services:
   postgres:
     build: {context: ., target: postgres-plain}
@@ -7,7 +7,7 @@ services:
       - data:/var/lib/postgresql
       - password:/var/lib/kube-flask
     healthcheck:
-      # By TCP: while the data is made nobody listens there.
+      # Check over TCP, which is not served until the data directory is initialized.
       test: [CMD, pg_isready, --quiet, --host=127.0.0.1, --username=todo, --dbname=todo]
       interval: 2s
       timeout: 5s
@@ -21,9 +21,9 @@ services:
     security_opt: ["no-new-privileges:true"]
   todo:
     build: {context: ., target: todo}
-    # On every start: to migrate is safe to repeat, and no container is left behind that only did that.
+    # Migrate at every start: migrations are idempotent, and this avoids a separate one-off container.
     command: [sh, -c, python3 -m app migrate && exec python3 -m app serve]
-    # A shell that is PID 1 would not hear SIGTERM while it migrates.
+    # Without an init process, the shell would be PID 1 and would ignore SIGTERM during the migration.
     init: true
     depends_on:
       postgres: {condition: service_healthy}
@@ -32,7 +32,7 @@ services:
       TODO_PASSWORD_FILE: /var/lib/kube-flask/todo-password
       TODO_DRAIN_S: "0"
     volumes:
-      # nocopy: docker gives a new volume the owner that the path has in the image of the first container, the database's.
+      # nocopy: Docker takes a new volume's owner from the image that populates it, which must be the database's.
       - {type: volume, source: password, target: /var/lib/kube-flask, read_only: true, volume: {nocopy: true}}
     ports:
       - "127.0.0.1:${KUBE_FLASK_PORT:-8000}:8000"

@@ -1,4 +1,4 @@
-"""What the tests of all folders share."""
+"""pytest configuration and fixtures shared by all packages."""
 
 from __future__ import annotations
 
@@ -17,8 +17,8 @@ INITDB = sorted(Path("/usr/lib/postgresql").glob("*/bin/initdb"))
 OPTIONS = ("--no-sync", "--wal-segsize=1", "--locale=C.utf8", "--encoding=UTF8", "--username=postgres")
 AUTH = ("--auth-local=trust", "--auth-host=scram-sha-256")
 
-# A million objects that stay: what is imported and collected. To look through them again and again, also for what the
-# tests leave, takes each process of a run 3 s.
+# Imports and test collection create about a million long-lived objects, and rescanning them costs each pytest process 3
+# s. So the garbage collector is off until collection ends, and those objects are then frozen.
 gc.disable()
 
 
@@ -30,12 +30,13 @@ def pytest_runtestloop() -> None:
 
 @pytest.fixture(scope="session")
 def new_database(tmp_path_factory: pytest.TempPathFactory) -> Callable[[Path], None]:
-    """Put the data directory of a new PostgreSQL there: `postgres` comes by the socket, others need a password.
+    """Return a function that creates a fresh PostgreSQL data directory at a given path.
 
-    The first process of a run that needs one makes it, all others copy that: initdb takes a second.
+    Socket connections are trusted, and TCP connections need a password. initdb takes a second, so the first process of
+    a test run creates a template and all others copy it.
     """
     if not INITDB:
-        pytest.skip("no PostgreSQL is installed below /usr/lib/postgresql")
+        pytest.skip("PostgreSQL is not installed under /usr/lib/postgresql")
     base = tmp_path_factory.getbasetemp()
     made = (base.parent if "PYTEST_XDIST_WORKER" in os.environ else base) / "new-database"
     with made.with_suffix(".lock").open("w") as lock:
@@ -52,7 +53,7 @@ def new_database(tmp_path_factory: pytest.TempPathFactory) -> Callable[[Path], N
 
 
 def _make(data: Path) -> None:
-    # initdb refuses to run as root, and pytest's own folders are closed to everybody else.
+    # initdb refuses to run as root, and other users cannot access pytest's temporary directories.
     user = "postgres" if os.getuid() == 0 else None
     with tempfile.TemporaryDirectory(prefix="new-pg-") as aside:
         if user:

@@ -1,10 +1,11 @@
 #!/bin/bash
-# Part of release.yml: `images` builds and pushes the images of VERSION to REGISTRY with GH_TOKEN, which may write there;
-# `manifests` then leaves in build/release what names them by digest, and needs no token. Without a word it does both.
+# Called by release.yml. Without arguments, it runs both parts:
+#   images     builds the images of VERSION and pushes them to REGISTRY; GH_TOKEN needs write access there
+#   manifests  writes the release files, which pin those images by digest, to build/release; needs no token
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 python=${PYTHON:-.venv/bin/python}
-# It lists the packages in an image. Several public repositories pin it; no test has pulled it.
+# Generates each image's SBOM. The digest was copied from several public repositories; no test has pulled it.
 scanner=docker/buildkit-syft-scanner:stable-1@sha256:ae4f3b554449e7e25548e7d8ccc029d17357348e30c6e3df01b92bc93654d6a9
 
 images() {
@@ -12,16 +13,16 @@ images() {
   mkdir -p build
   base=$("$python" -c 'from cluster.versions import BASE_PULLED; print(BASE_PULLED)')
   docker login "${REGISTRY%%/*}" --username "$GITHUB_ACTOR" --password-stdin <<< "$GH_TOKEN"
-  # docker keeps the token in a file.
+  # Docker stores the token in a file, so log out on exit.
   trap 'docker logout "${REGISTRY%%/*}"' EXIT
   for image in todo postgres pgpool; do
-    # The label lets the registry show the images beside the repository.
+    # The label links the image to this repository in GitHub's registry.
     docker buildx build . --target "$image" --platform linux/amd64,linux/arm64 --build-arg "BASE=$base" \
       --label "org.opencontainers.image.source=https://github.com/$GITHUB_REPOSITORY" \
       --provenance mode=max --attest "type=sbom,generator=$scanner" \
       --tag "$REGISTRY/$image:$VERSION" --push --metadata-file "build/$image.json"
   done
-  # What the next job signs.
+  # The digests for the attest job to sign.
   {
     echo "sha256<<END"
     for image in todo postgres pgpool; do echo "$(digest "$image" | cut --delimiter : --fields 2)  $REGISTRY/$image"; done
@@ -34,14 +35,14 @@ digest() { jq --exit-status --raw-output '."containerimage.digest"' "build/$1.js
 manifests() {
   local image file
   rm -rf build/release && mkdir -p build/release
-  # For people with settings of their own, who give it as the last of their files.
+  # A settings file that pins the images. Users with their own settings pass it as the last --settings file.
   {
     printf 'images:\n  registry: %s\n  tag:\n' "$REGISTRY"
     for image in todo postgres pgpool; do printf '    %s: %s@%s\n' "$image" "$VERSION" "$(digest "$image")"; done
   } > build/release/images.yaml
   "$python" -m synth --settings build/release/images.yaml --out build/dist
   tar --create --gzip --file build/release/dist.tar.gz --directory build dist
-  # One file in the order of their names, which is that of `kubectl apply -f dist`.
+  # Concatenate the manifests in name order, which is the order that `kubectl apply -f dist` uses.
   for file in build/dist/*.yaml; do echo ---; cat "$file"; done > build/release/kube-flask.yaml
   "$python" -m pip wheel --quiet --no-deps --wheel-dir build/release .
 }

@@ -1,10 +1,9 @@
-# On a tag such as v0.2.0: the three images for amd64 and arm64, under this repository's own name in GitHub's registry, and
-# a release with manifests that name them by digest, so that `kubectl apply --server-side -f kube-flask.yaml` builds nothing.
-# Each week: the newest release's images again, with Debian's fixes, and its files with their digests.
+# On a tag such as v0.2.0: publishes the three images for amd64 and arm64 in GitHub's registry, and creates a release whose
+# manifests pin them by digest. Users can then run `kubectl apply --server-side -f kube-flask.yaml` without building.
+# Every week: rebuilds the latest release's images with Debian's updates, and replaces its files with the new digests.
 #
-# It has never run: no GitHub runner and no image registry could be reached where it was written. actionlint and zizmor
-# have read it, and kube_flask/tests/test_install.py runs publish.sh with a stand-in for docker. GitHub keeps a new image
-# private until its owner makes it public, once.
+# This workflow has never run on GitHub. It was checked with actionlint and zizmor, and kube_flask/tests/test_install.py
+# runs publish.sh with a fake docker. GitHub keeps a new image private until its owner makes it public once.
 name: release
 on:
   push:
@@ -23,15 +22,15 @@ jobs:
     outputs:
       images: ${{ steps.images.outputs.sha256 }}
     permissions:
-      contents: write # the release
-      packages: write # the images
-    # The token is given to the two steps that write with it: the others run programs of many authors.
+      contents: write # to create the release
+      packages: write # to push the images
+    # Only the two steps that publish get the token, because the other steps run third-party code.
     steps:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
           persist-credentials: false
           fetch-depth: 0
-      - name: Take the release, and compare its tag with the version that the manifests name
+      - name: Check out the release, and verify that its tag matches the version
         run: |
           tag=$(git tag --sort=-version:refname | grep --extended-regexp --max-count=1 '^v[0-9.]+$' || true)
           test "$GITHUB_EVENT_NAME" != push || tag=$GITHUB_REF_NAME
@@ -40,15 +39,16 @@ jobs:
           make .make/python
           version=$(.venv/bin/python -c 'from synth.settings import RELEASE; print(RELEASE)')
           test "$tag" = "v$version" || { echo "the tag is $tag, the version is $version"; exit 1; }
-          # Nodes never ask again for a tag that they have.
+          # A rebuild needs a new tag, because nodes do not pull a tag that they already have.
           test "$GITHUB_EVENT_NAME" = push || version=$version-$(date --utc +%Y%m%d%H%M)
           printf '%s\n' "RELEASE=$tag" "VERSION=$version" >> "$GITHUB_ENV"
-          # Names in a registry are lower case.
+          # Registry names must be lowercase.
           echo "REGISTRY=ghcr.io/${GITHUB_REPOSITORY,,}" >> "$GITHUB_ENV"
       - uses: docker/setup-qemu-action@96fe6ef7f33517b61c61be40b68a1882f3264fb8 # v4.2.0
         with:
           platforms: arm64
-          # It runs privileged. Several public repositories pin these two; no test has pulled them.
+          # Pinned because it runs privileged. This digest and the next were copied from several public repositories; no
+          # test has pulled them.
           image: tonistiigi/binfmt:qemu-v10.2.3@sha256:400a4873b838d1b89194d982c45e5fb3cda4593fbfd7e08a02e76b03b21166f0
       - uses: docker/setup-buildx-action@37fe631027851001ddb9b187196cc803df7f5f0e # v4.3.0
         with:
@@ -60,23 +60,23 @@ jobs:
         run: bash .github/workflows/publish.sh images
       - name: Write the manifests and the package
         run: bash .github/workflows/publish.sh manifests
-      - name: Make the release, or renew its files
+      - name: Create the release, or replace its files
         env:
           GH_TOKEN: ${{ github.token }}
         run: |
           gh release create "$RELEASE" --verify-tag --generate-notes build/release/* \
             || gh release upload "$RELEASE" --clobber build/release/*
 
-  # `gh attestation verify oci://IMAGE@DIGEST --repo OWNER/NAME` then says that the image was built here, and from which commit.
+  # Lets `gh attestation verify oci://IMAGE@DIGEST --repo OWNER/NAME` confirm the repository and commit of an image.
   attest:
     needs: release
     runs-on: ubuntu-24.04
     timeout-minutes: 10
     permissions:
-      id-token: write # the signature
-      attestations: write # where it is kept
+      id-token: write # to sign the attestation
+      attestations: write # to store the attestation
     steps:
-      - name: Write what is signed
+      - name: Write the digests to sign
         env:
           IMAGES: ${{ needs.release.outputs.images }}
         run: echo "$IMAGES" > images.sha256
