@@ -7,6 +7,7 @@ from rich.console import Console
 
 from cluster import deploy, docker, manifests
 from cluster.kind import health, kind_cluster, restart
+from cluster.kubectl import KubectlError
 from cluster.settings import Settings
 from cluster.shell import Shell
 from kube_flask.typed import typed
@@ -48,8 +49,13 @@ def ha_status(shell: Shell, settings: Settings) -> str:
     kubectl = shell.kubectl(settings.namespaced_kubectl)
     selector = ["--selector=app.kubernetes.io/name=postgres", "--field-selector=status.phase=Running"]
     for pod in (kubectl.try_run("get", "pods", *selector, "--output=name") or "").split():
-        if table := (kubectl.try_run("exec", pod, "--", "ha", "status", timeout_s=20) or "").strip():
-            return table
+        try:
+            table = kubectl.run("exec", pod, "--", "ha", "status", timeout_s=20)
+        except KubectlError as error:
+            # For an unhealthy cluster, `ha status` prints its table and exits with 1.
+            table = error.stdout
+        if table.strip():
+            return table.strip()
     return "`ha status` failed or timed out on every postgres pod"
 
 

@@ -1,0 +1,13 @@
+"""`kube-flask status` on kind."""
+
+from unittest.mock import Mock
+
+from cluster.kind.status import ha_status
+from cluster.kubectl import Kubectl
+
+UNHEALTHY = 'case "$1" in get) echo pod/postgres-0 ;; *) echo "postgres-1 is down"; exit 1 ;; esac'
+
+
+def test_the_table_of_an_unhealthy_cluster_is_shown():
+    shell = Mock(kubectl=lambda _: Kubectl(program=("sh", "-c", UNHEALTHY, "kubectl")))
+    assert ha_status(shell, Mock()) == "postgres-1 is down"
