@@ -8,12 +8,11 @@ from contextlib import closing
 from typing import Any
 
 import psycopg2
-import requests
 
 from ha.backup.archiving import BEAT
 from ha.backup.failure import failed
 from ha.base.settings import Settings
-from ha.net.http import call
+from ha.net.http import RequestError, call
 from ha.postgres.clone import Progress
 from ha.postgres.replication import connect_to
 from ha.postgres.wal.wal_names import parse_lsn, segment_named, segment_of
@@ -70,7 +69,7 @@ def _await(settings: Settings, primary: str, last: int, stalled_s: float, say: C
             if isinstance(found, str) or not found:
                 return str(found or "")
             left, why = found, status["backup"]["error"]
-        except (requests.RequestException, ValueError) as error:
+        except (RequestError, ValueError) as error:
             why = f"{primary} does not answer ({type(error).__name__})"
         now = time.monotonic()
         if progress.stalled_s(left, now) > (min(stalled_s, EXPLAINED_S) if why else stalled_s):

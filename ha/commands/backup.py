@@ -6,7 +6,6 @@ import sys
 from collections.abc import Callable
 from datetime import UTC, datetime
 
-import requests
 from rich.console import Console
 from rich.table import Table
 
@@ -19,7 +18,7 @@ from ha.base.process import CommandFailed
 from ha.base.settings import Settings, SettingsError
 from ha.commands.confirm import disagrees
 from ha.commands.status import WIDTH, collect, primary_among
-from ha.net.http import call
+from ha.net.http import RequestError, call
 
 __all__ = ["backup", "backups", "forget", "reach", "reader"]
 
@@ -38,7 +37,7 @@ def backup(settings: Settings, *, full: bool) -> int:
     order = {"type": "full" if full else "incr"}
     try:
         answer = call("POST", settings, settings.member(primary).host, "backup", LIMIT_S, order=order)
-    except requests.RequestException as error:
+    except RequestError as error:
         return _refused("backup", f"{primary} did not answer ({type(error).__name__}); see `ha status`")
     if not answer.ok:
         return _refused("backup", answer.text.strip())

@@ -8,8 +8,6 @@ from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime
 from typing import Any
 
-import requests
-
 from ha.backup.catalog import Backup, choose
 from ha.backup.catch_up import catch_up
 from ha.backup.lineage import newest
@@ -21,7 +19,7 @@ from ha.base.settings import Member, Settings
 from ha.commands.backup import reader
 from ha.commands.confirm import disagrees
 from ha.commands.status import collect, primary_among
-from ha.net.http import call
+from ha.net.http import RequestError, call
 
 __all__ = ["done", "restore", "too_small"]
 
@@ -191,7 +189,7 @@ def _order(settings: Settings, members: Sequence[Member], order: dict[str, str])
     def tell(member: Member) -> str:
         try:
             answer = call("POST", settings, member.host, "restore", STOP_S, order=order)
-        except requests.RequestException as error:
+        except RequestError as error:
             return f"{member.name} did not answer ({type(error).__name__})"
         return "" if answer.ok else f"{member.name}: {answer.text.strip()}"
 

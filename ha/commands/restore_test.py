@@ -14,7 +14,6 @@ from dataclasses import replace
 from pathlib import Path
 
 import psycopg2
-import requests
 
 from ha.backup.pgbackrest import SESSION, failed
 from ha.backup.report import backup_status
@@ -22,7 +21,7 @@ from ha.backup.restore_from_backup import Connect, RecoveryTarget, Restoring, Un
 from ha.base.process import CommandFailed
 from ha.base.settings import Settings
 from ha.commands.status import collect, primary_among
-from ha.net.http import call
+from ha.net.http import RequestError, call
 from ha.postgres.clone import run_copy
 from ha.postgres.data_directory import Volume
 from ha.postgres.platform_sessions import HOME
@@ -100,7 +99,7 @@ def main(settings: Settings) -> int:
     order = {"lineage": lineage, "behind_s": proof.behind_s, "took_s": proof.took_s}
     try:
         answer = call("POST", settings, settings.member(primary).host, "proven", LIMIT_S, order=order)
-    except requests.RequestException as error:
+    except RequestError as error:
         return _failed(f"{primary} was not told ({type(error).__name__})")
     return 0 if answer.ok else _failed(f"{primary} was not told: {answer.text.strip()}")
 

@@ -14,14 +14,13 @@ from itertools import chain
 from operator import itemgetter
 from typing import Any
 
-import requests
 from rich.console import Console
 from rich.table import Table
 
 from ha.backup.report import line as backup_line
 from ha.backup.report import warnings as backup_warnings
 from ha.base.settings import MOST_MEMBERS, NO_BACKUPS, Backup, Member, Settings
-from ha.net.http import call
+from ha.net.http import HttpStatusError, RequestError, RequestTimeout, call
 from ha.net.services import missing_services, pool_addresses
 from ha.postgres.disk_space import MB, Room
 from ha.postgres.login_check import SLOW_LOGIN_S
@@ -251,16 +250,16 @@ def _ask(settings: Settings, name: str, host: str) -> Account:
         answer = call("GET", settings, host, "status", TIMEOUT_S)
         answer.raise_for_status()
         body = answer.json()
-    except (requests.RequestException, ValueError) as error:
+    except (RequestError, ValueError) as error:
         return {"name": name, "error": _reason(error)}
     return body if isinstance(body, dict) and "name" in body else {"name": name, "error": "not a status"}
 
 
 def _reason(error: Exception) -> str:
     """Return the cause in a few words."""
-    if isinstance(error, requests.HTTPError):
-        return f"HTTP {error.response.status_code}"
-    if isinstance(error, requests.Timeout):
+    if isinstance(error, HttpStatusError):
+        return f"HTTP {error.status_code}"
+    if isinstance(error, RequestTimeout):
         return f"no answer in {TIMEOUT_S:.0f} s"
     if isinstance(error.__cause__, ssl.SSLCertVerificationError):
         return f"its certificate is refused: {error.__cause__.verify_message}"
@@ -359,7 +358,7 @@ def _decisions_of(settings: Settings, node: Member) -> list[dict[str, str]] | No
         answer.raise_for_status()
         told = answer.json()["decisions"]
         return [{"at": str(one["at"]), "node": node.name, "what": str(one["what"])} for one in told]
-    except (requests.RequestException, ValueError, KeyError, TypeError) as error:
+    except (RequestError, ValueError, KeyError, TypeError) as error:
         sys.stderr.write(f"node {node.name} tells no decisions: {_reason(error)}\n")
         return None
 

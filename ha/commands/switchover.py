@@ -4,11 +4,9 @@ from __future__ import annotations
 
 import sys
 
-import requests
-
 from ha.base.settings import Settings
 from ha.commands.status import collect, primary_among
-from ha.net.http import call
+from ha.net.http import RequestError, call
 
 __all__ = ["LIMIT_S", "switchover"]
 
@@ -32,7 +30,7 @@ def switchover(settings: Settings, wanted: str | None) -> int:
     host = settings.member(primary).host
     try:
         answer = call("POST", settings, host, "switchover", LIMIT_S, order={"to": wanted})
-    except requests.RequestException as error:
+    except RequestError as error:
         print(
             f"ha switchover: {primary} did not answer ({type(error).__name__}); see `ha status`",
             file=sys.stderr,

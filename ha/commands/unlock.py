@@ -5,7 +5,6 @@ from __future__ import annotations
 import sys
 from collections.abc import Callable, Mapping, Sequence
 
-import requests
 from rich.console import Console
 from rich.table import Table
 
@@ -15,7 +14,7 @@ from ha.commands.confirm import disagrees
 from ha.commands.status import WIDTH, Account, collect
 from ha.commands.switchover import LIMIT_S
 from ha.failover.unlock import decide_unlock
-from ha.net.http import call
+from ha.net.http import RequestError, call
 from ha.postgres.status import NodeStatus
 from ha.quorum.record import Lost
 from ha.quorum.recovery import Unlock
@@ -94,7 +93,7 @@ def _force(settings: Settings, by: Unlock, without: Sequence[str]) -> int:
     order = {"voters": list(by.voters)} | ({"without": list(without)} if without else {})
     try:
         answer = call("POST", settings, "127.0.0.1", "unlock", LIMIT_S, order)
-    except requests.RequestException as error:
+    except RequestError as error:
         return _refused(f"the agent here did not answer ({type(error).__name__}); see `ha status`")
     if not answer.ok:
         return _refused(answer.text.strip())

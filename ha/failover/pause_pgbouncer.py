@@ -15,10 +15,9 @@ from contextlib import closing, contextmanager
 from typing import Any
 
 import psycopg2
-import requests
 
 from ha.base.settings import Settings
-from ha.net.http import call
+from ha.net.http import RequestError, call
 from ha.net.services import pool_addresses
 from ha.postgres.server import Server
 
@@ -110,7 +109,7 @@ class PoolHold:
                 answer = call(method, self._settings, pool, path, timeout_s)
                 answer.raise_for_status()
                 return answer.json()
-            except requests.RequestException as error:
+            except RequestError as error:
                 log.warning("the pool at %s does not answer /%s: %s", pool, path, type(error).__name__)
                 return None
 

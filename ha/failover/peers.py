@@ -13,12 +13,10 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import closing
 from typing import Any
 
-import requests
-
 from ha.base.poll_interval import CALM_PERIOD_S, Pace
 from ha.base.settings import MOST_MEMBERS, Member, Settings
 from ha.failover.election_timing import PrimaryState, Sight, state_of
-from ha.net.http import Interrupted, Poller, call
+from ha.net.http import Interrupted, Poller, RequestError, call
 from ha.net.services import for_each_pool
 from ha.postgres.status import Gone, NodeStatus, is_steady, looked_s
 from ha.quorum.record import Epoch, Lost, Memory
@@ -163,7 +161,7 @@ class Peers:
         try:
             answer = call("POST", self._settings, member.host, path, timeout_s, order=body)
             return answer.json() if answer.ok else None
-        except (requests.RequestException, ValueError) as error:
+        except (RequestError, ValueError) as error:
             log.debug("%s does not answer /%s: %s", member.name, path, error)
             return None
 
@@ -254,5 +252,5 @@ def wake_peers(settings: Settings) -> None:
 def _wake_one(settings: Settings, address: str) -> None:
     try:
         call("POST", settings, address, "wake", WAKE_S)
-    except requests.RequestException as error:
+    except RequestError as error:
         log.debug("%s was not woken: %s", address, error)

@@ -20,7 +20,6 @@ from http.client import HTTPException
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any
 
-import requests
 from prometheus_client import (
     CONTENT_TYPE_LATEST,
     CollectorRegistry,
@@ -35,7 +34,23 @@ from ha.base.settings import Settings
 from ha.net.http_limits import REQUEST_S, Incoming, RequestRefused, body_length
 from ha.net.tls import Connection
 
-__all__ = ["PREFIX", "Answer", "Interrupted", "Poller", "Route", "call", "metrics_text", "registry", "serve"]
+__all__ = [
+    "PREFIX",
+    "Answer",
+    "ConnectionFailed",
+    "HttpStatusError",
+    "Interrupted",
+    "InvalidJson",
+    "Poller",
+    "RequestError",
+    "RequestTimeout",
+    "Response",
+    "Route",
+    "call",
+    "metrics_text",
+    "registry",
+    "serve",
+]
 
 PREFIX = "kube_flask_"
 """Every name of our metrics begins with it."""
@@ -253,32 +268,78 @@ def metrics_text(made: CollectorRegistry) -> Answer:
     return Answer(200, generate_latest(made).decode(), CONTENT_TYPE_LATEST)
 
 
+class RequestError(OSError):
+    """A request to an agent failed. This is the base class of the errors of `call` and `Response`."""
+
+
+class ConnectionFailed(RequestError):
+    """The connection could not be made or broke, or the reply was not HTTP. `__cause__` is the original error."""
+
+
+class RequestTimeout(RequestError):
+    """The agent did not respond in time."""
+
+
+class HttpStatusError(RequestError):
+    """The agent responded with a 4xx or 5xx status."""
+
+    def __init__(self, status_code: int) -> None:
+        super().__init__(f"HTTP {status_code}")
+        self.status_code = status_code
+
+
+class InvalidJson(RequestError, ValueError):
+    """The body of a response is not JSON."""
+
+
+@dataclass(frozen=True)
+class Response:
+    """An agent's response to `call`."""
+
+    status_code: int
+    text: str
+
+    @property
+    def ok(self) -> bool:
+        """Whether the status is neither 4xx nor 5xx."""
+        return not 400 <= self.status_code < 600
+
+    def raise_for_status(self) -> None:
+        """Raise HttpStatusError if the status is 4xx or 5xx."""
+        if not self.ok:
+            raise HttpStatusError(self.status_code)
+
+    def json(self) -> Any:
+        """Parse the body. Raises InvalidJson."""
+        try:
+            return json.loads(self.text)
+        except json.JSONDecodeError as error:
+            raise InvalidJson(str(error)) from error
+
+
 def call(
     method: str, settings: Settings, host: str, path: str, timeout_s: float, order: Any = None
-) -> requests.Response:
-    """Ask an agent, at a name or an address of either family. Raises requests.RequestException.
+) -> Response:
+    """Send one request to the agent at a host name or IP address. Raises ConnectionFailed and RequestTimeout.
 
-    With the read token, or with the peer token where `order`, the body of the request, is given; with the former one,
-    too, where the new one is not known yet.
+    order: the JSON body of a request that changes something. Such a request carries the peer token, any other the read
+    token. During a token rotation, a request that gets 401 is repeated with the previous token.
     """
     body = None if order is None else json.dumps(order).encode()
-    answer = requests.Response()
     for headers in _authorizations(settings, "read_token" if order is None else "peer_token"):
-        # A connection for each: an agent of an earlier release leaves the refused request's body unread.
+        # Use a new connection for each attempt: an older agent leaves the body of a rejected request unread.
         with closing(Connection(settings, host, timeout_s)) as connection:
             try:
                 connection.request(method, f"/{path}", body, headers | {"Content-Type": "application/json"})
                 reply = connection.getresponse()
-                answer = requests.Response()
-                answer.status_code, answer.reason, answer.url = reply.status, reply.reason, f"{host}/{path}"
-                answer.raw, answer.encoding = io.BytesIO(reply.read()), "utf-8"
+                response = Response(reply.status, reply.read().decode(errors="replace"))
             except TimeoutError as error:
-                raise requests.Timeout(f"{host}: no answer within {timeout_s:g} s") from error
+                raise RequestTimeout(f"{host}: no answer within {timeout_s:g} s") from error
             except (OSError, HTTPException) as error:
-                raise requests.ConnectionError(f"{host}: {error}") from error
-        if answer.status_code != HTTPStatus.UNAUTHORIZED:
+                raise ConnectionFailed(f"{host}: {error}") from error
+        if response.status_code != HTTPStatus.UNAUTHORIZED:
             break
-    return answer
+    return response
 
 
 def _authorizations(settings: Settings, token: str) -> list[dict[str, str]]:

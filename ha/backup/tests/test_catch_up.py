@@ -8,11 +8,11 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
-import requests
 
 from ha.backup import catch_up as tested
 from ha.backup.catch_up import catch_up, waiting
 from ha.base.settings import Settings
+from ha.net.http import ConnectionFailed, Response
 from ha.postgres.wal.wal_names import Segment
 
 
@@ -69,13 +69,10 @@ def session(monkeypatch: pytest.MonkeyPatch) -> Session:
 
 
 def answer(monkeypatch: pytest.MonkeyPatch, looks: Iterator[dict[str, Any] | None]) -> None:
-    def call(*_: object) -> requests.Response:
-        told = requests.Response()
-        told.status_code = 200
+    def call(*_: object) -> Response:
         if (look := next(looks)) is None:
-            raise requests.ConnectionError
-        told._content = json.dumps(look).encode()
-        return told
+            raise ConnectionFailed
+        return Response(200, json.dumps(look))
 
     monkeypatch.setattr(tested, "call", call)
 
@@ -101,5 +98,5 @@ def test_a_primary_that_has_gone_holds_nobody_for_ever(
     settings: Settings, session: Session, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     answer(monkeypatch, itertools.repeat(None))
-    assert catch_up(settings, "postgres-2") == "postgres-2 does not answer (ConnectionError)"
+    assert catch_up(settings, "postgres-2") == "postgres-2 does not answer (ConnectionFailed)"
     assert catch_up(settings, None) == "no node says that it is primary"

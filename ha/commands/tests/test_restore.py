@@ -8,7 +8,6 @@ from datetime import UTC, datetime
 from typing import Any
 
 import pytest
-import requests
 
 from ha.backup.catalog import Backup, Span, Stanza
 from ha.backup.recovery_target import RecoveryPoint
@@ -17,6 +16,7 @@ from ha.base.tests.test_settings import backup_settings
 from ha.commands import restore as tested
 from ha.commands.restore import done, restore, too_small
 from ha.commands.status import Report
+from ha.net.http import Response
 
 LINEAGE = "20261218-210405-3f9c"
 MADE = Backup("F", True, 1000, size=500 << 20)
@@ -71,10 +71,7 @@ class Members:
     ) -> Any:
         name = host.partition(".")[0]
         self.told.append((order["step"], name))
-        answer = requests.Response()
-        answer.status_code = 409 if self.refusing == f"{order['step']} {name}" else 200
-        answer._content = b"no"
-        return answer
+        return Response(409 if self.refusing == f"{order['step']} {name}" else 200, "no")
 
 
 @pytest.fixture

@@ -11,7 +11,7 @@ from ha.base.credentials import Accepted
 from ha.base.settings import Secrets, Settings
 from ha.base.tests.test_credentials import mounted
 from ha.base.tests.test_settings import RAW
-from ha.net.http import Answer, Route, call, serve
+from ha.net.http import Answer, HttpStatusError, RequestError, Response, Route, call, serve
 
 ROUTES = [
     Route("GET", "/open", lambda _: Answer(200, "hello")),
@@ -97,3 +97,22 @@ def test_who_does_not_know_the_new_token_yet_is_asked_with_the_former(tmp_path: 
         settings = Settings.parse({**RAW, "agent_port": server.server_port}, secrets, me="postgres-1")
         assert call("POST", settings, "127.0.0.1", "told", 5, {"x": 1}).json() == {"x": 1}
         server.shutdown()
+
+
+@pytest.mark.parametrize(
+    ("status", "ok"), [(200, True), (202, True), (399, True), (400, False), (503, False)]
+)
+def test_only_4xx_and_5xx_responses_are_errors(status: int, ok: bool) -> None:
+    response = Response(status, "")
+    assert response.ok is ok
+    if ok:
+        return response.raise_for_status()
+    with pytest.raises(HttpStatusError) as raised:
+        response.raise_for_status()
+    assert raised.value.status_code == status
+
+
+@pytest.mark.parametrize("caught_as", [RequestError, OSError, ValueError])
+def test_invalid_json_is_both_a_request_error_and_a_value_error(caught_as: type[Exception]) -> None:
+    with pytest.raises(caught_as):
+        Response(200, "hello").json()

@@ -9,12 +9,11 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-import requests
 
 from ha.base.settings import Member, Secrets, Settings, Tls
 from ha.net import http, tls, x509
 from ha.net.certificate_reload import Certificate
-from ha.net.http import Answer, Poller, Route, call, serve
+from ha.net.http import Answer, ConnectionFailed, Poller, RequestTimeout, Route, call, serve
 from ha.net.identity import IdentityCheck, Reply
 from ha.tests.certificates import ANOTHER, DAY, NOW, OURS, mount, names_of
 
@@ -69,7 +68,7 @@ def test_neighbours_in_a_rollout_understand_each_other(pair: Pair, client: str, 
 
 @pytest.mark.parametrize("server", ["release", "stranger", "other name"])
 def test_who_requires_tls_tells_nobody_else_a_token(pair: Pair, server: str) -> None:
-    with pytest.raises(requests.ConnectionError):
+    with pytest.raises(ConnectionFailed):
         call("GET", pair("require", server), "127.0.0.1", "status", 30)
 
 
@@ -82,7 +81,7 @@ def test_who_requires_tls_takes_no_token_without_but_answers_probes(pair: Pair) 
 def test_a_handshake_without_an_answer_ends_in_time(settings: Settings) -> None:
     with socket.create_server(("127.0.0.1", 0)) as silent:
         asking = replace(settings, agent_port=silent.getsockname()[1], tls=Tls("prefer"))
-        with pytest.raises(requests.Timeout):
+        with pytest.raises(RequestTimeout):
             call("GET", asking, "127.0.0.1", "status", 0.05)
 
 

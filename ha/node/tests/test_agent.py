@@ -9,14 +9,13 @@ from types import SimpleNamespace
 from typing import NoReturn
 
 import pytest
-import requests
 
 from ha.base.settings import Settings
 from ha.base.tests.test_settings import backup_settings
 from ha.failover import peers
 from ha.failover.election import ElectionResult
 from ha.failover.watchdog import Watchdog
-from ha.net.http import Poller
+from ha.net.http import ConnectionFailed, Poller
 from ha.net.kubernetes import KubernetesApi
 from ha.node import agent as agent_module
 from ha.node.agent import Agent
@@ -55,7 +54,7 @@ def test_all_that_goes_on_beside_the_loop_bears_an_instance_without_postgresql(
     settings: Settings, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     def unreachable(*_: object, **__: object) -> NoReturn:
-        raise requests.ConnectionError("refused")
+        raise ConnectionFailed("refused")
 
     monkeypatch.setattr(Poller, "get", unreachable)
     monkeypatch.setattr(peers, "call", unreachable)
