@@ -1,1 +1,1 @@
-"""What runs inside the postgres and pgpool images: the node agent, the pool agent and `ha status`."""
+"""Code that runs in the postgres and pgpool images: the instance agent, the pooler agent and the `ha` command."""

@@ -1,69 +1,104 @@
-"""`ha`: node and pool are PID 1 of the images; status, switchover, unlock are for people; the rest is repmgrd's."""
+"""The `ha` command: agents that run as PID 1 of the images, commands for operators, and hooks for repmgrd."""
 
 from __future__ import annotations
 
 import argparse
 import sys
 from collections.abc import Sequence
+from typing import TypeAlias
 
 from ha.base.process import log_to_stdout
 from ha.base.settings import Settings, SettingsError
 
 __all__ = ["main"]
 
+Subparsers: TypeAlias = "argparse._SubParsersAction[argparse.ArgumentParser]"
+
 
 def _parser() -> argparse.ArgumentParser:
-    parser = argparse.ArgumentParser(prog="ha", description=__doc__)
-    commands = parser.add_subparsers(dest="command", required=True)
-    commands.add_parser("node", help="run the node agent and PostgreSQL")
-    commands.add_parser("pool", help="run the pool agent and pgpool")
-    commands.add_parser("store", help="keep the backups of kind `volume`")
-    status = commands.add_parser("status", help="a table of the nodes and the pools' views")
-    status.add_argument("--json", action="store_true", help="print the facts instead of a table")
-    status.add_argument("--decisions", action="store_true", help="the nodes' last decisions instead, by time")
-    validate = commands.add_parser("validate", help="repmgrd asks whether this node may be promoted")
-    validate.add_argument("facts", nargs="*", help="what repmgrd believes; the agent asks the members itself")
-    commands.add_parser("promote", help="repmgrd's promote_command")
-    switchover = commands.add_parser("switchover", help="hand the primary's role over, as a drain does")
-    switchover.add_argument("node", nargs="?", help="to this node; default: whoever holds everything first")
-    unlock = commands.add_parser(
-        "unlock", help="lead although too few members are left to vote; it can lose data, and asks before"
+    parser = argparse.ArgumentParser(
+        prog="ha",
+        description="Inspect and operate a highly available PostgreSQL cluster from one of its pods.",
     )
-    unlock.add_argument("--yes", action="store_true", help="do not ask")
+    commands = parser.add_subparsers(dest="command", required=True, metavar="COMMAND")
+    _add_cluster_commands(commands)
+    _add_backup_commands(commands)
+    _add_internal_commands(commands)
+    return parser
+
+
+def _add_cluster_commands(commands: Subparsers) -> None:
+    status = commands.add_parser("status", help="show the state of all instances and pooler pods")
+    status.add_argument("--json", action="store_true", help="print JSON instead of a table")
+    status.add_argument(
+        "--decisions", action="store_true", help="print the agents' recent decisions instead, oldest first"
+    )
+    switchover = commands.add_parser("switchover", help="promote a standby in a planned switchover")
+    switchover.add_argument(
+        "node",
+        nargs="?",
+        metavar="INSTANCE",
+        help="the standby to promote (default: the one that lags least)",
+    )
+    unlock = commands.add_parser(
+        "unlock", help="promote this instance without a quorum; can lose data, and asks for confirmation"
+    )
+    unlock.add_argument("--yes", action="store_true", help="do not ask for confirmation")
     unlock.add_argument(
         "--without",
         action="append",
         default=[],
-        metavar="NODE",
-        help="give this one up although its agent answers; may be repeated",
+        metavar="INSTANCE",
+        help="treat this instance as failed although its agent responds; may be repeated",
     )
-    backup = commands.add_parser("backup", help="make a backup now, beside the schedule")
-    backup.add_argument(
-        "--full", action="store_true", help="one that needs no other; default: what has changed"
-    )
-    backups = commands.add_parser("backups", help="what there is, and which moments can be restored")
+
+
+def _add_backup_commands(commands: Subparsers) -> None:
+    backup = commands.add_parser("backup", help="take a backup now, in addition to the scheduled ones")
+    backup.add_argument("--full", action="store_true", help="take a full backup (default: incremental)")
+    backups = commands.add_parser("backups", help="list the backups and the time ranges that can be restored")
     backups.add_argument(
-        "--forget", metavar="LINEAGE", help="remove all that is kept of a former life, for good"
+        "--forget",
+        metavar="LINEAGE",
+        help="permanently delete the backups and WAL of a former lineage (a restore or `ha unlock` starts a new one)",
     )
-    restore = commands.add_parser("restore", help="take the whole cluster back to a moment; it asks before")
+    restore = commands.add_parser(
+        "restore", help="point-in-time recovery of the whole cluster, in place; asks for confirmation"
+    )
     what = restore.add_mutually_exclusive_group(required=True)
     what.add_argument(
-        "--at", metavar="MOMENT", help="latest, a time (UTC unless it has a zone), or a restore point's name"
+        "--at",
+        metavar="TARGET",
+        help="the recovery target: latest, a time (UTC unless it has a zone), or the name of a restore point",
     )
-    what.add_argument("--done", action="store_true", help="remove the data from before the last restore")
+    what.add_argument("--done", action="store_true", help="delete the data from before the last restore")
     restore.add_argument(
-        "--lineage", default="", help="of another life than the present one; see `ha backups`"
+        "--lineage", default="", help="restore from this lineage instead of the current one; see `ha backups`"
     )
     commands.add_parser(
-        "prove", help="restore the latest state beside the cluster, and see whether all is there"
+        "prove", help="restore test: restore the latest state into a separate copy and verify it"
     )
-    follow = commands.add_parser("follow", help="repmgrd's follow_command")
+
+
+def _add_internal_commands(commands: Subparsers) -> None:
+    commands.add_parser("node", help="(entry point) run the instance agent and PostgreSQL")
+    commands.add_parser("pool", help="(entry point) run the pooler agent, pgpool and PgBouncer")
+    commands.add_parser("store", help="(entry point) serve the backup repository for `backup.kind: volume`")
+    validate = commands.add_parser(
+        "validate", help="(repmgrd hook) check whether this instance may be promoted"
+    )
+    validate.add_argument(
+        "facts", nargs="*", help="repmgrd's view; ignored, as the agent holds its own election"
+    )
+    commands.add_parser("promote", help="(repmgrd hook) promote this instance after `validate`")
+    follow = commands.add_parser(
+        "follow", help="(repmgrd hook) wait until this standby follows a new primary"
+    )
     follow.add_argument("node_id", type=int, help="repmgr node id of the new primary")
-    return parser
 
 
 def main(argv: Sequence[str] | None = None) -> int:
-    """Run one command; settings that cannot be used end with exit code 2 and one sentence."""
+    """Run one command. Invalid settings give a one-line error message and exit code 2."""
     args = _parser().parse_args(argv)
     log_to_stdout()
     try:
@@ -74,7 +109,7 @@ def main(argv: Sequence[str] | None = None) -> int:
 
 
 def _run(args: argparse.Namespace, settings: Settings) -> int:
-    # Each command imports only what it runs: repmgrd waits for the start of its hooks.
+    # Import lazily, so that the hooks start fast: repmgrd waits for them during a failover.
     match args.command:
         case "node":
             from ha.node.agent import main as node

@@ -1,4 +1,4 @@
-"""Have a living primary archive all it has written, so that a moment of the last minute can be restored, too."""
+"""Make the primary archive all its WAL now, so that a recovery target within the last minute can be reached."""
 
 from __future__ import annotations
 
@@ -17,24 +17,24 @@ from ha.postgres.clone import Progress
 from ha.postgres.replication import connect_to
 from ha.postgres.wal.wal_names import parse_lsn, segment_named, segment_of
 
-__all__ = ["STALLED_S", "catch_up", "waiting"]
+__all__ = ["STALLED_S", "catch_up", "unarchived_segments"]
 
 STALLED_S = 75.0
-"""How long to wait without a segment being archived: a store that was away is asked again within a minute."""
-EXPLAINED_S = 15.0
-"""The same where the primary reports an error: only its next attempt is worth waiting for."""
-LOOK_EVERY_S, SAY_EVERY_S = 0.5, 10.0
-LIMIT_S = 2.0
+"""How long to wait without a newly archived segment. The archiver retries a failed repository within a minute."""
+STALLED_WITH_ERROR_S = 15.0
+"""The shorter limit when the primary reports an error: only its next attempt is worth waiting for."""
+POLL_EVERY_S, REPORT_EVERY_S = 0.5, 10.0
+TIMEOUT_S = 2.0
 SWITCH = "SELECT pg_switch_wal()::text"
 
 
-def waiting(primary: Mapping[str, Any], last: int) -> int | str:
-    """Return by the primary's status how many segments up to `last` are not archived yet, or why they will not be."""
+def unarchived_segments(primary: Mapping[str, Any], last: int) -> int | str:
+    """Return how many segments up to `last` the primary has yet to archive, or why it will not archive them."""
     backup = primary.get("backup")
     if backup is None or primary.get("leads") is None:
-        return f"{primary['name']} is not primary any more"
+        return f"{primary['name']} is no longer primary"
     if backup["broken"]:
-        return "WAL was lost before it was archived, and the next backup is not made yet"
+        return "WAL was lost before it was archived, and no backup has been taken since"
     archived = segment_named(primary.get("archived") or "")
     return max(last - archived.number, 0) if archived else last
 
@@ -45,12 +45,12 @@ def catch_up(
     stalled_s: float = STALLED_S,
     say: Callable[[str], None] = lambda text: None,
 ) -> str:
-    """Wait, while there is progress, until all WAL up to now is archived. Return why it is not, or an empty text."""
+    """Wait until all current WAL is archived, for as long as there is progress. Return an error message, or ""."""
     if primary is None:
-        return "no node says that it is primary"
+        return "no instance is primary"
     try:
         with closing(connect_to(settings, settings.member(primary))) as session, session.cursor() as cursor:
-            # A replay can stop at a moment only where a later transaction shows that it has come to it.
+            # Commit a heartbeat first: recovery stops at a target time only when it sees a later transaction.
             cursor.execute(BEAT)
             cursor.execute(SWITCH)
             [(end,)] = cursor.fetchall()
@@ -64,17 +64,17 @@ def _await(settings: Settings, primary: str, last: int, stalled_s: float, say: C
     progress, left = Progress(reported_at), last
     while True:
         try:
-            status = call("GET", settings, settings.member(primary).host, "status", LIMIT_S).json()
-            found = waiting(status, last)
+            status = call("GET", settings, settings.member(primary).host, "status", TIMEOUT_S).json()
+            found = unarchived_segments(status, last)
             if isinstance(found, str) or not found:
                 return str(found or "")
             left, why = found, status["backup"]["error"]
         except (RequestError, ValueError) as error:
-            why = f"{primary} does not answer ({type(error).__name__})"
+            why = f"{primary} does not respond ({type(error).__name__})"
         now = time.monotonic()
-        if progress.stalled_s(left, now) > (min(stalled_s, EXPLAINED_S) if why else stalled_s):
-            return why or f"{left} segments of WAL wait for the archive"
-        if now - reported_at > SAY_EVERY_S:
+        if progress.stalled_s(left, now) > (min(stalled_s, STALLED_WITH_ERROR_S) if why else stalled_s):
+            return why or f"{left} WAL segments are still waiting to be archived"
+        if now - reported_at > REPORT_EVERY_S:
             reported_at = now
-            say(f"{left} segments of WAL are archived first")
-        time.sleep(LOOK_EVERY_S)
+            say(f"waiting for {left} WAL segments to be archived")
+        time.sleep(POLL_EVERY_S)

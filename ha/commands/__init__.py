@@ -1,1 +1,1 @@
-"""Implement the commands that people type, one file for each; they ask the agents."""
+"""Commands that operators and Jobs run, one file for each. Most of them call the agents' HTTP API."""

@@ -1,18 +1,18 @@
-"""Have a person confirm what cannot be undone."""
+"""Ask the operator to confirm an action that cannot be undone."""
 
 from __future__ import annotations
 
 from collections.abc import Callable
 
-__all__ = ["disagrees"]
+__all__ = ["why_not_confirmed"]
 
 
-def disagrees(name: str, ask: Callable[[str], str], or_else: str = "") -> str | None:
-    """Ask for a name to be typed; return None when it was, else why nothing is done.
+def why_not_confirmed(name: str, prompt: Callable[[str], str], or_else: str = "") -> str | None:
+    """Prompt the operator to type `name`. Return None if they did, else an error message.
 
-    or_else: how to do it without a person.
+    or_else: appended to the message when there is no terminal; says how to run the command without a prompt.
     """
     try:
-        return None if ask(f"Type {name} to go on: ").strip() == name else "nothing was done"
+        return None if prompt(f"Type {name} to continue: ").strip() == name else "nothing was done"
     except EOFError:
-        return f"nobody answers; run it in a terminal (kubectl exec -it){or_else}"
+        return f"confirmation needs input; run this in a terminal (kubectl exec -it){or_else}"

@@ -1,7 +1,7 @@
-"""The Job `certificates`: make the platform's own certificate, renew it, and replace the authority that signs it.
+"""The Job `certificates`: issue and renew the platform's TLS certificate, and rotate the CA that signs it.
 
-Each run takes one step at most, and whoever has the Secret of before that step understands whoever has the next.
-So a new authority is trusted first, then signs, and then the former one goes.
+Each run takes at most one step, and pods with the Secret from before a step can talk to pods with the Secret from after
+it. So a CA rotation has three steps: trust the new CA, sign with it, and drop the old CA.
 """
 
 from __future__ import annotations
@@ -23,9 +23,9 @@ from ha.net.kubernetes import ApiError, KubernetesApi
 
 __all__ = ["Issued", "Step", "Wanted", "after", "main", "next_step"]
 
-AUTHORITY_LIFE = timedelta(days=3650)
+CA_VALIDITY = timedelta(days=3650)
 SETTLED = timedelta(minutes=4, seconds=30)
-"""By then all pods show a new certificate and trust what came with it (ha/net/certificate_reload.py)."""
+"""After this time all pods present a new certificate and trust its CA bundle (ha/net/certificate_reload.py)."""
 CLOCK_SKEW = timedelta(hours=1)
 """A CA that becomes valid within this time is kept: clients may have copied it, and this node's clock may be behind."""
 KEY = re.compile(rb"-----BEGIN PRIVATE KEY-----.*?-----END PRIVATE KEY-----", re.DOTALL)
@@ -33,19 +33,19 @@ CONFLICT = 409
 
 
 class Step(Enum):
-    """What a run does; each but the first makes a new certificate."""
+    """What one run does. Every step but NOTHING issues a new certificate. The value is printed."""
 
-    NOTHING = "is kept as it is"
-    BEGIN = "has a new authority and its certificate"
+    NOTHING = "is unchanged"
+    BEGIN = "has a new CA and certificate"
     RENEW = "has a renewed certificate"
-    TRUST = "names a second authority, which is to replace the first"
-    SIGN = "has a certificate of the second authority"
-    DROP = "no longer names the former authority"
+    TRUST = "now also trusts a new CA, which will replace the old one"
+    SIGN = "has a certificate signed by the new CA"
+    DROP = "no longer trusts the old CA"
 
 
 @dataclass(frozen=True)
 class Wanted:
-    """What the settings say. generation: another number asks for another authority."""
+    """The settings for the certificate. life: its validity period. generation: changing it requests a new CA."""
 
     names: tuple[str, ...]
     life: timedelta
@@ -54,14 +54,14 @@ class Wanted:
 
 @dataclass(frozen=True)
 class Issued:
-    """What the Secret holds; of two authorities the former comes first."""
+    """The contents of the Secret. During a CA rotation there are two CAs, the old one first."""
 
     leaf: Certificate
     authorities: tuple[x509.Pair, ...]
 
     @classmethod
     def read(cls, values: Mapping[str, bytes]) -> Issued | None:
-        """Parse the keys of the Secret; None if they are not what this Job writes."""
+        """Parse the keys of the Secret. Return None if they are not in the format that this Job writes."""
         try:
             certificates = load_pem_x509_certificates(values["ca.crt"])
             keys = [load_pem_private_key(key, None) for key in KEY.findall(values["ca.key"])]
@@ -73,43 +73,43 @@ class Issued:
 
     @property
     def signer(self) -> x509.Pair | None:
-        """The authority of the certificate."""
+        """The CA that signed the certificate."""
         return next((one for one in self.authorities if one.certificate.subject == self.leaf.issuer), None)
 
 
-def next_step(has: Issued | None, wanted: Wanted, now: datetime) -> Step:
-    """Decide. A change of authority that nobody asked for waits for renewals: clients need time to learn of it."""
-    if has is None or has.signer is None or has.signer.certificate.not_valid_after_utc <= now:
+def next_step(issued: Issued | None, wanted: Wanted, now: datetime) -> Step:
+    """Choose the step. Rotation of an expiring CA advances only at renewals, so that clients have time to update."""
+    if issued is None or issued.signer is None or issued.signer.certificate.not_valid_after_utc <= now:
         return Step.BEGIN
-    # A node whose clock was ahead has issued it.
-    if has.leaf.not_valid_before_utc > now:
-        return Step.BEGIN if _is_from_the_future(has.signer, now) else Step.RENEW
-    made = has.leaf.not_valid_before_utc + x509.BACKDATED
-    life = has.leaf.not_valid_after_utc - made
-    names = has.leaf.extensions.get_extension_for_class(SubjectAlternativeName).value
+    # The certificate was issued on a node whose clock was ahead.
+    if issued.leaf.not_valid_before_utc > now:
+        return Step.BEGIN if _is_from_the_future(issued.signer, now) else Step.RENEW
+    made = issued.leaf.not_valid_before_utc + x509.BACKDATED
+    life = issued.leaf.not_valid_after_utc - made
+    names = issued.leaf.extensions.get_extension_for_class(SubjectAlternativeName).value
     is_old = now - made >= life / 2
-    is_asked = any(_generation(one) != wanted.generation for one in has.authorities)
-    if is_old or (is_asked and now - made >= SETTLED):
-        if len(has.authorities) > 1:
-            return Step.DROP if has.signer is has.authorities[-1] else Step.SIGN
-        ends_soon = has.signer.certificate.not_valid_after_utc - now < 3 * wanted.life
-        return Step.TRUST if is_asked or ends_soon else Step.RENEW
+    is_requested = any(_generation(one) != wanted.generation for one in issued.authorities)
+    if is_old or (is_requested and now - made >= SETTLED):
+        if len(issued.authorities) > 1:
+            return Step.DROP if issued.signer is issued.authorities[-1] else Step.SIGN
+        ends_soon = issued.signer.certificate.not_valid_after_utc - now < 3 * wanted.life
+        return Step.TRUST if is_requested or ends_soon else Step.RENEW
     is_wanted = life == wanted.life and set(names.get_values_for_type(DNSName)) == set(wanted.names)
     return Step.NOTHING if is_wanted else Step.RENEW
 
 
-def after(step: Step, has: Issued | None, wanted: Wanted, now: datetime) -> dict[str, str]:
+def after(step: Step, issued: Issued | None, wanted: Wanted, now: datetime) -> dict[str, str]:
     """Return the keys of the Secret after this step."""
-    authorities = list(has.authorities) if has and step is not Step.BEGIN else []
+    authorities = list(issued.authorities) if issued and step is not Step.BEGIN else []
     authorities = [one for one in authorities if not _is_from_the_future(one, now)]
     if step in (Step.BEGIN, Step.TRUST):
-        # Clients find an authority by its name, so no two have the same.
+        # Clients look up a CA by its subject name, so each name must be unique.
         name = f"kube-flask {secrets.token_hex(4)} {wanted.generation}"
-        authorities.append(x509.authority(name, now, AUTHORITY_LIFE))
+        authorities.append(x509.authority(name, now, CA_VALIDITY))
     if step is Step.DROP:
         authorities = authorities[-1:]
-    kept = has.signer if has and step in (Step.RENEW, Step.TRUST) else None
-    leaf = x509.leaf(wanted.names, now, wanted.life, kept or authorities[-1])
+    current_ca = issued.signer if issued and step in (Step.RENEW, Step.TRUST) else None
+    leaf = x509.leaf(wanted.names, now, wanted.life, current_ca or authorities[-1])
     return {
         "tls.crt": leaf.certificate_pem,
         "tls.key": leaf.key_pem,
@@ -128,18 +128,21 @@ def _generation(authority: x509.Pair) -> int:
 
 
 def renew(api: KubernetesApi, secret: str, wanted: Wanted, now: datetime, forget: str = "") -> str:
-    """Take the step that is due, and return what to print. Raises ApiError, and SystemExit with a sentence.
+    """Take the step that is due, and return a message. Raises ApiError, and SystemExit with an error message.
 
-    forget: the labels of finished Jobs that an apply must run again once this has made a certificate.
+    forget: a label selector. Finished Jobs that match are deleted after a new certificate is issued, so that the next
+    `kubectl apply` runs them again.
     """
     values, version = api.versioned_secret(secret)
-    has = Issued.read(values)
+    issued = Issued.read(values)
     if values and "ca.key" not in values:
-        raise SystemExit(f"the Secret {secret} is not this Job's: name it as tls.secret, or delete it")
-    step = next_step(has, wanted, now)
+        raise SystemExit(
+            f"the Secret {secret} was not created by this Job: set tls.secret to it, or delete it"
+        )
+    step = next_step(issued, wanted, now)
     if step is not Step.NOTHING:
         try:
-            api.replace_tls_secret(secret, after(step, has, wanted, now), version)
+            api.replace_tls_secret(secret, after(step, issued, wanted, now), version)
         except ApiError as error:
             if error.status != CONFLICT:
                 raise
@@ -150,13 +153,17 @@ def renew(api: KubernetesApi, secret: str, wanted: Wanted, now: datetime, forget
 
 
 def main(argv: Sequence[str]) -> None:
-    """Read the command line, then do it."""
+    """Parse the command line and take the step that is due."""
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--secret", required=True)
-    parser.add_argument("--valid-min", type=int, required=True)
-    parser.add_argument("--authority", type=int, required=True)
-    parser.add_argument("--forget", default="", metavar="LABELS")
-    parser.add_argument("names", nargs="+")
+    parser.add_argument("--secret", required=True, help="the name of the TLS Secret")
+    parser.add_argument("--valid-min", type=int, required=True, help="the certificate's validity in minutes")
+    parser.add_argument(
+        "--authority", type=int, required=True, help="the CA's generation; a change rotates the CA"
+    )
+    parser.add_argument(
+        "--forget", default="", metavar="LABELS", help="delete finished Jobs with these labels after issuing"
+    )
+    parser.add_argument("names", nargs="+", help="the DNS names in the certificate")
     args = parser.parse_args(argv)
     wanted = Wanted(tuple(args.names), timedelta(minutes=args.valid_min), args.authority)
     now = datetime.now(UTC).replace(microsecond=0)

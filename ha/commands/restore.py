@@ -1,4 +1,4 @@
-"""`ha restore`: take the whole cluster back to a moment, in place. The former data is kept until `--done`."""
+"""`ha restore`: point-in-time recovery of the whole cluster, in place. The old data is kept until `--done`."""
 
 from __future__ import annotations
 
@@ -17,29 +17,29 @@ from ha.backup.report import backup_status
 from ha.base.process import CommandFailed
 from ha.base.settings import Member, Settings
 from ha.commands.backup import reader
-from ha.commands.confirm import disagrees
+from ha.commands.confirm import why_not_confirmed
 from ha.commands.status import collect, primary_among
 from ha.net.http import RequestError, call
 
 __all__ = ["done", "restore", "too_small"]
 
 STOP_S = 60.0
-"""Longer than a fast stop."""
+"""The timeout for each restore step; longer than a fast shutdown of PostgreSQL."""
 MB = 1 << 20
 
 
 class RestoreRefused(Exception):
-    """Nothing was done; the text says why."""
+    """The restore was refused before anything changed. The message says why."""
 
 
-def restore(settings: Settings, at: str, lineage: str, *, ask: Callable[[str], str] = input) -> int:
-    """Show what would come, ask for the cluster's name, and do it; 0 when all members began anew.
+def restore(settings: Settings, at: str, lineage: str, *, prompt: Callable[[str], str] = input) -> int:
+    """Describe the restore, ask for confirmation and start it. Return 0 if all instances have started it.
 
-    Raises SettingsError without the tokens or the passphrase.
+    Raises SettingsError if a token or the repository's passphrase is missing.
     """
     settings.secrets.require("read_token", "peer_token")
     try:
-        target = _agree(settings, at, lineage, ask)
+        target = _confirm_target(settings, at, lineage, prompt)
     except KeyboardInterrupt:
         return _refused("nothing was done")
     except (RestoreRefused, ValueError) as error:
@@ -49,16 +49,18 @@ def restore(settings: Settings, at: str, lineage: str, *, ask: Callable[[str], s
     return _carry_out(settings, target)
 
 
-def _agree(settings: Settings, at: str, lineage: str, ask: Callable[[str], str]) -> dict[str, str]:
-    """Return the order for all members, checked and confirmed. Raises RestoreRefused, CommandFailed and OSError.
+def _confirm_target(
+    settings: Settings, at: str, lineage: str, prompt: Callable[[str], str]
+) -> dict[str, str]:
+    """Validate the recovery target, have the operator confirm it, and return it as the body of the request.
 
-    And ValueError for a moment that cannot be understood.
+    Raises RestoreRefused, CommandFailed, OSError, and ValueError if the target cannot be parsed.
     """
     wanted = parse_point(at)
-    nodes = _concerned(settings)
-    if silent := [str(node["name"]) for node in nodes if "error" in node]:
+    nodes = _affected_instances(settings)
+    if unreachable := [str(node["name"]) for node in nodes if "error" in node]:
         raise RestoreRefused(
-            f"{', '.join(silent)} cannot be asked, and would go on with other data: all must answer"
+            f"{', '.join(unreachable)} cannot be reached and would keep the old data: all voting instances must respond"
         )
     tool, status = reader(settings), backup_status(nodes)
     present = str(status["lineage"]) if status else ""
@@ -68,108 +70,112 @@ def _agree(settings: Settings, at: str, lineage: str, ask: Callable[[str], str])
     def archive_all() -> str:
         return catch_up(settings, primary, say=print)
 
-    chosen = _find(tool, name, wanted, archive_all if name == present else lambda: "")
+    chosen = _find_backups(tool, name, wanted, archive_all if name == present else lambda: "")
     if why := too_small(chosen[0], nodes):
         raise RestoreRefused(why)
-    print(_announced(settings.cluster, name, wanted))
-    if why := disagrees(settings.cluster, ask):
+    print(_warning(settings.cluster, name, wanted))
+    if why := why_not_confirmed(settings.cluster, prompt):
         raise RestoreRefused(why)
-    # Up to now, so that the present state can be restored as well.
+    # Archive all WAL up to now, so that the current state remains restorable, too.
     if present and (why := archive_all()):
         if name == present and str(wanted) == "latest":
-            raise RestoreRefused(f"the archive lacks what was written last: {why}")
-        print(f"The archive lacks the end of the present state, which all members keep: {why}")
+            raise RestoreRefused(f"the latest WAL is not archived: {why}")
+        print(f"The latest WAL is not archived, and remains only in the instances' pre-restore data: {why}")
     return {"lineage": name, "at": str(wanted)}
 
 
-def _concerned(settings: Settings) -> list[dict[str, Any]]:
-    """Return the status of every member, and of the readers that answer; a silent reader is cloned when it returns."""
+def _affected_instances(settings: Settings) -> list[dict[str, Any]]:
+    """Return the status of all voting instances and reachable read replicas. The other replicas are cloned later."""
     nodes = collect(settings).nodes
     return [dict(one) for one in nodes if "error" not in one or not settings.member(one["name"]).is_reader]
 
 
-def _find(tool: Tool, lineage: str, wanted: RecoveryPoint, archive_all: Callable[[], str]) -> list[Backup]:
-    """Return the backups to start from. archive_all: archives the primary's latest WAL, and returns why it cannot.
+def _find_backups(
+    tool: Tool, lineage: str, wanted: RecoveryPoint, archive_all: Callable[[], str]
+) -> list[Backup]:
+    """Return the backups from which the recovery target can be reached. Raises the same errors as its caller.
 
-    Raises as `_agree`.
+    archive_all: archives the primary's latest WAL, and returns an error message if it cannot.
     """
     if wanted.at and wanted.at > datetime.now(UTC):
-        raise RestoreRefused(f"{wanted.spoken} is still to come")
-    # A name was mostly given a moment ago, and all WAL is looked through for one that is not there.
+        raise RestoreRefused(f"{wanted.spoken} is in the future")
+    # A restore point is usually recent, and the search for a missing one reads all WAL. So archive first.
     why = archive_all() if wanted.name else ""
-    chosen = _look(tool, lineage, wanted)
+    chosen = _choose_backups(tool, lineage, wanted)
     if wanted.at and isinstance(chosen, str):
         why = archive_all()
-        chosen = _look(tool, lineage, wanted)
+        chosen = _choose_backups(tool, lineage, wanted)
     if isinstance(chosen, str):
-        late = f"; what was written last is not archived: {why}" if why else ""
+        late = f"; the latest WAL is not archived: {why}" if why else ""
         has_others = any(stanza.backups and stanza.lineage != lineage for stanza in tool.stanzas())
-        others = "; `ha backups` shows other lives, for --lineage" if has_others else ""
+        others = "; `ha backups` lists other lineages to try with --lineage" if has_others else ""
         raise RestoreRefused(f"{chosen}{late}{others}")
     return chosen
 
 
-def _look(tool: Tool, lineage: str, wanted: RecoveryPoint) -> list[Backup] | str:
+def _choose_backups(tool: Tool, lineage: str, wanted: RecoveryPoint) -> list[Backup] | str:
     stanza = tool.stanza(lineage)
-    of = tool.spans(stanza, wanted)
-    chosen = choose(stanza, wanted, of)
-    if wanted.name and not isinstance(chosen, str) and not tool.has_point(stanza, of, wanted.name, print):
+    spans = tool.spans(stanza, wanted)
+    chosen = choose(stanza, wanted, spans)
+    if wanted.name and not isinstance(chosen, str) and not tool.has_point(stanza, spans, wanted.name, print):
         return f"{lineage} has no restore point {wanted.name!r}; a time is written as {EXAMPLE}"
     return chosen
 
 
-def _announced(cluster: str, lineage: str, wanted: RecoveryPoint) -> str:
-    """Return the warning that a person must read before the restore."""
-    # Where the note has just told the time.
+def _warning(cluster: str, lineage: str, wanted: RecoveryPoint) -> str:
+    """Return the warning that the operator must read before confirming."""
+    # Do not repeat the time if the note has just stated it.
     when = "then" if wanted.spoken in wanted.note else f"at {wanted.spoken}"
     note = f"{wanted.note}\n" if wanted.note else ""
     return (
-        f"{note}All databases of {cluster} will be as they were {when}, by the backups of {lineage}.\n"
-        "What was written later is gone from them. Each member keeps its present data until `ha restore --done`, and\n"
-        "until then needs room for both. Nobody is served until the restore is complete."
+        f"{note}All databases of {cluster} will be as they were {when}, from the backups of {lineage}.\n"
+        "Later writes will be lost. Each instance keeps its current data until `ha restore --done`, so it needs disk\n"
+        "space for both copies. The databases are unavailable until the restore is complete."
     )
 
 
 def too_small(backup: Backup, nodes: Sequence[Mapping[str, Any]]) -> str | None:
-    """Return why a member has no room for the restored data beside its own; None when all have."""
+    """Return an error message if an instance lacks the free space for the restored data next to its current data."""
     short = [
         f"{node['name']} has {node['free_bytes'] // MB} MB"
         for node in nodes
         if isinstance(node.get("free_bytes"), int) and node["free_bytes"] < backup.size
     ]
-    return f"the restored data needs {backup.size // MB} MB, and {', '.join(short)} left" if short else None
+    return f"the restored data needs {backup.size // MB} MB, and {', '.join(short)} free" if short else None
 
 
 def _carry_out(settings: Settings, target: dict[str, str]) -> int:
-    instances = [settings.member(node["name"]) for node in _concerned(settings)]
-    if failures := _order(settings, instances, {"step": "stop"}):
-        _order(settings, instances, {"step": "release"})
-        return _refused(f"not all could be stopped, so that they go on as before: {'; '.join(failures)}")
-    # The first one begins the cluster as soon as all others are empty.
+    instances = [settings.member(node["name"]) for node in _affected_instances(settings)]
+    if failures := _send_step(settings, instances, {"step": "stop"}):
+        _send_step(settings, instances, {"step": "release"})
+        return _refused(
+            f"not all instances could be stopped, so the restore was aborted: {'; '.join(failures)}"
+        )
+    # The first instance goes last, because it bootstraps the cluster as soon as all others are empty.
     first, *others = instances
-    failures = _order(settings, others, {"step": "begin", **target}) or _order(
+    failures = _send_step(settings, others, {"step": "begin", **target}) or _send_step(
         settings, [first], {"step": "begin", **target}
     )
     if failures:
-        return _refused(f"only a part has begun anew: {'; '.join(failures)}; run the same command again")
-    print(
-        "ha restore: it has begun; `ha status` shows how it goes, and the log of postgres-0 what it replays"
-    )
+        return _refused(
+            f"only some instances started the restore: {'; '.join(failures)}; run the same command again"
+        )
+    print("ha restore: started; `ha status` shows its progress, and the log of postgres-0 the WAL replay")
     return 0
 
 
 def done(settings: Settings) -> int:
-    """Remove the data from before the restore on every member, if the restore succeeded; return 0 when it is gone."""
+    """Delete the pre-restore data on every instance if the restore has succeeded. Return 0 when it is deleted."""
     settings.secrets.require("peer_token")
-    nodes = _concerned(settings)
+    nodes = _affected_instances(settings)
     if why := _why_unfinished(nodes):
         return _refused(
-            f"{why}, so the data from before the restore is kept: run this again when `ha status` says healthy"
+            f"{why}, so the data from before the restore is kept: run this again when `ha status` is healthy"
         )
     instances = [settings.member(node["name"]) for node in nodes]
-    if failures := _order(settings, instances, {"step": "done"}):
+    if failures := _send_step(settings, instances, {"step": "done"}):
         return _refused("; ".join(failures))
-    print("ha restore: the data from before the restore is gone")
+    print("ha restore: the data from before the restore was deleted")
     return 0
 
 
@@ -177,24 +183,24 @@ def _why_unfinished(nodes: list[dict[str, Any]]) -> str | None:
     """Return why the restored data is not yet on a primary and a standby, or None when it is."""
     primary = primary_among(nodes)
     if primary is None:
-        return "no primary leads the restored cluster"
+        return "the restored cluster has no primary yet"
     if not any(node.get("streaming") and node.get("receiving_from") == primary for node in nodes):
         return f"no standby streams from {primary} yet"
     return None
 
 
-def _order(settings: Settings, members: Sequence[Member], order: dict[str, str]) -> list[str]:
-    """Send an order to all members at once, and return the errors of those that did not carry it out."""
+def _send_step(settings: Settings, members: Sequence[Member], order: dict[str, str]) -> list[str]:
+    """Send a restore step to all instances in parallel, and return the errors of those that failed it."""
 
-    def tell(member: Member) -> str:
+    def send(member: Member) -> str:
         try:
             answer = call("POST", settings, member.host, "restore", STOP_S, order=order)
         except RequestError as error:
-            return f"{member.name} did not answer ({type(error).__name__})"
+            return f"{member.name} did not respond ({type(error).__name__})"
         return "" if answer.ok else f"{member.name}: {answer.text.strip()}"
 
     with ThreadPoolExecutor(len(members)) as threads:
-        return [failure for failure in threads.map(tell, members) if failure]
+        return [failure for failure in threads.map(send, members) if failure]
 
 
 def _refused(why: str) -> int:

@@ -1,6 +1,6 @@
-"""`ha prove`: restore the latest state into a place of its own, look at all of it, and tell the primary.
+"""`ha prove`, the restore test: restore the latest state into a separate directory and check it with pg_amcheck.
 
-That is what a weekly Job runs. A backup that nobody has restored is a hope.
+A weekly Job runs it, because only a restore shows that a backup works. A success is reported to the primary.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ HEARTBEAT = "SELECT extract(epoch FROM at) FROM kube_flask.heartbeat"
 
 
 class Proof:
-    """Checks the restored databases, and notes how far they are behind."""
+    """Checks the restored databases, and records how old their newest data is."""
 
     def __init__(self, settings: Settings) -> None:
         self._settings = settings
@@ -58,7 +58,7 @@ class Proof:
 
     @property
     def took_s(self) -> int:
-        """Seconds since it began."""
+        """Seconds since the restore test began."""
         return round(time.time() - self._begun)
 
 
@@ -78,15 +78,15 @@ def _secure_amcheck(connect: Connect) -> None:
 
 
 def main(settings: Settings) -> int:
-    """Restore, check and report; return 0 when all was there. Raises SettingsError without tokens or passphrase."""
+    """Restore, check and report; return 0 on success. Raises SettingsError if a token or the passphrase is missing."""
     settings.secrets.require("read_token", "peer_token")
     nodes = [dict(node) for node in collect(settings).nodes]
     primary = primary_among(nodes)
     status = backup_status(nodes)
     if primary is None or status is None or not status["lineage"]:
-        return _failed("no primary says where its backups are; `ha status` tells more")
+        return _failed("no primary reports a backup lineage; see `ha status`")
     lineage = str(status["lineage"])
-    # As the first member would, whose name its configuration needs.
+    # Act as the first instance, because rendering the configuration needs an instance name.
     here = replace(settings, me=settings.members[0].name)
     proof = Proof(here)
     try:
@@ -95,13 +95,13 @@ def main(settings: Settings) -> int:
         )
     except (Unreachable, CommandFailed, psycopg2.Error, OSError) as error:
         return _failed(failed(error))
-    log.info("%s was restored, and all of it is whole; it ends %d s before now", lineage, proof.behind_s)
+    log.info("restore test of %s passed; its newest data was %d s old", lineage, proof.behind_s)
     order = {"lineage": lineage, "behind_s": proof.behind_s, "took_s": proof.took_s}
     try:
         answer = call("POST", settings, settings.member(primary).host, "proven", LIMIT_S, order=order)
     except RequestError as error:
-        return _failed(f"{primary} was not told ({type(error).__name__})")
-    return 0 if answer.ok else _failed(f"{primary} was not told: {answer.text.strip()}")
+        return _failed(f"the result was not reported to {primary} ({type(error).__name__})")
+    return 0 if answer.ok else _failed(f"the result was not reported to {primary}: {answer.text.strip()}")
 
 
 def _failed(why: str) -> int:

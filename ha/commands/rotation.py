@@ -1,7 +1,10 @@
-"""What `kube-flask rotate` (cluster/operations/rotate_passwords.py) asks and does inside a server's or a pool's pod.
+"""The checks and actions that `kube-flask rotate` runs inside postgres and pooler pods during a password rotation.
 
-A request is JSON on the standard input, as it may hold a password. The answer is a sentence that says what is not so
-yet, or nothing.
+The caller is cluster/operations/rotate_passwords.py. It sends a request as JSON on standard input, because a request
+may contain a password. The output is empty on success, or else says which condition is not met yet.
+
+A twin is a second login role that acts as the original role, so that the old and the new password both work during a
+rotation.
 """
 
 from __future__ import annotations
@@ -27,16 +30,16 @@ from ha.postgres.repmgr import USER, configured_user, registered_users
 __all__ = ["answer"]
 
 CONNECT_S = 5
-NOT_BROUGHT = "its kubelet has not brought the Secret yet"
+SECRET_NOT_MOUNTED = "the kubelet has not updated the mounted Secret yet"
 REPLICATING = f"""
 SELECT substring(current_setting('primary_conninfo') FROM '{USER}') WHERE pg_is_in_recovery()
 UNION SELECT usename::text FROM pg_stat_activity WHERE application_name = 'repmgr' AND usename ~ '^repmgr'
 """
-"""As whom this server's walreceiver logs in, and the repmgrds that have sessions here."""
+"""The roles that this instance's walreceiver and the repmgrd sessions on this instance log in as."""
 
 
 def answer(settings: Settings, request: dict[str, Any]) -> str:
-    """Do what the request names with `do`; its other keys are the arguments."""
+    """Run the function that the request names under `do`, with the request's other keys as arguments."""
     try:
         return REQUESTS[request.pop("do")](settings, **request)
     except (psycopg2.Error, OSError) as error:
@@ -44,43 +47,43 @@ def answer(settings: Settings, request: dict[str, Any]) -> str:
 
 
 def answers(settings: Settings) -> str:
-    """Nothing: this pod runs, and is of a release that knows the other requests."""
+    """Do nothing. Success shows that this pod runs a release that supports the other requests."""
     return ""
 
 
 def settle(settings: Settings) -> str:
-    """Have this pod's agent forget the tokens from before the present ones."""
+    """Make this pod's agent stop accepting the tokens from before the rotation."""
     put(SETTLED, "\n".join(fingerprint(getattr(settings.secrets, name)) for name in TOKENS))
     return ""
 
 
 def server_takes(settings: Settings, passwords: Mapping[str, str]) -> str:
-    """Whether roles have these passwords; no login is tried, so none is refused."""
-    kept = dict(_as_superuser(settings, VERIFIERS))
-    old = [role for role, password in passwords.items() if not fits_verifier(password, kept.get(role))]
-    return f"{', '.join(old)} has not got the Secret's password yet" if old else ""
+    """Check that the roles have these passwords. It compares SCRAM verifiers, so it causes no failed login."""
+    verifiers = dict(_as_superuser(settings, VERIFIERS))
+    old = [role for role, password in passwords.items() if not fits_verifier(password, verifiers.get(role))]
+    return f"{', '.join(old)} does not have the Secret's password yet" if old else ""
 
 
 def server_follows(settings: Settings, stage: str) -> str:
-    """Whether roles and twins are as this stage wants them, and this pod's programs log in as they should."""
+    """Check that roles and twins match this stage of the rotation, and that this pod's programs use the right ones."""
     secrets = settings.secrets
     if twin_logins.stage(secrets) != stage:
-        return NOT_BROUGHT
+        return SECRET_NOT_MOUNTED
     passwords = {role: twin_logins.password(secrets, role) for role in twin_logins.TWINNED}
     if late := [role for role, _ in due(dict(_as_superuser(settings, VERIFIERS)), passwords)]:
-        return f"the twin of {', '.join(late)} is not as the Secret says yet"
+        return f"the twin of {', '.join(late)} does not match the Secret yet"
     if why := server_takes(settings, {role: getattr(secrets, f"{role}_password") for role in ROLES}):
         return why
     if not has_present_passwords(settings):
-        return "repmgr has not got the Secret's passwords yet"
+        return "repmgr does not have the Secret's passwords yet"
     user = twin_logins.user(secrets, "repmgr")
     users = {configured_user(settings), *registered_users(lambda question: _as_superuser(settings, question))}
     users |= {one for (one,) in _as_superuser(settings, REPLICATING) if one}
-    return "" if users == {user} else f"repmgr and the replication do not all log in as {user} yet"
+    return "" if users == {user} else f"repmgr and replication do not all log in as {user} yet"
 
 
 def end_sessions(settings: Settings, users: list[str]) -> str:
-    """End these roles' sessions with this server."""
+    """Terminate these roles' sessions on this instance."""
     _as_superuser(
         settings, "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = ANY (%s)", users
     )
@@ -88,38 +91,38 @@ def end_sessions(settings: Settings, users: list[str]) -> str:
 
 
 def pool_follows(settings: Settings, stage: str) -> str:
-    """Whether pgpool and PgBouncer have the passwords of this stage, and log in as they should."""
-    # Only here: they make a start slow, and servers are asked every few seconds.
+    """Check that pgpool and PgBouncer have the passwords of this stage of the rotation, and use the right roles."""
+    # Import lazily: these modules load slowly, and postgres pods run this file every few seconds.
     from ha.pgpool.agent import RUN
     from ha.pgpool.config import own_passwords
     from ha.pgpool.pgbouncer_process import AUTH_FILE, auth_file
 
     secrets, user = settings.secrets, twin_logins.user(settings.secrets, "monitor")
     if twin_logins.stage(secrets) != stage:
-        return NOT_BROUGHT
+        return SECRET_NOT_MOUNTED
     if f"health_check_user = '{user}'" not in (RUN / "pgpool.conf").read_text(encoding="utf-8"):
         return f"pgpool does not log in as {user} yet"
     if settings.pooled is not None:
         users = {row["value"] for row in _console(settings, "SHOW CONFIG") if row["key"] == "auth_user"}
         if users != {user} or (RUN / AUTH_FILE).read_text(encoding="utf-8") != auth_file(secrets):
-            return "PgBouncer has not got the Secret's login yet"
+            return "PgBouncer does not have the Secret's login yet"
     answers = (pool_takes(settings, *login, HOME, "monitor") for login in own_passwords(secrets).items())
     return next(filter(None, answers), "")
 
 
 def pool_takes(settings: Settings, user: str, password: str, database: str, acts_as: str) -> str:
-    """As `pool_lets_in`, but not before pgpool has the password: it would refuse that login."""
+    """Check that pgpool has loaded the password, and only then try a login, which pgpool would otherwise reject."""
     from ha.pgpool.agent import RUN
     from ha.pgpool.config import has_password
     from ha.pgpool.process import has_read_its_files
 
     if not (has_password(RUN, user, password) and has_read_its_files(RUN)):
-        return f"it has not learned the password of {user} yet"
+        return f"pgpool has not loaded the password of {user} yet"
     return pool_lets_in(settings, user, password, database, acts_as)
 
 
 def pool_lets_in(settings: Settings, user: str, password: str, database: str, acts_as: str) -> str:
-    """Whether a role gets in at both ports, and is who it should be."""
+    """Check that `user` can log in on the pgpool and PgBouncer ports, and that its current_user is `acts_as`."""
     login = {"host": "127.0.0.1", "user": user, "password": password, "dbname": database}
     for port in (settings.port, *([settings.pooled.port] if settings.pooled else [])):
         [row] = _rows({**login, "port": port}, "SELECT current_user AS who")
@@ -129,8 +132,8 @@ def pool_lets_in(settings: Settings, user: str, password: str, database: str, ac
 
 
 def end_clients(settings: Settings, users: list[str]) -> str:
-    """End these roles' clients of PgBouncer: they would be lent new sessions, whatever their passwords are by then."""
-    # One that has left meanwhile is not found, and then all this is asked for again.
+    """Disconnect these roles' PgBouncer clients, which would otherwise keep working after the password change."""
+    # If a client has disconnected meanwhile, KILL_CLIENT fails and the caller repeats the whole request.
     for client in _console(settings, "SHOW CLIENTS"):
         if client["user"] in users:
             _console(settings, f"KILL_CLIENT {client['id']}")
@@ -162,10 +165,10 @@ def _rows(login: Mapping[str, Any], statement: str, *values: object) -> list[dic
         return [dict(zip(names, row, strict=True)) for row in cursor] if names else []
 
 
-ASKED_OF_SERVERS = server_takes, server_follows, end_sessions
-ASKED_OF_POOLS = pool_follows, pool_takes, pool_lets_in, end_clients
+INSTANCE_REQUESTS = server_takes, server_follows, end_sessions
+POOLER_REQUESTS = pool_follows, pool_takes, pool_lets_in, end_clients
 REQUESTS: Mapping[str, Callable[..., str]] = {
-    one.__name__: one for one in (answers, settle, *ASKED_OF_SERVERS, *ASKED_OF_POOLS)
+    one.__name__: one for one in (answers, settle, *INSTANCE_REQUESTS, *POOLER_REQUESTS)
 }
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""`ha status`: what every agent says, as a table, and what is wrong."""
+"""`ha status`: collect the status of all agents, print it as a table, and list problems and warnings."""
 
 from __future__ import annotations
 
@@ -31,11 +31,11 @@ from ha.quorum.sizes import counting
 
 __all__ = [
     "WIDTH",
-    "Account",
+    "AgentStatus",
     "Report",
     "collect",
     "decisions",
-    "judge",
+    "find_problems",
     "primary_among",
     "render",
     "status",
@@ -43,20 +43,17 @@ __all__ = [
 
 TIMEOUT_S = 2.0
 WIDTH = 140
-Account = Mapping[str, Any]
-"""The body of an agent's GET /status, or {"name", "error"} of one that could not be asked."""
+AgentStatus = Mapping[str, Any]
+"""The body of an agent's GET /status, or {"name", "error"} if the request failed."""
 ENLARGE = "enlarge its volume (kubectl edit pvc data-{name}) or delete data"
 
 
 @dataclass(frozen=True)
 class Report:
-    """All agents' answers, and one sentence for each thing that is wrong (none: healthy).
+    """The status of all agents. `why` has one message for each problem, and is empty if the cluster is healthy."""
 
-    Warnings are about what will be.
-    """
-
-    nodes: tuple[Account, ...]
-    pools: tuple[Account, ...]
+    nodes: tuple[AgentStatus, ...]
+    pools: tuple[AgentStatus, ...]
     why: tuple[str, ...]
     backup: Backup = NO_BACKUPS
     services: tuple[str, ...] = ()
@@ -64,16 +61,16 @@ class Report:
 
     @property
     def warnings(self) -> list[str]:
-        """What a person should see to before something is wrong."""
-        undone = [str(sentence) for node in self.nodes for sentence in node.get("undone", ())]
+        """Conditions that need attention but do not make the cluster unhealthy."""
+        undone = [str(message) for node in self.nodes for message in node.get("undone", ())]
         slow = [
-            f"new logins at {node['name']} take {node['login_s']:.0f} s: look for locks on catalogs or a login storm"
+            f"new logins on {node['name']} take {node['login_s']:.0f} s: look for locks on catalogs or a login storm"
             for node in self.nodes
             if node.get("login_s", 0) >= SLOW_LOGIN_S
         ]
         return [
             *self.services,
-            *room_warnings(self.nodes),
+            *disk_space_warnings(self.nodes),
             *slow,
             *undone,
             *backup_warnings(self.nodes, self.backup, time.time()),
@@ -81,93 +78,95 @@ class Report:
 
     @property
     def healthy(self) -> bool:
-        """Whether N nodes are on one timeline, and the pools agree."""
+        """Whether all instances are up and on one timeline, and all pooler pods agree on the primary."""
         return not self.why
 
     def to_json(self) -> dict[str, Any]:
-        """Return the document of `--json`."""
+        """Return the output of `--json`."""
         document = {"nodes": self.nodes, "pools": self.pools, "healthy": self.healthy, "why": self.why}
         return {**document, "warnings": self.warnings}
 
 
-def judge(nodes: Sequence[Account], pools: Sequence[Account]) -> list[str]:
-    """Return why this is not a healthy cluster, one sentence each."""
+def find_problems(nodes: Sequence[AgentStatus], pools: Sequence[AgentStatus]) -> list[str]:
+    """Return one message for each reason why the cluster is not healthy."""
     primaries = [node for node in nodes if node.get("role") == "primary"]
     names = [str(node["name"]) for node in primaries]
     why = []
     if not names:
-        why.append("no node is primary")
+        why.append("no instance is primary")
     if len(names) > 1:
-        why.append(f"{len(names)} nodes are primary: {', '.join(names)}")
+        why.append(f"{len(names)} instances are primary: {', '.join(names)}")
     waiting = [node for node in primaries if node.get("resizing")]
-    why += [f"{node['wanted']['members']} members are wanted: {node['resizing']}" for node in waiting]
+    why += [
+        f"{node['wanted']['members']} voting instances are configured: {node['resizing']}" for node in waiting
+    ]
     why += all_full(nodes)
-    why += [sentence for node in nodes for sentence in _node(node, names)]
+    why += [message for node in nodes for message in _instance_problems(node, names)]
     timelines = {n["name"]: n.get("timeline") for n in nodes if n.get("role") in ("primary", "standby")}
     if len(set(timelines.values())) > 1:
         listed = ", ".join(f"{name} on {timeline}" for name, timeline in timelines.items())
-        why.append(f"the nodes are on different timelines: {listed}")
+        why.append(f"the instances are on different timelines: {listed}")
     if not pools:
-        why.append("no pgpool pod is known under the pools' name")
-    why += [sentence for pool in pools for sentence in _pool(pool, _served(nodes), names)]
+        why.append("no pooler pod was found behind the pgpool Service")
+    why += [message for pool in pools for message in _pooler_problems(pool, _routed_instances(nodes), names)]
     return why
 
 
-def _served(nodes: Sequence[Account]) -> list[Account]:
-    """Return the nodes that pools use, without the instances that are still to become members."""
+def _routed_instances(nodes: Sequence[AgentStatus]) -> list[AgentStatus]:
+    """Return the instances that the poolers route to: all but those that a scale-up is still adding to the quorum."""
     members = max((node.get("started_with", 0) for node in nodes if node.get("role") == "primary"), default=0)
     return [node for node in nodes if not 0 < members <= Member(node["name"]).ordinal < MOST_MEMBERS]
 
 
-def _node(node: Account, primaries: Sequence[str]) -> list[str]:
+def _instance_problems(node: AgentStatus, primaries: Sequence[str]) -> list[str]:
     name, role = node["name"], node.get("role")
     if "error" in node:
-        return [f"node {name} is unreachable: {node['error']}"]
+        return [f"instance {name} is unreachable: {node['error']}"]
     if node.get("damage"):
-        return [f"node {name} cannot open its databases: {node['damage']}"]
+        return [f"instance {name} cannot open its databases: {node['damage']}"]
     because = f": {node['note']}" if node.get("note") else ""
     if role not in ("primary", "standby"):
-        return [f"node {name} is {role}{because}"]
+        return [f"instance {name} is {role}{because}"]
     source = node.get("receiving_from")
     if role == "standby" and not node.get("streaming"):
-        return [f"node {name} is a standby and receives from nobody{because}"]
+        return [f"instance {name} is a standby that is not streaming{because}"]
     if role == "standby" and source and _short(source) not in primaries:
-        return [f"node {name} receives from {_short(source)}, which is not the primary"]
+        return [f"instance {name} streams from {_short(source)}, which is not the primary"]
     if is_closed(node):
-        return [f"node {name}: {CLOSED}"]
+        return [f"instance {name}: {CLOSED}"]
     if node.get("paused"):
-        return [f"node {name} has paused its replay, shows the past and cannot become primary"]
+        return [f"instance {name} has paused WAL replay: it serves stale data and cannot become primary"]
     return []
 
 
-def is_closed(node: Account) -> bool:
-    """Return whether a standby streams and lets nobody in, which is why pools leave it out."""
+def is_closed(node: AgentStatus) -> bool:
+    """Return whether a standby streams but accepts no connections yet. The poolers rightly leave it out."""
     return bool(node.get("streaming")) and CLOSED in str(node.get("note"))
 
 
-def _pool(pool: Account, nodes: Sequence[Account], primaries: Sequence[str]) -> list[str]:
+def _pooler_problems(pool: AgentStatus, nodes: Sequence[AgentStatus], primaries: Sequence[str]) -> list[str]:
     name = pool["name"]
     if "error" in pool:
-        return [f"pool {name} is unreachable: {pool['error']}"]
+        return [f"pooler {name} is unreachable: {pool['error']}"]
     why = []
     if pool.get("primary") is None:
-        why.append(f"pool {name} has no primary")
+        why.append(f"pooler {name} has no primary")
     elif primaries and pool["primary"] not in primaries:
-        why.append(f"pool {name} takes {pool['primary']} for the primary")
+        why.append(f"pooler {name} wrongly uses {pool['primary']} as the primary")
     elif pool.get("truth") not in (None, pool["primary"]):
-        # With two primaries, the pool's word for the newer one counts.
-        why.append(f"pool {name} takes {pool['primary']} for the primary, which is {pool['truth']}")
+        # With two primaries, trust the pooler agent's finding (`truth`) on which one is newer.
+        why.append(f"pooler {name} uses {pool['primary']} as the primary instead of {pool['truth']}")
     backends = {backend["name"]: backend for backend in pool.get("backends", ())}
     errors = {node["name"]: node.get("error") for node in (pool.get("facts") or {}).get("nodes", ())}
     for node in nodes:
         backend = backends.get(node["name"])
         if backend is None:
-            why.append(f"pool {name} does not know {node['name']}")
+            why.append(f"pooler {name} has no backend for {node['name']}")
         elif backend["status"] not in ("up", "waiting") and not is_closed(node):
             because = f": {errors[node['name']]}" if errors.get(node["name"]) else ""
-            why.append(f"pool {name} has {node['name']} {backend['status']}{because}")
+            why.append(f"pooler {name} has marked {node['name']} {backend['status']}{because}")
     if pool.get("ready") is False:
-        why.append(f"pool {name} answers no SQL: {pool.get('probe')}")
+        why.append(f"pooler {name} fails its test query: {pool.get('probe')}")
     return why
 
 
@@ -175,39 +174,39 @@ def _short(host: str) -> str:
     return host.split(".", 1)[0]
 
 
-def _room(account: Mapping[str, Any]) -> Room | None:
-    """Return a node's disk space, or None where its agent is of an earlier release or could not be asked."""
-    free, size = account.get("free_bytes"), account.get("size_bytes")
+def _disk_space(instance: Mapping[str, Any]) -> Room | None:
+    """Return an instance's disk space, or None if its agent is unreachable or too old to report it."""
+    free, size = instance.get("free_bytes"), instance.get("size_bytes")
     return Room(free, size) if isinstance(free, int) and isinstance(size, int) and size > 0 else None
 
 
-def _free(account: Mapping[str, Any]) -> str:
-    """Format a node's free space for the table."""
-    room = _room(account)
+def _free(instance: Mapping[str, Any]) -> str:
+    """Format an instance's free space for the table."""
+    room = _disk_space(instance)
     return "" if room is None else f"{_size(room.free)} of {_size(room.size)}"
 
 
-def room_warnings(nodes: Sequence[Mapping[str, Any]]) -> list[str]:
-    """Return a warning for each member whose volume fills up, unless `all_full` has one for all."""
+def disk_space_warnings(nodes: Sequence[Mapping[str, Any]]) -> list[str]:
+    """Return a warning for each instance whose volume is filling up, unless all volumes are full already."""
     if all_full(nodes):
         return []
-    rooms = {str(node["name"]): _room(node) for node in nodes}
+    spaces = {str(node["name"]): _disk_space(node) for node in nodes}
     return [
-        f"node {name} has {_size(room.free)} of {_size(room.size)} left: {ENLARGE.format(name=name)}"
-        for name, room in rooms.items()
+        f"instance {name} has {_size(room.free)} of {_size(room.size)} left: {ENLARGE.format(name=name)}"
+        for name, room in spaces.items()
         if room is not None and room.is_ending
     ]
 
 
 def all_full(nodes: Sequence[Mapping[str, Any]]) -> list[str]:
-    """Return what to do when no member is left that could take writes."""
-    rooms = [_room(node) for node in nodes]
-    if not rooms or not all(room is not None and room.is_full for room in rooms):
+    """Return a message with the remedy if all volumes are full, so that no instance can accept writes."""
+    spaces = [_disk_space(node) for node in nodes]
+    if not spaces or not all(room is not None and room.is_full for room in spaces):
         return []
     claims = " ".join(f"data-{node['name']}" for node in nodes)
     return [
-        f"all volumes are full, so that writes fail: enlarge them (kubectl edit pvc {claims}) or, while there is a "
-        "primary, drop tables; the rest happens by itself"
+        f"all volumes are full, so writes fail: enlarge them (kubectl edit pvc {claims}) or, while there is a "
+        "primary, drop tables; the cluster then recovers automatically"
     ]
 
 
@@ -216,61 +215,72 @@ def _size(count: int) -> str:
 
 
 def collect(settings: Settings) -> Report:
-    """Ask every member and every pool pod at the same time. Raises SettingsError without a read token."""
+    """Query all instances and pooler pods in parallel. Raises SettingsError if the read token is missing."""
     settings.secrets.require("read_token")
     targets = [(member.name, member.host) for member in settings.instances]
     pools = [(address, address) for address in pool_addresses(settings)]
     with ThreadPoolExecutor(len(targets) + len(pools)) as threads:
-        answers = list(threads.map(lambda target: _ask(settings, *target), [*targets, *pools]))
-        asked = dict(zip(settings.instances, answers, strict=False))
-        instances = present(settings, list(asked.values())).instances
+        answers = list(threads.map(lambda target: _fetch_status(settings, *target), [*targets, *pools]))
+        by_instance = dict(zip(settings.instances, answers, strict=False))
+        instances = current_settings(settings, list(by_instance.values())).instances
         node_answers = list(
-            threads.map(lambda one: asked.get(one) or _ask(settings, one.name, one.host), instances)
+            threads.map(
+                lambda one: by_instance.get(one) or _fetch_status(settings, one.name, one.host), instances
+            )
         )
     pool_answers = answers[len(targets) :]
     pool_answers.sort(key=lambda pool: str(pool["name"]))
-    why = tuple(judge(node_answers, pool_answers))
-    services = missing_services([one for one, answer in asked.items() if "error" not in answer])
+    why = tuple(find_problems(node_answers, pool_answers))
+    services = missing_services([one for one, answer in by_instance.items() if "error" not in answer])
     return Report(tuple(node_answers), tuple(pool_answers), why, settings.backup, tuple(services))
 
 
-def present(settings: Settings, nodes: Sequence[Account]) -> Settings:
-    """Return the settings with the members that are wanted or still count; a mounted ha.json may be a minute old."""
-    knowing = [node for node in nodes if "wanted" in node]
-    knowing = [node for node in knowing if node["leads"] is not None] or knowing
-    if not knowing:
+def current_settings(settings: Settings, nodes: Sequence[AgentStatus]) -> Settings:
+    """Return the settings, resized to the instances that the agents report as configured or still voting.
+
+    The mounted ha.json cannot be relied on for that: it may be a minute out of date.
+    """
+    reporting = [node for node in nodes if "wanted" in node]
+    reporting = [node for node in reporting if node["leads"] is not None] or reporting
+    if not reporting:
         return settings
-    wanted = knowing[0]["wanted"]
-    counted = [counting(memory_from_json(node["memory"]), parse_lsn(node["lsn"]) or None) for node in knowing]
+    wanted = reporting[0]["wanted"]
+    counted = [
+        counting(memory_from_json(node["memory"]), parse_lsn(node["lsn"]) or None) for node in reporting
+    ]
     return settings.resized(max([wanted["members"], *chain(*counted)]), wanted["readers"])
 
 
-def _ask(settings: Settings, name: str, host: str) -> Account:
+def _fetch_status(settings: Settings, name: str, host: str) -> AgentStatus:
     try:
         answer = call("GET", settings, host, "status", TIMEOUT_S)
         answer.raise_for_status()
         body = answer.json()
     except (RequestError, ValueError) as error:
         return {"name": name, "error": _reason(error)}
-    return body if isinstance(body, dict) and "name" in body else {"name": name, "error": "not a status"}
+    return (
+        body
+        if isinstance(body, dict) and "name" in body
+        else {"name": name, "error": "invalid status response"}
+    )
 
 
 def _reason(error: Exception) -> str:
-    """Return the cause in a few words."""
+    """Return the cause of a failed request in a few words."""
     if isinstance(error, HttpStatusError):
         return f"HTTP {error.status_code}"
     if isinstance(error, RequestTimeout):
         return f"no answer in {TIMEOUT_S:.0f} s"
     if isinstance(error.__cause__, ssl.SSLCertVerificationError):
-        return f"its certificate is refused: {error.__cause__.verify_message}"
+        return f"its certificate was rejected: {error.__cause__.verify_message}"
     if "resol" in str(error) or "Name or service" in str(error):
         return "its name does not resolve"
     return "connection refused" if "refused" in str(error) else type(error).__name__
 
 
 def render(report: Report, cluster: str, console: Console) -> None:
-    """Print the table of nodes, one line per pool, and the verdict."""
-    table = Table("Node", "Role", "State", "TL", "LSN", "Lag", "Sync", "Receives from", "Free", title=cluster)
+    """Print the table of instances, one line for each pooler pod, and the problems and warnings."""
+    table = Table("Instance", "Role", "State", "TL", "LSN", "Lag", "Sync", "Upstream", "Free", title=cluster)
     replicas = {
         replica["name"]: replica
         for node in report.nodes
@@ -281,19 +291,21 @@ def render(report: Report, cluster: str, console: Console) -> None:
         table.add_row(*_row(node, replicas.get(node["name"], {})))
     console.print(table)
     for pool in report.pools:
-        console.print(_line(pool), highlight=False, markup=False)
+        console.print(_pooler_line(pool), highlight=False, markup=False)
     if line := backup_line(report.nodes, time.time()):
         console.print(line, highlight=False, markup=False)
-    for sentence in report.why:
-        console.print(f"✗ {sentence}", style="red", highlight=False, markup=False)
-    for sentence in report.warnings:
-        console.print(f"! {sentence}", style="yellow", highlight=False, markup=False)
+    for message in report.why:
+        console.print(f"✗ {message}", style="red", highlight=False, markup=False)
+    for message in report.warnings:
+        console.print(f"! {message}", style="yellow", highlight=False, markup=False)
     if report.healthy:
         count = len(report.nodes)
-        console.print(f"✓ healthy: {count} nodes on one timeline, the pools agree", style="green")
+        console.print(
+            f"✓ healthy: {count} instances on one timeline, all poolers agree on the primary", style="green"
+        )
 
 
-def _row(node: Account, replica: Account) -> list[str]:
+def _row(node: AgentStatus, replica: AgentStatus) -> list[str]:
     if "error" in node:
         return [node["name"], "?", f"[red]{node['error']}[/]", "", "", "", "", "", ""]
     role = node.get("role", "?")
@@ -313,57 +325,57 @@ def _row(node: Account, replica: Account) -> list[str]:
     ]
 
 
-def _line(pool: Account) -> str:
+def _pooler_line(pool: AgentStatus) -> str:
     if "error" in pool:
-        return f"pool {pool['name']}: unreachable, {pool['error']}"
+        return f"pooler {pool['name']}: unreachable, {pool['error']}"
     backends = ", ".join(f"{b['name']} {b['status']} as {b['role']}" for b in pool.get("backends", ()))
     last = pool.get("last_action")
     did = f"; last {last['action']} {last['node']}".rstrip() + f" at {last['at']}" if last else ""
-    # A lookup that fails now and then is no illness; a pool that says so for minutes explains one.
-    doubt = "; cannot resolve the nodes' names" if pool.get("names_in_doubt") else ""
+    # An occasional failed DNS lookup is not a problem in itself, but a lasting one explains other problems.
+    dns_note = "; cannot resolve the instances' names" if pool.get("names_in_doubt") else ""
     usage = pool.get("crowd")
     clients = f"{usage['clients']} of {usage['places']} clients; " if usage else ""
     primary = pool.get("primary") or "none"
-    return f"pool {pool['name']}: primary {primary}; {clients}{backends or 'no view'}{doubt}{did}"
+    return f"pooler {pool['name']}: primary {primary}; {clients}{backends or 'no backends'}{dns_note}{did}"
 
 
 def status(settings: Settings, as_json: bool = False) -> int:
-    """Print the cluster's state; 0 when it is healthy, else 1. Raises SettingsError."""
+    """Print the cluster's state. Return 0 if it is healthy, else 1. Raises SettingsError."""
     report = collect(settings)
     if as_json:
         print(json.dumps(report.to_json(), indent=2))
     else:
-        # Without a terminal rich assumes 80 columns, which breaks the rows that scripts and logs show.
+        # Without a terminal rich assumes 80 columns, which would wrap the rows in scripts and logs.
         render(report, settings.cluster, Console(width=None if sys.stdout.isatty() else WIDTH))
     return 0 if report.healthy else 1
 
 
 def decisions(settings: Settings, as_json: bool = False) -> int:
-    """Print the nodes' last decisions, the oldest first; 1 when a node does not tell its own. Raises SettingsError."""
+    """Print all agents' recent decisions, oldest first. Return 1 if a request failed. Raises SettingsError."""
     settings.secrets.require("read_token")
     with ThreadPoolExecutor(len(settings.instances)) as threads:
-        told = list(threads.map(partial(_decisions_of, settings), settings.instances))
-    found = sorted(chain.from_iterable(each or () for each in told), key=itemgetter("at"))
+        results = list(threads.map(partial(_decisions_of, settings), settings.instances))
+    found = sorted(chain.from_iterable(each or () for each in results), key=itemgetter("at"))
     if as_json:
         print(json.dumps({"decisions": found}, indent=2))
     else:
         for one in found:
             print(one["at"], one["node"], one["what"])
-    return 1 if None in told else 0
+    return 1 if None in results else 0
 
 
 def _decisions_of(settings: Settings, node: Member) -> list[dict[str, str]] | None:
     try:
         answer = call("GET", settings, node.host, "decisions", TIMEOUT_S)
         answer.raise_for_status()
-        told = answer.json()["decisions"]
-        return [{"at": str(one["at"]), "node": node.name, "what": str(one["what"])} for one in told]
+        results = answer.json()["decisions"]
+        return [{"at": str(one["at"]), "node": node.name, "what": str(one["what"])} for one in results]
     except (RequestError, ValueError, KeyError, TypeError) as error:
-        sys.stderr.write(f"node {node.name} tells no decisions: {_reason(error)}\n")
+        sys.stderr.write(f"instance {node.name} did not return its decisions: {_reason(error)}\n")
         return None
 
 
 def primary_among(nodes: list[dict[str, object]]) -> str | None:
-    """Return the name of the node that leads the highest epoch; None when nobody does."""
+    """Return the name of the primary with the highest epoch, or None if there is no primary."""
     led = [(epoch, str(node["name"])) for node in nodes if isinstance(epoch := node.get("leads"), int)]
     return max(led)[1] if led else None

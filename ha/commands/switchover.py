@@ -1,4 +1,4 @@
-"""`ha switchover`: the primary, wherever it is, hands its role over."""
+"""`ha switchover`: ask the current primary for a planned switchover to a standby."""
 
 from __future__ import annotations
 
@@ -11,18 +11,20 @@ from ha.net.http import RequestError, call
 __all__ = ["LIMIT_S", "switchover"]
 
 LIMIT_S = 75.0
-"""For a switchover or an unlock: beyond a checkpoint, the pools' hold, a fast stop, two elections and a promotion."""
+"""The timeout for a switchover or an unlock. It covers a checkpoint, pausing PgBouncer, a fast shutdown, two elections
+and a promotion.
+"""
 
 
 def switchover(settings: Settings, wanted: str | None) -> int:
-    """Ask the primary, wherever it is, to hand its role over; 0 when another node leads now.
+    """Request a switchover from the current primary. Return 0 if it succeeded, or if `wanted` is primary already.
 
-    Raises SettingsError without the peer token.
+    Raises SettingsError if a token is missing.
     """
     settings.secrets.require("read_token", "peer_token")
     primary = primary_among([dict(node) for node in collect(settings).nodes])
     if primary is None:
-        print("ha switchover: no node says that it is primary; `ha status` tells more", file=sys.stderr)
+        print("ha switchover: no instance is primary; see `ha status`", file=sys.stderr)
         return 1
     if wanted == primary:
         print(f"ha switchover: {wanted} is primary already; nothing was done")
@@ -32,7 +34,7 @@ def switchover(settings: Settings, wanted: str | None) -> int:
         answer = call("POST", settings, host, "switchover", LIMIT_S, order={"to": wanted})
     except RequestError as error:
         print(
-            f"ha switchover: {primary} did not answer ({type(error).__name__}); see `ha status`",
+            f"ha switchover: {primary} did not respond ({type(error).__name__}); see `ha status`",
             file=sys.stderr,
         )
         return 1

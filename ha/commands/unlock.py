@@ -1,4 +1,4 @@
-"""`ha unlock` makes this node primary although too few members are left for a vote. It can lose data, so it asks."""
+"""`ha unlock`: promote this instance although the quorum is lost. It can lose data, so it asks for confirmation."""
 
 from __future__ import annotations
 
@@ -9,9 +9,9 @@ from rich.console import Console
 from rich.table import Table
 
 from ha.base.settings import Settings
-from ha.commands.backup import reach
-from ha.commands.confirm import disagrees
-from ha.commands.status import WIDTH, Account, collect
+from ha.commands.backup import describe_archive_end
+from ha.commands.confirm import why_not_confirmed
+from ha.commands.status import WIDTH, AgentStatus, collect
 from ha.commands.switchover import LIMIT_S
 from ha.failover.unlock import decide_unlock
 from ha.net.http import RequestError, call
@@ -24,25 +24,29 @@ from ha.quorum.vote_record import quorum_of
 __all__ = ["read_records", "render_records", "unlock"]
 
 
-def read_records(accounts: Mapping[str, Account]) -> dict[str, NodeStatus | None]:
-    """Parse the members' statuses by name; one that cannot be parsed counts as silence."""
+def read_records(responses: Mapping[str, AgentStatus]) -> dict[str, NodeStatus | None]:
+    """Parse the instances' statuses. One that cannot be parsed becomes None, like that of an unreachable instance."""
     statuses: dict[str, NodeStatus | None] = {}
-    for name, account in accounts.items():
+    for name, response in responses.items():
         try:
-            statuses[name] = NodeStatus.from_json(account)
+            statuses[name] = NodeStatus.from_json(response)
         except ValueError:
             statuses[name] = None
     return statuses
 
 
 def render_records(
-    statuses: Mapping[str, NodeStatus | None], accounts: Mapping[str, Account], console: Console
+    statuses: Mapping[str, NodeStatus | None], responses: Mapping[str, AgentStatus], console: Console
 ) -> None:
-    """Print every member's record: what it has promised, whose history it holds, and how much of it."""
-    table = Table("Node", "Role", "Promised", "Led or followed", "Bound to", "Timeline, LSN", "Note")
+    """Print each instance's vote record and WAL position."""
+    table = Table(
+        "Instance", "Role", "Promised epoch", "Last primary's epoch", "Open votes", "Timeline, LSN", "Note"
+    )
     for name, status in statuses.items():
         if status is None:
-            table.add_row(name, "?", "", "", "", "", str(accounts[name].get("error", "not a status")))
+            table.add_row(
+                name, "?", "", "", "", "", str(responses[name].get("error", "invalid status response"))
+            )
         elif isinstance(status.memory, Lost):
             table.add_row(name, status.role, "", "", "", "", status.memory.why)
         else:
@@ -54,37 +58,36 @@ def render_records(
     console.print(table)
 
 
-def risk(settings: Settings, by: Unlock) -> list[str]:
-    """Return the warnings that a person must read first, one sentence each."""
+def risk_warnings(settings: Settings, by: Unlock) -> list[str]:
+    """Return the warnings that the operator must read before confirming."""
     names = {ordinal: settings.member_at(ordinal).name for ordinal in (*by.voters, *by.absent)}
     absent = " and ".join(names[ordinal] for ordinal in by.absent)
     return [
-        f"{settings.me} would lead with {len(by.voters)} of {len(names)} votes; {absent} cannot give theirs.",
-        f"Writes that were acknowledged and that only {absent} hold are LOST, and nobody can tell whether there are "
-        "any.",
-        f"If {absent} run somewhere, cut off from here, clients may be writing to them now, and one of both histories "
-        "is lost when they meet: make sure that they are gone, or stop them, first.",
-        f"Writes go on only when {settings.sync_standbys} of the others have come back or were cloned anew.",
+        f"{settings.me} would become primary with {len(by.voters)} of {len(names)} votes; {absent} cannot vote.",
+        f"Acknowledged writes that exist only on {absent} will be LOST. It is unknown whether there are any.",
+        f"Split brain: if {absent} are only cut off, clients may be writing to them now, and one side's writes "
+        "are lost when the network returns. First make sure that they are down, or stop them.",
+        f"Writes resume only when {settings.sync_standbys} of the other instances have rejoined or been cloned.",
     ]
 
 
 def unlock(
-    settings: Settings, *, yes: bool, ask: Callable[[str], str] = input, without: Sequence[str] = ()
+    settings: Settings, *, yes: bool, prompt: Callable[[str], str] = input, without: Sequence[str] = ()
 ) -> int:
-    """Show the records, warn, ask, and promote; return 0 when this node leads. Raises SettingsError without tokens."""
+    """Show the vote records, warn, confirm and promote. Return 0 on success. Raises SettingsError without tokens."""
     settings.secrets.require("read_token", "peer_token")
-    accounts = {str(node["name"]): node for node in collect(settings).nodes}
-    statuses = read_records(accounts)
+    responses = {str(node["name"]): node for node in collect(settings).nodes}
+    statuses = read_records(responses)
     own = statuses.get(settings.me)
     settings = settings.resized((newest(own.memory) if own else 0) or len(settings.members))
-    render_records(statuses, accounts, Console(width=None if sys.stdout.isatty() else WIDTH))
+    render_records(statuses, responses, Console(width=None if sys.stdout.isatty() else WIDTH))
     decided = decide_unlock(settings, quorum_of(settings), statuses, without)
     if isinstance(decided, str):
         return _refused(decided)
-    print("\n".join(risk(settings, decided)))
+    print("\n".join(risk_warnings(settings, decided)))
     if settings.backup.on:
-        print(reach(settings) or "How far the archive reaches cannot be said now.")
-    if not yes and (why := disagrees(settings.me, ask, ", or with --yes")):
+        print(describe_archive_end(settings) or "The end of the WAL archive cannot be determined now.")
+    if not yes and (why := why_not_confirmed(settings.me, prompt, ", or with --yes")):
         return _refused(why)
     return _force(settings, decided, without)
 
@@ -94,7 +97,7 @@ def _force(settings: Settings, by: Unlock, without: Sequence[str]) -> int:
     try:
         answer = call("POST", settings, "127.0.0.1", "unlock", LIMIT_S, order)
     except RequestError as error:
-        return _refused(f"the agent here did not answer ({type(error).__name__}); see `ha status`")
+        return _refused(f"the local agent did not respond ({type(error).__name__}); see `ha status`")
     if not answer.ok:
         return _refused(answer.text.strip())
     print(f"ha unlock: {answer.text.strip()}")

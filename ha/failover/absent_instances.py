@@ -1,8 +1,8 @@
-"""Keep a rollout from taking a second member while one is away: each agent lists the absent ones on its own pod.
+"""Annotate this pod with the instances that are down, so that a rollout does not delete a second one.
 
-Up to 1.36 Kubernetes deletes the next old pod of a Parallel StatefulSet whatever the others do, and every version takes
-a silent node for a well one for 50 s. With this note the API server keeps it from doing so
-(synth/constructs/admission/rollout.py).
+Up to 1.36, Kubernetes deletes the next old pod of a Parallel StatefulSet whatever the state of the others, and every
+version considers an unreachable node healthy for 50 s. An admission policy reads the annotation and denies such a
+deletion (synth/constructs/admission/rollout.py).
 """
 
 from __future__ import annotations
@@ -13,19 +13,19 @@ from collections.abc import Callable
 from ha.net.kubernetes import ApiError, KubernetesApi
 from ha.postgres.status import Answers, Since
 
-__all__ = ["AWAY", "Pods", "Presence", "away"]
+__all__ = ["AWAY", "AbsenceAnnotation", "Pods", "absent_names"]
 
 log = logging.getLogger("ha.presence")
 AWAY = "kube-flask/away"
-"""The annotation that names the absent members; empty when none is away."""
+"""The annotation that lists the voting instances that are down; empty if there are none."""
 SETTLED_S = 5.0
-"""How long a member must be away before it is noted: in a failover the API server would take CPU from the vote."""
-AGAIN_S = 10.0
-"""The pause after the API server has refused the annotation."""
+"""How long an instance must be down before it is listed. During a failover the API call would compete for CPU."""
+RETRY_S = 10.0
+"""The retry delay after the API server has rejected the annotation."""
 
 
-def away(answers: Answers) -> str:
-    """Return the names of the members that neither lead nor stream."""
+def absent_names(answers: Answers) -> str:
+    """Return the names of the instances that are neither primary nor streaming."""
     return ", ".join(
         sorted(
             name
@@ -36,36 +36,39 @@ def away(answers: Answers) -> str:
 
 
 class Pods(KubernetesApi):
-    """Writes to the members' pods. An agent may only patch their status, a path that takes annotations, too."""
+    """Annotates pods. An agent may patch only the status subresource, which accepts annotations, too."""
 
     def annotate(self, name: str, annotations: dict[str, str]) -> None:
         """Add or change annotations of a pod. Raises ApiError."""
         self._call("PATCH", f"pods/{name}/status", {"metadata": {"annotations": annotations}})
 
 
-class Presence:
-    """Keeps this pod's annotation up to date. ask: returns the other members' latest answers."""
+class AbsenceAnnotation:
+    """Keeps this pod's annotation up to date. statuses: returns the latest statuses of the other voting instances."""
 
-    def __init__(self, me: str, ask: Callable[[], Answers], pods: Pods) -> None:
-        self._me, self._ask, self._pods = me, ask, pods
-        self._noted: str | None = None
-        """None until the first write: a former process of this pod may have left an annotation."""
+    def __init__(self, me: str, statuses: Callable[[], Answers], pods: Pods) -> None:
+        self._me, self._statuses, self._pods = me, statuses, pods
+        self._written: str | None = None
+        """None until the first write, because an earlier agent process in this pod may have left an annotation."""
         self._refused = ""
         self._gone = Since()
 
-    def note(self) -> float | None:
-        """Write the annotation if it has changed. After a refusal, return the seconds until the next attempt."""
-        now = away(self._ask())
+    def update(self) -> float | None:
+        """Write the annotation if it has changed. If that fails, return the seconds until the next attempt."""
+        now = absent_names(self._statuses())
         gone_s = self._gone.update(now != "")
-        if now == self._noted or (now and gone_s < SETTLED_S):
+        if now == self._written or (now and gone_s < SETTLED_S):
             return None
         try:
             self._pods.annotate(self._me, {AWAY: now})
         except ApiError as error:
-            # A Role of an earlier release, perhaps.
+            # The RBAC Role may still be that of an earlier release.
             if self._refused != str(error):
-                log.warning("a rollout may take this member while another one is away: %s", error)
+                log.warning(
+                    "cannot annotate this pod, so a rollout may delete it while another instance is down: %s",
+                    error,
+                )
             self._refused = str(error)
-            return AGAIN_S
-        self._noted, self._refused = now, ""
+            return RETRY_S
+        self._written, self._refused = now, ""
         return None

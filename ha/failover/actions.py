@@ -1,4 +1,4 @@
-"""Carry out the agent's decisions. No other code changes PostgreSQL, its data or its configuration."""
+"""Carry out the agent's decisions: start, stop and promote PostgreSQL, and stop it from receiving WAL."""
 
 from __future__ import annotations
 
@@ -45,11 +45,11 @@ __all__ = ["Actions"]
 
 log = logging.getLogger("ha.actions")
 REFUSED_S = 3.0
-"""If PostgreSQL exits this soon after its start, it has refused its settings or its data."""
+"""If PostgreSQL exits this soon after its start, it has rejected its settings or its data."""
 
 
 class Actions:
-    """Starts, stops and promotes PostgreSQL. The caller holds the vote's lock."""
+    """Starts, stops and promotes PostgreSQL. The caller holds the vote lock."""
 
     def __init__(
         self,
@@ -91,10 +91,10 @@ class Actions:
         self.began = threading.Event()
         """Set when PostgreSQL has been started for the first time."""
         self.restoring: Restoring | None = None
-        """Restores the first data from a backup instead of initdb, where that is asked for."""
+        """Restores the initial data from a backup instead of running initdb, if a restore was requested."""
         self.next_members = 0
-        """The number of members that the next epoch is likely to have. A standby starts with it; 0 means as on
-        record."""
+        """The number of voting instances that the next epoch will probably have. A standby starts with the matching
+        synchronous_standby_names. 0 means the number in the vote record."""
         self._started_at, self._refused = float("-inf"), False
         self._as_primary = False
         self._resuming = False
@@ -102,7 +102,7 @@ class Actions:
 
     @property
     def primary(self) -> bool:
-        """Whether PostgreSQL runs here as a primary, whether or not other members take it for one."""
+        """Whether PostgreSQL runs here as a primary, whether or not the other instances accept it as one."""
         return self._as_primary and self._server.running
 
     @property
@@ -112,7 +112,7 @@ class Actions:
 
     @property
     def resuming(self) -> bool:
-        """Whether PostgreSQL was started to resume as primary and is not promoted yet; a newer promise ends that."""
+        """Whether PostgreSQL was started to resume as primary and awaits promotion. A newer vote ends that."""
         memory = self._voter.memory
         may_lead = isinstance(memory, Record) and memory.promise == memory.leading
         return self._resuming and self._server.running and may_lead
@@ -123,7 +123,7 @@ class Actions:
         return self.login_check.damage or self.sampler.status.damage
 
     def last_facts(self) -> Facts:
-        """Return the facts without querying PostgreSQL: enough to be a candidate or to vote, not to tell a position."""
+        """Return the cached state, without a query. It suffices to decide on a vote, not to report a position."""
         if not self._server.running:
             return Facts(whole=self._volume.whole, replayed=False)
         return Facts(
@@ -137,7 +137,7 @@ class Actions:
         )
 
     def facts(self) -> Facts:
-        """Query PostgreSQL now, and return what the vote must know of this instance."""
+        """Query PostgreSQL, and return the state of this instance that an election depends on."""
         last = self.last_facts()
         if not self._server.running:
             return last
@@ -152,34 +152,34 @@ class Actions:
         )
 
     def _is_unauthorised(self, seen: NodeStatus | None) -> bool:
-        """Return whether PostgreSQL was promoted by hand: it takes writes although no vote made it primary."""
+        """Return whether PostgreSQL was promoted manually: it accepts writes although it has won no election."""
         return seen is not None and seen.role == "primary" and not self._as_primary
 
     def stop_unauthorised(self) -> bool:
-        """Stop a PostgreSQL that was promoted without a vote. It may hold writes that no other has, so it is cloned."""
+        """Stop a PostgreSQL that was promoted manually, and mark it for cloning: its data may have diverged."""
         if not self._server.running or not self._is_unauthorised(self.sampler.look()):
             return False
-        why = "PostgreSQL was promoted here by hand, and nobody voted for it"
+        why = "PostgreSQL was promoted manually, without an election"
         log.warning("decision stop: %s; immediate stop", why)
         self._volume.note(rewinding=True)
         self.stop(why, immediate=True)
         return True
 
-    def is_outgrown(self) -> bool:
+    def has_lower_limits_than_primary(self) -> bool:
         """Return whether the primary runs with more connections, locks or workers than this standby was started with.
 
-        PostgreSQL then pauses the replay for good (RecoveryRequiresIntParameter, xlogrecovery.c): the standby confirms,
-        shows the past and cannot become primary. A restart gives it what it needs.
+        PostgreSQL then pauses replay indefinitely (RecoveryRequiresIntParameter, xlogrecovery.c): the standby
+        acknowledges commits, serves stale reads and cannot be promoted. A restart applies the higher limits.
         """
         return self.standby and self.admission.lacks(standby_floor(self._volume.pgdata))
 
     def start(self, decision: Bootstrap | Resume | StartStandby) -> None:
-        """Record the decision, and start PostgreSQL as it says."""
+        """Write the decision's vote record, and start PostgreSQL accordingly."""
         match decision:
             case Bootstrap():
                 members = self.next_members or len(self._settings.members)
                 self._voter.keep(replace(GENESIS, sizes=((members, GENESIS.leading),)))
-                self._begin()
+                self._create_data()
                 self._start(as_primary=True)
             case Resume(record, promoted):
                 self._voter.keep(record)
@@ -190,19 +190,19 @@ class Actions:
                 self._resuming = False
                 self._start(as_primary=False)
 
-    def _begin(self) -> None:
-        """Create the first data, by initdb or from a backup."""
+    def _create_data(self) -> None:
+        """Create the cluster's initial data, with initdb or from a backup."""
         if self.restoring is not None and (target := self.restoring.target):
-            self.sampler.idle("starting", f"restoring {target.lineage} as it was at {target.at}")
+            self.sampler.idle("starting", f"restoring {target.lineage} to {target.at}")
             return self.restoring.run(target)
         self.sampler.idle("starting", "initdb")
         initialise(self._settings, self._volume, self.beat)
         return self.altered.begin()
 
     def stop(self, note: str, *, immediate: bool = False) -> None:
-        """Stop PostgreSQL. After its next start clients wait until it is known whose history the data has."""
+        """Stop PostgreSQL. After its next start, clients stay locked out until its data is known to be current."""
         if self.primary and not immediate:
-            self._tell_settings()
+            self._publish_settings()
         self.sampler.idle("stopped", note)
         self.pace.alert()
         self._server.stop(immediate=immediate)
@@ -210,49 +210,50 @@ class Actions:
         self._refused = False
 
     def ended(self) -> None:
-        """Note that PostgreSQL has exited, by itself or by `stop`."""
+        """Reset the state after PostgreSQL has exited, by itself or through `stop`."""
         self._refused = time.monotonic() - self._started_at < REFUSED_S
         self._as_primary = False
         self._voter.stopped()
         self._watcher.forget()
-        # A rewind or a clone may come next, and nothing else may write to pg_wal then. If the disk hangs for
-        # good, the liveness probe ends this wait.
+        # Stop the agent's own WAL receiver: a rewind or clone may come next, and nothing else may write to pg_wal then.
+        # If the disk hangs forever, the liveness probe ends this wait.
         while not self.upstream.stop_in_agent():
             log.warning("waiting for the disk to finish a write to pg_wal")
 
     def drop_partial_record(self, lsn: int, why: str) -> None:
-        """Stop a standby that has part of a WAL record after `lsn`, and remove that part if the rest has not come."""
+        """Stop a standby with a partial WAL record after `lsn`, and remove that record if it is still partial."""
         log.warning("decision restart: %s", why)
         self.stop(why)
         for file in partial_record(self._volume.pgdata, lsn):
             end_at(file, lsn)
 
-    def forget_unreached(self) -> str | None:
-        """Stop a standby that knows a timeline which its data never reached, and return why; else return None.
+    def stop_if_timeline_unreached(self) -> str | None:
+        """Stop a standby that has the history file of a timeline that its data never reached. Return why, or None.
 
-        It restarts without that timeline.
+        The next start removes that file.
         """
         if not self.standby or not find_unreached(self._volume.pgdata):
             return None
-        why = "it knows the timeline of a primary of which nothing has come"
+        why = "it has the history file of a timeline from which it received no WAL"
         log.warning("decision restart: %s", why)
         self.stop(why)
         return why
 
     def detach(self) -> None:
-        """Stop receiving WAL; `facts().receiving` says whether the walreceiver has gone yet."""
+        """Stop receiving WAL. `facts().receiving` shows whether the walreceiver has exited yet."""
         self.pace.alert()
         self.upstream.detach(standby=self.standby)
 
     def promote(self, epoch: Epoch) -> None:
-        """Promote PostgreSQL; `leading epoch` must be on disk. Raises CommandFailed and psycopg2.Error.
+        """Promote PostgreSQL. The vote record must already name this instance as the primary of `epoch`.
 
-        Clients are let in at once, or when standbys have confirmed its data (ha/failover/primary.py).
+        Clients are admitted at once, or after standbys have acknowledged its data (ha/failover/primary.py). Raises
+        CommandFailed and psycopg2.Error.
         """
         memory = self._voter.memory
         assert isinstance(memory, Record)
         if len(self._voter.started_with.members) != self._voter.quorum.members:
-            why = f"epoch {epoch} has {self._voter.quorum.members} members, and PostgreSQL the list of another number"
+            why = f"epoch {epoch} has {self._voter.quorum.members} voting instances, unlike synchronous_standby_names"
             log.warning("decision restart: %s", why)
             self.stop(why)
             self.start(Resume(memory, promoted=False))
@@ -261,9 +262,10 @@ class Actions:
         self._as_primary = True
         self._resuming = False
         try:
-            # pgpool's agents may believe it from here on: no older primary can be the newest any more.
+            # Publish the epoch in PostgreSQL. The pooler agents may rely on it from now on: every older primary is
+            # outdated.
             self.admission.say(epoch, is_open=is_open)
-            # A standby may have slots, too, and while repmgr starts there is time to make them.
+            # Slots can be created on a standby, so create them while repmgr is starting.
             repmgr.promote(self._settings, self._server, self.beat, lambda: self._prepare(epoch))
         except CommandFailed:
             self._as_primary = False
@@ -273,24 +275,26 @@ class Actions:
         self.finish_promotion()
 
     def _prepare(self, epoch: Epoch) -> None:
-        """Take over the old primary's last settings and create slots. What fails here is done after the promotion."""
+        """Apply the old primary's ALTER SYSTEM settings and create slots. A failure is retried after the promotion."""
         try:
             with closing(self._server.connect("repmgr")) as session:
                 if self.altered.follow(read_table(session)):
                     self._server.reload()
                 ensure_slots(session, self._voter.started_with, epoch)
         except psycopg2.Error as error:
-            log.warning("no settings or slots before the promotion: %s", str(error).strip())
+            log.warning(
+                "could not apply settings or create slots before the promotion: %s", str(error).strip()
+            )
 
-    def _tell_settings(self) -> None:
-        """Publish the latest ALTER SYSTEM settings, so that they hold on the next primary, too."""
+    def _publish_settings(self) -> None:
+        """Publish the latest ALTER SYSTEM settings, so that they apply on the next primary, too."""
         try:
             self.altered.tell()
         except psycopg2.Error as error:
-            log.warning("the last settings are not told: %s", str(error).strip())
+            log.warning("could not publish the latest ALTER SYSTEM settings: %s", str(error).strip())
 
     def finish_promotion(self) -> None:
-        """Write the epoch on the promoted primary, and only then announce that it leads. Raises psycopg2.Error."""
+        """Write the epoch's row after the promotion, and only then announce the new primary. Raises psycopg2.Error."""
         memory = self._voter.memory
         assert isinstance(memory, Record)
         epoch = memory.leading
@@ -313,18 +317,18 @@ class Actions:
         """Return the last sample of PostgreSQL."""
         return self.sampler.status
 
-    def _prefer_settings(self) -> None:
-        """Before a start, let the platform's `postgres.parameters` outrank ALTER SYSTEM."""
+    def _apply_parameters(self) -> None:
+        """Before a start, give the platform's `postgres.parameters` precedence over ALTER SYSTEM."""
         before = self.parameters.now
         declared = self.parameters.settle(refused=self._refused)
         if declared != before:
-            # One suspect at a time: what ALTER SYSTEM has set is taken back only if that was not it.
+            # After a failed start, revert one thing at a time: ALTER SYSTEM only if the parameters were not the cause.
             self._refused = False
         self.altered.outrank(declared)
         self.admission.prefer(declared)
 
-    def _list_members(self, *, leads: bool) -> None:
-        """Choose the list of synchronous standbys: a primary's is that of its epoch (failover.md, rule 17)."""
+    def _set_synchronous_standbys(self, *, leads: bool) -> None:
+        """Choose synchronous_standby_names. A primary must use the list of its own epoch (failover.md, rule 17)."""
         quorum = self._voter.quorum
         members = quorum.members if leads else self.next_members or quorum.members
         if quorum.ordinal >= members:
@@ -339,13 +343,14 @@ class Actions:
         else:
             volume.make_standby()
         drop_unreached(volume.pgdata)
-        self._prefer_settings()
-        # A primary with less than it had would be followed by one with more, for which its standbys have no room.
+        self._apply_parameters()
+        # Limits such as max_connections never drop below the data's previous ones (`standby_floor`), not even on a
+        # primary: a later primary with higher limits would pause replay on its standbys.
         wanted = keep_wal_level(self.altered.settle(refused=self._refused), logical_slots(volume.pgdata))
         self._voter.stopped()
-        self._list_members(leads=as_primary or self._resuming)
+        self._set_synchronous_standbys(leads=as_primary or self._resuming)
         self.admission.reset(standby_floor(volume.pgdata), wanted)
-        sampler.idle("starting", "starting as primary" if as_primary else "replaying what it has")
+        sampler.idle("starting", "starting as primary" if as_primary else "replaying local WAL")
         self.upstream.reset()
         self.logical_slots.begin()
         self._server.start()

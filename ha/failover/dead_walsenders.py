@@ -2,8 +2,8 @@
 
 A walreceiver sends no message while it waits for an fsync, so a short wal_sender_timeout disconnects standbys with slow
 disks. Such a standby then acknowledges nothing until it has replayed its whole backlog. So wal_sender_timeout is long,
-and the agent applies the short timeout only where the standby's own agent does not vouch for it. A dead standby's
-walsender must not stay: it keeps the replication slot active, and logical consumers wait for it.
+and the agent applies the short timeout only if the standby's agent is unreachable or reports that it is not streaming.
+A dead standby's walsender must go: it keeps the replication slot active, and logical replication consumers wait for it.
 """
 
 from __future__ import annotations
@@ -24,12 +24,12 @@ log = logging.getLogger("ha.node")
 
 
 def is_vouched_for(standby: NodeStatus | None) -> bool:
-    """Return whether a standby's agent answers and does not deny that its walreceiver is connected."""
+    """Return whether a standby's agent responds, and reports that it streams or that PostgreSQL's state is unknown."""
     return standby is not None and (standby.streaming or standby.role == "starting")
 
 
 class DeadWalsenders:
-    """Remembers since when each instance's walsender has had no message from its standby."""
+    """Tracks how long each walsender has had no message from its standby."""
 
     def __init__(self, settings: Settings) -> None:
         self._timeout_s = settings.timing.wal_sender_timeout_s
@@ -37,7 +37,7 @@ class DeadWalsenders:
         self._since: dict[tuple[int, str | None], float] = {}
 
     def terminate(self, walsenders: Iterable[Walsender], answers: Answers) -> None:
-        """Terminate those that are silent for too long. walsenders: as of a poll of this moment."""
+        """Terminate the walsenders of standbys that are silent for too long. `walsenders` must be a fresh poll."""
         now = time.monotonic()
         sending = (one for one in walsenders if one.state in ("catchup", "streaming"))
         ours = {(one.pid, one.replied): one for one in sending if one.name in self._instances}
@@ -45,6 +45,8 @@ class DeadWalsenders:
         for key, one in ours.items():
             silent_s = now - self._since[key]
             if silent_s >= self._timeout_s and not is_vouched_for(answers.get(one.name)):
-                log.warning("terminating the walsender of %s, which is silent for %.0f s", one.name, silent_s)
+                log.warning(
+                    "terminating the walsender of %s, which has been silent for %.0f s", one.name, silent_s
+                )
                 send(one.pid, signal.SIGTERM)
                 self._since[key] = now

@@ -1,7 +1,7 @@
-"""Keep this agent's last decisions, and copy them and the failovers to the volume, so that both outlive a restart.
+"""Collect this agent's recent decisions, and save them and the recent failovers on the volume to survive a restart.
 
-Only people read any of it. So the file is read and written by a thread of its own, and is never synced: that would
-compete with the record of the vote just when decisions are taken.
+The file is for operators only; no decision depends on it. So a separate thread reads and writes it, and it is never
+fsynced: that would compete with the vote record's fsync during a failover.
 """
 
 from __future__ import annotations
@@ -23,12 +23,12 @@ __all__ = ["Decision", "Decisions", "History"]
 
 log = logging.getLogger("ha.history")
 FILE = "history.json"
-KEPT = 100
-MOST_CHARACTERS = 500
-MOST_BYTES = 2**20
+MAX_ENTRIES = 100
+MAX_CHARACTERS = 500
+MAX_BYTES = 2**20
 PREFIX = "decision "
 ROUTINE = "decision back up"
-"""Scheduled backups would push all else out of a quiet cluster's history; `ha backups` lists them."""
+"""Scheduled backups are left out, or they would fill the history of a quiet cluster. `ha backups` lists them."""
 LAST_WRITE_S = 0.5
 
 
@@ -41,7 +41,7 @@ class Decision:
 
 
 class Decisions(logging.Handler):
-    """Collects the log's last decisions in memory, the oldest first."""
+    """A log handler that keeps the most recent `decision` lines in memory, oldest first."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -49,19 +49,19 @@ class Decisions(logging.Handler):
         self.known: tuple[Decision, ...] = ()
 
     def emit(self, record: logging.LogRecord) -> None:
-        """Note the line if it is a decision. Like every handler it raises nothing into the code that logs."""
+        """Store the line if it is a decision. Like every log handler, this never raises into the code that logs."""
         try:
             line = record.getMessage()
         except (TypeError, ValueError):
             return
         if line.startswith(PREFIX) and not line.startswith(ROUTINE):
             at = datetime.fromtimestamp(record.created, UTC).isoformat(timespec="milliseconds")
-            self.add(later=[Decision(at, line.removeprefix(PREFIX)[:MOST_CHARACTERS])])
+            self.add(later=[Decision(at, line.removeprefix(PREFIX)[:MAX_CHARACTERS])])
 
     def add(self, *, earlier: Iterable[Decision] = (), later: Iterable[Decision] = ()) -> None:
-        """Put decisions before and after the known ones."""
+        """Insert decisions before and after the stored ones."""
         with self._adding:
-            self.known = (*earlier, *self.known, *later)[-KEPT:]
+            self.known = (*earlier, *self.known, *later)[-MAX_ENTRIES:]
 
     def to_json(self) -> dict[str, Any]:
         """Return the body of GET /decisions."""
@@ -69,43 +69,43 @@ class Decisions(logging.Handler):
 
 
 class History:
-    """The file on the volume. It lies beside the data, where no clone copies it and no release looks for anything."""
+    """Reads and writes history.json. It is outside PGDATA, so a clone does not copy it and other releases ignore it."""
 
     def __init__(self, volume: Path, failovers: Failovers, decisions: Decisions) -> None:
         self._file, self._failovers, self._decisions = volume / FILE, failovers, decisions
         self._lock = threading.Lock()
         self._written: Any = None
-        self._nothing = self._now()
+        self._empty = self._now()
 
-    def keep(self) -> None:
-        """Read the file the first time, and write it whenever there is news. Raises OSError."""
+    def save(self) -> None:
+        """Load the file on the first call, and write it whenever its content has changed. Raises OSError."""
         with self._lock:
             if self._written is None:
-                self._written = self._recall()
+                self._written = self._load()
             if (now := self._now()) != self._written:
                 put(self._file, json.dumps(now))
                 self._written = now
 
     def close(self) -> None:
-        """Write the decisions of a pod's end, without waiting long for a disk that hangs."""
-        last = threading.Thread(target=Every("history", 0, self.keep).once, name="history", daemon=True)
+        """Save the last decisions when the pod terminates, without waiting long for a hung disk."""
+        last = threading.Thread(target=Every("history", 0, self.save).once, name="history", daemon=True)
         last.start()
         last.join(LAST_WRITE_S)
 
     def _now(self) -> dict[str, Any]:
         return self._failovers.to_json() | self._decisions.to_json()
 
-    def _recall(self) -> Any:
-        """Learn what the file says, and return that."""
+    def _load(self) -> Any:
+        """Load the file's decisions and failovers into memory, and return its content."""
         try:
             with self._file.open("rb") as opened:
-                raw = json.loads(opened.read(MOST_BYTES))
+                raw = json.loads(opened.read(MAX_BYTES))
             earlier = [Decision(str(one["at"]), str(one["what"])) for one in raw["decisions"]]
-            self._failovers.hear(raw)
+            self._failovers.merge_json(raw)
         except FileNotFoundError:
-            return self._nothing
+            return self._empty
         except (OSError, ValueError, KeyError, TypeError, RecursionError) as error:
-            log.warning("%s is of no use, the history begins anew: %r", self._file, error)
-            return self._nothing
+            log.warning("%s is unusable, starting with an empty history: %r", self._file, error)
+            return self._empty
         self._decisions.add(earlier=earlier)
         return raw

@@ -1,20 +1,20 @@
-"""Decide when an instance starts an election, votes, waits and steps down. These are pure functions and their times.
+"""Decide when a standby starts an election and when it holds back: failure detection times and back-off rules.
 
-Nothing here makes a promotion safe: the vote does that (docs/design/failover.md). These rules make a failover short. Two
-candidates at a time undo each other's votes, and a second winner deposes the first while clients wait. So eleven rules
-see to it that there is one candidate at a time:
+Safety does not depend on this file; the vote provides it (docs/design/failover.md). These rules keep a failover short.
+Two concurrent candidates cancel each other's votes, and a second winner deposes the first while clients wait. So eleven
+rules aim at one candidate at a time:
 
- 1. `would_lose`: no candidate where the others would refuse it; that only interrupts replication.
- 2. `RANK_S`: the standby that is ahead is the first candidate, as it is the one that can win.
- 3. `ElectionBackOff`: while another candidacy is open, it may be won any moment.
- 4. `Standby._is_forestalled`: the last answers may be a second old, so the others are asked again just before.
- 5. `pause_after_failure_s`: a random pause parts two candidates that failed together.
- 6. `promised_since` (ha/quorum): a candidate that has voted for another one meanwhile does not try again.
- 7. `rival`, `sticks_to`: a voter keeps to the candidate it has voted for, which may have won already.
- 8. `has_withdrawn`: a primary does not stop for a candidate that gave up while its request waited.
- 9. `is_settling`: a new primary is not deposed before its standbys have had the time to connect.
-10. `is_election_under_way`: a switchover asks no second standby to take over while the first one may still win.
-11. `is_repmgrd_mistaken`: repmgrd does not depose a primary that the agent sees.
+1. `would_lose`: do not start an election that the others would refuse; it would only interrupt replication.
+2. `RANK_S`: the standby with the most WAL goes first, because it is the one that can win.
+3. `ElectionBackOff`: wait while another election is open, because it may be won any moment.
+4. `Standby._has_rival_candidate`: cached statuses may be a second old, so fetch them again just before an election.
+5. `pause_after_failure_s`: a random delay separates two candidates that failed together.
+6. `promised_since` (ha/quorum): a candidate that has meanwhile voted for another one does not retry.
+7. `rival`, `sticks_to`: a voter stays with the candidate that it has voted for, which may have won already.
+8. `has_withdrawn`: a primary does not stop for a candidate that withdrew while its request was waiting.
+9. `is_settling`: a new primary is not deposed before its standbys have had time to connect.
+10. `is_election_under_way`: a switchover does not turn to a second standby while the first may still win.
+11. `is_repmgrd_mistaken`: repmgrd may not depose a primary that the agent can still see.
 """
 
 from __future__ import annotations
@@ -40,14 +40,14 @@ __all__ = [
     "STICKY_S",
     "DetectionTimes",
     "ElectionBackOff",
+    "PrimaryObservation",
     "PrimaryState",
-    "Sight",
     "candidacy_in_s",
     "has_withdrawn",
     "is_being_promoted",
+    "is_disqualified",
     "is_election_under_way",
     "is_isolated",
-    "is_outclassed",
     "is_repmgrd_mistaken",
     "is_settling",
     "next_step",
@@ -61,134 +61,142 @@ __all__ = [
 ]
 
 RANK_S = 1.0
-"""The delay between two would-be candidates: longer than it takes to ask for votes and get them (0.1 to 0.4 s)."""
+"""The delay between two successive candidates: longer than collecting the votes takes (0.1 to 0.4 s)."""
 DOWN_S = 0.05
-"""The wait when the primary's own agent says that its PostgreSQL is down: there is nothing to wait for."""
+"""The delay before an election when the primary's own agent reports that PostgreSQL is down, which is conclusive."""
 GONE_S = 0.3
-"""The wait, one more poll, when replication has ended and the primary's agent does not listen. The agent is the first
-process of PostgreSQL's container, so both have ended."""
+"""The delay, one more poll, when replication has ended and the primary's agent refuses connections. The agent is PID 1
+of PostgreSQL's container, so both have exited."""
 CUT_S = 1.0
-"""The wait, a few more polls, when replication has ended and the agent is silent: a loaded machine does that too."""
-LEAVING_S = 6.0
-"""The wait while the primary hands over. It outlasts one attempt (a vote and a promotion), as a second candidate would
-depose the first. A failed attempt or an ended agent is another state."""
-NOBODY_S = 1.5
-"""The wait when this instance has seen no primary yet: in a cold start the others are a moment behind."""
+"""The delay, a few more polls, when replication has ended and the agent times out. Overload can cause that, too."""
+SWITCHOVER_S = 6.0
+"""The delay while the primary runs a switchover. It outlasts one attempt (a vote and a promotion), because a second
+candidate would depose the first. If the attempt fails or the agent exits, another state and its delay apply."""
+NO_PRIMARY_S = 1.5
+"""The delay when this instance has seen no primary yet: in a cold start the others may be moments behind."""
 CANDIDACY_S = 6.0
-"""How long a campaign (2 to 4 s) and a promotion may take."""
+"""How long an election (2 to 4 s) and a promotion may take."""
 PROMOTING_S = 20.0
 """How long a winner's promotion may take under load. Another candidate would make it step down again."""
 BACK_OFF_S = (0.3, 1.0)
-"""The range of the pause after a failed candidacy, doubled by each further failure in a row."""
-MOST_DOUBLINGS = 4
+"""The range of the delay after a lost election, doubled by each further consecutive loss."""
+MAX_DOUBLINGS = 4
 ELECTING_S = 2.0
-"""How long a voter keeps to a candidate that may or may not have won: a vote takes 0.1 to 2 s."""
+"""How long a voter stays with a candidate that may or may not have won: an election takes 0.1 to 2 s."""
 STICKY_S = PROMOTING_S
-"""How long a voter keeps to a candidate that has won."""
+"""How long a voter stays with a candidate that has won."""
 FENCE_AFTER_S = 1.75
-"""How long an isolated primary runs on after it has noticed. Noticing takes about 2 s, until the standbys' last advance
-and the other agents' last answers are too old."""
+"""How long a primary keeps running after it has noticed its isolation. Noticing takes about 2 s, until the standbys'
+last progress and the other agents' last responses have expired."""
 
 
 class PrimaryState(Enum):
-    """The state of the followed primary, as one poll showed it."""
+    """The state of the followed primary at one poll. The values appear in log lines and error messages."""
 
-    WELL = "it leads and its standbys confirm"
-    ALONE = "it leads, and too few standbys confirm"
-    DOWN = "its agent says that PostgreSQL does not lead any more"
-    LEAVING = "it hands over, to whom it thinks best"
-    GONE = "nobody listens there"
-    SILENT = "it does not answer"
-    NOBODY = "this node follows nobody"
+    HEALTHY = "the primary is healthy"
+    NO_PROGRESS = "the primary makes no replication progress"
+    DOWN = "the agent reports that PostgreSQL is no longer primary"
+    SWITCHOVER = "the primary is running a switchover"
+    GONE = "the primary's agent refuses connections"
+    SILENT = "the primary's agent does not respond"
+    NO_PRIMARY = "this instance follows no primary"
 
 
 @dataclass(frozen=True)
-class Sight:
-    """The primary's latest state, and the seconds of polling that count against it.
+class PrimaryObservation:
+    """The primary's latest state, and for how many seconds polls have found it unhealthy.
 
-    For ALONE these are the seconds since it was WELL. For the other states they are the seconds since it last answered
-    as the primary: a slow primary does not become a dead one by missing a single poll.
+    For NO_PROGRESS the seconds count from when it was last HEALTHY. For the other states they count from when it last
+    responded as the primary, so that a slow primary is not taken for dead after a single missed poll.
     """
 
     state: PrimaryState
-    unwell_s: float
+    unhealthy_s: float
 
 
 def state_of(answer: NodeStatus | Gone | None, followed: Epoch, sync_standbys: int) -> PrimaryState:
-    """Judge one answer of the followed primary's agent; None is silence."""
+    """Classify one response of the followed primary's agent. None means no response."""
     if answer is None:
         return PrimaryState.SILENT
     if isinstance(answer, Gone):
         return PrimaryState.GONE
     if answer.handing_over:
-        return PrimaryState.LEAVING
+        return PrimaryState.SWITCHOVER
     if answer.role != "primary" or answer.leads != followed:
         return PrimaryState.DOWN
-    return PrimaryState.WELL if makes_progress(answer, sync_standbys) else PrimaryState.ALONE
+    return PrimaryState.HEALTHY if makes_progress(answer, sync_standbys) else PrimaryState.NO_PROGRESS
 
 
 @dataclass(frozen=True)
 class DetectionTimes:
-    """The times that a timing profile sets, in seconds.
+    """The failure detection times of a timing profile, in seconds.
 
-    silent_s: no answer over a connection that still looks whole, as when the primary's node is cut off.
-    alone_s: the primary answers and reports no progress, while this standby could take its WAL. The primary needs
-    2 to 3 s to notice a stall, so `safe` replaces it after about 15 s.
+    silent_s: the primary's agent does not respond but the replication connection is still open, as when the primary's
+    node is cut off.
+    no_progress_s: the primary responds and reports no progress, although this standby could accept its WAL. The primary
+    needs 2 to 3 s to notice a stall, so `safe` replaces it after about 15 s.
     """
 
     silent_s: float
-    alone_s: float
+    no_progress_s: float
 
     @classmethod
     def of(cls, profile: str) -> DetectionTimes:
-        """Return a profile's times: `fast` forgives a loaded machine's pauses, `safe` those of a cloud's network."""
+        """Return a profile's times: `fast` tolerates pauses of a loaded machine, `safe` those of a cloud network."""
         return cls(4.0, 9.0) if profile == "fast" else cls(6.0, 13.0)
 
 
 def candidacy_in_s(
-    sight: Sight, *, streaming: bool, leaderless_s: float, rank: int, back_off_s: float, times: DetectionTimes
+    observation: PrimaryObservation,
+    *,
+    streaming: bool,
+    leaderless_s: float,
+    rank: int,
+    back_off_s: float,
+    times: DetectionTimes,
 ) -> float:
-    """Return the seconds until this standby starts an election: 0 or less for now, infinity while the primary is well.
+    """Return the seconds until this standby starts an election: 0 or less for now, infinity for a healthy primary.
 
-    Too early costs the primary one confirming standby for a moment, too late is the clients' gap.
+    An election that is too early briefly costs the primary one synchronous standby; one that is too late adds downtime.
 
-    streaming: there is a connection to the primary, or never was one in its epoch: then its end says nothing.
-    leaderless_s: since this instance last followed a primary or saw one it may follow. rank: how many members should
-    be candidates before it. back_off_s: what is left of the pause after a failed candidacy, or for another open one.
+    streaming: false only if this standby has streamed from the primary in this epoch and the connection has ended.
+    leaderless_s: the time since this instance last followed a primary or saw one that it may follow.
+    rank: how many instances should start an election before this one.
+    back_off_s: the remaining delay after a lost election, or for another instance's open election.
     """
-    waited = leaderless_s if sight.state is PrimaryState.NOBODY else sight.unwell_s
-    match sight.state:
-        case PrimaryState.WELL:
+    waited = leaderless_s if observation.state is PrimaryState.NO_PRIMARY else observation.unhealthy_s
+    match observation.state:
+        case PrimaryState.HEALTHY:
             needed = math.inf
         case PrimaryState.DOWN:
             needed = DOWN_S
-        case PrimaryState.LEAVING:
-            needed = LEAVING_S
+        case PrimaryState.SWITCHOVER:
+            needed = SWITCHOVER_S
         case PrimaryState.GONE if not streaming:
             needed = GONE_S
         case PrimaryState.SILENT if not streaming:
             needed = CUT_S
         case PrimaryState.GONE | PrimaryState.SILENT:
             needed = times.silent_s
-        case PrimaryState.ALONE:
-            needed = times.alone_s
+        case PrimaryState.NO_PROGRESS:
+            needed = times.no_progress_s
         case _:
-            needed = NOBODY_S
+            needed = NO_PRIMARY_S
     return max(back_off_s, needed + rank * RANK_S - waited)
 
 
 def would_lose(quorum: Quorum, followed: Epoch | None, peers: Mapping[str, NodeStatus | None]) -> bool:
-    """Return whether this instance would lose: too few answer, or one is assured of this primary or a newer one.
+    """Return whether an election is futile: too few peers respond, or one sees this or a newer primary as healthy.
 
-    A candidacy would only end replication here, or disturb a primary that this instance has not heard of yet.
+    It would only interrupt replication here, or disturb a primary that this instance has not seen yet.
     """
     heard = [peer for peer in peers.values() if peer is not None]
     assured = [peer.assured for peer in heard if peer.assured is not None]
     return len(heard) + 1 < quorum.needed or any(followed is None or epoch >= followed for epoch in assured)
 
 
-def is_outclassed(damage: str, peers: Mapping[str, NodeStatus | None]) -> bool:
-    """Return whether an instance is no candidate because its databases are damaged and another instance's are not.
+def is_disqualified(damage: str, peers: Mapping[str, NodeStatus | None]) -> bool:
+    """Return whether an instance must not be a candidate because its databases are damaged and another's may not be.
 
     If all are damaged, one of them may still be able to serve the other databases.
     """
@@ -196,18 +204,23 @@ def is_outclassed(damage: str, peers: Mapping[str, NodeStatus | None]) -> bool:
     return bool(damage) and not (others and all(peer.damage for peer in others))
 
 
-def is_repmgrd_mistaken(sight: Sight, followed: Epoch | None) -> bool:
-    """Return whether repmgrd, which is quicker to give up, misses a primary that is there.
+def is_repmgrd_mistaken(observation: PrimaryObservation, followed: Epoch | None) -> bool:
+    """Return whether repmgrd, which gives up sooner than the agent, wants to replace a primary that is still there.
 
-    It may still look at a former upstream; a candidacy would end replication from the new one, perhaps from its only
-    standby. A primary that was just turned to is not seen at all yet.
+    repmgrd may still be monitoring a former upstream. An election would interrupt replication from the new primary,
+    perhaps on its only standby. NO_PRIMARY counts, too: a newly followed primary has not been polled yet.
     """
-    there = (PrimaryState.WELL, PrimaryState.ALONE, PrimaryState.LEAVING, PrimaryState.NOBODY)
-    return followed is not None and sight.state in there
+    present = (
+        PrimaryState.HEALTHY,
+        PrimaryState.NO_PROGRESS,
+        PrimaryState.SWITCHOVER,
+        PrimaryState.NO_PRIMARY,
+    )
+    return followed is not None and observation.state in present
 
 
 def is_being_promoted(peer: NodeStatus | None) -> bool:
-    """Return whether a peer has won, runs, and has promised nothing newer, so that it will lead any moment."""
+    """Return whether a peer is about to become primary: it has won, is running, and has voted for nothing newer."""
     if peer is None or not isinstance(peer.memory, Record):
         return False
     runs = peer.role in ("standby", "primary")
@@ -215,9 +228,10 @@ def is_being_promoted(peer: NodeStatus | None) -> bool:
 
 
 def open_candidacies(memory: Memory, peers: Mapping[str, NodeStatus | None]) -> frozenset[Epoch]:
-    """Return the epochs that other members may lead any moment.
+    """Return the epochs in which another instance may become primary any moment.
 
-    They are those that this instance is bound to, the peers' candidacies, and what a peer has won with any votes.
+    These are the open epochs that this instance has voted for, the peers' running elections, and the elections that
+    peers have won.
     """
     if not isinstance(memory, Record):
         return frozenset()
@@ -229,14 +243,14 @@ def open_candidacies(memory: Memory, peers: Mapping[str, NodeStatus | None]) -> 
 
 
 class ElectionBackOff:
-    """Holds back an election while another candidacy is open. A candidate that dies delays it for a bounded time."""
+    """Delays an election while another one is open. If that candidate dies, the delay is bounded."""
 
     def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
         self._clock = clock
         self._since: dict[Epoch, float] = {}
 
     def left_s(self, memory: Memory, peers: Mapping[str, NodeStatus | None]) -> float:
-        """Return for how many seconds this instance should start no election."""
+        """Return for how many more seconds this instance should not start an election."""
         now = self._clock()
         self._since = {epoch: self._since.get(epoch, now) for epoch in open_candidacies(memory, peers)}
         won = {p.memory.leading for p in peers.values() if p is not None and isinstance(p.memory, Record)}
@@ -247,28 +261,28 @@ class ElectionBackOff:
 
 
 def pause_after_failure_s(failures: int) -> float:
-    """Return how long a candidate that lost waits. failures: how many it had in a row before this one."""
-    return random.uniform(*BACK_OFF_S) * 2.0 ** min(failures, MOST_DOUBLINGS)
+    """Return a random delay after a lost election. failures: the number of consecutive losses before this one."""
+    return random.uniform(*BACK_OFF_S) * 2.0 ** min(failures, MAX_DOUBLINGS)
 
 
 def is_settling(led_for_s: float) -> bool:
-    """Return whether this instance became primary so lately that its standbys may still be connecting."""
+    """Return whether this instance became primary so recently that its standbys may still be connecting."""
     return led_for_s < CANDIDACY_S
 
 
-def rival(memory: Memory, asked: Epoch, members: int) -> Epoch | None:
-    """Return the epoch of another candidate than the one that asks, if it has this vote and may lose it."""
-    if not isinstance(memory, Record) or memory.promise not in memory.holds or asked <= memory.promise:
+def rival(memory: Memory, requested: Epoch, members: int) -> Epoch | None:
+    """Return the epoch of another candidate that has this instance's vote and would lose it to `requested`."""
+    if not isinstance(memory, Record) or memory.promise not in memory.holds or requested <= memory.promise:
         return None
     own = memory.promise == memory.asking
-    return None if own or memory.promise.owner(members) == asked.owner(members) else memory.promise
+    return None if own or memory.promise.owner(members) == requested.owner(members) else memory.promise
 
 
 def sticks_to(held: Epoch, status: NodeStatus | None, voted_s: float) -> bool:
-    """Return whether to keep to the candidate of `held`, given its present status (None is silence).
+    """Return whether to stay with the candidate of epoch `held`, given its current status (None: no response).
 
-    One with a higher epoch could win as well, and would depose the first winner during its promotion. This refuses more
-    than it must, for a bounded time. voted_s: since this instance voted for it.
+    A candidate with a higher epoch could win as well, and would depose the first winner during its promotion. This
+    refuses more votes than safety requires, but only for a bounded time. voted_s: the time since the vote for `held`.
     """
     state = EpochState.UNKNOWN if status is None else says(status.memory, held)
     if state is EpochState.CLOSED or (state is EpochState.LED and not is_being_promoted(status)):
@@ -277,15 +291,15 @@ def sticks_to(held: Epoch, status: NodeStatus | None, voted_s: float) -> bool:
 
 
 def has_withdrawn(candidate: NodeStatus | None, epoch: Epoch) -> bool:
-    """Return whether a candidate says now that it has given the epoch up; silence does not say so.
+    """Return whether a candidate's current status shows that it has abandoned the epoch. No response means no.
 
-    It may have turned to this very primary while its request waited here.
+    The candidate may have started to follow this very primary while its vote request was waiting here.
     """
     return candidate is not None and says(candidate.memory, epoch) is EpochState.CLOSED
 
 
 def is_election_under_way(answers: Iterable[NodeStatus | None], epoch: Epoch) -> bool:
-    """Return whether a member is a candidate, or has won and is being promoted, although it did not answer in time."""
+    """Return whether an instance is a candidate for, or the winner of, an epoch newer than `epoch`."""
     return any(
         max(answer.memory.asking or NEVER, answer.memory.leading or NEVER) > epoch
         for answer in answers
@@ -294,17 +308,18 @@ def is_election_under_way(answers: Iterable[NodeStatus | None], epoch: Epoch) ->
 
 
 def is_isolated(quorum: Quorum, confirming: int, heard: int) -> bool:
-    """Return whether others may have elected a primary: fewer than k standbys confirm, and no majority answers.
+    """Return whether the others may have elected a new primary: too few standbys acknowledge, and no majority responds.
 
-    heard: other members whose agents answered this round. Standbys that only restart still have their agents.
+    heard: how many other voting instances' agents have responded recently. The agents of standbys that are only
+    restarting still respond.
     """
     return confirming < quorum.sync_standbys and heard + 1 < quorum.members // 2 + 1
 
 
 def should_fence(isolated_s: float) -> bool:
-    """Return whether an isolated primary stops. This ends its reads at most 5 s after it was cut off.
+    """Return whether a primary that has been isolated for `isolated_s` without interruption must stop.
 
-    No acknowledged write depends on it. isolated_s: for how long without a break.
+    This ends its stale reads at most 5 s after it was cut off. No acknowledged write depends on it.
     """
     return isolated_s >= FENCE_AFTER_S
 
@@ -312,7 +327,7 @@ def should_fence(isolated_s: float) -> bool:
 def next_step(
     quorum: Quorum, memory: Memory, facts: Facts, peers: list[Peer], *, election_due: bool = False
 ) -> NextAction:
-    """Return the next action. With `election_due` the followed primary's claim to lead is no reason to stay."""
+    """Return the next action. With `election_due`, ignore the followed primary's claim that it is primary."""
     if election_due:
         peers = [replace(peer, leads=None) if peer.leads == facts.following else peer for peer in peers]
     return next_action(quorum, memory, facts, peers, election_due=election_due)

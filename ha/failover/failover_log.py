@@ -1,7 +1,7 @@
-"""Keep the cluster's last failovers and their phases, which people read at GET /failovers.
+"""Track the cluster's recent failovers and the duration of their phases, for GET /failovers.
 
-Every agent keeps its own and those that the others report: the winner may be gone when somebody asks.
-history.py copies them to the volume.
+Every agent also stores the failovers that the others report, because the winner may be gone by the time an operator
+looks. decision_log.py saves them on the volume.
 """
 
 from __future__ import annotations
@@ -18,18 +18,18 @@ from ha.base.settings import Member, Settings
 from ha.net.http import Poller
 from ha.quorum.record import Epoch
 
-__all__ = ["ASK_EVERY_S", "Failover", "Failovers", "merged"]
+__all__ = ["FETCH_EVERY_S", "Failover", "Failovers", "merged"]
 
 log = logging.getLogger("ha.failovers")
-KEPT = 10
+MAX_ENTRIES = 10
 TIMEOUT_S = 1.0
-ASK_EVERY_S = 4.0
+FETCH_EVERY_S = 4.0
 """An agent closes a connection that is idle for 5 s, and a new one costs a TLS handshake."""
 
 
 @dataclass(frozen=True)
 class Failover:
-    """One failover: its epoch, its winner, when the first write was confirmed (Unix time), and its phases."""
+    """One failover: its epoch, its winner, when the first write was acknowledged (Unix time), and its phases."""
 
     epoch: int
     leader: str
@@ -42,25 +42,25 @@ class Failover:
 
     @classmethod
     def from_json(cls, raw: Any) -> Failover:
-        """Parse a failover that another agent reports. Raises ValueError when it is none."""
+        """Parse a failover that another agent reports. Raises ValueError if it is malformed."""
         try:
             seconds = {str(phase): float(took) for phase, took in raw["seconds"].items()}
             failover = cls(int(raw["epoch"]), str(raw["leader"]), float(raw["at"]), seconds)
         except (KeyError, TypeError, ValueError, AttributeError, OverflowError) as error:
             raise ValueError(f"not a failover: {error}") from error
         if not all(map(math.isfinite, (failover.at, *seconds.values()))):
-            raise ValueError("not a failover: a time is no number")
+            raise ValueError("not a failover: a time is not finite")
         return failover
 
 
 def merged(known: Iterable[Failover], reported: Iterable[Failover]) -> tuple[Failover, ...]:
-    """Return the latest failovers of both lists, the newest first. For the same epoch the known one wins."""
+    """Return the latest failovers of both lists, newest first. If both have an epoch, `known` takes precedence."""
     each = {one.epoch: one for one in (*reported, *known)}
-    return tuple(each[epoch] for epoch in sorted(each, reverse=True)[:KEPT])
+    return tuple(each[epoch] for epoch in sorted(each, reverse=True)[:MAX_ENTRIES])
 
 
 class Failovers:
-    """The failovers that this agent knows. The loop adds its own, a thread asks the peers, HTTP threads read them."""
+    """The failovers that this agent knows of. The main loop and a background task add them; HTTP threads read them."""
 
     def __init__(self, settings: Settings) -> None:
         self._settings = settings
@@ -68,48 +68,48 @@ class Failovers:
         self._pollers: dict[Member, Poller] = {}
         self.known: tuple[Failover, ...] = ()
         self._since = 0.0
-        """When the cluster's epochs began (Unix time), or 0. A lineage cannot tell: there is none without backups."""
+        """When epoch numbering last restarted (Unix time), or 0. The lineage is no substitute: it needs backups on."""
 
     def to_json(self) -> dict[str, Any]:
         """Return the body of GET /failovers."""
         with self._lock:
             return {"failovers": [one.to_json() for one in self.known], "since": self._since}
 
-    def hear(self, body: Any) -> None:
-        """Learn from what `to_json` has returned, here or elsewhere. Raises ValueError, KeyError and TypeError."""
+    def merge_json(self, body: Any) -> None:
+        """Merge the output of `to_json`, from a peer or from disk. Raises ValueError, KeyError and TypeError."""
         reported = [Failover.from_json(one) for one in body["failovers"]]
         since = body.get("since", 0.0)
-        # One in the future would hide every failover until then.
-        self._learn(reported, since if 0 < since <= time.time() else 0.0)
+        # Ignore a `since` in the future, which would hide every failover until then.
+        self._merge(reported, since if 0 < since <= time.time() else 0.0)
 
-    def begin_anew(self) -> None:
-        """Note that epochs begin again: earlier failovers would outrank all to come. The peers hear of it."""
-        self._learn((), time.time())
+    def restart_epochs(self) -> None:
+        """Drop all failovers when epochs restart at 0, or they would sort above new ones. `since` informs peers."""
+        self._merge((), time.time())
 
     def forget(self) -> None:
-        """Drop what came with the volume of another cluster."""
+        """Drop the failovers that were loaded from another cluster's volume."""
         with self._lock:
             self.known, self._since = (), 0.0
 
     def won(self, epoch: Epoch, seconds: Mapping[str, float]) -> None:
-        """Note that this instance leads, and that its first write is confirmed."""
+        """Add a failover that this instance has won, once its first write is acknowledged."""
         took = {phase: round(one, 3) for phase, one in seconds.items()}
-        self._learn([Failover(int(epoch), self._settings.me, round(time.time(), 3), took)])
+        self._merge([Failover(int(epoch), self._settings.me, round(time.time(), 3), took)])
 
-    def ask(self, peers: Iterable[Member]) -> None:
+    def fetch(self, peers: Iterable[Member]) -> None:
         """Fetch the peers' failovers.
 
-        An agent of an earlier release has no such path; a silent one is asked next time.
+        Errors are ignored: an older agent lacks the route, and an unreachable one is queried again next time.
         """
         for peer in peers:
             try:
                 if peer not in self._pollers:
                     self._pollers[peer] = Poller(self._settings, peer.host, TIMEOUT_S)
-                self.hear(self._pollers[peer].get("failovers"))
+                self.merge_json(self._pollers[peer].get("failovers"))
             except (OSError, ValueError, KeyError, TypeError) as error:
-                log.debug("%s tells of no failovers: %s", peer.name, error)
+                log.debug("could not fetch the failovers of %s: %s", peer.name, error)
 
-    def _learn(self, reported: Iterable[Failover], since: float = 0.0) -> None:
+    def _merge(self, reported: Iterable[Failover], since: float = 0.0) -> None:
         with self._lock:
             self._since = max(self._since, since)
             self.known = merged(self._recent(self.known), self._recent(reported))

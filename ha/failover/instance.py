@@ -1,4 +1,4 @@
-"""The parts of one PostgreSQL instance, and what it says of itself. The states and the HTTP endpoints work on them."""
+"""Create and connect the components of one instance's agent. The main loop and the HTTP endpoints share them."""
 
 from __future__ import annotations
 
@@ -21,8 +21,8 @@ from ha.failover.peers import Peers, Watcher, wake_peers
 from ha.failover.phases import Phases
 from ha.failover.rejoin import Rejoin, Resync
 from ha.failover.resizing import Resizing
-from ha.failover.restore_in_place import Resetting
-from ha.failover.switchover import RoomGuard, Switchover
+from ha.failover.restore_in_place import InPlaceRestore
+from ha.failover.switchover import DiskSpaceGuard, Switchover
 from ha.net.kubernetes import KubernetesApi
 from ha.postgres.data_directory import Volume
 from ha.postgres.disk_activity import WriteCheck
@@ -37,7 +37,7 @@ TICK_S = 0.25
 
 
 class Instance:
-    """One volume, one PostgreSQL, one vote. Tests give it other classes for what reaches outside of this process."""
+    """The components of one instance's agent. Tests pass fakes for the classes that reach outside the process."""
 
     def __init__(
         self,
@@ -47,21 +47,23 @@ class Instance:
         actions: type[Actions] = Actions,
     ) -> None:
         self.settings = settings
-        self.heart = Heartbeat()
+        self.heartbeat = Heartbeat()
         self.wake, self.ending = threading.Event(), threading.Event()
-        """Set for the loop's next tick now, and from the SIGTERM on."""
-        self.rest_s = TICK_S
-        """How long the loop rests after this tick."""
+        """`wake` starts the loop's next tick at once. `ending` is set after SIGTERM."""
+        self.sleep_s = TICK_S
+        """How long the loop sleeps after this tick."""
         self.volume = Volume(settings.volume)
         self.declared = DeclaredSource(KubernetesApi())
-        self.server = server(settings, self.volume, self.heart.beat)
+        self.server = server(settings, self.volume, self.heartbeat.beat)
         secrets = RoleSecrets(self.declared.api, settings.secrets)
         self.databases = Databases(self.declared, secrets, self.server.connect)
         self.voter = Voter(settings)
         self.failovers = Failovers(settings)
         self.decisions = Decisions()
         self.phases = Phases(self.failovers.won)
-        self.watcher = Watcher(settings.sync_standbys, self._followed, self._receives, self._unwell)
+        self.watcher = Watcher(
+            settings.sync_standbys, self._followed, self._receives, self._on_primary_unhealthy
+        )
         self.actions = actions(
             settings,
             self.voter,
@@ -69,7 +71,7 @@ class Instance:
             self.volume,
             self.server,
             self.watcher,
-            self.heart.beat,
+            self.heartbeat.beat,
             lambda: self.declared.now.parameters,
         )
         self.pace = self.actions.pace
@@ -78,14 +80,14 @@ class Instance:
         self.write_check = WriteCheck(settings.volume)
         self.actions.sampler.measure = self.volume.room
         if settings.backup.on:
-            self.actions.restoring = Restoring(settings, self.volume, self.heart.beat, self.ending)
+            self.actions.restoring = Restoring(settings, self.volume, self.heartbeat.beat, self.ending)
         self.backups = Backups(settings, self.voter, self.server, self.peers.ask, self.actions.status)
-        self.resetting = Resetting(self.voter, self.actions, self.volume, self.peers)
+        self.in_place_restore = InPlaceRestore(self.voter, self.actions, self.volume, self.peers)
         self.back_off = ElectionBackOff()
         self.campaign = Campaign(settings, self.voter, self.actions, self.peers, self.phases)
         self.vote_handler = VoteHandler(settings, self.voter, self.actions, self.peers)
         self.switchover = Switchover(settings, self.voter, self.actions, self.server, self.volume, self.peers)
-        self.room_guard = RoomGuard(self.switchover, self.wake)
+        self.disk_space_guard = DiskSpaceGuard(self.switchover, self.wake)
         self._wanted = settings
         self.resizing = Resizing(self.wanted, self.status, self.peers, self.switchover)
         self.once = Once()
@@ -93,23 +95,23 @@ class Instance:
         self.resync = Resync(settings, self.voter, self.actions, self.volume, self.peers, self.ending)
 
     def wanted(self) -> Settings:
-        """The settings with as many members and readers as were applied last."""
+        """Return the settings with the most recently applied numbers of voting instances and read replicas."""
         if numbers := self.declared.now.instances:
             self._wanted = self._wanted.resized(*numbers)
         return self._wanted
 
-    def of_members(self, answers: Answers) -> Answers:
-        """The answers of those that have a vote under the present number."""
+    def of_voters(self, answers: Answers) -> Answers:
+        """Return only the statuses of the instances that currently vote."""
         return {peer.name: answers.get(peer.name) for peer in self.voter.peers}
 
     def status(self) -> NodeStatus:
-        """What this instance says of itself now."""
+        """Return this instance's current status, as other agents see it."""
         voter, sampled = self.voter, self.actions.status()
         leads = voter.leads if self.actions.primary else None
         archived = self.backups.archiving.archived if leads is not None else None
         if leads is not None and sampled.role != "primary":
-            # Slow is not dead: whether it still confirms is what others judge it by.
-            sampled = replace(sampled, role="primary", note="PostgreSQL runs as primary and answers slowly")
+            # A slow status query is no failure: standbys judge the primary by its replication progress.
+            sampled = replace(sampled, role="primary", note="PostgreSQL runs as primary but responds slowly")
         return replace(
             sampled,
             memory=voter.memory,
@@ -132,15 +134,15 @@ class Instance:
         """Return whether WAL arrives from the followed primary, by the walreceiver or by the agent's own receiver."""
         return self.actions.status().streaming or self.actions.upstream.in_agent
 
-    def _unwell(self) -> None:
+    def _on_primary_unhealthy(self) -> None:
         self.phases.notice()
         self.wake.set()
-        if self.watcher.sight.state in (PrimaryState.GONE, PrimaryState.DOWN) and self.voter.is_member:
-            # A candidate wins only when no member is assured of the lost primary any more, and this one has heard so.
+        if self.watcher.observation.state in (PrimaryState.GONE, PrimaryState.DOWN) and self.voter.is_member:
+            # Standbys refuse votes while they believe the primary healthy, so make them all poll it now.
             wake_peers(self.settings.resized(self.voter.quorum.members))
 
     def _followed(self) -> tuple[Member, Epoch] | None:
-        """Whom to watch: the owner of the epoch that the upstream was set for."""
+        """Return the primary that this standby is configured to stream from, and its epoch."""
         epoch = self.voter.following
         if epoch is None:
             return None

@@ -1,6 +1,7 @@
-"""Serve the instances without a vote (failover.md, rule 20): readers, future members and former members.
+"""Support non-voting instances (failover.md, rule 20): read replicas, and instances being added or removed.
 
-The primary keeps replication slots for the wanted ones. One that comes with the volume of an earlier cluster is cloned.
+The primary keeps replication slots for those that the settings list. A non-voting instance that starts on the volume of
+an earlier cluster is cloned.
 """
 
 from __future__ import annotations
@@ -16,13 +17,13 @@ from ha.postgres.status import NodeStatus, is_confirmed
 from ha.quorum.next_action import why_not_follow
 from ha.quorum.record import Epoch, Record
 
-__all__ = ["NonMembers", "why_foreign"]
+__all__ = ["NonVotingInstances", "why_foreign"]
 
 
 def why_foreign(member: Member, me: NodeStatus, primary: NodeStatus) -> str | None:
-    """Say why a non-member's record and data do not belong to the cluster of this primary; None when they do.
+    """Return why a non-voting instance's vote record and data are not from this primary's cluster, or None.
 
-    Every cluster begins with epoch 0, a restored one too, so that the histories alone would not tell.
+    Every cluster begins with epoch 0, a restored one too, so the epochs alone cannot distinguish two clusters.
     """
     mine, theirs = me.memory, primary.memory
     if not isinstance(mine, Record) or not isinstance(theirs, Record) or primary.leads is None:
@@ -33,15 +34,16 @@ def why_foreign(member: Member, me: NodeStatus, primary: NodeStatus) -> str | No
         return "its data has another system identifier"
     if mine.history and mine.history[:1] != theirs.history[:1]:
         return "its data is from before a restore"
-    # A lineage is named some seconds after the backups begin, and recorded here while it streams.
+    # An empty lineage is normal in the current epoch: it is assigned seconds after backups begin, and copied while the
+    # instance streams.
     if mine.lineage != theirs.lineage and (mine.lineage or mine.floor != primary.leads):
-        return "its data is of another lineage"
-    # A reader has promised nothing that anybody relies on.
+        return "its data is from another lineage"
+    # A read replica that cannot follow may simply be cloned: no election relies on its vote record.
     return why_not_follow(mine, primary.leads) if member.is_reader else None
 
 
-class NonMembers:
-    """Keeps the primary's replication slots and repmgr's rows in step with the instances that have no vote."""
+class NonVotingInstances:
+    """Keeps the primary's replication slots and repmgr's node records in sync with the non-voting instances."""
 
     def __init__(
         self, wanted: Callable[[], Settings], status: Callable[[], NodeStatus], server: Server
@@ -49,8 +51,8 @@ class NonMembers:
         self._wanted, self._status, self._server = wanted, status, server
         self._done: tuple[Epoch, list[Member]] | None = None
 
-    def visit(self) -> None:
-        """Update slots and rows, once for each epoch and each change of the settings. Raises psycopg2.Error."""
+    def sync(self) -> None:
+        """Update slots and node records, once for each epoch and each change of the settings. Raises psycopg2.Error."""
         me, wanted = self._status(), self._wanted()
         if me.leads is None or not is_confirmed(me):
             self._done = None
@@ -63,6 +65,6 @@ class NonMembers:
             for one in served:
                 ensure_slot(session, slot_name(one, me.leads))
             repmgr.unregister(session, wanted.self_member, outside)
-            # The slot of an instance that is gone would keep WAL.
+            # The slot of a removed instance would retain WAL.
             if drop_slots(session, [slot_name(one, me.leads) for one in outside if one not in served]):
                 self._done = me.leads, served

@@ -1,7 +1,7 @@
-"""Before a handover the primary has every pool hold its pooled transactions, so that none is cut off.
+"""Pause PgBouncer in every pooler pod before a switchover, so that no pooled transaction is aborted.
 
-A hold makes all clients wait for the slowest transaction. So each attempt is short, and none is made while a long
-transaction is open. The pools' side is ha/pgpool/pgbouncer_control.py.
+During a pause all clients wait for the slowest open transaction. So each attempt is short, and none is made while a
+long transaction is open. The pooler's side is in ha/pgpool/pgbouncer_control.py.
 """
 
 from __future__ import annotations
@@ -21,17 +21,17 @@ from ha.net.http import RequestError, call
 from ha.net.services import pool_addresses
 from ha.postgres.server import Server
 
-__all__ = ["PoolHold"]
+__all__ = ["PgBouncerPause"]
 
 log = logging.getLogger("ha.handoff")
-PATIENCE_S = 12.0
-"""After so long the last attempt begins, and the transactions that outlast it are cut off."""
+GIVE_UP_S = 12.0
+"""After this time the last attempt begins. The switchover aborts the transactions that outlast that attempt."""
 FIRST_S, LONGEST_S = 0.5, 2.0
-"""For transactions to end in one attempt; each has twice as long as the one before."""
-REST_S = 0.3
-"""Between two attempts, in which clients are served."""
-ANSWER_S = 2.0
-"""A pool that is silent for so long is left out, and holds when it sees the primary gone."""
+"""How long one attempt waits for open transactions to finish. Each attempt doubles it, up to the maximum."""
+BETWEEN_ATTEMPTS_S = 0.3
+"""The time between two attempts, during which clients are served."""
+TIMEOUT_S = 2.0
+"""A pooler pod that does not respond within this time is skipped. It pauses by itself when the primary stops."""
 POOLS = """
 SELECT DISTINCT host(client_addr) FROM pg_stat_activity
 WHERE usename IN ('monitor', 'monitor.twin') AND application_name = 'pool-agent' AND client_addr IS NOT NULL
@@ -42,67 +42,75 @@ FROM pg_stat_activity WHERE pid = ANY (%s::int[])
 """
 
 
-class PoolHold:
-    """is_primary: whether PostgreSQL still runs here as the primary."""
+class PgBouncerPause:
+    """Asks the pooler pods to pause. is_primary: returns whether PostgreSQL still runs here as the primary."""
 
     def __init__(self, settings: Settings, server: Server, is_primary: Callable[[], bool]) -> None:
         self._settings, self._server, self._is_primary = settings, server, is_primary
-        self._alone = threading.Lock()
+        self._lock = threading.Lock()
         self.within_s: float | None = None
-        """The wish that the pools read in /status: to hold, and how long to wait for transactions."""
+        """How long to wait for open transactions; None for no pause. The pooler agents read it from GET /status."""
 
     @contextmanager
-    def held(self, *, hurry: bool = False) -> Iterator[None]:
-        """Hold during the block; hurry: after one short attempt. If PostgreSQL stops, the next primary ends it."""
+    def paused(self, *, hurry: bool = False) -> Iterator[None]:
+        """Keep PgBouncer paused during the block. If PostgreSQL stops in it, the pause lasts until the next primary.
+
+        hurry: make only one short attempt.
+        """
         if self._settings.pooled is None or self._settings.failpoints.on("hold-off"):
             yield
             return
-        with self._alone:
+        with self._lock:
             pools: Collection[str] = ()
             try:
                 pools = self._find()
-                self._drain(pools, 0.0 if hurry or self._settings.failpoints.on("hold-once") else PATIENCE_S)
+                self._drain(pools, 0.0 if hurry or self._settings.failpoints.on("hold-once") else GIVE_UP_S)
                 yield
             finally:
                 self.within_s = None
                 if self._is_primary():
-                    self._ask("POST", "hold", pools, ANSWER_S)
+                    self._call_all("POST", "hold", pools, TIMEOUT_S)
 
     def _find(self) -> set[str]:
-        """Return the pools' addresses. Their agents' sessions tell them, too, as a drain may have evicted DNS."""
+        """Return the pooler pods' addresses. Also use their agents' sessions, because a drain may have evicted DNS."""
         named = pool_addresses(self._settings)
         return {*named, *(address for (address,) in self._query(POOLS))}
 
-    def _drain(self, pools: Collection[str], patience_s: float) -> None:
+    def _drain(self, pools: Collection[str], give_up_s: float) -> None:
         began, within_s = time.monotonic(), FIRST_S
         while self._is_primary():
-            is_last = time.monotonic() - began >= patience_s
-            busy = self._ask("GET", "pooled", pools, ANSWER_S if patience_s else FIRST_S)
-            pids = [pid for told in busy.values() for pid in told["busy"]]
+            is_last = time.monotonic() - began >= give_up_s
+            busy = self._call_all("GET", "pooled", pools, TIMEOUT_S if give_up_s else FIRST_S)
+            pids = [pid for reply in busy.values() for pid in reply["busy"]]
             if is_last or not pids or all(age_s < within_s for (age_s,) in self._query(OLDEST, pids)):
-                self.within_s = LONGEST_S if is_last and patience_s else within_s
-                told = self._ask("POST", "hold", busy, self.within_s + ANSWER_S)
-                left = sorted(pool for pool in busy if not told.get(pool, {}).get("drained"))
+                self.within_s = LONGEST_S if is_last and give_up_s else within_s
+                replies = self._call_all("POST", "hold", busy, self.within_s + TIMEOUT_S)
+                left = sorted(pool for pool in busy if not replies.get(pool, {}).get("drained"))
                 if not left or is_last:
-                    rest = f"; cut off is what is open at {', '.join(left)}" if left else ""
-                    log.info("%d pools hold after %.1f s%s", len(told), time.monotonic() - began, rest)
+                    rest = f"; open transactions will be aborted at {', '.join(left)}" if left else ""
+                    log.info(
+                        "PgBouncer is paused in %d pooler pods after %.1f s%s",
+                        len(replies),
+                        time.monotonic() - began,
+                        rest,
+                    )
                     return
                 self.within_s, within_s = None, min(2 * within_s, LONGEST_S)
-                self._ask("POST", "hold", busy, ANSWER_S)
-            time.sleep(REST_S)
+                self._call_all("POST", "hold", busy, TIMEOUT_S)
+            time.sleep(BETWEEN_ATTEMPTS_S)
 
     def _query(self, sql: str, *parameters: Any) -> list[tuple[Any, ...]]:
-        """Return no rows where PostgreSQL does not answer: the handover goes on."""
+        """Run a query. On an error return no rows, so that the switchover continues."""
         try:
             with closing(self._server.connect()) as session, session.cursor() as cursor:
                 cursor.execute(sql, parameters)
                 return cursor.fetchall()
         except psycopg2.Error as error:
-            log.warning("no look at the pools' sessions: %s", str(error).strip())
+            log.warning("could not query the poolers' sessions: %s", str(error).strip())
             return []
 
-    def _ask(self, method: str, path: str, pools: Collection[str], timeout_s: float) -> dict[str, Any]:
-        """Ask all at once; returns the answers of those that gave one."""
+    def _call_all(self, method: str, path: str, pools: Collection[str], timeout_s: float) -> dict[str, Any]:
+        """Call all pooler pods in parallel, and return the responses of those that succeeded."""
 
         def one(pool: str) -> Any:
             try:
@@ -110,7 +118,9 @@ class PoolHold:
                 answer.raise_for_status()
                 return answer.json()
             except RequestError as error:
-                log.warning("the pool at %s does not answer /%s: %s", pool, path, type(error).__name__)
+                log.warning(
+                    "the pooler pod at %s does not respond to /%s: %s", pool, path, type(error).__name__
+                )
                 return None
 
         with ThreadPoolExecutor(max(1, len(pools)), thread_name_prefix="hold") as threads:

@@ -1,4 +1,4 @@
-"""Time the phases of a failover, from noticing that the primary is lost to the first confirmed write."""
+"""Time the phases of a failover, from detecting the primary's failure to the first acknowledged write."""
 
 from __future__ import annotations
 
@@ -14,22 +14,22 @@ __all__ = ["PHASES", "Phases", "durations"]
 
 log = logging.getLogger("ha.phases")
 PHASES = ("noticed", "stood", "won", "promoted", "led", "confirmed")
-"""In order. noticed: the followed primary was first seen unwell; stood: a candidacy began (the one that won);
-won: enough votes; promoted: PostgreSQL takes writes; led: the epoch's row is written; confirmed: k standbys
-confirm, so that the first client is acknowledged."""
+"""The phases in order. noticed: the followed primary was first seen unhealthy. stood: the winning election began.
+won: it had enough votes. promoted: PostgreSQL accepts writes. led: the epoch's row is written. confirmed: enough
+synchronous standbys acknowledge, so that commits return again."""
 
 
 def durations(stamps: Mapping[str, float]) -> dict[str, float]:
-    """Return the seconds from each stamped phase to the next, and as `total` those from the first to the last."""
+    """Return each phase's duration since the previous recorded phase, and their sum as `total`."""
     known = [(name, stamps[name]) for name in PHASES if name in stamps]
     steps = {name: at - before for (_, before), (name, at) in pairwise(known)}
     return {**steps, "total": known[-1][1] - known[0][1]} if steps else {}
 
 
 class Phases:
-    """Holds the time stamps of the failover that this instance is winning, and the durations of the last one.
+    """Holds the timestamps of the failover that this instance is winning, and the durations of the last one.
 
-    won: called for each complete failover.
+    won: called for each completed failover.
     """
 
     def __init__(
@@ -41,21 +41,21 @@ class Phases:
         self.epoch: Epoch | None = None
 
     def notice(self) -> None:
-        """Stamp the beginning of a failover, unless one is under way."""
+        """Record the start of a failover, unless one is in progress."""
         self._stamps.setdefault("noticed", time.monotonic())
 
     def stamp(self, phase: str) -> None:
-        """Stamp a phase, overwriting the stamp of a failed campaign. Raises KeyError for an unknown phase."""
+        """Record the time of a phase, replacing that of a lost election. Raises KeyError for an unknown phase."""
         if phase not in PHASES:
             raise KeyError(phase)
         self._stamps[phase] = time.monotonic()
 
     def forget(self) -> None:
-        """Drop the stamps: another member leads, or the primary was well after all."""
+        """Drop the timestamps, because another instance became primary or the primary was healthy after all."""
         self._stamps = {}
 
     def complete(self, epoch: Epoch) -> None:
-        """Log and report the durations when k standbys confirm, once for each epoch."""
+        """Log and report the durations, once for each epoch. Called when enough standbys acknowledge commits."""
         if "led" not in self._stamps or "confirmed" in self._stamps:
             return
         self.stamp("confirmed")

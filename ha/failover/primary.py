@@ -1,4 +1,4 @@
-"""Run a primary's tick: finish the promotion, let clients in, and stop PostgreSQL when it must step down."""
+"""The main loop's tick on a primary: finish the promotion, admit clients, and step down when necessary."""
 
 from __future__ import annotations
 
@@ -18,9 +18,9 @@ __all__ = ["Primary"]
 
 log = logging.getLogger("ha.node")
 DEPOSED_S = 1.0
-"""How long the loop may take to stop a primary that has a successor."""
+"""How long the main loop gets to stop a primary that has a successor, before PostgreSQL is killed."""
 PAUSED_S = 2.5
-"""A postmaster is paused when every poll for this long found it stopped by a signal. Its open sessions still work."""
+"""A postmaster counts as paused if every poll for this long found it stopped by a signal. Open sessions still work."""
 
 
 class Primary:
@@ -33,16 +33,16 @@ class Primary:
         self._confirmed: Epoch | None = None
 
     def tick(self, answers: Answers) -> None:
-        """Do what is due. Errors of the actions pass through, and the next tick tries again."""
+        """Take the actions that are due. Errors propagate, and the next tick tries again."""
         instance, actions, voter = self._instance, self._instance.actions, self._instance.voter
-        me, answers = instance.status(), instance.of_members(answers)
+        me, answers = instance.status(), instance.of_voters(answers)
         heard = sum(answer is not None for answer in answers.values())
         is_confirmed = me.confirming >= voter.quorum.sync_standbys
         if is_confirmed:
             self._confirmed = voter.leads
         isolated = is_isolated(voter.quorum, me.confirming, heard) and not self._may_be_alone()
         isolated_s = self._isolated.update(isolated)
-        instance.room_guard.look(me, answers)
+        instance.disk_space_guard.check(me, answers)
         with voter.alone():
             if not actions.primary:
                 return
@@ -55,33 +55,34 @@ class Primary:
             if is_confirmed:
                 instance.phases.complete(voter.leads)
             if not actions.admission.is_open and is_confirmed:
-                log.info("decision let clients in: %d standbys have confirmed", me.confirming)
+                log.info("decision let clients in: %d standbys have acknowledged", me.confirming)
                 actions.admission.say(voter.leads, is_open=True)
             if isinstance(voter.memory, Record) and voter.memory.is_forced and all_back(voter.quorum, peers):
                 voter.keep(replace(voter.memory, forced=NEVER))
 
     def kill_if_deposed(self) -> None:
-        """Kill PostgreSQL if it still runs as primary a moment after a newer one has appeared.
+        """Kill PostgreSQL if it still runs as primary a second after a newer primary has appeared.
 
-        `tick` stops it at once, but needs the vote's lock, which a vote holds for as long as a stalled disk keeps it
-        from writing its record. So another thread calls this.
+        The main loop normally stops it at once, but needs the vote lock. A vote holds that lock for as long as a
+        stalled disk blocks the write of the vote record. So a background task calls this without the lock.
         """
         instance = self._instance
-        leads, newest = instance.voter.leads, leader_of(instance.of_members(instance.peers.ask()))
+        leads, newest = instance.voter.leads, leader_of(instance.of_voters(instance.peers.ask()))
         is_deposed = leads is not None and newest is not None and (newest.leads or NEVER) > leads
         if self._deposed.update(is_deposed and instance.actions.primary) >= DEPOSED_S:
             log.warning("decision step down: there is a newer primary, and this agent is blocked; SIGKILL")
             instance.server.kill()
 
     def _may_be_alone(self) -> bool:
-        """Return whether this primary may be alone: `ha unlock` promoted it, and no standbys have confirmed yet."""
+        """Return whether isolation is expected: `ha unlock` promoted this primary, and it has no standbys yet."""
         memory, leads = self._instance.voter.memory, self._instance.voter.leads
         return isinstance(memory, Record) and memory.is_forced and self._confirmed != leads
 
     def _why_step_down(self, peers: list[Peer], confirming: int, isolated_s: float) -> str | None:
         instance = self._instance
         needed = instance.voter.quorum.sync_standbys
-        # A member that is bound to a higher epoch may be free again in a moment. A newer primary ends this one at once.
+        # A standby that has voted for a higher epoch may be released in a moment, so missing acknowledgements count
+        # only after the time of an election. A newer primary stops this one at once.
         unconfirmed_s = self._unconfirmed.update(confirming < needed)
         fenced = not instance.settings.failpoints.on("fence-off")
         counted = confirming if fenced and unconfirmed_s >= CANDIDACY_S else needed
@@ -91,7 +92,7 @@ class Primary:
         if isinstance(decided, StepDown):
             return decided.why
         if fenced and should_fence(isolated_s):
-            return "nobody hears it, so that the others may have elected a successor"
+            return "it is isolated, so the others may have elected a new primary"
         return None
 
     def _why_no_logins(self, answers: Answers) -> str | None:

@@ -1,8 +1,8 @@
-"""Change the number of members as the settings say (failover.md, rule 21), by a switchover that names the new one.
+"""Scale between three and five voting instances, by a switchover that names the new number (failover.md, rule 21).
 
-`synchronous_standby_names` is on PostgreSQL's command line, where ALTER SYSTEM cannot touch it. So the primary
-announces the new number first, and its standbys restart with the new list while the others confirm. That only saves
-time: a winner with another list than its epoch's restarts before it is promoted (actions.py).
+`synchronous_standby_names` is on PostgreSQL's command line, where ALTER SYSTEM cannot change it. So the primary
+announces the new number first, and its standbys restart one at a time with the new list while the others acknowledge
+commits. That only saves time: a winner whose list does not match its epoch restarts before it is promoted (actions.py).
 """
 
 from __future__ import annotations
@@ -24,21 +24,21 @@ __all__ = ["Plan", "Resizing", "is_needed", "is_restart_due", "plan"]
 
 log = logging.getLogger("ha.resizing")
 LAG_BYTES = 16 << 20
-"""A newcomer may lag by one segment: a fast stop waits until every standby has all WAL, and writers wait with it."""
+"""A new instance may lag by one segment: a fast shutdown waits until every standby has all WAL, and so do writers."""
 READY_S = 2.0
-"""A plan must hold for so long: the pools see within a second that a standby is to give no more reads."""
+"""How long a plan must be unchanged before it runs. The poolers need a second to stop sending reads to a standby."""
 BOUND_S = 10.0
-"""A newcomer's hold ends by itself within this time, unless the epoch's owner is gone."""
-AGAIN_S = 30.0
-"""The pause after a failed handover: each one stops PostgreSQL for a moment."""
+"""A new instance's open vote for a higher epoch is released within this time, unless that candidate is gone."""
+RETRY_S = 30.0
+"""The delay after a failed switchover, because each attempt briefly stops PostgreSQL."""
 
 
 @dataclass(frozen=True)
 class Plan:
-    """A primary's next step towards the wanted number of members.
+    """The primary's next step towards the configured number of voting instances.
 
-    why: for `ha status`. announced: the number that standbys are to restart with. successor: the standby to hand over
-    to once this plan has held for `after_s`, with the announced number if there is one.
+    why: shown by `ha status`. announced: the number that standbys must restart with. successor: the switchover target,
+    once this plan has been unchanged for `after_s`. That switchover applies the announced number, if there is one.
     """
 
     why: str = ""
@@ -48,13 +48,13 @@ class Plan:
 
 
 def plan(now: Settings, wanted: Settings, me: NodeStatus, answers: Answers) -> Plan:
-    """Decide the next step of the primary `me` from the members of `now` to those of `wanted`."""
+    """Return the next step of the primary `me` in scaling from the instances of `now` to those of `wanted`."""
     if now.members == wanted.members:
         return Plan()
     for peer in now.peers:
         if (status := answers.get(peer.name)) and not status.started_with:
             back = f"set postgres.nodes back to {len(now.members)} until the upgrade is complete"
-            return Plan(f"{peer.name} has the agent of an earlier release; {back}")
+            return Plan(f"{peer.name} runs the agent of an earlier release; {back}")
     lags = {replica.name: replica.lag_bytes for replica in me.replicas if replica.state == "streaming"}
     streaming = {name: status for name in lags if (status := answers.get(name)) and status.streaming}
     staying = [peer.name for peer in now.peers if peer in wanted.members and peer.name in streaming]
@@ -63,41 +63,41 @@ def plan(now: Settings, wanted: Settings, me: NodeStatus, answers: Answers) -> P
     successor = min(restarted or staying, default=None)
     absent = [peer for peer in wanted.peers if peer.name not in streaming]
     if newcomers := [peer for peer in absent if peer not in now.members]:
-        return _await(newcomers[0], me, answers, successor)
+        return _wait_for_newcomer(newcomers[0], me, answers, successor)
     if absent and (number > len(now.members) or len(absent) > wanted.sync_standbys):
         return Plan(f"{absent[0].name} does not stream", number)
-    # Without a confirmation to spare no standby restarts, and the successor does so after the vote.
+    # If no synchronous standby can be spared, none restarts now; the successor restarts after the election.
     if staying != restarted and sum(peer.name in streaming for peer in now.peers) > now.sync_standbys:
-        return Plan("the standbys restart, one after the other", number)
+        return Plan("the standbys restart one at a time", number)
     if behind := [p for p in wanted.peers if p not in now.members and lags[p.name] > LAG_BYTES]:
         return Plan(f"{behind[0].name} has not caught up yet", number)
-    return Plan(f"{me.name} hands over to {successor}", number, successor)
+    return Plan(f"switchover from {me.name} to {successor}", number, successor)
 
 
-def _await(newcomer: Member, me: NodeStatus, answers: Answers, successor: str | None) -> Plan:
-    """Say why a newcomer does not stream; one that is bound to a higher epoch needs a primary above that."""
+def _wait_for_newcomer(newcomer: Member, me: NodeStatus, answers: Answers, successor: str | None) -> Plan:
+    """Explain why a new instance is not streaming. If it has voted for a higher epoch, plan a switchover above that."""
     status = answers.get(newcomer.name)
     if status is None:
-        return Plan(f"{newcomer.name} does not answer yet; `kubectl describe pod {newcomer.name}` says why")
+        return Plan(f"{newcomer.name} does not respond yet; see `kubectl describe pod {newcomer.name}`")
     if isinstance(status.memory, Record) and me.leads is not None and why_not_follow(status.memory, me.leads):
         return Plan(f"{newcomer.name} needs a primary of a higher epoch", 0, successor, BOUND_S)
     return Plan(f"{newcomer.name} does not stream yet")
 
 
 def is_restart_due(settings: Settings, me: NodeStatus, answers: Answers) -> bool:
-    """Tell whether this standby is the next to restart with the list of its primary's number, or the announced one."""
+    """Return whether this standby is next to restart with the primary's current or announced number of instances."""
     primary = leader_of(answers)
     if primary is None or not primary.started_with or primary.confirming <= primary.started_with // 2:
         return False
     number = primary.resizing_to or primary.started_with
-    everybody = {**answers, me.name: me}
-    standbys = [everybody.get(member.name) for member in settings.resized(number).members]
+    statuses = {**answers, me.name: me}
+    standbys = [statuses.get(member.name) for member in settings.resized(number).members]
     outdated = [one for one in standbys if one and one.streaming and one.started_with not in (0, number)]
     return outdated[:1] == [me]
 
 
 def is_needed(ordinal: int, wanted: int, me: NodeStatus, answers: Answers) -> bool:
-    """Tell whether an ending pod that the settings leave out must go on voting and confirming."""
+    """Return whether an instance that a scale-down removes must keep running, to vote and acknowledge commits."""
     if ordinal < wanted or not me.whole:
         return False
     primary = leader_of({**answers, me.name: me})
@@ -109,7 +109,7 @@ def is_needed(ordinal: int, wanted: int, me: NodeStatus, answers: Answers) -> bo
 
 
 class Resizing:
-    """Carries the plan out beside the agent's loop."""
+    """Carries out the scaling plan in a background task."""
 
     def __init__(
         self,
@@ -123,20 +123,20 @@ class Resizing:
         self.plan = Plan()
         self._since, self._not_before = 0.0, 0.0
 
-    def visit(self) -> None:
-        """Plan anew, and hand over when that is due. Raises CommandFailed and OSError."""
+    def run_once(self) -> None:
+        """Update the plan, and run the switchover when it is due. Raises CommandFailed and OSError."""
         planned, now = self._decide(), time.monotonic()
         if planned != self.plan:
             self.plan, self._since = planned, now
             if planned.why:
-                log.info("%d members are wanted: %s", len(self._wanted().members), planned.why)
+                log.info("%d voting instances are configured: %s", len(self._wanted().members), planned.why)
         if planned.successor is None or now < max(self._not_before, self._since + planned.after_s):
             return
-        self._not_before = now + AGAIN_S
+        self._not_before = now + RETRY_S
         seen = max(epochs_seen(self._peers.ask_all()), default=0)
         resize = Resize(planned.announced or None, seen, lambda: self._decide() == planned)
         outcome = self._switchover.run(planned.successor, resize=resize)
-        log.info("the handover has ended: %s", outcome.why)
+        log.info("the switchover has finished: %s", outcome.why)
         if outcome.epoch is not None or self._status().leads is not None:
             self._not_before = 0.0
         self.plan = Plan()

@@ -1,7 +1,7 @@
-"""Carry out `ha restore` on one member: set its data and vote record aside, so that the cluster begins from a backup.
+"""One instance's part of `ha restore`: set its data and vote record aside, so that the cluster starts from a backup.
 
-The command orders two steps of all members. First PostgreSQL stops everywhere, so that no election can happen, and only
-then is anything moved. A member that does not hear of the second step goes on with its data.
+The command runs two steps on all instances. First PostgreSQL stops everywhere, so that no election can happen. Only
+then is any data moved. An instance that does not receive the second step restarts with its old data.
 """
 
 from __future__ import annotations
@@ -15,15 +15,15 @@ from ha.failover.peers import Peers
 from ha.postgres.data_directory import Volume
 from ha.quorum.vote_record import Voter
 
-__all__ = ["HOLD_S", "Resetting"]
+__all__ = ["HOLD_S", "InPlaceRestore"]
 
 log = logging.getLogger("ha.restore")
 HOLD_S = 90.0
-"""How long PostgreSQL stays down for the second step: others may take 45 s to stop."""
+"""How long PostgreSQL stays down waiting for the second step. Other instances may take 45 s to stop."""
 
 
-class Resetting:
-    """Carries out the two steps. The state between them need not survive a restart."""
+class InPlaceRestore:
+    """Runs the two steps. The state between them need not survive a restart of the agent."""
 
     def __init__(self, voter: Voter, actions: Actions, volume: Volume, peers: Peers) -> None:
         self._voter = voter
@@ -34,37 +34,37 @@ class Resetting:
 
     @property
     def holds(self) -> bool:
-        """Whether PostgreSQL is to stay down."""
+        """Whether PostgreSQL must stay down."""
         return time.monotonic() < self._until
 
     def stop(self) -> None:
         """Stop PostgreSQL and keep it down for HOLD_S; this is the first step."""
         with self._voter.alone():
             self._until = time.monotonic() + HOLD_S
-            log.warning("decision stop: an operator restores the cluster as it was")
-            self._actions.stop("the cluster is to be restored")
+            log.warning("decision stop: an operator has started a restore")
+            self._actions.stop("the cluster is being restored")
 
     def release(self) -> None:
-        """Let PostgreSQL start again, as the second step will not come."""
+        """Allow PostgreSQL to start again, because the restore was aborted."""
         self._until = 0.0
 
     def begin(self, target: RecoveryTarget) -> str | None:
-        """Set the data aside and record the recovery target, or return why not.
+        """Set the data aside and record the recovery target. Return an error message if the first step is missing.
 
         This second step is safe to repeat. Raises OSError.
         """
         with self._voter.alone():
             if not self.holds:
-                return "PostgreSQL was not stopped for it, or too long ago"
+                return "PostgreSQL was not stopped for this restore, or the stop has expired"
             keep_target(self._volume, target)
             self._volume.set_aside(self._actions.beat)
             self._voter.recall(empty=True)
-            # One of them has just led: to clone from it now would give this member a record of the former data.
+            # A cached status may still show the old primary. Following it would create a vote record for the old data.
             self._peers.forget()
-            log.warning("decision begin anew: %s as it was at %s", target.lineage, target.at)
+            log.warning("decision restore: %s to %s", target.lineage, target.at)
             self._until = 0.0
         return None
 
     def forget(self) -> None:
-        """Remove the data from before the restore. Raises OSError."""
+        """Delete the data from before the restore. Raises OSError."""
         self._volume.drop_before(self._actions.beat)

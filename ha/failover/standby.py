@@ -1,4 +1,4 @@
-"""Run a standby's tick: choose whom to follow, start an election when due, let readers in, and get missing WAL."""
+"""The main loop's tick on a standby: follow a primary, start an election when due, and repair stalled replication."""
 
 from __future__ import annotations
 
@@ -9,8 +9,8 @@ from contextlib import closing
 from ha.base.settings import Member, Settings
 from ha.failover.election_timing import (
     DetectionTimes,
+    PrimaryObservation,
     PrimaryState,
-    Sight,
     candidacy_in_s,
     next_step,
     pause_after_failure_s,
@@ -34,31 +34,31 @@ __all__ = ["STUCK_S", "Standby", "oldest_segment"]
 
 log = logging.getLogger("ha.node")
 MISSING_WAL_S = 5.0
-"""A standby that cannot stream this long may need WAL that its primary has removed. It checks that before it would
-start an election because no standby confirms (`DetectionTimes.alone_s`), as it may be the missing standby itself."""
-IN_VAIN_S = 60.0
-"""A standby is cloned when no WAL has come for this long, for whatever reason, although the primary takes sessions. A
-walreceiver tries ten times a second. The old data stays until the copy streams."""
+"""A standby that cannot stream for this long may need WAL that its primary has removed. It checks that before it would
+start an election for lack of progress (`DetectionTimes.no_progress_s`), because it may be the cause itself."""
+NO_WAL_S = 60.0
+"""A standby is cloned when no WAL has arrived for this long, for whatever reason, although the primary accepts
+connections. A walreceiver retries ten times a second. The old data is kept until the clone streams."""
 LASTING_S = 5.0
-"""A walreceiver that has streamed this long without a break works, even if its primary writes nothing."""
+"""A walreceiver that has streamed for this long without interruption works, even if its primary writes nothing."""
 FULL_S = 1.0
 DAMAGED_S = 3.0
 """A standby is cloned when every login for this long has found its databases damaged."""
 INCONSISTENT_S = 5.0
-"""A server that is not consistent yet lacks WAL when it got none for this long: several
-wal_retrieve_retry_intervals."""
+"""A standby that is not consistent yet lacks WAL if it has received none for this long: several times
+wal_retrieve_retry_interval."""
 REREAD_BYTES = 1 << 20
 """A partial record up to this size does no harm: PostgreSQL rereads it in a few milliseconds, ten times a second
 (wal_retrieve_retry_interval)."""
 STUCK_S = 30.0
-"""Replay is stuck after this long. No record should take longer, and a query holds it up for a second."""
+"""Replay counts as stuck after this long. No record should take longer, and a query delays replay by only a second."""
 OUTDATED_S = 2.0
-"""The wait before a restart for another number of members: by then the primary has told whether another standby is
-down."""
+"""The delay before a restart for another number of voting instances. By then the primary has reported whether another
+standby is down."""
 BACKLOG_S = 1.0
-"""The agent receives WAL itself when replay has kept the walreceiver from starting this long, and commits wait."""
+"""The agent receives WAL itself if replay has kept the walreceiver from starting for this long while commits wait."""
 NOW_S = 0.3
-"""The timeout for asking a peer again that has just answered; it takes 5 ms, and 100 ms under load."""
+"""The timeout for fetching a responsive peer's status again. That takes 5 ms, or 100 ms under load."""
 
 
 class Standby:
@@ -67,17 +67,17 @@ class Standby:
     def __init__(self, instance: Instance) -> None:
         self._instance = instance
         self._leaderless, self._inconsistent = Since(), Since()
-        self._not_streaming, self._in_vain = Since(), Since()
+        self._not_streaming, self._no_wal = Since(), Since()
         self._streaming, self._received = Since(), (NEVER, 0)
         self._stuck, self._stuck_at = Since(), -1
         self._streamed: Epoch | None = None
         self._back_off_until, self._failures = 0.0, 0
         self._rank = 0
-        self._outdated, self._damaged, self._able = Since(), Since(), Since()
+        self._outdated, self._damaged, self._could_accept_wal = Since(), Since(), Since()
         self._backlog = Since()
 
     def tick(self, answers: Answers) -> None:
-        """Take at most one action. Its errors pass through, and the next tick tries again."""
+        """Take at most one action. Errors propagate, and the next tick tries again."""
         instance, voter, actions = self._instance, self._instance.voter, self._instance.actions
         me = instance.status()
         if me.role == "primary":
@@ -90,17 +90,17 @@ class Standby:
             return None
         peers = peers_of(instance.settings, answers)
         election_due = self._is_election_due(me, answers)
-        # Only PostgreSQL's own refusal counts: a standby that is merely slow to answer must not be cloned.
+        # Only a connection that PostgreSQL rejects counts: a standby that is merely slow must not be cloned.
         is_waiting = me.role == "starting" and not actions.sampler.is_silent and awaits_wal()
         lacks_wal = self._inconsistent.update(is_waiting) > INCONSISTENT_S
         if self._rereads(me):
             return self._drop_partial_record(me)
         if self._is_stuck(me):
-            return self._restart("it cannot replay what it received")
-        if me.paused and actions.is_outgrown():
+            return self._restart("WAL replay is stuck")
+        if me.paused and actions.has_lower_limits_than_primary():
             return self._restart("its primary runs with more connections than it was started with")
         if self._outdated.update(is_restart_due(instance.wanted(), me, answers)) > OUTDATED_S:
-            return self._restart("its list of synchronous standbys is that of another number of members")
+            return self._restart("its list of synchronous standbys is for another number of voting instances")
         facts = Facts(following=voter.following)
         match next_step(voter.quorum, voter.memory, facts, peers, election_due=election_due):
             case Release(words):
@@ -112,17 +112,19 @@ class Standby:
                     if actions.standby:
                         instance.rejoin.follow(ordinal, answers, actions.facts(), lacks_wal=lacks_wal)
                 if not actions.standby:
-                    instance.rest_s = 0.0
+                    instance.sleep_s = 0.0
                     return None
-            case StartElection() if not self._can_lead(me):
-                instance.once.say("it is no candidate: its volume is too full for a promotion")
-            case StartElection(why) if self._rank == 0 or not self._is_forestalled(answers):
+            case StartElection() if not self._has_space_to_promote(me):
+                instance.once.say(
+                    "this instance cannot be a candidate: its volume is too full for a promotion"
+                )
+            case StartElection(why) if self._rank == 0 or not self._has_rival_candidate(answers):
                 return self._start_election(why, answers)
             case Stay(why) if not me.streaming:
                 instance.once.say(why)
-        if instance.watcher.sight.state is PrimaryState.WELL:
+        if instance.watcher.observation.state is PrimaryState.HEALTHY:
             instance.phases.forget()
-        self._let_clients_in(me)
+        self._admit_clients(me)
         self._renew_login()
         self._receive_during_replay(me)
         self._get_missing_wal(me, answers)
@@ -143,16 +145,19 @@ class Standby:
         return True
 
     def _rereads(self, me: NodeStatus) -> bool:
-        """Return whether the primary died while sending a long record, which PostgreSQL now reads again and again.
+        """Return whether the primary died while sending a long WAL record, which PostgreSQL now rereads in a loop.
 
-        That keeps a core so busy that PostgreSQL does not notice the order to stop receiving, and until then it cannot
+        That keeps the startup process so busy that it misses the request to stop receiving, so this instance cannot
         vote.
         """
-        lost = self._instance.watcher.sight.state not in (PrimaryState.WELL, PrimaryState.ALONE)
+        lost = self._instance.watcher.observation.state not in (
+            PrimaryState.HEALTHY,
+            PrimaryState.NO_PROGRESS,
+        )
         return lost and me.settled and not me.streaming and me.received - me.lsn > REREAD_BYTES
 
     def _is_stuck(self, me: NodeStatus) -> bool:
-        """Return whether replay has long stood at one LSN, although more was received and nothing more comes."""
+        """Return whether replay is stuck at one LSN, although more WAL was received and streaming has ended."""
         waits = me.received > me.lsn and not (me.settled or me.streaming or me.paused)
         before, self._stuck_at = self._stuck_at, me.lsn
         return (
@@ -162,7 +167,7 @@ class Standby:
     def _drop_partial_record(self, me: NodeStatus) -> None:
         with self._instance.voter.alone():
             if self._instance.actions.standby:
-                why = "it reads a long record again and again that never came whole"
+                why = "it keeps rereading a long partial WAL record"
                 self._instance.actions.drop_partial_record(me.lsn, why)
 
     def _restart(self, why: str) -> None:
@@ -172,7 +177,7 @@ class Standby:
                 self._instance.actions.stop(why)
 
     def _resume(self) -> None:
-        """Promote a winner that was never seen promoted, unless it promised a newer epoch (failover.md, rule 13)."""
+        """Finish an interrupted promotion, unless this instance has voted for a newer epoch (failover.md, rule 13)."""
         voter, actions = self._instance.voter, self._instance.actions
         with voter.alone():
             memory = voter.memory
@@ -180,24 +185,28 @@ class Standby:
                 actions.promote(memory.leading)
 
     def _is_election_due(self, me: NodeStatus, answers: Answers) -> bool:
-        """Return whether to start an election now; if not, have the loop wake when it is due."""
+        """Return whether to start an election now. If not, make the loop wake up when one is due."""
         instance, voter = self._instance, self._instance.voter
         memory = voter.memory
         if me.streaming and me.receiving_from is not None:
             self._streamed = voter.following
         leaderless_s = self._leaderless.update(voter.following is None)
-        sight = self._sight(me)
+        observation = self._observe_primary(me)
         if not isinstance(memory, Record) or me.role != "standby" or not me.settled:
             return False
         if proposed(voter.quorum, memory) is None:
             return False
-        if sight.state not in (PrimaryState.DOWN, PrimaryState.LEAVING) and self._would_lose(answers):
+        if observation.state not in (PrimaryState.DOWN, PrimaryState.SWITCHOVER) and self._would_lose(
+            answers
+        ):
             return False
         rivals = peers_of(instance.settings, {name: a for name, a in answers.items() if a and not a.damage})
-        self._rank = rank(voter.quorum, position(memory, me.lsn), rivals) + self._behind_for_room(me, answers)
+        self._rank = rank(voter.quorum, position(memory, me.lsn), rivals) + self._low_space_penalty(
+            me, answers
+        )
         left = candidacy_in_s(
-            sight,
-            streaming=self._is_connected(me, sight) or voter.following != self._streamed,
+            observation,
+            streaming=self._is_connected(me, observation) or voter.following != self._streamed,
             leaderless_s=leaderless_s,
             rank=self._rank,
             back_off_s=max(
@@ -206,34 +215,41 @@ class Standby:
             times=DetectionTimes.of(instance.settings.timing.profile),
         )
         if left > 0:
-            instance.rest_s = min(instance.rest_s, left)
+            instance.sleep_s = min(instance.sleep_s, left)
         return left <= 0
 
-    def _sight(self, me: NodeStatus) -> Sight:
-        """Return the primary's state. A lack of progress counts against it only while this standby could take WAL.
+    def _observe_primary(self, me: NodeStatus) -> PrimaryObservation:
+        """Return the primary's state. A lack of progress counts only while this standby could accept WAL.
 
-        Else the cause may be here, and this standby would be no better primary.
+        Otherwise the cause may be here, and this standby would be no better as primary.
         """
-        sight = self._instance.watcher.sight
-        is_alone = sight.state is PrimaryState.ALONE
-        able_s = self._able.update(is_alone and self._could_take_wal(me))
-        return Sight(sight.state, min(sight.unwell_s, able_s)) if is_alone else sight
+        observation = self._instance.watcher.observation
+        is_stalled = observation.state is PrimaryState.NO_PROGRESS
+        able_s = self._could_accept_wal.update(is_stalled and self._can_accept_wal(me))
+        return (
+            PrimaryObservation(observation.state, min(observation.unhealthy_s, able_s))
+            if is_stalled
+            else observation
+        )
 
-    def _could_take_wal(self, me: NodeStatus) -> bool:
+    def _can_accept_wal(self, me: NodeStatus) -> bool:
         is_disk_quick = self._instance.write_check.is_quick and not any(map(waits_for_disk, receivers()))
         return is_disk_quick and (me.streaming or me.settled)
 
-    def _behind_for_room(self, me: NodeStatus, answers: Answers) -> int:
-        """Return how many ranks this standby loses as others have more disk space: a full primary hands over again."""
-        rooms = {
+    def _low_space_penalty(self, me: NodeStatus, answers: Answers) -> int:
+        """Return how many ranks this standby drops for low disk space, which would force another switchover."""
+        spaces = {
             name: status.room
-            for name, status in self._instance.of_members(answers).items()
+            for name, status in self._instance.of_voters(answers).items()
             if status and status.role == "standby"
         }
-        return len(rooms) if is_outroomed(me.room, rooms) else 0
+        return len(spaces) if is_outroomed(me.room, spaces) else 0
 
-    def _can_lead(self, me: NodeStatus) -> bool:
-        """Return whether there is room for a promotion, spending the reserve's first part; the rest is for votes."""
+    def _has_space_to_promote(self, me: NodeStatus) -> bool:
+        """Return whether there is enough free space for a promotion.
+
+        On a full volume this releases the first part of the disk reserve. The rest is kept for writing the vote record.
+        """
         if me.room is None or not me.room.is_full:
             return True
         volume = self._instance.volume
@@ -241,23 +257,23 @@ class Standby:
         room = volume.room()
         return room is None or room.can_lead
 
-    def _is_connected(self, me: NodeStatus, sight: Sight) -> bool:
-        """Return whether the connection to the primary exists.
+    def _is_connected(self, me: NodeStatus, observation: PrimaryObservation) -> bool:
+        """Return whether the replication connection to the primary is still open.
 
-        When the primary is lost, the last sample is too old to tell.
+        If the primary is unreachable, the last sample is too old, so this checks for a walreceiver process.
         """
-        is_there = sight.state not in (PrimaryState.GONE, PrimaryState.SILENT)
+        is_there = observation.state not in (PrimaryState.GONE, PrimaryState.SILENT)
         return me.streaming and (is_there or bool(receivers()))
 
     def _would_lose(self, answers: Answers) -> bool:
-        # With the failpoint no vote counts, and this asks for it before the vote does.
+        # The failpoint gate-open bypasses the vote, so it must bypass this prediction of the vote, too.
         voter, is_open = self._instance.voter, self._instance.settings.failpoints.on("gate-open")
-        return not is_open and would_lose(voter.quorum, voter.following, self._instance.of_members(answers))
+        return not is_open and would_lose(voter.quorum, voter.following, self._instance.of_voters(answers))
 
-    def _is_forestalled(self, answers: Answers) -> bool:
-        """Ask the peers again, and return whether one is a candidate by now.
+    def _has_rival_candidate(self, answers: Answers) -> bool:
+        """Fetch the peers' statuses again, and return whether one of them has started an election meanwhile.
 
-        Under load their last answers are a second old, and two candidates undo each other.
+        Under load the cached statuses are a second old, and two candidates cancel each other's votes.
         """
         instance = self._instance
         peers = [instance.settings.member(name) for name, answer in answers.items() if answer is not None]
@@ -269,7 +285,7 @@ class Standby:
         now = instance.actions.sampler.look()
         if now is not None and self._rereads(now):
             return self._drop_partial_record(now)
-        state = instance.watcher.sight.state
+        state = instance.watcher.observation.state
         outcome = instance.campaign.run(f"{state.value}; {why}", epochs_seen(answers))
         if outcome.epoch is not None:
             self._failures = 0
@@ -277,15 +293,15 @@ class Standby:
         self._back_off_until = time.monotonic() + pause_after_failure_s(self._failures)
         self._failures += 1
 
-    def _let_clients_in(self, me: NodeStatus) -> None:
-        """Let clients in once this standby streams from the newest primary: then it shows nothing that may be lost."""
+    def _admit_clients(self, me: NodeStatus) -> None:
+        """Admit clients once this standby streams from the newest primary. Then it shows no rows that may be lost."""
         voter, admission = self._instance.voter, self._instance.actions.admission
         epoch = voter.following
         if epoch is None or not me.streaming or admission.is_open:
             return
         with voter.alone():
             if voter.following == epoch:
-                log.info("decision let clients in: it streams in %s", epoch)
+                log.info("decision let clients in: streaming in epoch %s", epoch)
                 admission.say(epoch, is_open=True)
 
     def _renew_login(self) -> None:
@@ -293,13 +309,15 @@ class Standby:
         if actions.upstream.has_former_login:
             with self._instance.voter.alone():
                 if actions.standby:
-                    log.info("the walreceiver logs in as another role, for a rotation")
+                    log.info("the walreceiver reconnects as another role for a password rotation")
                     actions.upstream.log_in_anew()
 
     def _receive_during_replay(self, me: NodeStatus) -> None:
-        """Acknowledge through the agent while PostgreSQL replays a backlog, if the primary lacks standbys."""
+        """Receive and acknowledge WAL in the agent during a replay backlog, if the primary lacks standbys."""
         instance, actions = self._instance, self._instance.actions
-        is_needed = instance.voter.is_member and instance.watcher.sight.state is PrimaryState.ALONE
+        is_needed = (
+            instance.voter.is_member and instance.watcher.observation.state is PrimaryState.NO_PROGRESS
+        )
         replays = me.in_recovery and not (me.streaming or me.settled)
         if self._backlog.update(is_needed and replays) >= BACKLOG_S or actions.upstream.in_agent:
             with instance.voter.alone():
@@ -307,20 +325,21 @@ class Standby:
                     actions.upstream.receive_during_replay()
 
     def _gets_wal(self, me: NodeStatus, epoch: Epoch) -> bool:
-        """Return whether new WAL has come since the last tick, or streaming lasts.
+        """Return whether new WAL has arrived since the last tick, or streaming has been stable.
 
-        That it streams now says little: so does, for an instant, each attempt that ends at a fork or a removed segment.
+        Streaming at this instant proves little: so does, briefly, each attempt that fails at a timeline fork or a
+        removed segment.
         """
         before, self._received = self._received, max(self._received, (epoch, me.received))
         return self._streaming.update(me.streaming) >= LASTING_S or self._received > before
 
     def _get_missing_wal(self, me: NodeStatus, answers: Answers) -> None:
-        """Plan a clone when the primary has removed the WAL that comes next, or streaming has long brought none."""
+        """Plan a clone if the primary has removed the next WAL segment, or if no WAL has arrived for a long time."""
         instance, voter = self._instance, self._instance.voter
         epoch = voter.following
         missing_s = self._not_streaming.update(epoch is not None and not me.streaming)
         if missing_s >= FULL_S and me.room is not None and me.room.is_full:
-            # It lacks the file for the next WAL, perhaps of the very DROP TABLE that makes room on all.
+            # There is no space for the next segment, which may hold the very DROP TABLE that frees space everywhere.
             instance.volume.reserve.spend()
         leader = next((a for a in answers.values() if a and a.leads == epoch), None)
         next_segment = segment_of(me.lsn) if me.settled else awaited_segment()
@@ -330,31 +349,31 @@ class Standby:
             and not instance.actions.sampler.is_silent
             and not instance.actions.upstream.in_agent
         )
-        in_vain_s = self._in_vain.update(lacks_wal and leader is not None and next_segment is not None)
+        no_wal_s = self._no_wal.update(lacks_wal and leader is not None and next_segment is not None)
         if (
             me.streaming
-            or in_vain_s < MISSING_WAL_S
+            or no_wal_s < MISSING_WAL_S
             or leader is None
             or next_segment is None
             or not instance.rejoin.is_due(leader)
         ):
             return
         if next_segment < oldest_segment(instance.settings, instance.settings.member(leader.name)):
-            why = f"{leader.name} has removed the WAL that comes next here"
-        elif in_vain_s >= IN_VAIN_S:
-            why = f"{leader.name} answers, and for {in_vain_s:.0f} s no WAL has come from it"
+            why = f"{leader.name} has removed WAL that this standby needs"
+        elif no_wal_s >= NO_WAL_S:
+            why = f"{leader.name} responds but has sent no WAL for {no_wal_s:.0f} s"
         else:
             return
         with voter.alone():
             if voter.following == epoch:
                 log.warning("decision clone: %s", why)
                 instance.rejoin.plan(leader, Way.CLONE)
-                # Else the copy would be cloned again, in the tick in which it turns to the primary.
-                self._in_vain, self._received = Since(), (NEVER, 0)
+                # Reset the timer, or the fresh clone would be cloned again in the tick in which it starts to follow.
+                self._no_wal, self._received = Since(), (NEVER, 0)
 
 
 def oldest_segment(settings: Settings, primary: Member) -> int:
-    """Return the oldest segment that the primary still has. Raises psycopg2.Error, and ValueError when it has none."""
+    """Return the primary's oldest WAL segment. Raises psycopg2.Error, and ValueError if it has none."""
     with closing(connect_to(settings, primary)) as connection, connection.cursor() as cursor:
         cursor.execute("SELECT name FROM pg_ls_waldir()")
         return min(segments(name for (name,) in cursor.fetchall()))

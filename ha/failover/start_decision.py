@@ -1,4 +1,4 @@
-"""Decide how PostgreSQL starts on its data: as a new cluster, as the primary it was, as a standby, or not yet."""
+"""Decide how PostgreSQL starts: as a new cluster, as the primary that it was, as a standby, or not yet."""
 
 from __future__ import annotations
 
@@ -13,8 +13,8 @@ from ha.quorum.recovery import restart
 __all__ = ["Bootstrap", "Resume", "Start", "StartStandby", "Wait", "decide_start"]
 
 ELECTION_GRACE_S = 4.0
-"""How long a primary whose PostgreSQL ended stays down while its peers can elect without it: three times what a vote
-and a promotion take. After that it resumes in place."""
+"""How long a primary whose PostgreSQL exited stays down if its standbys can elect a successor without it: three times
+as long as an election and a promotion take. After that it resumes as primary."""
 
 
 @dataclass(frozen=True)
@@ -31,16 +31,16 @@ class Bootstrap:
 
 @dataclass(frozen=True)
 class Resume:
-    """Go on in place as the primary of the epoch it led (failover.md, rule 13)."""
+    """Resume as the primary of the same epoch, without an election (failover.md, rule 13)."""
 
     record: Record
     promoted: bool
-    """Whether PostgreSQL was seen to be promoted; else it starts as a standby and is promoted again."""
+    """Whether PostgreSQL's promotion was completed. If not, it starts as a standby and is promoted again."""
 
 
 @dataclass(frozen=True)
 class StartStandby:
-    """Start without an upstream, replay everything, and vote; whom to follow is decided then."""
+    """Start as a standby without an upstream, replay all local WAL, and vote. The primary to follow is chosen later."""
 
     record: Record
 
@@ -58,18 +58,21 @@ def decide_start(
     yielding: bool = False,
     missed: bool = False,
 ) -> Start:
-    """Decide how PostgreSQL starts; never read-write on silence. After Wait the next tick asks again.
+    """Decide how PostgreSQL starts. It never starts read-write while most peers are unreachable.
 
-    A silent peer is None. waited_s: since PostgreSQL was found not running. yielding: this instance hands over, and
-    starts only as a standby, when it is needed or the switchover is over. missed: the others lack its vote under
-    another number of members that counts. How to fill an empty or damaged volume, or one without its record, is decided
-    by `next_action`.
+    After Wait the next tick decides again. How to refill an empty or damaged volume, or one without a vote record, is
+    decided by `next_action`.
+
+    peers: None for an unreachable peer. waited_s: how long PostgreSQL has been down.
+    yielding: this instance is in a switchover or terminating. It starts only as a standby, when its vote is needed or
+    the switchover is over.
+    missed: during scaling, the others need this instance's vote for a majority of the old or the new size.
     """
     answers = [answer for answer in peers.values() if answer is not None]
     if not local.present:
         return _start_empty(quorum, memory, peers)
     if local.damaged:
-        return Wait("a rewind did not end; waiting for a primary to clone from")
+        return Wait("a rewind or clone did not finish; waiting for a primary to clone from")
     bound = restart(memory)
     if isinstance(bound, Lost):
         return Wait(bound.why)
@@ -78,17 +81,18 @@ def decide_start(
     voters, patient = roles.count("standby"), waited_s < ELECTION_GRACE_S
     electors = voters + roles.count("primary")
     if yielding and record.leading != NEVER and electors >= quorum.needed and patient and not missed:
-        # A start and a stop of PostgreSQL would slow down the promotion that clients wait for.
-        return Wait(f"{electors} members can settle the handover without this node")
+        # Starting and stopping PostgreSQL here would slow down the promotion that clients are waiting for.
+        return Wait(f"{electors} instances can complete the switchover without this one")
     if record.leading == NEVER or record.promise != record.leading:
         return StartStandby(record)
     if any(_knows_newer(answer, record) for answer in answers):
         return StartStandby(record)
     if len(answers) + 1 < quorum.members // 2 + 1:
-        # Cut off, it votes as soon as it is heard again, and leads only after that.
+        # This instance is cut off. As a standby it can vote when the network returns, and needs an election to be
+        # primary.
         return StartStandby(record)
     if voters >= quorum.needed and patient:
-        return Wait(f"{voters} standbys can elect a primary without this node")
+        return Wait(f"{voters} standbys can elect a primary without this instance")
     if yielding:
         return StartStandby(record)
     return Resume(record, promoted=bool(record.history and record.history[-1].timeline))
@@ -99,12 +103,14 @@ def _start_empty(quorum: Quorum, memory: Memory, peers: Mapping[str, NodeStatus 
     if quorum.ordinal != 0:
         return Wait("this volume is empty; waiting for a primary to clone from")
     if silent:
-        return Wait(f"this volume is empty and {', '.join(silent)} did not answer")
+        return Wait(f"this volume is empty and {', '.join(silent)} did not respond")
     if any(peer and not _is_blank(peer) for peer in peers.values()):
         return Wait("this volume is empty and a peer has data; waiting for a primary to clone from")
     led = isinstance(memory, Record) and memory.highest > 0
     return (
-        Wait("the data is gone, and it led once: run `ha unlock` on another member") if led else Bootstrap()
+        Wait("this instance has lost data that it once had: run `ha unlock` on another instance")
+        if led
+        else Bootstrap()
     )
 
 

@@ -1,4 +1,4 @@
-"""Run a tick while PostgreSQL is down: note why it exited, fill its volume if need be, and start it."""
+"""The main loop's tick while PostgreSQL is down: report why it exited, rewind or clone if necessary, and start it."""
 
 from __future__ import annotations
 
@@ -27,8 +27,8 @@ __all__ = ["Startup"]
 
 log = logging.getLogger("ha.node")
 RESTORE_AGAIN_S = 30.0
-HOPELESS = 4
-"""After so many immediate exits in a row, over some 4 s, PostgreSQL is taken to refuse the data."""
+MAX_FAILED_STARTS = 4
+"""After this many consecutive exits right after a start, over about 4 s, the data is considered unusable."""
 
 
 class Startup:
@@ -37,35 +37,35 @@ class Startup:
     def __init__(self, instance: Instance) -> None:
         self._instance = instance
         self._down = Since()
-        self._started, self._not_before, self._deaths = 0.0, 0.0, 0
-        self._replaced, self._ran_out = False, False
+        self._started, self._not_before, self._failed_starts = 0.0, 0.0, 0
+        self._replaced, self._was_disk_full = False, False
         self._restore_at = 0.0
 
     def tick(self) -> None:
-        """Start PostgreSQL, fill the volume, or wait. Errors pass through, and the next tick tries again."""
+        """Start PostgreSQL, rewind or clone, or wait. Errors propagate, and the next tick tries again."""
         instance = self._instance
         self._on_exit()
         waited = self._down.update(True)
-        if time.monotonic() < self._not_before or instance.resetting.holds:
+        if time.monotonic() < self._not_before or instance.in_place_restore.holds:
             return
         instance.actions.sampler.idle("empty" if instance.volume.empty else "stopped", instance.once.last)
-        # A lost record is rebuilt from those of all that answer, members or not.
+        # A lost vote record is rebuilt from the records of all instances that respond, voting or not.
         answers = instance.peers.ask_all()
-        if not isinstance(instance.voter.memory, Record) and (why := self._why_unwelcome()):
+        if not isinstance(instance.voter.memory, Record) and (why := self._why_not_clone()):
             return instance.once.say(why)
         with instance.voter.alone():
             if instance.server.running:
                 return
-            if instance.rejoin.planned is None and not self._plans(answers):
+            if instance.rejoin.planned is None and not self._plan_clone(answers):
                 return self._start(answers, waited)
-        self._fill()
+        self._resync()
 
     def runs(self) -> None:
-        """Note that PostgreSQL runs, which resets the time counted as down."""
+        """Reset the downtime counter. Called at each tick in which PostgreSQL runs."""
         self._down.update(False)
 
-    def _why_unwelcome(self) -> str | None:
-        """Return why an instance without a record must not clone from the present primary. Raises psycopg2.Error."""
+    def _why_not_clone(self) -> str | None:
+        """Return why an instance without a vote record must not clone the current primary. Raises psycopg2.Error."""
         instance, wanted = self._instance, self._instance.wanted()
         answers = instance.peers.ask()
         primary, me = leader_of(answers), wanted.self_member
@@ -76,8 +76,8 @@ class Startup:
             with closing(connect_to(wanted, wanted.member(primary.name))) as session:
                 members = members_listed(session)
         if me.ordinal >= members and me not in wanted.instances:
-            return f"the settings have no {me.name}: set postgres.nodes or postgres.readers, and apply them"
-        # Older agents go by the settings, and tell no number.
+            return f"the settings do not include {me.name}: set postgres.nodes or postgres.readers, and apply them"
+        # Older agents take the number of instances from their settings, and do not report it.
         if members != len(instance.settings.members) and any(
             a and not a.started_with for a in answers.values()
         ):
@@ -85,43 +85,44 @@ class Startup:
         return None
 
     def _on_exit(self) -> None:
-        """If PostgreSQL exited by itself, report that, and delay its start the longer the more often it exits."""
+        """If PostgreSQL exited unexpectedly, report that, and delay its restart with a growing back-off."""
         instance = self._instance
-        # Under the lock, which is held to stop PostgreSQL: else a switchover would be taken for a crash.
+        # A deliberate stop holds the vote lock. Without the lock, a switchover could be mistaken for a crash here.
         with instance.voter.alone():
             code = instance.server.forget()
             if code is None:
                 return
-            log.error("decision tell everybody: postgres ended by itself with code %s", code)
+            log.error("decision report crash: postgres exited unexpectedly with code %s", code)
             instance.actions.ended()
-        instance.once.last = f"PostgreSQL ended by itself with code {code}"
+        instance.once.last = f"PostgreSQL exited unexpectedly with code {code}"
         instance.actions.sampler.idle("stopped", instance.once.last)
-        self._note_room()
+        self._check_disk_full()
         if time.monotonic() - self._started > STABLE_S:
-            self._deaths, self._replaced = 0, False
+            self._failed_starts, self._replaced = 0, False
         else:
-            self._deaths += 1
-        self._not_before = time.monotonic() + restart_in_s(self._deaths)
+            self._failed_starts += 1
+        self._not_before = time.monotonic() + restart_in_s(self._failed_starts)
 
     @property
-    def _is_hopeless(self) -> bool:
-        """Whether PostgreSQL refuses this data, so that a clone is to replace it.
+    def _is_data_unusable(self) -> bool:
+        """Whether PostgreSQL keeps exiting on this data, so that a clone must replace it.
 
-        Only once: if the clone does not start either, the data is not the cause. Nor is it on a full volume, where a
-        clone would have no room either.
+        This happens only once: if the clone does not start either, the data is not the cause. Nor is it on a full
+        volume, where a clone would not fit anyway.
         """
-        return self._deaths >= HOPELESS and not self._replaced and not self._ran_out
+        return self._failed_starts >= MAX_FAILED_STARTS and not self._replaced and not self._was_disk_full
 
-    def _plans(self, answers: Answers) -> bool:
-        """Plan a clone if the volume is empty, unfinished, hopeless or lacks its record; return whether it did."""
+    def _plan_clone(self, answers: Answers) -> bool:
+        """Plan a clone if the data is missing, incomplete, unusable or without a vote record. Return whether it did."""
         instance, facts = self._instance, Facts(whole=False)
         voter = instance.voter
-        if instance.volume.whole and isinstance(voter.memory, Record) and not self._is_hopeless:
+        if instance.volume.whole and isinstance(voter.memory, Record) and not self._is_data_unusable:
             return False
         decided = next_step(voter.quorum, voter.memory, facts, peers_of(instance.settings, answers))
         match decided:
             case Reclone(record, ordinal):
-                # First, as data without its record must never vote, whatever becomes of the clone.
+                # Mark the data as unusable first: data that lost its vote record must never vote, even if the clone
+                # fails.
                 instance.volume.note(rewinding=True)
                 voter.keep(record)
                 return instance.rejoin.follow(ordinal, answers, facts)
@@ -131,9 +132,9 @@ class Startup:
                 voter.keep(release(voter.memory, dict(words)))
         return False
 
-    def _fill(self) -> None:
-        """Run the planned rewind or clone. It may take hours, so it takes the lock only for its decisions."""
-        rejoin, hopeless = self._instance.rejoin, self._is_hopeless
+    def _resync(self) -> None:
+        """Run the planned rewind or clone. A clone may take hours, so it takes the vote lock only for its decisions."""
+        rejoin, was_unusable = self._instance.rejoin, self._is_data_unusable
         plan = rejoin.planned
         if plan is None:
             return
@@ -142,8 +143,10 @@ class Startup:
         except (RuntimeError, psycopg2.Error, OSError) as error:
             return rejoin.done(plan, error)
         rejoin.done(plan)
-        if hopeless:
-            log.warning("gave the old data up: PostgreSQL ended at once %d times", self._deaths)
+        if was_unusable:
+            log.warning(
+                "replaced the old data: PostgreSQL exited right after its start %d times", self._failed_starts
+            )
             self._replaced = True
 
     def _start(self, answers: Answers, waited_s: float) -> None:
@@ -154,7 +157,7 @@ class Startup:
         numbers = counting(instance.voter.memory)
         missed = len(numbers) > 1 and not is_majority(instance.voter.quorum, numbers, running)
         if local.present:
-            answers = instance.of_members(answers)
+            answers = instance.of_voters(answers)
         else:
             instance.actions.next_members = len(instance.wanted().members)
         decision = decide_start(
@@ -168,10 +171,10 @@ class Startup:
         )
         if (
             isinstance(decision, Resume)
-            and self._ran_out
-            and (self._can_elect(answers) or not self._can_lead())
+            and self._was_disk_full
+            and (self._can_elect(answers) or not self._has_space_to_promote())
         ):
-            # It would end again with the next segment of WAL; as a standby it votes for one that has room.
+            # As primary it would crash again at the next WAL segment. As a standby it can vote for one with free space.
             decision = StartStandby(decision.record)
         if isinstance(decision, Wait):
             return instance.once.say(f"waiting: {decision.why}")
@@ -184,41 +187,43 @@ class Startup:
         log.info("decision start %s from %s and %s", decision, local, brief(answers))
         instance.once.last, self._started = "", time.monotonic()
         if isinstance(decision, Bootstrap):
-            instance.failovers.begin_anew()
+            instance.failovers.restart_epochs()
         return instance.actions.start(decision)
 
     def _restore(self, decision: Bootstrap) -> None:
-        """Start from a backup.
+        """Restore the initial data from a backup, and start PostgreSQL on it.
 
-        A failure lies with the settings or the store, and `ha status` shows it until the retry.
+        A failure is due to the settings or the backup repository. `ha status` shows it until the next attempt.
         """
         if time.monotonic() < self._restore_at:
             return
-        self._instance.failovers.begin_anew()
+        self._instance.failovers.restart_epochs()
         try:
             self._instance.actions.start(decision)
         except (Unreachable, CommandFailed, SettingsError, psycopg2.Error, OSError) as error:
             self._restore_at = time.monotonic() + RESTORE_AGAIN_S
-            self._instance.once.say(f"not restored, tried again in {RESTORE_AGAIN_S:.0f} s: {failed(error)}")
+            self._instance.once.say(
+                f"the restore failed, retrying in {RESTORE_AGAIN_S:.0f} s: {failed(error)}"
+            )
             return
         self._instance.once.last, self._started = "", time.monotonic()
 
-    def _note_room(self) -> None:
-        """Note whether PostgreSQL exited for lack of disk space, and if so free the reserve for its next start."""
+    def _check_disk_full(self) -> None:
+        """Record whether PostgreSQL exited for lack of disk space, and if so release the disk reserve."""
         volume = self._instance.volume
-        self._ran_out = self._is_full()
-        if self._ran_out and (freed := volume.reserve.spend() or volume.reserve.spend(last=True)):
-            log.warning("the volume is full: gave %d MB of the reserve up", freed // MB)
+        self._was_disk_full = self._is_full()
+        if self._was_disk_full and (freed := volume.reserve.spend() or volume.reserve.spend(last=True)):
+            log.warning("the volume is full: released %d MB of the disk reserve", freed // MB)
 
     def _is_full(self) -> bool:
         room = self._instance.volume.room()
         return room is not None and room.is_full
 
-    def _can_lead(self) -> bool:
+    def _has_space_to_promote(self) -> bool:
         room = self._instance.volume.room()
         return room is None or room.can_lead
 
     def _can_elect(self, answers: Answers) -> bool:
-        """Return whether the others are enough for a vote without this instance."""
+        """Return whether the other instances can elect a primary without this one's vote."""
         voters = [a for a in answers.values() if a and a.role == "standby" and isinstance(a.memory, Record)]
         return len(voters) >= self._instance.voter.quorum.needed

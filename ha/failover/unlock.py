@@ -1,4 +1,4 @@
-"""Decide whether an operator may let one instance lead although too few members are left (failover.md, rule 16)."""
+"""Decide whether `ha unlock` may promote an instance although the quorum is lost (failover.md, rule 16)."""
 
 from __future__ import annotations
 
@@ -19,21 +19,22 @@ def decide_unlock(
     statuses: Mapping[str, NodeStatus | None],
     without: Collection[str] = (),
 ) -> Unlock | str:
-    """Decide by all members' statuses whether `ha unlock` may promote this instance; a silent member is None.
+    """Return the voters with which this instance may be promoted, or an error message.
 
-    without: the names of members that a person gives up although they answer.
+    statuses: of all instances, None for an unreachable one. without: instances that the operator declares failed
+    although their agents respond.
     """
     names = ({member.name for member in settings.peers} | statuses.keys()) - {settings.me}
     if unknown := sorted(set(without) - names):
-        return f"--without {unknown[0]}: the other members are {', '.join(sorted(names))}"
+        return f"--without {unknown[0]}: the other voting instances are {', '.join(sorted(names))}"
     mine = statuses.get(settings.me)
     if mine is None:
-        return f"the agent of {settings.me} does not answer; choose another node"
-    peers = [as_peer(told_by, settings.member(name).ordinal) for name, told_by in statuses.items() if told_by]
+        return f"the agent of {settings.me} does not respond; choose another instance"
+    peers = [as_peer(status, settings.member(name).ordinal) for name, status in statuses.items() if status]
     others = [peer for peer in peers if peer.ordinal != quorum.ordinal]
     given_up = frozenset(settings.member(name).ordinal for name in without)
     decided = may_unlock(quorum, as_peer(mine, quorum.ordinal), others, given_up)
     if isinstance(decided, Unlock):
         return decided
-    # The vote knows ordinals; a person must know a pod.
+    # The quorum code speaks of ordinals; show the operator pod names.
     return re.sub(r"ordinal (\d+)", lambda match: settings.member_at(int(match[1])).name, decided)

@@ -1,8 +1,8 @@
-"""Stop a primary whose agent hangs, from a process beside the agent.
+"""A watchdog process that stops a primary whose agent hangs.
 
-A paused agent cannot fence. Its PostgreSQL acknowledges nothing once the others have elected a primary, but it goes on
-answering readers and clients that look for a server that takes writes, and nothing else could end it before the
-kubelet's liveness probe does (some 30 s).
+A hung agent cannot fence its primary. That primary gets no commit acknowledged once the others have elected a
+successor, but it still serves stale reads and attracts clients that look for a writable server. Without the watchdog,
+only the kubelet's liveness probe would stop it, after about 30 s.
 """
 
 from __future__ import annotations
@@ -27,30 +27,30 @@ MESSAGE = struct.Struct("=q")
 
 
 class MissedBeats:
-    """Counts the missed beats in a row, and names the postmaster to end, once.
+    """Counts consecutive missed heartbeats, and returns the postmaster to stop, once.
 
-    It counts polls and not time: if the whole machine stood still, the agent had no chance to beat.
+    It counts polls, not time: if the whole machine was paused, the agent had no chance to send a heartbeat.
     """
 
     def __init__(self, timeout_s: float) -> None:
-        self._most = round(timeout_s / BEAT_S)
+        self._limit = round(timeout_s / BEAT_S)
         self._missed, self._postmaster = 0, NO_PID
 
     def beat(self, postmaster: int) -> None:
-        """Note a beat. postmaster: the pid of the agent's postmaster while that is primary, else NO_PID."""
+        """Record a heartbeat. postmaster: the pid of the agent's postmaster while that is primary, else NO_PID."""
         self._missed, self._postmaster = 0, postmaster
 
     def miss(self) -> int:
-        """Count a missed beat, and return the pid to end, or NO_PID."""
+        """Count a missed heartbeat, and return the pid to stop, or NO_PID."""
         self._missed += 1
-        if self._missed < self._most:
+        if self._missed < self._limit:
             return NO_PID
         postmaster, self._postmaster = self._postmaster, NO_PID
         return postmaster
 
 
 class Watchdog(Child):
-    """Starts the watchdog process from the agent, and sends it beats for as long as the agent is not paused."""
+    """The agent's side: starts the watchdog process, and sends it heartbeats through a pipe."""
 
     def __init__(self, timeout_s: float, postmaster: Callable[[], int]) -> None:
         super().__init__(lambda: None)
@@ -59,7 +59,7 @@ class Watchdog(Child):
         self._pipe: int | None = None
 
     def beat(self) -> None:
-        """Say that this agent lives; a watchdog that has ended is started anew. Raises OSError."""
+        """Send a heartbeat, after restarting the watchdog process if it has exited. Raises OSError."""
         if self._pipe is None or not self.running:
             self._renew()
         assert self._pipe is not None
@@ -67,11 +67,11 @@ class Watchdog(Child):
 
     def _renew(self) -> None:
         if (code := self.forget()) is not None:
-            log.warning("the watchdog ended with code %s", code)
+            log.warning("the watchdog exited with code %s", code)
         if self._pipe is not None:
             os.close(self._pipe)
         pipe, self._pipe = os.pipe()
-        # One that hangs itself must not stop this agent's beats.
+        # A hung watchdog must not block the agent when the pipe is full.
         os.set_blocking(self._pipe, False)
         command = [sys.executable, "-m", "ha.failover.watchdog", str(pipe), str(self._timeout_s)]
         try:
@@ -81,24 +81,24 @@ class Watchdog(Child):
 
 
 def end(pid: int) -> None:
-    """Shut a postmaster down immediately, by SIGKILL if need be; do nothing if it has ended."""
+    """Shut a postmaster down in immediate mode, with SIGKILL if necessary. Do nothing if it has exited."""
     for sig, within_s in ((signal.SIGQUIT, IMMEDIATE_STOP_S), (signal.SIGKILL, 0.0)):
-        if not _lives(pid):
+        if not _is_running(pid):
             return
         log.warning("decision end primary: its agent hangs; %s to postmaster %d", sig.name, pid)
         send(pid, sig)
         until = time.monotonic() + within_s
-        while _lives(pid) and time.monotonic() < until:
+        while _is_running(pid) and time.monotonic() < until:
             time.sleep(BEAT_S / 10)
 
 
-def _lives(pid: int) -> bool:
+def _is_running(pid: int) -> bool:
     found = process(pid)
     return found is not None and found[1] != "Z" and found[3] == "postgres"
 
 
 def main(pipe: int, timeout_s: float) -> None:
-    """Watch until the agent's end of the pipe is closed."""
+    """Watch the heartbeats until the agent closes its end of the pipe."""
     missed = MissedBeats(timeout_s)
     while True:
         heard, _, _ = select.select([pipe], [], [], BEAT_S)

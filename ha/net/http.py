@@ -1,4 +1,4 @@
-"""HTTP between the agents: a small server (routes to functions, bearer tokens, metrics), and a client for it."""
+"""HTTP between the agents: a small server with routes, bearer tokens and metrics, and two clients for it."""
 
 from __future__ import annotations
 
@@ -53,14 +53,14 @@ __all__ = [
 ]
 
 PREFIX = "kube_flask_"
-"""Every name of our metrics begins with it."""
+"""The prefix of all kube-flask metric names."""
 HANDSHAKE = b"\x16"
-"""The first byte of a client that speaks TLS (RFC 8446, 5.1); no method of HTTP begins with it."""
+"""The first byte of a TLS handshake (RFC 8446, 5.1). No HTTP method begins with it."""
 
 
 @dataclass(frozen=True)
 class Answer:
-    """What a route returns: the HTTP status and a JSON value or a text; `kind` is a text's Content-Type."""
+    """What a route returns: an HTTP status, and a JSON value or a text. `kind` is the Content-Type of a text."""
 
     status: int
     body: Any
@@ -69,10 +69,11 @@ class Answer:
 
 @dataclass(frozen=True)
 class Route:
-    """A function for one method and path; without a `token` open to everybody (probes).
+    """The handler for one method and path.
 
-    token: the one that is wanted, or a function that is asked about the header Authorization.
-    hold: delays the answer to a long poll, which is a request with the header `Prefer: wait=SECONDS` (RFC 7240).
+    token: the required bearer token, or a function that checks the Authorization header. A route without a token, such
+    as a probe, needs no authentication.
+    hold: delays the response to a long poll, which is a request with the header `Prefer: wait=SECONDS` (RFC 7240).
     """
 
     method: str
@@ -83,7 +84,7 @@ class Route:
 
 
 class Interrupted(ConnectionError):
-    """The connection closed during a long poll. Only a new connection shows whether an agent still listens."""
+    """The connection closed during a long poll. Only a new connection shows whether the agent still listens."""
 
 
 class _Handler(BaseHTTPRequestHandler):
@@ -95,7 +96,7 @@ class _Handler(BaseHTTPRequestHandler):
         self._requires_tls = requires_tls
         self._routes = {(route.method, route.path): route for route in routes}
         self._others = others
-        # It serves the connection in here.
+        # The base class serves the whole connection in its constructor, so this call comes last.
         super().__init__(*connection)
 
     def setup(self) -> None:
@@ -113,13 +114,13 @@ class _Handler(BaseHTTPRequestHandler):
 
     def _serve(self) -> None:
         try:
-            # Before anything is answered: what is left unread would be taken for the next request.
+            # Read the body before any response: unread bytes would be parsed as the next request.
             raw = self._body()
         except RequestRefused as refused:
             self.close_connection = True
             self._answer(Answer(refused.status, str(refused)))
         else:
-            self._answer(self._answered(raw))
+            self._answer(self._route_request(raw))
 
     do_GET = do_POST = _serve
 
@@ -134,29 +135,29 @@ class _Handler(BaseHTTPRequestHandler):
             raise RequestRefused(HTTPStatus.BAD_REQUEST, "the body is shorter than its Content-Length")
         return raw
 
-    def _answered(self, raw: bytes) -> Answer:
+    def _route_request(self, raw: bytes) -> Answer:
         if self.headers.get("Host", "").rpartition(":")[0] in self._others:
-            # RFC 9110, 15.5.20. The caller's address for somebody else is ours by now.
+            # Misdirected Request (RFC 9110, 15.5.20): this pod now has the IP address of the instance that was meant.
             self.close_connection = True
-            return Answer(421, "this is somebody else")
+            return Answer(421, "this request was meant for another instance")
         route = self._routes.get((self.command, self.path))
         if route is None:
             return Answer(404, "no such path")
-        if route.token is not None and self._requires_tls and self._is_in_clear():
-            return Answer(403, "this path needs TLS: call it by https")
+        if route.token is not None and self._requires_tls and self._is_unencrypted():
+            return Answer(403, "this path requires TLS: use https")
         if not self._allowed(route):
-            return Answer(401, "this path needs its bearer token")
+            return Answer(401, "this path requires a valid bearer token")
         try:
             body = json.loads(raw or b"null")
         except (ValueError, RecursionError):
-            # The last: thousands of opening brackets.
+            # RecursionError comes from deeply nested JSON.
             return Answer(400, "the body is not JSON")
         if route.hold is not None and self.headers.get("Prefer", "").startswith("wait="):
             route.hold()
         return route.call(body)
 
-    def _is_in_clear(self) -> bool:
-        """Whether the request has crossed the network so; repmgrd's commands come from within the pod."""
+    def _is_unencrypted(self) -> bool:
+        """Return whether the request crossed the network unencrypted. repmgrd's hooks use loopback, which is safe."""
         return not isinstance(self.connection, ssl.SSLSocket) and not _is_local(self.client_address[0])
 
     def _allowed(self, route: Route) -> bool:
@@ -165,7 +166,7 @@ class _Handler(BaseHTTPRequestHandler):
         given = self.headers.get("Authorization", "")
         if callable(route.token):
             return route.token(given)
-        # An empty secret must lock the path, never open it.
+        # An empty token must lock the path, never open it.
         return bool(route.token) and hmac.compare_digest(given.encode(), f"Bearer {route.token}".encode())
 
     def _answer(self, answer: Answer) -> None:
@@ -176,11 +177,11 @@ class _Handler(BaseHTTPRequestHandler):
         head += f"Content-Type: {kind}\r\nContent-Length: {len(payload)}\r\n"
         if self.close_connection:
             head += "Connection: close\r\n"
-        # One packet: a second one wakes the caller again, and waits until the first is acknowledged.
+        # Send one packet: a second one would wake the client again, and would wait for the first one's ACK.
         self.wfile.write(f"{head}\r\n".encode() + payload)
 
     def log_message(self, format: str, *args: Any) -> None:
-        """Probes every second would drown the decisions in the log."""
+        """Log nothing: a line for every probe would bury the agent's decisions."""
 
 
 def _is_local(address: str) -> bool:
@@ -193,9 +194,9 @@ class _Server(ThreadingHTTPServer):
     context: Callable[[], ssl.SSLContext] | None = None
 
     def finish_request(self, request: Any, client_address: Any) -> None:
-        """One port for both: probes, and the agents of earlier releases, come without TLS."""
+        """Serve TLS and plain HTTP on one port, because probes and older agents connect without TLS."""
         request.settimeout(REQUEST_S)
-        # Whoever fails here has said nothing that could be answered.
+        # A client that times out or fails the handshake has sent no request that could be answered.
         with suppress(TimeoutError, ssl.SSLError):
             if self.context is None or request.recv(1, socket.MSG_PEEK) != HANDSHAKE:
                 return super().finish_request(request, client_address)
@@ -204,13 +205,13 @@ class _Server(ThreadingHTTPServer):
         return None
 
     def handle_error(self, request: Any, client_address: Any) -> None:
-        """A caller that did not wait for the answer is no error of ours; anything else is."""
+        """Report every error except that a client disconnected before the response."""
         if not isinstance(sys.exception(), ConnectionError):
             super().handle_error(request, client_address)
 
 
 class _DualStack(_Server):
-    """IPv6, and IPv4 by the same socket."""
+    """A server that accepts IPv6 and IPv4 on one socket."""
 
     address_family = socket.AF_INET6
 
@@ -228,11 +229,12 @@ def serve(
     *,
     requires_tls: bool = False,
 ) -> ThreadingHTTPServer:
-    """Serve the routes in a daemon thread; port 0 picks a free one. Raises OSError when it is taken.
+    """Serve the routes in a daemon thread. Port 0 picks a free port. Raises OSError if the port is in use.
 
-    host: an address to listen on; empty means all of them, of both families where the kernel has both.
-    others: host names of other servers, whose requests are refused: an answer must not count as theirs.
-    context: gives the present one for callers with TLS. requires_tls: no token is taken from others.
+    host: the address to listen on. Empty means all addresses, IPv6 too if the kernel has it.
+    others: host names of the other instances. Requests for them are rejected, so that a client with an outdated address
+    cannot mistake this agent's response for theirs.
+    context: returns the current TLS context. requires_tls: reject tokens that arrive over the network without TLS.
     """
     kind = _Server if host or not socket.has_dualstack_ipv6() else _DualStack
     server = kind((host, port), partial(_Handler, routes, others, requires_tls))
@@ -241,8 +243,8 @@ def serve(
     return server
 
 
-class _Asked(Collector):
-    """Families made at the scrape: a value that is set in a loop is stale exactly when the loop hangs."""
+class _ScrapeCollector(Collector):
+    """Builds the metrics at each scrape. Values that a loop sets would be stale exactly when that loop hangs."""
 
     def __init__(self, families: Callable[[], Iterable[Metric]]) -> None:
         self._families = families
@@ -252,20 +254,21 @@ class _Asked(Collector):
 
 
 def registry(families: Callable[[], Iterable[Metric]]) -> CollectorRegistry:
-    """A registry with this process's own figures and whatever `families` returns at each scrape.
+    """Return a registry with the process metrics and the metrics that `families` returns at each scrape.
 
-    It is called by HTTP threads; counters of the caller may be registered besides.
+    HTTP threads call `families`. The caller may register more collectors.
     """
-    # Not the global one: two agents in one test process would meet in it, and its platform labels say nothing here.
-    made = CollectorRegistry()
-    ProcessCollector(registry=made)
-    made.register(_Asked(families))
-    return made
+    # Avoid the global registry: two agents in one test process would collide in it, and its Python platform metrics are
+    # of no use here.
+    metrics = CollectorRegistry()
+    ProcessCollector(registry=metrics)
+    metrics.register(_ScrapeCollector(families))
+    return metrics
 
 
-def metrics_text(made: CollectorRegistry) -> Answer:
-    """The registry in Prometheus' text format."""
-    return Answer(200, generate_latest(made).decode(), CONTENT_TYPE_LATEST)
+def metrics_text(metrics: CollectorRegistry) -> Answer:
+    """Render the registry in the Prometheus text format."""
+    return Answer(200, generate_latest(metrics).decode(), CONTENT_TYPE_LATEST)
 
 
 class RequestError(OSError):
@@ -347,24 +350,24 @@ def _authorizations(settings: Settings, token: str) -> list[dict[str, str]]:
 
 
 class Poller:
-    """Reads from one agent again and again over one connection, for a fraction of the processor time of `call`."""
+    """Polls one agent over a persistent connection, which takes a fraction of the CPU time of `call`."""
 
     def __init__(self, settings: Settings, host: str, timeout_s: float) -> None:
         self._settings, self._timeout_s = settings, timeout_s
         self._connection = Connection(settings, host, timeout_s)
 
     def close(self) -> None:
-        """End the connection; the next request opens another."""
+        """Close the connection. The next request opens a new one."""
         self._connection.close()
 
     def get(self, path: str, hold_s: float = 0.0) -> Any:
-        """Return the JSON at this path. Raises OSError, and ValueError for any other answer.
+        """Return the JSON at this path. Raises OSError, and ValueError if the response is not JSON with status 200.
 
-        hold_s: make this a long poll, whose answer may take so much longer. An older agent answers at once.
+        hold_s: make this a long poll, whose response may take this much longer. An older agent responds at once.
         """
-        kept = self._connection.sock
-        if kept is not None and select.select([kept], [], [], 0)[0]:
-            # The other side has closed it. Only a new connection tells whether an agent listens there now.
+        open_socket = self._connection.sock
+        if open_socket is not None and select.select([open_socket], [], [], 0)[0]:
+            # The server has closed the connection. Only a new one shows whether an agent still listens there.
             self.close()
         try:
             return self._get(path, hold_s)

@@ -1,1 +1,1 @@
-"""The agent that runs beside each PostgreSQL instance: its main loop and its HTTP API."""
+"""The agent that supervises each PostgreSQL instance: its main loop, background tasks and HTTP API."""

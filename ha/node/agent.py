@@ -1,4 +1,7 @@
-"""Run the agent, PID 1 of the postgres image. Its loop reads the state, asks pure functions to decide, and acts."""
+"""The instance agent, PID 1 of the postgres image: its startup, main loop and shutdown.
+
+Each tick of the loop runs the handler for PostgreSQL's current state: down, standby or primary.
+"""
 
 from __future__ import annotations
 
@@ -15,13 +18,13 @@ from ha.base.periodic import Every
 from ha.base.process import CommandFailed, Reaper, await_exit, on_termination, send
 from ha.base.settings import MOST_MEMBERS, Settings
 from ha.databases.maintenance import Maintenance
-from ha.failover.absent_instances import Pods, Presence
+from ha.failover.absent_instances import AbsenceAnnotation, Pods
 from ha.failover.dead_walsenders import DeadWalsenders
 from ha.failover.decision_log import History
 from ha.failover.election_timing import DetectionTimes, PrimaryState
-from ha.failover.failover_log import ASK_EVERY_S
+from ha.failover.failover_log import FETCH_EVERY_S
 from ha.failover.instance import TICK_S, Instance
-from ha.failover.non_voting import NonMembers, why_foreign
+from ha.failover.non_voting import NonVotingInstances, why_foreign
 from ha.failover.peers import PERIOD_S
 from ha.failover.primary import Primary
 from ha.failover.resizing import is_needed
@@ -51,26 +54,26 @@ __all__ = ["Agent", "main"]
 log = logging.getLogger("ha.node")
 BUSY_RETRY_S = 1.0
 LEAVE_WITHIN_S = 20.0
-"""How long an ending pod whose switchover failed still votes for a successor; the pod's grace period is longer."""
+"""How long a terminating primary whose switchover failed stays to vote. The pod's grace period is longer."""
 STANDBY_WITHIN_S = 8.0
-"""How long an ending primary waits for a standby to hand over to. Under full CPU load standbys' connections are cut
-after 2 s of silence and return seconds later; without a handover clients wait for an election."""
-STAY_S = 45.0
-"""How long an ending member that the settings leave out waits for a primary that does not need it. The pod's grace
-period is longer."""
+"""How long a terminating primary retries the switchover while no standby streams. Under full CPU load standbys are
+disconnected after 2 s of silence and return seconds later. Without a switchover, clients wait for a failover."""
+SCALE_DOWN_S = 45.0
+"""During a scale-down, how long a removed voting instance keeps running until the primary no longer needs it. The
+pod's grace period is longer."""
 LINGER_S = 5.0
-"""How long that member then stays without PostgreSQL: two ending pods would take the CPU just when the pools
+"""How long the removed instance's pod then delays its exit. Cleaning up two pods would take CPU just when the poolers
 restart."""
 WATCH_S = 10.0
-"""How long the same recovery processes are watched before they are looked up again."""
-STANDBY_AGAIN_S = 0.25
+"""How long to wait on the startup process and walreceiver before their pids are looked up again."""
+SWITCHOVER_RETRY_S = 0.25
 SERVED_WITHIN_S = 2.0
-"""How long an ending primary waits for its successor's first standby. Clients wait for that standby, and Kubernetes'
-work on an ended pod would slow it down."""
+"""How long a terminating primary waits for its successor's first standby. Clients wait for that standby, and
+Kubernetes' cleanup of an exited pod would slow it down."""
 
 
 class Agent:
-    """Runs the main loop of one instance, and the periodic tasks beside it."""
+    """Runs the main loop of one instance, and starts its background tasks."""
 
     def __init__(self, settings: Settings) -> None:
         self._settings = settings
@@ -86,21 +89,21 @@ class Agent:
             settings, instance.volume, instance.server, instance.databases, instance.status
         )
         self._startup, self._primary, self._standby = Startup(instance), Primary(instance), Standby(instance)
-        self._watchdog = Watchdog(DetectionTimes.of(settings.timing.profile).silent_s, self._to_watch)
-        self._presence = Presence(settings.me, self._needed_by, Pods())
+        self._watchdog = Watchdog(DetectionTimes.of(settings.timing.profile).silent_s, self._watched_pid)
+        self._absence = AbsenceAnnotation(settings.me, self._other_voters, Pods())
         self._certificate = Certificate(settings, settings.self_member.host, instance.server.reload)
         self._history = History(settings.volume, instance.failovers, instance.decisions)
         self._dead_walsenders = DeadWalsenders(settings)
         self._reaper = Reaper()
-        self._stayed = False
-        self._ours = threading.Event()
+        self._awaited_scale_down = False
+        self._owns_volume = threading.Event()
         """Set when this agent holds the volume's lock and has read the vote record."""
 
     def run(self) -> int:
         """Serve until SIGTERM, and return the exit code."""
         settings, instance = self._settings, self._instance
         logging.getLogger("ha").addHandler(instance.decisions)
-        for each in self._beside():
+        for each in self._background_tasks():
             each.start()
         render_config(settings)
         serve(
@@ -116,19 +119,19 @@ class Agent:
         instance.voter.recall(empty=instance.volume.empty)
         instance.backups.archiving.prepare()
         self._names.start()
-        self._ours.set()
+        self._owns_volume.set()
         while not instance.ending.is_set():
-            self._round()
-        self._leave()
+            self._run_once()
+        self._shut_down()
         self._history.close()
         return 0
 
-    def _beside(self) -> list[Every]:
+    def _background_tasks(self) -> list[Every]:
         """Return every periodic task with its period in seconds.
 
         Only `Names`, which resolves members, is not listed.
         """
-        instance, ours, began = self._instance, self._ours, self._instance.actions.began
+        instance, owns_volume, began = self._instance, self._owns_volume, self._instance.actions.began
         settings, voter, server, peers = self._settings, instance.voter, instance.server, instance.peers
         actions, databases, backups = instance.actions, instance.databases, instance.backups
         sampler, slots, pace = actions.sampler, actions.logical_slots, instance.pace
@@ -138,15 +141,18 @@ class Agent:
             actions.parameters, voter, server, sampler, actions.admission, actions.altered
         )
         for_backups = [
-            Every("archive", 0.5, backups.archiving.tick, after=ours, pace=pace),
-            Every("backup", 2.0, backups.tick, after=ours),
+            Every("archive", 0.5, backups.archiving.tick, after=owns_volume, pace=pace),
+            Every("backup", 2.0, backups.tick, after=owns_volume),
             Every("wal_switch", 1.0, WalSwitch(settings, voter, server, sampler).visit, after=began),
         ]
         for_members = [
-            Every("presence", 1.0, self._presence.note, after=ours, pace=pace, calm_s=5.0),
-            Every("resizing", 1.0, instance.resizing.visit, after=began),
+            Every("presence", 1.0, self._absence.update, after=owns_volume, pace=pace, calm_s=5.0),
+            Every("resizing", 1.0, instance.resizing.run_once, after=began),
             Every(
-                "non_members", 1.0, NonMembers(instance.wanted, instance.status, server).visit, after=began
+                "non_members",
+                1.0,
+                NonVotingInstances(instance.wanted, instance.status, server).sync,
+                after=began,
             ),
         ]
         return [
@@ -154,30 +160,34 @@ class Agent:
             Every("sampler", 0.25, sampler.sample, pace=pace),
             # These run in separate threads, so that a hung disk does not look like a hung PostgreSQL.
             Every("room", 1.0, sampler.gauge),
-            Every("write_check", 0.5, self._check_disk, after=ours, pace=pace, calm_s=60.0),
+            Every("write_check", 0.5, self._check_disk, after=owns_volume, pace=pace, calm_s=60.0),
             *(
                 Every(
                     f"ask-{name}",
                     PERIOD_S,
-                    partial(peers.look, settings.member(name)),
-                    after=ours,
+                    partial(peers.poll, settings.member(name)),
+                    after=owns_volume,
                     sooner=now,
                 )
-                for name, now in peers.hurried.items()
+                for name, now in peers.poll_events.items()
             ),
             Every("recovery", 1.0, self._watch_recovery, after=began, pace=pace, calm_s=60.0),
-            Every("prober", 0.25, self._probe, after=ours, pace=pace, calm_s=CALM_POLL_S),
+            Every("prober", 0.25, self._probe, after=owns_volume, pace=pace, calm_s=CALM_POLL_S),
             Every("fence", 0.25, self._primary.kill_if_deposed, after=began, pace=pace, calm_s=60.0),
-            Every("login", 1.0, actions.login_check.check, after=ours, sooner=actions.login_check.is_due),
-            Every("failovers", ASK_EVERY_S, lambda: instance.failovers.ask(voter.peers), after=ours),
+            Every(
+                "login", 1.0, actions.login_check.check, after=owns_volume, sooner=actions.login_check.is_due
+            ),
+            Every(
+                "failovers", FETCH_EVERY_S, lambda: instance.failovers.fetch(voter.peers), after=owns_volume
+            ),
             Every("certificate", 5.0, self._certificate.look),
-            Every("history", 1.0, self._history.keep, after=ours, again_s=30.0),
-            Every("vanished", 10.0, vanished.look, after=ours),
+            Every("history", 1.0, self._history.save, after=owns_volume, again_s=30.0),
+            Every("vanished", 10.0, vanished.look, after=owns_volume),
             # Standbys may wait for a password that their primary does not know yet.
-            Every("databases", 1.0, self._maintenance.keep_databases, after=ours, again_s=5.0),
-            Every("declared", 5.0, databases.ask, after=ours, sooner=databases.begins),
-            Every("repmgr", 5.0, self._maintenance.keep_repmgr, after=ours),
-            Every("statistics", 5.0, Statistics(server, instance.status).visit, after=ours),
+            Every("databases", 1.0, self._maintenance.keep_databases, after=owns_volume, again_s=5.0),
+            Every("declared", 5.0, databases.ask, after=owns_volume, sooner=databases.begins),
+            Every("repmgr", 5.0, self._maintenance.keep_repmgr, after=owns_volume),
+            Every("statistics", 5.0, Statistics(server, instance.status).visit, after=owns_volume),
             Every("upkeep", 1.0, Upkeep(voter, server, sampler, actions.altered).visit, after=began),
             Every("parameters", 1.0, follow.visit, after=began),
             Every(
@@ -191,13 +201,13 @@ class Agent:
         ]
 
     def _probe(self) -> None:
-        """Poll a primary's replication, and terminate the walsenders of standbys that are down."""
+        """Poll the primary's replication progress, and terminate the walsenders of standbys that are down."""
         prober = self._instance.actions.prober
         prober.probe()
         self._dead_walsenders.terminate(prober.walsenders, self._instance.peers.ask_all())
 
     def _watch_recovery(self) -> float | None:
-        """Wake a standby's loop when its walreceiver exits, or its startup process, as after a promotion by hand."""
+        """Wake a standby's loop when its walreceiver or its startup process exits, as after a manual promotion."""
         instance = self._instance
         me = instance.actions.status()
         replayer = startup_process() if me.in_recovery else None
@@ -212,65 +222,70 @@ class Agent:
         return 0.0
 
     def _check_disk(self) -> None:
-        """Check this standby's own disk while its primary reports no progress."""
-        if self._instance.watcher.sight.state is PrimaryState.ALONE:
+        """Test this standby's own disk while the primary reports no progress, to learn which of them is stalled."""
+        if self._instance.watcher.observation.state is PrimaryState.NO_PROGRESS:
             self._instance.write_check.run()
 
     def end(self, received: signal.Signals) -> None:
-        """Handle SIGTERM: leave the loop; a primary hands over first."""
+        """Handle SIGTERM by ending the main loop. A primary then runs a switchover before it exits."""
         log.info("signal %s: stopping", received.name)
         self._instance.pace.alert()
         try:
             if FEWEST <= self._settings.self_member.ordinal < MOST_MEMBERS:
-                self._stay()
+                self._await_scale_down()
         finally:
             self._instance.ending.set()
             self._instance.wake.set()
 
-    def _stay(self) -> None:
-        """Keep serving until five members have become three (rule 21); Kubernetes ends both pods at once."""
-        instance, deadline = self._instance, time.monotonic() + STAY_S
+    def _await_scale_down(self) -> None:
+        """Keep running until a scale-down from five to three voting instances is complete (failover.md, rule 21).
+
+        Kubernetes terminates both removed pods at once, while the quorum of five still needs them.
+        """
+        instance, deadline = self._instance, time.monotonic() + SCALE_DOWN_S
         instance.declared.look()
         ordinal = self._settings.self_member.ordinal
         while is_needed(ordinal, len(instance.wanted().members), instance.status(), instance.peers.ask()):
             if time.monotonic() > deadline:
-                return log.warning("leaving, although no primary does without this member yet")
-            self._stayed = True
+                return log.warning(
+                    "exiting, although the scale-down is not complete and this instance is still needed"
+                )
+            self._awaited_scale_down = True
             time.sleep(TICK_S)
         return None
 
-    def _needed_by(self) -> Answers:
-        """Return the answers of the members whose absence obliges this one to stay."""
+    def _other_voters(self) -> Answers:
+        """Return the statuses of the other voting instances, if this one votes: it must stay up while one is down."""
         instance = self._instance
-        return instance.of_members(instance.peers.ask()) if instance.voter.is_member else {}
+        return instance.of_voters(instance.peers.ask()) if instance.voter.is_member else {}
 
-    def _round(self) -> None:
+    def _run_once(self) -> None:
         instance = self._instance
-        instance.heart.beat()
+        instance.heartbeat.beat()
         instance.wake.clear()
-        instance.rest_s = TICK_S
+        instance.sleep_s = TICK_S
         try:
             self._tick()
         except (CommandFailed, psycopg2.Error, RuntimeError, OSError) as error:
-            log.error("tick failed, tried again: %s", str(error).strip())
+            log.error("tick failed, will retry: %s", str(error).strip())
         self._reaper.scan(instance.server.pids | self._maintenance.pids | self._watchdog.pids)
         if instance.ending.is_set() or not is_steady(instance.status()):
             instance.pace.alert()
-        instance.wake.wait(instance.pace.pause_s(instance.rest_s))
+        instance.wake.wait(instance.pace.pause_s(instance.sleep_s))
 
     def _tick(self) -> None:
         instance = self._instance
-        self._follow_numbers()
+        self._update_cluster_size()
         if not instance.server.running:
             return self._startup.tick()
         self._startup.runs()
         instance.campaign.close_unclaimed()
-        # That may have waited for the vote's lock: what `_follow_numbers` read before it is too old to decide by.
+        # Read the statuses again: the call above may have waited for the vote lock, so earlier ones are stale.
         answers = instance.peers.ask()
         return self._primary.tick(answers) if instance.actions.primary else self._standby.tick(answers)
 
-    def _follow_numbers(self) -> None:
-        """Choose which instances to poll, and with how many members PostgreSQL is to start."""
+    def _update_cluster_size(self) -> None:
+        """Update which instances to poll, and the number of voting instances that PostgreSQL starts with next."""
         instance, me = self._instance, self._instance.status()
         instance.peers.extend(len(instance.wanted().members), me.memory, me.lsn)
         answers = instance.peers.ask()
@@ -282,7 +297,7 @@ class Agent:
                     self._compare_with(one)
 
     def _compare_with(self, primary: NodeStatus) -> None:
-        """Disown record and data if they are of another cluster than this primary's; else record its lineage."""
+        """Discard the vote record and data if they are from another cluster; else copy this primary's lineage."""
         instance, voter = self._instance, self._instance.voter
         with voter.alone():
             me = instance.status()
@@ -301,59 +316,59 @@ class Agent:
             ):
                 voter.keep(replace(me.memory, lineage=me.memory.lineage or primary.memory.lineage))
 
-    def _leave(self) -> None:
-        """Stop PostgreSQL for the pod's end. A primary first hands over, and votes until another member leads."""
+    def _shut_down(self) -> None:
+        """Stop PostgreSQL as the pod terminates. A primary first switches over, and votes for its successor."""
         actions = self._instance.actions
         self._maintenance.stop()
         if actions.primary:
-            handing = threading.Thread(target=self._hand_over, name="handoff", daemon=True)
-            handing.start()
+            switching = threading.Thread(target=self._switch_over, name="handoff", daemon=True)
+            switching.start()
             deadline = time.monotonic() + LEAVE_WITHIN_S
-            while handing.is_alive() or (time.monotonic() < deadline and not self._is_led_elsewhere()):
-                self._round()
+            while switching.is_alive() or (time.monotonic() < deadline and not self._has_successor()):
+                self._run_once()
             deadline = time.monotonic() + SERVED_WITHIN_S
-            while time.monotonic() < deadline and not self._is_led_elsewhere(confirmed=True):
-                self._round()
+            while time.monotonic() < deadline and not self._has_successor(confirmed=True):
+                self._run_once()
         with self._instance.voter.alone():
-            actions.stop("the pod is ending")
-        if self._stayed and not self._instance.voter.is_member:
+            actions.stop("the pod is terminating")
+        if self._awaited_scale_down and not self._instance.voter.is_member:
             time.sleep(LINGER_S)
 
-    def _hand_over(self) -> None:
-        """Run a switchover, and repeat it for a while as long as this instance stays primary."""
+    def _switch_over(self) -> None:
+        """Run a switchover, and retry it for a few seconds while this instance is still primary."""
         deadline, logged = time.monotonic() + STANDBY_WITHIN_S, ""
         while self._instance.actions.primary:
             try:
                 why = self._instance.switchover.run().why
             except (CommandFailed, OSError) as error:
-                return log.error("the handoff failed: %s", error)
+                return log.error("the switchover failed: %s", error)
             if why != logged:
-                log.info("leaving: %s", why)
+                log.info("switchover before shutdown: %s", why)
             logged = why
             if time.monotonic() > deadline:
                 return None
-            time.sleep(STANDBY_AGAIN_S)
+            time.sleep(SWITCHOVER_RETRY_S)
         return None
 
-    def _is_led_elsewhere(self, *, confirmed: bool = False) -> bool:
-        """Return whether a peer leads; with `confirmed`, also whether its standbys confirm."""
+    def _has_successor(self, *, confirmed: bool = False) -> bool:
+        """Return whether another instance is primary; with `confirmed`, also whether its standbys acknowledge."""
         primary = leader_of(self._instance.peers.ask())
         return primary is not None and (not confirmed or is_confirmed(primary, self._settings.sync_standbys))
 
-    def _to_watch(self) -> int:
-        """Return the pid of the postmaster that the watchdog is to end should this agent hang."""
+    def _watched_pid(self) -> int:
+        """Return the pid of the postmaster that the watchdog must stop if this agent hangs; NO_PID on a standby."""
         instance = self._instance
         return next(iter(instance.server.pids), NO_PID) if instance.actions.primary else NO_PID
 
     def _take_lock(self) -> None:
         instance = self._instance
         while not instance.ending.is_set():
-            instance.heart.beat()
+            instance.heartbeat.beat()
             try:
                 return instance.volume.lock()
             except VolumeBusy as error:
                 instance.actions.sampler.idle("stopped", str(error))
-                log.warning("%s; waiting for it to end", error)
+                log.warning("%s; waiting for it to exit", error)
                 instance.ending.wait(BUSY_RETRY_S)
 
 

@@ -1,4 +1,4 @@
-"""What the agent answers over HTTP: probes for the kubelet, status and votes for peers, hooks for repmgrd."""
+"""The agent's HTTP API: probes, metrics, status and votes for other agents, `ha` commands and repmgrd's hooks."""
 
 from __future__ import annotations
 
@@ -31,20 +31,20 @@ from ha.quorum.next_action import may_take_over
 from ha.quorum.record import NEVER, Epoch, Record
 from ha.quorum.vote import answer_to_json, request_from_json
 
-__all__ = ["families", "lead_unlocked", "readiness", "routes"]
+__all__ = ["families", "force_promotion", "readiness", "routes"]
 
 log = logging.getLogger("ha.node")
 HEARTBEAT_LIMIT_S = 20.0
-"""The loop beats at every tick and inside every long command; 20 s is beyond any single blocking call in it."""
+"""The loop sends a heartbeat at every tick and during long commands. No single blocking call takes 20 s."""
 DISK_LIMIT_S = 300.0
 """The limit while the agent waits for its disk, as when it writes the vote record during a checkpoint."""
 FOLLOW_S = 12.0
-"""repmgrd's standby_follow_timeout (15 s) is longer: the loop turns to a new primary in its next ticks."""
+"""How long POST /follow waits for the loop to follow the new primary; below repmgrd's standby_follow_timeout (15 s)."""
 POLL_S = 0.2
 
 
 def readiness(status: NodeStatus) -> Answer:
-    """Ready means a primary that leads, or a standby that streams: a rollout may then go on to the next pod."""
+    """Report ready for a fully promoted primary or a streaming standby. A rollout may then go on to the next pod."""
     if status.role == "standby" and status.damage:
         return Answer(503, f"it cannot open its databases: {status.damage}")
     if (status.role == "primary" and status.leads is not None) or (
@@ -55,7 +55,7 @@ def readiness(status: NodeStatus) -> Answer:
 
 
 def routes(instance: Instance) -> list[Route]:
-    """The endpoints of one agent, and which token each wants."""
+    """Return the agent's routes, each with the token that it requires."""
     api = Endpoints(instance)
     reads = Accepted(instance.settings.secrets, "read_token")
     orders = Accepted(instance.settings.secrets, "peer_token")
@@ -86,7 +86,7 @@ class Endpoints:
 
     def __init__(self, instance: Instance) -> None:
         self._instance = instance
-        self._scraped = registry(
+        self._registry = registry(
             lambda: chain(
                 families(
                     instance.status(),
@@ -100,24 +100,24 @@ class Endpoints:
         )
 
     def live(self, _: Any) -> Answer:
-        """Whether the loop goes on; else the kubelet restarts the container."""
-        age = self._instance.heart.age_s
+        """Liveness probe: fail if the main loop hangs, so that the kubelet restarts the container."""
+        age = self._instance.heartbeat.age_s
         # A restart would not speed up a slow disk, and would cost a crash recovery on it.
         if age < HEARTBEAT_LIMIT_S or (age < DISK_LIMIT_S and agent_waits_for_disk()):
             return Answer(200, "alive")
-        return Answer(503, f"the loop stands still for {age:.0f} s")
+        return Answer(503, f"the main loop has been stuck for {age:.0f} s")
 
     def ready(self, _: Any) -> Answer:
-        """Whether it serves as what it is; a rollout then goes on to the next pod."""
+        """Readiness probe: succeed if this instance works as primary or standby, and a rollout may continue."""
         if self._instance.ending.is_set():
-            return Answer(503, "the pod is ending")
+            return Answer(503, "the pod is terminating")
         if self._instance.actions.parameters.blocks_rollout:
             return Answer(503, self._instance.actions.parameters.unmet)
         return readiness(self._instance.status())
 
     def status(self, _: Any) -> Answer:
-        """What this instance says of itself."""
-        # What is not in a NodeStatus is for people: agents leave it alone, those of earlier releases too.
+        """Return this instance's status."""
+        # These extra keys are for `ha status` and the pooler agents. Instance agents of any release ignore them.
         wanted = self._instance.wanted()
         more = {
             "wanted": {"members": len(wanted.members), "readers": wanted.readers},
@@ -130,38 +130,38 @@ class Endpoints:
         return Answer(200, self._instance.status().to_json() | more)
 
     def failovers(self, _: Any) -> Answer:
-        """The last ones of the cluster, whoever won them."""
-        # Not in /status, which every agent reads all the time.
+        """Return the cluster's recent failovers, whichever instance won them."""
+        # This is separate from /status to keep that small: every agent polls it all the time.
         return Answer(200, self._instance.failovers.to_json())
 
     def decisions(self, _: Any) -> Answer:
-        """The last ones of this agent, and of those before it on this volume."""
+        """Return the recent decisions of this agent, and of earlier agent processes on this volume."""
         return Answer(200, self._instance.decisions.to_json())
 
     def metrics(self, _: Any) -> Answer:
-        """The same for Prometheus."""
-        return metrics_text(self._scraped)
+        """Return the Prometheus metrics."""
+        return metrics_text(self._registry)
 
     def vote(self, body: Any) -> Answer:
-        """A candidate asks for this vote."""
+        """Answer a candidate's vote request."""
         try:
             request = request_from_json(body)
         except ValueError as error:
             return Answer(400, str(error))
-        self._instance.heart.beat()
+        self._instance.heartbeat.beat()
         answer = self._instance.vote_handler.vote(request)
         self._instance.wake.set()
         return Answer(200, answer_to_json(answer))
 
     def wake(self, _: Any) -> Answer:
-        """There is news: look at all others now."""
-        self._instance.peers.hurry()
-        return Answer(202, "looking")
+        """Poll all other instances now. Agents call this after a promotion, or when the primary has failed."""
+        self._instance.peers.poll_now()
+        return Answer(202, "polling")
 
     def stand(self, body: Any) -> Answer:
-        """A primary that hands over wants this standby to succeed it."""
+        """Start an election, because the primary has chosen this standby as the target of a switchover."""
         if not isinstance(body, dict) or not isinstance(body.get("handoff"), int):
-            return Answer(400, "handoff must be the epoch of the primary that hands over")
+            return Answer(400, "handoff must be the epoch of the primary that requests the switchover")
         self._instance.pace.alert()
         handoff, checkpoint = Epoch(body["handoff"]), body.get("checkpoint", 0)
         if not isinstance(checkpoint, int):
@@ -172,46 +172,53 @@ class Endpoints:
         if members not in (None, 3, 5) or not isinstance(above, int):
             return Answer(400, "members must be 3 or 5, and above an epoch")
         if not may_take_over(self._instance.voter.memory, handoff):
-            return Answer(200, {"led": None, "why": f"this node does not follow {handoff}"})
-        if not self._instance.actions.sampler.replays(checkpoint, self._instance.heart.beat):
-            return Answer(200, {"led": None, "why": "this node does not hold the shutdown checkpoint"})
-        outcome = _tried(
+            return Answer(
+                200, {"led": None, "why": f"this instance does not follow the primary of epoch {handoff}"}
+            )
+        if not self._instance.actions.sampler.replays(checkpoint, self._instance.heartbeat.beat):
+            return Answer(200, {"led": None, "why": "this instance does not have the shutdown checkpoint"})
+        outcome = _result_or_error(
             lambda: self._instance.campaign.run(
-                f"the primary of {handoff} hands over", (Epoch(above),), handoff, members=members
+                f"switchover requested by the primary of epoch {handoff}",
+                (Epoch(above),),
+                handoff,
+                members=members,
             )
         )
         self._instance.wake.set()
         return Answer(200, {"led": outcome.epoch, "why": outcome.why})
 
     def validate(self, _: Any) -> Answer:
-        """repmgrd wants to promote: win a vote first."""
+        """Handle repmgrd's failover_validation_command: allow the promotion only if this instance wins an election."""
         if (epoch := self._instance.watcher.assured) is not None:
-            return Answer(409, f"the primary of {epoch} says that its standbys confirm")
+            return Answer(409, f"the primary of epoch {epoch} reports that replication makes progress")
         if is_repmgrd_mistaken(
-            sight := self._instance.watcher.sight, followed := self._instance.voter.following
+            observation := self._instance.watcher.observation, followed := self._instance.voter.following
         ):
-            return Answer(409, f"this node follows {followed}: {sight.state.value}")
+            return Answer(409, f"this instance follows epoch {followed}: {observation.state.value}")
         if (room := self._instance.status().room) is not None and room.is_full:
-            return Answer(409, "the volume of this node is full")
+            return Answer(409, "the volume of this instance is full")
         if (
             left := self._instance.back_off.left_s(self._instance.voter.memory, self._instance.peers.ask())
         ) > 0:
-            return Answer(409, f"another member stands; this one may again in {left:.1f} s")
-        outcome = _tried(lambda: self._instance.campaign.win("repmgrd misses its primary"))
+            return Answer(409, f"another election is running; this instance may start one in {left:.1f} s")
+        outcome = _result_or_error(
+            lambda: self._instance.campaign.win("repmgrd has lost contact with the primary")
+        )
         return Answer(409 if outcome.epoch is None else 200, outcome.why)
 
     def promote(self, _: Any) -> Answer:
-        """repmgrd's promote_command, after `validate`."""
+        """Handle repmgrd's promote_command: promote with the epoch that `validate` has won."""
         if self._instance.actions.primary:
-            return Answer(200, "this node is primary already")
+            return Answer(200, "this instance is primary already")
         won = self._instance.campaign.won()
         if won is None:
-            return Answer(409, "this node has not won a vote that repmgrd asked for")
-        outcome = _tried(lambda: self._instance.campaign.lead(won))
+            return Answer(409, "this instance has not won an election for repmgrd")
+        outcome = _result_or_error(lambda: self._instance.campaign.lead(won))
         return Answer(409 if outcome.epoch is None else 200, outcome.why)
 
     def follow(self, body: Any) -> Answer:
-        """repmgrd's follow_command: wait until the loop has turned to that primary."""
+        """Handle repmgrd's follow_command: wait until the main loop follows that primary."""
         primary = next(
             (
                 m
@@ -235,71 +242,71 @@ class Endpoints:
                 return Answer(200, f"following {primary.name}")
             time.sleep(POLL_S)
         return Answer(
-            409, f"this node does not follow {primary.name}: it leads nothing newer than what this one knows"
+            409, f"this instance does not follow {primary.name}: it is not the primary of a newer epoch"
         )
 
     def switchover(self, body: Any) -> Answer:
-        """`ha switchover`: hand this primary's role over."""
+        """Handle `ha switchover` on the primary."""
         wanted = body.get("to") if isinstance(body, dict) else None
-        outcome = _tried(lambda: self._instance.switchover.run(wanted))
+        outcome = _result_or_error(lambda: self._instance.switchover.run(wanted))
         self._instance.wake.set()
         return Answer(409 if outcome.epoch is None else 200, outcome.why)
 
     def unlock(self, body: Any) -> Answer:
-        """`ha unlock`: lead with fewer votes than are needed."""
+        """Handle `ha unlock`: become primary without a quorum."""
         voters = body.get("voters") if isinstance(body, dict) else None
         if not isinstance(voters, list):
-            return Answer(400, "voters must be the ordinals of the members that can vote")
+            return Answer(400, "voters must be the ordinals of the instances that can vote")
         without = [str(name) for name in body.get("without", ())]
-        outcome = _tried(lambda: lead_unlocked(self._instance, voters, without))
+        outcome = _result_or_error(lambda: force_promotion(self._instance, voters, without))
         self._instance.wake.set()
         return Answer(409 if outcome.epoch is None else 200, outcome.why)
 
     def backup(self, body: Any) -> Answer:
-        """`ha backup`: make one now."""
+        """Handle `ha backup`: start a backup now."""
         kind = body.get("type") if isinstance(body, dict) else None
         if kind not in KINDS:
             return Answer(400, f"type must be {' or '.join(KINDS)}")
         why = self._instance.backups.want(kind)
-        return Answer(409, why) if why else Answer(202, f"{self._instance.settings.me} makes a backup")
+        return Answer(409, why) if why else Answer(202, f"{self._instance.settings.me} is taking a backup")
 
     def proven(self, body: Any) -> Answer:
-        """A restore was tried, and all was there."""
+        """Record a successful restore test (`ha prove`)."""
         try:
             lineage, behind_s, took_s = str(body["lineage"]), int(body["behind_s"]), int(body["took_s"])
         except (KeyError, TypeError, ValueError):
-            return Answer(400, "lineage, behind_s and took_s say how it went")
+            return Answer(400, "lineage, behind_s and took_s are required")
         if self._instance.backups.archiving.term is None:
-            return Answer(409, "this node is not primary")
+            return Answer(409, "this instance is not primary")
         try:
             self._instance.backups.prove(lineage, behind_s, took_s)
         except psycopg2.Error as error:
             return Answer(500, str(error).strip())
-        return Answer(200, "noted")
+        return Answer(200, "recorded")
 
     def restore(self, body: Any) -> Answer:
-        """`ha restore`: one step of it."""
+        """Run one step of `ha restore` on this instance."""
         order = body if isinstance(body, dict) else {}
-        resetting, why = self._instance.resetting, None
+        in_place_restore, why = self._instance.in_place_restore, None
         try:
             match order.get("step"):
                 case "stop" if self._instance.settings.backup.on:
-                    resetting.stop()
+                    in_place_restore.stop()
                 case "release":
-                    resetting.release()
+                    in_place_restore.release()
                 case "begin":
-                    why = resetting.begin(RecoveryTarget(str(order["lineage"]), str(order["at"])))
+                    why = in_place_restore.begin(RecoveryTarget(str(order["lineage"]), str(order["at"])))
                 case "done":
-                    resetting.forget()
+                    in_place_restore.forget()
                 case _:
-                    return Answer(400, "there is no such step, or the settings say `backup: {kind: none}`")
+                    return Answer(400, "unknown step, or backups are disabled (`backup: {kind: none}`)")
         except (KeyError, OSError) as error:
             return Answer(500, f"{type(error).__name__}: {error}")
         self._instance.wake.set()
         return Answer(409, why) if why else Answer(200, "done")
 
 
-def _tried(attempt: Any) -> ElectionResult:
+def _result_or_error(attempt: Any) -> ElectionResult:
     try:
         outcome: ElectionResult = attempt()
     except (CommandFailed, psycopg2.Error, RuntimeError, OSError) as error:
@@ -307,10 +314,11 @@ def _tried(attempt: Any) -> ElectionResult:
     return outcome
 
 
-def lead_unlocked(instance: Instance, voters: list[int], without: Collection[str] = ()) -> ElectionResult:
-    """Promote this instance with the votes of `voters`, if they still are all there are but for those given up.
+def force_promotion(instance: Instance, voters: list[int], without: Collection[str] = ()) -> ElectionResult:
+    """Promote this instance without a quorum, if `voters` are still exactly the instances that can vote.
 
-    Raises CommandFailed and psycopg2.Error from the promotion.
+    without: instances that the operator has declared failed. Raises CommandFailed and psycopg2.Error from the
+    promotion.
     """
     answers = instance.peers.ask()
     decided = decide_unlock(
@@ -323,39 +331,53 @@ def lead_unlocked(instance: Instance, voters: list[int], without: Collection[str
         return ElectionResult(None, decided)
     if list(decided.voters) != voters:
         now = ", ".join(instance.settings.member_at(ordinal).name for ordinal in decided.voters)
-        return ElectionResult(None, f"the members that can vote are now {now}; look again")
-    log.warning("decision unlock: an operator wants this node to lead with the votes of ordinals %s", voters)
-    return instance.campaign.run("an operator said so", epochs_seen(answers), forced=len(voters))
+        return ElectionResult(None, f"the instances that can vote are now {now}; run the command again")
+    log.warning(
+        "decision unlock: an operator forces this instance's promotion with the votes of ordinals %s", voters
+    )
+    return instance.campaign.run("forced by `ha unlock`", epochs_seen(answers), forced=len(voters))
 
 
 def families(
     me: NodeStatus, phases: Mapping[str, float], epoch: Epoch | None, undone: Sequence[str] = ()
 ) -> Iterator[Metric]:
-    """The status for Prometheus; `phases`: seconds of the failover to `epoch`, `undone`: as `Databases` says."""
-    role = GaugeMetricFamily(f"{PREFIX}role", "1 for the role this node has now.", labels=["role"])
+    """Yield the instance's metrics.
+
+    phases: the duration of each phase of the failover to `epoch`. undone: one message for each declared database, role
+    or extension that could not be applied.
+    """
+    role = GaugeMetricFamily(f"{PREFIX}role", "1 for the instance's current role.", labels=["role"])
     for name in ROLES:
         role.add_metric([name], name == me.role)
     yield role
     led = me.leads if me.leads is not None else me.following
-    yield _one("epoch", "The epoch it leads or follows, -1 for neither.", NEVER if led is None else led)
-    yield _one("timeline", "PostgreSQL's timeline.", me.timeline)
-    yield _one("lsn_bytes", "Flushed, or of a standby replayed, up to this LSN.", me.lsn)
-    yield _one("streaming", "1 while a walreceiver is connected.", me.streaming)
-    yield _one("confirming_standbys", "Standbys that acknowledge commits and advance.", me.confirming)
-    yield _one(
+    yield _gauge(
+        "epoch",
+        "The epoch (election number) of the primary that it is or follows; -1 for none.",
+        NEVER if led is None else led,
+    )
+    yield _gauge("timeline", "PostgreSQL's timeline.", me.timeline)
+    yield _gauge("lsn_bytes", "The flushed LSN on a primary, the replayed LSN on a standby.", me.lsn)
+    yield _gauge("streaming", "1 while a walreceiver is connected.", me.streaming)
+    yield _gauge("confirming_standbys", "Standbys that acknowledge commits and make progress.", me.confirming)
+    yield _gauge(
         "login_seconds", "How long a new login takes, or how long the pending one has taken.", me.login_s
     )
-    yield _one("damaged", "1 while this instance cannot open its databases.", bool(me.damage))
+    yield _gauge("damaged", "1 while this instance cannot open its databases.", bool(me.damage))
     if me.room is not None:
-        yield _one("volume_free_bytes", "What may still be written to its volume.", me.room.free)
-        yield _one("volume_size_bytes", "The size of its volume's file system.", me.room.size)
+        yield _gauge("volume_free_bytes", "Free space on the data volume.", me.room.free)
+        yield _gauge("volume_size_bytes", "Size of the data volume's file system.", me.room.size)
     held = len(me.memory.holds) if isinstance(me.memory, Record) else -1
-    yield _one(
-        "open_holds", "Epochs this node voted for that may still be led; -1: its record is lost.", held
+    yield _gauge(
+        "open_holds",
+        "Undecided elections that this instance has voted in; -1 if its vote record is lost.",
+        held,
     )
-    lag = GaugeMetricFamily(f"{PREFIX}replica_lag_bytes", "WAL not yet replayed there.", labels=["node"])
+    lag = GaugeMetricFamily(
+        f"{PREFIX}replica_lag_bytes", "WAL that the standby has not replayed yet.", labels=["node"]
+    )
     sync = GaugeMetricFamily(
-        f"{PREFIX}replica_sync", "1 while it may confirm commits.", labels=["node", "state"]
+        f"{PREFIX}replica_sync", "1 while the standby is a synchronous standby.", labels=["node", "state"]
     )
     for replica in me.replicas:
         lag.add_metric([replica.name], replica.lag_bytes)
@@ -363,22 +385,22 @@ def families(
     yield lag
     yield sync
     missing = GaugeMetricFamily(
-        f"{PREFIX}undone", "1 for what the settings say and could not be done.", labels=["what"]
+        f"{PREFIX}undone", "1 for each configured item that could not be applied.", labels=["what"]
     )
-    for sentence in undone:
-        missing.add_metric([sentence], 1)
+    for message in undone:
+        missing.add_metric([message], 1)
     yield missing
     if epoch is not None:
         took = GaugeMetricFamily(
             f"{PREFIX}failover_phase_seconds",
-            "What each phase of the last failover that this node won took.",
+            "Duration of each phase of the last failover that this instance won.",
             labels=["phase"],
         )
         for name, seconds in phases.items():
             took.add_metric([name], seconds)
         yield took
-        yield _one("failover_epoch", "The epoch that failover began.", epoch)
+        yield _gauge("failover_epoch", "The epoch of the last failover that this instance won.", epoch)
 
 
-def _one(name: str, help_text: str, value: float) -> Metric:
+def _gauge(name: str, help_text: str, value: float) -> Metric:
     return GaugeMetricFamily(f"{PREFIX}{name}", help_text, value=float(value))

@@ -1,4 +1,4 @@
-"""A primary archives what it has written up to now, and nobody waits for ever for one that cannot."""
+"""Waiting for the primary to archive its current WAL, and giving up when it cannot."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from ha.backup import catch_up as tested
-from ha.backup.catch_up import catch_up, waiting
+from ha.backup.catch_up import catch_up, unarchived_segments
 from ha.base.settings import Settings
 from ha.net.http import ConnectionFailed, Response
 from ha.postgres.wal.wal_names import Segment
@@ -28,19 +28,19 @@ def status(archived: int, *, broken: bool = False, error: str = "") -> dict[str,
         (status(7), 0),
         (status(9), 0),
         (status(0), 7),
-        (status(5, broken=True), "WAL was lost before it was archived, and the next backup is not made yet"),
-        ({"name": "postgres-2", "leads": None}, "postgres-2 is not primary any more"),
+        (status(5, broken=True), "WAL was lost before it was archived, and no backup has been taken since"),
+        ({"name": "postgres-2", "leads": None}, "postgres-2 is no longer primary"),
     ],
 )
-def test_what_is_not_archived_yet(primary: dict[str, Any], left: int | str) -> None:
-    assert waiting(primary, 7) == left
+def test_the_number_of_unarchived_segments(primary: dict[str, Any], left: int | str) -> None:
+    assert unarchived_segments(primary, 7) == left
 
 
 class Session:
-    """Of the primary, whose WAL ends within segment 7."""
+    """A fake session with the primary, whose WAL ends in segment 7."""
 
     def __init__(self) -> None:
-        self.said: list[str] = []
+        self.statements: list[str] = []
 
     def cursor(self) -> Session:
         return self
@@ -53,7 +53,7 @@ class Session:
     def close(self) -> None: ...
 
     def execute(self, sql: str) -> None:
-        self.said.append(sql)
+        self.statements.append(sql)
 
     def fetchall(self) -> list[tuple[str]]:
         return [("0/8000000",)]
@@ -68,35 +68,35 @@ def session(monkeypatch: pytest.MonkeyPatch) -> Session:
     return found
 
 
-def answer(monkeypatch: pytest.MonkeyPatch, looks: Iterator[dict[str, Any] | None]) -> None:
+def answer(monkeypatch: pytest.MonkeyPatch, statuses: Iterator[dict[str, Any] | None]) -> None:
     def call(*_: object) -> Response:
-        if (look := next(looks)) is None:
+        if (status_or_none := next(statuses)) is None:
             raise ConnectionFailed
-        return Response(200, json.dumps(look))
+        return Response(200, json.dumps(status_or_none))
 
     monkeypatch.setattr(tested, "call", call)
 
 
-def test_it_waits_until_the_end_is_archived(
+def test_catch_up_waits_until_the_last_segment_is_archived(
     settings: Settings, session: Session, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     answer(monkeypatch, iter([status(5), None, status(6), status(7)]))
     assert catch_up(settings, "postgres-2") == ""
-    assert ["heartbeat" in session.said[0], "pg_switch_wal" in session.said[1]] == [True, True]
+    assert ["heartbeat" in session.statements[0], "pg_switch_wal" in session.statements[1]] == [True, True]
 
 
-def test_it_waits_as_long_as_there_is_progress_and_then_says_why(
+def test_catch_up_waits_while_there_is_progress_and_then_returns_the_error(
     settings: Settings, session: Session, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    slow = (status(each // 50, error="the store is full") for each in [*range(50, 300), *[300] * 500])
+    slow = (status(each // 50, error="the repository is full") for each in [*range(50, 300), *[300] * 500])
     answer(monkeypatch, slow)
-    assert catch_up(settings, "postgres-2", stalled_s=60) == "the store is full"
+    assert catch_up(settings, "postgres-2", stalled_s=60) == "the repository is full"
     assert len(list(slow)) > 400
 
 
-def test_a_primary_that_has_gone_holds_nobody_for_ever(
+def test_catch_up_gives_up_on_an_unreachable_primary(
     settings: Settings, session: Session, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     answer(monkeypatch, itertools.repeat(None))
-    assert catch_up(settings, "postgres-2") == "postgres-2 does not answer (ConnectionFailed)"
-    assert catch_up(settings, None) == "no node says that it is primary"
+    assert catch_up(settings, "postgres-2") == "postgres-2 does not respond (ConnectionFailed)"
+    assert catch_up(settings, None) == "no instance is primary"

@@ -1,4 +1,4 @@
-"""The Job `certificates`, run again and again over years."""
+"""The Job `certificates`, simulated over years of runs."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def runs(wanted: Wanted, every: timedelta, times: int) -> list[tuple[Step, Issue
     return done
 
 
-def assert_each_understands_the_next(done: list[tuple[Step, Issued, datetime]]) -> None:
+def assert_consecutive_secrets_trust_each_other(done: list[tuple[Step, Issued, datetime]]) -> None:
     for (_, old, _), (_, new, now) in pairwise(done):
         for checks, shows in ((old, new), (new, old)):
             policy = PolicyBuilder().store(Store([one.certificate for one in checks.authorities])).time(now)
@@ -62,12 +62,12 @@ def assert_each_understands_the_next(done: list[tuple[Step, Issued, datetime]]) 
         (replace(WANTED, generation=2), 5 * MINUTE, Step.TRUST),
     ],
 )
-def test_what_is_due(wanted: Wanted, age: timedelta, step: Step) -> None:
+def test_which_step_is_due(wanted: Wanted, age: timedelta, step: Step) -> None:
     assert next_step(FIRST, wanted, NOW + age) is step
 
 
 @pytest.mark.parametrize("step", [Step.RENEW, Step.TRUST])
-def test_what_a_node_with_a_fast_clock_has_issued_is_replaced_under_the_same_ca(step: Step) -> None:
+def test_a_certificate_issued_with_a_fast_clock_is_replaced_under_the_same_ca(step: Step) -> None:
     future = taken(step, FIRST, WANTED, NOW + 365 * DAY)
     assert next_step(future, WANTED, NOW + DAY) is Step.RENEW
     renewed = taken(Step.RENEW, future, WANTED, NOW + DAY)
@@ -75,15 +75,15 @@ def test_what_a_node_with_a_fast_clock_has_issued_is_replaced_under_the_same_ca(
     assert next_step(renewed, WANTED, NOW + DAY) is Step.NOTHING
 
 
-def test_an_authority_that_is_asked_for_comes_in_three_steps_that_all_pods_have_time_for() -> None:
+def test_a_requested_ca_rotation_takes_three_steps_with_time_for_all_pods_to_reload() -> None:
     done = runs(replace(WANTED, generation=2), MINUTE, 60)
     assert [step for step, _, _ in done] == [Step.BEGIN, Step.TRUST, Step.SIGN, Step.DROP]
-    assert_each_understands_the_next(done)
+    assert_consecutive_secrets_trust_each_other(done)
     assert min(b[2] - a[2] for a, b in pairwise(done)) >= SETTLED > SHOWN_AFTER - BACKDATED + TRUSTED_AFTER
     assert FIRST.authorities[0].certificate not in [one.certificate for one in done[-1][1].authorities]
 
 
-def test_twelve_years_need_nobody() -> None:
+def test_twelve_years_of_renewals_need_no_operator() -> None:
     done = runs(WANTED, 5 * DAY, 12 * 73)
     assert [step for step, _, _ in done if step is not Step.RENEW] == [
         Step.BEGIN,
@@ -91,7 +91,7 @@ def test_twelve_years_need_nobody() -> None:
         Step.SIGN,
         Step.DROP,
     ]
-    assert_each_understands_the_next(done)
+    assert_consecutive_secrets_trust_each_other(done)
     assert min(b[2] - a[2] for a, b in pairwise(done)) >= 45 * DAY
 
 
@@ -116,25 +116,25 @@ class Api:
 
 
 @pytest.mark.parametrize("values", [{}, {"ca.key": b"torn"}])
-def test_a_second_run_keeps_what_the_first_has_made(values: dict[str, bytes]) -> None:
+def test_a_second_run_leaves_the_secret_unchanged(values: dict[str, bytes]) -> None:
     api = Api(values)
     assert [api.run(), api.run()] == [f"the Secret tls {step.value}" for step in (Step.BEGIN, Step.NOTHING)]
 
 
 @pytest.mark.parametrize(("forget", "deleted"), [("", []), ("a=b", ["a=b"])])
-def test_finished_jobs_are_forgotten_with_a_new_certificate_only(forget: str, deleted: list[str]) -> None:
+def test_finished_jobs_are_deleted_only_with_a_new_certificate(forget: str, deleted: list[str]) -> None:
     api = Api({})
     api.run(forget)
     api.run(forget)
     assert api.deleted == deleted
 
 
-def test_a_secret_of_somebody_else_is_left_alone() -> None:
-    with pytest.raises(SystemExit, match="not this Job's"):
+def test_a_secret_that_the_job_did_not_create_is_not_changed() -> None:
+    with pytest.raises(SystemExit, match="not created by this Job"):
         Api({"tls.crt": b"theirs"}).run()
 
 
-def test_only_another_run_excuses_a_refusal() -> None:
+def test_only_a_write_conflict_is_tolerated() -> None:
     assert "another run" in Api({}, 409).run()
     with pytest.raises(ApiError):
         Api({}, 403).run()

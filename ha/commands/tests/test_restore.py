@@ -1,4 +1,4 @@
-"""`ha restore`: what it refuses before anything is stopped, and in which order it tells the members."""
+"""`ha restore`: what it refuses before anything is stopped, and the order of its requests to the instances."""
 
 from __future__ import annotations
 
@@ -20,11 +20,11 @@ from ha.net.http import Response
 
 LINEAGE = "20261218-210405-3f9c"
 MADE = Backup("F", True, 1000, size=500 << 20)
-ROOM = 900 << 20
+FREE = 900 << 20
 
 
 class Archive:
-    """What a Tool tells."""
+    """A fake pgBackRest repository."""
 
     def stanzas(self) -> list[Stanza]:
         return [self.stanza(LINEAGE), Stanza("20250101-000000-0000", self.former)]
@@ -43,20 +43,20 @@ class Archive:
         return name in self.points
 
 
-class Members:
-    """Three agents: what they say of themselves, and what they were told."""
+class Agents:
+    """Three fake agents: their statuses, and the requests that they received."""
 
     def __init__(self) -> None:
-        self.nodes: list[dict[str, Any]] = [{"name": f"postgres-{i}", "free_bytes": ROOM} for i in range(3)]
-        self.told: list[tuple[str, str]] = []
+        self.nodes: list[dict[str, Any]] = [{"name": f"postgres-{i}", "free_bytes": FREE} for i in range(3)]
+        self.requests_sent: list[tuple[str, str]] = []
         self.refusing = ""
         self.archive = Archive()
         self.catches_up = 0
-        """How often they were asked to."""
+        """How often the primary was asked to archive its WAL."""
         self.why_late = ""
 
     def lead(self) -> None:
-        """One of them does, and archives."""
+        """Make postgres-1 a primary that archives WAL."""
         self.nodes[1] |= {"leads": 4, "backup": {"lineage": LINEAGE}}
 
     def catch_up(self, settings: Settings, primary: str | None, say: Any) -> str:
@@ -70,13 +70,13 @@ class Members:
         self, method: str, settings: Settings, host: str, path: str, timeout_s: float, order: Any
     ) -> Any:
         name = host.partition(".")[0]
-        self.told.append((order["step"], name))
+        self.requests_sent.append((order["step"], name))
         return Response(409 if self.refusing == f"{order['step']} {name}" else 200, "no")
 
 
 @pytest.fixture
-def members(monkeypatch: pytest.MonkeyPatch) -> Members:
-    found = Members()
+def agents(monkeypatch: pytest.MonkeyPatch) -> Agents:
+    found = Agents()
     monkeypatch.setattr(tested, "collect", lambda _: Report(tuple(found.nodes), (), ()))
     monkeypatch.setattr(tested, "reader", lambda _: found.archive)
     monkeypatch.setattr(tested, "catch_up", found.catch_up)
@@ -91,18 +91,18 @@ def cluster(settings: Settings) -> Settings:
     )
 
 
-def test_all_stop_before_any_begins_and_the_first_one_begins_last(
-    members: Members, cluster: Settings
+def test_all_instances_stop_before_any_begins_and_the_first_begins_last(
+    agents: Agents, cluster: Settings
 ) -> None:
-    assert restore(cluster, "latest", "", ask=lambda _: "kube-flask") == 0
-    steps = [step for step, _ in members.told]
+    assert restore(cluster, "latest", "", prompt=lambda _: "kube-flask") == 0
+    steps = [step for step, _ in agents.requests_sent]
     assert steps == ["stop"] * 3 + ["begin"] * 3
-    assert members.told[-1] == ("begin", "postgres-0")
+    assert agents.requests_sent[-1] == ("begin", "postgres-0")
 
 
-def test_nothing_is_done_without_the_clusters_name(members: Members, cluster: Settings) -> None:
-    assert restore(cluster, "latest", "", ask=lambda _: "yes") == 1
-    assert members.told == []
+def test_nothing_is_done_unless_the_cluster_name_is_typed(agents: Agents, cluster: Settings) -> None:
+    assert restore(cluster, "latest", "", prompt=lambda _: "yes") == 1
+    assert agents.requests_sent == []
 
 
 @pytest.mark.parametrize(
@@ -110,19 +110,19 @@ def test_nothing_is_done_without_the_clusters_name(members: Members, cluster: Se
     [
         ("2026-12-20T14:03:00Z", "", "of which can be restored: any moment from 1970-01-01 00:16:40 UTC"),
         ("latest", "20200101-000000-0000", "has no backup that is complete"),
-        ("9026-12-20T14:03:00Z", "", "9026-12-20 14:03:00 UTC is still to come"),
+        ("9026-12-20T14:03:00Z", "", "9026-12-20 14:03:00 UTC is in the future"),
         ("2026-12-32 14:03", "", "is no time that can be understood; write it as 2026-"),
         ("5 minutes ago", "", "is no time that can be understood; write it as 2026-"),
         ("", "", "an empty text says no moment"),
         ("before-the-dorp", "", "has no restore point 'before-the-dorp'; a time is written as 2026-"),
     ],
 )
-def test_what_cannot_be_reached_stops_nobody(
-    members: Members, cluster: Settings, capsys: pytest.CaptureFixture[str], at: str, lineage: str, says: str
+def test_an_unreachable_recovery_target_stops_no_instance(
+    agents: Agents, cluster: Settings, capsys: pytest.CaptureFixture[str], at: str, lineage: str, says: str
 ) -> None:
-    assert restore(cluster, at, lineage, ask=lambda _: "kube-flask") == 1
+    assert restore(cluster, at, lineage, prompt=lambda _: "kube-flask") == 1
     assert says in capsys.readouterr().err
-    assert members.told == []
+    assert agents.requests_sent == []
 
 
 def a_moment_ago() -> str:
@@ -130,31 +130,33 @@ def a_moment_ago() -> str:
 
 
 @pytest.mark.parametrize("name", ["", "given-just-now"])
-def test_the_last_minute_is_archived_first(members: Members, cluster: Settings, name: str) -> None:
-    members.lead()
+def test_recent_wal_is_archived_first(agents: Agents, cluster: Settings, name: str) -> None:
+    agents.lead()
     at = name or a_moment_ago()
-    assert restore(cluster, at, "", ask=lambda _: "no") == 1
-    assert members.catches_up == 1
-    assert restore(cluster, at, "", ask=lambda _: "kube-flask") == 0
+    assert restore(cluster, at, "", prompt=lambda _: "no") == 1
+    assert agents.catches_up == 1
+    assert restore(cluster, at, "", prompt=lambda _: "kube-flask") == 0
 
 
-def test_what_is_archived_already_waits_for_nothing(members: Members, cluster: Settings) -> None:
-    """An import may have written more than can be archived in minutes."""
-    members.lead()
-    assert restore(cluster, "1970-01-01 01:00:00 UTC", "", ask=lambda _: "no") == 1
-    assert members.catches_up == 0
-
-
-def test_why_the_last_minute_is_not_there_is_said(
-    members: Members, cluster: Settings, capsys: pytest.CaptureFixture[str]
+def test_a_target_that_is_already_archived_does_not_wait_for_archiving(
+    agents: Agents, cluster: Settings
 ) -> None:
-    members.lead()
-    members.why_late = "the store is full"
-    assert restore(cluster, a_moment_ago(), "", ask=lambda _: "kube-flask") == 1
-    assert "what was written last is not archived: the store is full" in capsys.readouterr().err
-    assert restore(cluster, "latest", "", ask=lambda _: "kube-flask") == 1
-    assert "lacks what was written last: the store is full" in capsys.readouterr().err
-    assert members.told == []
+    """A bulk import may have written more WAL than can be archived in minutes."""
+    agents.lead()
+    assert restore(cluster, "1970-01-01 01:00:00 UTC", "", prompt=lambda _: "no") == 1
+    assert agents.catches_up == 0
+
+
+def test_an_archiving_error_is_part_of_the_message(
+    agents: Agents, cluster: Settings, capsys: pytest.CaptureFixture[str]
+) -> None:
+    agents.lead()
+    agents.why_late = "the repository is full"
+    assert restore(cluster, a_moment_ago(), "", prompt=lambda _: "kube-flask") == 1
+    assert "the latest WAL is not archived: the repository is full" in capsys.readouterr().err
+    assert restore(cluster, "latest", "", prompt=lambda _: "kube-flask") == 1
+    assert "the latest WAL is not archived: the repository is full" in capsys.readouterr().err
+    assert agents.requests_sent == []
 
 
 @pytest.mark.parametrize(
@@ -162,7 +164,7 @@ def test_why_the_last_minute_is_not_there_is_said(
     [
         (
             "1970-01-01T01:00:00Z",
-            "All databases of kube-flask will be as they were at 1970-01-01 01:00:00 UTC, by",
+            "All databases of kube-flask will be as they were at 1970-01-01 01:00:00 UTC, from",
         ),
         (
             "1970-01-01 01:00:00.5",
@@ -172,57 +174,57 @@ def test_why_the_last_minute_is_not_there_is_said(
             "Thu Jan  1 01:00:00 UTC 1970",
             "is read as 1970-01-01 01:00:00 UTC.\nAll databases of kube-flask will be ",
         ),
-        ("latest", "All databases of kube-flask will be as they were at latest, by"),
+        ("latest", "All databases of kube-flask will be as they were at latest, from"),
     ],
 )
-def test_how_a_moment_was_understood_is_said(
-    members: Members, cluster: Settings, capsys: pytest.CaptureFixture[str], at: str, says: str
+def test_the_prompt_shows_how_the_recovery_target_was_parsed(
+    agents: Agents, cluster: Settings, capsys: pytest.CaptureFixture[str], at: str, says: str
 ) -> None:
-    assert restore(cluster, at, "", ask=lambda _: "no") == 1
+    assert restore(cluster, at, "", prompt=lambda _: "no") == 1
     assert says in capsys.readouterr().out
 
 
-def test_what_only_a_former_life_has_is_not_called_lost(
-    members: Members, cluster: Settings, capsys: pytest.CaptureFixture[str]
+def test_the_error_mentions_other_lineages_that_have_backups(
+    agents: Agents, cluster: Settings, capsys: pytest.CaptureFixture[str]
 ) -> None:
     for former, says in (((), False), ((MADE,), True)):
-        members.archive.former = former
-        assert restore(cluster, "1970-01-01 00:00 UTC", "", ask=lambda _: "kube-flask") == 1
-        assert ("shows other lives, for --lineage" in capsys.readouterr().err) is says
+        agents.archive.former = former
+        assert restore(cluster, "1970-01-01 00:00 UTC", "", prompt=lambda _: "kube-flask") == 1
+        assert ("lists other lineages to try with --lineage" in capsys.readouterr().err) is says
 
 
-def test_whoever_gives_up_changes_nothing(
-    members: Members, cluster: Settings, capsys: pytest.CaptureFixture[str]
+def test_an_interrupt_at_the_prompt_changes_nothing(
+    agents: Agents, cluster: Settings, capsys: pytest.CaptureFixture[str]
 ) -> None:
     def interrupt(_: str) -> str:
         raise KeyboardInterrupt
 
-    assert restore(cluster, "latest", "", ask=interrupt) == 1
+    assert restore(cluster, "latest", "", prompt=interrupt) == 1
     assert capsys.readouterr().err == "ha restore: nothing was done\n"
-    assert members.told == []
+    assert agents.requests_sent == []
 
 
-def test_a_silent_member_stops_nobody(
-    members: Members, cluster: Settings, capsys: pytest.CaptureFixture[str]
+def test_nothing_is_stopped_while_an_instance_is_unreachable(
+    agents: Agents, cluster: Settings, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    members.nodes[1] = {"name": "postgres-1", "error": "no answer in 2 s"}
-    assert restore(cluster, "latest", "", ask=lambda _: "kube-flask") == 1
-    assert "postgres-1 cannot be asked" in capsys.readouterr().err
-    assert members.told == []
+    agents.nodes[1] = {"name": "postgres-1", "error": "no answer in 2 s"}
+    assert restore(cluster, "latest", "", prompt=lambda _: "kube-flask") == 1
+    assert "postgres-1 cannot be reached" in capsys.readouterr().err
+    assert agents.requests_sent == []
 
 
-def test_when_one_cannot_be_stopped_all_go_on(members: Members, cluster: Settings) -> None:
-    members.refusing = "stop postgres-2"
-    assert restore(cluster, "latest", "", ask=lambda _: "kube-flask") == 1
-    assert sorted({step for step, _ in members.told}) == ["release", "stop"]
+def test_all_instances_are_released_if_one_cannot_be_stopped(agents: Agents, cluster: Settings) -> None:
+    agents.refusing = "stop postgres-2"
+    assert restore(cluster, "latest", "", prompt=lambda _: "kube-flask") == 1
+    assert sorted({step for step, _ in agents.requests_sent}) == ["release", "stop"]
 
 
-def test_the_first_one_waits_where_another_kept_its_data(
-    members: Members, cluster: Settings, capsys: pytest.CaptureFixture[str]
+def test_the_first_instance_does_not_begin_if_another_failed_to(
+    agents: Agents, cluster: Settings, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    members.refusing = "begin postgres-1"
-    assert restore(cluster, "latest", "", ask=lambda _: "kube-flask") == 1
-    assert ("begin", "postgres-0") not in members.told
+    agents.refusing = "begin postgres-1"
+    assert restore(cluster, "latest", "", prompt=lambda _: "kube-flask") == 1
+    assert ("begin", "postgres-0") not in agents.requests_sent
     assert "run the same command again" in capsys.readouterr().err
 
 
@@ -235,39 +237,39 @@ SILENT = {"error": "no answer in 2 s"}
 @pytest.mark.parametrize(
     ("states", "says"),
     [
-        ((EMPTY, EMPTY, EMPTY), "no primary leads"),
-        ((SILENT, STANDBY, STANDBY), "no primary leads"),
-        ((PRIMARY | {"leads": None}, STANDBY, EMPTY), "no primary leads"),
+        ((EMPTY, EMPTY, EMPTY), "has no primary yet"),
+        ((SILENT, STANDBY, STANDBY), "has no primary yet"),
+        ((PRIMARY | {"leads": None}, STANDBY, EMPTY), "has no primary yet"),
         ((PRIMARY, EMPTY, SILENT), "no standby streams from postgres-0"),
         ((PRIMARY, STANDBY | {"streaming": False}, EMPTY), "no standby streams from postgres-0"),
         ((PRIMARY, STANDBY | {"receiving_from": "postgres-2"}, EMPTY), "no standby streams from postgres-0"),
     ],
 )
-def test_the_former_data_stays_until_a_primary_and_a_standby_have_the_restored_data(
-    members: Members,
+def test_the_old_data_is_kept_until_a_primary_and_a_standby_have_the_restored_data(
+    agents: Agents,
     cluster: Settings,
     capsys: pytest.CaptureFixture[str],
     states: tuple[dict[str, Any], ...],
     says: str,
 ) -> None:
-    members.nodes = [node | state for node, state in zip(members.nodes, states, strict=True)]
+    agents.nodes = [node | state for node, state in zip(agents.nodes, states, strict=True)]
     assert done(cluster) == 1
-    assert members.told == []
-    [sentence] = capsys.readouterr().err.splitlines()
-    assert says in sentence
-    assert "`ha status`" in sentence
+    assert agents.requests_sent == []
+    [message] = capsys.readouterr().err.splitlines()
+    assert says in message
+    assert "`ha status`" in message
 
 
 @pytest.mark.parametrize("third", [STANDBY, EMPTY], ids=["healthy", "one still clones"])
-def test_the_former_data_goes_on_every_member_once_the_restore_succeeded(
-    members: Members, cluster: Settings, third: dict[str, Any]
+def test_the_old_data_is_deleted_on_every_instance_once_the_restore_succeeded(
+    agents: Agents, cluster: Settings, third: dict[str, Any]
 ) -> None:
-    members.nodes = [n | state for n, state in zip(members.nodes, (PRIMARY, STANDBY, third), strict=True)]
+    agents.nodes = [n | state for n, state in zip(agents.nodes, (PRIMARY, STANDBY, third), strict=True)]
     assert done(cluster) == 0
-    assert sorted(members.told) == [("done", f"postgres-{i}") for i in range(3)]
+    assert sorted(agents.requests_sent) == [("done", f"postgres-{i}") for i in range(3)]
 
 
-def test_each_member_needs_room_for_both() -> None:
-    assert too_small(MADE, [{"name": "a", "free_bytes": ROOM}]) is None
-    said = too_small(MADE, [{"name": "a", "free_bytes": ROOM}, {"name": "b", "free_bytes": 99 << 20}])
-    assert said == "the restored data needs 500 MB, and b has 99 MB left"
+def test_each_instance_needs_free_space_for_the_restored_data() -> None:
+    assert too_small(MADE, [{"name": "a", "free_bytes": FREE}]) is None
+    message = too_small(MADE, [{"name": "a", "free_bytes": FREE}, {"name": "b", "free_bytes": 99 << 20}])
+    assert message == "the restored data needs 500 MB, and b has 99 MB free"

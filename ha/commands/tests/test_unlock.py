@@ -1,4 +1,4 @@
-"""`ha unlock` against real agents' answers over HTTP: what it shows, asks, and refuses."""
+"""`ha unlock` against an HTTP server: what it shows, what it asks, and what it refuses."""
 
 from __future__ import annotations
 
@@ -27,109 +27,114 @@ GONE = {"name": "postgres-1", "error": "no answer in 2 s"}
 
 @dataclass
 class Agent:
-    """The one that is asked to lead."""
+    """A fake agent of the instance that is to be promoted."""
 
     settings: Settings = SETTINGS
     accounts: list[Any] = field(
         default_factory=lambda: [MINE.to_json(), GONE, {**GONE, "name": "postgres-2"}]
     )
-    asked: list[Any] = field(default_factory=list)
+    received: list[Any] = field(default_factory=list)
     answer: Answer = field(default_factory=lambda: Answer(200, "promoted as primary of 6"))
 
     def run(self, *, yes: bool = False, typed: str | None = None, without: Sequence[str] = ()) -> int:
-        return unlock.unlock(self.settings, yes=yes, ask=_typing(typed), without=without)
+        return unlock.unlock(self.settings, yes=yes, prompt=_typing(typed), without=without)
 
 
 def _typing(text: str | None) -> Callable[[str], str]:
-    def ask(_: str) -> str:
+    def prompt(_: str) -> str:
         if text is None:
             raise EOFError
         return text
 
-    return ask
+    return prompt
 
 
 @pytest.fixture
 def agent(monkeypatch: pytest.MonkeyPatch) -> Iterator[Agent]:
-    told = Agent()
+    fake = Agent()
 
     def answer(body: Any) -> Answer:
-        told.asked.append(body)
-        return told.answer
+        fake.received.append(body)
+        return fake.answer
 
     server = serve(0, [Route("POST", "/unlock", answer, "peer")], host="127.0.0.1")
-    told.settings = replace(SETTINGS, agent_port=server.server_address[1])
-    monkeypatch.setattr(unlock, "collect", lambda settings: status.Report(tuple(told.accounts), (), ()))
-    yield told
+    fake.settings = replace(SETTINGS, agent_port=server.server_address[1])
+    monkeypatch.setattr(unlock, "collect", lambda settings: status.Report(tuple(fake.accounts), (), ()))
+    yield fake
     server.shutdown()
     server.server_close()
 
 
-def test_it_says_what_may_be_lost_and_does_nothing_unless_the_name_is_typed(
+def test_unlock_warns_of_data_loss_and_does_nothing_unless_the_name_is_typed(
     agent: Agent, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert [agent.run(typed=typed) for typed in ("yes", "", None)] == [1, 1, 1]
     out, err = capsys.readouterr()
-    assert "Writes that were acknowledged and that only postgres-1 and postgres-2 hold are LOST" in out
+    assert "Acknowledged writes that exist only on postgres-1 and postgres-2 will be LOST" in out
     assert "nothing was done" in err
     assert "or with --yes" in err
-    assert not agent.asked
+    assert not agent.received
 
 
 @pytest.mark.parametrize("how", [{"typed": "postgres-0"}, {"yes": True}])
-def test_whoever_agrees_gets_a_primary(
+def test_a_confirmed_unlock_promotes_the_instance(
     agent: Agent, how: dict[str, Any], capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert agent.run(**how) == 0
-    assert agent.asked == [{"voters": [0]}]
+    assert agent.received == [{"voters": [0]}]
     assert "ha unlock: promoted as primary of 6" in capsys.readouterr().out
 
 
-def test_what_the_agent_refuses_is_said(agent: Agent, capsys: pytest.CaptureFixture[str]) -> None:
-    agent.answer = Answer(409, "the members that can vote are now postgres-0, postgres-2; look again")
+def test_the_agents_refusal_is_printed(agent: Agent, capsys: pytest.CaptureFixture[str]) -> None:
+    agent.answer = Answer(
+        409, "the instances that can vote are now postgres-0, postgres-2; run the command again"
+    )
     assert agent.run(yes=True) == 1
-    assert "look again" in capsys.readouterr().err
+    assert "run the command again" in capsys.readouterr().err
 
 
-def test_nothing_is_asked_where_the_ordinary_vote_can_do_it(
+def test_unlock_is_refused_if_an_ordinary_election_is_possible(
     agent: Agent, capsys: pytest.CaptureFixture[str]
 ) -> None:
     agent.accounts[1] = replace(MINE, name="postgres-1").to_json()
     assert agent.run(yes=True) == 1
     assert "2 of 3 members can vote" in capsys.readouterr().err
-    assert not agent.asked
+    assert not agent.received
 
 
-def test_a_member_that_cannot_tell_what_it_holds_is_given_up_by_name(
+def test_an_instance_with_an_unknown_position_must_be_excluded_by_name(
     agent: Agent, capsys: pytest.CaptureFixture[str]
 ) -> None:
     agent.accounts[1] = replace(MINE, name="postgres-1", role="stopped", settled=False).to_json()
     assert agent.run(yes=True) == 1
     assert "give up what only it has (--without postgres-1)" in capsys.readouterr().err
     assert agent.run(yes=True, without=["postgres-7"]) == 1
-    assert "--without postgres-7: the other members are postgres-1, postgres-2" in capsys.readouterr().err
-    assert not agent.asked
+    assert (
+        "--without postgres-7: the other voting instances are postgres-1, postgres-2"
+        in capsys.readouterr().err
+    )
+    assert not agent.received
     assert agent.run(yes=True, without=["postgres-1"]) == 0
-    assert agent.asked == [{"voters": [0], "without": ["postgres-1"]}]
+    assert agent.received == [{"voters": [0], "without": ["postgres-1"]}]
 
 
-def test_the_table_shows_the_record_and_position_of_everybody() -> None:
-    told = {
+def test_the_table_shows_the_vote_record_and_position_of_every_instance() -> None:
+    fake = {
         "postgres-0": replace(MINE, memory=Record(Epoch(7), Epoch(4), frozenset({Epoch(7)}))),
         "postgres-1": None,
         "postgres-2": NodeStatus("postgres-2", "empty", memory=Lost("there is none", blank=True)),
     }
     page = io.StringIO()
-    unlock.render_records(told, {"postgres-1": GONE}, Console(file=page, width=140))
+    unlock.render_records(fake, {"postgres-1": GONE}, Console(file=page, width=140))
     lines = page.getvalue().splitlines()
     for name, words in (("0", ["7", "4", "2@0/64"]), ("1", ["no answer in 2 s"]), ("2", ["there is none"])):
         (line,) = (line for line in lines if f"postgres-{name}" in line)
         assert all(word in line for word in words), line
 
 
-def test_whose_own_agent_is_silent_is_told_so() -> None:
+def test_unlock_is_refused_if_the_local_agent_does_not_respond() -> None:
     silent = {"postgres-0": None, "postgres-1": replace(MINE, name="postgres-1"), "postgres-2": None}
-    assert "the agent of postgres-0 does not answer" in str(
+    assert "the agent of postgres-0 does not respond" in str(
         decide_unlock(SETTINGS, quorum_of(SETTINGS), silent)
     )
     assert decide_unlock(
@@ -137,16 +142,16 @@ def test_whose_own_agent_is_silent_is_told_so() -> None:
     ) == Unlock((0,), (1, 2))
 
 
-def test_members_are_called_by_their_names() -> None:
+def test_messages_name_pods_instead_of_ordinals() -> None:
     ahead = replace(MINE, name="postgres-3", lsn=200)
     five = Settings.parse(
         {**RAW, "members": [f"postgres-{i}.x" for i in range(5)], "sync_standbys": 2}, Secrets(), "postgres-0"
     )
-    told = {**dict.fromkeys(m.name for m in five.members), "postgres-0": MINE, "postgres-3": ahead}
-    assert str(decide_unlock(five, quorum_of(five), told)).startswith("postgres-3 holds more (")
+    fake = {**dict.fromkeys(m.name for m in five.members), "postgres-0": MINE, "postgres-3": ahead}
+    assert str(decide_unlock(five, quorum_of(five), fake)).startswith("postgres-3 holds more (")
 
 
-def test_what_is_no_account_is_silence() -> None:
+def test_an_unparsable_status_counts_as_unreachable() -> None:
     assert unlock.read_records({"postgres-0": MINE.to_json(), "postgres-1": GONE}) == {
         "postgres-0": MINE,
         "postgres-1": None,

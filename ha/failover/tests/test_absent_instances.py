@@ -1,4 +1,4 @@
-"""For whom an instance has to stay, and how that gets to its pod."""
+"""Which instances count as down, and how they are written to the pod's annotation."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 import pytest
 
-from ha.failover.absent_instances import AGAIN_S, AWAY, SETTLED_S, Pods, Presence, away
+from ha.failover.absent_instances import AWAY, RETRY_S, SETTLED_S, AbsenceAnnotation, Pods, absent_names
 from ha.net.kubernetes import ApiError
 from ha.postgres.status import Answers, NodeStatus
 from ha.quorum.record import Epoch
@@ -30,12 +30,12 @@ DEPOSED = NodeStatus("postgres-0", "primary")
         ({"postgres-1": None, "postgres-0": None}, "postgres-0, postgres-1"),
     ],
 )
-def test_who_neither_leads_nor_streams_is_away(answers: Answers, names: str) -> None:
-    assert away(answers) == names
+def test_an_instance_that_is_neither_primary_nor_streaming_is_listed(answers: Answers, names: str) -> None:
+    assert absent_names(answers) == names
 
 
 class Written(Pods):
-    """Takes what is written, or refuses it."""
+    """A fake API server that records annotations or rejects them."""
 
     def __init__(self) -> None:
         self.all: list[tuple[str, dict[str, str]]] = []
@@ -49,7 +49,7 @@ class Written(Pods):
 
 @pytest.fixture
 def clock(monkeypatch: pytest.MonkeyPatch) -> Callable[[float], None]:
-    """Lets seconds pass, in each of which it looks."""
+    """Return a function that advances the monotonic clock."""
     now = [1000.0]
     monkeypatch.setattr(time, "monotonic", lambda: now[0])
 
@@ -59,37 +59,37 @@ def clock(monkeypatch: pytest.MonkeyPatch) -> Callable[[float], None]:
     return go_on
 
 
-def watch(presence: Presence, seconds: float, clock: Callable[[float], None]) -> None:
+def watch(presence: AbsenceAnnotation, seconds: float, clock: Callable[[float], None]) -> None:
     for _ in range(int(seconds)):
-        presence.note()
+        presence.update()
         clock(1.0)
 
 
 def test_each_change_is_written_once_and_the_first_state_always(clock: Callable[[float], None]) -> None:
     answers: dict[str, NodeStatus | None] = {"postgres-0": LEADS, "postgres-1": STREAMS}
     pods = Written()
-    presence = Presence("postgres-2", lambda: answers, pods)
-    assert [presence.note(), presence.note()] == [None, None]
+    presence = AbsenceAnnotation("postgres-2", lambda: answers, pods)
+    assert [presence.update(), presence.update()] == [None, None]
     answers["postgres-1"] = None
-    # A failover is over by then, and needs all cores.
+    # The annotation waits until a failover would be over, because a failover needs the CPU.
     watch(presence, SETTLED_S, clock)
     assert pods.all == [("postgres-2", {AWAY: ""})]
     watch(presence, 3, clock)
     assert pods.all == [("postgres-2", {AWAY: ""}), ("postgres-2", {AWAY: "postgres-1"})]
 
 
-def test_what_was_refused_is_written_later(clock: Callable[[float], None]) -> None:
+def test_a_rejected_annotation_is_retried(clock: Callable[[float], None]) -> None:
     pods = Written()
-    presence = Presence("postgres-2", lambda: {"postgres-0": None}, pods)
+    presence = AbsenceAnnotation("postgres-2", lambda: {"postgres-0": None}, pods)
     watch(presence, SETTLED_S, clock)
     pods.refuses = True
-    assert presence.note() == AGAIN_S
+    assert presence.update() == RETRY_S
     pods.refuses = False
-    presence.note()
+    presence.update()
     assert pods.all == [("postgres-2", {AWAY: "postgres-0"})]
 
 
-def test_it_is_written_where_the_pods_template_cannot_be_changed(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_annotation_is_written_through_the_status_subresource(monkeypatch: pytest.MonkeyPatch) -> None:
     asked: list[tuple[object, ...]] = []
     monkeypatch.setattr(Pods, "_call", lambda self, *words: asked.append(words))
     Pods().annotate("postgres-2", {AWAY: ""})

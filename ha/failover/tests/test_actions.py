@@ -1,4 +1,4 @@
-"""The order in which a promotion is carried out, and what is left when a step of it fails."""
+"""The order of the steps of a promotion, and the state after a step fails."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ WON = replace(BOUND, promise=SEVEN, floor=SEVEN, leading=SEVEN, history=(*BOUND.
 
 
 class Promoting:
-    """A standby that has won an election; `steps` is what was done, `fails` the step that raises."""
+    """A standby that has won an election. `steps` records what was done; `fails` maps a step to its error."""
 
     def __init__(self, settings: Settings, monkeypatch: pytest.MonkeyPatch) -> None:
         self.steps: list[str] = []
@@ -35,7 +35,7 @@ class Promoting:
         monkeypatch.setattr(actions, "read_table", lambda _: None)
         monkeypatch.setattr(actions, "ensure_slots", lambda *_: self._step("slots"))
         monkeypatch.setattr(actions, "write_epoch", lambda *_: self._step("the epoch's row"))
-        monkeypatch.setattr(actions, "wake_others", lambda _: self._step("tell the others"))
+        monkeypatch.setattr(actions, "wake_others", lambda _: self._step("notify the others"))
 
     def _step(self, name: str) -> None:
         self.steps.append(f"{name}, leads {self.instance.voter.leads}")
@@ -53,14 +53,14 @@ def promoting(world: World, settings: Settings, monkeypatch: pytest.MonkeyPatch)
     return Promoting(settings, monkeypatch)
 
 
-def test_it_says_that_it_leads_only_when_its_epoch_is_written(promoting: Promoting) -> None:
+def test_a_new_primary_is_announced_only_after_its_epoch_row_is_written(promoting: Promoting) -> None:
     promoting.instance.actions.promote(SEVEN)
     assert promoting.steps == [
         "slots, leads None",
         "promote, leads None",
         "slots, leads None",
         "the epoch's row, leads None",
-        "tell the others, leads 7",
+        "notify the others, leads 7",
     ]
     memory = promoting.instance.voter.memory
     assert isinstance(memory, Record)
@@ -69,7 +69,7 @@ def test_it_says_that_it_leads_only_when_its_epoch_is_written(promoting: Promoti
     assert "kube_flask.epoch = '7'\n" in conf
 
 
-def test_a_row_that_could_not_be_written_is_written_in_the_next_tick(promoting: Promoting) -> None:
+def test_a_failed_write_of_the_epoch_row_is_retried_in_the_next_tick(promoting: Promoting) -> None:
     promoting.fails["the epoch's row"] = psycopg2.OperationalError("the server closed the connection")
     acts, voter = promoting.instance.actions, promoting.instance.voter
     with pytest.raises(psycopg2.Error):
@@ -79,14 +79,14 @@ def test_a_row_that_could_not_be_written_is_written_in_the_next_tick(promoting: 
     assert voter.leads == SEVEN
 
 
-def test_without_a_promotion_it_is_a_standby_still(promoting: Promoting) -> None:
+def test_after_a_failed_promotion_the_instance_is_still_a_standby(promoting: Promoting) -> None:
     promoting.fails["promote"] = CommandFailed(["pg_promote"], None, "PostgreSQL takes no writes yet")
     with pytest.raises(CommandFailed):
         promoting.instance.actions.promote(SEVEN)
     assert (promoting.instance.actions.standby, promoting.instance.voter.leads) == (True, None)
 
 
-def test_a_winner_with_the_list_of_another_number_restarts_before_its_promotion(
+def test_a_winner_with_outdated_synchronous_standby_names_restarts_before_its_promotion(
     promoting: Promoting, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     acts = promoting.instance.actions
@@ -97,7 +97,9 @@ def test_a_winner_with_the_list_of_another_number_restarts_before_its_promotion(
     acts.next_members = 3
     acts.promote(SEVEN)
     assert (promoting.steps, acts.resuming) == ([], True)
-    assert "has won already" in promoting.instance.campaign.win("repmgrd misses its primary").why
+    assert (
+        "has won already" in promoting.instance.campaign.win("repmgrd has lost contact with the primary").why
+    )
     acts.promote(SEVEN)
     assert promoting.instance.voter.leads == SEVEN
     assert "'ANY 2 (" in (promoting.instance.settings.run / "kube-flask.conf").read_text()

@@ -1,4 +1,4 @@
-"""A silent standby keeps its connection only while its agent vouches for it."""
+"""An unresponsive standby keeps its walsender only while its agent reports that it is alive."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ STREAMS = NodeStatus("postgres-0", "standby", streaming=True)
     [
         pytest.param(SENDER, False, None, [7], id="its node is down"),
         pytest.param(
-            SENDER, False, replace(STREAMS, streaming=False), [7], id="it has given the connection up"
+            SENDER, False, replace(STREAMS, streaming=False), [7], id="it has closed the connection"
         ),
         pytest.param(SENDER, False, STREAMS, [], id="it waits for its disk"),
         pytest.param(

@@ -1,4 +1,4 @@
-"""Failovers and decisions outlive the agent, and their file costs nothing else."""
+"""Failovers and decisions survive a restart of the agent, and problems with their file affect nothing else."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ import pytest
 
 from ha.base.settings import Settings
 from ha.failover import decision_log
-from ha.failover.decision_log import FILE, KEPT, MOST_BYTES, Decisions, History
+from ha.failover.decision_log import FILE, MAX_BYTES, MAX_ENTRIES, Decisions, History
 from ha.failover.failover_log import Failovers
 from ha.postgres.data_directory import LocalData, Volume
 from ha.quorum.record import Epoch
@@ -22,8 +22,8 @@ from ha.quorum.record import Epoch
 TOOK = {"total": 0.25}
 
 
-class Life:
-    """One run of an agent on the volume."""
+class AgentProcess:
+    """One agent process on the volume."""
 
     def __init__(self, settings: Settings) -> None:
         self.failovers, self.decisions = Failovers(settings), Decisions()
@@ -40,48 +40,50 @@ class Life:
         return [one.epoch for one in self.failovers.known]
 
 
-def restarted(settings: Settings) -> Life:
-    life = Life(settings)
-    life.history.keep()
-    return life
+def restarted(settings: Settings) -> AgentProcess:
+    agent = AgentProcess(settings)
+    agent.history.save()
+    return agent
 
 
-def no_room(*_: object) -> NoReturn:
+def disk_full(*_: object) -> NoReturn:
     raise OSError(errno.ENOSPC, "full")
 
 
-def test_both_outlive_a_restart(settings: Settings) -> None:
-    first, second = Life(settings), Life(settings)
+def test_decisions_and_failovers_survive_a_restart(settings: Settings) -> None:
+    first, second = AgentProcess(settings), AgentProcess(settings)
     first.log.info("decision lead %d", 4)
     first.failovers.won(Epoch(4), TOOK)
     first.history.close()
     second.log.info("decision start")
-    second.history.keep()
+    second.history.save()
     third = restarted(settings)
     assert (third.decided, third.failovers.known) == (["lead 4", "start"], first.failovers.known)
     assert Volume(settings.volume).inspect() == LocalData(present=False)
 
 
-def test_the_file_is_bounded(settings: Settings) -> None:
-    life = Life(settings)
-    for number in range(2 * KEPT):
-        life.log.info("decision %d %s", number, "\N{ELEPHANT}" * 5000)
-    life.history.keep()
-    assert (settings.volume / FILE).stat().st_size < MOST_BYTES
-    assert [int(what.split()[0]) for what in restarted(settings).decided] == list(range(KEPT, 2 * KEPT))
+def test_the_file_size_is_bounded(settings: Settings) -> None:
+    agent = AgentProcess(settings)
+    for number in range(2 * MAX_ENTRIES):
+        agent.log.info("decision %d %s", number, "\N{ELEPHANT}" * 5000)
+    agent.history.save()
+    assert (settings.volume / FILE).stat().st_size < MAX_BYTES
+    assert [int(what.split()[0]) for what in restarted(settings).decided] == list(
+        range(MAX_ENTRIES, 2 * MAX_ENTRIES)
+    )
 
 
-def test_nothing_is_written_without_news(settings: Settings, monkeypatch: pytest.MonkeyPatch) -> None:
-    life = restarted(settings)
+def test_nothing_is_written_without_a_change(settings: Settings, monkeypatch: pytest.MonkeyPatch) -> None:
+    agent = restarted(settings)
     assert not (settings.volume / FILE).exists()
-    life.log.info("decision lead 4")
-    life.failovers.won(Epoch(4), TOOK)
-    life.history.keep()
-    monkeypatch.setattr(decision_log, "put", no_room)
-    life.log.info("no decision")
-    life.log.info("decision back up: full")
-    life.failovers.hear(life.failovers.to_json())
-    life.history.keep()
+    agent.log.info("decision lead 4")
+    agent.failovers.won(Epoch(4), TOOK)
+    agent.history.save()
+    monkeypatch.setattr(decision_log, "put", disk_full)
+    agent.log.info("no decision")
+    agent.log.info("decision back up: full")
+    agent.failovers.merge_json(agent.failovers.to_json())
+    agent.history.save()
     restarted(settings)
 
 
@@ -95,60 +97,62 @@ def test_nothing_is_written_without_news(settings: Settings, monkeypatch: pytest
     ],
     ids=lambda content: repr(content[:50]),
 )
-def test_a_useless_file_is_replaced(settings: Settings, content: bytes) -> None:
+def test_a_corrupt_file_is_replaced(settings: Settings, content: bytes) -> None:
     (settings.volume / FILE).write_bytes(content)
-    life = restarted(settings)
-    life.log.info("decision start")
-    life.history.keep()
+    agent = restarted(settings)
+    agent.log.info("decision start")
+    agent.history.save()
     assert restarted(settings).decided == ["start"]
 
 
-def test_an_unreadable_file_is_no_history(settings: Settings) -> None:
+def test_an_unreadable_file_gives_an_empty_history(settings: Settings) -> None:
     (settings.volume / FILE).mkdir()
     assert restarted(settings).decided == []
 
 
-def test_what_a_full_disk_refuses_is_written_later(
+def test_a_write_that_fails_on_a_full_disk_is_retried(
     settings: Settings, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    life = Life(settings)
-    life.log.info("decision stop")
+    agent = AgentProcess(settings)
+    agent.log.info("decision stop")
     with monkeypatch.context() as full:
-        full.setattr(decision_log, "put", no_room)
-        life.history.close()
-    life.history.keep()
+        full.setattr(decision_log, "put", disk_full)
+        agent.history.close()
+    agent.history.save()
     assert restarted(settings).decided == ["stop"]
 
 
-def test_nobody_waits_for_a_stalled_disk(settings: Settings, monkeypatch: pytest.MonkeyPatch) -> None:
-    life, goes_on, written = Life(settings), threading.Event(), list[Path]()
+def test_a_stalled_disk_blocks_neither_logging_nor_shutdown(
+    settings: Settings, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    agent, goes_on, written = AgentProcess(settings), threading.Event(), list[Path]()
     monkeypatch.setattr(decision_log, "put", lambda file, _: (goes_on.wait(10), written.append(file)))
-    life.log.info("decision stand")
-    life.history.close()
-    life.log.info("decision lead 4")
-    life.failovers.won(Epoch(4), TOOK)
-    assert (life.decided, life.epochs, written) == (["stand", "lead 4"], [4], [])
+    agent.log.info("decision stand")
+    agent.history.close()
+    agent.log.info("decision lead 4")
+    agent.failovers.won(Epoch(4), TOOK)
+    assert (agent.decided, agent.epochs, written) == (["stand", "lead 4"], [4], [])
     goes_on.set()
 
 
-def test_failovers_end_everywhere_when_epochs_begin_anew(settings: Settings) -> None:
+def test_all_agents_drop_old_failovers_when_epochs_restart(settings: Settings) -> None:
     old = {"failovers": [{"epoch": epoch, "leader": "a", "at": 1.0, "seconds": TOOK} for epoch in (90, 1)]}
     (settings.volume / FILE).write_text(json.dumps({**old, "decisions": []}))
     founder, other = Failovers(settings), restarted(settings)
-    founder.begin_anew()
-    founder.hear(old)
+    founder.restart_epochs()
+    founder.merge_json(old)
     time.sleep(0.002)
     founder.won(Epoch(1), TOOK)
-    other.failovers.hear(founder.to_json())
-    other.history.keep()
+    other.failovers.merge_json(founder.to_json())
+    other.history.save()
     again = restarted(settings)
-    again.failovers.hear(old)
+    again.failovers.merge_json(old)
     assert (again.epochs, again.failovers.known) == ([1], founder.known)
 
 
 @pytest.mark.parametrize("since", [1e12, float("nan"), 10**400], ids=["future", "nan", "huge"])
-def test_a_beginning_that_cannot_be_hides_nothing(settings: Settings, since: float) -> None:
-    life = Life(settings)
-    life.failovers.won(Epoch(4), TOOK)
-    life.failovers.hear({"failovers": [], "since": since})
-    assert life.epochs == [4]
+def test_an_impossible_restart_time_hides_no_failover(settings: Settings, since: float) -> None:
+    agent = AgentProcess(settings)
+    agent.failovers.won(Epoch(4), TOOK)
+    agent.failovers.merge_json({"failovers": [], "since": since})
+    assert agent.epochs == [4]

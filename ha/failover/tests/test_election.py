@@ -1,4 +1,4 @@
-"""Both sides of an election: whose vote counts, what a candidate does then, and when a voter grants or refuses."""
+"""Both sides of an election: which votes count, what a candidate does next, and when a voter votes or refuses."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from ha.base.settings import Member
-from ha.failover.election import AGAIN_S, UNCLAIMED_S, UNHEARD_S, VoteRequests
+from ha.failover.election import MAX_RETRY_S, RETRY_S, UNCLAIMED_S, VoteRequests
 from ha.failover.election_timing import ELECTING_S
 from ha.postgres.status import NodeStatus
 from ha.quorum.record import Epoch, Position, Record
@@ -25,12 +25,12 @@ REFUSED = {"refused": "it has promised 5", "seen": 5}
 
 
 def answered(raw: Any, asking: VoteRequests | None = None) -> tuple[VoteRequests, bool]:
-    """The one peer, asked in second 10, has answered this; None is silence."""
+    """Deliver `raw` as the peer's answer to a request sent at second 10. None means no response."""
     future: Future[Any] = Future()
     future.set_result(raw)
     asking = asking or VoteRequests(Request(Epoch(4)))
-    asking.futures[future], asking.asked[PEER.ordinal] = PEER, 10.0
-    return asking, asking.hear([future])
+    asking.futures[future], asking.sent_at[PEER.ordinal] = PEER, 10.0
+    return asking, asking.store_answers([future])
 
 
 @pytest.mark.parametrize(
@@ -38,18 +38,20 @@ def answered(raw: Any, asking: VoteRequests | None = None) -> tuple[VoteRequests
     [
         (GRANTED, True, None),
         (REFUSED, True, None),
-        (NOT_YET, True, AGAIN_S),
-        (None, False, UNHEARD_S),
+        (NOT_YET, True, RETRY_S),
+        (None, False, MAX_RETRY_S),
     ],
 )
-def test_an_answer_is_news_and_silence_is_asked_again(raw: Any, heard: bool, again_s: float | None) -> None:
+def test_a_response_counts_as_new_and_only_undecided_voters_are_retried(
+    raw: Any, heard: bool, again_s: float | None
+) -> None:
     asking, news = answered(raw)
     assert news is heard
     assert asking.due(PEER, 10 + (again_s or 99)) is (again_s is not None)
     assert not asking.due(PEER, 10 + (again_s or 99) - 0.01)
 
 
-def test_who_says_the_same_again_tells_no_news_and_is_asked_more_rarely() -> None:
+def test_a_repeated_not_yet_is_not_new_and_lengthens_the_retry_delay() -> None:
     asking, _ = answered(NOT_YET)
     for pause_s in (0.1, 0.15, 0.2, 0.25, 0.25):
         assert not answered(NOT_YET, asking)[1]
@@ -58,7 +60,7 @@ def test_who_says_the_same_again_tells_no_news_and_is_asked_more_rarely() -> Non
     assert answered(GRANTED, asking)[1]
 
 
-def test_nobody_is_asked_twice_at_once() -> None:
+def test_a_voter_has_at_most_one_pending_request() -> None:
     asking, _ = answered(None)
     asking.futures[Future()] = PEER
     assert not asking.due(PEER, 99)
@@ -73,7 +75,7 @@ ME = NodeStatus("postgres-1", "standby", lsn=100, settled=True)
 
 @pytest.fixture
 def primary(world: World) -> World:
-    """To which no standby confirms."""
+    """A primary without acknowledging standbys."""
     world.remember(LEADING)
     world.actions.run_as_primary()
     world.actions.confirmed.standbys = 0
@@ -81,39 +83,41 @@ def primary(world: World) -> World:
     return world
 
 
-def test_a_primary_does_not_end_for_a_candidate_that_has_given_up(primary: World) -> None:
+def test_a_primary_does_not_stop_for_a_candidate_that_has_withdrawn(primary: World) -> None:
     primary.others.say["postgres-0"] = NodeStatus("postgres-0", "standby", memory=CLOSED)
     given = primary.instance.vote_handler.vote(Request(SIX))
-    assert given == Silent("the candidate of 6 has given it up")
+    assert given == Silent("the candidate for epoch 6 has withdrawn")
     assert (primary.actions.done, primary.instance.voter.memory) == ([], LEADING)
 
 
 @pytest.mark.parametrize(
     ("name", "memory"),
     [
-        pytest.param("postgres-0", STANDING, id="it stands"),
-        pytest.param("postgres-0", replace(CLOSED, closed=Epoch(3)), id="it gave up another one"),
-        pytest.param("postgres-2", CLOSED, id="it does not say, and no other knows"),
+        pytest.param("postgres-0", STANDING, id="it is a candidate"),
+        pytest.param("postgres-0", replace(CLOSED, closed=Epoch(3)), id="it withdrew from another epoch"),
+        pytest.param("postgres-2", CLOSED, id="it is unreachable"),
     ],
 )
-def test_it_ends_for_one_that_stands_or_does_not_say(primary: World, name: str, memory: Record) -> None:
+def test_a_primary_stops_for_a_candidate_that_is_running_or_unreachable(
+    primary: World, name: str, memory: Record
+) -> None:
     primary.others.say[name] = NodeStatus(name, "standby", memory=memory)
     primary.instance.vote_handler.vote(Request(SIX))
-    assert primary.actions.done == ["stop at once: it granted 6"]
+    assert primary.actions.done == ["stop at once: it voted for epoch 6"]
     bound = primary.instance.voter.memory
     assert isinstance(bound, Record)
     assert (bound.promise, bound.holds) == (SIX, frozenset({SIX}))
 
 
 @pytest.mark.parametrize("confirming", [0, 1])
-def test_one_that_has_its_standbys_refuses(primary: World, confirming: int) -> None:
+def test_a_primary_with_acknowledging_standbys_refuses_to_vote(primary: World, confirming: int) -> None:
     primary.actions.confirmed.standbys = confirming
     given = primary.instance.vote_handler.vote(Request(SIX))
     assert isinstance(given, Refused) is bool(confirming)
     assert primary.postgres.up is bool(confirming)
 
 
-def test_a_standby_grants_with_its_position_and_keeps_to_that_candidate_for_a_moment(world: World) -> None:
+def test_a_standby_votes_with_its_position_and_briefly_refuses_other_candidates(world: World) -> None:
     world.remember(BOUND)
     world.look(ME)
     world.others.say["postgres-0"] = NodeStatus("postgres-0", "standby", memory=STANDING)
@@ -124,36 +128,36 @@ def test_a_standby_grants_with_its_position_and_keeps_to_that_candidate_for_a_mo
     assert vote_handler.vote(Request(Epoch(8))) == Granted(Epoch(8), Position(FIVE, 100))
 
 
-def test_nobody_is_waited_for_under_the_votes_lock(primary: World, monkeypatch: pytest.MonkeyPatch) -> None:
-    voter, asked = primary.instance.voter, list[str]()
+def test_no_peer_is_queried_while_the_vote_lock_is_held(
+    primary: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    voter, queried = primary.instance.voter, list[str]()
 
     def is_free() -> bool:
         with voter.alone(0):
             return True
 
     def now(member: Member, within_s: float) -> None:
-        # It lets the thread that has it in once more.
+        # The lock is reentrant, so it must be tested from another thread.
         with ThreadPoolExecutor(1) as another:
             assert another.submit(is_free).result()
-        asked.append(member.name)
+        queried.append(member.name)
 
     monkeypatch.setattr(primary.others, "now", now)
     primary.instance.vote_handler.vote(Request(SIX))
-    assert (asked, primary.postgres.up) == (["postgres-0"], False)
+    assert (queried, primary.postgres.up) == (["postgres-0"], False)
 
 
-def test_a_vote_that_depends_on_one_who_was_not_asked_is_given_later(world: World) -> None:
+def test_a_vote_is_deferred_if_a_relevant_candidates_status_is_missing(world: World) -> None:
     world.remember(BOUND)
     world.look(ME)
     vote_handler = world.instance.vote_handler
     vote_handler.vote(Request(SIX))
     given = vote_handler._vote(Request(Epoch(8)), {})
-    assert given == Silent("this vote has begun to depend on another candidate")
+    assert given == Silent("this vote now depends on the status of another candidate")
 
 
-def test_what_a_candidate_said_before_a_long_wait_stops_no_primary(
-    primary: World, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_stale_candidate_status_stops_no_primary(primary: World, monkeypatch: pytest.MonkeyPatch) -> None:
     voter = primary.instance.voter
     alone = voter.alone
 
@@ -171,7 +175,7 @@ TAKEN = {"refused": "this node is primary with 1 standbys confirming", "seen": 5
 
 
 def replies(*each: Any) -> Callable[[str, Any], Any]:
-    """What postgres-0 and postgres-2 answer to a request; a position is a vote."""
+    """Return the replies of postgres-0 and postgres-2 to a vote request. A WAL position stands for a vote."""
 
     def reply(name: str, body: Any) -> Any:
         told = each[0 if name == "postgres-0" else 1]
@@ -185,28 +189,34 @@ def replies(*each: Any) -> Callable[[str, Any], Any]:
     [
         pytest.param(BEHIND, BEHIND, 16, "promoted", id="both vote"),
         pytest.param(BEHIND, None, 16, "promoted", id="one vote is enough"),
-        pytest.param(BEHIND, AHEAD, 16, "promoted", id="one that is ahead prevents nothing"),
-        pytest.param(None, AHEAD, None, "a voter is ahead", id="its vote alone is none"),
-        pytest.param(None, None, None, "1 of 3 granted", id="silence"),
-        pytest.param(None, NOT_YET, None, "1 of 3 granted", id="it never gets ready"),
+        pytest.param(BEHIND, AHEAD, 16, "promoted", id="a voter that is ahead does not block a majority"),
+        pytest.param(
+            None, AHEAD, None, "a voter is ahead", id="the vote of an instance that is ahead does not count"
+        ),
+        pytest.param(None, None, None, "1 of 3 granted", id="no response"),
+        pytest.param(None, NOT_YET, None, "1 of 3 granted", id="the voter always answers not yet"),
         pytest.param(BEHIND, TAKEN, None, "refused: this node is primary", id="there is a primary"),
     ],
 )
-def test_who_wins(world: World, first: Any, second: Any, leads: int | None, why: str) -> None:
+def test_which_votes_win_an_election(
+    world: World, first: Any, second: Any, leads: int | None, why: str
+) -> None:
     world.remember(BOUND)
     world.look(ME)
     world.others.reply = replies(first, second)
-    outcome = world.instance.campaign.run("its primary is lost")
+    outcome = world.instance.campaign.run("its primary has failed")
     assert outcome.epoch == leads
     assert why in outcome.why
     memory = world.instance.voter.memory
     assert isinstance(memory, Record)
     assert (memory.asking, memory.promise) == (None, 16)
-    assert (memory.leading, memory.closed) == ((16, -1) if leads else (-1, 16)), "led, or given up for good"
+    assert (memory.leading, memory.closed) == ((16, -1) if leads else (-1, 16)), (
+        "the epoch is either won or abandoned"
+    )
     assert world.actions.done == (["promote 16"] if leads else [])
 
 
-def test_one_that_is_refused_for_its_epoch_stands_again_above_what_it_heard_of(world: World) -> None:
+def test_a_candidate_refused_for_a_low_epoch_retries_with_a_higher_one(world: World) -> None:
     world.remember(BOUND)
     world.look(ME)
 
@@ -216,10 +226,10 @@ def test_one_that_is_refused_for_its_epoch_stands_again_above_what_it_heard_of(w
         return {"granted": body["epoch"], "position": BEHIND}
 
     world.others.reply = reply
-    assert world.instance.campaign.run("its primary is lost").epoch == 31
+    assert world.instance.campaign.run("its primary has failed").epoch == 31
 
 
-def test_one_that_votes_for_another_meanwhile_gives_up(world: World) -> None:
+def test_a_candidate_that_votes_for_another_one_withdraws(world: World) -> None:
     world.remember(BOUND)
     world.look(ME)
 
@@ -228,7 +238,7 @@ def test_one_that_votes_for_another_meanwhile_gives_up(world: World) -> None:
         return {"refused": "this node has promised 18", "seen": 18}
 
     world.others.reply = reply
-    outcome = world.instance.campaign.run("its primary is lost")
+    outcome = world.instance.campaign.run("its primary has failed")
     assert outcome.epoch is None
     memory = world.instance.voter.memory
     assert isinstance(memory, Record)
@@ -236,18 +246,18 @@ def test_one_that_votes_for_another_meanwhile_gives_up(world: World) -> None:
     assert world.actions.done == []
 
 
-def test_an_operator_decides_that_fewer_votes_are_enough(world: World) -> None:
+def test_a_forced_election_needs_fewer_votes(world: World) -> None:
     world.remember(BOUND)
     world.look(ME)
-    assert world.instance.campaign.run("an operator said so", forced=1).epoch == 16
+    assert world.instance.campaign.run("forced by `ha unlock`", forced=1).epoch == 16
 
 
-def test_what_repmgrd_does_not_claim_is_given_up(world: World) -> None:
+def test_an_epoch_won_for_repmgrd_is_abandoned_if_repmgrd_does_not_promote(world: World) -> None:
     world.remember(BOUND)
     world.look(ME)
     world.others.reply = replies(BEHIND, BEHIND)
     campaign = world.instance.campaign
-    assert (campaign.win("repmgrd misses its primary").epoch, campaign.won()) == (16, 16)
+    assert (campaign.win("repmgrd has lost contact with the primary").epoch, campaign.won()) == (16, 16)
     campaign.close_unclaimed()
     assert campaign.won() == 16
     world.sleep(UNCLAIMED_S)

@@ -1,4 +1,4 @@
-"""When an instance starts an election, votes, waits and steps down."""
+"""When an instance starts an election, and when it holds back."""
 
 from __future__ import annotations
 
@@ -14,15 +14,15 @@ from ha.failover.election_timing import (
     ELECTING_S,
     FENCE_AFTER_S,
     GONE_S,
-    LEAVING_S,
-    NOBODY_S,
+    NO_PRIMARY_S,
     PROMOTING_S,
     RANK_S,
     STICKY_S,
+    SWITCHOVER_S,
     DetectionTimes,
     ElectionBackOff,
+    PrimaryObservation,
     PrimaryState,
-    Sight,
     candidacy_in_s,
     is_isolated,
     is_repmgrd_mistaken,
@@ -46,37 +46,43 @@ LEADER = NodeStatus("a", "primary", leads=Epoch(3), confirming=1)
 @pytest.mark.parametrize(
     ("answer", "what"),
     [
-        (LEADER, PrimaryState.WELL),
-        (NodeStatus("a", "primary", leads=Epoch(3)), PrimaryState.ALONE),
+        (LEADER, PrimaryState.HEALTHY),
+        (NodeStatus("a", "primary", leads=Epoch(3)), PrimaryState.NO_PROGRESS),
         (NodeStatus("a", "primary", leads=Epoch(6), confirming=1), PrimaryState.DOWN),
         (NodeStatus("a", "primary"), PrimaryState.DOWN),
-        (NodeStatus("a", "stopped", handing_over=True), PrimaryState.LEAVING),
+        (NodeStatus("a", "stopped", handing_over=True), PrimaryState.SWITCHOVER),
         (NodeStatus("a", "stopped"), PrimaryState.DOWN),
         (Gone(), PrimaryState.GONE),
         (None, PrimaryState.SILENT),
     ],
 )
-def test_what_an_answer_means(answer: NodeStatus | Gone | None, what: PrimaryState) -> None:
+def test_a_response_is_classified_as_a_primary_state(
+    answer: NodeStatus | Gone | None, what: PrimaryState
+) -> None:
     assert state_of(answer, Epoch(3), 1) is what
 
 
 @pytest.mark.parametrize(
     ("what", "streaming", "after_s"),
     [
-        pytest.param(PrimaryState.DOWN, True, DOWN_S, id="its own agent says so"),
-        pytest.param(PrimaryState.GONE, False, GONE_S, id="nobody listens and the connection is closed"),
-        pytest.param(PrimaryState.SILENT, False, CUT_S, id="silent, and the connection is closed"),
+        pytest.param(PrimaryState.DOWN, True, DOWN_S, id="its agent reports that PostgreSQL is down"),
         pytest.param(
-            PrimaryState.SILENT, True, FAST.silent_s, id="silent over a connection that looks whole"
+            PrimaryState.GONE, False, GONE_S, id="connections are refused and replication has ended"
         ),
-        pytest.param(PrimaryState.ALONE, True, FAST.alone_s, id="nobody confirms to it"),
-        pytest.param(PrimaryState.LEAVING, False, LEAVING_S, id="it hands over"),
+        pytest.param(PrimaryState.SILENT, False, CUT_S, id="no response, and replication has ended"),
+        pytest.param(
+            PrimaryState.SILENT, True, FAST.silent_s, id="no response, and the replication connection is open"
+        ),
+        pytest.param(PrimaryState.NO_PROGRESS, True, FAST.no_progress_s, id="no replication progress"),
+        pytest.param(PrimaryState.SWITCHOVER, False, SWITCHOVER_S, id="switchover"),
     ],
 )
-def test_how_long_a_standby_waits(what: PrimaryState, streaming: bool, after_s: float) -> None:
-    def stands(unwell_s: float, rank: int = 0, back_off_s: float = 0) -> bool:
+def test_how_long_a_standby_waits_before_an_election(
+    what: PrimaryState, streaming: bool, after_s: float
+) -> None:
+    def starts_election(unhealthy_s: float, rank: int = 0, back_off_s: float = 0) -> bool:
         left = candidacy_in_s(
-            Sight(what, unwell_s),
+            PrimaryObservation(what, unhealthy_s),
             streaming=streaming,
             leaderless_s=0,
             rank=rank,
@@ -85,26 +91,34 @@ def test_how_long_a_standby_waits(what: PrimaryState, streaming: bool, after_s: 
         )
         return left <= 0
 
-    assert [stands(after_s - 0.01), stands(after_s)] == [False, True]
-    assert [stands(after_s + RANK_S - 0.01, 1), stands(after_s + RANK_S, 1)] == [False, True]
-    assert not stands(after_s + 99, back_off_s=0.1)
+    assert [starts_election(after_s - 0.01), starts_election(after_s)] == [False, True]
+    assert [starts_election(after_s + RANK_S - 0.01, 1), starts_election(after_s + RANK_S, 1)] == [
+        False,
+        True,
+    ]
+    assert not starts_election(after_s + 99, back_off_s=0.1)
 
 
 @pytest.mark.parametrize(
-    ("what", "leaderless_s", "stands"),
+    ("what", "leaderless_s", "starts_election"),
     [
-        (PrimaryState.NOBODY, NOBODY_S, True),
-        (PrimaryState.NOBODY, NOBODY_S - 0.1, False),
-        (PrimaryState.WELL, 99, False),
+        (PrimaryState.NO_PRIMARY, NO_PRIMARY_S, True),
+        (PrimaryState.NO_PRIMARY, NO_PRIMARY_S - 0.1, False),
+        (PrimaryState.HEALTHY, 99, False),
     ],
 )
-def test_without_a_primary_there_is_a_moment_for_the_others(
-    what: PrimaryState, leaderless_s: float, stands: bool
+def test_a_cold_start_waits_briefly_for_the_other_instances(
+    what: PrimaryState, leaderless_s: float, starts_election: bool
 ) -> None:
     left = candidacy_in_s(
-        Sight(what, 99), streaming=False, leaderless_s=leaderless_s, rank=0, back_off_s=0, times=FAST
+        PrimaryObservation(what, 99),
+        streaming=False,
+        leaderless_s=leaderless_s,
+        rank=0,
+        back_off_s=0,
+        times=FAST,
     )
-    assert (left <= 0) is stands
+    assert (left <= 0) is starts_election
 
 
 @pytest.mark.parametrize(
@@ -118,37 +132,42 @@ def test_without_a_primary_there_is_a_moment_for_the_others(
         (None, Epoch(3), True),
     ],
 )
-def test_nobody_stands_against_a_primary_that_another_standby_is_sure_of(
+def test_no_election_starts_while_another_standby_sees_a_healthy_primary(
     followed: Epoch | None, assured: Epoch | None, vouched: bool
 ) -> None:
     peers = {"postgres-0": None, "postgres-2": NodeStatus("postgres-2", "standby", assured=assured)}
     assert would_lose(THREE, followed, peers) is vouched
 
 
-def test_nobody_stands_while_too_few_answer() -> None:
+def test_no_election_starts_while_too_few_peers_respond() -> None:
     alone = {"postgres-0": None, "postgres-2": None}
     assert would_lose(THREE, None, alone)
 
 
-def test_a_cloud_gets_more_time_than_a_laptop() -> None:
+def test_the_safe_profile_waits_longer_than_the_fast_one() -> None:
     assert DetectionTimes.of("safe").silent_s > FAST.silent_s
 
 
 @pytest.mark.parametrize(
     ("what", "followed", "wrong"),
     [
-        (PrimaryState.WELL, 5, True),
-        (PrimaryState.ALONE, 5, True),
-        (PrimaryState.LEAVING, 5, True),
-        (PrimaryState.NOBODY, 5, True),
+        (PrimaryState.HEALTHY, 5, True),
+        (PrimaryState.NO_PROGRESS, 5, True),
+        (PrimaryState.SWITCHOVER, 5, True),
+        (PrimaryState.NO_PRIMARY, 5, True),
         (PrimaryState.DOWN, 5, False),
         (PrimaryState.GONE, 5, False),
         (PrimaryState.SILENT, 5, False),
-        (PrimaryState.NOBODY, None, False),
+        (PrimaryState.NO_PRIMARY, None, False),
     ],
 )
-def test_repmgrd_is_heeded_where_nobody_leads(what: PrimaryState, followed: int | None, wrong: bool) -> None:
-    assert is_repmgrd_mistaken(Sight(what, 9.0), None if followed is None else Epoch(followed)) is wrong
+def test_repmgrd_may_promote_only_if_the_agent_sees_no_primary_either(
+    what: PrimaryState, followed: int | None, wrong: bool
+) -> None:
+    assert (
+        is_repmgrd_mistaken(PrimaryObservation(what, 9.0), None if followed is None else Epoch(followed))
+        is wrong
+    )
 
 
 FREE = Record(promise=Epoch(3))
@@ -162,32 +181,34 @@ QUIET = {"postgres-2": NodeStatus("postgres-2", "standby", memory=FREE), "postgr
 @pytest.mark.parametrize(
     ("memory", "peers", "open_to"),
     [
-        pytest.param(FREE, QUIET, set(), id="nobody stands"),
-        pytest.param(BOUND_TO_OTHER, QUIET, {4}, id="it is bound"),
-        pytest.param(FREE, PEER, {5}, id="a peer stands, whoever was asked yet"),
+        pytest.param(FREE, QUIET, set(), id="no election"),
+        pytest.param(BOUND_TO_OTHER, QUIET, {4}, id="it has voted"),
+        pytest.param(FREE, PEER, {5}, id="a peer is a candidate"),
         pytest.param(STANDS, QUIET, set(), id="its own candidacy is no reason"),
-        pytest.param(Lost("torn"), PEER, set(), id="it has no say"),
+        pytest.param(Lost("torn"), PEER, set(), id="its vote record is lost"),
         pytest.param(FREE, {"b": NodeStatus("b", "primary", memory=WON)}, {5}, id="a peer is being promoted"),
-        pytest.param(FREE, {"b": NodeStatus("b", "stopped", memory=WON)}, set(), id="it has won and ended"),
+        pytest.param(FREE, {"b": NodeStatus("b", "stopped", memory=WON)}, set(), id="the winner has stopped"),
         pytest.param(
             FREE,
             {"b": NodeStatus("b", "standby", memory=replace(WON, promise=Epoch(6)))},
             set(),
-            id="it has won and voted since",
+            id="the winner has voted for a newer epoch",
         ),
         pytest.param(
             replace(FREE, promise=Epoch(5), floor=Epoch(5)),
             {"b": NodeStatus("b", "standby", memory=WON)},
             set(),
-            id="it led before this node followed",
+            id="this instance has already followed that epoch",
         ),
     ],
 )
-def test_whom_it_waits_for(memory: Memory, peers: dict[str, NodeStatus | None], open_to: set[int]) -> None:
+def test_which_open_elections_delay_this_instance(
+    memory: Memory, peers: dict[str, NodeStatus | None], open_to: set[int]
+) -> None:
     assert open_candidacies(memory, peers) == open_to
 
 
-def test_it_waits_once_for_each_candidacy() -> None:
+def test_the_back_off_runs_once_for_each_open_election() -> None:
     now = iter([100.0, 101.0, 102.0, 103.0])
     back_off = ElectionBackOff(lambda: next(now))
     assert back_off.left_s(BOUND_TO_OTHER, QUIET) == CANDIDACY_S
@@ -196,7 +217,7 @@ def test_it_waits_once_for_each_candidacy() -> None:
     assert back_off.left_s(FREE, PEER) == CANDIDACY_S
 
 
-def test_whoever_has_won_gets_the_time_of_a_promotion_while_its_agent_answers() -> None:
+def test_a_winner_gets_time_for_its_promotion_while_its_agent_responds() -> None:
     winner = NodeStatus("postgres-2", "standby", memory=Record(promise=Epoch(4), leading=Epoch(4)))
     back_off = ElectionBackOff(lambda: 100.0)
     assert back_off.left_s(BOUND_TO_OTHER, {"postgres-2": winner}) == PROMOTING_S
@@ -209,42 +230,46 @@ STANDS_LOYALTY = Record(promise=SEVEN, holds=frozenset({SEVEN}), asking=SEVEN)
 LEADS = Record(promise=SEVEN, floor=SEVEN, leading=SEVEN)
 
 
-def told(role: str, memory: Memory, leads: Epoch | None = None) -> NodeStatus:
+def status_of(role: str, memory: Memory, leads: Epoch | None = None) -> NodeStatus:
     return NodeStatus("postgres-1", role, memory=memory, leads=leads)
 
 
 @pytest.mark.parametrize(
-    ("said", "for_s"),
+    ("status", "for_s"),
     [
-        pytest.param(told("standby", STANDS_LOYALTY), ELECTING_S, id="it stands"),
+        pytest.param(status_of("standby", STANDS_LOYALTY), ELECTING_S, id="it is a candidate"),
         pytest.param(None, ELECTING_S, id="it is silent"),
-        pytest.param(told("standby", LEADS), STICKY_S, id="it has won and is being promoted"),
-        pytest.param(told("standby", replace(STANDS_LOYALTY, asking=None, closed=SEVEN)), 0, id="it gave up"),
-        pytest.param(told("stopped", LEADS), 0, id="it won, and its PostgreSQL ended"),
-        pytest.param(told("standby", replace(LEADS, promise=EIGHT)), 0, id="it won, and has voted since"),
-        pytest.param(told("primary", LEADS, leads=SEVEN), 0, id="it leads, and is for this node to follow"),
+        pytest.param(status_of("standby", LEADS), STICKY_S, id="it has won and is being promoted"),
+        pytest.param(
+            status_of("standby", replace(STANDS_LOYALTY, asking=None, closed=SEVEN)), 0, id="it withdrew"
+        ),
+        pytest.param(status_of("stopped", LEADS), 0, id="it won, and its PostgreSQL exited"),
+        pytest.param(
+            status_of("standby", replace(LEADS, promise=EIGHT)), 0, id="it won, and has voted since"
+        ),
+        pytest.param(status_of("primary", LEADS, leads=SEVEN), 0, id="it is primary already"),
     ],
 )
-def test_how_long_it_keeps_to_whom_it_voted_for(said: NodeStatus | None, for_s: float) -> None:
-    assert sticks_to(SEVEN, said, for_s - 0.01) is (for_s > 0)
-    assert not sticks_to(SEVEN, said, for_s)
+def test_how_long_a_voter_stays_with_its_candidate(status: NodeStatus | None, for_s: float) -> None:
+    assert sticks_to(SEVEN, status, for_s - 0.01) is (for_s > 0)
+    assert not sticks_to(SEVEN, status, for_s)
 
 
 @pytest.mark.parametrize(
     ("memory", "asked"),
     [
-        pytest.param(VOTED, Epoch(10), id="the same candidate stands anew"),
+        pytest.param(VOTED, Epoch(10), id="the same candidate retries"),
         pytest.param(VOTED, Epoch(5), id="a lower epoch takes nothing away"),
-        pytest.param(replace(VOTED, holds=frozenset()), EIGHT, id="it has followed somebody since"),
+        pytest.param(replace(VOTED, holds=frozenset()), EIGHT, id="it has followed a primary since"),
         pytest.param(STANDS_LOYALTY, EIGHT, id="the candidacy is its own"),
-        pytest.param(Lost("torn"), EIGHT, id="it has no say"),
+        pytest.param(Lost("torn"), EIGHT, id="its vote record is lost"),
     ],
 )
-def test_it_is_free(memory: Memory, asked: Epoch) -> None:
+def test_cases_in_which_no_rival_holds_the_vote(memory: Memory, asked: Epoch) -> None:
     assert rival(memory, asked, 3) is None
 
 
-def test_its_vote_is_another_candidates() -> None:
+def test_a_candidate_that_holds_the_vote_is_a_rival_of_the_next() -> None:
     assert rival(VOTED, EIGHT, 3) == SEVEN
 
 
@@ -255,18 +280,20 @@ THREE_FENCE, FIVE = Quorum(0, 3, 1), Quorum(0, 5, 2)
     ("quorum", "confirming", "heard", "isolated"),
     [
         pytest.param(THREE_FENCE, 0, 0, True, id="cut off"),
-        pytest.param(THREE_FENCE, 1, 0, False, id="a standby confirms, whatever its agent does"),
-        pytest.param(THREE_FENCE, 0, 1, False, id="both servers restart, one agent answers"),
+        pytest.param(THREE_FENCE, 1, 0, False, id="a standby acknowledges although its agent is unreachable"),
+        pytest.param(THREE_FENCE, 0, 1, False, id="both standbys restart, one agent answers"),
         pytest.param(FIVE, 1, 1, True, id="cut off with one of four"),
         pytest.param(FIVE, 0, 2, False, id="a majority of agents answers"),
-        pytest.param(FIVE, 2, 0, False, id="two confirm"),
+        pytest.param(FIVE, 2, 0, False, id="two standbys acknowledge"),
     ],
 )
-def test_isolation(quorum: Quorum, confirming: int, heard: int, isolated: bool) -> None:
+def test_when_a_primary_counts_as_isolated(
+    quorum: Quorum, confirming: int, heard: int, isolated: bool
+) -> None:
     assert is_isolated(quorum, confirming, heard) is isolated
 
 
-def test_a_blip_is_no_isolation() -> None:
+def test_a_brief_isolation_does_not_fence() -> None:
     assert [should_fence(FENCE_AFTER_S - 0.1), should_fence(FENCE_AFTER_S)] == [False, True]
 
 
@@ -275,5 +302,5 @@ def test_a_candidate_that_loses_again_waits_longer_up_to_16_s() -> None:
     assert all(most * 0.3 <= pause <= most for pause, most in zip(longest, (1, 2, 16, 16), strict=True))
 
 
-def test_a_new_primary_settles_for_as_long_as_a_candidacy_takes() -> None:
+def test_a_new_primary_is_protected_for_as_long_as_an_election_takes() -> None:
     assert (is_settling(CANDIDACY_S - 0.1), is_settling(CANDIDACY_S)) == (True, False)

@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from ha.base.settings import Member, Secrets, Settings
-from ha.failover.failover_log import KEPT, Failover, Failovers, merged
+from ha.failover.failover_log import MAX_ENTRIES, Failover, Failovers, merged
 from ha.failover.phases import Phases
 from ha.net.http import Answer, Route, serve
 from ha.quorum.record import Epoch
@@ -19,20 +19,20 @@ def failover(epoch: int, leader: str = "postgres-2") -> Failover:
 
 
 @pytest.mark.parametrize(
-    ("known", "told", "epochs"),
+    ("known", "reported", "epochs"),
     [
         ([], [], []),
         ([4], [], [4]),
         ([4], [7, 4], [7, 4]),
         ([9, 4], [7], [9, 7, 4]),
-        (range(8), range(8, 15), range(14, 14 - KEPT, -1)),
+        (range(8), range(8, 15), range(14, 14 - MAX_ENTRIES, -1)),
     ],
 )
-def test_the_last_ones_are_kept_the_newest_first(known: Any, told: Any, epochs: Any) -> None:
-    assert [one.epoch for one in merged(map(failover, known), map(failover, told))] == list(epochs)
+def test_the_latest_failovers_are_kept_newest_first(known: Any, reported: Any, epochs: Any) -> None:
+    assert [one.epoch for one in merged(map(failover, known), map(failover, reported))] == list(epochs)
 
 
-def test_what_is_known_of_an_epoch_stays() -> None:
+def test_a_known_failover_is_not_overwritten_by_a_reported_one() -> None:
     assert merged([failover(4)], [failover(4, "postgres-0")]) == (failover(4),)
 
 
@@ -47,43 +47,43 @@ def test_what_is_known_of_an_epoch_stays() -> None:
         {"epoch": 1, "leader": "a", "at": 1, "seconds": {"won": float("nan")}},
     ],
 )
-def test_what_is_no_failover_is_refused(raw: Any) -> None:
+def test_a_malformed_failover_is_rejected(raw: Any) -> None:
     with pytest.raises(ValueError, match="not a failover"):
         Failover.from_json(raw)
 
 
-def test_a_failover_is_known_to_the_others_when_its_winner_is_gone(settings: Settings) -> None:
+def test_peers_still_know_a_failover_after_its_winner_is_gone(settings: Settings) -> None:
     winner, other = Failovers(settings), Failovers(settings)
     phases = Phases(winner.won)
     for phase in ("stood", "won", "promoted", "led"):
         phases.stamp(phase)
     phases.complete(Epoch(4))
-    asked: list[str] = []
+    requested: list[str] = []
 
-    def tell(_: Any) -> Answer:
-        asked.append("failovers")
+    def respond(_: Any) -> Answer:
+        requested.append("failovers")
         return Answer(200, {"failovers": [one.to_json() for one in winner.known]})
 
-    server = serve(0, [Route("GET", "/failovers", tell, "t")], "127.0.0.1")
-    # Two peers at one address: the second answer changes nothing.
+    server = serve(0, [Route("GET", "/failovers", respond, "t")], "127.0.0.1")
+    # Two peers share one address, so the second response is a duplicate and must change nothing.
     members = (Member("127.0.0.1"), settings.self_member, Member("127.0.0.1"))
     other._settings = replace(
         settings, members=members, agent_port=server.server_port, secrets=Secrets(read_token="t")
     )
-    other.ask(members[::2])
+    other.fetch(members[::2])
     server.shutdown()
     server.server_close()
     other._pollers[members[0]].close()
-    other.ask(members[::2])
-    assert asked == ["failovers"] * 2
+    other.fetch(members[::2])
+    assert requested == ["failovers"] * 2
     assert other.known == winner.known
     assert (other.known[0].epoch, other.known[0].leader) == (4, "postgres-1")
 
 
-def test_an_agent_of_an_earlier_release_has_no_such_path(settings: Settings) -> None:
+def test_an_older_agent_without_the_route_is_ignored(settings: Settings) -> None:
     server = serve(0, [], "127.0.0.1")
-    asking = Failovers(replace(settings, members=(Member("127.0.0.1"),), agent_port=server.server_port))
-    asking.ask([Member("127.0.0.1")])
+    fetching = Failovers(replace(settings, members=(Member("127.0.0.1"),), agent_port=server.server_port))
+    fetching.fetch([Member("127.0.0.1")])
     server.shutdown()
     server.server_close()
-    assert asking.known == ()
+    assert fetching.known == ()

@@ -1,4 +1,4 @@
-"""Where the name of a cluster's life comes from when its members change, and what PostgreSQL is told of archiving."""
+"""How the backup lineage passes to standbys and when it changes, and PostgreSQL's archive settings."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def recorded(world: World) -> str:
     return memory.lineage
 
 
-def test_a_standby_takes_over_its_primarys(world: World) -> None:
+def test_a_standby_copies_the_lineage_of_its_primary(world: World) -> None:
     leading = Record(FIVE, FIVE, leading=FIVE, history=HISTORY, lineage=LINEAGE)
     leader = NodeStatus("postgres-2", "primary", memory=leading, leads=FIVE)
     world.remember(BOUND)
@@ -40,7 +40,7 @@ def test_a_standby_takes_over_its_primarys(world: World) -> None:
 @pytest.mark.parametrize(
     ("backup", "forced", "same"), [(ON, True, False), (ON, False, True), (NO_BACKUPS, True, True)]
 )
-def test_what_an_operator_promotes_is_another_life(
+def test_a_forced_promotion_starts_a_new_lineage_if_backups_are_on(
     world: World, backup: Backup, forced: bool, same: bool
 ) -> None:
     instance = world.instance
@@ -59,11 +59,15 @@ def options(settings: Settings) -> dict[str, str]:
     return dict(word.split("=", 1) for word in words if word != "-c")
 
 
-def test_postgresql_archives_where_the_settings_ask_for_it(
+def test_archive_parameters_are_set_only_if_backups_are_on(
     settings: Settings, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(postgres, "keep_passfile", lambda _: None)
     assert not [name for name in options(settings) if name.startswith("archive")]
-    told = options(replace(settings, backup=ON))
-    assert (told["archive_mode"], told["archive_timeout"], told["archive_library"]) == ("off", "600", "")
-    assert told["archive_command"] == ""
+    parameters = options(replace(settings, backup=ON))
+    assert (parameters["archive_mode"], parameters["archive_timeout"], parameters["archive_library"]) == (
+        "off",
+        "600",
+        "",
+    )
+    assert parameters["archive_command"] == ""

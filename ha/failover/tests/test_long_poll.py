@@ -69,7 +69,7 @@ def peers_at(settings: Settings, port: int, pace: Pace) -> Peers:
     return peers
 
 
-def test_a_held_poll_is_answered_when_something_happens(
+def test_a_long_poll_returns_as_soon_as_the_state_changes(
     settings: Settings, threads: ThreadPoolExecutor
 ) -> None:
     theirs, ours, held, status = calm(), calm(), threading.Event(), [PRIMARY]
@@ -81,9 +81,9 @@ def test_a_held_poll_is_answered_when_something_happens(
     route = Route("GET", "/status", lambda _: Answer(200, status[0].to_json()), hold=hold)
     with serve(0, [route], "127.0.0.1") as server:
         peers = peers_at(settings, server.server_port, ours)
-        assert peers._look(peers._sessions["postgres-0"], settings.peers[0]) == PRIMARY
+        assert peers._fetch_status(peers._sessions["postgres-0"], settings.peers[0]) == PRIMARY
         assert not held.is_set()
-        polled = threads.submit(peers.look, settings.peers[0])
+        polled = threads.submit(peers.poll, settings.peers[0])
         assert held.wait(LONG_S / 2)
         status[0] = replace(PRIMARY, role="stopped", leads=None)
         theirs.alert()
@@ -93,18 +93,18 @@ def test_a_held_poll_is_answered_when_something_happens(
     assert (peers.ask_all()["postgres-0"], ours.is_calm) == (status[0], False)
 
 
-def test_a_connection_that_closes_during_a_poll_is_followed_up_at_once(
+def test_a_connection_that_closes_during_a_poll_is_retried_at_once(
     settings: Settings, threads: ThreadPoolExecutor
 ) -> None:
     with socket.create_server(("127.0.0.1", 0)) as listener:
         pace = calm()
-        polled = threads.submit(peers_at(settings, listener.getsockname()[1], pace).look, settings.peers[0])
+        polled = threads.submit(peers_at(settings, listener.getsockname()[1], pace).poll, settings.peers[0])
         with listener.accept()[0] as connection:
             connection.recv(4096)
         assert (polled.result(LONG_S / 2), pace.is_calm) == (0.0, False)
 
 
-def test_a_periodic_task_rests_while_calm_and_wakes_at_an_event() -> None:
+def test_a_periodic_task_slows_down_while_the_cluster_is_healthy_and_wakes_at_an_event() -> None:
     pace = calm()
     task = Every("test", 0.25, lambda: None, pace=pace, calm_s=5.0)
     assert (task.once(), task._sooner.is_set()) == (5.0, False)

@@ -12,7 +12,7 @@ import pytest
 
 from ha.base.settings import Member, Secrets, Settings
 from ha.base.tests.test_settings import RAW
-from ha.failover.election_timing import PrimaryState, Sight
+from ha.failover.election_timing import PrimaryObservation, PrimaryState
 from ha.failover.peers import PERIOD_S, Peers, Watcher
 from ha.failover.tests.test_rejoin import SETTINGS
 from ha.net.hosts_file import ABSENT
@@ -22,27 +22,28 @@ from ha.quorum.record import Epoch
 
 
 def heard(host: str, port: int) -> object:
-    """What a question to a member's agent at this address comes to. Without the threads that ask for ever."""
+    """Poll the agent at this address once, without the polling threads, and return the result."""
     settings = Settings.parse({**RAW, "agent_port": port}, Secrets(read_token="t"), me="postgres-1")
     with closing(Poller(settings, host, 1)) as session:
-        return Peers(settings)._look(session, replace(settings.peers[0], host=host))
+        return Peers(settings)._fetch_status(session, replace(settings.peers[0], host=host))
 
 
 @pytest.mark.parametrize(
-    "host", [pytest.param("127.0.0.1", id="nobody listens"), pytest.param(ABSENT, id="there is no such pod")]
+    "host",
+    [pytest.param("127.0.0.1", id="the port is closed"), pytest.param(ABSENT, id="there is no such pod")],
 )
-def test_a_member_whose_agent_is_not_there_is_gone(host: str) -> None:
+def test_an_agent_that_refuses_connections_is_gone(host: str) -> None:
     with socket.socket() as taken:
         taken.bind(("127.0.0.1", 0))
         assert isinstance(heard(host, taken.getsockname()[1]), Gone)
 
 
-def test_one_that_accepts_and_says_nothing_is_silent() -> None:
+def test_an_agent_that_accepts_but_does_not_respond_is_silent() -> None:
     with socket.create_server(("127.0.0.1", 0)) as mute:
         assert heard("127.0.0.1", mute.getsockname()[1]) is None
 
 
-def test_whoever_has_a_members_address_by_now_is_left() -> None:
+def test_the_connection_is_closed_if_another_pod_has_the_address() -> None:
     callers = set()
 
     class Stranger(BaseHTTPRequestHandler):
@@ -62,12 +63,12 @@ def test_whoever_has_a_members_address_by_now_is_left() -> None:
         )
         member = replace(settings.peers[0], host="127.0.0.1")
         session = Poller(settings, member.host, 1)
-        assert [Peers(settings)._look(session, member) for _ in range(2)] == [None, None]
+        assert [Peers(settings)._fetch_status(session, member) for _ in range(2)] == [None, None]
         server.shutdown()
     assert len(callers) == 2
 
 
-def test_a_member_that_says_nothing_now_is_no_answer() -> None:
+def test_an_uncached_status_request_respects_its_timeout() -> None:
     with socket.create_server(("127.0.0.1", 0)) as mute:
         port = mute.getsockname()[1]
         settings = Settings.parse({**RAW, "agent_port": port}, Secrets(read_token="t"), me="postgres-1")
@@ -76,82 +77,84 @@ def test_a_member_that_says_nothing_now_is_no_answer() -> None:
         assert time.monotonic() - began < 1
 
 
-def test_who_was_hurried_is_news_once(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_requested_poll_calls_the_callback_once_per_peer(monkeypatch: pytest.MonkeyPatch) -> None:
     news: list[str] = []
     settings = Settings.parse(RAW, Secrets(read_token="t"), me="postgres-1")
     peers = Peers(settings, news=lambda: news.append("news"))
-    monkeypatch.setattr(peers, "_look", lambda session, member, hold_s: None)
+    monkeypatch.setattr(peers, "_fetch_status", lambda session, member, hold_s: None)
     one, other = settings.peers
-    assert 0 < peers.look(one) <= PERIOD_S
+    assert 0 < peers.poll(one) <= PERIOD_S
     assert not news
-    peers.hurry()
-    assert all(asked.is_set() for asked in peers.hurried.values())
-    peers.look(one)
-    peers.look(one)
+    peers.poll_now()
+    assert all(asked.is_set() for asked in peers.poll_events.values())
+    peers.poll(one)
+    peers.poll(one)
     assert news == ["news"]
-    peers.look(other)
+    peers.poll(other)
     assert news == ["news", "news"]
 
 
 EPOCH = Epoch(5)
 PRIMARY = SETTINGS.member("postgres-2")
-WELL = NodeStatus("postgres-2", "primary", leads=EPOCH, confirming=1)
+HEALTHY = NodeStatus("postgres-2", "primary", leads=EPOCH, confirming=1)
 
 
 def watcher(noticed: list[str]) -> Watcher:
-    def whom() -> tuple[Member, Epoch]:
+    def followed_primary() -> tuple[Member, Epoch]:
         return PRIMARY, EPOCH
 
-    return Watcher(1, whom, lambda: True, lambda: noticed.append("noticed"))
+    return Watcher(1, followed_primary, lambda: True, lambda: noticed.append("noticed"))
 
 
 @pytest.mark.parametrize(
     ("answer", "assured"),
     [
-        pytest.param(None, EPOCH, id="one lost answer is no silence"),
-        pytest.param(Gone(), None, id="nobody listens: its PostgreSQL has ended with its agent"),
-        pytest.param(NodeStatus("postgres-2", "stopped"), None, id="it says so itself"),
+        pytest.param(None, EPOCH, id="one missed poll is no evidence"),
+        pytest.param(Gone(), None, id="connection refused: PostgreSQL has exited with its agent"),
+        pytest.param(NodeStatus("postgres-2", "stopped"), None, id="its agent reports PostgreSQL as stopped"),
     ],
 )
-def test_an_assurance_ends_at_once_only_by_a_sign(answer: NodeStatus | Gone | None, assured: Epoch) -> None:
+def test_only_evidence_of_failure_ends_the_trust_in_a_primary_at_once(
+    answer: NodeStatus | Gone | None, assured: Epoch
+) -> None:
     noticed: list[str] = []
-    eye = watcher(noticed)
-    eye.heard(PRIMARY, WELL, time.monotonic())
-    assert (eye.assured, noticed) == (EPOCH, [])
-    eye.heard(PRIMARY, answer, time.monotonic())
-    assert (eye.assured, noticed) == (assured, ["noticed"])
+    tested = watcher(noticed)
+    tested.heard(PRIMARY, HEALTHY, time.monotonic())
+    assert (tested.assured, noticed) == (EPOCH, [])
+    tested.heard(PRIMARY, answer, time.monotonic())
+    assert (tested.assured, noticed) == (assured, ["noticed"])
 
 
-def test_seconds_in_which_it_did_not_look_are_no_silence_of_the_primary(
+def test_time_in_which_this_agent_was_paused_does_not_count_against_the_primary(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     now = 100.0
     monkeypatch.setattr(time, "monotonic", lambda: now)
-    eye = watcher([])
-    eye.heard(PRIMARY, WELL, now)
+    tested = watcher([])
+    tested.heard(PRIMARY, HEALTHY, now)
     seen = []
     for now in (101.25, 102.5, 130.0):
-        eye.heard(PRIMARY, None, now - 1)
-        seen.append(eye.sight)
+        tested.heard(PRIMARY, None, now - 1)
+        seen.append(tested.observation)
     assert seen == [
-        Sight(PrimaryState.SILENT, 1.25),
-        Sight(PrimaryState.SILENT, 2.5),
-        Sight(PrimaryState.SILENT, 2.5 + LONGEST_LOOK_S),
+        PrimaryObservation(PrimaryState.SILENT, 1.25),
+        PrimaryObservation(PrimaryState.SILENT, 2.5),
+        PrimaryObservation(PrimaryState.SILENT, 2.5 + LONGEST_LOOK_S),
     ]
 
 
-def test_a_held_poll_does_not_count_as_time_since_the_failure(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_long_poll_does_not_count_as_time_since_the_failure(monkeypatch: pytest.MonkeyPatch) -> None:
     now = 100.0
     monkeypatch.setattr(time, "monotonic", lambda: now)
-    eye = watcher([])
-    eye.heard(PRIMARY, WELL, now)
+    tested = watcher([])
+    tested.heard(PRIMARY, HEALTHY, now)
     now = 101.0
-    eye.heard(PRIMARY, NodeStatus("postgres-2", "stopped"), now)
-    assert eye.sight == Sight(PrimaryState.DOWN, PERIOD_S)
+    tested.heard(PRIMARY, NodeStatus("postgres-2", "stopped"), now)
+    assert tested.observation == PrimaryObservation(PrimaryState.DOWN, PERIOD_S)
 
 
-def test_what_was_said_before_a_restore_is_no_answer(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Else a member would clone from the primary that has just left its data, and keep its record."""
+def test_statuses_cached_before_a_restore_are_discarded(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Otherwise an instance would clone the primary that has just set its data aside, and keep its vote record."""
     peers = Peers(Settings.parse(RAW, Secrets(read_token="t"), me="postgres-1"))
     name = peers._settings.peers[0].name
     answer = NodeStatus(name=name, role="primary")
@@ -163,8 +166,8 @@ def test_what_was_said_before_a_restore_is_no_answer(monkeypatch: pytest.MonkeyP
     assert peers.ask()[name] == answer
 
 
-def test_one_connection_serves_until_the_agent_ends_and_the_next_look_finds_it_gone() -> None:
-    body = json.dumps(WELL.to_json()).encode()
+def test_polls_share_one_connection_and_detect_when_the_agent_exits() -> None:
+    body = json.dumps(HEALTHY.to_json()).encode()
 
     def answer_twice(listener: socket.socket) -> None:
         with listener, listener.accept()[0] as connection:
@@ -177,6 +180,6 @@ def test_one_connection_serves_until_the_agent_ends_and_the_next_look_finds_it_g
     agent = threading.Thread(target=answer_twice, args=(listener,), daemon=True)
     agent.start()
     peers, session = Peers(settings), Poller(settings, "127.0.0.1", 5)
-    assert [peers._look(session, PRIMARY) for _ in range(2)] == [WELL, WELL]
+    assert [peers._fetch_status(session, PRIMARY) for _ in range(2)] == [HEALTHY, HEALTHY]
     agent.join(5)
-    assert peers._look(session, PRIMARY) == Gone()
+    assert peers._fetch_status(session, PRIMARY) == Gone()

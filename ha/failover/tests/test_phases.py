@@ -13,12 +13,12 @@ from ha.postgres.status import NodeStatus, Replica
 from ha.quorum.record import GENESIS, Epoch
 
 
-def test_each_phase_takes_what_passed_since_the_one_before() -> None:
+def test_each_phase_lasts_from_the_previous_recorded_one() -> None:
     stamps = {"noticed": 1.0, "stood": 1.5, "won": 2.0, "led": 4.0, "confirmed": 4.25}
     assert durations(stamps) == {"stood": 0.5, "won": 0.5, "led": 2.0, "confirmed": 0.25, "total": 3.25}
 
 
-def test_a_failover_is_told_once(caplog: pytest.LogCaptureFixture) -> None:
+def test_a_failover_is_logged_once(caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.INFO)
     phases = Phases()
     for phase in ("noticed", "stood", "won", "promoted", "led"):
@@ -29,7 +29,7 @@ def test_a_failover_is_told_once(caplog: pytest.LogCaptureFixture) -> None:
     assert (phases.epoch, set(phases.last)) == (4, {"stood", "won", "promoted", "led", "confirmed", "total"})
 
 
-def test_what_was_forgotten_is_no_failover() -> None:
+def test_dropped_timestamps_report_no_failover() -> None:
     phases = Phases()
     phases.notice()
     phases.forget()
@@ -39,7 +39,7 @@ def test_what_was_forgotten_is_no_failover() -> None:
         phases.stamp("wond")
 
 
-def test_a_nodes_metrics() -> None:
+def test_the_metrics_of_a_primary_after_a_failover() -> None:
     me = NodeStatus(
         "postgres-0",
         "primary",
@@ -68,7 +68,7 @@ def test_a_nodes_metrics() -> None:
     )
 
 
-def test_a_node_without_a_record_says_so() -> None:
+def test_the_metrics_of_an_instance_without_a_vote_record() -> None:
     text = generate_latest(registry(lambda: families(NodeStatus("a", "starting"), {}, None))).decode()
     assert "kube_flask_open_holds -1.0" in text
     assert "failover" not in text

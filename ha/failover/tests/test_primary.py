@@ -1,4 +1,4 @@
-"""What a primary does in a tick, by what it hears and for how long."""
+"""What a primary does in a tick, depending on the peers' statuses and how long they last."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def primary(world: World) -> Primary:
 
 
 def ticks(world: World, primary: Primary, seconds: float) -> list[str]:
-    """What it has done after so many seconds of four ticks each."""
+    """Run four ticks a second for so many seconds, and return the actions taken."""
     until = world.now + seconds
     while world.now <= until and world.postgres.up:
         primary.tick(world.others.ask())
@@ -39,16 +39,16 @@ def ticks(world: World, primary: Primary, seconds: float) -> list[str]:
 @pytest.mark.parametrize(
     ("heard", "confirming", "after_s", "why"),
     [
-        pytest.param(FOLLOWER, 1, None, None, id="all is well"),
+        pytest.param(FOLLOWER, 1, None, None, id="healthy"),
         pytest.param(FOLLOWER, 0, None, None, id="its standbys restart"),
         pytest.param(NEWER, 1, 0, "which is newer than its 4", id="there is a newer primary"),
-        pytest.param(BOUND_ELSEWHERE, 1, None, None, id="a needless candidate was voted for"),
+        pytest.param(BOUND_ELSEWHERE, 1, None, None, id="a standby voted for an unnecessary candidate"),
         pytest.param(BOUND_ELSEWHERE, 0, 6, "a member is bound to 6", id="a candidate that is needed"),
-        pytest.param(None, 1, None, None, id="agents are silent, and standbys confirm"),
-        pytest.param(None, 0, 1.75, "nobody hears it", id="cut off"),
+        pytest.param(None, 1, None, None, id="agents are unreachable but standbys acknowledge"),
+        pytest.param(None, 0, 1.75, "it is isolated", id="cut off"),
     ],
 )
-def test_when_it_steps_down(
+def test_when_a_primary_steps_down(
     world: World,
     primary: Primary,
     heard: NodeStatus | None,
@@ -68,7 +68,9 @@ def test_when_it_steps_down(
     assert why in done
 
 
-def test_it_leads_only_when_its_promotion_is_finished(world: World, primary: Primary) -> None:
+def test_an_unfinished_promotion_is_finished_before_clients_are_admitted(
+    world: World, primary: Primary
+) -> None:
     world.instance.voter.leads = None
     primary.tick(world.others.ask())
     assert world.actions.done == ["finish the promotion"]
@@ -76,7 +78,7 @@ def test_it_leads_only_when_its_promotion_is_finished(world: World, primary: Pri
 
 
 @pytest.mark.parametrize("confirming", [0, 1])
-def test_clients_are_let_in_when_its_data_is_confirmed(
+def test_clients_are_admitted_once_a_standby_acknowledges(
     world: World, primary: Primary, confirming: int
 ) -> None:
     world.others.say["postgres-0"] = FOLLOWER
@@ -85,7 +87,7 @@ def test_clients_are_let_in_when_its_data_is_confirmed(
     assert world.actions.admission.is_open is bool(confirming)
 
 
-def test_one_that_an_operator_promoted_may_be_alone_until_all_are_back(
+def test_a_forced_primary_is_not_fenced_until_the_other_instances_are_back(
     world: World, primary: Primary
 ) -> None:
     world.remember(replace(LEADING, forced=FOUR))
@@ -116,7 +118,7 @@ def test_a_paused_postmaster_is_stopped(world: World, primary: Primary) -> None:
         pytest.param(replace(FOLLOWER, damage="no files"), None, id="it is damaged"),
     ],
 )
-def test_logins_that_hang_end_a_primary_only_if_a_standby_would_do_better(
+def test_hanging_logins_stop_a_primary_only_if_a_standby_accepts_logins(
     world: World, primary: Primary, standby: NodeStatus, after_s: float | None
 ) -> None:
     world.others.say["postgres-0"] = standby

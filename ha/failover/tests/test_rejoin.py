@@ -1,4 +1,4 @@
-"""When a copy is given up for a vote, when a failed one is tried again, and what happens to the old data."""
+"""Rejoining: when a clone is abandoned for an election, when it is retried, and what happens to the old data."""
 
 from __future__ import annotations
 
@@ -15,7 +15,15 @@ from ha.base.settings import Secrets, Settings
 from ha.base.tests.test_settings import RAW
 from ha.failover import rejoin
 from ha.failover.election_timing import next_step
-from ha.failover.rejoin import ALONE_S, UNLED_S, NoRoom, Plan, Retries, way_onto, why_unwanted
+from ha.failover.rejoin import (
+    ALONE_S,
+    UNLED_S,
+    NotEnoughSpace,
+    Plan,
+    Retries,
+    choose_rejoin_method,
+    why_abandon,
+)
 from ha.postgres.clone import Abandoned, Need
 from ha.postgres.data_directory import Volume
 from ha.postgres.disk_space import MB, Room
@@ -44,10 +52,10 @@ MINE = Record(Epoch(0), Epoch(0), history=FIRST)
 @pytest.mark.parametrize(
     ("memory", "facts", "way"),
     [
-        pytest.param(MINE, Facts(lsn=100), Way.STREAM, id="it has not left the history"),
-        pytest.param(MINE, Facts(lsn=101), Way.REWIND, id="it went on where the other left"),
-        pytest.param(MINE, Facts(lsn=100, whole=False), Way.CLONE, id="half a rewind"),
-        pytest.param(MINE, Facts(lsn=100, replayed=False), None, id="it does not know yet what it holds"),
+        pytest.param(MINE, Facts(lsn=100), Way.STREAM, id="its WAL has not diverged"),
+        pytest.param(MINE, Facts(lsn=101), Way.REWIND, id="its WAL goes beyond the fork"),
+        pytest.param(MINE, Facts(lsn=100, whole=False), Way.CLONE, id="an unfinished rewind"),
+        pytest.param(MINE, Facts(lsn=100, replayed=False), None, id="its position is not known yet"),
         pytest.param(
             replace(MINE, history=SECOND), Facts(replayed=False), Way.STREAM, id="rewound: it needs that WAL"
         ),
@@ -57,22 +65,22 @@ MINE = Record(Epoch(0), Epoch(0), history=FIRST)
         pytest.param(
             MINE, Facts(lsn=9, replayed=False, flushed=101), Way.REWIND, id="backlog beyond the fork"
         ),
-        pytest.param(Lost("torn"), Facts(lsn=100), None, id="it knows nothing"),
+        pytest.param(Lost("torn"), Facts(lsn=100), None, id="its vote record is lost"),
     ],
 )
-def test_the_way_onto_a_history(memory: Memory, facts: Facts, way: Way | None) -> None:
-    assert way_onto(memory, facts, LEADER) is way
+def test_whether_an_instance_streams_rewinds_or_clones(memory: Memory, facts: Facts, way: Way | None) -> None:
+    assert choose_rejoin_method(memory, facts, LEADER) is way
 
 
-def test_a_clone_is_planned_and_after_a_failure_waited_for(world: World) -> None:
-    """Until then the old data stays up, and votes."""
+def test_a_clone_is_planned_and_retried_after_a_delay(world: World) -> None:
+    """During the delay PostgreSQL can run on the old data and vote."""
     world.remember(MINE)
     tested, sampler = world.instance.rejoin, world.actions.sampler
     answers, torn = {"postgres-2": LEADER}, Facts(whole=False)
     assert tested.follow(2, answers, torn)
     assert tested.planned is not None
     assert world.instance.voter.memory == replace(MINE, floor=Epoch(5), promise=Epoch(5))
-    assert world.actions.done == ["stop: clone onto postgres-2"]
+    assert world.actions.done == ["stop: clone from postgres-2"]
     tested.done(tested.planned, OSError("No space left on device"))
     assert "No space left on device" in sampler.remark
     assert not tested.follow(2, answers, torn)
@@ -83,8 +91,8 @@ def test_a_clone_is_planned_and_after_a_failure_waited_for(world: World) -> None
     assert (vars(tested)["planned"], sampler.remark) == (None, "")
 
 
-def test_half_a_record_that_its_new_primary_never_had_is_removed_before_it_streams(world: World) -> None:
-    """PostgreSQL would ask for the other half."""
+def test_a_partial_record_that_the_new_primary_lacks_is_removed_before_streaming(world: World) -> None:
+    """Otherwise PostgreSQL would request the rest of that record."""
     fork = (16 << 20) - 104
     begun = replace(LEADER, memory=replace(LEADER.memory, history=(*FIRST, Term(Epoch(5), fork, timeline=2))))  # type: ignore[type-var]
     pgdata = world.instance.volume.pgdata
@@ -94,23 +102,23 @@ def test_half_a_record_that_its_new_primary_never_had_is_removed_before_it_strea
     tested, answers = world.instance.rejoin, {"postgres-2": begun}
     assert not tested.follow(2, answers, Facts(lsn=fork))
     [done] = world.actions.done
-    assert done == "stop: what it received ends within a record that postgres-2 never had"
+    assert done == "stop: its WAL ends in a partial record that postgres-2 never had"
     assert partial_record(pgdata, fork) == []
     assert tested.follow(2, answers, Facts(lsn=fork))
 
 
 def test_data_that_never_becomes_consistent_is_cloned() -> None:
-    assert way_onto(MINE, Facts(replayed=False), LEADER, lacks_wal=True) is Way.CLONE
+    assert choose_rejoin_method(MINE, Facts(replayed=False), LEADER, lacks_wal=True) is Way.CLONE
 
 
-def test_a_position_is_told_only_when_all_is_replayed() -> None:
-    told = NodeStatus("postgres-2", "standby", lsn=101, settled=True, memory=replace(MINE, history=SECOND))
-    assert as_peer(told, 2).position == Position(Epoch(5), 101)
-    assert as_peer(replace(told, settled=False), 2).position == Position(NEVER, 0)
-    assert as_peer(replace(told, role="primary", leads=Epoch(5)), 2).leads == 5
+def test_a_position_is_reported_only_when_all_wal_is_replayed() -> None:
+    status = NodeStatus("postgres-2", "standby", lsn=101, settled=True, memory=replace(MINE, history=SECOND))
+    assert as_peer(status, 2).position == Position(Epoch(5), 101)
+    assert as_peer(replace(status, settled=False), 2).position == Position(NEVER, 0)
+    assert as_peer(replace(status, role="primary", leads=Epoch(5)), 2).leads == 5
 
 
-def test_whoever_is_silent_is_no_peer() -> None:
+def test_an_unreachable_instance_is_not_a_peer() -> None:
     assert [peer.ordinal for peer in peers_of(SETTINGS, {"postgres-0": None, "postgres-2": LEADER})] == [2]
 
 
@@ -118,7 +126,7 @@ def test_whoever_is_silent_is_no_peer() -> None:
     ("following", "election_due", "expected"),
     [(None, False, Follow), (Epoch(5), False, Stay), (Epoch(5), True, StartElection)],
 )
-def test_a_primary_that_serves_nobody_is_no_reason_to_stay(
+def test_a_due_election_starts_although_the_primary_still_claims_its_role(
     following: Epoch | None, election_due: bool, expected: type
 ) -> None:
     peers = peers_of(SETTINGS, {"postgres-2": LEADER})
@@ -136,17 +144,25 @@ NEWER = replace(LEADER, name="postgres-0", leads=Epoch(6))
 @pytest.mark.parametrize(
     ("memory", "answers", "unled_s", "alone_s", "can_vote", "why"),
     [
-        pytest.param(BOUND, {}, 0, 999, True, None, id="a primary may wait for this very copy"),
-        pytest.param(BOUND, {}, UNLED_S, 999, True, "nobody has led", id="nobody leads"),
+        pytest.param(BOUND, {}, 0, 999, True, None, id="a primary may wait for this very clone"),
+        pytest.param(BOUND, {}, UNLED_S, 999, True, "has had no primary", id="there is no primary"),
         pytest.param(BOUND, {}, UNLED_S, 999, False, None, id="without data it can do nothing else"),
-        pytest.param(ASKED, {}, 0, 0, True, None, id="a needless candidate"),
+        pytest.param(ASKED, {}, 0, 0, True, None, id="an unnecessary candidate"),
         pytest.param(ASKED, {}, 0, ALONE_S, True, "vote for 7", id="a candidate that is needed"),
         pytest.param(ASKED, {}, 0, ALONE_S, False, None, id="it has no vote to give"),
-        pytest.param(BOUND, {"postgres-0": NEWER}, 0, 0, False, "postgres-0 leads 6", id="a newer primary"),
-        pytest.param(BOUND, {"postgres-2": LEADER}, 0, 0, True, None, id="all is well"),
+        pytest.param(
+            BOUND,
+            {"postgres-0": NEWER},
+            0,
+            0,
+            False,
+            "postgres-0 is primary of the newer epoch 6",
+            id="a newer primary",
+        ),
+        pytest.param(BOUND, {"postgres-2": LEADER}, 0, 0, True, None, id="healthy"),
     ],
 )
-def test_a_copy_gives_way_to_a_vote_that_is_needed(
+def test_a_clone_is_abandoned_when_an_election_needs_the_vote(
     memory: Memory,
     answers: dict[str, NodeStatus | None],
     unled_s: float,
@@ -154,22 +170,22 @@ def test_a_copy_gives_way_to_a_vote_that_is_needed(
     can_vote: bool,
     why: str | None,
 ) -> None:
-    said = why_unwanted(memory, Epoch(5), answers, unled_s, alone_s, can_vote=can_vote)
-    assert said is None if why is None else why in str(said)
+    reason = why_abandon(memory, Epoch(5), answers, unled_s, alone_s, can_vote=can_vote)
+    assert reason is None if why is None else why in str(reason)
 
 
-def test_failures_are_tried_again_ever_more_rarely() -> None:
+def test_the_retry_delay_grows_exponentially() -> None:
     retries, five, six = Retries(), Epoch(5), Epoch(6)
     assert retries.is_due(five, 0)
     assert [retries.failed(five, 100, 90) for _ in range(11)] == [1, 2, 4, 8, 16, 32, 64, 128, 256, 512, 600]
     assert (retries.is_due(five, 699), retries.is_due(five, 700)) == (False, True)
-    assert retries.is_due(six, 101), "another primary may be another matter"
+    assert retries.is_due(six, 101), "a new primary resets the back-off"
     assert retries.failed(six, 101, 90) == 1
     retries.succeeded()
     assert retries.is_due(six, 101)
 
 
-def test_what_fails_at_once_is_tried_again_soon() -> None:
+def test_an_attempt_that_fails_quickly_is_retried_soon() -> None:
     retries = Retries()
     assert [retries.failed(Epoch(5), 100, 0.1) for _ in range(8)] == [1, 2, 4, 8, 16, 30, 30, 30]
     assert retries.failed(Epoch(5), 100, 5) == 50
@@ -179,7 +195,7 @@ PLAN = Plan("postgres-2", Epoch(5), LEADER.memory.history, Way.CLONE)  # type: i
 
 
 class Copying:
-    """A volume of 400 MB, a primary whose data is 300 MB, and a lock that tells when it is held."""
+    """A volume of 400 MB, a primary with 300 MB of data, and a vote lock that records when it is held."""
 
     def __init__(self, world: World, monkeypatch: pytest.MonkeyPatch) -> None:
         self.world, self.instance = world, world.instance
@@ -187,7 +203,7 @@ class Copying:
         (self.volume.pgdata / "PG_VERSION").write_text("old")
         self.free_mb, self.held, self.locked = 350, True, False
         self.during: list[tuple[bool, bool]] = []
-        """At each copy: whether the lock was held, and whether the old data could still vote."""
+        """For each clone: whether the vote lock was held, and whether the old data could still vote."""
         self.fails: CommandFailed | None = None
         world.remember(BOUND)
         world.others.say["postgres-2"] = replace(LEADER, confirming=1)
@@ -218,7 +234,7 @@ class Copying:
 
     @property
     def data(self) -> str | None:
-        """Which data is here."""
+        """Which data is in PGDATA: "old", "new" or None."""
         mark = self.volume.pgdata / "PG_VERSION"
         return mark.read_text() if mark.exists() else None
 
@@ -228,34 +244,34 @@ def copying(world: World, monkeypatch: pytest.MonkeyPatch) -> Copying:
     return Copying(world, monkeypatch)
 
 
-def test_a_copy_beside_the_data_leaves_this_instance_its_vote(copying: Copying) -> None:
+def test_an_instance_can_vote_while_it_clones_next_to_its_old_data(copying: Copying) -> None:
     copying.run()
     assert copying.during == [(False, True)]
     assert (copying.data, copying.volume.whole, copying.volume.aside.exists()) == ("new", True, True)
     assert copying.instance.voter.memory == replace(BOUND, history=PLAN.history)
 
 
-def test_without_room_the_old_data_goes_first_and_votes_no_more(copying: Copying) -> None:
+def test_without_free_space_the_old_data_is_deleted_first_and_no_longer_votes(copying: Copying) -> None:
     copying.free_mb = 100
     copying.fails = CommandFailed(["pg_basebackup"], 1, "")
     with pytest.raises(CommandFailed):
         copying.run()
     assert copying.during == [(False, False)]
     assert (copying.data, Volume(copying.volume.root).whole) == (None, False), "after a crash, too"
-    assert copying.instance.voter.memory == BOUND, "what it has promised stays"
+    assert copying.instance.voter.memory == BOUND, "the vote record is kept"
     copying.fails = None
     copying.run()
     assert (copying.data, copying.volume.whole) == ("new", True)
 
 
-def test_old_data_that_others_do_not_hold_stays(copying: Copying) -> None:
+def test_old_data_is_not_deleted_unless_other_standbys_have_it(copying: Copying) -> None:
     copying.free_mb, copying.held = 100, False
-    with pytest.raises(NoRoom, match="stays until enough other standbys confirm"):
+    with pytest.raises(NotEnoughSpace, match="is kept until enough other standbys acknowledge"):
         copying.run()
     assert (copying.data, copying.volume.whole, copying.during) == ("old", True, [])
 
 
-def test_a_copy_that_ran_out_of_room_is_made_in_place_of_the_data_next(copying: Copying) -> None:
+def test_after_a_clone_runs_out_of_space_the_next_one_replaces_the_old_data(copying: Copying) -> None:
     copying.fails = CommandFailed(["pg_basebackup"], 1, "could not write: No space left on device")
     for _ in range(2):
         with pytest.raises(CommandFailed):
@@ -263,17 +279,17 @@ def test_a_copy_that_ran_out_of_room_is_made_in_place_of_the_data_next(copying: 
     assert copying.during == [(False, True), (False, False)]
 
 
-def test_a_copy_waits_for_a_candidate_this_instance_is_bound_to(
+def test_a_finished_clone_waits_for_the_candidate_that_this_instance_voted_for(
     copying: Copying, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """It granted 7 meanwhile; when that one leads, this copy is of the past, and the old data goes on."""
+    """The instance voted for epoch 7 meanwhile. Once that has a primary, the clone is outdated and is dropped."""
     copying.world.remember(ASKED)
 
     def led(_: float) -> None:
         copying.world.others.say = {"postgres-0": replace(NEWER, leads=Epoch(7))}
 
     monkeypatch.setattr(time, "sleep", led)
-    with pytest.raises(Abandoned, match="postgres-0 leads 7"):
+    with pytest.raises(Abandoned, match="postgres-0 is primary of the newer epoch 7"):
         copying.run()
     assert (copying.data, copying.volume.whole) == ("old", True)
 

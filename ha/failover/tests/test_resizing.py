@@ -1,4 +1,4 @@
-"""How a primary, its standbys and the members that go bring about another number of members."""
+"""Scaling between three and five voting instances: what the primary, the standbys and removed instances do."""
 
 from __future__ import annotations
 
@@ -18,9 +18,9 @@ HISTORY = (Term(Epoch(0), 0, 1), Term(LED, 50, 2))
 
 
 def cluster(words: str, announced: int = 0) -> dict[str, NodeStatus | None]:
-    """One word for each ordinal, with the number that it was started with.
+    """Build statuses from one word per ordinal: a letter, then the number of voting instances that it started with.
 
-    P primary, S streams, L streams and lags, s does not stream, B is bound to a higher epoch, - silent.
+    P: primary. S: streams. L: streams and lags. s: does not stream. B: has voted for a higher epoch. -: unreachable.
     """
     named = {f"postgres-{ordinal}": word for ordinal, word in enumerate(words.split())}
     members = next((int(word[1]) for word in named.values() if word[0] == "P"), 5)
@@ -52,21 +52,21 @@ def cluster(words: str, announced: int = 0) -> dict[str, NodeStatus | None]:
     ("words", "wanted", "announced", "successor", "why"),
     [
         ("P3 S3 S3", 3, 0, None, ""),
-        ("P3 S3 S3 S5 -", 5, 0, None, "postgres-4 does not answer"),
+        ("P3 S3 S3 S5 -", 5, 0, None, "postgres-4 does not respond"),
         ("P3 S3 S3 s5 S5", 5, 0, None, "postgres-3 does not stream"),
         ("P3 S3 S3 B5 S5", 5, 0, 1, "higher epoch"),
         ("P3 S0 S3 S5 S5", 5, 0, None, "back to 3"),
         ("P3 S5 S3 S5 S5", 5, 5, None, "standbys restart"),
         ("P3 S5 - S5 S5", 5, 5, None, "postgres-2 does not stream"),
         ("P3 S5 S5 S5 L5", 5, 5, None, "caught up"),
-        ("S5 P3 S5 S5 S5", 5, 5, 0, "hands over"),
+        ("S5 P3 S5 S5 S5", 5, 5, 0, "switchover"),
         ("P5 S5 S5 S5 S5", 3, 3, None, "standbys restart"),
-        ("P5 S3 S3 S5 S5", 3, 3, 1, "hands over"),
-        ("P5 - S3 S5 S5", 3, 3, 2, "hands over"),
+        ("P5 S3 S3 S5 S5", 3, 3, 1, "switchover"),
+        ("P5 - S3 S5 S5", 3, 3, 2, "switchover"),
         ("P5 - - S5 S5", 3, 3, None, "postgres-1 does not stream"),
-        ("P5 S5 S3 - -", 3, 3, 2, "hands over"),
-        ("P5 S5 S5 - -", 3, 3, 1, "hands over"),
-        ("S3 S3 - S5 P5", 3, 3, 0, "hands over"),
+        ("P5 S5 S3 - -", 3, 3, 2, "switchover"),
+        ("P5 S5 S5 - -", 3, 3, 1, "switchover"),
+        ("S3 S3 - S5 P5", 3, 3, 0, "switchover"),
         ("S3 - - S5 P5", 3, 3, None, "does not stream"),
     ],
 )
@@ -94,7 +94,7 @@ def test_the_primarys_next_step(
         ("P5 S5 S5 - -", 3, []),
     ],
 )
-def test_one_standby_restarts_while_enough_others_confirm(
+def test_one_standby_at_a_time_restarts_while_enough_others_acknowledge(
     settings: Settings, words: str, announced: int, due: list[int]
 ) -> None:
     answers = cluster(words, announced)
@@ -112,7 +112,7 @@ def test_one_standby_restarts_while_enough_others_confirm(
         ("s5 P3 S3 s5 s5", 3, False),
     ],
 )
-def test_the_fifth_member_ends_when_three_do_without_it(words: str, wanted: int, *, stays: bool) -> None:
+def test_the_fifth_instance_exits_once_three_work_without_it(words: str, wanted: int, *, stays: bool) -> None:
     answers = cluster(words)
     assert is_needed(4, wanted, answers.pop("postgres-4"), answers) is stays
 
@@ -131,7 +131,7 @@ def test_the_fifth_member_ends_when_three_do_without_it(words: str, wanted: int,
         ("P3 S3 S3 B5", 5, "1", {}, "bound"),
     ],
 )
-def test_only_a_non_member_gives_up_a_foreign_volume_and_only_for_a_confirmed_primary(
+def test_only_a_non_voting_instance_discards_foreign_data_and_only_for_an_acknowledged_primary(
     settings: Settings, words: str, ordinal: int, system_id: str, changes: dict, why: str | None
 ) -> None:
     primary, *_, me = cluster(words).values()
@@ -140,7 +140,7 @@ def test_only_a_non_member_gives_up_a_foreign_volume_and_only_for_a_confirmed_pr
     assert found is None if why is None else why in found
 
 
-def test_an_instance_that_was_never_a_member_is_not_heeded(world: World) -> None:
+def test_an_instance_that_has_never_been_voting_is_ignored(world: World) -> None:
     world.others.say = cluster("P3 S3 S3") | {"postgres-4": cluster("- - - - P5")["postgres-4"]}
     world.others.extend(5, world.others.say.pop("postgres-1").memory, 100)
     assert list(world.others.ask()) == ["postgres-0", "postgres-2"]

@@ -1,4 +1,4 @@
-"""What a standby does in a tick, by what it hears of its primary and of the others."""
+"""What a standby does in a tick, depending on the statuses of its primary and the other standby."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import pytest
 
 from ha.failover import actions, standby
 from ha.failover.election_timing import DetectionTimes
-from ha.failover.standby import IN_VAIN_S, STUCK_S, Standby
+from ha.failover.standby import NO_WAL_S, STUCK_S, Standby
 from ha.postgres.disk_space import MB, Room
 from ha.postgres.status import Gone, NodeStatus
 from ha.quorum.record import Epoch, Record, Term
@@ -26,7 +26,7 @@ LEADER = NodeStatus(
     "postgres-2", "primary", memory=replace(BOUND, leading=FIVE), leads=FIVE, confirming=1, lsn=101
 )
 DOWN = replace(LEADER, role="stopped", leads=None)
-LEAVING = replace(DOWN, handing_over=True)
+SWITCHOVER = replace(DOWN, handing_over=True)
 NEWER = replace(
     OTHER,
     role="primary",
@@ -38,7 +38,7 @@ NEWER = replace(
 
 @pytest.fixture
 def tested(world: World) -> Standby:
-    """It has streamed from postgres-2, and the other one would vote for it."""
+    """A standby that has streamed from postgres-2, and for which the other standby would vote."""
     world.remember(BOUND)
     world.instance.voter.following = FIVE
     world.others.reply = lambda name, body: {"granted": body["epoch"], "position": [5, 100]}
@@ -51,7 +51,7 @@ def tested(world: World) -> Standby:
 
 
 def ticks(world: World, tested: Standby, seconds: float, says: NodeStatus, primary: Any) -> list[str]:
-    """What it has done after so many seconds in which it heard this of its primary."""
+    """Tick for so many seconds with this local status and this status of the primary, and return the actions taken."""
     until = world.now + seconds
     while world.now < until and not world.actions.done:
         world.look(says)
@@ -67,19 +67,26 @@ ALONE = replace(ME, streaming=False, receiving_from=None)
 @pytest.mark.parametrize(
     ("primary", "other", "says", "not_within_s", "within_s"),
     [
-        pytest.param(LEADER, OTHER, ME, 60, None, id="its primary is well"),
+        pytest.param(LEADER, OTHER, ME, 60, None, id="its primary is healthy"),
         pytest.param(DOWN, OTHER, ME, 0, 0.2, id="PostgreSQL is down there"),
         pytest.param(DOWN, AHEAD, ME, 0.9, 1.3, id="the other one is ahead and goes first"),
-        pytest.param(DOWN, STANDS, ME, 5.9, 6.3, id="the other one stands already"),
+        pytest.param(DOWN, STANDS, ME, 5.9, 6.3, id="the other one is a candidate already"),
         pytest.param(DOWN, None, ME, 0, 0.2, id="the agent there lives, and can vote"),
-        pytest.param(LEAVING, OTHER, ME, 5.8, 6.3, id="it hands over to another one"),
+        pytest.param(SWITCHOVER, OTHER, ME, 5.8, 6.3, id="switchover to the other standby"),
         pytest.param(Gone(), OTHER, ALONE, 0.2, 0.5, id="the pod is gone"),
         pytest.param(None, OTHER, ALONE, 0.9, 1.3, id="the connection has ended and the agent is silent"),
-        pytest.param(None, OTHER, replace(ME, streaming=True), 0.9, 4.3, id="silent over a whole connection"),
+        pytest.param(
+            None,
+            OTHER,
+            replace(ME, streaming=True),
+            0.9,
+            4.3,
+            id="no response while replication is connected",
+        ),
         pytest.param(None, None, ALONE, 60, None, id="cut off: it could not win"),
     ],
 )
-def test_when_it_stands(
+def test_when_a_standby_starts_an_election(
     world: World,
     tested: Standby,
     primary: Any,
@@ -103,8 +110,8 @@ def own_disk(world: World, *, is_quick: bool) -> None:
 
 def test_a_primary_without_progress_is_replaced(world: World, tested: Standby) -> None:
     own_disk(world, is_quick=True)
-    alone_s = DetectionTimes.of(world.instance.settings.timing.profile).alone_s
-    assert ticks(world, tested, alone_s - 0.5, ME, STALLED) == []
+    no_progress_s = DetectionTimes.of(world.instance.settings.timing.profile).no_progress_s
+    assert ticks(world, tested, no_progress_s - 0.5, ME, STALLED) == []
     assert ticks(world, tested, 1, ME, STALLED) == ["promote 16"]
 
 
@@ -123,7 +130,7 @@ def test_a_primary_with_slow_progress_stays_and_its_standby_refuses_votes(
         pytest.param(True, replace(ME, streaming=False, settled=False), id="it replays a backlog"),
     ],
 )
-def test_a_standby_that_could_take_no_wal_does_not_blame_the_primary(
+def test_a_standby_that_could_not_accept_wal_does_not_blame_the_primary(
     world: World, tested: Standby, is_quick: bool, me: NodeStatus
 ) -> None:
     own_disk(world, is_quick=is_quick)
@@ -132,7 +139,7 @@ def test_a_standby_that_could_take_no_wal_does_not_blame_the_primary(
     assert ticks(world, tested, 5, ME, STALLED) == []
 
 
-def test_nor_does_one_whose_walreceiver_waits_for_the_disk(
+def test_a_standby_whose_walreceiver_waits_for_the_disk_does_not_blame_the_primary(
     world: World, tested: Standby, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     own_disk(world, is_quick=True)
@@ -170,7 +177,7 @@ def test_no_candidate_waits_for_a_damaged_standby(world: World, tested: Standby)
 
 
 @pytest.mark.parametrize(
-    ("leader", "done"), [(LEADER, ["stop: clone onto postgres-2"]), (replace(LEADER, damage="no files"), [])]
+    ("leader", "done"), [(LEADER, ["stop: clone from postgres-2"]), (replace(LEADER, damage="no files"), [])]
 )
 def test_a_damaged_standby_is_cloned_from_an_intact_primary(
     world: World, tested: Standby, leader: NodeStatus, done: list[str]
@@ -186,12 +193,14 @@ def test_a_standby_that_is_slow_to_answer_is_not_cloned(
     monkeypatch.setattr(standby, "awaited_segment", lambda: 0)
     monkeypatch.setattr(standby, "awaits_wal", lambda: True)
     monkeypatch.setattr(world.actions.sampler, "look", lambda: None)
-    assert ticks(world, tested, IN_VAIN_S + 10, ME, LEADER) == []
+    assert ticks(world, tested, NO_WAL_S + 10, ME, LEADER) == []
     world.others.say["postgres-0"] = NEWER
     assert ticks(world, tested, 10, ME, Gone()) == []
 
 
-def test_a_full_volume_does_not_lead(world: World, tested: Standby, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_standby_with_a_full_volume_is_no_candidate(
+    world: World, tested: Standby, monkeypatch: pytest.MonkeyPatch
+) -> None:
     full = Room(10 * MB, 10000 * MB)
     monkeypatch.setattr(world.instance.volume, "room", lambda: full)
     world.actions.sampler.measure = lambda: full
@@ -200,7 +209,7 @@ def test_a_full_volume_does_not_lead(world: World, tested: Standby, monkeypatch:
     assert "too full for a promotion" in world.instance.once.last
 
 
-def test_it_turns_to_a_newer_primary_and_lets_readers_in_when_it_streams(
+def test_a_standby_follows_a_newer_primary_and_admits_clients_when_it_streams(
     world: World, tested: Standby
 ) -> None:
     assert world.actions.admission.is_open
@@ -217,16 +226,16 @@ def test_it_turns_to_a_newer_primary_and_lets_readers_in_when_it_streams(
     assert "node_1001_epoch_6" in stored
 
 
-def test_what_was_promoted_by_hand_is_stopped_and_cloned(world: World, tested: Standby) -> None:
+def test_a_manually_promoted_standby_is_stopped_and_cloned(world: World, tested: Standby) -> None:
     world.look(replace(ME, role="primary"))
     tested.tick(world.others.ask())
     [done] = world.actions.done
-    assert done.startswith("stop at once: PostgreSQL was promoted here by hand")
+    assert done.startswith("stop at once: PostgreSQL was promoted manually")
     assert not world.instance.volume.whole
 
 
 @pytest.mark.parametrize(("promise", "done"), [(FIVE, ["promote 5"]), (SIX, [])])
-def test_one_that_led_is_promoted_again_unless_it_has_promised_more(
+def test_an_interrupted_promotion_is_finished_unless_the_instance_voted_for_a_newer_epoch(
     world: World, tested: Standby, promise: Epoch, done: list[str]
 ) -> None:
     world.remember(replace(BOUND, leading=FIVE, promise=promise))
@@ -238,26 +247,24 @@ def test_one_that_led_is_promoted_again_unless_it_has_promised_more(
 @pytest.mark.parametrize(
     ("primary", "received", "done"),
     [
-        pytest.param(DOWN, 101 + (8 << 20), "stop: it reads a long record again", id="a long one"),
+        pytest.param(DOWN, 101 + (8 << 20), "stop: it keeps rereading a long partial", id="a long one"),
         pytest.param(DOWN, 101 + 8192, "promote 16", id="a short one"),
         pytest.param(LEADER, 101 + (8 << 20), None, id="its primary will send the rest"),
     ],
 )
-def test_a_standby_that_reads_half_a_record_again_and_again_starts_once_more(
+def test_a_standby_that_keeps_rereading_a_partial_record_restarts(
     world: World, tested: Standby, primary: NodeStatus, received: int, done: str | None
 ) -> None:
     did = ticks(world, tested, 0.5, replace(ALONE, received=received), primary)
     assert [one.startswith(done or "-") for one in did] == ([True] if done else [])
 
 
-def test_only_a_replay_that_stands_still_is_started_anew(world: World, tested: Standby) -> None:
-    """One that has much to do would begin again from its last restartpoint."""
+def test_only_a_replay_without_any_progress_is_restarted(world: World, tested: Standby) -> None:
+    """A restart would make a slow replay begin again from its last restartpoint."""
     behind = replace(ALONE, received=500, settled=False)
     for lsn in range(101, 151):
         assert ticks(world, tested, 1, replace(behind, lsn=lsn), DOWN) == []
-    assert ticks(world, tested, 2 + STUCK_S, replace(behind, lsn=151), DOWN) == [
-        "stop: it cannot replay what it received"
-    ]
+    assert ticks(world, tested, 2 + STUCK_S, replace(behind, lsn=151), DOWN) == ["stop: WAL replay is stuck"]
 
 
 def test_a_replay_that_waits_for_the_disk_is_not_restarted(
@@ -267,8 +274,8 @@ def test_a_replay_that_waits_for_the_disk_is_not_restarted(
     assert ticks(world, tested, 2 * STUCK_S, replace(ALONE, received=500, settled=False), DOWN) == []
 
 
-@pytest.mark.parametrize(("oldest", "done"), [(0, []), (1, ["stop: clone onto postgres-2"])])
-def test_wal_that_the_primary_has_removed_comes_with_a_clone(
+@pytest.mark.parametrize(("oldest", "done"), [(0, []), (1, ["stop: clone from postgres-2"])])
+def test_a_standby_is_cloned_if_the_primary_has_removed_the_wal_that_it_needs(
     world: World, tested: Standby, monkeypatch: pytest.MonkeyPatch, oldest: int, done: list[str]
 ) -> None:
     monkeypatch.setattr(standby, "oldest_segment", lambda *_: oldest)
@@ -281,12 +288,12 @@ def test_wal_that_the_primary_has_removed_comes_with_a_clone(
 @pytest.mark.parametrize(
     ("streams_s", "brings", "done"),
     [
-        pytest.param(0.1, 0, ["stop: clone onto postgres-2"], id="each attempt ends at a fork"),
-        pytest.param(0.1, 1, [], id="each attempt brings some"),
+        pytest.param(0.1, 0, ["stop: clone from postgres-2"], id="each attempt ends at a fork"),
+        pytest.param(0.1, 1, [], id="each attempt brings some WAL"),
         pytest.param(6, 0, [], id="it streams for seconds from a primary that writes nothing"),
     ],
 )
-def test_streaming_that_ends_again_and_again_counts_by_what_it_brings(
+def test_a_flapping_walreceiver_causes_a_clone_only_if_no_wal_arrives(
     world: World,
     tested: Standby,
     monkeypatch: pytest.MonkeyPatch,
@@ -296,25 +303,25 @@ def test_streaming_that_ends_again_and_again_counts_by_what_it_brings(
 ) -> None:
     monkeypatch.setattr(standby, "oldest_segment", lambda *_: 0)
     began, me = world.now, ME
-    while world.now < began + 2 * IN_VAIN_S and not world.actions.done:
+    while world.now < began + 2 * NO_WAL_S and not world.actions.done:
         me = replace(me, received=me.received + brings)
         ticks(world, tested, streams_s, me, LEADER)
         ticks(world, tested, 0.5, replace(me, streaming=False), LEADER)
     assert world.actions.done == done
-    assert world.now - began >= IN_VAIN_S
+    assert world.now - began >= NO_WAL_S
 
 
-def test_a_copy_has_its_own_time_to_begin_streaming(
+def test_a_fresh_clone_gets_the_full_time_to_start_streaming(
     world: World, tested: Standby, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(standby, "oldest_segment", lambda *_: 0)
     waits = replace(ME, streaming=False)
-    assert ticks(world, tested, IN_VAIN_S + 1, waits, LEADER) == ["stop: clone onto postgres-2"]
+    assert ticks(world, tested, NO_WAL_S + 1, waits, LEADER) == ["stop: clone from postgres-2"]
     world.actions.done.clear()
     world.postgres.start()
     world.instance.voter.following = FIVE
-    assert ticks(world, tested, IN_VAIN_S - 1, waits, LEADER) == []
-    assert ticks(world, tested, 2, waits, LEADER) == ["stop: clone onto postgres-2"]
+    assert ticks(world, tested, NO_WAL_S - 1, waits, LEADER) == []
+    assert ticks(world, tested, 2, waits, LEADER) == ["stop: clone from postgres-2"]
 
 
 REWOUND = NodeStatus("postgres-1", "starting", note="it lacks WAL", following=FIVE)
@@ -328,7 +335,7 @@ REWOUND = NodeStatus("postgres-1", "starting", note="it lacks WAL", following=FI
         pytest.param(None, 120, None, id="it replays what it has"),
     ],
 )
-def test_what_lets_nobody_in_and_gets_no_wal_is_cloned(
+def test_an_inconsistent_standby_that_gets_no_wal_is_cloned(
     world: World,
     tested: Standby,
     monkeypatch: pytest.MonkeyPatch,
@@ -341,20 +348,20 @@ def test_what_lets_nobody_in_and_gets_no_wal_is_cloned(
     assert ticks(world, tested, not_within_s, REWOUND, LEADER) == []
     if within_s is not None:
         assert ticks(world, tested, within_s - not_within_s, REWOUND, LEADER) == [
-            "stop: clone onto postgres-2"
+            "stop: clone from postgres-2"
         ]
 
 
-def test_what_knows_a_timeline_that_it_never_reached_starts_anew_before_it_stands(
+def test_a_standby_with_an_unreached_timeline_restarts_before_an_election(
     world: World, tested: Standby, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(actions, "find_unreached", lambda _: ["00000003.history"])
     [done] = ticks(world, tested, 1, ALONE, DOWN)
-    assert done == "stop: it knows the timeline of a primary of which nothing has come"
+    assert done == "stop: it has the history file of a timeline from which it received no WAL"
 
 
 @pytest.mark.parametrize("went_on", [True, False])
-def test_nor_does_it_stream_from_a_primary_that_lacks_that_timeline(
+def test_a_standby_with_an_unreached_timeline_restarts_before_following_a_primary_without_it(
     world: World, tested: Standby, monkeypatch: pytest.MonkeyPatch, went_on: bool
 ) -> None:
     monkeypatch.setattr(actions, "find_unreached", lambda _: ["00000002.history"])

@@ -1,4 +1,4 @@
-"""How PostgreSQL starts: never read-write on silence, and not before those that can elect without it."""
+"""How PostgreSQL starts: never read-write without a majority, and not while standbys can elect a successor."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ BOUND = {"a": node("a", "standby", PROMISED), "b": None}
     [
         pytest.param(BLANK, NONE, EMPTY, Bootstrap, id="the very first start"),
         pytest.param(GENESIS, NONE, EMPTY, Bootstrap, id="the first initdb was interrupted"),
-        pytest.param(LED, NONE, EMPTY, Wait, id="it led once, and its data is gone"),
+        pytest.param(LED, NONE, EMPTY, Wait, id="a former primary has lost its data"),
         pytest.param(BLANK, NONE, {**EMPTY, "b": None}, Wait, id="empty, one silent: it may have data"),
         pytest.param(BLANK, NONE, STANDBYS, Wait, id="empty, the peers have data"),
         pytest.param(
@@ -47,31 +47,33 @@ BOUND = {"a": node("a", "standby", PROMISED), "b": None}
         pytest.param(FOLLOWED, DAMAGED, STANDBYS, Wait, id="an unfinished rewind never runs"),
         pytest.param(Lost("torn"), DATA, STANDBYS, Wait, id="a lost record never runs"),
         pytest.param(FOLLOWED, DATA, SILENT, StartStandby, id="a standby"),
-        pytest.param(LED, DATA, SILENT, StartStandby, id="silence never starts a primary"),
-        pytest.param(PROMISED, DATA, STARTING, StartStandby, id="it has promised something newer"),
-        pytest.param(LED, DATA, BOUND, StartStandby, id="a peer is bound to something newer"),
+        pytest.param(LED, DATA, SILENT, StartStandby, id="a former primary without reachable peers"),
+        pytest.param(PROMISED, DATA, STARTING, StartStandby, id="it has voted for a newer epoch"),
+        pytest.param(LED, DATA, BOUND, StartStandby, id="a peer has voted for a newer epoch"),
         pytest.param(LED, DATA, STANDBYS, Wait, id="the standbys elect first"),
-        pytest.param(LED, DATA, STARTING, Resume, id="nobody else can lead"),
-        pytest.param(GENESIS, DATA, EMPTY, Resume, id="initdb done, nobody copied yet"),
+        pytest.param(LED, DATA, STARTING, Resume, id="no other instance can be primary"),
+        pytest.param(GENESIS, DATA, EMPTY, Resume, id="initdb done, no standby has cloned yet"),
     ],
 )
-def test_start(memory: Memory, local: LocalData, peers: dict[str, NodeStatus | None], expected: Any) -> None:
+def test_the_start_decision(
+    memory: Memory, local: LocalData, peers: dict[str, NodeStatus | None], expected: Any
+) -> None:
     assert type(decide_start(SEAT, memory, local, peers, waited_s=0)) is expected
 
 
-def test_only_ordinal_0_makes_the_cluster() -> None:
+def test_only_ordinal_0_bootstraps_the_cluster() -> None:
     assert isinstance(decide_start(Quorum(1, 3, 1), BLANK, NONE, EMPTY, waited_s=0), Wait)
 
 
-def test_a_former_primary_does_not_wait_for_ever() -> None:
+def test_a_former_primary_resumes_after_the_grace_period() -> None:
     assert decide_start(SEAT, LED, DATA, STANDBYS, ELECTION_GRACE_S) == Resume(LED, promoted=True)
 
 
-def test_one_that_was_not_seen_promoted_is_promoted_again() -> None:
+def test_an_interrupted_promotion_is_repeated() -> None:
     assert decide_start(SEAT, UNPROMOTED, DATA, STARTING, 0) == Resume(UNPROMOTED, promoted=False)
 
 
-def test_who_hands_over_goes_on_as_a_standby_only() -> None:
+def test_a_primary_in_a_switchover_restarts_only_as_a_standby() -> None:
     assert decide_start(SEAT, LED, DATA, STARTING, 0, yielding=True) == StartStandby(LED)
 
 
@@ -84,13 +86,13 @@ def test_who_hands_over_goes_on_as_a_standby_only() -> None:
         pytest.param({**STANDBYS, "a": None}, 0, StartStandby, id="one is silent: its own vote is needed"),
     ],
 )
-def test_who_hands_over_starts_when_its_vote_is_needed(
+def test_a_primary_in_a_switchover_restarts_when_its_vote_is_needed(
     peers: dict[str, NodeStatus | None], waited_s: float, expected: Any
 ) -> None:
     assert type(decide_start(SEAT, PROMISED, DATA, peers, waited_s, yielding=True)) is expected
 
 
-def test_an_open_candidacy_ends_with_the_process() -> None:
+def test_a_restart_abandons_an_open_candidacy() -> None:
     asking = Record(Epoch(6), Epoch(3), frozenset({Epoch(6)}), asking=Epoch(6))
     decision = decide_start(SEAT, asking, DATA, STANDBYS, 0)
     assert isinstance(decision, StartStandby)

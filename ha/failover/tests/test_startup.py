@@ -1,4 +1,4 @@
-"""What an instance does while its PostgreSQL does not run."""
+"""What the agent does while PostgreSQL is down."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import pytest
 from ha.failover import startup
 from ha.failover.rejoin import Plan
 from ha.failover.start_decision import Bootstrap
-from ha.failover.startup import HOPELESS, Startup
+from ha.failover.startup import MAX_FAILED_STARTS, Startup
 from ha.failover.tests.test_rejoin import LEADER, MINE
 from ha.postgres.data_directory import LocalData
 from ha.postgres.disk_space import MB, Room
@@ -20,7 +20,7 @@ from ha.tests.stand_ins import World
 
 
 class Failing:
-    """An instance whose PostgreSQL ends as soon as it is started."""
+    """An instance whose PostgreSQL exits right after every start."""
 
     def __init__(self, world: World, monkeypatch: pytest.MonkeyPatch) -> None:
         self.world, self.free_mb = world, 9000
@@ -44,7 +44,7 @@ class Failing:
             raise OSError("no route to host")
 
     def ticks(self, count: int) -> list[str]:
-        """What was done in so many, one a second."""
+        """Run so many ticks, one a second, and return the actions taken."""
         tested = Startup(self.world.instance)
         for _ in range(count):
             tested.tick()
@@ -60,31 +60,31 @@ def failing(world: World, monkeypatch: pytest.MonkeyPatch) -> Failing:
 
 def test_data_that_postgres_refuses_is_cloned_once(failing: Failing) -> None:
     failing.world.others.say["postgres-2"] = LEADER
-    done = failing.ticks(4 * HOPELESS)
-    assert done.index("clone") == HOPELESS
+    done = failing.ticks(4 * MAX_FAILED_STARTS)
+    assert done.index("clone") == MAX_FAILED_STARTS
     assert done.count("clone") == 1
 
 
 def test_a_clone_that_failed_is_tried_again(failing: Failing) -> None:
     failing.world.others.say["postgres-2"] = LEADER
     failing.refused = 2
-    assert failing.ticks(4 * HOPELESS).count("clone") == 3
+    assert failing.ticks(4 * MAX_FAILED_STARTS).count("clone") == 3
 
 
 def test_without_a_primary_the_data_is_kept_and_tried_again(failing: Failing) -> None:
-    assert failing.ticks(4 * HOPELESS) == ["StartStandby"] * 4 * HOPELESS
+    assert failing.ticks(4 * MAX_FAILED_STARTS) == ["StartStandby"] * 4 * MAX_FAILED_STARTS
 
 
 def test_a_full_volume_is_no_reason_to_clone(failing: Failing) -> None:
     failing.world.others.say["postgres-2"] = LEADER
     failing.free_mb = 63
-    assert "clone" not in failing.ticks(4 * HOPELESS)
+    assert "clone" not in failing.ticks(4 * MAX_FAILED_STARTS)
 
 
-def test_data_without_its_record_is_marked_before_it_gets_a_new_one(
+def test_data_without_a_vote_record_is_marked_unusable_before_a_new_record_is_written(
     failing: Failing, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Else it would vote with it, and claim to hold nothing, when the clone fails."""
+    """Otherwise, if the clone fails, the old data would vote with a record that does not describe it."""
     instance, marked = failing.world.instance, []
 
     def keep(record: Record) -> None:
@@ -98,7 +98,7 @@ def test_data_without_its_record_is_marked_before_it_gets_a_new_one(
         "postgres-2": LEADER,
     }
     assert failing.ticks(1) == ["clone"]
-    assert marked == [True, True], "for the new record, and when it was bound to the primary"
+    assert marked == [True, True], "for the new record, and when it began to follow the primary"
 
 
 LED = Record(Epoch(1), Epoch(1), leading=Epoch(1), history=(Term(Epoch(1), 0, 1),))
@@ -106,17 +106,17 @@ ELECTOR = NodeStatus("postgres-0", "standby", memory=Record(Epoch(1), Epoch(1)))
 
 
 @pytest.mark.parametrize(("free_mb", "starts"), [(9000, "Resume"), (63, "StartStandby")])
-def test_a_primary_that_ran_out_of_room_does_not_go_on_while_others_can(
+def test_a_primary_that_ran_out_of_disk_space_does_not_resume_if_others_can_take_over(
     failing: Failing, monkeypatch: pytest.MonkeyPatch, free_mb: int, starts: str
 ) -> None:
     monkeypatch.setattr("ha.failover.start_decision.ELECTION_GRACE_S", 0.0)
     failing.world.remember(LED)
     failing.world.others.say = {"postgres-0": ELECTOR, "postgres-2": replace(ELECTOR, name="postgres-2")}
     failing.free_mb = free_mb
-    assert failing.ticks(2) == ["Resume", starts], "it has not ended before the first start"
+    assert failing.ticks(2) == ["Resume", starts], "the first start is before any exit"
 
 
-def test_an_empty_instance_waits_while_an_older_primary_has_another_number(
+def test_an_empty_instance_waits_while_an_older_primary_has_another_cluster_size(
     failing: Failing, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(startup, "members_listed", lambda _: 5)
@@ -126,9 +126,9 @@ def test_an_empty_instance_waits_while_an_older_primary_has_another_number(
     assert "set postgres.nodes back to 5" in failing.world.instance.once.last
 
 
-def test_the_first_data_ends_the_former_failovers(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_bootstrap_drops_the_earlier_failovers(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     failovers = world.instance.failovers
-    failovers.hear({"failovers": [{"epoch": 90, "leader": "postgres-0", "at": 1.0, "seconds": {}}]})
+    failovers.merge_json({"failovers": [{"epoch": 90, "leader": "postgres-0", "at": 1.0, "seconds": {}}]})
     monkeypatch.setattr(world.instance.volume, "inspect", lambda: LocalData(present=False))
     monkeypatch.setattr(startup, "decide_start", lambda *_, **__: Bootstrap())
     Startup(world.instance)._start({}, 0.0)

@@ -1,4 +1,4 @@
-"""A primary that is short of room hands over once, and not again at every tick."""
+"""Choosing the target of a switchover, and the switchover of a primary that is low on disk space."""
 
 from __future__ import annotations
 
@@ -11,13 +11,13 @@ from ha.commands.status import primary_among
 from ha.failover.election import ElectionResult
 from ha.failover.election_timing import is_election_under_way
 from ha.failover.switchover import (
-    ROOM_AGAIN_S,
-    ROOM_RESTED_S,
+    FULL_COOLDOWN_S,
+    FULL_RETRY_S,
     STILL_FULL_S,
     candidates,
     checkpoint_holders,
     newer_primary,
-    outgrowing,
+    with_higher_limits,
 )
 from ha.postgres.disk_space import MB
 from ha.postgres.status import NodeStatus, Replica
@@ -32,9 +32,9 @@ OTHER = replace(STANDBY, name="postgres-2")
     ("answers", "wanted", "able"),
     [
         pytest.param([OTHER, STANDBY, None], None, ["postgres-1", "postgres-2"], id="both"),
-        pytest.param([STANDBY, OTHER], "postgres-2", ["postgres-2"], id="the one that is wanted"),
+        pytest.param([STANDBY, OTHER], "postgres-2", ["postgres-2"], id="the requested one"),
         pytest.param([replace(STANDBY, lsn=100)], None, [], id="the checkpoint has not arrived"),
-        pytest.param([replace(STANDBY, whole=False)], None, [], id="half a clone"),
+        pytest.param([replace(STANDBY, whole=False)], None, [], id="an unfinished clone"),
         pytest.param([replace(STANDBY, role="starting")], None, [], id="it does not answer"),
         pytest.param(
             [replace(STANDBY, memory=Record(Epoch(4), Epoch(4)))], None, [], id="it follows another"
@@ -42,7 +42,7 @@ OTHER = replace(STANDBY, name="postgres-2")
         pytest.param([replace(STANDBY, memory=Lost("torn"))], None, [], id="it cannot vote"),
     ],
 )
-def test_only_a_node_that_holds_the_shutdown_checkpoint_is_asked(
+def test_only_a_standby_with_the_shutdown_checkpoint_is_a_target(
     answers: list[NodeStatus | None], wanted: str | None, able: list[str]
 ) -> None:
     assert checkpoint_holders(answers, Epoch(3), 100, wanted) == able
@@ -52,7 +52,7 @@ def test_only_a_node_that_holds_the_shutdown_checkpoint_is_asked(
     ("wanted", "able"),
     [(None, ["postgres-2", "postgres-0"]), ("postgres-0", ["postgres-0"]), ("postgres-1", [])],
 )
-def test_the_first_wish_goes_to_the_streaming_standby_that_is_least_behind(
+def test_the_first_target_is_the_streaming_standby_with_the_least_lag(
     wanted: str | None, able: list[str]
 ) -> None:
     replicas = [
@@ -63,7 +63,7 @@ def test_the_first_wish_goes_to_the_streaming_standby_that_is_least_behind(
     assert candidates(replicas, wanted) == able
 
 
-def test_who_is_short_of_room_is_asked_last() -> None:
+def test_a_standby_low_on_disk_space_is_the_last_choice() -> None:
     replicas = [Replica(f"postgres-{i}", "streaming", "quorum", i) for i in (1, 2)]
     assert candidates(replicas, None, short=["postgres-1"]) == ["postgres-2", "postgres-1"]
     assert candidates(replicas, "postgres-1", short=["postgres-1"]) == ["postgres-1"]
@@ -80,18 +80,18 @@ def test_who_is_short_of_room_is_asked_last() -> None:
     ],
     ids=["equal", "one has more", "each has more", "an old agent", "silent"],
 )
-def test_whoever_has_more_than_another_standby_is_the_second_choice(
+def test_a_standby_with_higher_limits_than_another_is_the_second_choice(
     limits: dict[str, tuple[int, ...] | None], large: list[str]
 ) -> None:
     answers = {
         name: None if has is None else NodeStatus(name, "standby", limits=has) for name, has in limits.items()
     }
-    assert outgrowing(answers) == large
+    assert with_higher_limits(answers) == large
     replicas = [Replica(name, "streaming", "quorum", lag) for lag, name in enumerate(limits)]
     assert candidates(replicas, None, large=["a"]) == ["b", "a"]
 
 
-def test_a_switchover_asks_the_primary_of_the_highest_epoch() -> None:
+def test_the_command_targets_the_primary_with_the_highest_epoch() -> None:
     nodes: list[dict[str, object]] = [
         {"name": "postgres-0", "leads": 3},
         {"name": "postgres-1", "leads": 7},
@@ -104,10 +104,12 @@ def test_a_switchover_asks_the_primary_of_the_highest_epoch() -> None:
 @pytest.mark.parametrize(
     ("leads", "found"), [([None, None], None), ([None, Epoch(3)], None), ([Epoch(5), None], Epoch(5))]
 )
-def test_whoever_leads_a_newer_epoch_ends_the_handoff(leads: list[Epoch | None], found: Epoch | None) -> None:
+def test_a_primary_with_a_newer_epoch_completes_the_switchover(
+    leads: list[Epoch | None], found: Epoch | None
+) -> None:
     answers = [None, *(NodeStatus(f"postgres-{i}", "primary", leads=epoch) for i, epoch in enumerate(leads))]
-    told = newer_primary(answers, Epoch(3))
-    assert (told and told.epoch) == found
+    result = newer_primary(answers, Epoch(3))
+    assert (result and result.epoch) == found
 
 
 @pytest.mark.parametrize(
@@ -120,7 +122,7 @@ def test_whoever_leads_a_newer_epoch_ends_the_handoff(leads: list[Epoch | None],
         (Lost("it is gone"), False),
     ],
 )
-def test_nobody_else_is_asked_while_one_stands_or_is_being_promoted(
+def test_an_election_is_under_way_while_an_instance_is_a_candidate_or_being_promoted(
     memory: Record | Lost, under_way: bool
 ) -> None:
     assert is_election_under_way([None, replace(STANDBY, memory=memory)], Epoch(3)) is under_way
@@ -145,55 +147,55 @@ ANSWERS = {
 @pytest.mark.parametrize(
     ("outcome", "pause_s"),
     [
-        (ElectionResult(None, "nobody stood"), ROOM_AGAIN_S),
-        (ElectionResult(Epoch(4), "postgres-1 leads 4"), ROOM_RESTED_S),
+        (ElectionResult(None, "no standby took over"), FULL_RETRY_S),
+        (ElectionResult(Epoch(4), "postgres-1 is primary of epoch 4"), FULL_COOLDOWN_S),
     ],
 )
-def test_the_role_goes_to_a_streaming_standby_with_room(
+def test_a_full_primary_switches_over_to_a_streaming_standby_with_free_space(
     world: World, monkeypatch: pytest.MonkeyPatch, outcome: ElectionResult, pause_s: float
 ) -> None:
-    asked: Queue[tuple[str, bool]] = Queue()
+    requested: Queue[tuple[str, bool]] = Queue()
 
     def run(wanted: str, *, hurry: bool) -> ElectionResult:
-        asked.put((wanted, hurry))
+        requested.put((wanted, hurry))
         return outcome
 
     monkeypatch.setattr(world.instance.switchover, "run", run)
-    guard = world.instance.room_guard
-    guard.look(replace(ME, free_bytes=SIZE), ANSWERS)
-    guard.look(replace(ME, leads=None), ANSWERS)
-    assert asked.empty()
+    guard = world.instance.disk_space_guard
+    guard.check(replace(ME, free_bytes=SIZE), ANSWERS)
+    guard.check(replace(ME, leads=None), ANSWERS)
+    assert requested.empty()
     for passed_s in (0, pause_s - 1, 1):
         world.sleep(passed_s)
-        guard.look(ME, ANSWERS)
+        guard.check(ME, ANSWERS)
         if passed_s != pause_s - 1:
-            assert asked.get(timeout=60) == ("postgres-1", True)
+            assert requested.get(timeout=60) == ("postgres-1", True)
             assert world.instance.wake.wait(60)
             world.instance.wake.clear()
-    assert asked.empty()
+    assert requested.empty()
 
 
-def test_a_primary_that_stays_full_hands_over_however_lately_it_did(
+def test_a_primary_that_stays_full_switches_over_despite_a_recent_switchover(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    asked: Queue[str] = Queue()
+    requested: Queue[str] = Queue()
 
     def run(wanted: str, *, hurry: bool) -> ElectionResult:
-        asked.put(wanted)
-        return ElectionResult(Epoch(4), "postgres-1 leads 4")
+        requested.put(wanted)
+        return ElectionResult(Epoch(4), "postgres-1 is primary of epoch 4")
 
     monkeypatch.setattr(world.instance.switchover, "run", run)
-    guard, full = world.instance.room_guard, replace(ME, free_bytes=0)
-    guard.look(full, ANSWERS)
-    assert asked.get(timeout=60) == "postgres-1"
+    guard, full = world.instance.disk_space_guard, replace(ME, free_bytes=0)
+    guard.check(full, ANSWERS)
+    assert requested.get(timeout=60) == "postgres-1"
     assert world.instance.wake.wait(60)
-    # It leads again. A query fills the volume, fails, and gives the room back.
+    # The instance is primary again. Repeatedly a query fills the volume, fails, and frees the space.
     for _ in range(4):
         for me in (*[full] * int(STILL_FULL_S - 1), ME):
             world.sleep(1)
-            guard.look(me, ANSWERS)
-    assert asked.empty()
+            guard.check(me, ANSWERS)
+    assert requested.empty()
     for _ in range(int(STILL_FULL_S) + 1):
         world.sleep(1)
-        guard.look(full, ANSWERS)
-    assert asked.get(timeout=60) == "postgres-1"
+        guard.check(full, ANSWERS)
+    assert requested.get(timeout=60) == "postgres-1"

@@ -24,7 +24,7 @@ time.sleep(60)
 
 @pytest.fixture
 def postmaster(tmp_path: Path) -> Iterator[subprocess.Popen[bytes]]:
-    """Something of that name that runs and heeds the same signals."""
+    """A `sleep` process named postgres, which reacts to the same signals as a postmaster."""
     program = shutil.copy(shutil.which("sleep") or "", tmp_path / "postgres")
     with subprocess.Popen([program, "60"]) as child:
         yield child
@@ -39,28 +39,28 @@ def ended(child: subprocess.Popen[bytes], within_s: float) -> bool:
     return True
 
 
-def test_a_ward_is_ended_after_so_many_looks_without_a_beat_and_once_only() -> None:
-    vigil = MissedBeats(1.0)
-    vigil.beat(42)
-    assert [vigil.miss() for _ in range(6)] == [NO_PID, NO_PID, NO_PID, 42, NO_PID, NO_PID]
+def test_the_postmaster_is_returned_once_after_enough_missed_heartbeats() -> None:
+    missed = MissedBeats(1.0)
+    missed.beat(42)
+    assert [missed.miss() for _ in range(6)] == [NO_PID, NO_PID, NO_PID, 42, NO_PID, NO_PID]
 
 
-def test_every_beat_begins_anew() -> None:
-    vigil = MissedBeats(1.0)
+def test_every_heartbeat_resets_the_count() -> None:
+    missed = MissedBeats(1.0)
     for _ in range(3):
-        vigil.beat(42)
-        assert [vigil.miss() for _ in range(3)] == [NO_PID] * 3
+        missed.beat(42)
+        assert [missed.miss() for _ in range(3)] == [NO_PID] * 3
 
 
-def test_a_standby_is_left_alone() -> None:
-    vigil = MissedBeats(1.0)
-    vigil.beat(42)
-    vigil.beat(NO_PID)
-    assert [vigil.miss() for _ in range(9)] == [NO_PID] * 9
+def test_a_standby_is_never_stopped() -> None:
+    missed = MissedBeats(1.0)
+    missed.beat(42)
+    missed.beat(NO_PID)
+    assert [missed.miss() for _ in range(9)] == [NO_PID] * 9
 
 
 @pytest.mark.parametrize("paused", [False, True])
-def test_a_postmaster_is_ended_also_when_it_is_paused(
+def test_a_postmaster_is_stopped_even_if_it_is_paused(
     postmaster: subprocess.Popen[bytes], paused: bool
 ) -> None:
     if paused:
@@ -69,7 +69,7 @@ def test_a_postmaster_is_ended_also_when_it_is_paused(
     assert ended(postmaster, 60)
 
 
-def test_whoever_else_has_that_pid_now_is_left_alone() -> None:
+def test_another_process_that_reuses_the_pid_is_not_signalled() -> None:
     with subprocess.Popen(["sleep", "60"]) as other:
         end(other.pid)
         lives = other.poll() is None
@@ -84,7 +84,7 @@ def agent(postmaster: subprocess.Popen[bytes]) -> Iterator[subprocess.Popen[byte
         child.kill()
 
 
-def test_the_primary_of_an_agent_that_hangs_ends_and_that_of_one_that_lives_does_not(
+def test_a_primary_is_stopped_only_when_its_agent_hangs(
     postmaster: subprocess.Popen[bytes], agent: subprocess.Popen[bytes]
 ) -> None:
     assert not ended(postmaster, 2.5)
@@ -104,7 +104,7 @@ def child_of(pid: int) -> int:
     deadline = time.monotonic() + 60
     while True:
         assert time.monotonic() < deadline
-        # A thread's children stand with the thread.
+        # /proc lists a child under the thread that started it.
         for children in Path(f"/proc/{pid}/task").glob("*/children"):
             if found := children.read_text().split():
                 return int(found[0])

@@ -1,4 +1,4 @@
-"""The agents' HTTP server, and who asks it."""
+"""The agents' HTTP server and client."""
 
 import socket
 from collections.abc import Iterator
@@ -46,17 +46,17 @@ def test_paths_and_tokens(url: str, path: str, token: str | None, status: int) -
 
 
 @pytest.mark.parametrize(("host", "status"), [("postgres-0.x:8008", 200), ("postgres-1.x:8008", 421)])
-def test_nobody_answers_for_another(url: str, host: str, status: int) -> None:
+def test_a_request_meant_for_another_instance_is_rejected(url: str, host: str, status: int) -> None:
     assert requests.get(f"{url}/open", headers={"Host": host}, timeout=60).status_code == status
 
 
-def test_bodies(url: str) -> None:
+def test_json_bodies_are_parsed_and_invalid_or_large_ones_rejected(url: str) -> None:
     assert requests.post(f"{url}/echo", json={"x": [1]}, timeout=60).json() == {"x": [1]}
     assert requests.post(f"{url}/echo", data="{", timeout=60).status_code == 400
     assert requests.post(f"{url}/echo", data="1" * 70_000, timeout=60).status_code == 413
 
 
-def test_it_listens_wherever_the_kernel_does(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_server_listens_on_ipv6_too_if_the_kernel_has_it(monkeypatch: pytest.MonkeyPatch) -> None:
     both = socket.has_dualstack_ipv6()
     for has_ipv6 in {both, False}:
         monkeypatch.setattr(socket, "has_dualstack_ipv6", lambda has_ipv6=has_ipv6: has_ipv6)
@@ -69,7 +69,7 @@ def test_it_listens_wherever_the_kernel_does(monkeypatch: pytest.MonkeyPatch) ->
 
 
 @pytest.mark.parametrize(("sent", "status"), [("ключ ą🔑", 200), ("ключ ą", 401)])
-def test_a_token_may_have_any_letters(sent: str, status: int) -> None:
+def test_a_token_may_contain_non_ascii_characters(sent: str, status: int) -> None:
     accepted = Accepted(Secrets(peer_token="ключ ą🔑"), "peer_token")
     with serve(0, [Route("POST", "/told", lambda body: Answer(200, body), accepted)], "127.0.0.1") as server:
         settings = Settings.parse({**RAW, "agent_port": server.server_port}, Secrets(peer_token=sent), "p-1")
@@ -78,7 +78,7 @@ def test_a_token_may_have_any_letters(sent: str, status: int) -> None:
 
 
 @pytest.mark.parametrize(("order", "token"), [(None, "reads"), ({"x": 1}, "orders")])
-def test_an_agent_is_asked_itself_whatever_proxy_there_is(
+def test_the_client_ignores_proxy_settings_and_picks_the_right_token(
     monkeypatch: pytest.MonkeyPatch, order: object, token: str
 ) -> None:
     monkeypatch.setenv("http_proxy", "http://127.0.0.1:1")
@@ -89,7 +89,7 @@ def test_an_agent_is_asked_itself_whatever_proxy_there_is(
         server.shutdown()
 
 
-def test_who_does_not_know_the_new_token_yet_is_asked_with_the_former(tmp_path: Path) -> None:
+def test_a_request_is_repeated_with_the_previous_token_during_a_rotation(tmp_path: Path) -> None:
     secrets = mounted(tmp_path, peer_token="old")
     (tmp_path / "peer-token").write_text("new")
     secrets.renew()

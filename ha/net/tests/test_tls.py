@@ -1,4 +1,4 @@
-"""Agents of each `tls.mode`, and of releases without one, ask each other."""
+"""Requests between agents with each `tls.mode`, and with agents of releases without TLS."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ Pair = Callable[[str, str], Settings]
 
 @pytest.fixture
 def pair(settings: Settings, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Pair]:
-    """Starts a server of some kind, and gives the settings of a client of some mode on another node."""
+    """Return a function that starts a server of the given kind and returns the settings of a remote client."""
     monkeypatch.setattr(tls, "MOUNTED", tmp_path / "mounted")
     monkeypatch.setattr(http, "_is_local", lambda address: False)
     with ExitStack() as stack:
@@ -57,7 +57,7 @@ def pair(settings: Settings, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) ->
         ("require", "require"),
     ],
 )
-def test_neighbours_in_a_rollout_understand_each_other(pair: Pair, client: str, server: str) -> None:
+def test_adjacent_tls_modes_interoperate_during_a_rollout(pair: Pair, client: str, server: str) -> None:
     asking = pair(client, server)
     assert call("GET", asking, "127.0.0.1", "status", 30).json() == {"a": "ż"}
     with closing(Poller(asking, "127.0.0.1", 30)) as poller:
@@ -67,23 +67,23 @@ def test_neighbours_in_a_rollout_understand_each_other(pair: Pair, client: str, 
 
 
 @pytest.mark.parametrize("server", ["release", "stranger", "other name"])
-def test_who_requires_tls_tells_nobody_else_a_token(pair: Pair, server: str) -> None:
+def test_a_client_that_requires_tls_sends_no_token_to_an_unverified_server(pair: Pair, server: str) -> None:
     with pytest.raises(ConnectionFailed):
         call("GET", pair("require", server), "127.0.0.1", "status", 30)
 
 
-def test_who_requires_tls_takes_no_token_without_but_answers_probes(pair: Pair) -> None:
+def test_a_server_that_requires_tls_rejects_plain_text_tokens_but_answers_probes(pair: Pair) -> None:
     plain = pair("disable", "require")
     assert call("GET", plain, "127.0.0.1", "status", 30).status_code == 403
     assert call("GET", plain, "127.0.0.1", "livez", 30).ok
 
 
-def test_a_handshake_without_an_answer_ends_in_time(settings: Settings) -> None:
+def test_an_unanswered_tls_handshake_times_out(settings: Settings) -> None:
     with socket.create_server(("127.0.0.1", 0)) as silent:
         asking = replace(settings, agent_port=silent.getsockname()[1], tls=Tls("prefer"))
         with pytest.raises(RequestTimeout):
             call("GET", asking, "127.0.0.1", "status", 0.05)
 
 
-def test_with_tls_required_a_stranger_cannot_claim_to_be_an_instance(pair: Pair) -> None:
+def test_with_tls_required_an_untrusted_server_cannot_claim_to_be_an_instance(pair: Pair) -> None:
     assert IdentityCheck(pair("require", "stranger"), Member("postgres-0.x")).check("127.0.0.1") is Reply.NONE

@@ -1,4 +1,4 @@
-"""What the agent does beside its loop, and at its end."""
+"""The agent's background tasks and its shutdown."""
 
 from __future__ import annotations
 
@@ -22,12 +22,12 @@ from ha.node.agent import Agent
 from ha.postgres.status import NodeStatus
 from ha.quorum.record import Epoch
 
-ALONE = ElectionResult(None, "no standby streams from this node")
-LED = ElectionResult(Epoch(8), "postgres-1 leads 8")
+ALONE = ElectionResult(None, "no standby streams from this instance")
+LED = ElectionResult(Epoch(8), "postgres-1 is primary of epoch 8")
 
 
 class Leaving:
-    """A primary whose pod ends, and what each attempt to hand over comes to."""
+    """A fake primary whose pod is terminating, with the result of each switchover attempt."""
 
     def __init__(self, *outcomes: ElectionResult) -> None:
         self.outcomes, self.primary = list(outcomes), True
@@ -40,17 +40,17 @@ class Leaving:
 
 
 @pytest.mark.parametrize(("outcomes", "stays"), [([ALONE, ALONE, LED], False), ([ALONE], True)])
-def test_a_primary_that_leaves_waits_for_a_standby_that_has_lost_it(
+def test_a_terminating_primary_retries_the_switchover_until_a_standby_reconnects(
     outcomes: list[ElectionResult], stays: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(agent_module, "STANDBY_AGAIN_S", 0.01)
+    monkeypatch.setattr(agent_module, "SWITCHOVER_RETRY_S", 0.01)
     monkeypatch.setattr(agent_module, "STANDBY_WITHIN_S", 0.2)
     instance = Leaving(*outcomes)
-    Agent._hand_over(SimpleNamespace(_instance=instance))  # type: ignore[arg-type]
+    Agent._switch_over(SimpleNamespace(_instance=instance))  # type: ignore[arg-type]
     assert instance.primary is stays
 
 
-def test_all_that_goes_on_beside_the_loop_bears_an_instance_without_postgresql(
+def test_every_background_task_tolerates_an_instance_without_postgresql(
     settings: Settings, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     def unreachable(*_: object, **__: object) -> NoReturn:
@@ -61,7 +61,7 @@ def test_all_that_goes_on_beside_the_loop_bears_an_instance_without_postgresql(
     monkeypatch.setattr(KubernetesApi, "_call", lambda *_: {})
     monkeypatch.setattr(Watchdog, "beat", lambda _: None)
     agent = Agent(replace(settings, backup=backup_settings("volume")))
-    for each in agent._beside():
+    for each in agent._background_tasks():
         assert each.once() > 0
     assert [record.message for record in caplog.records if record.exc_info] == []
 

@@ -1,4 +1,4 @@
-"""What an agent's /metrics says, read back by Prometheus' own parser."""
+"""The agent's probes and metrics. Metrics are read back with Prometheus' own parser."""
 
 from __future__ import annotations
 
@@ -19,11 +19,11 @@ from ha.tests.stand_ins import World
 
 @pytest.fixture
 def scraped() -> Iterator[requests.Response]:
-    """The second scrape, so that what was asked once and kept would show."""
-    told = iter([1.0, 2.0])
+    """Scrape twice and yield the second response, so that a cached value would show."""
+    expected = iter([1.0, 2.0])
 
     def families() -> list[Metric]:
-        return [GaugeMetricFamily(f"{PREFIX}lag_bytes", "How far behind.", value=next(told))]
+        return [GaugeMetricFamily(f"{PREFIX}lag_bytes", "How far behind.", value=next(expected))]
 
     made = registry(families)
     server = serve(0, [Route("GET", "/metrics", lambda _: metrics_text(made), "tok")], "127.0.0.1")
@@ -35,7 +35,9 @@ def scraped() -> Iterator[requests.Response]:
     server.server_close()
 
 
-def test_values_are_those_of_the_scrape_in_the_format_that_is_announced(scraped: requests.Response) -> None:
+def test_metrics_are_computed_at_each_scrape_and_have_the_prometheus_content_type(
+    scraped: requests.Response,
+) -> None:
     found = {s.name: s.value for f in text_string_to_metric_families(scraped.text) for s in f.samples}
     assert found["kube_flask_lag_bytes"] == 2
     assert found["process_open_fds"] > 0
@@ -61,15 +63,17 @@ def test_a_damaged_standby_is_not_ready_and_slow_logins_are_a_metric() -> None:
     assert api.readiness(me).status == 503
 
 
-def test_what_could_not_be_done_is_told_in_a_line_each() -> None:
-    me, said = NodeStatus("postgres-0", "primary"), ("role a: why", "role b: why")
-    found = [s for family in node_families(me, {}, None, said) for s in family.samples if "undone" in s.name]
-    assert [(s.labels["what"], s.value) for s in found] == [(line, 1) for line in said]
+def test_each_unapplied_declaration_is_one_sample() -> None:
+    me, messages = NodeStatus("postgres-0", "primary"), ("role a: why", "role b: why")
+    found = [
+        s for family in node_families(me, {}, None, messages) for s in family.samples if "undone" in s.name
+    ]
+    assert [(s.labels["what"], s.value) for s in found] == [(line, 1) for line in messages]
 
 
-@pytest.mark.parametrize(("free", "told"), [(None, None), (0, 0.0), (5, 5.0)])
-def test_the_room_of_a_member_is_told_where_it_is_known(free: int | None, told: float | None) -> None:
+@pytest.mark.parametrize(("free", "expected"), [(None, None), (0, 0.0), (5, 5.0)])
+def test_disk_space_is_exported_only_if_it_is_known(free: int | None, expected: float | None) -> None:
     me = NodeStatus("postgres-0", "standby", free_bytes=free, size_bytes=10)
     found = {s.name: s.value for family in node_families(me, {}, None) for s in family.samples}
-    assert found.get("kube_flask_volume_free_bytes") == told
-    assert found.get("kube_flask_volume_size_bytes") == (None if told is None else 10)
+    assert found.get("kube_flask_volume_free_bytes") == expected
+    assert found.get("kube_flask_volume_size_bytes") == (None if expected is None else 10)
