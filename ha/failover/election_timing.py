@@ -26,7 +26,7 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
 from enum import Enum
 
-from ha.postgres.status import Gone, NodeStatus, makes_progress
+from ha.postgres.status import Gone, NodeStatus
 from ha.quorum.candidacy import EpochState, says
 from ha.quorum.next_action import NextAction, next_action
 from ha.quorum.record import NEVER, Epoch, Memory, Quorum, Record
@@ -35,7 +35,6 @@ from ha.quorum.vote import Facts, Peer
 __all__ = [
     "CANDIDACY_S",
     "ELECTING_S",
-    "FENCE_AFTER_S",
     "PROMOTING_S",
     "STICKY_S",
     "DetectionTimes",
@@ -47,14 +46,13 @@ __all__ = [
     "is_being_promoted",
     "is_disqualified",
     "is_election_under_way",
-    "is_isolated",
     "is_repmgrd_mistaken",
     "is_settling",
     "next_step",
     "open_candidacies",
     "pause_after_failure_s",
+    "progressing_standbys",
     "rival",
-    "should_fence",
     "state_of",
     "sticks_to",
     "would_lose",
@@ -85,9 +83,6 @@ ELECTING_S = 2.0
 """How long a voter stays with a candidate that may or may not have won: an election takes 0.1 to 2 s."""
 STICKY_S = PROMOTING_S
 """How long a voter stays with a candidate that has won."""
-FENCE_AFTER_S = 1.75
-"""How long a primary keeps running after it has noticed its isolation. Noticing takes about 2 s, until the standbys'
-last progress and the other agents' last responses have expired."""
 
 
 class PrimaryState(Enum):
@@ -114,6 +109,11 @@ class PrimaryObservation:
     unhealthy_s: float
 
 
+def progressing_standbys(primary: NodeStatus) -> int:
+    """Return to how many standbys a primary's replication makes progress. An older agent reports only `confirming`."""
+    return max(primary.confirming, primary.advancing)
+
+
 def state_of(answer: NodeStatus | Gone | None, followed: Epoch, sync_standbys: int) -> PrimaryState:
     """Classify one response of the followed primary's agent. None means no response."""
     if answer is None:
@@ -124,7 +124,9 @@ def state_of(answer: NodeStatus | Gone | None, followed: Epoch, sync_standbys: i
         return PrimaryState.SWITCHOVER
     if answer.role != "primary" or answer.leads != followed:
         return PrimaryState.DOWN
-    return PrimaryState.HEALTHY if makes_progress(answer, sync_standbys) else PrimaryState.NO_PROGRESS
+    # An older agent does not report its number of voting instances.
+    needed = answer.started_with // 2 or sync_standbys
+    return PrimaryState.HEALTHY if progressing_standbys(answer) >= needed else PrimaryState.NO_PROGRESS
 
 
 @dataclass(frozen=True)
@@ -305,23 +307,6 @@ def is_election_under_way(answers: Iterable[NodeStatus | None], epoch: Epoch) ->
         for answer in answers
         if answer is not None and isinstance(answer.memory, Record)
     )
-
-
-def is_isolated(quorum: Quorum, confirming: int, heard: int) -> bool:
-    """Return whether the others may have elected a new primary: too few standbys acknowledge, and no majority responds.
-
-    heard: how many other voting instances' agents have responded recently. The agents of standbys that are only
-    restarting still respond.
-    """
-    return confirming < quorum.sync_standbys and heard + 1 < quorum.members // 2 + 1
-
-
-def should_fence(isolated_s: float) -> bool:
-    """Return whether a primary that has been isolated for `isolated_s` without interruption must stop.
-
-    This ends its stale reads at most 5 s after it was cut off. No acknowledged write depends on it.
-    """
-    return isolated_s >= FENCE_AFTER_S
 
 
 def next_step(

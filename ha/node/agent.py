@@ -10,42 +10,25 @@ import signal
 import threading
 import time
 from dataclasses import replace
-from functools import partial
 
 import psycopg2
 
-from ha.base.periodic import Every
-from ha.base.process import CommandFailed, Reaper, await_exit, on_termination, send
+from ha.base.process import CommandFailed, Reaper, on_termination
 from ha.base.settings import MOST_MEMBERS, Settings
-from ha.databases.maintenance import Maintenance
-from ha.failover.absent_instances import AbsenceAnnotation, Pods
-from ha.failover.dead_walsenders import DeadWalsenders
-from ha.failover.decision_log import History
-from ha.failover.election_timing import DetectionTimes, PrimaryState
-from ha.failover.failover_log import FETCH_EVERY_S
+from ha.failover.fencing import Fencing
 from ha.failover.instance import TICK_S, Instance
-from ha.failover.non_voting import NonVotingInstances, why_foreign
-from ha.failover.peers import PERIOD_S
+from ha.failover.non_voting import why_foreign
 from ha.failover.primary import Primary
 from ha.failover.resizing import is_needed
 from ha.failover.standby import Standby
 from ha.failover.startup import Startup
-from ha.failover.watchdog import BEAT_S, NO_PID, Watchdog
-from ha.net.certificate_reload import Certificate
-from ha.net.dead_clients import Vanished
 from ha.net.hosts_file import Hosts, Names
 from ha.net.http import serve
 from ha.node.api import routes
+from ha.node.background_tasks import BackgroundTasks
 from ha.postgres.data_directory import VolumeBusy
-from ha.postgres.progress import CALM_POLL_S
-from ha.postgres.replication import receivers, startup_process
 from ha.postgres.server import render_config
-from ha.postgres.settings_parameters import FollowSettings
-from ha.postgres.standby_queries import StandbyQueries
-from ha.postgres.statistics import Statistics
-from ha.postgres.status import Answers, NodeStatus, is_confirmed, is_steady, leader_of
-from ha.postgres.upkeep import Upkeep
-from ha.postgres.wal.wal_switch import WalSwitch
+from ha.postgres.status import NodeStatus, is_confirmed, is_steady, leader_of
 from ha.quorum.record import Record
 from ha.quorum.sizes import FEWEST
 
@@ -64,8 +47,6 @@ pod's grace period is longer."""
 LINGER_S = 5.0
 """How long the removed instance's pod then delays its exit. Cleaning up two pods would take CPU just when the poolers
 restart."""
-WATCH_S = 10.0
-"""How long to wait on the startup process and walreceiver before their pids are looked up again."""
 SWITCHOVER_RETRY_S = 0.25
 SERVED_WITHIN_S = 2.0
 """How long a terminating primary waits for its successor's first standby. Clients wait for that standby, and
@@ -85,32 +66,27 @@ class Agent:
             is_expected=lambda one: instance.peers.is_expected(one) or one in instance.wanted().instances,
             settings=settings,
         )
-        self._maintenance = Maintenance(
-            settings, instance.volume, instance.server, instance.databases, instance.status
-        )
-        self._startup, self._primary, self._standby = Startup(instance), Primary(instance), Standby(instance)
-        self._watchdog = Watchdog(DetectionTimes.of(settings.timing.profile).silent_s, self._watched_pid)
-        self._absence = AbsenceAnnotation(settings.me, self._other_voters, Pods())
-        self._certificate = Certificate(settings, settings.self_member.host, instance.server.reload)
-        self._history = History(settings.volume, instance.failovers, instance.decisions)
-        self._dead_walsenders = DeadWalsenders(settings)
+        fencing = Fencing(instance)
+        self._startup, self._primary = Startup(instance), Primary(instance, fencing)
+        self._standby = Standby(instance)
         self._reaper = Reaper()
         self._awaited_scale_down = False
         self._owns_volume = threading.Event()
         """Set when this agent holds the volume's lock and has read the vote record."""
+        self._tasks = BackgroundTasks(instance, fencing, self._owns_volume)
 
     def run(self) -> int:
         """Serve until SIGTERM, and return the exit code."""
         settings, instance = self._settings, self._instance
         logging.getLogger("ha").addHandler(instance.decisions)
-        for each in self._background_tasks():
-            each.start()
+        for task in self._tasks.create():
+            task.start()
         render_config(settings)
         serve(
             settings.agent_port,
             routes(instance),
             others=[p.host for p in settings.possible if p.name != settings.me],
-            context=lambda: self._certificate.context,
+            context=lambda: self._tasks.certificate.context,
             requires_tls=settings.tls.mode == "require",
         )
         self._take_lock()
@@ -123,108 +99,8 @@ class Agent:
         while not instance.ending.is_set():
             self._run_once()
         self._shut_down()
-        self._history.close()
+        self._tasks.history.close()
         return 0
-
-    def _background_tasks(self) -> list[Every]:
-        """Return every periodic task with its period in seconds.
-
-        Only `Names`, which resolves members, is not listed.
-        """
-        instance, owns_volume, began = self._instance, self._owns_volume, self._instance.actions.began
-        settings, voter, server, peers = self._settings, instance.voter, instance.server, instance.peers
-        actions, databases, backups = instance.actions, instance.databases, instance.backups
-        sampler, slots, pace = actions.sampler, actions.logical_slots, instance.pace
-        # As pg_terminate_backend() does.
-        vanished = Vanished((settings.port,), lambda pid: send(pid, signal.SIGTERM))
-        follow = FollowSettings(
-            actions.parameters, voter, server, sampler, actions.admission, actions.altered
-        )
-        for_backups = [
-            Every("archive", 0.5, backups.archiving.tick, after=owns_volume, pace=pace),
-            Every("backup", 2.0, backups.tick, after=owns_volume),
-            Every("wal_switch", 1.0, WalSwitch(settings, voter, server, sampler).visit, after=began),
-        ]
-        for_members = [
-            Every("presence", 1.0, self._absence.update, after=owns_volume, pace=pace, calm_s=5.0),
-            Every("resizing", 1.0, instance.resizing.run_once, after=began),
-            Every(
-                "non_members",
-                1.0,
-                NonVotingInstances(instance.wanted, instance.status, server).sync,
-                after=began,
-            ),
-        ]
-        return [
-            Every("watchdog", BEAT_S, self._watchdog.beat),
-            Every("sampler", 0.25, sampler.sample, pace=pace),
-            # These run in separate threads, so that a hung disk does not look like a hung PostgreSQL.
-            Every("room", 1.0, sampler.gauge),
-            Every("write_check", 0.5, self._check_disk, after=owns_volume, pace=pace, calm_s=60.0),
-            *(
-                Every(
-                    f"ask-{name}",
-                    PERIOD_S,
-                    partial(peers.poll, settings.member(name)),
-                    after=owns_volume,
-                    sooner=now,
-                )
-                for name, now in peers.poll_events.items()
-            ),
-            Every("recovery", 1.0, self._watch_recovery, after=began, pace=pace, calm_s=60.0),
-            Every("prober", 0.25, self._probe, after=owns_volume, pace=pace, calm_s=CALM_POLL_S),
-            Every("fence", 0.25, self._primary.kill_if_deposed, after=began, pace=pace, calm_s=60.0),
-            Every(
-                "login", 1.0, actions.login_check.check, after=owns_volume, sooner=actions.login_check.is_due
-            ),
-            Every(
-                "failovers", FETCH_EVERY_S, lambda: instance.failovers.fetch(voter.peers), after=owns_volume
-            ),
-            Every("certificate", 5.0, self._certificate.look),
-            Every("history", 1.0, self._history.save, after=owns_volume, again_s=30.0),
-            Every("vanished", 10.0, vanished.look, after=owns_volume),
-            # Standbys may wait for a password that their primary does not know yet.
-            Every("databases", 1.0, self._maintenance.keep_databases, after=owns_volume, again_s=5.0),
-            Every("declared", 5.0, databases.ask, after=owns_volume, sooner=databases.begins),
-            Every("repmgr", 5.0, self._maintenance.keep_repmgr, after=owns_volume),
-            Every("statistics", 5.0, Statistics(server, instance.status).visit, after=owns_volume),
-            Every("upkeep", 1.0, Upkeep(voter, server, sampler, actions.altered).visit, after=began),
-            Every("parameters", 1.0, follow.visit, after=began),
-            Every(
-                "queries", 0.25, StandbyQueries(settings, voter, server, sampler).look, after=began, pace=pace
-            ),
-            # For so long consumers may wait for a standby that is lost, after its connection has ended.
-            Every("slots", 0.5, slots.visit, after=began, pace=pace),
-            Every("slots", 10.0, slots.keep, after=began),
-            *(() if settings.self_member.is_reader else for_members),
-            *(for_backups if settings.backup.on else ()),
-        ]
-
-    def _probe(self) -> None:
-        """Poll the primary's replication progress, and terminate the walsenders of standbys that are down."""
-        prober = self._instance.actions.prober
-        prober.probe()
-        self._dead_walsenders.terminate(prober.walsenders, self._instance.peers.ask_all())
-
-    def _watch_recovery(self) -> float | None:
-        """Wake a standby's loop when its walreceiver or its startup process exits, as after a manual promotion."""
-        instance = self._instance
-        me = instance.actions.status()
-        replayer = startup_process() if me.in_recovery else None
-        if replayer is None:
-            return None
-        if await_exit(
-            [replayer, *(receivers() if me.streaming else ())], WATCH_S if me.streaming else TICK_S
-        ):
-            instance.pace.alert()
-            instance.actions.sampler.look()
-            instance.wake.set()
-        return 0.0
-
-    def _check_disk(self) -> None:
-        """Test this standby's own disk while the primary reports no progress, to learn which of them is stalled."""
-        if self._instance.watcher.observation.state is PrimaryState.NO_PROGRESS:
-            self._instance.write_check.run()
 
     def end(self, received: signal.Signals) -> None:
         """Handle SIGTERM by ending the main loop. A primary then runs a switchover before it exits."""
@@ -254,11 +130,6 @@ class Agent:
             time.sleep(TICK_S)
         return None
 
-    def _other_voters(self) -> Answers:
-        """Return the statuses of the other voting instances, if this one votes: it must stay up while one is down."""
-        instance = self._instance
-        return instance.of_voters(instance.peers.ask()) if instance.voter.is_member else {}
-
     def _run_once(self) -> None:
         instance = self._instance
         instance.heartbeat.beat()
@@ -268,7 +139,7 @@ class Agent:
             self._tick()
         except (CommandFailed, psycopg2.Error, RuntimeError, OSError) as error:
             log.error("tick failed, will retry: %s", str(error).strip())
-        self._reaper.scan(instance.server.pids | self._maintenance.pids | self._watchdog.pids)
+        self._reaper.scan(instance.server.pids | self._tasks.maintenance.pids | self._tasks.watchdog.pids)
         if instance.ending.is_set() or not is_steady(instance.status()):
             instance.pace.alert()
         instance.wake.wait(instance.pace.pause_s(instance.sleep_s))
@@ -319,7 +190,7 @@ class Agent:
     def _shut_down(self) -> None:
         """Stop PostgreSQL as the pod terminates. A primary first switches over, and votes for its successor."""
         actions = self._instance.actions
-        self._maintenance.stop()
+        self._tasks.maintenance.stop()
         if actions.primary:
             switching = threading.Thread(target=self._switch_over, name="handoff", daemon=True)
             switching.start()
@@ -354,11 +225,6 @@ class Agent:
         """Return whether another instance is primary; with `confirmed`, also whether its standbys acknowledge."""
         primary = leader_of(self._instance.peers.ask())
         return primary is not None and (not confirmed or is_confirmed(primary, self._settings.sync_standbys))
-
-    def _watched_pid(self) -> int:
-        """Return the pid of the postmaster that the watchdog must stop if this agent hangs; NO_PID on a standby."""
-        instance = self._instance
-        return next(iter(instance.server.pids), NO_PID) if instance.actions.primary else NO_PID
 
     def _take_lock(self) -> None:
         instance = self._instance

@@ -12,7 +12,6 @@ from ha.failover.election_timing import (
     CUT_S,
     DOWN_S,
     ELECTING_S,
-    FENCE_AFTER_S,
     GONE_S,
     NO_PRIMARY_S,
     PROMOTING_S,
@@ -24,13 +23,11 @@ from ha.failover.election_timing import (
     PrimaryObservation,
     PrimaryState,
     candidacy_in_s,
-    is_isolated,
     is_repmgrd_mistaken,
     is_settling,
     open_candidacies,
     pause_after_failure_s,
     rival,
-    should_fence,
     state_of,
     sticks_to,
     would_lose,
@@ -271,30 +268,6 @@ def test_cases_in_which_no_rival_holds_the_vote(memory: Memory, asked: Epoch) ->
 
 def test_a_candidate_that_holds_the_vote_is_a_rival_of_the_next() -> None:
     assert rival(VOTED, EIGHT, 3) == SEVEN
-
-
-THREE_FENCE, FIVE = Quorum(0, 3, 1), Quorum(0, 5, 2)
-
-
-@pytest.mark.parametrize(
-    ("quorum", "confirming", "heard", "isolated"),
-    [
-        pytest.param(THREE_FENCE, 0, 0, True, id="cut off"),
-        pytest.param(THREE_FENCE, 1, 0, False, id="a standby acknowledges although its agent is unreachable"),
-        pytest.param(THREE_FENCE, 0, 1, False, id="both standbys restart, one agent answers"),
-        pytest.param(FIVE, 1, 1, True, id="cut off with one of four"),
-        pytest.param(FIVE, 0, 2, False, id="a majority of agents answers"),
-        pytest.param(FIVE, 2, 0, False, id="two standbys acknowledge"),
-    ],
-)
-def test_when_a_primary_counts_as_isolated(
-    quorum: Quorum, confirming: int, heard: int, isolated: bool
-) -> None:
-    assert is_isolated(quorum, confirming, heard) is isolated
-
-
-def test_a_brief_isolation_does_not_fence() -> None:
-    assert [should_fence(FENCE_AFTER_S - 0.1), should_fence(FENCE_AFTER_S)] == [False, True]
 
 
 def test_a_candidate_that_loses_again_waits_longer_up_to_16_s() -> None:

@@ -6,6 +6,7 @@ from dataclasses import replace
 
 import pytest
 
+from ha.failover.fencing import Fencing
 from ha.failover.primary import Primary
 from ha.postgres.status import NodeStatus
 from ha.quorum.record import Epoch, Record
@@ -24,7 +25,7 @@ def primary(world: World) -> Primary:
     world.actions.run_as_primary()
     world.instance.voter.leads = FOUR
     world.look(NodeStatus("postgres-1", "primary", lsn=100, settled=True))
-    return Primary(world.instance)
+    return Primary(world.instance, Fencing(world.instance))
 
 
 def ticks(world: World, primary: Primary, seconds: float) -> list[str]:
@@ -132,8 +133,9 @@ def test_a_deposed_primary_is_killed_while_the_loop_is_blocked(
 ) -> None:
     world.others.say["postgres-0"], killed, seen = heard, [], []
     world.postgres.kill = lambda: killed.append(True)
+    fencing = Fencing(world.instance)
     for _ in kills:
-        primary.kill_if_deposed()
+        fencing.kill_if_deposed()
         seen.append(bool(killed))
         world.sleep(0.5)
     assert seen == kills

@@ -18,6 +18,7 @@ from ha.failover.watchdog import Watchdog
 from ha.net.http import ConnectionFailed, Poller
 from ha.net.kubernetes import KubernetesApi
 from ha.node import agent as agent_module
+from ha.node import background_tasks
 from ha.node.agent import Agent
 from ha.postgres.status import NodeStatus
 from ha.quorum.record import Epoch
@@ -61,7 +62,7 @@ def test_every_background_task_tolerates_an_instance_without_postgresql(
     monkeypatch.setattr(KubernetesApi, "_call", lambda *_: {})
     monkeypatch.setattr(Watchdog, "beat", lambda _: None)
     agent = Agent(replace(settings, backup=backup_settings("volume")))
-    for each in agent._background_tasks():
+    for each in agent._tasks.create():
         assert each.once() > 0
     assert [record.message for record in caplog.records if record.exc_info] == []
 
@@ -75,8 +76,8 @@ def test_a_standby_notices_the_end_of_recovery_without_a_poll(
         instance.actions, "status", lambda: NodeStatus("postgres-1", "standby", streaming=True)
     )
     monkeypatch.setattr(instance.actions.sampler, "look", lambda: None)
-    monkeypatch.setattr(agent_module, "receivers", lambda: [os.getpid()])
+    monkeypatch.setattr(background_tasks, "receivers", lambda: [os.getpid()])
     with subprocess.Popen(["sleep", "0.05"]) as startup:
-        monkeypatch.setattr(agent_module, "startup_process", lambda: startup.pid)
-        agent._watch_recovery()
+        monkeypatch.setattr(background_tasks, "startup_process", lambda: startup.pid)
+        agent._tasks._watch_recovery()
     assert instance.wake.is_set()

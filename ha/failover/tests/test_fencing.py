@@ -1,0 +1,31 @@
+"""When a primary counts as isolated, and when that stops it. test_primary.py tests fencing over whole ticks."""
+
+from __future__ import annotations
+
+import pytest
+
+from ha.failover.fencing import FENCE_AFTER_S, is_isolated, should_fence
+from ha.quorum.record import Quorum
+
+THREE, FIVE = Quorum(0, 3, 1), Quorum(0, 5, 2)
+
+
+@pytest.mark.parametrize(
+    ("quorum", "confirming", "heard", "isolated"),
+    [
+        pytest.param(THREE, 0, 0, True, id="cut off"),
+        pytest.param(THREE, 1, 0, False, id="a standby acknowledges although its agent is unreachable"),
+        pytest.param(THREE, 0, 1, False, id="both standbys restart, one agent answers"),
+        pytest.param(FIVE, 1, 1, True, id="cut off with one of four"),
+        pytest.param(FIVE, 0, 2, False, id="a majority of agents answers"),
+        pytest.param(FIVE, 2, 0, False, id="two standbys acknowledge"),
+    ],
+)
+def test_when_a_primary_counts_as_isolated(
+    quorum: Quorum, confirming: int, heard: int, isolated: bool
+) -> None:
+    assert is_isolated(quorum, confirming, heard) is isolated
+
+
+def test_a_brief_isolation_does_not_fence() -> None:
+    assert [should_fence(FENCE_AFTER_S - 0.1), should_fence(FENCE_AFTER_S)] == [False, True]

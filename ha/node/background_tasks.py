@@ -1,0 +1,187 @@
+"""The periodic tasks that run next to the agent's main loop, each in its own thread."""
+
+from __future__ import annotations
+
+import signal
+import threading
+from functools import partial
+
+from ha.base.periodic import Every
+from ha.base.process import await_exit, send
+from ha.databases.maintenance import Maintenance
+from ha.failover.absent_instances import AbsenceAnnotation, Pods
+from ha.failover.dead_walsenders import DeadWalsenders
+from ha.failover.decision_log import History
+from ha.failover.election_timing import DetectionTimes, PrimaryState
+from ha.failover.failover_log import FETCH_EVERY_S
+from ha.failover.fencing import Fencing
+from ha.failover.instance import TICK_S, Instance
+from ha.failover.non_voting import NonVotingInstances
+from ha.failover.peers import PERIOD_S
+from ha.failover.watchdog import BEAT_S, NO_PID, Watchdog
+from ha.net.certificate_reload import Certificate
+from ha.net.dead_clients import Vanished
+from ha.postgres.progress import CALM_POLL_S
+from ha.postgres.replication import receivers, startup_process
+from ha.postgres.settings_parameters import FollowSettings
+from ha.postgres.standby_queries import StandbyQueries
+from ha.postgres.statistics import Statistics
+from ha.postgres.status import Answers
+from ha.postgres.upkeep import Upkeep
+from ha.postgres.wal.wal_switch import WalSwitch
+
+__all__ = ["BackgroundTasks"]
+
+WATCH_S = 10.0
+"""How long to wait on the startup process and walreceiver before their pids are looked up again."""
+
+
+class BackgroundTasks:
+    """Lists every periodic task with its period in seconds. Only the updater of /etc/hosts is started by the agent.
+
+    owns_volume: set when the agent holds the volume's lock and has read the vote record. Most tasks wait for it, or
+    for PostgreSQL's first start. A task's name is also the name of its logger, `ha.NAME`.
+    """
+
+    def __init__(self, instance: Instance, fencing: Fencing, owns_volume: threading.Event) -> None:
+        settings = instance.settings
+        self._instance, self._fencing = instance, fencing
+        self._owns_volume, self._started = owns_volume, instance.actions.began
+        self.maintenance = Maintenance(
+            settings, instance.volume, instance.server, instance.databases, instance.status
+        )
+        self.watchdog = Watchdog(DetectionTimes.of(settings.timing.profile).silent_s, self._watched_pid)
+        self._absence = AbsenceAnnotation(settings.me, self._other_voters, Pods())
+        self.certificate = Certificate(settings, settings.self_member.host, instance.server.reload)
+        self.history = History(settings.volume, instance.failovers, instance.decisions)
+        self._dead_walsenders = DeadWalsenders(settings)
+
+    def create(self) -> list[Every]:
+        """Return the tasks that this instance needs, not yet started."""
+        settings = self._instance.settings
+        return [
+            *self._failure_detection(),
+            *self._housekeeping(),
+            *self._database_maintenance(),
+            *(() if settings.self_member.is_reader else self._for_voting_instances()),
+            *(self._for_backups() if settings.backup.on else ()),
+        ]
+
+    def _failure_detection(self) -> list[Every]:
+        instance, owned, started = self._instance, self._owns_volume, self._started
+        peers, pace = instance.peers, instance.pace
+        sampler, login_check = instance.actions.sampler, instance.actions.login_check
+        polls = [
+            Every(
+                f"ask-{name}",
+                PERIOD_S,
+                partial(peers.poll, instance.settings.member(name)),
+                after=owned,
+                sooner=now,
+            )
+            for name, now in peers.poll_events.items()
+        ]
+        return [
+            Every("watchdog", BEAT_S, self.watchdog.beat),
+            Every("sampler", 0.25, sampler.sample, pace=pace),
+            # Check free space and writes in separate threads, so that a hung disk does not look like a hung PostgreSQL.
+            Every("room", 1.0, sampler.gauge),
+            Every("write_check", 0.5, self._check_disk, after=owned, pace=pace, calm_s=60.0),
+            *polls,
+            Every("recovery", 1.0, self._watch_recovery, after=started, pace=pace, calm_s=60.0),
+            Every("prober", 0.25, self._probe, after=owned, pace=pace, calm_s=CALM_POLL_S),
+            Every("fence", 0.25, self._fencing.kill_if_deposed, after=started, pace=pace, calm_s=60.0),
+            Every("login", 1.0, login_check.check, after=owned, sooner=login_check.is_due),
+        ]
+
+    def _housekeeping(self) -> list[Every]:
+        instance, owned = self._instance, self._owns_volume
+        # Terminate the backends of clients that have disappeared, with SIGTERM as pg_terminate_backend() does.
+        dead_clients = Vanished((instance.settings.port,), lambda pid: send(pid, signal.SIGTERM))
+        return [
+            Every(
+                "failovers",
+                FETCH_EVERY_S,
+                lambda: instance.failovers.fetch(instance.voter.peers),
+                after=owned,
+            ),
+            Every("certificate", 5.0, self.certificate.look),
+            Every("history", 1.0, self.history.save, after=owned, again_s=30.0),
+            Every("vanished", 10.0, dead_clients.look, after=owned),
+        ]
+
+    def _database_maintenance(self) -> list[Every]:
+        instance, owned, started = self._instance, self._owns_volume, self._started
+        voter, server, actions, pace = instance.voter, instance.server, instance.actions, instance.pace
+        sampler, slots, databases = actions.sampler, actions.logical_slots, instance.databases
+        follow = FollowSettings(
+            actions.parameters, voter, server, sampler, actions.admission, actions.altered
+        )
+        queries = StandbyQueries(instance.settings, voter, server, sampler)
+        return [
+            # This runs often, because standbys may be waiting for the primary to apply a new password.
+            Every("databases", 1.0, self.maintenance.keep_databases, after=owned, again_s=5.0),
+            Every("declared", 5.0, databases.ask, after=owned, sooner=databases.begins),
+            Every("repmgr", 5.0, self.maintenance.keep_repmgr, after=owned),
+            Every("statistics", 5.0, Statistics(server, instance.status).visit, after=owned),
+            Every("upkeep", 1.0, Upkeep(voter, server, sampler, actions.altered).visit, after=started),
+            Every("parameters", 1.0, follow.visit, after=started),
+            Every("queries", 0.25, queries.look, after=started, pace=pace),
+            # After a failed standby's connection has closed, logical replication consumers wait for up to this period.
+            Every("slots", 0.5, slots.visit, after=started, pace=pace),
+            Every("slots", 10.0, slots.keep, after=started),
+        ]
+
+    def _for_voting_instances(self) -> list[Every]:
+        instance, owned, started = self._instance, self._owns_volume, self._started
+        non_voting = NonVotingInstances(instance.wanted, instance.status, instance.server)
+        return [
+            Every("presence", 1.0, self._absence.update, after=owned, pace=instance.pace, calm_s=5.0),
+            Every("resizing", 1.0, instance.resizing.run_once, after=started),
+            Every("non_members", 1.0, non_voting.sync, after=started),
+        ]
+
+    def _for_backups(self) -> list[Every]:
+        instance, owned, started = self._instance, self._owns_volume, self._started
+        wal_switch = WalSwitch(instance.settings, instance.voter, instance.server, instance.actions.sampler)
+        return [
+            Every("archive", 0.5, instance.backups.archiving.tick, after=owned, pace=instance.pace),
+            Every("backup", 2.0, instance.backups.tick, after=owned),
+            Every("wal_switch", 1.0, wal_switch.visit, after=started),
+        ]
+
+    def _probe(self) -> None:
+        """Poll the primary's replication progress, and terminate the walsenders of standbys that are down."""
+        prober = self._instance.actions.prober
+        prober.probe()
+        self._dead_walsenders.terminate(prober.walsenders, self._instance.peers.ask_all())
+
+    def _watch_recovery(self) -> float | None:
+        """Wake a standby's loop when its walreceiver or its startup process exits, as after a manual promotion."""
+        instance = self._instance
+        me = instance.actions.status()
+        replayer = startup_process() if me.in_recovery else None
+        if replayer is None:
+            return None
+        if await_exit(
+            [replayer, *(receivers() if me.streaming else ())], WATCH_S if me.streaming else TICK_S
+        ):
+            instance.pace.alert()
+            instance.actions.sampler.look()
+            instance.wake.set()
+        return 0.0
+
+    def _check_disk(self) -> None:
+        """Test this standby's own disk while the primary reports no progress, to learn which of them is stalled."""
+        if self._instance.watcher.observation.state is PrimaryState.NO_PROGRESS:
+            self._instance.write_check.run()
+
+    def _other_voters(self) -> Answers:
+        """Return the statuses of the other voting instances, if this one votes: it must stay up while one is down."""
+        instance = self._instance
+        return instance.of_voters(instance.peers.ask()) if instance.voter.is_member else {}
+
+    def _watched_pid(self) -> int:
+        """Return the pid of the postmaster that the watchdog must stop if this agent hangs; NO_PID on a standby."""
+        instance = self._instance
+        return next(iter(instance.server.pids), NO_PID) if instance.actions.primary else NO_PID
