@@ -1,4 +1,4 @@
-"""Implement `ha backup` and `ha backups`."""
+"""`ha backup` takes a backup now; `ha backups` lists the backups or deletes those of a former lineage."""
 
 from __future__ import annotations
 

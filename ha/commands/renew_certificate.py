@@ -27,7 +27,7 @@ CA_VALIDITY = timedelta(days=3650)
 SETTLED = timedelta(minutes=4, seconds=30)
 """After this time all pods present a new certificate and trust its CA bundle (ha/net/certificate_reload.py)."""
 CLOCK_SKEW = timedelta(hours=1)
-"""A CA that becomes valid within this time is kept: clients may have copied it, and this node's clock may be behind."""
+"""A CA that is valid within this time is kept: clients may have copied it, and this node's clock may be behind."""
 KEY = re.compile(rb"-----BEGIN PRIVATE KEY-----.*?-----END PRIVATE KEY-----", re.DOTALL)
 CONFLICT = 409
 
@@ -99,7 +99,7 @@ def next_step(issued: Issued | None, wanted: Wanted, now: datetime) -> Step:
 
 
 def after(step: Step, issued: Issued | None, wanted: Wanted, now: datetime) -> dict[str, str]:
-    """Return the keys of the Secret after this step."""
+    """Issue what this step needs, and return the new contents of the Secret."""
     authorities = list(issued.authorities) if issued and step is not Step.BEGIN else []
     authorities = [one for one in authorities if not _is_from_the_future(one, now)]
     if step in (Step.BEGIN, Step.TRUST):

@@ -182,8 +182,8 @@ def _disk_space(instance: Mapping[str, Any]) -> Room | None:
 
 def _free(instance: Mapping[str, Any]) -> str:
     """Format an instance's free space for the table."""
-    room = _disk_space(instance)
-    return "" if room is None else f"{_size(room.free)} of {_size(room.size)}"
+    space = _disk_space(instance)
+    return "" if space is None else f"{_size(space.free)} of {_size(space.size)}"
 
 
 def disk_space_warnings(nodes: Sequence[Mapping[str, Any]]) -> list[str]:
@@ -192,16 +192,16 @@ def disk_space_warnings(nodes: Sequence[Mapping[str, Any]]) -> list[str]:
         return []
     spaces = {str(node["name"]): _disk_space(node) for node in nodes}
     return [
-        f"instance {name} has {_size(room.free)} of {_size(room.size)} left: {ENLARGE.format(name=name)}"
-        for name, room in spaces.items()
-        if room is not None and room.is_ending
+        f"instance {name} has {_size(space.free)} of {_size(space.size)} left: {ENLARGE.format(name=name)}"
+        for name, space in spaces.items()
+        if space is not None and space.is_ending
     ]
 
 
 def all_full(nodes: Sequence[Mapping[str, Any]]) -> list[str]:
     """Return a message with the remedy if all volumes are full, so that no instance can accept writes."""
     spaces = [_disk_space(node) for node in nodes]
-    if not spaces or not all(room is not None and room.is_full for room in spaces):
+    if not spaces or not all(space is not None and space.is_full for space in spaces):
         return []
     claims = " ".join(f"data-{node['name']}" for node in nodes)
     return [

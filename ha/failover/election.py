@@ -184,8 +184,8 @@ class Campaign:
             self._phases.stamp("stood")
             last = epoch = bound.record.promise
             log.info("decision stand with %s: %s", epoch, why)
-            asking = VoteRequests(Request(epoch, handoff, bound.record.sizes), forced)
-            step, verdict = self._ask(asking, self._voters(bound.record), began)
+            pending = VoteRequests(Request(epoch, handoff, bound.record.sizes), forced)
+            step, verdict = self._collect_votes(pending, self._voters(bound.record), began)
             if step is Next.LEAD:
                 self._won_at = time.monotonic()
                 self._phases.stamp("won")
@@ -195,7 +195,7 @@ class Campaign:
             log.info("lost the election for epoch %s: %s", epoch, verdict.why)
             if step is not Next.AGAIN:
                 return ElectionResult(None, verdict.why)
-            refusals = [a for a in asking.answers.values() if isinstance(a, Refused)]
+            refusals = [a for a in pending.answers.values() if isinstance(a, Refused)]
             seen, sizes = tuple(a.seen for a in refusals), merged(*(a.sizes for a in refusals))
             time.sleep(RETRY_S)
 
@@ -206,45 +206,53 @@ class Campaign:
         """
         return self._settings.resized(max(counting(record, self._actions.status().lsn))).peers
 
-    def _ask(self, asking: VoteRequests, voters: tuple[Member, ...], began: float) -> tuple[Next, Verdict]:
+    def _collect_votes(
+        self, pending: VoteRequests, voters: tuple[Member, ...], began: float
+    ) -> tuple[Next, Verdict]:
         """Request votes until the outcome is clear, without waiting for votes that are not needed."""
         for peer in voters:
-            self._send(asking, peer)
+            self._send(pending, peer)
         verdict = Verdict(False, "no voter has responded yet", own=True)
         while True:
-            done, _ = wait(asking.futures, timeout=RETRY_S, return_when=FIRST_COMPLETED)
+            done, _ = wait(pending.futures, timeout=RETRY_S, return_when=FIRST_COMPLETED)
             # Count only when something may have changed: counting queries PostgreSQL and holds the vote lock.
-            if asking.store_answers(done) or verdict.own or not self._is_candidate_with(asking.request.epoch):
-                verdict = self._count(asking)
-            step = next_try(verdict, asking.answers, time.monotonic() - began)
+            if (
+                pending.store_answers(done)
+                or verdict.own
+                or not self._is_candidate_with(pending.request.epoch)
+            ):
+                verdict = self._count(pending)
+            step = next_try(verdict, pending.answers, time.monotonic() - began)
             if step is not Next.WAIT:
                 return step, verdict
-            if not asking.futures:
+            if not pending.futures:
                 time.sleep(RETRY_S)
-            self._retry_requests(asking, voters)
+            self._retry_requests(pending, voters)
 
-    def _retry_requests(self, asking: VoteRequests, voters: tuple[Member, ...]) -> None:
+    def _retry_requests(self, pending: VoteRequests, voters: tuple[Member, ...]) -> None:
         """Repeat the request to undecided voters whose delay is over, without blocking on any of them."""
         for peer in voters:
-            if asking.due(peer, time.monotonic()):
-                self._send(asking, peer)
+            if pending.due(peer, time.monotonic()):
+                self._send(pending, peer)
 
-    def _send(self, asking: VoteRequests, peer: Member) -> None:
-        asking.sent_at[peer.ordinal] = time.monotonic()
-        asking.futures[self._peers.post(peer, "vote", request_to_json(asking.request), VOTE_TIMEOUT_S)] = peer
+    def _send(self, pending: VoteRequests, peer: Member) -> None:
+        pending.sent_at[peer.ordinal] = time.monotonic()
+        pending.futures[self._peers.post(peer, "vote", request_to_json(pending.request), VOTE_TIMEOUT_S)] = (
+            peer
+        )
 
     def _is_candidate_with(self, epoch: Epoch) -> bool:
         memory = self._voter.memory
         return isinstance(memory, Record) and memory.asking == epoch == memory.promise
 
-    def _count(self, asking: VoteRequests) -> Verdict:
+    def _count(self, pending: VoteRequests) -> Verdict:
         if self._failpoints.on("gate-open"):
             return Verdict(True, "failpoint gate-open: the vote is bypassed")
         with self._voter.alone():
             facts = self._actions.facts()
             if facts.receiving:
                 self._actions.detach()
-            return count(self._voter.quorum, self._voter.told, facts, asking.answers, asking.forced)
+            return count(self._voter.quorum, self._voter.told, facts, pending.answers, pending.forced)
 
     def _close(self) -> None:
         with self._voter.alone():
@@ -298,7 +306,7 @@ class VoteHandler:
     def vote(self, request: Request) -> Answer:
         """Answer one vote request. Silent means "not yet": the candidate retries, and a recorded vote stays binding."""
         # Fetch the candidates' statuses before taking the vote lock: a request may time out, and would block the agent.
-        statuses = {epoch: self._ask(epoch) for epoch in self._depends_on(request)}
+        statuses = {epoch: self._candidate_status(epoch) for epoch in self._depends_on(request)}
         heard_at = time.monotonic()
         try:
             with self._voter.alone(LOCK_S):
@@ -320,7 +328,7 @@ class VoteHandler:
         voter, actions = self._voter, self._actions
         if not statuses.keys() >= self._depends_on(request):
             return Silent("this vote now depends on the status of another candidate")
-        held = self._held(request.epoch)
+        held = self._recent_rival(request.epoch)
         sticks = held is not None and sticks_to(held, statuses[held], time.monotonic() - self._voted_at)
         decided = self._consider(request, held if sticks else None)
         if not isinstance(decided, Bound):
@@ -338,7 +346,7 @@ class VoteHandler:
 
     def _depends_on(self, request: Request) -> set[Epoch]:
         """Return the epochs whose candidates must be queried: the last one voted for, and one that stops a primary."""
-        held, decided = self._held(request.epoch), self._consider(request, None)
+        held, decided = self._recent_rival(request.epoch), self._consider(request, None)
         stops = isinstance(decided, Bound) and Act.STOP_PRIMARY in decided.acts
         return ({held} if held is not None else set()) | ({request.epoch} if stops else set())
 
@@ -346,7 +354,7 @@ class VoteHandler:
         facts = replace(self._actions.last_facts(), voted_for=voted_for)
         return consider(self._voter.quorum, self._voter.memory, facts, request)
 
-    def _held(self, requested: Epoch) -> Epoch | None:
+    def _recent_rival(self, requested: Epoch) -> Epoch | None:
         """Return the epoch of another candidate that this instance voted for moments ago, if any."""
         held = rival(
             self._voter.memory, requested, largest(self._voter.memory) or len(self._settings.members)
@@ -354,6 +362,6 @@ class VoteHandler:
         is_fresh = held == self._voted and time.monotonic() - self._voted_at < STICKY_S
         return held if is_fresh else None
 
-    def _ask(self, epoch: Epoch) -> NodeStatus | None:
+    def _candidate_status(self, epoch: Epoch) -> NodeStatus | None:
         """Fetch the status of an epoch's candidate, which may have won or withdrawn since its request."""
         return self._peers.now(self._voter.owner(epoch), STATUS_TIMEOUT_S)

@@ -1,7 +1,7 @@
 """Track the cluster's recent failovers and the duration of their phases, for GET /failovers.
 
 Every agent also stores the failovers that the others report, because the winner may be gone by the time an operator
-looks. decision_log.py saves them on the volume.
+reads them. decision_log.py saves them on the volume.
 """
 
 from __future__ import annotations

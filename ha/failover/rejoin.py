@@ -96,22 +96,22 @@ class Retries:
 
 
 def choose_rejoin_method(
-    memory: Memory, facts: Facts, leader: NodeStatus, *, lacks_wal: bool = False
+    memory: Memory, facts: Facts, primary: NodeStatus, *, lacks_wal: bool = False
 ) -> Way | None:
-    """Return whether the local data must stream, be rewound or be cloned to follow `leader`; None if not yet known.
+    """Return whether the local data must stream, be rewound or be cloned to follow `primary`; None if not yet known.
 
     Data with the same epoch history streams however little it has replayed: it may need the primary's WAL to become
     consistent, as after a rewind. lacks_wal: PostgreSQL waits for WAL and accepts no queries, so its position is
     unknown and it will never become consistent.
     """
-    if not isinstance(leader.memory, Record) or not isinstance(memory, Record):
+    if not isinstance(primary.memory, Record) or not isinstance(memory, Record):
         return None
     if not facts.whole:
         return Way.CLONE
-    if memory.history == leader.memory.history:
+    if memory.history == primary.memory.history:
         return Way.STREAM
     if facts.wal_end is not None:
-        return way_back(memory.history, facts.wal_end, leader.memory.history)
+        return way_back(memory.history, facts.wal_end, primary.memory.history)
     return Way.CLONE if lacks_wal else None
 
 
@@ -131,19 +131,19 @@ class Rejoin:
     def follow(self, ordinal: int, answers: Answers, facts: Facts, *, lacks_wal: bool = False) -> bool:
         """Follow that instance, or plan a rewind or clone from it. Return False if neither is possible yet."""
         member = self._settings.member_at(ordinal)
-        leader = answers[member.name]
-        if leader is None or leader.leads is None or not isinstance(leader.memory, Record):
+        primary = answers[member.name]
+        if primary is None or primary.leads is None or not isinstance(primary.memory, Record):
             return False
         if self._actions.upstream.in_agent:
             # The end of the local WAL is known only when nothing more can arrive from the former primary.
             self._actions.detach()
             return False
-        way = choose_rejoin_method(self._voter.memory, facts, leader, lacks_wal=lacks_wal)
+        way = choose_rejoin_method(self._voter.memory, facts, primary, lacks_wal=lacks_wal)
         if way is None and facts.receiving and self._actions.upstream.backlog.is_lasting:
             self._actions.detach()
-        if way is None or (way is not Way.STREAM and not self.is_due(leader)):
+        if way is None or (way is not Way.STREAM and not self.is_due(primary)):
             return False
-        history = leader.memory.history
+        history = primary.memory.history
         if way is Way.STREAM and self._needs_missing_segment(history[-1].after):
             why = f"its WAL ends in a partial record that {member.name} never had"
             self._actions.drop_partial_record(history[-1].after, why)
@@ -155,19 +155,19 @@ class Rejoin:
         ):
             return False
         bound = follow(
-            self._voter.memory, leader.leads, history if way is Way.STREAM else None, leader.memory.sizes
+            self._voter.memory, primary.leads, history if way is Way.STREAM else None, primary.memory.sizes
         )
         if not isinstance(bound, Bound):
             self._once.say(bound)
             return False
-        log.info("decision follow %s, primary of epoch %s: %s", member.name, leader.leads, way.name)
+        log.info("decision follow %s, primary of epoch %s: %s", member.name, primary.leads, way.name)
         self._settings.failpoints.hold("hold-before-follow", self._actions.beat)
-        self._voter.keep(replace(bound.record, lineage=leader.memory.lineage))
+        self._voter.keep(replace(bound.record, lineage=primary.memory.lineage))
         if way is Way.STREAM:
             self._actions.sampler.remark = ""
-            self._actions.upstream.connect(member, leader.leads)
+            self._actions.upstream.connect(member, primary.leads)
         else:
-            self.plan(leader, way)
+            self.plan(primary, way)
         return True
 
     def _contains_own_history(self, history: tuple[Term, ...]) -> bool:
@@ -180,16 +180,16 @@ class Rejoin:
         pgdata = self._settings.volume / "pgdata"
         return any(goes_on(pgdata, file, fork) for file in partial_record(pgdata, fork))
 
-    def is_due(self, leader: NodeStatus) -> bool:
-        """Return whether a rewind or clone from `leader` may be tried now. Each failure lengthens the delay."""
-        return leader.leads is not None and self._retries.is_due(leader.leads, time.monotonic())
+    def is_due(self, primary: NodeStatus) -> bool:
+        """Return whether a rewind or clone from `primary` may be tried now. Each failure lengthens the delay."""
+        return primary.leads is not None and self._retries.is_due(primary.leads, time.monotonic())
 
-    def plan(self, leader: NodeStatus, way: Way) -> None:
-        """Stop PostgreSQL, and plan a rewind or clone from `leader`, whose epoch the vote record already follows."""
-        assert leader.leads is not None
-        assert isinstance(leader.memory, Record)
-        self._actions.stop(f"{way.name.lower()} from {leader.name}")
-        self.planned = Plan(leader.name, leader.leads, leader.memory.history, way)
+    def plan(self, primary: NodeStatus, way: Way) -> None:
+        """Stop PostgreSQL, and plan a rewind or clone from `primary`, whose epoch the vote record already follows."""
+        assert primary.leads is not None
+        assert isinstance(primary.memory, Record)
+        self._actions.stop(f"{way.name.lower()} from {primary.name}")
+        self.planned = Plan(primary.name, primary.leads, primary.memory.history, way)
         self._planned_at = time.monotonic()
 
     def done(self, plan: Plan, error: Exception | None = None) -> None:
@@ -306,15 +306,15 @@ class Resync:
         self._volume.clear_incoming(self._actions.beat)
         with closing(connect_to(self._settings, self._settings.member(plan.primary), STALLED_S)) as source:
             with beating(self._actions.beat):
-                needed, room = need(source), self._volume.room()
-            if room is None:
+                needed, space = need(source), self._volume.room()
+            if space is None:
                 return
             old = self._volume.old_bytes(self._actions.beat)
-            where = place(needed, room.free, old, cramped=self._ran_out)
-            sizes = f"a clone of {plan.primary} needs {needed.data // MB} MB and {room.free // MB} MB are free here"
+            where = place(needed, space.free, old, cramped=self._ran_out)
+            sizes = f"a clone of {plan.primary} needs {needed.data // MB} MB and {space.free // MB} MB are free here"
             if where is Place.NOWHERE:
                 raise NotEnoughSpace(
-                    f"{sizes}, {(room.free + old) // MB} MB without the old data: enlarge this volume"
+                    f"{sizes}, {(space.free + old) // MB} MB without the old data: enlarge this volume"
                 )
             if where is Place.BESIDE:
                 return
@@ -333,9 +333,9 @@ class Resync:
         if self._ending.is_set():
             return "the pod is terminating"
         answers = self._peers.ask()
-        leader = answers.get(plan.primary)
-        leads = leader is not None and leader.leads == plan.epoch
-        confirmed = leads and leader is not None and is_confirmed(leader, self._voter.quorum.sync_standbys)
+        primary = answers.get(plan.primary)
+        leads = primary is not None and primary.leads == plan.epoch
+        confirmed = leads and primary is not None and is_confirmed(primary, self._voter.quorum.sync_standbys)
         return why_abandon(
             self._voter.memory,
             plan.epoch,

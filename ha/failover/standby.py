@@ -133,14 +133,14 @@ class Standby:
     def _replace_damaged(self, me: NodeStatus, answers: Answers) -> bool:
         """Plan a clone from the followed primary if its databases are intact, and return whether one is planned."""
         instance, voter = self._instance, self._instance.voter
-        leader = leader_of(answers)
+        primary = leader_of(answers)
         with voter.alone():
-            if leader is None or leader.damage or leader.leads != voter.following:
+            if primary is None or primary.damage or primary.leads != voter.following:
                 return False
-            if not instance.actions.standby or not instance.rejoin.is_due(leader):
+            if not instance.actions.standby or not instance.rejoin.is_due(primary):
                 return False
             log.warning("decision clone: it cannot open its databases: %s", me.damage)
-            instance.rejoin.plan(leader, Way.CLONE)
+            instance.rejoin.plan(primary, Way.CLONE)
         self._damaged = Since()
         return True
 
@@ -254,8 +254,8 @@ class Standby:
             return True
         volume = self._instance.volume
         volume.reserve.spend()
-        room = volume.room()
-        return room is None or room.can_lead
+        space = volume.room()
+        return space is None or space.can_lead
 
     def _is_connected(self, me: NodeStatus, observation: PrimaryObservation) -> bool:
         """Return whether the replication connection to the primary is still open.
@@ -341,7 +341,7 @@ class Standby:
         if missing_s >= FULL_S and me.room is not None and me.room.is_full:
             # There is no space for the next segment, which may hold the very DROP TABLE that frees space everywhere.
             instance.volume.reserve.spend()
-        leader = next((a for a in answers.values() if a and a.leads == epoch), None)
+        primary = next((a for a in answers.values() if a and a.leads == epoch), None)
         next_segment = segment_of(me.lsn) if me.settled else awaited_segment()
         lacks_wal = (
             epoch is not None
@@ -349,25 +349,25 @@ class Standby:
             and not instance.actions.sampler.is_silent
             and not instance.actions.upstream.in_agent
         )
-        no_wal_s = self._no_wal.update(lacks_wal and leader is not None and next_segment is not None)
+        no_wal_s = self._no_wal.update(lacks_wal and primary is not None and next_segment is not None)
         if (
             me.streaming
             or no_wal_s < MISSING_WAL_S
-            or leader is None
+            or primary is None
             or next_segment is None
-            or not instance.rejoin.is_due(leader)
+            or not instance.rejoin.is_due(primary)
         ):
             return
-        if next_segment < oldest_segment(instance.settings, instance.settings.member(leader.name)):
-            why = f"{leader.name} has removed WAL that this standby needs"
+        if next_segment < oldest_segment(instance.settings, instance.settings.member(primary.name)):
+            why = f"{primary.name} has removed WAL that this standby needs"
         elif no_wal_s >= NO_WAL_S:
-            why = f"{leader.name} responds but has sent no WAL for {no_wal_s:.0f} s"
+            why = f"{primary.name} responds but has sent no WAL for {no_wal_s:.0f} s"
         else:
             return
         with voter.alone():
             if voter.following == epoch:
                 log.warning("decision clone: %s", why)
-                instance.rejoin.plan(leader, Way.CLONE)
+                instance.rejoin.plan(primary, Way.CLONE)
                 # Reset the timer, or the fresh clone would be cloned again in the tick in which it starts to follow.
                 self._no_wal, self._received = Since(), (NEVER, 0)
 

@@ -216,12 +216,12 @@ class Startup:
             log.warning("the volume is full: released %d MB of the disk reserve", freed // MB)
 
     def _is_full(self) -> bool:
-        room = self._instance.volume.room()
-        return room is not None and room.is_full
+        space = self._instance.volume.room()
+        return space is not None and space.is_full
 
     def _has_space_to_promote(self) -> bool:
-        room = self._instance.volume.room()
-        return room is None or room.can_lead
+        space = self._instance.volume.room()
+        return space is None or space.can_lead
 
     def _can_elect(self, answers: Answers) -> bool:
         """Return whether the other instances can elect a primary without this one's vote."""

@@ -207,8 +207,8 @@ class Switchover:
 
         This runs before both checkpoints, since clients keep writing between them.
         """
-        room, reserve = self._volume.room(), self._volume.reserve
-        if room and room.is_full and (freed := reserve.spend() or reserve.spend(last=True)):
+        space, reserve = self._volume.room(), self._volume.reserve
+        if space and space.is_full and (freed := reserve.spend() or reserve.spend(last=True)):
             log.warning("the volume is full: released %d MB of the disk reserve", freed // MB)
 
     def _await_calm(self) -> None:

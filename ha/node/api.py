@@ -82,7 +82,7 @@ def routes(instance: Instance) -> list[Route]:
 
 
 class Endpoints:
-    """One method for each endpoint."""
+    """The handlers of the agent's routes, one method for each."""
 
     def __init__(self, instance: Instance) -> None:
         self._instance = instance
@@ -196,7 +196,7 @@ class Endpoints:
             observation := self._instance.watcher.observation, followed := self._instance.voter.following
         ):
             return Answer(409, f"this instance follows epoch {followed}: {observation.state.value}")
-        if (room := self._instance.status().room) is not None and room.is_full:
+        if (space := self._instance.status().room) is not None and space.is_full:
             return Answer(409, "the volume of this instance is full")
         if (
             left := self._instance.back_off.left_s(self._instance.voter.memory, self._instance.peers.ask())

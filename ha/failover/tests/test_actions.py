@@ -38,7 +38,7 @@ class Promoting:
         monkeypatch.setattr(actions, "wake_others", lambda _: self._step("notify the others"))
 
     def _step(self, name: str) -> None:
-        self.steps.append(f"{name}, leads {self.instance.voter.leads}")
+        self.steps.append(f"{name}, epoch {self.instance.voter.leads}")
         if name in self.fails:
             raise self.fails.pop(name)
 
@@ -56,11 +56,11 @@ def promoting(world: World, settings: Settings, monkeypatch: pytest.MonkeyPatch)
 def test_a_new_primary_is_announced_only_after_its_epoch_row_is_written(promoting: Promoting) -> None:
     promoting.instance.actions.promote(SEVEN)
     assert promoting.steps == [
-        "slots, leads None",
-        "promote, leads None",
-        "slots, leads None",
-        "the epoch's row, leads None",
-        "notify the others, leads 7",
+        "slots, epoch None",
+        "promote, epoch None",
+        "slots, epoch None",
+        "the epoch's row, epoch None",
+        "notify the others, epoch 7",
     ]
     memory = promoting.instance.voter.memory
     assert isinstance(memory, Record)

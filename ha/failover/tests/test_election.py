@@ -178,8 +178,12 @@ def replies(*each: Any) -> Callable[[str, Any], Any]:
     """Return the replies of postgres-0 and postgres-2 to a vote request. A WAL position stands for a vote."""
 
     def reply(name: str, body: Any) -> Any:
-        told = each[0 if name == "postgres-0" else 1]
-        return {"granted": body["epoch"], "position": told} if isinstance(told, list) else told
+        reply_or_position = each[0 if name == "postgres-0" else 1]
+        return (
+            {"granted": body["epoch"], "position": reply_or_position}
+            if isinstance(reply_or_position, list)
+            else reply_or_position
+        )
 
     return reply
 

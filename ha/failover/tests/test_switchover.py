@@ -35,7 +35,7 @@ OTHER = replace(STANDBY, name="postgres-2")
         pytest.param([STANDBY, OTHER], "postgres-2", ["postgres-2"], id="the requested one"),
         pytest.param([replace(STANDBY, lsn=100)], None, [], id="the checkpoint has not arrived"),
         pytest.param([replace(STANDBY, whole=False)], None, [], id="an unfinished clone"),
-        pytest.param([replace(STANDBY, role="starting")], None, [], id="it does not answer"),
+        pytest.param([replace(STANDBY, role="starting")], None, [], id="PostgreSQL is still starting"),
         pytest.param(
             [replace(STANDBY, memory=Record(Epoch(4), Epoch(4)))], None, [], id="it follows another"
         ),
