@@ -3,7 +3,7 @@
 pgBackRest stores both, but it does not check which instance writes. Two standbys that are promoted from the same
 parent, one after the other, create the same timeline. One file of the second would silently replace the first one's,
 and the next file would be refused for ever. Four rules keep the archive a single line of history. They are numbered as
-in docs/how-to/backups.md.
+in docs/design/wal-archiving.md.
 
 - B1: WAL is archived only after the synchronous standbys of this epoch have flushed it. Any later primary then has it
   too, because its voters include one of those instances. It therefore chooses a higher timeline, and no file name ever

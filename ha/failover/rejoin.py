@@ -27,11 +27,11 @@ from ha.postgres.clone import (
     is_held_by_others,
     need,
     place,
-    rewind,
 )
 from ha.postgres.data_directory import Volume
 from ha.postgres.disk_space import MB
 from ha.postgres.replication import connect_to
+from ha.postgres.rewind import rewind
 from ha.postgres.status import Answers, NodeStatus, Once, Since, is_confirmed, peers_of
 from ha.postgres.wal.wal_end import goes_on, partial_record
 from ha.quorum.next_action import Release, follow, release, why_not_follow

@@ -33,7 +33,6 @@ __all__ = [
     "is_steady",
     "leader_of",
     "looked_s",
-    "makes_progress",
     "peers_of",
 ]
 
@@ -256,11 +255,6 @@ def is_confirmed(primary: NodeStatus, sync_standbys: int = 1) -> bool:
     sync_standbys: the required number, used if the primary's agent is too old to report `started_with`.
     """
     return primary.confirming >= (primary.started_with // 2 or sync_standbys)
-
-
-def makes_progress(primary: NodeStatus, sync_standbys: int = 1) -> bool:
-    """Return whether replication to enough standbys makes progress. An older agent reports only `confirming`."""
-    return max(primary.confirming, primary.advancing) >= (primary.started_with // 2 or sync_standbys)
 
 
 def is_steady(status: NodeStatus) -> bool:

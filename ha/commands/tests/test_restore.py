@@ -108,12 +108,12 @@ def test_nothing_is_done_unless_the_cluster_name_is_typed(agents: Agents, cluste
 @pytest.mark.parametrize(
     ("at", "lineage", "says"),
     [
-        ("2026-12-20T14:03:00Z", "", "of which can be restored: any moment from 1970-01-01 00:16:40 UTC"),
+        ("2026-12-20T14:03:00Z", "", "you can restore: any time from 1970-01-01 00:16:40 UTC"),
         ("latest", "20200101-000000-0000", "has no backup that is complete"),
         ("9026-12-20T14:03:00Z", "", "9026-12-20 14:03:00 UTC is in the future"),
-        ("2026-12-32 14:03", "", "is no time that can be understood; write it as 2026-"),
-        ("5 minutes ago", "", "is no time that can be understood; write it as 2026-"),
-        ("", "", "an empty text says no moment"),
+        ("2026-12-32 14:03", "", "is not a valid time; write it as 2026-"),
+        ("5 minutes ago", "", "is not a valid time; write it as 2026-"),
+        ("", "", "the recovery target is empty"),
         ("before-the-dorp", "", "has no restore point 'before-the-dorp'; a time is written as 2026-"),
     ],
 )

@@ -98,7 +98,7 @@ def test_unlock_is_refused_if_an_ordinary_election_is_possible(
 ) -> None:
     agent.accounts[1] = replace(MINE, name="postgres-1").to_json()
     assert agent.run(yes=True) == 1
-    assert "2 of 3 members can vote" in capsys.readouterr().err
+    assert "2 of 3 instances can vote" in capsys.readouterr().err
     assert not agent.received
 
 
@@ -107,7 +107,7 @@ def test_an_instance_with_an_unknown_position_must_be_excluded_by_name(
 ) -> None:
     agent.accounts[1] = replace(MINE, name="postgres-1", role="stopped", settled=False).to_json()
     assert agent.run(yes=True) == 1
-    assert "give up what only it has (--without postgres-1)" in capsys.readouterr().err
+    assert "give up the writes that only it has (--without postgres-1)" in capsys.readouterr().err
     assert agent.run(yes=True, without=["postgres-7"]) == 1
     assert (
         "--without postgres-7: the other voting instances are postgres-1, postgres-2"
@@ -148,7 +148,7 @@ def test_messages_name_pods_instead_of_ordinals() -> None:
         {**RAW, "members": [f"postgres-{i}.x" for i in range(5)], "sync_standbys": 2}, Secrets(), "postgres-0"
     )
     fake = {**dict.fromkeys(m.name for m in five.members), "postgres-0": MINE, "postgres-3": ahead}
-    assert str(decide_unlock(five, quorum_of(five), fake)).startswith("postgres-3 holds more (")
+    assert str(decide_unlock(five, quorum_of(five), fake)).startswith("postgres-3 has more WAL (")
 
 
 def test_an_unparsable_status_counts_as_unreachable() -> None:

@@ -123,7 +123,9 @@ def test_a_standby_votes_with_its_position_and_briefly_refuses_other_candidates(
     world.others.say["postgres-0"] = NodeStatus("postgres-0", "standby", memory=STANDING)
     vote_handler = world.instance.vote_handler
     assert vote_handler.vote(Request(SIX)) == Granted(SIX, Position(FIVE, 100))
-    assert vote_handler.vote(Request(Epoch(8))) == Refused("this node has just voted for 6", SIX, taken=True)
+    assert vote_handler.vote(Request(Epoch(8))) == Refused(
+        "this instance has just voted for epoch 6", SIX, taken=True
+    )
     world.sleep(ELECTING_S)
     assert vote_handler.vote(Request(Epoch(8))) == Granted(Epoch(8), Position(FIVE, 100))
 
@@ -197,8 +199,8 @@ def replies(*each: Any) -> Callable[[str, Any], Any]:
         pytest.param(
             None, AHEAD, None, "a voter is ahead", id="the vote of an instance that is ahead does not count"
         ),
-        pytest.param(None, None, None, "1 of 3 granted", id="no response"),
-        pytest.param(None, NOT_YET, None, "1 of 3 granted", id="the voter always answers not yet"),
+        pytest.param(None, None, None, "1 of 3 voted for", id="no response"),
+        pytest.param(None, NOT_YET, None, "1 of 3 voted for", id="the voter always answers not yet"),
         pytest.param(BEHIND, TAKEN, None, "refused: this node is primary", id="there is a primary"),
     ],
 )

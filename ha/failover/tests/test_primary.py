@@ -42,9 +42,9 @@ def ticks(world: World, primary: Primary, seconds: float) -> list[str]:
     [
         pytest.param(FOLLOWER, 1, None, None, id="healthy"),
         pytest.param(FOLLOWER, 0, None, None, id="its standbys restart"),
-        pytest.param(NEWER, 1, 0, "which is newer than its 4", id="there is a newer primary"),
+        pytest.param(NEWER, 1, 0, "newer than this epoch 4", id="there is a newer primary"),
         pytest.param(BOUND_ELSEWHERE, 1, None, None, id="a standby voted for an unnecessary candidate"),
-        pytest.param(BOUND_ELSEWHERE, 0, 6, "a member is bound to 6", id="a candidate that is needed"),
+        pytest.param(BOUND_ELSEWHERE, 0, 6, "a peer has voted for epoch 6", id="a candidate that is needed"),
         pytest.param(None, 1, None, None, id="agents are unreachable but standbys acknowledge"),
         pytest.param(None, 0, 1.75, "it is isolated", id="cut off"),
     ],

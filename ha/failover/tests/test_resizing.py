@@ -128,7 +128,7 @@ def test_the_fifth_instance_exits_once_three_work_without_it(words: str, wanted:
         ("P3 s3 s3 s5", 3, "2", {}, None),
         ("P5 S5 S5 s5", 3, "2", {}, None),
         ("P3 S3 S3 B5", 3, "1", {}, None),
-        ("P3 S3 S3 B5", 5, "1", {}, "bound"),
+        ("P3 S3 S3 B5", 5, "1", {}, "may still win"),
     ],
 )
 def test_only_a_non_voting_instance_discards_foreign_data_and_only_for_an_acknowledged_primary(

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from ha.failover.election_timing import should_fence
+from ha.failover.fencing import should_fence
 from ha.node.api import readiness
 from ha.postgres.disk_space import Room
 from ha.postgres.status import LONGEST_LOOK_S, NodeStatus, Position, Replica, Since
