@@ -1,1 +1,1 @@
-"""Does the running platform keep its promises? `pytest e2e` breaks it and looks."""
+"""End-to-end tests: `pytest e2e` injects faults into a running kind cluster and checks the platform's guarantees."""

@@ -1,4 +1,4 @@
-"""Enters the target of the instrument, records and judges what tests break, keeps what a failed test leaves."""
+"""Fixtures and hooks: connect to the cluster, record and check client histories, save logs of failed tests."""
 
 import os
 import shutil
@@ -27,17 +27,20 @@ ROOT = Path(__file__).parent.parent
 BUILD = ROOT / "build"
 LOGS = BUILD / "e2e-logs"
 KEPT = "gap", "rto", "redundancy", "lateness", "steal", "acknowledged"
-"""Figures of a verdict that are worth a line in a test's report, by what their names contain."""
+"""A figure of a chaos verdict goes into the test report if its name contains one of these words."""
 LATE = "versions", "recorded", "writers", "held"
-"""Fixtures of tests that come late: last of all what replaces the platform, before it what breaks something, and before
-that what fills a pool, which then has a hundred children for two minutes."""
+"""Tests that use these fixtures run late, and the first fixture listed runs last.
+
+Tests that reinstall the platform run last, and tests that inject faults before them. Before those run the tests that
+fill a pooler, because pgpool then keeps a hundred child processes for two minutes.
+"""
 ANOTHER_NODE = pytest.mark.only_on("kind")
-"""What breaks a node, or the network between two, must leave one."""
+"""Marks tests that break a Kubernetes node or the network between nodes, and so need a multi-node cluster."""
 ENTERED = pytest.StashKey[KindTarget]()
 REPORTS = pytest.StashKey[list[pytest.TestReport]]()
 Measured = Callable[[str, object], None]
 Recorded = Callable[..., AbstractContextManager[Recording]]
-"""Of an experiment's name, and of the checkers whose findings the test expects."""
+"""Takes an experiment or its name, followed by the names of checkers whose findings the test expects."""
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -45,12 +48,12 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         "--preset", choices=PRESETS, default="kind", help="which kind cluster to test (default: kind)"
     )
     parser.addoption(
-        "--results", type=Path, metavar="FILE", help="keep each test's last result there, too, as JSON"
+        "--results", type=Path, metavar="FILE", help="also save each test's latest result in this JSON file"
     )
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    """A file that cannot be read is told of before hours of tests."""
+    """Reject an unreadable results file now, rather than after hours of tests."""
     if path := config.getoption("results"):
         try:
             kept(path)
@@ -59,7 +62,7 @@ def pytest_configure(config: pytest.Config) -> None:
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Leave out the tests that say `only_on` another preset; what breaks something comes late (`LATE`)."""
+    """Deselect tests whose `only_on` marker excludes this preset, and move disruptive tests to the end."""
     preset = config.getoption("preset")
     only = {item: item.get_closest_marker("only_on") for item in items}
     kept = [item for item, mark in only.items() if mark is None or preset in mark.args]
@@ -83,20 +86,20 @@ def kubectl(settings: Settings) -> Kubectl:
 
 @pytest.fixture(scope="session")
 def _stands(settings: Settings) -> Iterator[None]:
-    """The cluster of `make up` is there and stays; that of one node comes and goes as docs/how-to/install.md says."""
+    """Create and later delete the cluster for the single-node preset. Other presets use that of `make up`."""
     with ExitStack() as stack:
         if settings.preset == "single-node":
             try:
                 stack.enter_context(as_documented(settings))
             except (AssertionError, StepFailed) as error:
-                pytest.exit(f"docs/how-to/install.md does not bring up one node: {error}", 1)
+                pytest.exit(f"The single-node commands of docs/how-to/install.md failed: {error}", 1)
         yield
 
 
 @pytest.fixture(scope="session")
 def target(pytestconfig: pytest.Config, settings: Settings, _stands: None) -> Iterator[KindTarget]:
     if pytestconfig.getoption("kubeconfig"):
-        pytest.exit("--kubeconfig is not heeded: `pytest e2e` tests the cluster that --preset names.", 1)
+        pytest.exit("--kubeconfig is not supported: `pytest e2e` tests the cluster that --preset names.", 1)
     shutil.rmtree(LOGS, ignore_errors=True)
     with ExitStack() as stack:
         try:
@@ -105,7 +108,7 @@ def target(pytestconfig: pytest.Config, settings: Settings, _stands: None) -> It
         except TargetError as error:
             pytest.exit(str(error), 1)
         except AssertionError as error:
-            pytest.exit(f"The platform is not healthy, so nothing can be tested on it: {error}", 1)
+            pytest.exit(f"The platform must be healthy before the tests start: {error}", 1)
         pytestconfig.stash[ENTERED] = target
         yield target
 
@@ -115,7 +118,7 @@ def _leaves_it_healthy(target: KindTarget, kubectl: Kubectl) -> Iterator[None]:
     began = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())
     yield
     wait_healthy(target)
-    assert crashes(kubectl, began) == [], "a client of pgpool loses its session when a child dies by SIGSEGV"
+    assert crashes(kubectl, began) == [], "a pgpool child process crashed, which closes its client's session"
 
 
 @pytest.fixture
@@ -126,7 +129,7 @@ def measured(record_property: Measured) -> Measured:
 
 @pytest.fixture
 def recorded(request: pytest.FixtureRequest, target: KindTarget, measured: Measured) -> Recorded:
-    """Runs the clients and observers of an experiment during a block, and judges what they saw when it ends."""
+    """A context manager that runs an experiment's clients and observers, and checks their history on exit."""
     folder = BUILD / "e2e" / folder_of(request.node.nodeid)
 
     @contextmanager
@@ -141,7 +144,7 @@ def recorded(request: pytest.FixtureRequest, target: KindTarget, measured: Measu
         for name, figure in verdict.figures.items():
             if any(part in name for part in KEPT):
                 measured(name, round(figure, 3))
-        assert verdict.valid, f"{path} says nothing: {verdict.invalid_because}"
+        assert verdict.valid, f"the history {path} is inconclusive: {verdict.invalid_because}"
         assert [found for found in verdict.findings if found.checker not in expected] == [], path
 
     return record
@@ -149,14 +152,14 @@ def recorded(request: pytest.FixtureRequest, target: KindTarget, measured: Measu
 
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, pytest.TestReport, pytest.TestReport]:
-    """Tell of a failure and keep each result at once: the whole suite takes hours."""
+    """Report each failure and save each result immediately, because the whole suite takes hours."""
     report = yield
     config, reports = item.config, item.config.stash.setdefault(REPORTS, [])
     reports.append(report)
     target = config.stash.get(ENTERED, None)
     if report.failed and target:
         kept_in = keep(Kubectl(settings_of(config)), target.facts().members, LOGS / folder_of(item.nodeid))
-        report.sections.append(("what is kept", f"logs and events of all pods: {kept_in}"))
+        report.sections.append(("saved diagnostics", f"logs and events of all pods: {kept_in}"))
         crash = getattr(report.longrepr, "reprcrash", None)
         why = crash.message.splitlines()[0] if crash else report.when
         config.get_terminal_writer().line(f"\n{item.nodeid} failed: {why}")

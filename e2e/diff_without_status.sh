@@ -1,5 +1,6 @@
 #!/bin/sh
-# For KUBECTL_EXTERNAL_DIFF. kubectl reads each object twice, and shows what a controller wrote in between as a change.
+# For KUBECTL_EXTERNAL_DIFF: ignores the fields that controllers write. kubectl reads each object twice, and would
+# otherwise report a controller's update between the two reads as a change.
 for file in "$1"/* "$2"/*; do
   sed '/^status:/,$d; /^  resourceVersion:/d; /^    deployment.kubernetes.io\/revision:/d' "$file" > "$file.kept"
   mv "$file.kept" "$file"

@@ -1,4 +1,4 @@
-"""Two platforms in one Prometheus: promtool says which alerts of docs/how-to/monitoring.md ring."""
+"""Uses promtool to check which of the manual's alerts fire when one Prometheus monitors two platforms."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ pytestmark = pytest.mark.full
 
 @pytest.fixture(autouse=True)
 def _leaves_it_healthy() -> None:
-    """No cluster is needed here."""
+    """Override the health check: these tests need no cluster."""
 
 
 PRIMARY, STANDBY, POOL = (
@@ -41,9 +41,9 @@ OURS, OTHER = "kube-flask", "web"
     [
         (WELL, (), {}),
         (WELL, WELL, {}),
-        # One without backups beside it.
+        # The other platform has backups disabled.
         (WELL, (PRIMARY, POOL), {}),
-        # The primary tells of backups.
+        # Only the primary exports backup metrics.
         ((STANDBY, POOL), WELL, {"NoPrimary": {OURS}, "NoBackup": {OURS}}),
         ((POOL,), WELL, {"NoPrimary": {OURS}, "NoBackup": {OURS}}),
         (WELL, (STANDBY, POOL), {"NoPrimary": {OTHER}}),
@@ -55,7 +55,7 @@ OURS, OTHER = "kube-flask", "web"
         (WELL, (*WELL, ENDS), {"CertificateExpires": {OTHER}}),
     ],
 )
-def test_each_of_several_platforms_is_missed(
+def test_alerts_fire_separately_for_each_platform(
     ours: tuple[str, ...], other: tuple[str, ...], rings: dict[str, set[str]], tmp_path: Path
 ) -> None:
     series = [

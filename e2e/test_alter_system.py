@@ -1,4 +1,4 @@
-"""ALTER SYSTEM is for all members: it holds on the next primary, and no standby stops following for it."""
+"""ALTER SYSTEM applies to all instances: it survives a switchover and never stops a standby's replay."""
 
 from functools import partial
 
@@ -19,7 +19,7 @@ MATCHED = {
     "max_prepared_transactions": 3,
     "max_locks_per_transaction": 16,
 }
-"""How much more of each is asked for."""
+"""The increase for each parameter that must be at least as high on a standby as on the primary."""
 REPLAYS = "SELECT wait_event <> 'RecoveryPause' FROM pg_stat_activity WHERE backend_type = 'startup'"
 
 
@@ -27,7 +27,7 @@ def shown(kubectl: Kubectl, member: str, *names: str) -> list[str]:
     return psql(kubectl, member, *(f"SHOW {name}" for name in names))
 
 
-def test_what_is_set_on_the_primary_holds_on_the_next_one(
+def test_alter_system_on_the_primary_survives_a_switchover(
     target: KindTarget, kubectl: Kubectl, recorded: Recorded
 ) -> None:
     old = primary(target)
@@ -53,7 +53,7 @@ def test_what_is_set_on_the_primary_holds_on_the_next_one(
 
 
 @pytest.mark.full
-def test_standbys_follow_whatever_a_new_primary_has_more_of(
+def test_standbys_adopt_the_higher_limits_of_a_new_primary(
     target: KindTarget, kubectl: Kubectl, recorded: Recorded
 ) -> None:
     old = primary(target)
@@ -63,7 +63,7 @@ def test_standbys_follow_whatever_a_new_primary_has_more_of(
     with recorded("two-failovers") as live:
         for name, value in wanted.items():
             psql(kubectl, heir, f"ALTER SYSTEM SET {name} = {value}")
-        # Nobody may start with less than its primary has had, whatever is asked for.
+        # An instance must never start with a lower value than its primary had, even if one is configured.
         psql(kubectl, other, "ALTER SYSTEM SET max_locks_per_transaction = 10")
         live.inject("postmaster-killed", heir)
         assert live.wait_healthy() == []

@@ -1,4 +1,4 @@
-"""All PostgreSQL nodes are lost at once, whatever clients are in the middle of: a primary is there again by itself."""
+"""All instances fail at once under various workloads, and the cluster recovers a primary automatically."""
 
 import json
 from collections.abc import Iterator
@@ -40,14 +40,16 @@ def under(recorded: Recorded, kind: LoadKind) -> None:
 
 
 def history(kubectl: Kubectl, member: str) -> tuple[list[Any], list[Any]]:
-    """Return the failovers that this member knows, and the decisions of all."""
+    """Return the failovers that this instance knows of, and the decision log of all instances."""
     said = kubectl("exec", member, "--container=postgres", "--", "python3", "-c", HISTORY)
     failovers, decisions = map(json.loads, said.split("\n", 1))
     return failovers["failovers"], decisions["decisions"]
 
 
-def test_in_an_import_with_savepoints(target: KindTarget, kubectl: Kubectl, recorded: Recorded) -> None:
-    """The last failovers and decisions are still known afterwards."""
+def test_blackout_during_an_import_with_savepoints(
+    target: KindTarget, kubectl: Kubectl, recorded: Recorded
+) -> None:
+    """Also checks that the recent failovers and decisions are still listed afterwards."""
     members = target.facts().members
     with recorded(BLACKOUT) as live, ThreadPoolExecutor(1) as meanwhile:
         before = meanwhile.submit(history, kubectl, members[0])
@@ -62,13 +64,13 @@ def test_in_an_import_with_savepoints(target: KindTarget, kubectl: Kubectl, reco
 
 @pytest.mark.full
 @pytest.mark.parametrize("kind", ["transaction", "ddl", "clone"])
-def test_in_other_work(recorded: Recorded, kind: LoadKind) -> None:
+def test_blackout_during_other_workloads(recorded: Recorded, kind: LoadKind) -> None:
     under(recorded, kind)
 
 
 @pytest.fixture
 def _prepares(target: KindTarget, kubectl: Kubectl) -> Iterator[None]:
-    """Transactions can be prepared once all servers have started anew; in the end nobody asks for it any more."""
+    """Enable prepared transactions, which requires restarting all instances. Reset the parameter afterwards."""
     psql(kubectl, primary(target).name, "ALTER SYSTEM SET max_prepared_transactions = 10")
     try:
         for member in target.facts().members:
@@ -83,16 +85,18 @@ def _prepares(target: KindTarget, kubectl: Kubectl) -> Iterator[None]:
 
 @pytest.mark.full
 @pytest.mark.usefixtures("_prepares")
-def test_with_prepared_transactions(recorded: Recorded) -> None:
+def test_blackout_with_prepared_transactions(recorded: Recorded) -> None:
     under(recorded, "prepared")
 
 
 @pytest.mark.full
-@pytest.mark.parametrize("leads", [False, True], ids=["standby", "primary"])
-def test_with_a_full_volume(target: KindTarget, kubectl: Kubectl, recorded: Recorded, *, leads: bool) -> None:
+@pytest.mark.parametrize("on_primary", [False, True], ids=["standby", "primary"])
+def test_blackout_with_a_full_volume(
+    target: KindTarget, kubectl: Kubectl, recorded: Recorded, *, on_primary: bool
+) -> None:
     full = next(member for member in target.facts().members if member != primary(target).name)
     with small_volume(target, kubectl, full, SPARE_MB):
-        if leads:
+        if on_primary:
             kubectl("exec", full, "--container=postgres", "--", "ha", "switchover", full)
         with recorded(BLACKOUT) as live:
             fill(kubectl, full)

@@ -1,4 +1,4 @@
-"""A standby succeeds a primary from which it received nothing: both make one timeline, and are told apart."""
+"""A standby replaces a primary from which it received no WAL. Both use one timeline ID but are not confused."""
 
 import pytest
 
@@ -12,14 +12,14 @@ from e2e.support.waiting import eventually
 pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
 
 
-def test_a_new_primary_had_followed_the_old_one_in_vain(
+def test_a_standby_that_received_nothing_from_the_primary_can_replace_it(
     target: KindTarget, recorded: Recorded, kubectl: Kubectl
 ) -> None:
     old = primary(target)
     with recorded("primary-cut-from-standbys") as live:
         cut = live.inject("replication-cut", "primary>standbys")
         away = live.inject("node-paused", "other-standby")
-        # It leads again, with the vote of the only standby that can be asked, which turns to it in vain.
+        # The old primary is re-elected by the only reachable standby, which then cannot stream from it.
         leads_again(target, old)
         here = [server.name for server in target.access.monitor.servers() if server.role != "silent"]
         eventually(

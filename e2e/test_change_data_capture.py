@@ -1,6 +1,6 @@
-"""A consumer of changes goes on after a lost standby and a lost primary, and misses no committed row.
+"""A logical decoding consumer misses no committed row when a standby and then the primary fail.
 
-Beside it there is one that stops for good: what becomes of its slot is nobody else's concern.
+A second consumer stops permanently. Its abandoned slot must not affect the first consumer or the cluster.
 """
 
 import threading
@@ -19,16 +19,19 @@ from e2e.support.platform import primary, psql, successor
 from e2e.support.waiting import UNANSWERED, eventually
 
 NAME = "e2e_changes"
-"""Of the slot, and of a database of its own: a slot shows one database's changes."""
+"""The name of the slot and of its dedicated database. A logical slot decodes one database."""
 GONE = "e2e_gone"
-"""The slot of a consumer that reads for the last time right before a handover, so that a copy of it is ahead then."""
+"""The slot of the consumer that stops. It reads until a switchover, so that a standby's copy ends up ahead of it."""
 BATCH = 10
 PAUSE_S = 1.0
 ARRIVES_S = 15
-"""A frozen standby is taken for lost after 3 s; the rest is for a busy machine."""
+"""Timeout for a row to reach the consumer. A frozen standby counts as failed after 3 s; the rest is margin."""
 COPIED_S = 180
-"""A standby copies a new slot when the consumer has come further than its own copy began, and looks every 10 s; that
-took 80 s on a machine with twenty times its load."""
+"""Timeout for slot synchronization, which took up to 80 s on a heavily overloaded machine.
+
+A standby checks every 10 s, and keeps its copy of a new slot only once the consumer has passed the copy's start
+position.
+"""
 PATIENCE = "SET statement_timeout = '5s'"
 CHANGES = f"""
 SELECT lsn, substring(data FROM 'n.integer.:([0-9]+)') FROM pg_logical_slot_peek_changes('{NAME}', NULL, NULL)
@@ -51,7 +54,7 @@ pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
 
 
 class Writer:
-    """Commits rows on whoever is primary; `committed` are those that it was told of."""
+    """Inserts rows on the current primary. `committed` holds the acknowledged ones."""
 
     def __init__(self, target: KindTarget, kubectl: Kubectl) -> None:
         self._target, self._kubectl = target, kubectl
@@ -80,14 +83,14 @@ class Writer:
 
 
 class Consumer:
-    """Reads what comes next, keeps it, and only then tells the slot: what is read twice is no harm."""
+    """Reads changes and advances the slot only after storing them, for at-least-once delivery."""
 
     def __init__(self, target: KindTarget, kubectl: Kubectl) -> None:
         self._target, self._kubectl = target, kubectl
         self.seen: set[int] = set()
 
     def read(self) -> set[int]:
-        """Everything that has arrived by now. Raises subprocess.CalledProcessError while it has to wait."""
+        """Return all rows received so far. Raises subprocess.CalledProcessError while decoding is blocked."""
         try:
             name = primary(self._target).name
         except AssertionError:
@@ -100,13 +103,13 @@ class Consumer:
         return self.seen
 
     def catch_up(self, writer: Writer, within: float) -> None:
-        """Wait until all that is committed by now has arrived. Raises AssertionError."""
+        """Wait until every row committed so far has been received. Raises AssertionError."""
         due = set(writer.committed)
         eventually(lambda: due - self.read(), lambda missing: not missing, within=within)
 
 
 def restart_all(target: KindTarget, kubectl: Kubectl, live: Recording) -> None:
-    """PostgreSQL starts anew on the standbys, one after the other, and then on the primary, which hands over."""
+    """Restart PostgreSQL on each standby in turn, and then on the primary by means of a switchover."""
     old = primary(target).name
     for member in target.facts().members:
         if member != old:
@@ -118,7 +121,7 @@ def restart_all(target: KindTarget, kubectl: Kubectl, live: Recording) -> None:
 
 
 def ask_for(target: KindTarget, kubectl: Kubectl, change: str, there: str) -> None:
-    """ALTER SYSTEM on the primary, until every member's own file says so."""
+    """Run ALTER SYSTEM on the primary, and wait until it reaches every instance's postgresql.auto.conf."""
     members = target.facts().members
     psql(kubectl, primary(target).name, f"ALTER SYSTEM {change}")
     eventually(
@@ -133,7 +136,7 @@ def levels(target: KindTarget, kubectl: Kubectl) -> set[str]:
 
 
 def wait_copied(target: KindTarget, kubectl: Kubectl, consumer: Consumer) -> None:
-    """Until both standbys have the slot; the consumer must go on for that."""
+    """Wait until both standbys have synchronized both slots, which requires advancing the slots."""
     standbys = [member for member in target.facts().members if member != primary(target).name]
 
     def copies() -> list[str]:
@@ -145,7 +148,7 @@ def wait_copied(target: KindTarget, kubectl: Kubectl, consumer: Consumer) -> Non
 
 
 def hand_over(target: KindTarget, kubectl: Kubectl, live: Recording, consumer: Consumer) -> None:
-    """The other consumer stops; the copies of this one's slot go on, on the former primary, too."""
+    """Switch over, which stops the second consumer. Check that the former primary syncs the first one's slot."""
     old = primary(target).name
     with ThreadPoolExecutor(1) as gone:
         reading = gone.submit(psql, kubectl, old, READ_TO_THE_END)
@@ -190,13 +193,13 @@ def test_a_consumer_misses_nothing(
                 live.wait_steady(DEADLINES.served)
                 consumer.catch_up(writer, ARRIVES_S)
                 assert live.wait_healthy() == []
-                # The old primary has given its own slot up for a copy of the new one's.
+                # The old primary must have replaced its own slot with a copy of the new primary's.
                 wait_copied(target, kubectl, consumer)
                 hand_over(target, kubectl, live, consumer)
             consumer.catch_up(writer, ARRIVES_S)
             measured("rows", len(writer.committed))
 
-            # Reset too early: PostgreSQL would not start below the slot.
+            # Reset wal_level while the slots exist. PostgreSQL would refuse to start with the lower level.
             ask_for(target, kubectl, "RESET wal_level", "0")
             leader = primary(target).name
             standby = next(member for member in target.facts().members if member != leader)
@@ -211,7 +214,7 @@ def test_a_consumer_misses_nothing(
 
 
 def clean_up(target: KindTarget, kubectl: Kubectl) -> None:
-    """Drop the slots, wait until the standbys' copies are gone, too, and drop the database."""
+    """Drop the slots, wait until the standbys have dropped their copies, and drop the database."""
     slots = f"FROM pg_replication_slots WHERE slot_name IN ('{NAME}', '{GONE}')"
     drop, left = f"SELECT pg_drop_replication_slot(slot_name) {slots}", f"SELECT count(*) {slots}"
 

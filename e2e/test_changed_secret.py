@@ -1,4 +1,4 @@
-"""The Secret changes under the running platform: everybody follows, whatever is restarted, and in whatever order."""
+"""The platform's Secret is edited while it runs. All components recover, in whatever order they restart."""
 
 import json
 import time
@@ -19,10 +19,10 @@ from e2e.support.waiting import eventually
 
 SECRET = "kube-flask"
 MEMBERS_ONLY = "postgres-password", "repmgr-password", "peer-token"
-"""What nobody but the PostgreSQL nodes logs in with, neither pgpool nor this suite."""
+"""Credentials that only the PostgreSQL instances use, so changing them affects neither pgpool nor the tests."""
 ODD = " :\\'\"%@/ż"
 FOLLOWED_S = 360
-"""90 s for the kubelets, a minute for clients to learn theirs, and a rollout of three nodes."""
+"""90 s for the kubelets to update the files, 60 s for clients to reload them, and a rollout of three instances."""
 
 
 def members(target: KindTarget) -> tuple[str, ...]:
@@ -30,13 +30,13 @@ def members(target: KindTarget) -> tuple[str, ...]:
 
 
 def uids(target: KindTarget, workloads: Iterable[str]) -> set[str]:
-    """Return who there is, each by what no successor has."""
+    """Return the pod UIDs of these workloads."""
     return {pod.uid for name in workloads for pod in target.access.kube.pods(name)}
 
 
 @contextmanager
 def changed(kubectl: Kubectl, *keys: str) -> Iterator[None]:
-    """Other values for these keys, for all when none is named; the former ones come back at the end."""
+    """Set random values for these keys, or for all keys if none is given. Restore the old values on exit."""
     before = kubectl.get("secret", SECRET)["data"]
     values = {key: f"{uuid.uuid4()}{ODD}" for key in keys or before}
     kubectl("patch", "secret", SECRET, "--patch", json.dumps({"stringData": values}))
@@ -47,7 +47,7 @@ def changed(kubectl: Kubectl, *keys: str) -> Iterator[None]:
 
 
 def restart_members(target: KindTarget, kubectl: Kubectl) -> None:
-    """End all PostgreSQL pods at once, and wait until the platform is healthy without them."""
+    """Delete all PostgreSQL pods at once, and wait until their replacements are healthy."""
     before = uids(target, ["postgres"])
     kubectl("delete", "pod", *members(target), "--grace-period=1", "--wait=false")
     eventually(lambda: uids(target, ["postgres"]) & before, lambda left: not left, within=FOLLOWED_S)
@@ -55,14 +55,14 @@ def restart_members(target: KindTarget, kubectl: Kubectl) -> None:
 
 
 def verifier(target: KindTarget, kubectl: Kubectl) -> str:
-    """Return what PostgreSQL knows of the replication password."""
+    """Return the SCRAM verifier that PostgreSQL stores for the replication role."""
     [known] = psql(
         kubectl, primary(target).name, "SELECT rolpassword FROM pg_authid WHERE rolname = 'repmgr'"
     )
     return known
 
 
-def test_members_that_all_restart_find_a_primary(
+def test_instances_elect_a_primary_after_restarting_with_new_credentials(
     target: KindTarget, kubectl: Kubectl, measured: Measured
 ) -> None:
     known, began = [verifier(target, kubectl)], time.monotonic()
@@ -72,11 +72,11 @@ def test_members_that_all_restart_find_a_primary(
         known.append(verifier(target, kubectl))
     restart_members(target, kubectl)
     known.append(verifier(target, kubectl))
-    assert len(set(known)) == len(known), "they restarted and had no other password"
+    assert len(set(known)) == len(known), "the replication password did not change with the restart"
 
 
 @pytest.mark.full
-def test_everybody_is_restarted_at_once_after_a_change(
+def test_all_workloads_can_restart_at_once_after_the_secret_changes(
     target: KindTarget, kubectl: Kubectl, measured: Measured
 ) -> None:
     todo = target.access.clients.addresses.todo
@@ -92,5 +92,5 @@ def test_everybody_is_restarted_at_once_after_a_change(
         url = f"http://{todo.host}:{todo.port}/api/todos"
         written = requests.post(url, json={"title": f"{MARK}-{uuid.uuid4()}"}, timeout=30)
         assert written.status_code == 201, written.text
-    # With the former values, which nobody has read yet; this suite logs in with them.
+    # Restart so that the instances load the restored values, which the tests log in with.
     restart_members(target, kubectl)

@@ -1,4 +1,4 @@
-"""A standby whose volume has no room for a second copy of the data is cloned all the same: the old data goes first."""
+"""A standby without free space for a second copy of the data can still be cloned: it deletes the old data first."""
 
 from collections.abc import Iterator
 
@@ -25,9 +25,9 @@ GIVEN_UP = "decision give up the old data"
 
 @pytest.fixture
 def size_mb(target: KindTarget, kubectl: Kubectl) -> Iterator[int]:
-    """Of a database that is larger than the room which is left."""
+    """Grow the database beyond the free space that the test leaves, and yield its size in MB."""
     psql(kubectl, primary(target).name, FILLER, database="todo")
-    # One standby has confirmed it. What the other one still has to receive would not fit into what is left.
+    # Only one standby has acknowledged the table. The other must catch up too, or its WAL would not fit later.
     standbys = len(target.facts().members) - 1
     eventually(
         lambda: psql(kubectl, primary(target).name, HAVE_IT),
@@ -46,7 +46,7 @@ def test_a_standby_is_cloned_in_place_of_its_old_data(
     with small_volume(target, kubectl, standby, spare_mb=150):
         assert free_mb(kubectl, standby) < size_mb
         with recorded("standbys-restarted") as live:
-            # Nobody voted for it, so it is cloned.
+            # A standby that is promoted without an election gets cloned again.
             psql(kubectl, standby, "SELECT pg_promote(false)")
             eventually(
                 lambda: kubectl("logs", standby, "--container=postgres"),

@@ -1,4 +1,4 @@
-"""/cluster, as people see it while the platform heals: in Chromium, on a desk and on a phone."""
+"""The /cluster page during a failover, rendered in Chromium at desktop and phone sizes."""
 
 from collections.abc import Iterator
 from pathlib import Path
@@ -29,7 +29,7 @@ def page(settings: Settings) -> Iterator[Browser]:
         yield opened
 
 
-def test_it_says_no_more_than_people_may_know(settings: Settings, target: KindTarget) -> None:
+def test_the_page_lists_instances_but_no_pod_addresses(settings: Settings, target: KindTarget) -> None:
     text = requests.get(f"{settings.url}/cluster", timeout=10).text
     assert all(member in text for member in target.facts().members)
     addresses = [pod.ip for name in ("postgres", "pgpool") for pod in target.access.kube.pods(name)]
@@ -38,7 +38,7 @@ def test_it_says_no_more_than_people_may_know(settings: Settings, target: KindTa
 
 
 @pytest.mark.full
-def test_people_see_a_failover_without_touching_anything(page: Browser, kubectl: Kubectl) -> None:
+def test_the_page_shows_a_failover_without_a_reload(page: Browser, kubectl: Kubectl) -> None:
     page.size(*DESK)
     lost = page.value(PRIMARY)
     assert lost
@@ -51,11 +51,11 @@ def test_people_see_a_failover_without_touching_anything(page: Browser, kubectl:
         seen.append(page.value(PRIMARY))
         return seen[-1]
 
-    # The next one may lead before kubectl returns.
+    # Delete in a thread, because the failover may finish before kubectl returns.
     loss = Thread(target=kubectl, args=("delete", "pod", lost, "--grace-period=0", "--force"))
     loss.start()
     now = eventually(look, lambda primary: primary not in ("", lost), within=HEALED_S)
-    assert "" in seen, "nobody saw that there was no primary"
+    assert "" in seen, "the page never showed the state without a primary"
     loss.join()
     eventually(lambda: page.value(NEWEST), lambda leader: leader == now, within=HEALED_S)
     page.picture(PICTURES / "healed.png")

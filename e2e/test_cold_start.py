@@ -1,4 +1,4 @@
-"""All nodes die at once: whoever comes back first, nobody leads alone, and nothing acknowledged is lost."""
+"""All nodes fail at once and return one by one. A lone instance is never primary, and no acknowledged write is lost."""
 
 from concurrent.futures import ThreadPoolExecutor
 
@@ -10,14 +10,16 @@ from e2e.conftest import Recorded
 from e2e.support.platform import nobody_leads, primary
 
 ALONE_S = 20
-"""Long enough for a node that would take the lead to do so."""
+"""Long enough for a lone instance to promote itself, if it wrongly would."""
 FIRST, NEXT, LAST = 0, 1, 2
 
 pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
 
 
 @pytest.mark.parametrize("place", [FIRST, NEXT, LAST], ids=["first", "next", "last"])
-def test_the_old_primary_comes_back(target: KindTarget, recorded: Recorded, place: int) -> None:
+def test_the_cluster_recovers_whenever_the_old_primary_returns(
+    target: KindTarget, recorded: Recorded, place: int
+) -> None:
     old = primary(target).name
     order = [member for member in target.facts().members if member != old]
     order.insert(place, old)

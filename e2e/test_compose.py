@@ -1,4 +1,4 @@
-"""docs/how-to/install.md, docker compose: the page, todos that outlive containers, a password that nobody can read."""
+"""The manual's docker compose setup: the app works, data outlives the containers, and the password is not logged."""
 
 import json
 import socket
@@ -19,7 +19,7 @@ from e2e.support.documented import COMPOSE, LOCAL, Typist, blocks
 
 pytestmark = pytest.mark.only_on("kind")
 PROJECT = "kube-flask-e2e"
-"""Not that of somebody who uses compose in this folder: the last command deletes its todos."""
+"""A separate project name, because the test's last command would delete the data of a developer's own project."""
 WAIT_S = 10
 COMMANDS = blocks(LOCAL.read_text())[COMPOSE]
 TITLE = "Buy milk"
@@ -27,7 +27,7 @@ TITLE = "Buy milk"
 
 @dataclass(frozen=True)
 class Stack:
-    """What the page makes, under names and at a port of its own."""
+    """The compose stack of the manual, with its own project name and port."""
 
     typist: Typist
     url: str
@@ -48,7 +48,7 @@ class Stack:
 
 @pytest.fixture(autouse=True)
 def _leaves_it_healthy() -> None:
-    """Nothing here touches the cluster."""
+    """Override the health check: these tests do not use the cluster."""
 
 
 @pytest.fixture
@@ -71,7 +71,7 @@ def stack(settings: Settings, tmp_path: Path) -> Iterator[Stack]:
         made.compose("down --volumes")
 
 
-def test_the_commands_of_the_page(stack: Stack) -> None:
+def test_the_documented_compose_commands_work(stack: Stack) -> None:
     *until_down, down, up, remove = COMMANDS
     assert (down, up, remove) == (
         "docker compose down",
@@ -89,7 +89,7 @@ def test_the_commands_of_the_page(stack: Stack) -> None:
     assert len(password) == 32
     assert password not in stack.compose("logs") + json.dumps(said)
 
-    # The machine loses its power: docker starts both again, and neither waits for the other.
+    # Simulate a power failure: Docker restarts both containers, and neither waits for the other.
     stack.compose("kill")
     stack.compose("start")
     stack.typist.run(wait)
@@ -98,7 +98,7 @@ def test_the_commands_of_the_page(stack: Stack) -> None:
     stack.typist.run([down])
     data, secret = f"{PROJECT}_data", f"{PROJECT}_password"
     assert stack.volumes() == {data, secret}
-    # Only the data is kept: a database whose password was lost still lets the application in.
+    # Delete the password volume. The application must still be able to log in to the existing database.
     subprocess.run(["docker", "volume", "rm", secret], check=True, capture_output=True)
     stack.typist.run([up, *wait])
     assert stack.titles() == [TITLE]

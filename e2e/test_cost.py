@@ -1,6 +1,6 @@
-"""What waiting, keys and reading from standbys cost: the same server with the plainest application, in one run.
+"""Measures what retries, idempotency keys and standby reads cost, against a minimal Flask application.
 
-That is processor time. How many requests a second are left by it depends on what else the machine does.
+The test asserts on CPU time per request. Throughput is only recorded, because it depends on the machine's other load.
 """
 
 import copy
@@ -31,7 +31,7 @@ THREADS = "--workers 2 --worker-class gthread --threads 128 --worker-tmp-dir /de
 
 
 def manifests(kubectl: Kubectl) -> str:
-    """The application's own Deployment with another program, and a way to it from outside."""
+    """Return manifests that run the baseline application in a copy of the real Deployment, behind a NodePort."""
     real = kubectl.get("deployment", "todo")
     labels, pod = {COMPONENT: NAME}, copy.deepcopy(real["spec"]["template"]["spec"])
     (container,) = pod["containers"]
@@ -64,7 +64,7 @@ def manifests(kubectl: Kubectl) -> str:
 
 @pytest.fixture
 def plain(target: KindTarget, kubectl: Kubectl) -> Iterator[tuple[str, int]]:
-    """Where the plain application answers."""
+    """Deploy the baseline application, and yield its host and port."""
     file = BUILD / "plain-todo.yaml"
     file.parent.mkdir(exist_ok=True)
     file.write_text(manifests(kubectl))
@@ -77,7 +77,7 @@ def plain(target: KindTarget, kubectl: Kubectl) -> Iterator[tuple[str, int]]:
 
 
 def served(host: str, port: int) -> int:
-    """Ask for some seconds, one write for some reads, and return how many requests were served."""
+    """Send requests for ROUND_S seconds, READS reads per write, and return how many were served."""
     found: list[int] = []
     until = time.monotonic() + ROUND_S
 
@@ -110,13 +110,13 @@ def served(host: str, port: int) -> int:
 
 
 @pytest.mark.full
-def test_it_is_hardly_dearer_than_a_plain_one(
+def test_the_application_uses_little_more_cpu_than_a_minimal_one(
     target: KindTarget, kubectl: Kubectl, plain: tuple[str, int], measured: Measured
 ) -> None:
     real = target.access.clients.addresses.todo
     where = {"todo": (real.host, real.port), NAME: plain}
     for address in where.values():
-        # The first requests make the connections.
+        # Warm up: the first requests open the database connections.
         served(*address)
     used, rates = dict.fromkeys(where, 0.0), {name: list[float]() for name in where}
     for _ in range(ROUNDS):

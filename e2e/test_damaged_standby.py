@@ -15,9 +15,10 @@ pytestmark = pytest.mark.full
 
 
 def destroy(target: KindTarget, kubectl: Kubectl, pattern: str) -> str:
-    """Remove files of the standby that would be the first candidate, and return its name."""
+    """Delete database files on the standby that is first in line for promotion, and return its name."""
     standby = min(name for name in target.facts().members if name != primary(target).name)
-    # Without a restartpoint, replay would create files again and fail on others, and PostgreSQL would not start at all.
+    # Force a restartpoint. Otherwise replay would recreate some files and fail on others, and PostgreSQL would not
+    # start.
     for name in (primary(target).name, standby):
         psql(kubectl, name, "CHECKPOINT")
     kubectl("exec", standby, "--container=postgres", "--", "sh", "-c", f"rm -r {BASE}/{pattern}")
@@ -38,7 +39,7 @@ def test_a_running_standby_is_cloned(target: KindTarget, kubectl: Kubectl, patte
     assert (primary(target).name, primary(target).timeline) == (before.name, before.timeline)
 
 
-def test_it_votes_for_the_intact_standby(target: KindTarget, kubectl: Kubectl) -> None:
+def test_a_damaged_standby_votes_for_the_intact_one(target: KindTarget, kubectl: Kubectl) -> None:
     old = primary(target)
     damaged = destroy(target, kubectl, "4")
     eventually(

@@ -1,4 +1,4 @@
-"""Applying is safe to repeat, and what is applied becomes ready."""
+"""`kubectl apply` is idempotent, and everything that it creates becomes ready."""
 
 from collections.abc import Iterator
 from pathlib import Path
@@ -19,7 +19,7 @@ MERGED = {
     *("containers", "initContainers", "volumes", "volumeMounts", "env", "ports"),
     *("topologySpreadConstraints", "imagePullSecrets"),
 }
-"""Lists whose items Kubernetes merges field by field (x-kubernetes-list-type: map); any other is one value."""
+"""Lists that Kubernetes merges item by item (x-kubernetes-list-type: map). Other lists are atomic."""
 
 
 def test_the_api_server_accepts_dist(settings: Settings, kubectl: Kubectl) -> None:
@@ -30,7 +30,7 @@ def test_the_api_server_accepts_dist(settings: Settings, kubectl: Kubectl) -> No
 
 
 def versions(kubectl: Kubectl, applied_from: Path) -> dict[str, tuple[Any, ...]]:
-    """What a second apply must not change, of every applied object, every pod and the Secret."""
+    """Return the identity and version of every applied object, every pod and the Secret."""
     applied = kubectl.get(f"--filename={applied_from}")
     return {
         _name(item): _version(item["kind"], item["metadata"])
@@ -39,13 +39,13 @@ def versions(kubectl: Kubectl, applied_from: Path) -> dict[str, tuple[Any, ...]]
 
 
 def _version(kind: str, meta: dict[str, Any]) -> tuple[Any, ...]:
-    # Status moves the resource version of what has a generation; the generation is the user's part.
+    # Prefer the generation, which changes only with the spec. The resource version also changes with the status.
     version = "" if kind in ("Pod", "Namespace") else meta.get("generation", meta["resourceVersion"])
     return (meta["uid"], version, meta.get("labels"), meta.get("annotations"))
 
 
 def differences(ours: Any, live: Any, path: str = "") -> Iterator[str]:
-    """Where a tool that compares manifests with what lives would see a difference for ever."""
+    """Yield the differences between a manifest and its live object, which a GitOps tool would report as drift."""
     if isinstance(ours, dict) and isinstance(live, dict):
         for key, value in ours.items():
             yield from differences(value, live.get(key), f"{path}.{key}")
@@ -56,9 +56,7 @@ def differences(ours: Any, live: Any, path: str = "") -> Iterator[str]:
         yield f"{path}: {ours} is {live}"
 
 
-def test_what_lives_is_what_the_manifests_say(
-    target: KindTarget, settings: Settings, kubectl: Kubectl
-) -> None:
+def test_live_objects_match_the_manifests(target: KindTarget, settings: Settings, kubectl: Kubectl) -> None:
     files = sorted(folder(settings).glob("*.yaml"))
     ours = {_name(doc): doc for file in files for doc in yaml.safe_load_all(file.read_text())}
     live = {_name(item): item for item in kubectl.get(f"--filename={folder(settings)}")}
@@ -83,7 +81,7 @@ def test_applying_again_changes_nothing_and_keeps_the_secret(
 @pytest.mark.parametrize(
     ("workload", "name"), [("statefulset", "postgres"), ("deployment", "pgpool"), ("deployment", "todo")]
 )
-def test_everything_wanted_is_ready(target: KindTarget, workload: str, name: str) -> None:
+def test_all_desired_replicas_are_ready(target: KindTarget, workload: str, name: str) -> None:
     counts = target.access.kube.counts(workload, name)
     ready = [pod for pod in target.access.kube.pods(name) if pod.ready and not pod.ending]
     assert len(ready) == counts["wanted"] == counts["ready"]
@@ -97,6 +95,6 @@ def test_the_jobs_have_succeeded(kubectl: Kubectl) -> None:
 
 
 @pytest.mark.only_on("kind")
-def test_no_two_servers_share_a_node(target: KindTarget) -> None:
+def test_no_two_instances_share_a_node(target: KindTarget) -> None:
     nodes = [pod.node for pod in target.access.kube.pods("postgres")]
     assert len(set(nodes)) == len(target.facts().members)

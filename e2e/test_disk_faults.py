@@ -1,4 +1,4 @@
-"""The experiments with slow, stalled and failing disks. The volumes move onto loop devices once for all of them."""
+"""Chaos experiments with slow, stalled and failing disks. The volumes move to loop devices once for the module."""
 
 from collections.abc import Iterator
 
@@ -18,5 +18,5 @@ def _loop_devices(target: KindTarget) -> Iterator[None]:
 
 
 @pytest.mark.parametrize("name", sorted(DISK_EXPERIMENTS))
-def test_the_promise_is_kept(recorded: Recorded, name: str) -> None:
+def test_the_experiment_passes(recorded: Recorded, name: str) -> None:
     played(recorded, name)

@@ -1,4 +1,4 @@
-"""The old primary returns with a history of its own: what only it has is discarded, and it follows the new one."""
+"""The old primary returns with diverged WAL. Its unreplicated writes are discarded, and it follows the new primary."""
 
 import pytest
 
@@ -8,14 +8,16 @@ from e2e.conftest import Recorded
 from e2e.support.kubectl import Kubectl
 from e2e.support.platform import primary, psql, successor
 
-# Committed without waiting for a standby: as an unacknowledged write, it is in the old primary's WAL only.
+# Commits without waiting for a standby, so that the table exists only on the old primary, like an unacknowledged write.
 ALONE = ("SET synchronous_commit = local", "CREATE TABLE only_here AS SELECT 1 AS n")
 FOUND = "SELECT to_regclass('only_here') IS NOT NULL"
 
 pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
 
 
-def test_the_old_primary_has_diverged(target: KindTarget, kubectl: Kubectl, recorded: Recorded) -> None:
+def test_a_diverged_old_primary_discards_its_unreplicated_writes(
+    target: KindTarget, kubectl: Kubectl, recorded: Recorded
+) -> None:
     old = primary(target)
     with recorded("primary-cut-from-standbys") as live:
         cut = live.inject("members-cut", "primary<>standbys")

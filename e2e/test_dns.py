@@ -17,7 +17,7 @@ from e2e.support.writers import Writers
 
 CACHE_S = 30.0
 FOLLOWED_S = 10.0
-"""Far below the time for which DNS caches, with room for a `kubectl exec` into each pod."""
+"""Well below the DNS cache time, but long enough for a `kubectl exec` into each pod."""
 
 
 @contextmanager
@@ -60,7 +60,7 @@ def test_a_replaced_pod_is_known_before_the_dns_cache_expires(
     old = primary(target).name
     standby = next(member for member in members if member != old)
     host = f"{standby}.postgres.{settings.namespace}.svc.cluster.local"
-    # The application's pods have no hosts file of ours: these queries fill the name servers' caches.
+    # The application's pods have no agent-managed /etc/hosts, so these lookups fill the DNS servers' caches.
     fill = f"import socket\nfor _ in range(20): socket.gethostbyname('{host}')"
     kubectl("exec", "deployment/todo", "--", "python3", "-c", fill)
     kubectl("delete", "pod", standby)

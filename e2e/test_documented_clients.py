@@ -1,4 +1,4 @@
-"""The examples of docs/how-to/connect.md work as they stand there, each on a database of its own, and outlive a primary."""
+"""The examples of docs/how-to/connect.md work unmodified on a declared database, and survive a failover."""
 
 import shlex
 from collections.abc import Iterator
@@ -24,18 +24,18 @@ HEADINGS = list(PAGE)
 EXAMPLES = HEADINGS[HEADINGS.index("Examples") + 1 : HEADINGS.index("When the primary is lost")]
 PSQL, *OTHERS = EXAMPLES
 ELSEWHERE = "web"
-"""The namespace of the application on the page."""
+"""The namespace of the manual's example application."""
 APPLICATIONS = {"shop": "Django", "blog": "Spring, and JDBC"}
 ROWS = 50
-"""Written before something breaks, and once more after it."""
+"""The number of rows to write before a fault, and again after it."""
 FOLLOWED_S = 30
-"""A changed password; nobody is logged in with the former one."""
+"""Timeout for a password change to take effect when no session uses the old password."""
 START_S = 120
-"""Spring on a busy machine."""
+"""Startup timeout, sized for Spring on a busy machine."""
 
 
 def commands(heading: str) -> list[str]:
-    """What is to be typed there, one block after the other."""
+    """Return the shell blocks under a heading, in order."""
     return [block.text.strip() for block in PAGE[heading] if block.language == "sh"]
 
 
@@ -46,15 +46,15 @@ DIFF = "kubectl diff --server-side -f dist"
 CHANGES = BUILD / "declared" / "changes"
 DATABASE = {"ConfigMap/create-secret", "ConfigMap/ha", "Job/create-secret"}
 DATABASE |= {f"Role/{name}" for name in ("create-secret", "pgpool", "postgres")}
-"""What one more changes in the cluster; no pod is replaced for it."""
+"""The objects that change when a database is added. No pod is replaced."""
 
 
 @pytest.fixture(scope="module")
 def own(target: KindTarget, kubectl: Kubectl, settings: Settings) -> Iterator[Declared]:
-    """The database of the page, and a second one."""
+    """Declare the manual's example database and a second one."""
     wanted = yaml.safe_load(MY_YAML.text)
     wanted["databases"]["blog"] = {}
-    # kubectl ends with 1 when there is a difference.
+    # `kubectl diff` exits with 1 when there is a difference.
     rehearse = f"{DIFF} > {CHANGES} || test $? = 1"
     with declared(target, kubectl, settings, wanted, [SYNTH, rehearse, APPLY]) as found:
         yield found
@@ -64,7 +64,9 @@ def test_a_database_changes_nothing_else_in_the_cluster(own: Declared) -> None:
     assert changed(CHANGES.read_text()) == DATABASE
 
 
-def test_the_secret_is_copied_and_used_as_the_page_says(own: Declared, kubectl: Kubectl) -> None:
+def test_the_documented_commands_copy_the_secret_to_another_namespace(
+    own: Declared, kubectl: Kubectl
+) -> None:
     with namespace(kubectl, ELSEWHERE):
         own.typed(MORE)
         kubectl("annotate", "secret", "db-shop", "e2e/changed=since", "--overwrite")
@@ -73,18 +75,18 @@ def test_the_secret_is_copied_and_used_as_the_page_says(own: Declared, kubectl: 
         assert copied == kubectl.get("secret", "db-shop")["data"]
 
 
-def test_a_changed_password_holds_and_the_next_apply_leaves_it(own: Declared) -> None:
+def test_a_changed_password_takes_effect_without_drift_from_the_manifests(own: Declared) -> None:
     before = own.secret("shop")["password"]
     own.typed(commands("The password"))
     assert own.secret("shop")["password"] != before
     eventually(lambda: own.ask("shop", "SELECT 1"), bool, within=FOLLOWED_S)
-    # It ends with 0: nothing that runs differs from the manifests.
+    # The diff must exit with 0: the live objects still match the manifests.
     own.typed([DIFF])
 
 
-def test_psql_finds_everything_in_the_variables(own: Declared, kubectl: Kubectl) -> None:
+def test_psql_connects_with_only_the_secrets_variables(own: Declared, kubectl: Kubectl) -> None:
     [example] = commands(PSQL)
-    # In a pod, where the names of the Secret lead somewhere.
+    # Run in a pod, where the Secret's host names resolve.
     variables = [f"{key}={value}" for key, value in own.secret("shop").items() if key.startswith("PG")]
     asks = f"{example} -qAt -c {shlex.quote('SELECT current_user, current_database(), pg_is_in_recovery()')}"
     pod = own.target.facts().members[0]
@@ -114,7 +116,7 @@ def test_an_example_writes_and_reads(own: Declared, heading: str, port: int) -> 
 
 
 @pytest.mark.full
-def test_two_applications_go_on_after_a_lost_primary(
+def test_two_applications_keep_writing_after_a_failover(
     own: Declared, target: KindTarget, measured: Measured
 ) -> None:
     programs = {name: PROGRAMS[heading] for name, heading in APPLICATIONS.items()}

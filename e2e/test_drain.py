@@ -1,4 +1,4 @@
-"""The primary's node is drained: the budget holds, one eviction too many is refused, and no HTTP request fails."""
+"""The primary's node is drained: the PodDisruptionBudget refuses a second eviction, and no HTTP request fails."""
 
 import pytest
 
@@ -14,7 +14,7 @@ def test_the_primarys_node_is_drained(target: KindTarget, recorded: Recorded, me
     kube, members, old = target.access.kube, target.facts().members, primary(target)
     before = {pod.name: pod for pod in kube.pods("postgres")}
     others = [member for member in members if member != old.name]
-    # The same request is allowed while everybody is there: the refusal below has no other reason.
+    # Control: the same eviction is allowed while all instances are up, so the budget causes the refusal below.
     assert kube.evict(others[0], dry_run=True) == 201
 
     with recorded(with_http_writers("drain")) as live:

@@ -1,4 +1,4 @@
-"""Promises that need nothing but their experiment: break, heal, and let the checkers judge what was recorded."""
+"""Runs the chaos experiments that need no extra assertions: inject faults, recover, and check the recorded history."""
 
 from collections.abc import Iterable
 
@@ -18,10 +18,13 @@ IN_CI = {
     "primary-cut-from-standbys",
     "standby-lost",
 }
-"""With test_failover and test_drain the eight most telling ones; the others run with -m full."""
+"""The experiments that run by default, along with test_failover and test_drain. The others need `-m full`."""
 DISK_EXPERIMENTS = {name for name in names() if NEED_LOOP_DEVICES & {step.kind for step in load(name).faults}}
 ELSEWHERE = {"pod-lost", "drain", "saturated", "saturated-pod-lost", "blackout", "command", *DISK_EXPERIMENTS}
-"""test_failover, test_drain, test_saturated, test_blackout, test_disk_faults; `command` is for other databases."""
+"""Covered by test_failover, test_drain, test_saturated, test_blackout and test_disk_faults.
+
+The exception is `command`, which is meant for other database systems.
+"""
 NOBODY_SUCCEEDS = {
     "api-server-stopped",
     "candidate-cut-from-primary",
@@ -42,8 +45,11 @@ NOBODY_SUCCEEDS = {
     "standby-lost",
     "standbys-restarted",
 }
-"""Whoever is primary stays it: a promotion would be a false one. Not where both standbys' pods are gone: a primary that
-nobody hears may end itself (failover.md, fencing), and whoever leads next comes from a vote."""
+"""Experiments in which the primary must not change, so that any promotion is a false failover.
+
+Experiments that delete both standbys' pods are not listed: an isolated primary may fence itself, and an election
+follows.
+"""
 
 ONE_NODE_WILL_DO = {"standby-lost"}
 
@@ -66,14 +72,12 @@ def played(recorded: Recorded, name: str) -> None:
 
 
 @pytest.mark.parametrize("name", cases(set(names()) - NOBODY_SUCCEEDS))
-def test_the_promise_is_kept(recorded: Recorded, name: str) -> None:
+def test_the_experiment_passes(recorded: Recorded, name: str) -> None:
     played(recorded, name)
 
 
 @pytest.mark.parametrize("name", cases(NOBODY_SUCCEEDS))
-def test_the_promise_is_kept_and_nobody_is_promoted(
-    target: KindTarget, recorded: Recorded, name: str
-) -> None:
+def test_the_experiment_passes_without_a_failover(target: KindTarget, recorded: Recorded, name: str) -> None:
     before = primary(target)
     played(recorded, name)
     after = primary(target)

@@ -1,4 +1,4 @@
-"""The primary's pod is lost: nothing acknowledged is gone, no HTTP request fails, and the old node returns."""
+"""The primary's pod is killed: no acknowledged write is lost, no HTTP request fails, and the instance rejoins."""
 
 import re
 from functools import partial
@@ -43,7 +43,7 @@ def test_the_primary_pod_is_lost(
     assert any(
         re.fullmatch(rf"ha\.actions: decision lead \d+ on timeline {new.timeline}", text) for text in told
     )
-    # Whoever was asked first may have seen only one of its two standbys.
+    # Check the primary again: the first query may have run before both standbys had reconnected.
     assert (primary(target).name, primary(target).timeline) == (new.name, new.timeline)
     assert [server.timeline for server in target.access.monitor.servers()] == [old.timeline + 1] * len(
         members
@@ -59,14 +59,14 @@ def test_the_primary_pod_is_lost(
 
 @pytest.mark.full
 @pytest.mark.only_on("kind")
-def test_the_primary_is_lost_in_an_import_during_which_a_standby_was(
+def test_failover_during_an_import_in_which_a_standby_restarted(
     target: KindTarget, kubectl: Kubectl, recorded: Recorded
 ) -> None:
     old = primary(target)
     standby = next(member for member in target.facts().members if member != old.name)
     with recorded("pod-lost") as live, target.under_load("savepoints", live.run, live.history):
         live.inject("pod-lost", standby)
-        # Until the import ends nobody can log in there.
+        # The restarted standby accepts no logins until the import ends, so query the primary.
         look = partial(psql, kubectl, old.name, STREAMS.format(standby))
         eventually(look, lambda seen: seen == ["0"], within=DEADLINES.promoted)
         eventually(look, lambda seen: seen == ["1"], within=DEADLINES.healthy)

@@ -1,4 +1,4 @@
-"""A database moves here from Bitnami's chart, and back, by the commands of docs/how-to/bitnami.md as they stand there."""
+"""Migrates a database from Bitnami's chart and back, with the unmodified commands of docs/how-to/bitnami.md."""
 
 import json
 import time
@@ -29,7 +29,7 @@ LAYOUT = Path(__file__).parent / "clients" / "bitnami.yaml"
 WEB = "web"
 OLD = "old-postgresql-ha-postgresql-0"
 FOLLOWED_S = 30
-"""Until a changed password holds; nobody is logged in with the former one."""
+"""Timeout for a password change to take effect when no session uses the old password."""
 ROWS = 10_000
 USERS = (
     "CREATE ROLE shop LOGIN PASSWORD {shop}",
@@ -72,12 +72,12 @@ FROM orders
 
 @dataclass(frozen=True)
 class Chart:
-    """The old database, as its superuser sees it in its own pod."""
+    """Superuser access to the old database, from inside its pod."""
 
     kubectl: Kubectl
 
     def psql(self, *statements: str, database: str = "shop") -> str:
-        """Run statements in one session; return what they print. Raises Refused."""
+        """Run statements in one session and return their output. Raises Refused."""
         login = ("--host=/tmp", "--username=postgres", f"--dbname={database}", "--set=ON_ERROR_STOP=1")
         inside = ("exec", OLD, f"--namespace={WEB}", "--", "psql", *login, "-qAt")
         return self.kubectl(*inside, *(f"--command={statement}" for statement in statements)).strip()
@@ -85,7 +85,7 @@ class Chart:
 
 @pytest.fixture
 def chart(target: KindTarget, kubectl: Kubectl, tmp_path: Path) -> Iterator[Chart]:
-    """It runs in a namespace of its own, and an application that uses it, too."""
+    """Deploy an imitation of the chart and its application in a separate namespace, and load test data."""
     [image, *_] = target.access.kube.images("statefulset", "postgres")
     (tmp_path / "layout.yaml").write_text(LAYOUT.read_text().replace("IMAGE", image))
     with namespace(kubectl, WEB):
@@ -100,7 +100,7 @@ def chart(target: KindTarget, kubectl: Kubectl, tmp_path: Path) -> Iterator[Char
 
 @pytest.fixture
 def here(target: KindTarget, kubectl: Kubectl, settings: Settings) -> Iterator[Declared]:
-    """What the page declares."""
+    """Declare the destination database as the manual describes."""
     wanted, apply = PAGE[DECLARE]
     try:
         with declared(target, kubectl, settings, yaml.safe_load(wanted.text), [apply.text]) as found:
@@ -109,7 +109,7 @@ def here(target: KindTarget, kubectl: Kubectl, settings: Settings) -> Iterator[D
         kubectl("delete", "pod/move", "secret/old", "--ignore-not-found", "--grace-period=1")
 
 
-def test_a_database_moves_here_and_back(
+def test_a_database_migrates_from_bitnami_and_back(
     chart: Chart, here: Declared, kubectl: Kubectl, measured: Measured
 ) -> None:
     def typed(heading: str, *places: int) -> str:

@@ -1,4 +1,4 @@
-"""Room runs out: it is told of, a full primary hands over to a member that has room, and all come back."""
+"""Full volumes: `ha status` reports them, a full primary switches over to a standby with space, and all recover."""
 
 from contextlib import ExitStack, suppress
 
@@ -17,16 +17,16 @@ FLOOD = "SELECT count(pg_logical_emit_message(false, 'flood', repeat('x', 100000
 """600 MB of WAL."""
 
 
-def test_free_room_stands_in_the_status(target: KindTarget, kubectl: Kubectl) -> None:
+def test_status_reports_free_space(target: KindTarget, kubectl: Kubectl) -> None:
     members = target.facts().members
     told = {node["name"]: node["free_bytes"] >> 20 for node in status(kubectl, members[0])["nodes"]}
-    # All are on one disk here, which others fill, too.
+    # On kind, all volumes share one disk with other processes, so the values are only approximately equal.
     assert told == {member: pytest.approx(free_mb(kubectl, member), rel=0.1) for member in members}
 
 
 @pytest.mark.full
 @pytest.mark.only_on("kind")
-def test_a_full_primary_hands_over_to_one_that_has_room(
+def test_a_full_primary_switches_over_to_a_standby_with_free_space(
     target: KindTarget, kubectl: Kubectl, recorded: Recorded
 ) -> None:
     full = next(member for member in target.facts().members if member != primary(target).name)
@@ -46,7 +46,9 @@ def test_a_full_primary_hands_over_to_one_that_has_room(
 
 @pytest.mark.full
 @pytest.mark.only_on("kind")
-def test_when_all_were_full_room_on_one_is_enough(target: KindTarget, kubectl: Kubectl) -> None:
+def test_freeing_space_on_one_of_all_full_volumes_restores_a_primary(
+    target: KindTarget, kubectl: Kubectl
+) -> None:
     members = target.facts().members
     with ExitStack() as stack:
         for member in members:
@@ -57,7 +59,7 @@ def test_when_all_were_full_room_on_one_is_enough(target: KindTarget, kubectl: K
         with suppress(Refused):
             psql(kubectl, primary(target).name, "SET synchronous_commit = local", FLOOD)
         make_room(kubectl, members[1])
-        # The others vote, or hand over.
+        # That instance becomes primary, through either an election or a switchover.
         eventually(
             lambda: [server.name for server in primaries(target)],
             lambda leading: leading == [members[1]],

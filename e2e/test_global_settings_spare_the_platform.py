@@ -1,4 +1,4 @@
-"""What people set for everybody, and what a dump of another server brings, stops neither platform nor clients."""
+"""Cluster-wide settings, and roles restored from another server's dump, break neither the platform nor its clients."""
 
 from __future__ import annotations
 
@@ -27,9 +27,9 @@ FOR_ALL = {
     "datestyle": "'German'",
     "log_statement": "'all'",
 }
-"""By ALTER SYSTEM."""
+"""Parameters to set with ALTER SYSTEM."""
 DUMPED = (
-    # As pg_dumpall prints the roles of a server that had some of the same names.
+    # What pg_dumpall prints for a server whose role names clash with the platform's.
     "ALTER ROLE monitor WITH NOSUPERUSER NOINHERIT NOLOGIN NOREPLICATION CONNECTION LIMIT 1 PASSWORD 'theirs'"
     " VALID UNTIL '2020-01-01'",
     "ALTER ROLE monitor SET search_path TO theirs",
@@ -49,12 +49,12 @@ NOBODY = (
 )
 SOMEBODY = "DROP EVENT TRIGGER IF EXISTS nobody_in, nothing_made; DROP FUNCTION IF EXISTS public.nobody"
 WATCHED_S = 20
-"""Long enough for each time-out, and for pgpool's checks to fail as often as they may."""
+"""Long enough for every timeout above to expire, and for pgpool's health checks to use up their retries."""
 
 
 @pytest.fixture
 def leader(target: KindTarget, kubectl: Kubectl) -> Iterator[str]:
-    """The primary; at the end nothing is set for all any more, whoever leads."""
+    """Yield the primary's name. Afterwards, reset the global settings on the instance that is primary by then."""
     yield primary(target).name
     run = partial(psql, kubectl, primary(target).name)
     for name in FOR_ALL:
@@ -64,7 +64,7 @@ def leader(target: KindTarget, kubectl: Kubectl) -> Iterator[str]:
 
 
 def undisturbed(target: KindTarget) -> None:
-    """New clients are let in all the while, by each pool, and nothing is wrong at the end."""
+    """Assert that every pooler accepts new connections for WATCHED_S, and that the platform is healthy afterwards."""
     deadline = time.monotonic() + WATCHED_S
     while time.monotonic() < deadline:
         for pool in each_pgpool(target):
@@ -73,7 +73,7 @@ def undisturbed(target: KindTarget) -> None:
     assert target.troubles() == []
 
 
-def test_what_is_set_for_all_is_not_for_the_platform(
+def test_global_settings_do_not_affect_the_platforms_sessions(
     target: KindTarget, kubectl: Kubectl, leader: str
 ) -> None:
     psql(kubectl, leader, *(f"ALTER SYSTEM SET {each} = {to}" for each, to in FOR_ALL.items()), *CLOSED)
@@ -86,9 +86,11 @@ def test_what_is_set_for_all_is_not_for_the_platform(
     undisturbed(target)
 
 
-def test_the_roles_of_another_server_are_loaded(target: KindTarget, kubectl: Kubectl, leader: str) -> None:
+def test_restoring_roles_with_the_platforms_names_does_no_harm(
+    target: KindTarget, kubectl: Kubectl, leader: str
+) -> None:
     psql(kubectl, leader, *DUMPED)
-    # They come back, also to whoever is not logged in yet.
+    # The agent restores the platform's roles, so that new sessions can log in again.
     eventually(
         lambda: psql(kubectl, leader, "SELECT 1"), lambda said: said == ["1"], within=DEADLINES.command
     )
@@ -99,7 +101,7 @@ def test_the_roles_of_another_server_are_loaded(target: KindTarget, kubectl: Kub
     wait_healthy(target)
 
 
-def test_a_trigger_at_login_keeps_out_nobody_who_looks_after_it(
+def test_a_failing_login_trigger_does_not_lock_out_the_platform(
     target: KindTarget, kubectl: Kubectl, leader: str
 ) -> None:
     psql(kubectl, leader, *NOBODY, database="repmgr")
@@ -113,7 +115,9 @@ def test_a_trigger_at_login_keeps_out_nobody_who_looks_after_it(
         kubectl("exec", primary(target).name, "--container=postgres", "--", *aside)
 
 
-def test_the_database_postgres_may_go(target: KindTarget, kubectl: Kubectl, leader: str) -> None:
+def test_clients_can_connect_without_the_postgres_database(
+    target: KindTarget, kubectl: Kubectl, leader: str
+) -> None:
     psql(kubectl, leader, "ALTER DATABASE postgres RENAME TO once_postgres", database="todo")
     try:
         deadline = time.monotonic() + WATCHED_S

@@ -1,4 +1,4 @@
-"""Volumes grow under clients that write: no pod is replaced or restarted, and the next apply has nothing to change."""
+"""Volumes are expanded while clients write. No pod restarts, and manifests with the new size apply cleanly."""
 
 import json
 import subprocess
@@ -38,7 +38,7 @@ def claims(kubectl: Kubectl) -> list[Claim]:
 
 
 def pods(kubectl: Kubectl) -> dict[str, tuple[str, int]]:
-    """Which they are, and how often their servers have started."""
+    """Return the UID and restart count of each PostgreSQL pod."""
     return {
         pod["metadata"]["name"]: (
             pod["metadata"]["uid"],
@@ -53,7 +53,7 @@ def patch(kubectl: Kubectl, kind: str, name: str, change: dict[str, Any], *optio
 
 
 def resize(kubectl: Kubectl) -> None:
-    """What a storage driver's external-resizer does: the volume first, then the claim's status."""
+    """Imitate a CSI external-resizer: update the PersistentVolume first, then the claim's status."""
     for item in kubectl.get("persistentvolumeclaims", POSTGRES):
         claim = claim_of(item)
         if not claim.has(claim.asked):
@@ -64,7 +64,7 @@ def resize(kubectl: Kubectl) -> None:
 
 @contextmanager
 def expanding(kubectl: Kubectl, storage_class: str) -> Iterator[None]:
-    """Let a storage class say that it can expand volumes."""
+    """Set allowVolumeExpansion on a storage class until the context exits."""
     patch(kubectl, "storageclass", storage_class, {"allowVolumeExpansion": True})
     try:
         yield
@@ -74,7 +74,7 @@ def expanding(kubectl: Kubectl, storage_class: str) -> Iterator[None]:
 
 @pytest.fixture
 def larger(settings: Settings, kubectl: Kubectl) -> Iterator[str]:
-    """A size that no volume has yet. Afterwards new volumes get that of the bring-up's manifests again."""
+    """Yield a size larger than any current volume. Afterwards, recreate the StatefulSet with the original size."""
     largest = max(number(claim.asked) for claim in claims(kubectl))
     yield f"{int(largest / 2**30) + 1}Gi"
     kubectl("delete", "statefulset", "postgres", "--cascade=orphan", "--ignore-not-found")
@@ -82,7 +82,7 @@ def larger(settings: Settings, kubectl: Kubectl) -> Iterator[str]:
     kubectl(*APPLY[settings.preset], f"--filename={folder(settings)}")
 
 
-def test_a_class_that_cannot_expand_is_said_and_nothing_changes(
+def test_a_storage_class_without_expansion_is_reported_and_nothing_changes(
     target: KindTarget, settings: Settings, kubectl: Kubectl
 ) -> None:
     before = claims(kubectl), kubectl.get("statefulset", "postgres")["metadata"]["uid"]
@@ -98,7 +98,8 @@ def test_volumes_grow_while_clients_write(
     target: KindTarget, settings: Settings, kubectl: Kubectl, recorded: Recorded, larger: str, tmp_path: Path
 ) -> None:
     before = pods(kubectl)
-    # The budget counts no pods while they have no StatefulSet, and lets none be evicted then (disruption.go).
+    # Expect findings from the budget checker: while the StatefulSet is deleted, the PodDisruptionBudget counts no pods
+    # and allows no evictions (disruption.go in Kubernetes).
     with recorded("quiet", "budget"), expanding(kubectl, claims(kubectl)[0].storage_class):
         with grow(settings, larger) as running:
 
@@ -119,7 +120,7 @@ def test_volumes_grow_while_clients_write(
     owners = {pod["metadata"]["ownerReferences"][0]["uid"] for pod in kubectl.get("pods", POSTGRES)}
     assert owners == {kubectl.get("statefulset", "postgres")["metadata"]["uid"]}
 
-    # The manifests with the new size, and another change of theirs, are taken without a conflict.
+    # Manifests with the new size and one unrelated change must apply without a conflict.
     text = (folder(settings) / "0002-postgres.k8s.yaml").read_text()
     usual = kubectl.get("statefulset", "postgres")["spec"]["minReadySeconds"]
     changed = text.replace("storage: 10Gi", f"storage: {larger}")

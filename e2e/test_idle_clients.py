@@ -1,4 +1,4 @@
-"""Clients that fill a pool and say nothing lose nothing, and whoever comes then is told so at once."""
+"""Idle clients that use all of a pooler's connection slots keep their sessions. New clients are refused at once."""
 
 import json
 import socket
@@ -17,7 +17,7 @@ from e2e.support.kubectl import Kubectl, Refused
 from e2e.support.platform import CONNECT_S, primary, wait_healthy
 
 IDLE_S = 25
-"""An agent that took a full pool for one that hangs would restart it within 20 s."""
+"""An agent that mistook a full pgpool for a hung one would restart it within 20 s."""
 FULL = "sorry, too many clients already"
 SECRET = "/etc/kube-flask/secrets/todo-password"
 SESSION = "SELECT pg_backend_pid(), pg_is_in_recovery()"
@@ -26,14 +26,14 @@ Held = list[psycopg2.extensions.connection]
 
 @pytest.fixture
 def pool(target: KindTarget) -> tuple[str, Endpoint]:
-    """One pgpool pod and the door to it alone."""
+    """Return the name and the direct endpoint of one pooler pod."""
     name, port = min(target.access.pool_ports().items())
     return name, Endpoint(target.access.clients.addresses.pool.host, port)
 
 
 @pytest.fixture
 def held(target: KindTarget, pool: tuple[str, Endpoint]) -> Iterator[Held]:
-    """As many sessions as it lets in."""
+    """Open sessions until the pooler refuses more."""
     login = parameters([pool[1]], target.access.clients.login("idle"))
     sessions: Held = []
 
@@ -50,7 +50,7 @@ def held(target: KindTarget, pool: tuple[str, Endpoint]) -> Iterator[Held]:
 
 
 def told(session: psycopg2.extensions.connection) -> tuple[int, bool]:
-    """Who serves this session. Raises psycopg2.Error when it was lost."""
+    """Return the session's backend PID and whether it is on a standby. Raises psycopg2.Error if it was closed."""
     with session.cursor() as cursor:
         cursor.execute(SESSION)
         pid, on_standby = cursor.fetchall()[0]
@@ -58,7 +58,7 @@ def told(session: psycopg2.extensions.connection) -> tuple[int, bool]:
 
 
 def refusal(door: Endpoint) -> dict[str, str]:
-    """What PostgreSQL's protocol says to a startup packet, by the letters of its fields."""
+    """Send a startup packet and return the fields of the ErrorResponse, keyed by their type letter."""
     asked = b"user\0todo\0database\0todo\0\0"
     with socket.create_connection((door.host, door.port), CONNECT_S) as client, client.makefile("rb") as said:
         client.sendall(struct.pack("!ii", len(asked) + 8, 3 << 16) + asked)
@@ -69,19 +69,19 @@ def refusal(door: Endpoint) -> dict[str, str]:
 
 
 def crowd(kubectl: Kubectl, member: str, pod: str) -> dict[str, int]:
-    """How full this pool says that it is."""
+    """Return a pooler's connection counts from `ha status`."""
     answer = json.loads(kubectl("exec", member, "--container=postgres", "--", "ha", "status", "--json"))
     [found] = [pool["crowd"] for pool in answer["pools"] if pool["name"] == pod]
     return dict(found)
 
 
-def test_idle_clients_keep_a_full_pool(
+def test_idle_clients_keep_their_sessions_in_a_full_pooler(
     target: KindTarget, kubectl: Kubectl, measured: Measured, pool: tuple[str, Endpoint], held: Held
 ) -> None:
     (pod, door), member = pool, primary(target).name
     before = [told(session) for session in held]
     seen = crowd(kubectl, member, pod)
-    # The application has some of the places.
+    # The todo application uses some of the connection slots.
     assert seen["clients"] == seen["places"] >= len(held) > seen["places"] / 2
     assert not any(on_standby for _, on_standby in before)
 

@@ -1,4 +1,4 @@
-"""A platform that nobody uses takes a bounded share of a core, with 100 databases too."""
+"""An idle platform stays below a CPU limit, even with 100 databases."""
 
 from __future__ import annotations
 
@@ -20,20 +20,20 @@ from e2e.support.waiting import eventually
 from e2e.test_own_databases import forget, written
 
 MOST_CORES = 0.1
-"""For the database and pooler pods together."""
+"""The limit for the database and pooler pods together."""
 MINUTE_S = 60
-"""Autovacuum visits each database once in it."""
+"""The measurement period. Autovacuum processes each database once per minute."""
 MADE_S = 400
 NAMES = tuple(f"idle{number}" for number in range(100))
 USED = "cd /sys/fs/cgroup; cat cpuacct/cpuacct.usage 2>/dev/null || sed -n 's/^usage_usec \\(.*\\)/\\1000/p' cpu.stat"
-"""Nanoseconds, of cgroup v1 or v2."""
+"""Prints the container's CPU time in nanoseconds, under cgroup v1 or v2."""
 MADE = "SELECT count(*) FROM kube_flask.applied WHERE kind IN ('closed', 'password') AND name LIKE 'idle%'"
 
 pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
 
 
 def cores(kubectl: Kubectl) -> dict[str, float]:
-    """Return the share of a core that each running pod takes during a minute."""
+    """Return each running pod's average CPU usage over one minute, in cores."""
     pods = kubectl("get", "pods", LASTING, "--field-selector=status.phase=Running", "--output=name").split()
 
     def used(pod: str) -> tuple[float, float]:
@@ -70,14 +70,14 @@ def _hundred_databases(
             lambda count: count == [str(2 * len(NAMES))],
             within=MADE_S,
         )
-        # Autovacuum analyzes the new catalogs once, and their WAL is archived.
+        # Let autovacuum analyze the new catalogs, and let the resulting WAL be archived.
         time.sleep(1.5 * MINUTE_S)
         yield
     finally:
         kubectl(*APPLY[settings.preset], f"--filename={before}")
         wait_healthy(target)
         leader = primary(target).name
-        # Each takes a checkpoint: all of them would be too long for one call.
+        # Drop in batches: each DROP DATABASE forces a checkpoint, and a single call would time out.
         for first in range(10):
             psql(
                 kubectl,
@@ -87,10 +87,10 @@ def _hundred_databases(
         forget(target, kubectl, before, more)
 
 
-def test_an_idle_platform_stays_within_its_share_of_a_core(kubectl: Kubectl, measured: Measured) -> None:
+def test_an_idle_platform_stays_below_the_cpu_limit(kubectl: Kubectl, measured: Measured) -> None:
     check(cores(kubectl), measured)
 
 
 @pytest.mark.usefixtures("_hundred_databases")
-def test_a_hundred_databases_add_little(kubectl: Kubectl, measured: Measured) -> None:
+def test_a_hundred_idle_databases_stay_below_the_cpu_limit(kubectl: Kubectl, measured: Measured) -> None:
     check(cores(kubectl), measured)

@@ -1,4 +1,4 @@
-"""Java's driver, an old one that is particular about logins and a new one, on all addresses of the pools."""
+"""An older and a newer JDBC driver work on the read-write, read-only and PgBouncer ports."""
 
 import os
 import shutil
@@ -15,7 +15,7 @@ from e2e.support.kubectl import Kubectl
 
 PROGRAM = Path(__file__).parent / "jdbc" / "Sessions.java"
 PARTICULAR, NEW = "42.7.3", "42.7.7"
-"""The older one wants at least 4096 iterations of SCRAM."""
+"""The older version rejects SCRAM with fewer than 4096 iterations."""
 DOWNLOAD_S, RUN_S = 600, 60
 TOOLS = ("java", "mvn")
 
@@ -27,7 +27,7 @@ pytestmark = [
 
 @pytest.fixture(scope="module")
 def reading(target: KindTarget, kubectl: Kubectl) -> Iterator[int]:
-    """A door to the Service for reading: its own port and selector, on every node's address."""
+    """Expose the read-only Service as a NodePort, and yield the port."""
     name, labels = "chaos-pgpool-ro", ",".join(f"{key}={value}" for key, value in LABELS.items())
     where = ("--target-port=read", f"--name={name}", "--type=NodePort", f"--labels={labels}")
     kubectl("expose", "service", "pgpool-ro", *where)
@@ -36,7 +36,7 @@ def reading(target: KindTarget, kubectl: Kubectl) -> Iterator[int]:
 
 
 def driver(version: str) -> Path:
-    """The driver from Maven Central, where Maven keeps what it has fetched."""
+    """Download the driver with Maven, which caches it, and return the jar's path."""
     jar = f"org.postgresql:postgresql:{version}"
     copy = ["mvn", "--quiet", "--batch-mode", "dependency:copy", f"-Dartifact={jar}"]
     subprocess.run([*copy, f"-DoutputDirectory={BUILD / 'jdbc'}"], check=True, timeout=DOWNLOAD_S)

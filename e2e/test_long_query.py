@@ -1,4 +1,4 @@
-"""Long queries on standbys: VACUUM leaves them alone, and no election waits for one."""
+"""Long queries on standbys are not cancelled by VACUUM, and do not delay a failover."""
 
 import time
 from collections.abc import Iterator
@@ -22,10 +22,10 @@ SECONDS = 60
 THERE = f"SELECT to_regclass('{TABLE}') IS NOT NULL"
 READ = f"SELECT count(*), pg_sleep({SECONDS}) FROM {TABLE}"
 READING = f"SELECT count(*) FROM pg_stat_activity WHERE query = '{READ}' AND wait_event = 'PgSleep'"
-# The lock of TRUNCATE cannot be replayed beside the query, and all that comes after it waits for it.
+# TRUNCATE's lock conflicts with the query, which blocks the replay of this and all later WAL.
 BURST = f"TRUNCATE {TABLE}; INSERT INTO {TABLE} SELECT generate_series(1, 300000)"
 NOTICED_S = 3
-"""The standby's agent looks once a second for transactions that last."""
+"""Time for the standby's agent to detect a long transaction. It checks once per second."""
 ROWS = 50000
 PATIENT = "ALTER SYSTEM SET max_standby_streaming_delay = -1"
 USUAL = "ALTER SYSTEM RESET max_standby_streaming_delay"
@@ -47,8 +47,8 @@ def table(target: KindTarget) -> Iterator[str]:
     write(f"DROP TABLE {TABLE}")
 
 
-def test_vacuum_leaves_a_table_to_who_reads_it_on_a_standby(target: KindTarget, table: str) -> None:
-    """A dump; the standby does not fall behind for it."""
+def test_vacuum_keeps_rows_that_a_standby_transaction_needs(target: KindTarget, table: str) -> None:
+    """Imitates pg_dump on a standby. Replay must continue while the transaction is open."""
     old, clients = primary(target), target.access.clients
     leader = clients.of(old.name)
     standby = next(clients.of(member) for member in clients.members if member != old.name)
@@ -85,7 +85,7 @@ def test_vacuum_leaves_a_table_to_who_reads_it_on_a_standby(target: KindTarget, 
 
 @pytest.fixture
 def patient(target: KindTarget, kubectl: Kubectl) -> Iterator[None]:
-    """Standbys on which somebody lets queries hold up the replay for as long as they take."""
+    """Let queries on the standbys block replay indefinitely."""
     for member in target.facts().members:
         psql(kubectl, member, PATIENT, RELOAD)
     yield
@@ -94,9 +94,7 @@ def patient(target: KindTarget, kubectl: Kubectl) -> Iterator[None]:
 
 
 @pytest.mark.usefixtures("patient")
-def test_a_long_query_does_not_hold_a_promotion_up(
-    target: KindTarget, recorded: Recorded, table: str
-) -> None:
+def test_a_long_query_does_not_delay_a_promotion(target: KindTarget, recorded: Recorded, table: str) -> None:
     old, clients = primary(target), target.access.clients
     standbys = [clients.of(member) for member in clients.members if member != old.name]
 
@@ -116,5 +114,5 @@ def test_a_long_query_does_not_hold_a_promotion_up(
         live.wait_steady(DEADLINES.promoted)
         assert live.wait_healthy() == []
 
-    # Ended as the replay waited for them: a query that ended by itself would not have been in the way.
+    # The queries must have been terminated. A query that finished normally would not have blocked replay.
     assert [isinstance(each.exception(), psycopg2.Error) for each in long] == [True] * len(standbys)

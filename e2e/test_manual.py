@@ -1,5 +1,7 @@
-"""Somebody new follows the manual: from README to an application on its own database, a changed password, a restore
-and the removal. All that they know stands on the pages, and after each apply another one would change nothing."""
+"""Follows the manual as a new user: install, add a database, change its password, restore a backup, uninstall.
+
+The test uses only what the pages say. After each apply, it checks that another apply would change nothing.
+"""
 
 from __future__ import annotations
 
@@ -36,26 +38,26 @@ OWN = "A database of your own"
 BESIDE, PLACE = "Restore beside the cluster", "Restore in place"
 APPLY = "kubectl apply --server-side -f dist"
 HERE = "newcomer"
-"""The namespace; that of the pages has the platform of `make up`."""
+"""The test's namespace. The manual's namespace is already used by `make up`."""
 MOMENT = "2026-12-20 14:02:59 UTC"
-"""What the page restores."""
+"""The recovery target in the manual's example."""
 DATABASE = {"ConfigMap/create-secret", "ConfigMap/ha", "Job/create-secret"}
 DATABASE |= {f"Role/{name}" for name in ("create-secret", "pgpool", "postgres")}
 BACKUP = {"ConfigMap/create-secret", "ConfigMap/ha", "Job/create-secret", "Role/create-secret"}
 BACKUP |= {"CronJob/restore-test", "Deployment/pgpool", "Service/backup"}
 BACKUP |= {"StatefulSet/backup", "StatefulSet/postgres"}
-"""What a database, and backups, change in the cluster."""
+"""The objects that change when a database is added (DATABASE) and when backups are enabled (BACKUP)."""
 MADE_S = 90
-"""A Job makes the Secret; then agents and pools look every few seconds."""
+"""Timeout for a new database: a Job creates the Secret, which agents and poolers poll every few seconds."""
 FOLLOWED_S = 180
-"""A changed password: 90 s for the kubelets, and a minute for clients to learn it."""
+"""Timeout for a password change: 90 s for the kubelets, and 60 s for clients to reload it."""
 BACKED_UP_S = 420
-"""The first backup; a store that was not there yet is asked again after a minute."""
+"""Timeout for the first backup. If the backup repository is not up yet, the agent retries after a minute."""
 GUARDS = "validatingadmissionpolicy,validatingadmissionpolicybinding"
 
 
 def differences(settings: Settings) -> dict[str, str]:
-    """Return what the pages say and what is typed here instead, because it differs from machine to machine."""
+    """Return the replacements for the machine-specific parts of the manual's commands."""
     images = {"registry": "kube-flask", "tag": builder.loaded_tags(settings)}
     return {
         "ADDRESS-OF-THIS-REPOSITORY": str(ROOT),
@@ -75,15 +77,15 @@ def differences(settings: Settings) -> dict[str, str]:
 
 @pytest.fixture
 def somebody(settings: Settings, kubectl: Kubectl, tmp_path: Path) -> Iterator[Newcomer]:
-    """A home with kubectl and the way to the cluster, a folder with nothing but another namespace in it."""
+    """Set up a new user: a home with only kubectl and a kubeconfig, and a working folder with a minimal `my.yaml`."""
     home, folder = tmp_path / "home", tmp_path / "shop"
     for path in (home / "bin", home / ".kube", folder):
         path.mkdir(parents=True)
     shutil.copy(settings.kubeconfig, home / ".kube" / "config")
     (home / "bin" / "kubectl").symlink_to(settings.kubectl[0])
-    # Beside the platform that stands there two cores have no room for more.
+    # Use the smallest preset: two cores cannot run more beside the existing platform.
     (folder / MY).write_text(f"preset: single-node\nnamespace: {HERE}\ntodo: {{enabled: false}}\n")
-    # How this machine reaches the package index is no knowledge of ours.
+    # Pass on this machine's settings for reaching the package index.
     network = {name: value for name, value in os.environ.items() if name.startswith(("PIP_", "SSL_"))}
     path = f"{home / 'bin'}{os.pathsep}{os.environ['PATH']}"
     before = kubectl("get", f"namespace,{GUARDS}", "--output=name")
@@ -98,13 +100,13 @@ def somebody(settings: Settings, kubectl: Kubectl, tmp_path: Path) -> Iterator[N
 
 @dataclass(frozen=True)
 class Application:
-    """The container of docs/how-to/connect.md with the variables of its Secret, in a namespace of its own."""
+    """The example container of docs/how-to/connect.md, configured from its Secret, in a separate namespace."""
 
     somebody: Newcomer
     image: str
 
     def start(self) -> None:
-        """Copy the Secret, and start the pod anew: a running one keeps its variables."""
+        """Copy the Secret and recreate the pod, because a running pod does not see changed variables."""
         shown = [block.text for block in sections(ROOT / CONNECT)[OWN] if "envFrom" in block.text]
         container = yaml.safe_load(shown[0])["containers"][0]
         container |= {"image": self.image, "command": ["sleep", "infinity"]}
@@ -121,33 +123,34 @@ class Application:
         )
 
     def ask(self, *statements: str) -> str:
-        """Return how statements are typed in the pod, by the example for psql."""
+        """Return the command that runs these statements in the pod, using the manual's psql example."""
         words = " ".join(f"-c {shlex.quote(statement)}" for statement in statements)
         return f"kubectl -n web exec shop -- {the(CONNECT, 'psql', 'psql')} -qAt {words}"
 
     def orders(self) -> list[str]:
-        """Return what it has stored."""
+        """Return the items in the `orders` table."""
         [said] = self.somebody.run([self.ask("SELECT item FROM orders")]).values()
         return said.splitlines()
 
 
 def the(page: str, heading: str, words: str) -> str:
-    """Return the one command of a section that has these words."""
+    """Return the only command in a section that contains `words`."""
     blocks = (block.text for block in sections(ROOT / page)[heading] if block.language == "sh")
     [found] = [command for text in blocks for command in commands(text) if words in command]
     return found
 
 
 def install(somebody: Newcomer) -> None:
-    """Get the program, and not the cluster that comes next on the page."""
+    """Run the README's commands up to `make install`, but not those that create a cluster."""
     [first, *_], last = sections(ROOT / README)["Try it"], "make install"
     somebody.run([f"set -e; cd ~\n{first.text[: first.text.index(last)]}{last}"])
 
 
 def restore(somebody: Newcomer, shop: Application) -> None:
-    """A table is dropped, and the whole cluster taken back to the moment before.
+    """Drop a table, and undo that with point-in-time recovery.
 
-    In place: two cores do not carry a third platform. test_restore.py restores beside the cluster.
+    The restore is in place, because two cores cannot run a third platform. test_restore.py covers restoring to a second
+    cluster.
     """
     somebody.until(the(BACKUPS, BESIDE, "ha backups"), "any moment", within=BACKED_UP_S)
     moment, _ = somebody.run([shop.ask(CLOCK), shop.ask("DROP TABLE orders")]).values()
@@ -169,7 +172,7 @@ def test_from_the_readme_to_the_removal(somebody: Newcomer, settings: Settings, 
     somebody.follow(README, "Use it")
     reached("running")
 
-    # Until the Secret is there psql gets no address, and logs in as the pod's own role.
+    # Check the user name: until the Secret exists, psql gets no URL and logs in with the pod's default role.
     look = the(CONNECT, OWN, "exec -it") + " -c \"SELECT 'as ' || current_user\""
     somebody.run(["kubectl create namespace web"])
     somebody.follow(

@@ -1,6 +1,6 @@
-"""5,000 clients stay open at pgpool:6432 while 50 work: what that costs, beside a direct connection and pgpool:5432.
+"""Keeps 5,000 connections open on PgBouncer while 50 clients write, and compares direct, pgpool and PgBouncer access.
 
-Without TLS, as all clients of this suite. The figures are recorded and not judged: they are those of the machine.
+Like all clients of this suite, they use no TLS. Latency and CPU time depend on the machine, so they are only recorded.
 """
 
 import os
@@ -25,11 +25,11 @@ from e2e.support.writers import Writers, p95
 
 CLIENTS, WORKING = 5000, 50
 EVERY_S, SECONDS = 0.5, 20
-"""100 transactions a second on each way: two cores carry them, so that no queue for a core is measured."""
+"""50 clients then run 100 transactions per second. Two cores sustain that, so CPU contention does not skew results."""
 AT_ONCE = 4
 SPARE_FILES = 1000
 KB_A_CLIENT = 31
-"""What the pools' memory is reckoned with, for a client with TLS."""
+"""The memory per TLS client that the poolers' sizing assumes."""
 PROCESSES = "cat /proc/[0-9]*/stat 2>/dev/null; true"
 
 pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
@@ -37,7 +37,7 @@ pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
 
 @pytest.fixture
 def held() -> Iterator[ExitStack]:
-    """Room for the clients, and what closes them."""
+    """Raise the open file limit, and yield an ExitStack that closes the connections."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     if hard < CLIENTS + SPARE_FILES:
         pytest.skip(f"needs {CLIENTS + SPARE_FILES} open files, and `ulimit -Hn` is {hard}")
@@ -48,12 +48,12 @@ def held() -> Iterator[ExitStack]:
 
 
 def pgbouncer(kubectl: Kubectl, pods: Sequence[str]) -> tuple[float, int]:
-    """Return the processor seconds that PgBouncer has used in these pods together, and its resident KB."""
+    """Return PgBouncer's CPU seconds and resident memory in KB, summed over these pods."""
     ticks = pages = 0
     for pod in pods:
         said = kubectl("exec", pod, "--container=pgpool", "--", "sh", "-c", PROCESSES)
         [fields] = [line.rpartition(")")[2].split() for line in said.splitlines() if " (pgbouncer) " in line]
-        # Behind the name: its time in the program and in the kernel, and its resident pages.
+        # These fields of /proc/PID/stat are user time, system time and resident pages.
         ticks += int(fields[11]) + int(fields[12])
         pages += int(fields[21])
     return ticks / TICKS_PER_S, pages * os.sysconf("SC_PAGE_SIZE") // 1024
@@ -66,9 +66,9 @@ def is_served(session: connection) -> bool:
 
 
 def worked(target: KindTarget, kubectl: Kubectl, doors: Sequence[Endpoint]) -> dict[str, float]:
-    """Have the few write at these doors; return what a transaction has cost.
+    """Run the writers against these endpoints, and return latency and CPU time per transaction.
 
-    What the pools use without any work is a part of it: the direct way shows how much that is.
+    The CPU time includes the poolers' idle usage. The run with direct connections shows how large that is.
     """
     pods = list(each_pooled(target))
     with Writers(target) as writers:
@@ -80,7 +80,7 @@ def worked(target: KindTarget, kubectl: Kubectl, doors: Sequence[Endpoint]) -> d
         after = pgbouncer(kubectl, pods)[0], processor_s(kubectl, *pods)
         assert writers.failed() == []
         assert writers.lost() == set()
-    # As long as from one look at a pod to the next.
+    # Count transactions over an interval as long as that between the two CPU readings of a pod.
     waits = [one.waited for one in writers.attempts(since=began) if one.ended < began + looked_s + SECONDS]
     return {
         "transactions": len(waits),
@@ -91,7 +91,7 @@ def worked(target: KindTarget, kubectl: Kubectl, doors: Sequence[Endpoint]) -> d
     }
 
 
-def test_thousands_stay_open_while_fifty_work(
+def test_5000_connections_stay_open_while_50_clients_write(
     target: KindTarget, kubectl: Kubectl, held: ExitStack, measured: Measured
 ) -> None:
     pooled = each_pooled(target)

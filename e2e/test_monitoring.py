@@ -1,6 +1,6 @@
-"""Prometheus with the configuration and the rules of docs/how-to/monitoring.md sees every pod, and alerts when it should.
+"""Prometheus, configured as in docs/how-to/monitoring.md, scrapes every pod and fires the right alerts.
 
-It also answers every query of the dashboard, for which the exporters run while these tests do.
+The tests also run every dashboard query, so the PostgreSQL exporters are enabled for this module.
 """
 
 from __future__ import annotations
@@ -43,22 +43,22 @@ MONITOR, SCRAPE = (yaml.safe_load(block.text) for block in PAGE["Collect"])
 [RULES] = (yaml.safe_load(block.text)["spec"] for block in PAGE["Alerts"])
 NAME, EXPORTER = "prometheus", "exporter"
 SELDOM = {"__scrape_interval__": "5s", "__scrape_timeout__": "5s"}
-"""For the exporters, which log in at each scrape."""
+"""A longer scrape interval for the exporters, which log in to PostgreSQL on each scrape."""
 PORT = 9090
 ETC, READ_TOKEN = "/tmp/etc", "read-token"
 ONE_SHOT = ("backup", "certificates", "create-secret", "migrate", "restore-test")
 """Pods without metrics."""
 PROVEN = "kube_flask_restore_proven_age_seconds"
-"""Told from the first weekly test on."""
+"""This metric exists only after the first weekly restore test."""
 DASHBOARD = json.loads((ROOT / "monitoring" / "dashboard.json").read_text())
 PANELS = {panel["title"]: panel["targets"] for panel in DASHBOARD["panels"] if panel["type"] != "row"}
 MAY_BE_EMPTY = {
-    "Last failover": "only a primary that won one, and has not restarted since, tells it",
+    "Last failover": "exported only by a primary that won a failover and has not restarted since",
     "Last backup": "a new cluster may have none yet",
-    "Restore proven": "told from the first weekly test on",
+    "Restore proven": "exported only after the first weekly restore test",
 }
 WINDOW_S = 30
-"""Of a rate, and of a graph."""
+"""The time window of rate() and of range queries."""
 SOON_S, COPY_S, DOWNLOAD_S = 60, 120, 300
 LOOK = """
 import sys, urllib.request
@@ -68,17 +68,17 @@ print(urllib.request.urlopen(sys.argv[1], timeout=5).read().decode())
 
 @dataclass(frozen=True)
 class Prometheus:
-    """One that runs in a pod."""
+    """A client for the Prometheus server in the test pod."""
 
     kubectl: Kubectl
 
     def ask(self, path: str) -> Any:
-        """Return what its API answers. Raises Refused while there is none."""
+        """Return the data of an HTTP API call. Raises Refused while Prometheus is not up."""
         url = f"http://127.0.0.1:{PORT}/api/v1/{path}"
         return json.loads(self.kubectl("exec", NAME, "--", "python3", "-c", LOOK, url))["data"]
 
     def result(self, query: dict[str, Any], namespace: str, since: float) -> list[Any]:
-        """Ask a panel's query as Grafana does. Raises Refused."""
+        """Run a panel's query as Grafana would. Raises Refused."""
         text = query["expr"].replace("$namespace", namespace).replace("$__rate_interval", f"{WINDOW_S}s")
         span = {"start": since, "end": time.time(), "step": 2} if query["range"] else {}
         found = self.ask(f"{'query_range' if span else 'query'}?{urlencode({'query': text, **span})}")
@@ -93,17 +93,17 @@ class Prometheus:
         ]
 
     def pods(self, query: str) -> list[str]:
-        """Those of which the query says something now."""
+        """Return the `pod` labels in the result of an instant query."""
         return sorted(one["metric"]["pod"] for one in self.ask(f"query?query={quote(query)}")["result"])
 
     def rang(self) -> set[str]:
-        """The alerts of the last minute."""
+        """Return the names of the alerts that were active in the last minute."""
         query = quote("count by (alertname) (max_over_time(ALERTS[1m]))")
         return {one["metric"]["alertname"] for one in self.ask(f"query?query={query}")["result"]}
 
 
 def program() -> Path:
-    """Debian's prometheus, unpacked and not installed, with which it would run as a service here."""
+    """Return Debian's prometheus binary. It is only unpacked, because installing it would start a service."""
     found = BUILD / NAME / "usr" / "bin" / NAME
     if not found.exists():
         found.parents[2].mkdir(parents=True, exist_ok=True)
@@ -115,7 +115,7 @@ def program() -> Path:
 
 
 def discovered(pods: list[Any]) -> list[dict[str, Any]]:
-    """What `kubernetes_sd_configs` finds: each port of each pod. Debian's build has no such thing."""
+    """Imitate `kubernetes_sd_configs`, which Debian's build lacks: return one target per port of each pod."""
     return [
         {
             "targets": [f"{pod['status']['podIP']}:{port['containerPort']}"],
@@ -134,7 +134,7 @@ def discovered(pods: list[Any]) -> list[dict[str, Any]]:
 
 
 def configuration(token: str, authorities: str, found: list[dict[str, Any]]) -> dict[str, str]:
-    """The files of the page, in a hurry: it looks every second, and no alert waits. found: as `discovered` says."""
+    """Return the manual's Prometheus files, with 1 s intervals, no alert delays and `found` as static targets."""
     groups = [
         {**group, "rules": [{**rule, "for": "0s"} for rule in group["rules"]]} for group in RULES["groups"]
     ]
@@ -155,7 +155,7 @@ def configuration(token: str, authorities: str, found: list[dict[str, Any]]) -> 
 
 @pytest.fixture(scope="module")
 def exporters(target: KindTarget, kubectl: Kubectl, settings: Settings) -> Iterator[list[str]]:
-    """Their pods, applied over what runs; at the end the platform is as before."""
+    """Enable the exporters and yield their pod names. Restore the original manifests afterwards."""
     folder, before = BUILD / EXPORTER, manifests.folder(settings)
     wanted = replace(settings, synth=(*settings.synth, "--set", "monitoring.exporter=true"))
     more = written(wanted, Shell(folder / "log"), folder)
@@ -168,7 +168,7 @@ def exporters(target: KindTarget, kubectl: Kubectl, settings: Settings) -> Itera
             bool,
             within=3 * SOON_S,
         )
-        assert {pod.uid for pod in target.access.kube.pods("postgres")} == servers, "none restarts for it"
+        assert {pod.uid for pod in target.access.kube.pods("postgres")} == servers, "an instance restarted"
         yield names
     finally:
         kubectl(*APPLY[settings.preset], f"--filename={before}")
@@ -184,7 +184,7 @@ def exporters(target: KindTarget, kubectl: Kubectl, settings: Settings) -> Itera
 def prometheus(
     target: KindTarget, kubectl: Kubectl, settings: Settings, exporters: list[str]
 ) -> Iterator[Prometheus]:
-    """In a pod, as the others can only be reached from there."""
+    """Run Prometheus in a pod, because pod addresses are not reachable from outside the cluster."""
     [image, *_] = target.access.kube.images("statefulset", "postgres")
     inside = [*settings.kubectl, f"--namespace={settings.namespace}", "exec", "--stdin", NAME, "--"]
     try:
@@ -208,7 +208,7 @@ def prometheus(
         kubectl("delete", "pod", NAME, "--ignore-not-found", "--grace-period=1")
 
 
-def test_it_finds_every_pod_that_has_metrics(prometheus: Prometheus, kubectl: Kubectl) -> None:
+def test_prometheus_scrapes_every_pod_that_has_metrics(prometheus: Prometheus, kubectl: Kubectl) -> None:
     names = {pod["metadata"]["name"] for pod in kubectl.get("pods")} - {NAME}
     wanted = {name for name in names if not name.startswith(ONE_SHOT)}
 
@@ -219,7 +219,7 @@ def test_it_finds_every_pod_that_has_metrics(prometheus: Prometheus, kubectl: Ku
     assert eventually(well, lambda found: found == wanted, within=SOON_S)
 
 
-def test_each_exporter_reads_its_own_server(prometheus: Prometheus, exporters: list[str]) -> None:
+def test_each_exporter_scrapes_its_own_instance(prometheus: Prometheus, exporters: list[str]) -> None:
     well = "pg_up == 1 and on (pod) pg_exporter_last_scrape_error == 0"
     eventually(lambda: prometheus.pods(well), lambda found: found == exporters, within=2 * SOON_S)
     leading = "pg_replication_is_replica == 0"
@@ -231,17 +231,17 @@ def test_a_pod_monitor_names_the_same_ports() -> None:
     assert "|".join(sorted(ports)) == SCRAPE[0]["relabel_configs"][0]["regex"]
 
 
-def test_rules_name_metrics_that_there_are(prometheus: Prometheus) -> None:
+def test_alert_rules_use_only_existing_metrics(prometheus: Prometheus) -> None:
     rules = [rule for group in prometheus.ask("rules")["groups"] for rule in group["rules"]]
     assert len(rules) == sum(len(group["rules"]) for group in RULES["groups"])
     named = {name for rule in rules for name in re.findall(r"kube_flask_\w+", rule["query"])}
-    # Also of those without a value now.
+    # The metadata also lists metrics that currently have no samples.
     told = {one["metric"] for one in prometheus.ask("targets/metadata")}
     assert named - told <= {PROVEN}
 
 
 @pytest.mark.parametrize("title", PANELS)
-def test_a_panel_has_something_to_show(
+def test_each_dashboard_panel_has_data(
     title: str, prometheus: Prometheus, target: KindTarget, settings: Settings
 ) -> None:
     todo = target.access.clients.addresses.todo
@@ -254,8 +254,8 @@ def test_a_panel_has_something_to_show(
     drawn = eventually(look, lambda found: title in MAY_BE_EMPTY or all(found.values()), within=SOON_S)
     for legend, series in drawn.items():
         names = [tuple(one.get(label) for label in re.findall(r"{{(\w+)}}", legend)) for one in series]
-        assert all(map(all, names)), f"{legend} names a label that is not there: {series}"
-        assert len(set(names)) == len(names), f"{legend} is the name of several: {series}"
+        assert all(map(all, names)), f"{legend} uses a missing label: {series}"
+        assert len(set(names)) == len(names), f"{legend} is the same for several series: {series}"
 
 
 def test_the_dashboard_offers_the_namespace(prometheus: Prometheus, settings: Settings) -> None:
@@ -268,7 +268,7 @@ def test_the_dashboard_offers_the_namespace(prometheus: Prometheus, settings: Se
 def test_the_dashboard_shows_a_failover_under_writers(
     prometheus: Prometheus, target: KindTarget, settings: Settings
 ) -> None:
-    """Also draws build/dashboard.png, which the manual has."""
+    """Also draws build/dashboard.png, the picture used in the manual."""
     todo, old = target.access.clients.addresses.todo, primary(target)
 
     def work(writers: Writers) -> None:
@@ -296,15 +296,15 @@ def test_a_changed_password_reaches_the_exporters(
 ) -> None:
     change = {"stringData": {"password": f"an/other@{time.time()}"}}
     kubectl("patch", "secret", f"db-{EXPORTER}", f"--patch={json.dumps(change)}")
-    # The kubelet takes up to 90 s to renew the file. Only a new session tells whether the server is a replica.
+    # The kubelet takes up to 90 s to update the file. pg_replication_is_replica is exported only after a new login.
     anew = f"pg_replication_is_replica and on (pod) process_start_time_seconds > {time.time() - 2}"
     eventually(lambda: prometheus.pods(anew), lambda found: found == exporters, within=4 * SOON_S)
 
 
-def test_it_rings_when_no_standby_confirms_and_not_before(
+def test_an_alert_fires_only_when_no_standby_acknowledges_writes(
     prometheus: Prometheus, target: KindTarget, kubectl: Kubectl
 ) -> None:
-    # A cluster of an hour may have no backup yet.
+    # A new cluster may have no backup yet.
     eventually(prometheus.rang, lambda rang: rang <= {"NoBackup"}, within=2 * SOON_S)
     standbys = set(target.facts().members) - {primary(target).name}
     kubectl("delete", "pod", *standbys, "--grace-period=0", "--force")

@@ -1,4 +1,4 @@
-"""Under a network that enforces them, the policies refuse whom they should, and the platform keeps its promises."""
+"""With NetworkPolicies enforced, only the permitted clients can connect, and failover still works."""
 
 import json
 from collections.abc import Callable, Iterator, Mapping
@@ -39,7 +39,7 @@ VISITORS: dict[str, tuple[str, dict[str, str]]] = {
     "copy": ("network-copies", JOB),
     "foreigner": ("network-elsewhere", CLIENT | JOB),
 }
-"""Pods of the test, each with its namespace (empty: the platform's) and its labels."""
+"""The probe pods, each with its namespace (empty for the platform's) and its labels."""
 
 DATABASE = {"postgres:5432", "pgpool:5432", "pgpool:5433", "pgpool:6432"}
 AGENTS = {"postgres:8008", "pgpool:8008"}
@@ -57,7 +57,7 @@ STRICT: dict[str, set[str]] = {
     "pgpool": DATABASE | AGENTS,
     "todo": DATABASE - {"postgres:5432"} | AGENTS,
 }
-"""Who reaches what with `network.policies: all`."""
+"""The ports that each pod may reach with `network.policies: all`."""
 KNOCK = """
 import json, socket, sys
 from concurrent.futures import ThreadPoolExecutor
@@ -81,7 +81,7 @@ Pod = dict[str, Any]
 
 @pytest.fixture
 def apply(settings: Settings, kubectl: Kubectl, tmp_path: Path) -> Iterator[Apply]:
-    """Applies the policies of these settings and nothing else; at the end those without any."""
+    """Yield a function that applies only the NetworkPolicies for given settings. Restore the defaults afterwards."""
 
     def applied(*sets: str) -> None:
         aside = replace(settings, cache=tmp_path / ("set" if sets else "usual"))
@@ -114,12 +114,12 @@ def phases(kubectl: Kubectl) -> set[str]:
 
 
 def kubectl_everywhere(kubectl: Kubectl, *args: str) -> None:
-    """With a namespace on its command line kubectl refuses objects of another."""
+    """Run kubectl without the default namespace, which would make it reject objects in other namespaces."""
     kubectl(*args, "--namespace=")
 
 
 def visitors(home: str, ours: Mapping[str, Any]) -> dict[str, Any]:
-    """Return their namespaces and pods; these listen, so that a connection which is dropped would have been taken."""
+    """Return the probe pods and their namespaces. The pods listen, so a timeout can only be caused by a policy."""
     container = {key: ours[key] for key in ("image", "imagePullPolicy", "securityContext")}
     container |= {"name": "visitor", "command": ["python3", "-m", "http.server", "--directory=/mnt", "8000"]}
     spec = {
@@ -144,7 +144,7 @@ def visitors(home: str, ours: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def ends(kubectl: Kubectl, server: str) -> tuple[dict[str, Pod], dict[str, Pod]]:
-    """Return the pods that call and those that are called; where there are two of a kind, not the same one."""
+    """Return the source and the destination pods. They differ for workloads with more than one pod."""
     callers = {pod["metadata"]["name"]: pod for pod in kubectl.get("pods", "--all-namespaces", MARKED)}
     called = {"job": callers["job"]}
     for kind in ("postgres", "pgpool", "todo", "backup"):
@@ -155,7 +155,7 @@ def ends(kubectl: Kubectl, server: str) -> tuple[dict[str, Pod], dict[str, Pod]]
 
 
 def surprises(kubectl: Kubectl, server: str, reaches: Mapping[str, set[str]]) -> list[str]:
-    """Have everybody try every port; return what is not open though it is named, or not dropped though it is not."""
+    """Probe every port from every source pod, and return the results that contradict `reaches`."""
     callers, called = ends(kubectl, server)
 
     def of(who: str) -> list[str]:
@@ -176,12 +176,12 @@ def surprises(kubectl: Kubectl, server: str, reaches: Mapping[str, set[str]]) ->
 
 
 def holds(kubectl: Kubectl, server: str, reaches: Mapping[str, set[str]]) -> None:
-    """Wait until these ports are reached and no others. Raises AssertionError."""
+    """Wait until exactly the ports in `reaches` are reachable. Raises AssertionError."""
     eventually(partial(surprises, kubectl, server, reaches), lambda seen: not seen, within=SETTLED_S)
 
 
 def strict(entrance: str) -> list[str]:
-    """Return the settings; the instrument's clients come by node ports, and so with the address of that node."""
+    """Return the strictest settings. The test clients use NodePorts, so they have the node's address `entrance`."""
     return [
         "network.policies=all",
         f"network.clients=network-clients,{entrance}/32",
@@ -192,7 +192,7 @@ def strict(entrance: str) -> list[str]:
 
 
 @pytest.mark.usefixtures("_visitors")
-def test_only_who_is_named_gets_in_and_a_failover_is_as_ever(
+def test_only_permitted_clients_connect_and_failover_still_works(
     target: KindTarget,
     settings: Settings,
     kubectl: Kubectl,
@@ -205,7 +205,7 @@ def test_only_who_is_named_gets_in_and_a_failover_is_as_ever(
     apply()
     see(dict.fromkeys(STRICT, PORTS))
     with enforced(settings, kubectl, target.access.control):
-        # The first refusal, of the Job's port; and the default shuts nobody out of any other.
+        # The default policies block only the Job's port.
         see(dict.fromkeys(STRICT, SERVED))
 
         apply(*strict(target.access.clients.addresses.pool.host))
@@ -217,7 +217,7 @@ def test_only_who_is_named_gets_in_and_a_failover_is_as_ever(
             live.wait_steady(DEADLINES.promoted)
             assert live.wait_healthy() == []
         all_served(live, measured)
-        # That server is a new pod now.
+        # Check again, because the old primary's pod was replaced.
         see(STRICT)
 
         apply()

@@ -1,4 +1,4 @@
-"""The primary and a standby are lost: the one left leads only at a person's word, and either heals the cluster."""
+"""The primary and a standby fail. The last instance stays a standby until either returns or `ha unlock` is run."""
 
 from concurrent.futures import ThreadPoolExecutor
 
@@ -11,13 +11,15 @@ from e2e.support.kubectl import Kubectl, Refused
 from e2e.support.platform import nobody_leads, primaries, primary
 
 ALONE_S = 30
-"""Far beyond the slowest failover there is with a majority."""
+"""Much longer than the slowest failover with a majority."""
 
 pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
 
 
 @pytest.mark.parametrize("returns", ["the primary", "the standby"])
-def test_two_of_three_are_lost(target: KindTarget, recorded: Recorded, returns: str) -> None:
+def test_no_primary_is_elected_until_a_majority_returns(
+    target: KindTarget, recorded: Recorded, returns: str
+) -> None:
     old = primary(target).name
     standby = next(member for member in target.facts().members if member != old)
 
@@ -33,7 +35,9 @@ def test_two_of_three_are_lost(target: KindTarget, recorded: Recorded, returns: 
         assert live.wait_healthy() == []
 
 
-def test_an_operator_lets_the_last_one_lead(target: KindTarget, recorded: Recorded, kubectl: Kubectl) -> None:
+def test_ha_unlock_promotes_the_last_instance(
+    target: KindTarget, recorded: Recorded, kubectl: Kubectl
+) -> None:
     old = primary(target).name
     standby, left = (member for member in target.facts().members if member != old)
     unlock = ("exec", left, "--container=postgres", "--", "ha", "unlock")
@@ -42,7 +46,7 @@ def test_an_operator_lets_the_last_one_lead(target: KindTarget, recorded: Record
         with pytest.raises(Refused, match="so there is nothing to unlock"):
             kubectl(*unlock, "--yes")
         lost = [live.inject("node-killed", standby)]
-        # From here on whatever is acknowledged is on the one that will be left.
+        # From now on, every acknowledged write is also on the instance that will survive.
         live.wait_steady(DEADLINES.served)
         lost.append(live.inject("node-killed", old))
         nobody_leads(target, ALONE_S / 2)

@@ -1,4 +1,4 @@
-"""Whoever asks for nothing special sees through pgpool what a single PostgreSQL would show."""
+"""To a client with default settings, pgpool behaves like a single PostgreSQL server."""
 
 import base64
 import json
@@ -20,7 +20,7 @@ from e2e.support.platform import CONNECT_S, each_pgpool, log_in, primary, psql
 from ha.databases.scram import challenge
 
 NAME = "orders"
-"""Of an application that has not heard of pgpool."""
+"""The application_name of a client that is unaware of pgpool."""
 TABLE = "ordinary_clients"
 CALLS = 30
 RESTORES = 6
@@ -28,16 +28,16 @@ ROWS = 50
 READS = 40
 ALTERED_MB = range(5, 25)
 KEPT = 3
-"""Logins through each pool before, whose sessions with the server it keeps."""
+"""The number of earlier logins per pooler, which leave cached backend connections behind."""
 LEAST_ITERATIONS = 4096
-"""What RFC 7677 asks of servers, and Java's drivers before 42.7.4 demand."""
+"""The SCRAM iteration count that RFC 7677 recommends and JDBC drivers before 42.7.4 require."""
 CANCEL_AFTER_S = 0.5
 CANCELS = 12
-"""Each by a connection of its own, which the Service leads to either pool: half of them to another than the session."""
+"""Each cancel request is a new connection to the Service, so about half reach the pooler without the session."""
 APART_S = 0.2
-"""Between two pieces of a message, so that pgpool reads them one after the other."""
+"""Delay between two fragments of a message, so that pgpool reads them separately."""
 HEADER = 5
-"""Bytes: a message's letter and its length."""
+"""The size of a message header in bytes: type and length."""
 READY = b"Z\0\0\0\5I"
 BESIDE = """
 import json, time
@@ -90,20 +90,20 @@ print(json.dumps(found))
 def connected(
     target: KindTarget, application_name: str = NAME, **changed: object
 ) -> psycopg2.extensions.connection:
-    """A connection as any client's; `changed` are keywords of libpq. Raises psycopg2.OperationalError."""
+    """Connect through pgpool. `changed` overrides libpq parameters. Raises psycopg2.OperationalError."""
     [pgpool] = target.access.clients.pgpool
     return log_in(target, pgpool, application_name, **changed)
 
 
 @contextmanager
 def session(target: KindTarget, **changed: Any) -> Iterator[psycopg2.extensions.cursor]:
-    """A session of its own."""
+    """Yield a cursor on a new connection."""
     with closing(connected(target, **changed)) as conn, conn.cursor() as cursor:
         yield cursor
 
 
 def ask(cursor: psycopg2.extensions.cursor, statement: str, *values: object) -> object:
-    """The first field of the first row."""
+    """Run a statement and return the first column of the first row."""
     cursor.execute(statement, values or None)
     [value, *_] = cursor.fetchone() or [None]
     return value
@@ -111,7 +111,7 @@ def ask(cursor: psycopg2.extensions.cursor, statement: str, *values: object) -> 
 
 @pytest.fixture
 def table(target: KindTarget) -> Iterator[str]:
-    """A table of this test, with whatever else its schema gets."""
+    """Create a table in a temporary schema, and drop the whole schema afterwards."""
     name = f"{TABLE}_{uuid.uuid4().hex[:8]}"
     with session(target) as cursor:
         cursor.execute(f"CREATE SCHEMA {name}")
@@ -121,7 +121,7 @@ def table(target: KindTarget) -> Iterator[str]:
         cursor.execute(f"DROP SCHEMA {name} CASCADE")
 
 
-def test_a_client_reads_at_once_what_it_wrote(target: KindTarget, table: str) -> None:
+def test_a_client_reads_its_own_writes_immediately(target: KindTarget, table: str) -> None:
     found = []
     for number in range(CALLS):
         with session(target) as cursor:
@@ -130,7 +130,7 @@ def test_a_client_reads_at_once_what_it_wrote(target: KindTarget, table: str) ->
     assert found == [1] * CALLS
 
 
-def test_a_select_of_a_function_that_writes(target: KindTarget, table: str) -> None:
+def test_a_select_may_call_a_function_that_writes(target: KindTarget, table: str) -> None:
     note = f"{table.partition('.')[0]}.note"
     body = f"INSERT INTO {table} (what) VALUES ($1) RETURNING what"
     with session(target) as cursor:
@@ -142,10 +142,10 @@ def test_a_select_of_a_function_that_writes(target: KindTarget, table: str) -> N
         assert ask(cursor, f"SELECT count(*) FROM {table}") == CALLS
 
 
-def test_a_restored_sequence_goes_on_where_it_was(target: KindTarget, table: str) -> None:
+def test_a_restored_sequence_continues_from_its_dumped_value(target: KindTarget, table: str) -> None:
     sequence = f"{table}_id_seq"
     for number in range(1, RESTORES + 1):
-        # As pg_dump writes it: the values come by COPY, and setval() in a SELECT of its own.
+        # Imitate a pg_dump script, which calls setval() in a separate SELECT.
         with session(target) as cursor:
             cursor.execute("SELECT pg_catalog.set_config('search_path', '', false)")
             cursor.execute(f"TRUNCATE {table} RESTART IDENTITY")
@@ -154,7 +154,7 @@ def test_a_restored_sequence_goes_on_where_it_was(target: KindTarget, table: str
             assert ask(cursor, f"INSERT INTO {table} (what) VALUES ('x') RETURNING id") == ROWS * number + 1
 
 
-def test_what_a_session_has_set_and_made_is_there_until_its_end(target: KindTarget) -> None:
+def test_session_state_lasts_exactly_as_long_as_the_session(target: KindTarget) -> None:
     for _ in range(CALLS):
         with session(target) as cursor:
             cursor.execute("SELECT set_config('search_path', 'pg_temp', false)")
@@ -168,7 +168,7 @@ def test_what_a_session_has_set_and_made_is_there_until_its_end(target: KindTarg
             assert ask(cursor, "SELECT count(*) FROM pg_prepared_statements") == 0
 
 
-def test_nobody_gets_the_random_numbers_that_another_client_has_seeded(target: KindTarget) -> None:
+def test_a_random_seed_does_not_leak_to_the_next_client(target: KindTarget) -> None:
     found = []
     for _ in range(CALLS):
         with session(target) as cursor:
@@ -178,7 +178,7 @@ def test_nobody_gets_the_random_numbers_that_another_client_has_seeded(target: K
 
 
 @pytest.mark.parametrize("begun", range(1, HEADER))
-def test_a_message_arrives_whole_that_comes_in_pieces(target: KindTarget, begun: int) -> None:
+def test_a_fragmented_message_is_reassembled(target: KindTarget, begun: int) -> None:
     sync, query = b"S\0\0\0\4", b"Q\0\0\0\x13SELECT 'whole'\0"
     with (
         closing(connected(target, sslmode="disable")) as conn,
@@ -194,15 +194,15 @@ def test_a_message_arrives_whole_that_comes_in_pieces(target: KindTarget, begun:
     assert b"whole" in said
 
 
-def test_a_reset_gives_a_session_its_own_name_back(target: KindTarget) -> None:
+def test_discard_all_restores_the_clients_application_name(target: KindTarget) -> None:
     for number in range(CALLS):
-        # Drivers' pools do this whenever they take a session back.
+        # Client-side connection pools do this whenever a connection is returned.
         with session(target, application_name=f"client {number}") as cursor:
             cursor.execute("DISCARD ALL")
             assert ask(cursor, "SHOW application_name") == f"client {number}"
 
 
-def test_a_client_is_told_the_name_that_the_server_has(target: KindTarget) -> None:
+def test_the_reported_application_name_matches_the_servers(target: KindTarget) -> None:
     for _ in range(2):
         with session(target, application_name="n" * 80) as cursor:
             told = cursor.connection.get_parameter_status("application_name")
@@ -225,12 +225,12 @@ def test_new_sessions_begin_with_the_new_settings_of_their_role(target: KindTarg
 
 
 @pytest.mark.parametrize("wish", [{"channel_binding": "require"}, {"sslnegotiation": "direct"}])
-def test_a_login_with_tls_as_clients_of_today_may_demand_it(target: KindTarget, wish: dict[str, str]) -> None:
+def test_channel_binding_and_direct_tls_work(target: KindTarget, wish: dict[str, str]) -> None:
     with session(target, sslmode="require", **wish) as cursor:
         assert ask(cursor, "SELECT 1") == 1
 
 
-def test_a_transaction_ends_with_its_client(target: KindTarget, table: str) -> None:
+def test_a_disconnect_rolls_back_the_open_transaction(target: KindTarget, table: str) -> None:
     for _ in range(CALLS):
         with closing(connected(target)) as conn:
             conn.autocommit = False
@@ -240,33 +240,33 @@ def test_a_transaction_ends_with_its_client(target: KindTarget, table: str) -> N
             assert ask(cursor, f"SELECT count(*) FROM {table}") == 0
 
 
-def test_only_the_statement_that_was_meant_is_cancelled(target: KindTarget, kubectl: Kubectl) -> None:
+def test_a_cancel_request_affects_only_its_own_statement(target: KindTarget, kubectl: Kubectl) -> None:
     said, same, other = json.loads(inside(target, kubectl, CANCEL))
     assert "canceling statement due to user request" in said
     assert (same, other) == (1, 2)
 
 
-def test_a_statement_is_cancelled_by_way_of_any_pool(target: KindTarget, kubectl: Kubectl) -> None:
+def test_a_cancel_request_works_through_any_pooler(target: KindTarget, kubectl: Kubectl) -> None:
     assert json.loads(inside(target, kubectl, CANCEL_ANYWHERE)) == ["cancelled"] * CANCELS
 
 
-def test_the_port_for_reading_leads_to_standbys_only(target: KindTarget, kubectl: Kubectl) -> None:
+def test_the_read_port_connects_only_to_standbys(target: KindTarget, kubectl: Kubectl) -> None:
     leader = primary(target).name
     answered = inside(target, kubectl, READ)
     assert set(answered.split()) == set(target.facts().members) - {leader}
 
 
 def inside(target: KindTarget, kubectl: Kubectl, script: str) -> str:
-    """What a Python script prints that runs beside pgpool, where every port and password is."""
+    """Run a Python script in a pooler pod, which has all ports and passwords, and return its output."""
     [pod, *_] = [pod for pod in target.access.kube.pods("pgpool") if pod.ready]
     return kubectl("exec", pod.name, "--container=pgpool", "--", "python3", "-c", BESIDE + script)
 
 
 @pytest.mark.parametrize("user", ["todo", "postgres"])
-def test_a_login_is_asked_for_with_what_the_server_keeps(
+def test_the_scram_challenge_uses_the_servers_salt_and_iterations(
     target: KindTarget, kubectl: Kubectl, measured: Measured, user: str
 ) -> None:
-    """PgBouncer's `auth_query` can prove a password to nobody else, and Java's and Go's drivers count the rounds."""
+    """PgBouncer's `auth_query` needs an identical verifier, and Java and Go drivers check the iteration count."""
     leader = primary(target).name
     [verifier] = psql(kubectl, leader, f"SELECT rolpassword FROM pg_authid WHERE rolname = '{user}'")
     for pool in each_pgpool(target):
@@ -277,7 +277,7 @@ def test_a_login_is_asked_for_with_what_the_server_keeps(
 
 
 @pytest.mark.parametrize("wrong", [{"user": "todoo"}, {"password": "not this one"}])
-def test_a_mistyped_login_is_refused_as_by_postgresql(target: KindTarget, wrong: dict[str, str]) -> None:
+def test_a_wrong_login_gets_postgresqls_error_message(target: KindTarget, wrong: dict[str, str]) -> None:
     user = wrong.get("user", "todo")
     with pytest.raises(psycopg2.OperationalError, match=f'password authentication failed for user "{user}"'):
         connected(target, **wrong)

@@ -1,4 +1,4 @@
-"""Who has written something is shown it by the next read, and standbys give most of these answers."""
+"""Read-your-writes over HTTP: a client's next read shows its write, although standbys serve most reads."""
 
 import json
 import re
@@ -18,9 +18,9 @@ from e2e.conftest import ANOTHER_NODE, Measured, Recorded
 from e2e.support.kubectl import Kubectl
 
 CLIENTS, READS = 6, 5
-"""Each client writes, and reads so often what it wrote."""
+"""The number of clients, and the number of reads after each write."""
 BY_STANDBYS = 0.8
-"""Of all reads, while nothing is broken."""
+"""The minimum share of reads that standbys must serve when there is no fault."""
 FAULTS = (
     *("pod-lost", "standby-lost"),
     *(pytest.param(name, marks=ANOTHER_NODE) for name in ("primary-cut-from-one-standby", "drain")),
@@ -30,14 +30,14 @@ METRICS = re.compile(r'^todo_reads_total\{by="([^"]+)"\} (\S+)$', re.M)
 
 
 class Client:
-    """Keeps what it has seen, as a browser keeps its cookies, and asks over two connections in turn."""
+    """An HTTP client that returns the Todo-Seen header like a cookie, and alternates between two connections."""
 
     def __init__(self, host: str, port: int) -> None:
         self._ways = [HTTPConnection(host, port, timeout=ANSWER_S) for _ in range(2)]
         self._seen = ""
 
     def ask(self, method: str, path: str, told: dict[str, str] | None = None) -> dict[str, object]:
-        """Return the answer; asked again with the same key until there is one."""
+        """Send a request and return the response. Retry failures with the same idempotency key."""
         headers = {"Idempotency-Key": uuid.uuid4().hex, "Content-Type": "application/json"}
         for _ in range(ANSWER_S * 10):
             self._ways.reverse()
@@ -61,7 +61,7 @@ class Client:
 
 
 class Pairs:
-    """Writes and reads of all clients until so many reads are done."""
+    """Runs clients that write and read back, until `wanted` reads are done. Collects stale reads."""
 
     def __init__(self, target: KindTarget, wanted: int) -> None:
         self._where = target.access.clients.addresses.todo
@@ -93,7 +93,7 @@ class Pairs:
 
 
 def answered_by(kubectl: Kubectl) -> Counter[str]:
-    """Who has answered reads so far, by the metrics of all pods of the application."""
+    """Count the reads by the role that served them, from the metrics of all application pods."""
     found: Counter[str] = Counter()
     for pod in kubectl.get("pods", "--selector=app.kubernetes.io/name=todo"):
         name, space = pod["metadata"]["name"], pod["metadata"]["namespace"]
@@ -103,7 +103,7 @@ def answered_by(kubectl: Kubectl) -> Counter[str]:
 
 
 @pytest.mark.parametrize("wanted", [5_000, pytest.param(100_000, marks=pytest.mark.full)])
-def test_while_nothing_is_broken(
+def test_reads_are_fresh_and_mostly_served_by_standbys(
     target: KindTarget, kubectl: Kubectl, measured: Measured, wanted: int
 ) -> None:
     before, began = answered_by(kubectl), time.monotonic()
@@ -121,7 +121,9 @@ def test_while_nothing_is_broken(
 
 @pytest.mark.full
 @pytest.mark.parametrize("name", FAULTS)
-def test_while_something_is(target: KindTarget, recorded: Recorded, measured: Measured, name: str) -> None:
+def test_reads_are_fresh_during_a_fault(
+    target: KindTarget, recorded: Recorded, measured: Measured, name: str
+) -> None:
     experiment = load(name).model_copy(update={"workloads": {"todos": 2.0}, "bounds": {}, "targets": {}})
     pairs = Pairs(target, 10_000)
     with recorded(experiment) as live:

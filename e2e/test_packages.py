@@ -1,4 +1,4 @@
-"""Debian packages of the settings are in the image of the servers, and one that there is not is named."""
+"""Extra Debian packages from the settings are installed in the PostgreSQL image. An unknown package is reported."""
 
 from collections.abc import Iterator
 from dataclasses import replace
@@ -29,13 +29,13 @@ def build(shell: Shell, settings: Settings, package: str) -> None:
     builder.build(shell, more, sources.choose(settings), {"postgres": IMAGE}, anew=True)
 
 
-def test_the_servers_image_has_the_extension_and_starts_as_ever(settings: Settings, shell: Shell) -> None:
+def test_the_image_has_the_extension_and_postgres_still_runs(settings: Settings, shell: Shell) -> None:
     build(shell, settings, "postgresql-17-pgvector")
     run = ["docker", "run", "--rm", "--network=none", "--entrypoint"]
     assert "vector" in shell.need([*run, "cat", IMAGE, CONTROL])
     assert "PostgreSQL) 17" in shell.need([*run, "postgres", IMAGE, "--version"])
 
 
-def test_a_package_that_there_is_not_is_named(settings: Settings, shell: Shell) -> None:
+def test_an_unknown_package_is_named_in_the_error(settings: Settings, shell: Shell) -> None:
     with pytest.raises(StepFailed, match="Debian has no package postgresql-17-no-such-thing"):
         build(shell, settings, "postgresql-17-no-such-thing")

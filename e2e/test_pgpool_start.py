@@ -1,4 +1,4 @@
-"""A transaction through a pgpool that has only just started is one: what is rolled back is gone."""
+"""A transaction that begins while pgpool is still starting is atomic: ROLLBACK undoes its changes."""
 
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""What a plain PostgreSQL of Debian accepts, a member does, too: TLS, locales, words, dumps, large queries."""
+"""An instance supports what Debian's stock PostgreSQL does: TLS, locales, text search, dumps and large queries."""
 
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
@@ -24,7 +24,7 @@ LOCALES = {
     "TEMPLATE template0 LOCALE_PROVIDER libc LOCALE 'C.UTF-8'": "ABab",
     "TEMPLATE template0 ENCODING 'SQL_ASCII' LOCALE 'C'": "ABab",
 }
-"""As CREATE DATABASE stands in dumps of other servers, and how such a database sorts."""
+"""CREATE DATABASE options found in dumps of other servers, and the sort order that each must produce."""
 SORTED = "SELECT string_agg(x, '' ORDER BY x) FROM unnest(ARRAY['b', 'A', 'a', 'B']) x"
 PARALLEL = (
     "SET work_mem = '128MB'",
@@ -40,7 +40,7 @@ PARALLEL = (
 
 @contextmanager
 def created(kubectl: Kubectl, member: str, how: str = "") -> Iterator[None]:
-    """The database of a test, made as `how` says. Raises Refused."""
+    """Create the test database with the options in `how`, and drop it on exit. Raises Refused."""
     psql(kubectl, member, f"CREATE DATABASE {DATABASE} {how}")
     try:
         yield
@@ -49,7 +49,7 @@ def created(kubectl: Kubectl, member: str, how: str = "") -> Iterator[None]:
 
 
 @pytest.mark.parametrize("application_name", ["todo-rw", "anything"])
-def test_a_client_may_ask_for_tls(target: KindTarget, application_name: str) -> None:
+def test_a_client_can_connect_with_or_without_tls(target: KindTarget, application_name: str) -> None:
     clients = target.access.clients
     login = parameters([clients.of(primary(target).name)], clients.login(application_name))
     for mode in ("require", "disable"):
@@ -70,9 +70,9 @@ def test_a_database_has_the_locale_that_a_dump_names(
         assert psql(kubectl, member, SORTED, database=DATABASE) == [order]
 
 
-def test_words_are_found_by_their_stems_and_in_any_case(target: KindTarget, kubectl: Kubectl) -> None:
+def test_text_search_stems_words_and_folds_case(target: KindTarget, kubectl: Kubectl) -> None:
     member = primary(target).name
-    # Data of the first release keeps the configuration that its words are stored with, until somebody says so.
+    # A cluster created by the first release keeps its old text search configuration until the parameter is reset.
     psql(kubectl, member, "ALTER SYSTEM RESET default_text_search_config", "SELECT pg_reload_conf()")
     configured = partial(psql, kubectl, member, "SHOW default_text_search_config")
     eventually(configured, lambda seen: seen == ["pg_catalog.english"], within=DEADLINES.command)
@@ -81,7 +81,7 @@ def test_words_are_found_by_their_stems_and_in_any_case(target: KindTarget, kube
         assert psql(kubectl, member, words, database=DATABASE) == ["'run':1|'ärger':1"]
 
 
-def test_statements_are_counted_once_the_extension_is_there(target: KindTarget, kubectl: Kubectl) -> None:
+def test_pg_stat_statements_works_after_create_extension(target: KindTarget, kubectl: Kubectl) -> None:
     member = primary(target).name
     with created(kubectl, member):
         extension, seen = "CREATE EXTENSION pg_stat_statements", "SELECT count(*) > 0 FROM pg_stat_statements"
@@ -94,7 +94,7 @@ def test_a_large_parallel_join_has_the_memory_it_needs(target: KindTarget, kubec
         assert psql(kubectl, member, *PARALLEL, database=DATABASE) == ["300000"]
 
 
-def test_a_time_zone_of_an_old_java_is_known(target: KindTarget, kubectl: Kubectl) -> None:
+def test_a_legacy_time_zone_name_is_accepted(target: KindTarget, kubectl: Kubectl) -> None:
     member = primary(target).name
     assert psql(kubectl, member, "SET timezone = 'Asia/Calcutta'", "SHOW timezone") == ["Asia/Calcutta"]
     with pytest.raises(Refused, match="invalid value for parameter"):

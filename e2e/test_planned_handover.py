@@ -1,4 +1,4 @@
-"""Open sessions at pgpool:6432 notice nothing of planned work, and of a lost primary only what was under way."""
+"""PgBouncer sessions (pgpool:6432) get no error in a switchover, and lose only in-flight transactions in a failover."""
 
 import os
 import re
@@ -38,14 +38,14 @@ from e2e.test_postgres_parameters import ROLLOUT_S, Apply, apply, pods, rolled, 
 SESSIONS = 200
 DRAINS = 20
 WAIT_S = 3.0
-"""The p95 of the drains' longest waits."""
+"""The limit for the 95th percentile of each drain's longest transaction latency."""
 FINISHES_S, TOO_LONG_S = 5, 60
 CALM = "before the handoff"
-"""Of the line that the primary logs when it has waited for a calm machine, and turns to the pools."""
+"""Part of the line that the primary logs after waiting for low load, just before it pauses the poolers."""
 NOTICED_S = 1.0
-"""Until the pools hold after a loss."""
+"""Time for the poolers to detect a failed primary and start queueing transactions."""
 LEFT_BEHIND_S = 5.0
-"""How much later than the first one the last client may get its answer from a new primary, or its error."""
+"""The maximum delay between the new primary's first response and the last waiting client's response or error."""
 LEADERLESS_S = 3.0
 CROWD, LINGER_S = 30, 0.15
 SLOW_LOGINS = """
@@ -53,7 +53,7 @@ CREATE FUNCTION slow_login() RETURNS event_trigger LANGUAGE plpgsql AS 'BEGIN PE
 CREATE EVENT TRIGGER slow_login ON login EXECUTE FUNCTION slow_login()
 """
 START_S = 120
-"""Ten programs on a busy machine."""
+"""Startup timeout for ten client programs on a busy machine."""
 
 
 @pytest.fixture
@@ -64,7 +64,7 @@ def writers(target: KindTarget) -> Iterator[Writers]:
 
 @pytest.fixture
 def busy(target: KindTarget, writers: Writers) -> Writers:
-    """200 open sessions on all pools and a login each second, under way."""
+    """Start 200 writing sessions across all poolers, plus one new connection per second."""
     doors = each_pooled(target).values()
     writers.sessions("open", doors, SESSIONS)
     writers.logins(doors)
@@ -77,7 +77,7 @@ def busy(target: KindTarget, writers: Writers) -> Writers:
 
 
 def noticed_nothing(writers: Writers, measured: Measured) -> None:
-    """Every session goes on, none has had an error, and all that they wrote is there."""
+    """Assert that every session is still writing, that none had an error, and that no acknowledged row is lost."""
     writers.wait_for_each()
     measured("transactions", len(writers.attempts()))
     measured("errors", len(writers.failed()))
@@ -87,16 +87,16 @@ def noticed_nothing(writers: Writers, measured: Measured) -> None:
 
 
 def not_under_way(writers: Writers, lost: float, noticed: float) -> list[Attempt]:
-    """Return who failed before the loss, or although they began when the pools knew of it."""
+    """Return the failures not caused by being in flight: those that ended before `lost` or began after `noticed`."""
     return [one for one in writers.failed() if one.ended < lost or one.began > noticed]
 
 
 def lead_from(target: KindTarget, kubectl: Kubectl, *, beside_a_pool: bool) -> str:
-    """Make a member primary whose node has a pool, or has none; return its name."""
+    """Move the primary to a Kubernetes node with or without a pooler pod, and return its name."""
     kube, leader = target.access.kube, primary(target).name
     with_pool = {pod.node for pod in kube.pods("pgpool")}
     fit = [pod.name for pod in kube.pods("postgres") if (pod.node in with_pool) == beside_a_pool]
-    assert fit, f"no member's node is such a one; the pools are on {with_pool}"
+    assert fit, f"no instance is on a suitable node; the poolers are on {with_pool}"
     if leader not in fit:
         leader = switch_over(target, kubectl, fit[0]).name
         wait_healthy(target)
@@ -105,9 +105,9 @@ def lead_from(target: KindTarget, kubectl: Kubectl, *, beside_a_pool: bool) -> s
 
 @contextmanager
 def broken(target: KindTarget, kind: str) -> Iterator[float]:
-    """Break the primary or its node so, for the block, which begins when another member leads.
+    """Inject a fault into the primary or its node, wait for a new primary, and heal the fault on exit.
 
-    Gives the moment at which the fault was complete.
+    Yields the monotonic time at which the injection finished.
     """
     old, evictions = primary(target), target.access.control.evictions
     fault = target.fault(kind, old.name)
@@ -118,13 +118,13 @@ def broken(target: KindTarget, kind: str) -> Iterator[float]:
         yield complete
     finally:
         fault.heal()
-        # Nobody records them here, and the next test that records would take them for its own.
+        # Discard the eviction events, or the next test that records a history would include them.
         while not evictions.empty():
             evictions.get()
 
 
 def turns_to_pools(target: KindTarget, leader: str, since: float, handover: Future[object]) -> None:
-    """Wait until the primary, which is to hand over, has waited for a calm machine."""
+    """Wait until the primary is about to pause the poolers for its switchover, or the switchover has finished."""
     eventually(
         lambda: target.access.kube.log(leader, time.monotonic() - since, 500),
         lambda lines: any(CALM in line for line in lines) or handover.done(),
@@ -134,7 +134,7 @@ def turns_to_pools(target: KindTarget, leader: str, since: float, handover: Futu
 
 @contextmanager
 def slow_logins(target: KindTarget, kubectl: Kubectl) -> Iterator[None]:
-    """Have each server login of the pools' clients take a while."""
+    """Slow down PgBouncer's logins to PostgreSQL with a login trigger."""
     psql(kubectl, primary(target).name, SLOW_LOGINS, database="todo")
     try:
         yield
@@ -143,7 +143,7 @@ def slow_logins(target: KindTarget, kubectl: Kubectl) -> Iterator[None]:
         psql(kubectl, primary(target).name, "DROP FUNCTION slow_login CASCADE", database="todo")
 
 
-def test_a_switchover_waits_for_a_transaction_and_nobody_notices(
+def test_a_switchover_waits_for_a_transaction_without_client_errors(
     target: KindTarget, kubectl: Kubectl, busy: Writers, measured: Measured
 ) -> None:
     old, began = primary(target).name, time.monotonic()
@@ -151,7 +151,7 @@ def test_a_switchover_waits_for_a_transaction_and_nobody_notices(
     with slow.cursor() as cursor, ThreadPoolExecutor() as threads:
         cursor.execute(f"BEGIN; {INSERT}", ("slow",))
         handover = threads.submit(switch_over, target, kubectl)
-        # From then on: else it might be over while the primary still waits for a calm machine.
+        # Start the delay only now. Otherwise the transaction could end while the primary still waits for low load.
         turns_to_pools(target, old, began, handover)
         cursor.execute(f"SELECT pg_sleep({FINISHES_S})")
         cursor.execute("COMMIT")
@@ -160,12 +160,12 @@ def test_a_switchover_waits_for_a_transaction_and_nobody_notices(
     assert "slow" in busy.stored()
 
 
-def test_a_lost_primary_costs_at_most_the_transactions_under_way(
+def test_a_lost_primary_fails_only_in_flight_transactions(
     target: KindTarget, busy: Writers, measured: Measured
 ) -> None:
     old = primary(target)
     at = target.fault("pod-lost", old.name).inject()
-    # It dies somewhere between these two moments.
+    # The primary dies between `at` and `noticed`.
     noticed = time.monotonic() + NOTICED_S
     successor(target, old)
     busy.wait_for_each()
@@ -179,7 +179,7 @@ def test_a_lost_primary_costs_at_most_the_transactions_under_way(
 
 
 @pytest.mark.full
-def test_transactions_wait_for_as_long_as_nobody_leads(
+def test_transactions_wait_while_there_is_no_primary(
     target: KindTarget, busy: Writers, measured: Measured
 ) -> None:
     old = primary(target)
@@ -191,21 +191,21 @@ def test_transactions_wait_for_as_long_as_nobody_leads(
         at = target.fault("pod-lost", old.name).inject()
         noticed = time.monotonic() + NOTICED_S
         time.sleep(LEADERLESS_S)
-    # Whoever leads: the lost one may be back by now.
+    # Any primary is acceptable: the killed instance may have returned by now.
     wait_healthy(target)
     busy.wait_for_each()
     measured("errors", len(busy.failed()))
-    assert not_under_way(busy, at, noticed) == [], "they were not under way"
+    assert not_under_way(busy, at, noticed) == [], "transactions failed that were not in flight"
     assert busy.longest_wait_s() > LEADERLESS_S - NOTICED_S
     assert busy.lost() == set()
 
 
 @pytest.mark.full
-def test_nobody_is_refused_for_a_server_login_that_a_hold_has_met(
+def test_a_backend_login_interrupted_by_a_pause_refuses_no_client(
     target: KindTarget, kubectl: Kubectl, writers: Writers, measured: Measured
 ) -> None:
     door, old, began = next(iter(each_pooled(target).values())), primary(target).name, time.monotonic()
-    # Who waits already is never refused: these go on coming.
+    # PgBouncer never refuses a client that is already queued, so these sessions keep starting new transactions.
     writers.sessions("open", [door], SESSIONS)
     slow, crowd = writers.session(door), [writers.session(door) for _ in range(CROWD)]
 
@@ -213,7 +213,8 @@ def test_nobody_is_refused_for_a_server_login_that_a_hold_has_met(
         session.cursor().execute(f"{INSERT}; SELECT pg_sleep({LINGER_S})", (row,))
 
     with slow_logins(target, kubectl), slow.cursor() as cursor, ThreadPoolExecutor() as threads:
-        # No hold begins while it is open. When it ends, the crowd has the pool open one session after the other.
+        # The pause cannot begin while this transaction is open. When it ends, the extra clients make PgBouncer open one
+        # backend connection after another.
         cursor.execute("BEGIN; SELECT pg_sleep(1)")
         handover = threads.submit(switch_over, target, kubectl)
         turns_to_pools(target, old, began, handover)
@@ -225,12 +226,12 @@ def test_nobody_is_refused_for_a_server_login_that_a_hold_has_met(
 
 @pytest.mark.full
 @pytest.mark.skipif(not shutil.which("psql"), reason="needs psql")
-def test_a_transaction_that_outlasts_the_wait_is_cut_off_and_no_other(
+def test_only_a_transaction_that_outlasts_the_wait_is_terminated(
     target: KindTarget, kubectl: Kubectl, busy: Writers, measured: Measured
 ) -> None:
     door, sleeps = next(iter(each_pooled(target).values())), f"SELECT pg_sleep({TOO_LONG_S})"
     variables = {**os.environ, **environment([door], target.access.clients.login())}
-    # psycopg2 drops the SQLSTATE of an error behind which the connection ends.
+    # Use psql, because psycopg2 discards the SQLSTATE of an error that closes the connection.
     command = [
         "psql",
         "--no-psqlrc",
@@ -258,7 +259,7 @@ def test_a_transaction_that_outlasts_the_wait_is_cut_off_and_no_other(
 
 @pytest.mark.full
 @ANOTHER_NODE
-def test_nobody_notices_a_rollout(
+def test_a_rollout_completes_without_client_errors(
     target: KindTarget, kubectl: Kubectl, busy: Writers, measured: Measured
 ) -> None:
     old = pods(target)
@@ -268,7 +269,7 @@ def test_nobody_notices_a_rollout(
 
 
 @pytest.mark.full
-def test_nobody_notices_a_parameter_that_takes_a_restart(
+def test_a_parameter_that_needs_a_restart_applies_without_client_errors(
     target: KindTarget,
     kubectl: Kubectl,
     apply: Apply,  # noqa: F811
@@ -285,13 +286,13 @@ def test_nobody_notices_a_parameter_that_takes_a_restart(
 
 @pytest.mark.full
 @ANOTHER_NODE
-def test_nobody_waits_behind_connections_to_a_node_that_is_cut_off(
+def test_no_client_hangs_on_a_node_that_is_cut_off(
     target: KindTarget, kubectl: Kubectl, busy: Writers, measured: Measured
 ) -> None:
     lead_from(target, kubectl, beside_a_pool=False)
     began = time.monotonic()
     with broken(target, "node-cut") as cut:
-        # While it lasts: a mended network would end every wait.
+        # Check during the partition, because healing the network would unblock any hung client.
         busy.wait_for_each()
     measured("errors", len(busy.failed()))
     measured("longest_wait_s", busy.longest_wait_s(began))
@@ -299,7 +300,7 @@ def test_nobody_waits_behind_connections_to_a_node_that_is_cut_off(
     last = max(one.ended for one in busy.attempts() if one.began < served)
     measured("last_after_first_s", round(last - served, 3))
     assert last - served < LEFT_BEHIND_S
-    # A silent server is not known to be gone at once; what is sent to it until then is under way, too.
+    # Detecting an unresponsive primary takes time. Transactions sent to it until then also count as in flight.
     assert [one for one in busy.failed() if one.ended < began or one.began > cut + DEADLINES.fenced] == []
     wait_healthy(target)
     assert busy.lost() == set()
@@ -307,7 +308,7 @@ def test_nobody_waits_behind_connections_to_a_node_that_is_cut_off(
 
 @pytest.mark.full
 @ANOTHER_NODE
-def test_the_documented_clients_notice_no_drain(
+def test_the_documented_clients_get_no_error_in_a_drain(
     target: KindTarget, kubectl: Kubectl, writers: Writers, measured: Measured
 ) -> None:
     if missing := open_sessions.missing():
@@ -319,7 +320,7 @@ def test_the_documented_clients_notice_no_drain(
     assert len({one.session for one in writers.attempts()}) == SESSIONS
     writers.logins(doors)
     for number in range(1, DRAINS + 1):
-        # A pool that is evicted ends its sessions: that is the next test.
+        # Avoid nodes with a pooler: an evicted pooler closes its sessions, which the next test covers.
         lead_from(target, kubectl, beside_a_pool=False)
         began = time.monotonic()
         with broken(target, "node-drained"):
@@ -334,10 +335,10 @@ def test_the_documented_clients_notice_no_drain(
 
 
 def checking_pool(target: KindTarget, first: str, size: int) -> Engine:
-    """Return SQLAlchemy's pool with pre_ping, whose new sessions try this pod first for as long as it is there."""
+    """Return a SQLAlchemy engine with pre_ping whose new connections prefer the pod `first` while it exists."""
 
     def connect() -> psycopg2.extensions.connection:
-        # As the name `pgpool` does, this leads to the pods that there are now.
+        # Resolve the current pods on each connect, as the `pgpool` Service would.
         doors = [door for pod, door in sorted(each_pooled(target).items(), key=lambda one: one[0] != first)]
         keywords = parameters(doors, target.access.clients.login()) | {"target_session_attrs": "any"}
         return psycopg2.connect(**keywords, connect_timeout=CONNECT_S)
@@ -358,7 +359,7 @@ def borrowed(engine: Engine, row: str) -> None:
 
 @pytest.mark.full
 @ANOTHER_NODE
-def test_a_pool_that_is_drained_ends_its_own_sessions_between_two_transactions(
+def test_a_drained_pooler_closes_its_sessions_between_transactions(
     target: KindTarget, kubectl: Kubectl, writers: Writers, measured: Measured
 ) -> None:
     kube, doors, few = target.access.kube, each_pooled(target), 10
@@ -381,4 +382,4 @@ def test_a_pool_that_is_drained_ends_its_own_sessions_between_two_transactions(
     assert [one for one in writers.failed() if one.is_unknown] == []
     assert {one.row for one in writers.failed()} & writers.stored() == set()
     assert writers.lost() == set()
-    assert not writers.attempts("pre_ping")[-1].error, "it has not found another pool"
+    assert not writers.attempts("pre_ping")[-1].error, "the engine did not reconnect to another pooler"

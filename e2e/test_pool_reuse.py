@@ -1,4 +1,4 @@
-"""Who differs from the last client only in its application_name gets the sessions that pgpool has kept."""
+"""pgpool reuses a cached backend connection for a client that differs only in its application_name."""
 
 import random
 
@@ -11,12 +11,15 @@ NAMES = ("todo-rw", "todo-ro")
 SESSION = "SELECT pg_backend_pid(), current_setting('application_name')"
 
 
-def test_writers_and_readers_take_turns_in_the_same_sessions(target: KindTarget, measured: Measured) -> None:
+def test_writers_and_readers_reuse_the_same_backend_connections(
+    target: KindTarget, measured: Measured
+) -> None:
     [pgpool] = target.access.clients.pgpool
     names = random.Random(1).choices(NAMES, k=TIMES)
     answers = [query(target, pgpool, name, SESSION)[0] for name in names]
     assert [said for _, said in answers] == names
     of_writers = [session for session, said in answers if said == "todo-rw"]
     measured("sessions_of_writers", len(set(of_writers)))
-    # Each child of each pgpool keeps one with the primary. Opened anew at every change of names, it is every second.
+    # Each pgpool child caches one connection to the primary. If a change of application_name forced a reconnect, about
+    # every second writer would get a new backend.
     assert len(set(of_writers)) < len(of_writers) / 4

@@ -1,6 +1,6 @@
-"""What pgpool costs on the way to PostgreSQL; `make e2e-full ARGS='-k pool_speed'` runs it alone.
+"""Measures pgpool's overhead with pgbench. Run it alone with `make e2e-full ARGS='-k pool_speed'`.
 
-That is processor time. How much of a direct connection's throughput is left depends on how many cores are free for it.
+The limits are on CPU time, because throughput relative to a direct connection depends on the number of free cores.
 """
 
 import shlex
@@ -21,12 +21,12 @@ CLIENTS = 4
 SECONDS = 5
 SCALE = 10
 DEAREST = {"tpcb": 0.35, "select": 0.5}
-"""pgpool's processor time for the same transactions, as a part of the client's and the server's together.
+"""The limit for pgpool's CPU time, as a fraction of the client's and the server's combined CPU time.
 
-Were it to parse each statement, as it does for who is called todo-ro, `select` would cost 0.8.
+If pgpool parsed every statement, as it does for application_name todo-ro, `select` would reach 0.8.
 """
 FASTER = 2.0
-"""Who logs in for each transaction finds a session that is open already."""
+"""The minimum speedup for clients that connect per transaction, because pgpool reuses backend connections."""
 PASSWORD = "/etc/kube-flask/secrets/todo-password"
 LOCAL = ("--host=127.0.0.1", "--username=todo", "todo")
 TABLES = ("pgbench_accounts", "pgbench_branches", "pgbench_history", "pgbench_tellers")
@@ -36,7 +36,7 @@ pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
 
 @pytest.fixture
 def ways(target: KindTarget, kubectl: Kubectl) -> Iterator[dict[str, str]]:
-    """The two ways by their hosts, with pgbench's tables behind them."""
+    """Create pgbench's tables, and yield the host names for direct and pgpool access."""
     leader = primary(target).name
     bench(kubectl, leader, ["pgbench", "--initialize", "--quiet", f"--scale={SCALE}", *LOCAL])
     yield {"direct": f"{leader}.postgres", "pgpool": "pgpool"}
@@ -44,19 +44,19 @@ def ways(target: KindTarget, kubectl: Kubectl) -> Iterator[dict[str, str]]:
 
 
 def bench(kubectl: Kubectl, pod: str, words: list[str]) -> str:
-    """Run pgbench in a member's pod, as both ways are reached from there. Raises Refused."""
+    """Run pgbench in an instance's pod, which can reach both the primary and pgpool. Raises Refused."""
     login = f"PGPASSWORD=$(cat {PASSWORD}) PGSSLMODE=disable"
     return kubectl("exec", pod, "--container=postgres", "--", "sh", "-c", f"{login} {shlex.join(words)}")
 
 
 def client(target: KindTarget) -> str:
-    """A standby's pod: from there neither way is shorter."""
+    """Return a standby's pod to run pgbench in, so that neither route has the advantage of being local."""
     leader = primary(target).name
     return next(member for member in target.facts().members if member != leader)
 
 
 def compare(kubectl: Kubectl, pod: str, ways: dict[str, str], kind: str) -> dict[str, list[float]]:
-    """Transactions per second on both ways, in pairs."""
+    """Measure transactions per second on both routes, alternating between them."""
     rates: dict[str, list[float]] = {way: [] for way in ways}
     for _ in range(RUNS):
         for way, host in ways.items():
@@ -65,7 +65,7 @@ def compare(kubectl: Kubectl, pod: str, ways: dict[str, str], kind: str) -> dict
 
 
 @pytest.mark.parametrize("kind", DEAREST)
-def test_pgpool_costs_less_than_half_of_what_it_passes_on(
+def test_pgpool_uses_at_most_half_the_cpu_of_client_and_server(
     target: KindTarget, kubectl: Kubectl, ways: dict[str, str], measured: Measured, kind: str
 ) -> None:
     asks, pools = client(target), [pod.name for pod in target.access.kube.pods("pgpool") if pod.stands]
@@ -75,12 +75,12 @@ def test_pgpool_costs_less_than_half_of_what_it_passes_on(
     measured(f"{kind}_share", share(rates["pgpool"], rates["direct"]))
 
     def used(way: str) -> tuple[float, float]:
-        """pgpool's processor time while the transactions take this way, and the client's with the server's."""
+        """Run pgbench on one route. Return the CPU seconds of the poolers, and of client and server together."""
         before = processor_s(kubectl, *pools), processor_s(kubectl, *works)
         bench(kubectl, asks, command(kind, ways[way], CLIENTS, RUNS * SECONDS))
         return processor_s(kubectl, *pools) - before[0], processor_s(kubectl, *works) - before[1]
 
-    # Its agents work without any client too: that is no cost of a transaction.
+    # Subtract the poolers' idle usage, which comes from their agents and not from transactions.
     unasked, _ = used("direct")
     pgpool, rest = used("pgpool")
     spent = {"pgpool": pgpool, "pgpool without clients": unasked, "client and server": rest}
@@ -88,7 +88,7 @@ def test_pgpool_costs_less_than_half_of_what_it_passes_on(
     assert pgpool - unasked <= DEAREST[kind] * rest
 
 
-def test_pgpool_is_faster_for_who_logs_in_each_time(
+def test_pgpool_is_faster_for_clients_that_connect_per_transaction(
     target: KindTarget, kubectl: Kubectl, ways: dict[str, str], measured: Measured
 ) -> None:
     rates = compare(kubectl, client(target), ways, "reconnect")

@@ -1,4 +1,4 @@
-"""Each safeguard of the pooled port is taken away, and the test that rests on it goes red for that very reason."""
+"""Mutation tests for the PgBouncer port: disable each safeguard, and check that its test fails as expected."""
 
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
@@ -26,7 +26,7 @@ ENDED = "terminating connection|server closed the connection|server conn crashed
 
 @dataclass(frozen=True)
 class Safeguard:
-    """pods: whose agents have the failpoint. says: what the test fails with."""
+    """A safeguard: the workload that gets the failpoint, the test that must fail, and a pattern for its error."""
 
     pods: str
     test: Callable[..., None]
@@ -44,7 +44,7 @@ SAFEGUARDS = {
         "pgpool", handover.test_nobody_is_refused_for_a_server_login_that_a_hold_has_met, "session='open/"
     ),
     "pooled-loss-unheld": Safeguard(
-        "pgpool", handover.test_transactions_wait_for_as_long_as_nobody_leads, "they were not under way"
+        "pgpool", handover.test_transactions_wait_for_as_long_as_nobody_leads, "were not in flight"
     ),
     "pooled-cut-off-off": Safeguard(
         "pgpool", handover.test_nobody_waits_behind_connections_to_a_node_that_is_cut_off, "open/"
@@ -56,7 +56,7 @@ SAFEGUARDS = {
 
 
 def shut_doors(target: KindTarget) -> list[str]:
-    """Return the pools of before a rollout, and those of after it to which no node port leads yet."""
+    """Return the pooler pods that are still terminating or not yet reachable through their NodePort."""
     shut = [pod.name for pod in target.access.kube.pods("pgpool") if pod.ending]
     for pod, door in each_pooled(target).items():
         try:
@@ -70,7 +70,7 @@ def shut_doors(target: KindTarget) -> list[str]:
 def missing(
     request: pytest.FixtureRequest, target: KindTarget, settings: Settings, _leaves_it_healthy: None
 ) -> Iterator[Safeguard]:
-    """The platform runs without it."""
+    """Redeploy the platform with one safeguard disabled."""
     name, safeguard = request.param, SAFEGUARDS[request.param]
     change = {f"agents/{safeguard.pods}": {"failpoints": {name: True}}}
     with Platform(settings, settings.logs / "safeguards.log", print).changing() as deploy:
@@ -79,7 +79,7 @@ def missing(
         yield safeguard
 
 
-def test_its_test_goes_red(missing: Safeguard, request: pytest.FixtureRequest) -> None:
+def test_disabling_a_safeguard_fails_its_test(missing: Safeguard, request: pytest.FixtureRequest) -> None:
     names = signature(missing.test).parameters
     given = {name: "SET" if name == "what" else request.getfixturevalue(name) for name in names}
     with pytest.raises((AssertionError, psycopg2.Error), match=missing.says):

@@ -1,4 +1,4 @@
-"""What a session at pgpool:6432 keeps and what it does not, who gets in there, and that a cancel finds its way."""
+"""Transaction pooling on the PgBouncer port (pgpool:6432): session state, authentication and query cancellation."""
 
 import json
 import select
@@ -42,10 +42,10 @@ REFUSED = "authentication failed"
 ROLE, PASSWORD, OTHER = "walter o'pooled", " :\\'\"%@/ż", "another one"
 CANCEL = struct.pack("!ii", 16, 80877102)
 KEY = b"K" + struct.pack("!i", 12)
-"""How a CancelRequest begins, and the BackendKeyData whose eight bytes it repeats."""
+"""The headers of a CancelRequest, and of the BackendKeyData message whose eight bytes the request repeats."""
 SLEEP_S = 10
 FOLLOWED_S = 240
-"""While somebody is logged in, a changed Secret holds after up to three minutes."""
+"""Timeout for a password change, which takes up to three minutes while sessions are open."""
 GONE = {
     "SET": ("SET search_path = nowhere", "current_setting('search_path') = 'nowhere'"),
     "SET of a custom name": (
@@ -64,7 +64,7 @@ GONE = {
         "EXISTS (SELECT FROM pg_cursors WHERE name = 'mine')",
     ),
 }
-"""What a session would keep, and how its server session shows that it has."""
+"""Session state that must be reset: the statement that creates it, and a condition that detects it."""
 KEPT = {
     "timezone": ("Asia/Tokyo", "America/Lima"),
     "client_encoding": ("LATIN1", "LATIN2"),
@@ -83,7 +83,7 @@ def ask(session: connection, statement: str) -> list[tuple[Any, ...]]:
 
 @pytest.fixture
 def client(target: KindTarget) -> Iterator[Client]:
-    """Opens a session, by default always at the same pool; all are closed in the end."""
+    """Yield a function that opens a connection, by default to the first pooler. All are closed afterwards."""
     first, *_ = each_pooled(target).values()
     with ExitStack() as stack:
         yield lambda door=first, **changed: stack.enter_context(
@@ -92,23 +92,23 @@ def client(target: KindTarget) -> Iterator[Client]:
 
 
 def successor_in(client: Client, pid: int) -> connection:
-    """Return another client whose open transaction is in this server session: only there could anything be left."""
+    """Return a new client with an open transaction on backend `pid`, where leaked session state would be visible."""
     others = []
     for _ in range(SERVER_SESSIONS):
         other = client()
-        # Each keeps the server session that it gets, so that the next one gets another.
+        # Each open transaction pins its backend, so the next client gets a different one.
         if ask(other, f"BEGIN; {PID}") == [(pid,)]:
             for one in others:
                 ask(one, "COMMIT")
             return other
         others.append(other)
-    raise AssertionError(f"nobody gets the server session {pid} again")
+    raise AssertionError(f"no client was assigned backend {pid} again")
 
 
 @pytest.mark.parametrize("what", GONE)
-def test_nobody_finds_it_after_its_transaction(target: KindTarget, client: Client, what: str) -> None:
+def test_session_state_is_reset_after_each_transaction(target: KindTarget, client: Client, what: str) -> None:
     statement, is_there = GONE[what]
-    # A session of one's own keeps it, and the question shows that.
+    # Control: on the pgpool port the state persists, and the condition detects it.
     with closing(client(target.access.clients.addresses.pool)) as plain:
         ask(plain, statement)
         assert ask(plain, f"SELECT {is_there}") == [(True,)]
@@ -119,7 +119,7 @@ def test_nobody_finds_it_after_its_transaction(target: KindTarget, client: Clien
     assert ask(mine, f"SELECT {is_there}") == [(False,)]
 
 
-def test_currval_is_nobodys_after_its_transaction(client: Client) -> None:
+def test_currval_is_reset_after_each_transaction(client: Client) -> None:
     mine = client()
     ask(mine, "CREATE SEQUENCE IF NOT EXISTS pooled_numbers")
     try:
@@ -133,7 +133,7 @@ def test_currval_is_nobodys_after_its_transaction(client: Client) -> None:
         ask(client(), "DROP SEQUENCE pooled_numbers")
 
 
-def test_what_sql_has_prepared_is_missing_in_another_server_session(client: Client) -> None:
+def test_a_statement_from_sql_prepare_is_missing_on_another_backend(client: Client) -> None:
     mine, name = client(), f"p{uuid.uuid4().hex}"
     [(pid,)] = ask(mine, f"PREPARE {name} AS SELECT 1; {PID}")
     successor_in(client, pid)
@@ -141,7 +141,7 @@ def test_what_sql_has_prepared_is_missing_in_another_server_session(client: Clie
         ask(mine, f"EXECUTE {name}")
 
 
-def test_what_belongs_to_a_transaction_works(client: Client) -> None:
+def test_transaction_scoped_state_works(client: Client) -> None:
     mine, other = client(), client()
     locked = "SELECT NOT pg_try_advisory_xact_lock(6432)"
     ask(mine, "BEGIN")
@@ -156,8 +156,8 @@ def test_what_belongs_to_a_transaction_works(client: Client) -> None:
     assert ask(other, locked) == [(False,)]
 
 
-def test_statements_that_a_driver_has_prepared_work(target: KindTarget, kubectl: Kubectl) -> None:
-    """psycopg2 prepares nothing, pgbench does: each of its clients once, under the same name."""
+def test_protocol_level_prepared_statements_work(target: KindTarget, kubectl: Kubectl) -> None:
+    """Uses pgbench because psycopg2 never prepares. Each pgbench client prepares the same statement name once."""
     login = "PGPASSWORD=$(cat /etc/kube-flask/secrets/todo-password)"
     where = "--host=pgpool --port=6432 --username=todo todo"
     bench = (
@@ -169,7 +169,7 @@ def test_statements_that_a_driver_has_prepared_work(target: KindTarget, kubectl:
 
 
 @pytest.mark.parametrize("name", KEPT)
-def test_each_client_keeps_its_own(client: Client, name: str) -> None:
+def test_tracked_parameters_are_preserved_per_client(client: Client, name: str) -> None:
     clients = {value: client() for value in KEPT[name]}
     for value, session in clients.items():
         ask(session, f"SET {name} = '{value}'")
@@ -178,7 +178,7 @@ def test_each_client_keeps_its_own(client: Client, name: str) -> None:
     assert ask(client(), f"SHOW {name}")[0][0] not in clients
 
 
-def test_options_that_would_not_be_kept_are_refused_by_name(client: Client) -> None:
+def test_untracked_startup_options_are_refused_by_name(client: Client) -> None:
     assert ask(client(options="-c timezone=Asia/Tokyo"), "SHOW timezone") == [("Asia/Tokyo",)]
     for name, value in (("statement_timeout", "5s"), ("search_path", "public")):
         with pytest.raises(psycopg2.OperationalError, match=f"unsupported startup parameter.*{name}"):
@@ -191,7 +191,7 @@ def test_a_superuser_is_refused_and_the_monitor_is_not(target: KindTarget, clien
         {"user": user, "password": secrets[f"{user}-password"], "dbname": "postgres"}
         for user in ("postgres", "repmgr", "monitor")
     )
-    # The password is right: the refusal below has no other reason.
+    # Control: the password works on the pgpool port, so it is not the cause of the refusal below.
     assert ask(client(target.access.clients.addresses.pool, **superuser), WHO) == [("postgres", False)]
     for door in each_pooled(target).values():
         for login in (superuser, replication):
@@ -202,23 +202,23 @@ def test_a_superuser_is_refused_and_the_monitor_is_not(target: KindTarget, clien
 
 @pytest.fixture
 def walter(target: KindTarget, kubectl: Kubectl) -> Iterator[Callable[[str], object]]:
-    """A role that the settings do not name; gives what alters it."""
+    """Create a role with SQL rather than the settings, and yield a function that runs ALTER ROLE on it."""
     run, name, quoted = partial(psql, kubectl, primary(target).name), f'"{ROLE}"', PASSWORD.replace("'", "''")
     run(f"CREATE ROLE {name} LOGIN PASSWORD '{quoted}'", f"GRANT CONNECT ON DATABASE todo TO {name}")
     yield lambda how: run(f"ALTER ROLE {name} {how}")
-    # The pools keep its server sessions, which would outlive it.
+    # Terminate the role's pooled backend connections, which would otherwise outlive it.
     ends = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = $$" + ROLE + "$$"
     run(ends, f"REVOKE CONNECT ON DATABASE todo FROM {name}", f"DROP ROLE {name}")
 
 
-def test_a_role_made_with_sql_gets_in_and_may_change_its_password(
+def test_a_role_created_with_sql_can_log_in_and_change_its_password(
     target: KindTarget, walter: Callable[[str], object], client: Client
 ) -> None:
     doors = each_pooled(target).values()
     walter("SET search_path = mine")
     sessions = [client(door, user=ROLE, password=PASSWORD, sslmode="require") for door in doors]
     for session in sessions:
-        # Twice: what ALTER ROLE has set outlasts the reset.
+        # Query twice: a value from ALTER ROLE must survive the reset after each transaction.
         assert [ask(session, "SHOW search_path") for _ in range(2)] == [[("mine",)]] * 2
     walter(f"PASSWORD '{OTHER}'")
     for door, session in zip(doors, sessions, strict=True):
@@ -229,7 +229,7 @@ def test_a_role_made_with_sql_gets_in_and_may_change_its_password(
 
 
 def relay(listener: socket.socket, door: Endpoint, heard: bytearray) -> None:
-    """Pass one connection on until it ends, and keep what the pool says: psycopg2 does not tell a session's key."""
+    """Proxy one connection and capture the pooler's responses, because psycopg2 does not expose the cancel key."""
     with listener.accept()[0] as near, socket.create_connection((door.host, door.port), CONNECT_S) as far:
         while readable := select.select([near, far], [], [], 2 * SLEEP_S)[0]:
             if not (data := readable[0].recv(4096)):
@@ -239,7 +239,7 @@ def relay(listener: socket.socket, door: Endpoint, heard: bytearray) -> None:
             (near if readable[0] is far else far).sendall(data)
 
 
-def test_a_cancel_that_is_sent_to_the_other_pool_finds_its_statement(target: KindTarget) -> None:
+def test_a_cancel_request_sent_to_the_other_pooler_is_forwarded(target: KindTarget) -> None:
     one, other, *_ = each_pooled(target).values()
     heard, sleeps = bytearray(), f"SELECT pg_sleep({SLEEP_S})"
     runs = "SELECT pid FROM pg_stat_activity WHERE query = %s AND state = 'active'"
@@ -251,7 +251,7 @@ def test_a_cancel_that_is_sent_to_the_other_pool_finds_its_statement(target: Kin
             eventually(lambda: query(target, one, NAME, runs, sleeps), bool, within=SLEEP_S)
             with socket.create_connection((other.host, other.port), SLEEP_S) as line:
                 line.sendall(CANCEL + heard.partition(KEY)[2][:8])
-                # As libpq does: a request whose sender has left is not passed on.
+                # Wait for the close, as libpq does. PgBouncer drops the request if its sender disconnects first.
                 with suppress(ConnectionResetError):
                     line.recv(1)
             with pytest.raises(errors.QueryCanceled):
@@ -267,13 +267,13 @@ def own(target: KindTarget, kubectl: Kubectl, settings: Settings) -> Iterator[De
 
 @pytest.mark.full
 @pytest.mark.only_on("kind")
-def test_the_secret_leads_to_the_pooled_port(own: Declared, kubectl: Kubectl) -> None:
+def test_the_secret_points_to_the_pgbouncer_port(own: Declared, kubectl: Kubectl) -> None:
     secret, host = own.secret("shop"), f"pgpool.{own.namespace}.svc.cluster.local"
     assert (secret["pooled-host"], secret["pooled-port"]) == (host, "6432")
     assert secret["JDBC_URL_POOLED"] == secret["pooled-jdbc-uri"]
     assert secret["JDBC_URL_POOLED"].startswith(f"jdbc:postgresql://{host}:6432/shop")
     assert secret["DATABASE_URL_POOLED"] == secret["pooled-uri"]
-    # In a pod, where the name leads somewhere.
+    # Run in a pod, where the host name resolves.
     asks = "psql", secret["DATABASE_URL_POOLED"], "-qAt", "-c", WHO, "-c", r"\echo :PORT"
     said = kubectl("exec", own.target.facts().members[0], "--container=postgres", "--", *asks)
     assert said.split() == ["shop|f", "6432"]
@@ -281,7 +281,7 @@ def test_the_secret_leads_to_the_pooled_port(own: Declared, kubectl: Kubectl) ->
 
 @pytest.mark.full
 @pytest.mark.only_on("kind")
-def test_open_sessions_outlive_a_changed_secret_and_their_server_sessions(
+def test_open_sessions_survive_a_password_change_and_a_switchover(
     own: Declared, target: KindTarget, kubectl: Kubectl, client: Client
 ) -> None:
     shop, doors = partial(client, user="shop", dbname="shop"), each_pooled(target).values()
@@ -289,7 +289,7 @@ def test_open_sessions_outlive_a_changed_secret_and_their_server_sessions(
     sessions = [shop(door, password=before) for door in doors]
     assert [ask(session, WHO) for session in sessions] == [[("shop", False)]] * len(doors)
     kubectl("patch", "secret", "db-shop", "--patch", json.dumps({"stringData": {"password": OTHER}}))
-    # Not at the pooled port: a login there would tell PgBouncer what its agent has to.
+    # Poll the pgpool port. A login through PgBouncer would refresh its credentials, which is the agent's job here.
     for pool in each_pgpool(target):
         eventually(partial(shop, pool, password=OTHER), bool, within=FOLLOWED_S)
     switch_over(target, kubectl)

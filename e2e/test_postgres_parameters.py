@@ -1,4 +1,4 @@
-"""`postgres.parameters` is applied to the running platform: by a reload, or by a rollout that clients hardly notice."""
+"""Changes to `postgres.parameters` reach a running platform through a reload, or a rollout if they need a restart."""
 
 import time
 from collections.abc import Callable, Iterator
@@ -20,10 +20,10 @@ from e2e.support.platform import primary, psql, wait_healthy
 from e2e.support.waiting import eventually
 
 RELOADED_S = 20
-"""Agents ask for the settings, and standbys for what ALTER SYSTEM has set every 5 s; the rest is for a busy machine."""
+"""Timeout for a reload. Agents poll the settings and ALTER SYSTEM values every 5 s; the rest is margin."""
 ROLLOUT_S = 300
 NOT_GONE_ON_S = 20
-"""A rollout goes on to the next member 5 s after the last one was ready."""
+"""Long enough to show that a rollout has stalled. It normally continues 5 s after an instance becomes ready."""
 AT_START = {
     "autovacuum_max_workers": "4",
     "shared_preload_libraries": "auto_explain",
@@ -34,7 +34,7 @@ Apply = Callable[[dict[str, str]], None]
 
 @pytest.fixture
 def apply(target: KindTarget, settings: Settings, kubectl: Kubectl, tmp_path: Path) -> Iterator[Apply]:
-    """Applies the manifests with these parameters, and at the end those of `make up` again."""
+    """Yield a function that applies the manifests with given parameters. Restore the originals afterwards."""
     usual = manifests.folder(settings)
     images = [
         name.rpartition("/")[2].split(":", 1) for name in manifests.image_names(manifests.documents(usual))
@@ -62,17 +62,17 @@ def apply(target: KindTarget, settings: Settings, kubectl: Kubectl, tmp_path: Pa
 
 
 def pods(target: KindTarget) -> set[str]:
-    """Return the servers, each by what no successor has."""
+    """Return the UIDs of the PostgreSQL pods."""
     return {pod.uid for pod in target.access.kube.pods("postgres")}
 
 
 def shown(target: KindTarget, kubectl: Kubectl, *names: str) -> set[tuple[str, ...]]:
-    """Return what the members say of these; one answer when all say the same."""
+    """Return the distinct values of these parameters across instances. The set has one element if all agree."""
     asks = [f"SELECT replace(current_setting('{name}'), ' ', '')" for name in names]
     return {tuple(psql(kubectl, member, *asks)) for member in target.facts().members}
 
 
-def test_a_running_server_takes_it_and_it_wins_over_alter_system(
+def test_a_reloadable_parameter_applies_without_restart_and_overrides_alter_system(
     target: KindTarget, kubectl: Kubectl, apply: Apply
 ) -> None:
     look, before = partial(shown, target, kubectl, "work_mem"), pods(target)
@@ -93,7 +93,7 @@ def test_a_running_server_takes_it_and_it_wins_over_alter_system(
 
 
 @pytest.mark.full
-def test_what_takes_a_restart_rolls_as_a_drain_does(
+def test_a_parameter_that_needs_a_restart_triggers_a_rollout(
     target: KindTarget, kubectl: Kubectl, apply: Apply, recorded: Recorded
 ) -> None:
     look = partial(shown, target, kubectl, "autovacuum_max_workers", "shared_preload_libraries")
@@ -112,7 +112,7 @@ def test_what_takes_a_restart_rolls_as_a_drain_does(
 
 
 @pytest.mark.full
-def test_a_value_that_postgresql_does_not_start_with_stops_at_the_first_member(
+def test_a_value_that_prevents_startup_stalls_the_rollout_at_the_first_instance(
     target: KindTarget, kubectl: Kubectl, apply: Apply
 ) -> None:
     look, before = partial(shown, target, kubectl, "shared_preload_libraries"), pods(target)
@@ -128,6 +128,6 @@ def test_a_value_that_postgresql_does_not_start_with_stops_at_the_first_member(
 
 
 def rolled(target: KindTarget, old: set[str]) -> bool:
-    """Whether all are new and ready."""
+    """Return whether all PostgreSQL pods have been replaced and are ready."""
     found = target.access.kube.pods("postgres")
     return not old & {pod.uid for pod in found} and all(pod.ready and not pod.ending for pod in found)

@@ -12,7 +12,7 @@ PROMOTE = ("pg_ctl", "promote", "--no-wait", "--pgdata=/var/lib/postgresql/pgdat
 STATE = ("SELECT extract(epoch FROM pg_postmaster_start_time())", "SELECT pg_is_in_recovery()")
 
 
-def test_a_standby_promoted_by_hand_is_no_primary(
+def test_a_manually_promoted_standby_is_demoted_again(
     target: KindTarget, kubectl: Kubectl, recorded: Recorded
 ) -> None:
     old = primary(target)

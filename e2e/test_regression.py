@@ -23,16 +23,16 @@ PACK_S = 120
 FOLLOWED_S = 60
 KEEPING = "SELECT count(xmin) FROM pg_replication_slots"
 EVERYWHERE = {"collate.linux.utf8"}
-"""It names a locale without its encoding (docs/reference/postgresql.md)."""
+"""Tests that fail on every port. This one names a locale without its encoding, which the image does not provide."""
 POOLED = {"event_trigger_login"}
-"""A client's login opens no session with the server (docs/how-to/connect.md)."""
+"""Tests that fail only through PgBouncer, where a client's login does not start a backend session."""
 
 pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
 
 
 @pytest.fixture(scope="module")
 def archive(target: KindTarget, kubectl: Kubectl, settings: Settings) -> bytes:
-    """Both suites, from the source package of the version that runs."""
+    """Return a tar archive of both suites, from the source package of the running PostgreSQL version."""
     [server] = kubectl.get("pod", primary(target).name)["spec"]["containers"]
     shell, context = Shell(settings.logs / "regression.log"), Path(__file__).with_name("regression")
     docker.build(shell, context, IMAGE, target="suites", args={"POSTGRES": server["image"]})
@@ -42,7 +42,7 @@ def archive(target: KindTarget, kubectl: Kubectl, settings: Settings) -> bytes:
 
 @pytest.fixture(scope="module")
 def _no_feedback(target: KindTarget, kubectl: Kubectl) -> Iterator[None]:
-    """The expected plans count on a VACUUM that finds all rows visible as soon as they are written."""
+    """Disable hot_standby_feedback. The expected plans assume that VACUUM can mark new rows all-visible at once."""
     on_primary, reload = partial(psql, kubectl, primary(target).name), "SELECT pg_reload_conf()"
     on_primary("ALTER SYSTEM SET hot_standby_feedback = off", reload)
     try:
@@ -63,7 +63,7 @@ def beside_primary(
 
 @pytest.mark.parametrize("address", ["direct", "5432", "6432"])
 @pytest.mark.parametrize("suite", [REGRESSION, ISOLATION], ids=["regression", "isolation"])
-def test_nothing_differs_but_what_the_manual_says(
+def test_only_the_documented_tests_fail(
     target: KindTarget,
     kubectl: Kubectl,
     beside_primary: Runner,
@@ -74,8 +74,8 @@ def test_nothing_differs_but_what_the_manual_says(
     leader = primary(target).name
     pod = leader if address == "direct" else target.access.kube.pods("pgpool")[0].name
     scripts = beside_primary.files(suite.scripts) if address == "6432" else {}
-    # The others run at 5432 in between, as later ones need what they leave. At 6432 they would do harm: without
-    # its SET SESSION AUTHORIZATION, a statement that is meant to be refused empties a catalog.
+    # Tests that use session state still run, on port 5432, because later tests need their objects. On 6432 they would
+    # do damage: once SET SESSION AUTHORIZATION is lost, a statement that should be denied empties a catalog.
     pooled = {name for name, script in scripts.items() if not kept_in_session(script)}
     outcome = beside_primary.run(suite, kubectl.get("pod", pod)["status"]["podIP"], pooled)
     measured("tests", len(pooled & set(outcome.ran) or outcome.ran))

@@ -1,6 +1,6 @@
-"""No request fails while the platform heals: the application waits for the database, and does everything once.
+"""No HTTP request fails during recovery: the application waits for the database and executes each request once.
 
-In each run of the tests test_drain and test_failover see to that, with fewer clients.
+test_drain and test_failover check the same with fewer clients, and run by default.
 """
 
 import time
@@ -27,13 +27,15 @@ FAULTS = (
     *("pod-lost", "pgpool-lost", "postmaster-killed", "standby-lost"),
 )
 PAGES = {"todos": 10.0, "todos-form": 10.0, "todos-read": 5.0}
-"""Writers: half of them send JSON, the others the page's form; nobody sends anything twice. 50 a second are sometimes
-too many for two cores that heal the platform at the same time: requests wait for 15 s then, and some fail."""
+"""Requests per second for JSON writers, form writers and readers. None of them retries.
+
+A total of 50 per second can overload two cores during a recovery: requests then wait 15 s, and some fail.
+"""
 KEYED = {"todos-keyed": 20.0}
-"""A pod of the application takes the requests that it has with it: these writers send theirs again."""
+"""Writers that retry with an idempotency key, because killing an application pod loses its in-flight requests."""
 ROLLOUT_S = 600
 TOO_MANY = {"todos": 12.0, "todos-form": 12.0}
-"""The two pods may ask 8 things at once; each takes 1 s in this test."""
+"""An overload: the two pods run at most 8 queries at once, and each takes 1 s in this test."""
 SLOW = (
     "CREATE FUNCTION slow() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_sleep(1); RETURN NEW; END'",
     "CREATE TRIGGER slow BEFORE INSERT ON todos FOR EACH ROW EXECUTE FUNCTION slow()",
@@ -43,7 +45,7 @@ AT_ONCE_S = 2
 
 
 def watched(name: str, rates: dict[str, float]) -> Experiment:
-    """The same faults, seen by others; what the database itself promises has tests of its own."""
+    """Load an experiment with other workloads and without its database bounds, which other tests check."""
     return load(name).model_copy(update={"workloads": rates, "bounds": {}, "targets": {}})
 
 
@@ -61,7 +63,7 @@ def test_every_request_waits_and_succeeds(recorded: Recorded, measured: Measured
 @pytest.mark.full
 @pytest.mark.only_on("kind")
 @pytest.mark.parametrize("workload", [f"{kind}/{name}" for kind, name in WORKLOADS])
-def test_a_rollout_is_not_noticed(
+def test_no_request_fails_during_a_rollout(
     target: KindTarget, kubectl: Kubectl, recorded: Recorded, measured: Measured, workload: str
 ) -> None:
     def pods() -> set[str]:
@@ -77,7 +79,7 @@ def test_a_rollout_is_not_noticed(
 
 
 @pytest.mark.full
-def test_who_sends_again_with_a_key_is_served_once(
+def test_a_retry_with_an_idempotency_key_is_served_once(
     kubectl: Kubectl, recorded: Recorded, measured: Measured
 ) -> None:
     with recorded(watched("quiet", KEYED)) as live:
@@ -89,7 +91,7 @@ def test_who_sends_again_with_a_key_is_served_once(
 
 @pytest.mark.full
 @pytest.mark.only_on("kind")
-def test_who_sends_again_is_served_though_a_node_is_lost(
+def test_a_retry_succeeds_when_a_node_is_lost(
     kubectl: Kubectl, recorded: Recorded, measured: Measured
 ) -> None:
     killed = load("node-killed").faults[0].model_copy(update={"on": a_pod(kubectl)["spec"]["nodeName"]})
@@ -109,8 +111,8 @@ def _slow(target: KindTarget, kubectl: Kubectl) -> Iterator[None]:
 
 @pytest.mark.full
 @pytest.mark.usefixtures("_slow")
-def test_more_than_the_database_can_serve_are_refused_at_once(recorded: Recorded, measured: Measured) -> None:
-    # Nobody is refused while the database heals, and an earlier test may have taken it away.
+def test_requests_beyond_capacity_are_refused_immediately(recorded: Recorded, measured: Measured) -> None:
+    # The application sheds no load shortly after a database outage, which an earlier test may have caused.
     time.sleep(HEALS_S)
     with recorded(watched("quiet", TOO_MANY)) as live:
         live.hold(TOO_MANY_S)
@@ -124,6 +126,6 @@ def test_more_than_the_database_can_serve_are_refused_at_once(recorded: Recorded
 
 
 def a_pod(kubectl: Kubectl) -> dict[str, Any]:
-    """One of the application's."""
+    """Return one of the application's pods."""
     pod: dict[str, Any] = kubectl.get("pods", "--selector=app.kubernetes.io/name=todo")[0]
     return pod

@@ -1,6 +1,6 @@
-"""A restored cluster is as the running one was at one moment, through two failovers, beside it and in place.
+"""Point-in-time recovery across two failovers into a second cluster, and point-in-time recovery in place.
 
-It needs backups, which `make up` has, and others where the settings say so.
+The tests need backups. `make up` enables them; other clusters need them in their settings.
 """
 
 from __future__ import annotations
@@ -28,11 +28,11 @@ pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
 @pytest.fixture(autouse=True)
 def _has_backups(target: KindTarget, kubectl: Kubectl) -> None:
     if "backup" not in json.loads(kubectl.get("configmap", "ha")["data"]["ha.json"]):
-        pytest.skip("this cluster has no backups; `make up` makes one that has")
+        pytest.skip("backups are disabled on this cluster; `make up` creates one with backups")
 
 
 @pytest.mark.parametrize("ask", [POINT, CLOCK], ids=["to a restore point", "to a time"])
-def test_what_was_acknowledged_before_a_moment_is_there_and_nothing_after_it(
+def test_a_restore_contains_exactly_the_writes_before_the_recovery_target(
     target: KindTarget, settings: Settings, measured: Measured, tmp_path: Path, ask: str
 ) -> None:
     experiment = load(str(EXPERIMENT)).slowed(SHARE_TESTED)
@@ -44,8 +44,8 @@ def test_what_was_acknowledged_before_a_moment_is_there_and_nothing_after_it(
     assert list(verdict.findings) == []
 
 
-def test_a_dropped_table_comes_back_in_place(target: KindTarget, kubectl: Kubectl) -> None:
-    """Twice, as what was restored can be restored; and with it the settings of ALTER SYSTEM."""
+def test_an_in_place_restore_recovers_a_dropped_table(target: KindTarget, kubectl: Kubectl) -> None:
+    """Restores twice, to show that a restored cluster can be restored again. ALTER SYSTEM values must survive."""
     psql(kubectl, primary(target).name, "DROP TABLE IF EXISTS precious")
     psql(kubectl, primary(target).name, "CREATE TABLE precious AS SELECT 42 AS a")
     psql(kubectl, primary(target).name, "ALTER SYSTEM SET work_mem = '5MB'")
@@ -64,7 +64,7 @@ def test_a_dropped_table_comes_back_in_place(target: KindTarget, kubectl: Kubect
 
 
 def _drop_and_restore(target: KindTarget, kubectl: Kubectl) -> None:
-    # What was just restored can be restored itself from its first backup on.
+    # A freshly restored cluster can be restored again only after its first backup.
     eventually(
         lambda: backup_status(status(kubectl, "postgres-0")["nodes"]),
         lambda told: told is not None and told["last"] is not None,
@@ -73,7 +73,7 @@ def _drop_and_restore(target: KindTarget, kubectl: Kubectl) -> None:
     leader = primary(target).name
     [at] = psql(kubectl, leader, CLOCK)
     psql(kubectl, leader, "DROP TABLE precious")
-    # At once: nothing of the last seconds is archived yet.
+    # Restore immediately, while the last seconds of WAL are not archived yet.
     order = f"echo kube-flask | ha restore --at {at} 2>&1 || true"
     said = kubectl("exec", "postgres-0", "--container=postgres", "--", "sh", "-c", order)
     assert "it has begun" in said

@@ -1,4 +1,4 @@
-"""The old primary returns when the new one has removed the WAL that a rewind begins with: it comes back by itself."""
+"""The old primary rejoins automatically even if the new primary has removed the WAL that it needs after pg_rewind."""
 
 import pytest
 
@@ -9,7 +9,7 @@ from e2e.support.kubectl import Kubectl
 from e2e.support.platform import primary, psql, successor
 
 ALONE = ("SET synchronous_commit = local", "CREATE TABLE only_here AS SELECT 1 AS n", "CHECKPOINT")
-# More than wal_keep_size and max_wal_size together, so that the checkpoint before the fork is gone.
+# Writes more than wal_keep_size plus max_wal_size, so that the last checkpoint before the divergence is removed.
 MUCH = "CREATE TABLE much AS SELECT repeat(md5(n::text), 30) AS text FROM generate_series(1, 1000000) AS n"
 OLDEST = "SELECT min(substr(name, 9)) FROM pg_ls_waldir() WHERE length(name) = 24"
 

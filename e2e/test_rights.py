@@ -1,4 +1,4 @@
-"""Who has rights on one namespace only applies all that the settings leave them, and a second time changes nothing."""
+"""With `cluster_scoped: false`, a namespace admin can apply all manifests, and a second apply changes nothing."""
 
 from collections.abc import Iterator
 from pathlib import Path
@@ -15,7 +15,7 @@ AS_TEAM = (f"--namespace={THEIRS}", f"--as=system:serviceaccount:{THEIRS}:defaul
 
 @pytest.fixture
 def team(kubectl: Kubectl) -> Iterator[None]:
-    """A namespace as an administrator hands it over. No pod starts in it: this is about the objects."""
+    """Create a namespace with a team as its admin. A quota prevents pods, since only the objects matter here."""
     there = f"--namespace={THEIRS}"
     kubectl("create", "namespace", THEIRS)
     try:
@@ -34,7 +34,7 @@ def team(kubectl: Kubectl) -> Iterator[None]:
 
 
 @pytest.mark.usefixtures("team")
-def test_the_role_admin_of_a_namespace_is_enough(
+def test_the_admin_role_in_one_namespace_is_enough(
     settings: Settings, kubectl: Kubectl, tmp_path: Path
 ) -> None:
     sets = (f"namespace={THEIRS}", "databases.shop=")
@@ -44,5 +44,5 @@ def test_the_role_admin_of_a_namespace_is_enough(
     assert "cannot patch resource" in refused.value.stderr
     left = manifests(settings, tmp_path / "left", *sets, "cluster_scoped=false")
     assert len(kubectl("apply", "--server-side", *AS_TEAM, f"--filename={left}").splitlines()) > 20
-    # It ends with 1, and so is refused, where there is a difference.
+    # `kubectl diff` exits with 1 if there is a difference, which raises Refused.
     assert kubectl("diff", "--server-side", *AS_TEAM, f"--filename={left}") == ""

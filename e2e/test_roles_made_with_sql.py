@@ -1,4 +1,4 @@
-"""A role that the settings do not name logs in through pgpool as it does to a server: there it gives its password."""
+"""A role created with SQL rather than the settings can log in through pgpool, and PostgreSQL checks its password."""
 
 from collections.abc import Iterator
 from contextlib import closing
@@ -20,7 +20,7 @@ LOGINS = 10
 
 @pytest.fixture
 def walter(target: KindTarget, kubectl: Kubectl) -> Iterator[str]:
-    """A role of a person, with nothing but the right to connect."""
+    """Create a role with only the CONNECT privilege, and yield its quoted name."""
     leader, name = primary(target).name, f'"{ROLE}"'
     quoted = PASSWORD.replace("'", "''")
     psql(
@@ -34,7 +34,7 @@ def walter(target: KindTarget, kubectl: Kubectl) -> Iterator[str]:
 
 
 def who(target: KindTarget, pool: Endpoint, password: str, name: str = "psql", **more: str) -> object:
-    """As whom and where this password lets one in. Raises psycopg2.OperationalError."""
+    """Log in, and return current_user followed by pg_is_in_recovery(). Raises psycopg2.OperationalError."""
     with (
         closing(log_in(target, pool, name, user=ROLE, password=password, **more)) as conn,
         conn.cursor() as cursor,
@@ -43,17 +43,19 @@ def who(target: KindTarget, pool: Endpoint, password: str, name: str = "psql", *
         return cursor.fetchall()[0][0]
 
 
-def test_it_gives_its_password_to_the_server(target: KindTarget, kubectl: Kubectl, walter: str) -> None:
+def test_pgpool_passes_authentication_through_to_postgresql(
+    target: KindTarget, kubectl: Kubectl, walter: str
+) -> None:
     pools = each_pgpool(target)
     refused = f'password authentication failed for user "{ROLE}"'
     for pool in pools:
-        # Nobody gets a session that another one has left.
+        # Repeat, to show that a wrong password never gets a backend connection left by an earlier client.
         for _ in range(LOGINS):
             assert who(target, pool, PASSWORD) == f"{ROLE}false"
             with pytest.raises(psycopg2.OperationalError, match=refused):
                 who(target, pool, OTHER)
         assert who(target, pool, PASSWORD, sslmode="require") == f"{ROLE}false"
-        # Its statements are not spread: pgpool could not log in for it to a second server.
+        # Reads are not load-balanced: without the password, pgpool cannot log in to a second instance.
         assert who(target, pool, PASSWORD, "todo-ro") == f"{ROLE}false"
     psql(kubectl, primary(target).name, f"ALTER ROLE {walter} PASSWORD '{OTHER}'")
     for pool in pools:

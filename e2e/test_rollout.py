@@ -1,6 +1,6 @@
-"""Everything is restarted by a rollout: clients wait for a handover, and nothing acknowledged is lost.
+"""A rolling restart of all workloads: clients wait for a switchover, and no acknowledged write is lost.
 
-It takes no second member while one is away, in no version of Kubernetes.
+On every Kubernetes version, a rollout must not delete a second instance while one is down.
 """
 
 from collections.abc import Sequence
@@ -16,23 +16,25 @@ from e2e.support.platform import primary, wait_healthy
 from e2e.support.waiting import eventually
 
 ROLLOUT_S = 600
-"""Three nodes one after the other, each with a handover or a restart and the time it must stream before the next."""
+"""Timeout for three instances in turn: each needs a switchover or restart, and must then stream for a while."""
 SOON_S = 30
-"""An agent looks every second, and after a refusal of the API server every 10."""
+"""Timeout for an agent to react. It checks every second, or every 10 s after an API server error."""
 CONTROLLER = "--as=system:serviceaccount:kube-system:statefulset-controller"
-"""Who deletes the pods in a rollout."""
+"""Impersonates the controller that deletes pods during a rollout."""
 
 pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
 
 
 def pods(target: KindTarget) -> set[str]:
-    """Return who there is of all workloads, each by what no successor has."""
+    """Return the pod UIDs of all workloads."""
     return {pod.uid for _, name in WORKLOADS for pod in target.access.kube.pods(name)}
 
 
-def test_everything_is_restarted(target: KindTarget, kubectl: Kubectl, recorded: Recorded) -> None:
+def test_a_rolling_restart_of_all_workloads_loses_no_writes(
+    target: KindTarget, kubectl: Kubectl, recorded: Recorded
+) -> None:
     before = pods(target)
-    # A rollout is a drain of one node after the other, and promises as much.
+    # A rollout must meet the same bounds as draining one node after another.
     with recorded("drain") as live:
         for kind, name in WORKLOADS:
             kubectl("rollout", "restart", f"{kind}/{name}")
@@ -42,7 +44,7 @@ def test_everything_is_restarted(target: KindTarget, kubectl: Kubectl, recorded:
 
 
 def refused(kubectl: Kubectl, members: Sequence[str]) -> list[str]:
-    """Why a rollout could not take each of them now; empty if it could."""
+    """Dry-run the controller's deletion of each pod. Return the error for each, or "" if it is allowed."""
     said = []
     for member in members:
         try:
@@ -53,7 +55,7 @@ def refused(kubectl: Kubectl, members: Sequence[str]) -> list[str]:
     return said
 
 
-def test_no_member_is_taken_while_another_one_is_away(target: KindTarget, kubectl: Kubectl) -> None:
+def test_no_instance_is_deleted_while_another_is_down(target: KindTarget, kubectl: Kubectl) -> None:
     members, leader = target.facts().members, primary(target).name
     lost = next(member for member in members if member != leader)
     others = [member for member in members if member != lost]
@@ -66,7 +68,7 @@ def test_no_member_is_taken_while_another_one_is_away(target: KindTarget, kubect
         assert all(
             f"{one} has to stay while {lost} is away" in why for one, why in zip(others, said, strict=True)
         )
-        # It may need the new settings to return.
+        # The instance that is down may still be replaced, because it may need the new settings to recover.
         eventually(lambda: refused(kubectl, [lost]), lambda said: said == [""], within=SOON_S)
     finally:
         kubectl("uncordon", node)

@@ -1,4 +1,4 @@
-"""`kube-flask rotate` under clients that log in for each write: nobody is refused, and no former value holds."""
+"""`kube-flask rotate` while clients log in for each write: no login is refused, and old credentials stop working."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ APPLY = "kube-flask synth --settings my.yaml", "kubectl apply --server-side -f d
 PATIENT = {"connect_timeout": 10, "tcp_user_timeout": 10000, "keepalives_idle": 5, "keepalives_interval": 2}
 PAUSE_S = 0.25
 CALM_S = 5.0
-"""From the return of the lost member until no write may fail any more."""
+"""Grace period after the failed instance has rejoined. Later write failures count as errors."""
 COMMAND_S = 360
 REFUSED = re.compile(r"(password|SASL) authentication failed|no such user")
 UNFINISHED = "a rotation of the passwords is not finished"
@@ -59,7 +59,7 @@ answers = [call("GET", settings, host, "status", 10) for host in members + list(
 answers += [call("POST", settings, host, "vote", 10, order={}) for host in members]
 print(json.dumps([answer.status_code for answer in answers]))
 """
-"""With a read token and a peer token. An empty request for a vote is a bad one, and changes nothing."""
+"""Calls the agents' APIs with a read token and a peer token. The empty vote request is invalid and harmless."""
 Way = Sequence[Endpoint]
 
 
@@ -76,16 +76,16 @@ def ask(way: Way, login: Login, statement: str) -> list[tuple[Any, ...]]:
 
 
 def refusal(way: Way, login: Login) -> str:
-    """Return why a login fails, or that it does not."""
+    """Try to log in, and return the error message or a note that the login succeeded."""
     try:
         connect(way, login).close()
     except psycopg2.OperationalError as error:
         return str(error)
-    return "it was let in"
+    return "the login succeeded"
 
 
 def login_of(target: KindTarget, secret: str) -> Login:
-    """Return what an application reads in its Secret."""
+    """Return the credentials in an application's Secret."""
     values = target.access.kube.secret(secret)
     return Login(values["PGUSER"], values["PGPASSWORD"], values["PGDATABASE"], options={"sslmode": "disable"})
 
@@ -98,13 +98,13 @@ def ways_in(target: KindTarget) -> dict[str, Way]:
 
 @dataclass
 class Application:
-    """One writer for each way in; each write has a login of its own, and none is repeated."""
+    """A simulated application with one writer per route. Each write opens a new connection and is never retried."""
 
     ways: Mapping[str, Way]
     login: Login
     written: list[str] = field(default_factory=list)
     failed: list[tuple[float, float, str]] = field(default_factory=list)
-    """From when to when, and what was said."""
+    """The start time, end time and error of each failed write."""
     wrote_as: dict[str, str] = field(default_factory=dict)
 
     @contextmanager
@@ -122,7 +122,7 @@ class Application:
                 thread.join(DEADLINES.service)
 
     def restart(self, login: Login) -> None:
-        """Go on with this login, and return when no writer has another any more."""
+        """Switch to these credentials, and wait until every writer has used them."""
         self.login, self.wrote_as = login, {}
         wanted = dict.fromkeys(self.ways, login.user)
         eventually(
@@ -143,7 +143,7 @@ class Application:
                 self.wrote_as[way] = login.user
 
     def wronged(self, since: float, until: float) -> list[str]:
-        """Return the refused logins, and all other failures but those of a failover in this time."""
+        """Return all authentication failures, and any other failure outside the failover from `since` to `until`."""
         return [
             why for began, ended, why in self.failed if REFUSED.search(why) or ended < since or began > until
         ]
@@ -156,7 +156,7 @@ def program(settings: Settings) -> list[str]:
 
 @contextmanager
 def rotating(settings: Settings, *options: str, until: str = "") -> Iterator[None]:
-    """Run the command; the block begins when it has said `until`, and after the block it must end well."""
+    """Start the rotation and yield once its output contains `until`. On exit, assert that it succeeds."""
     log = BUILD / "rotation" / f"rotate{''.join(options)}.log"
     log.parent.mkdir(parents=True, exist_ok=True)
     with (
@@ -180,7 +180,7 @@ def rotate(settings: Settings, *options: str) -> None:
 
 
 def follow_secret(target: KindTarget) -> None:
-    """Have the suite, which has read the Secret at its start, use the present passwords."""
+    """Reload the test suite's passwords, which it read from the Secret at startup."""
     access = target.access
     values = access.kube.secret(SECRET)
     login = replace(access.monitor.login, password=values["monitor-password"])
@@ -190,7 +190,7 @@ def follow_secret(target: KindTarget) -> None:
 
 @contextmanager
 def visitors(target: KindTarget) -> Iterator[list[str]]:
-    """Somebody writes a todo, reads it and deletes it, again and again; give what became of each request."""
+    """Create, read and delete todos over HTTP in a loop. Yield the list of outcomes."""
     todo, outcomes, stop = target.access.clients.addresses.todo, list[str](), threading.Event()
     url = f"http://{todo.host}:{todo.port}/api/todos"
 
@@ -232,10 +232,10 @@ def exporters_log_in(kubectl: Kubectl) -> None:
 
 
 def lose(target: KindTarget, kubectl: Kubectl, old: str) -> tuple[float, float]:
-    """Lose the primary, and wait until it follows another; return from when to when writes may have failed for it."""
+    """Kill the primary and wait until it rejoins as a standby. Return the interval in which writes may fail."""
     since, others = time.monotonic(), [member for member in target.access.clients.members if member != old]
     target.fault("pod-lost", old).inject()
-    # Without a password: that of `monitor` changes at some time meanwhile.
+    # Query from inside the pods, without a password, because that of `monitor` changes during this time.
     followers = "SELECT application_name FROM pg_stat_replication WHERE state = 'streaming'"
     eventually(
         lambda: [name for other in others for name in psql(kubectl, other, followers)],
@@ -246,7 +246,7 @@ def lose(target: KindTarget, kubectl: Kubectl, old: str) -> tuple[float, float]:
 
 
 def agents_say(target: KindTarget, kubectl: Kubectl, secret: Mapping[str, str]) -> list[int]:
-    """Return the status with which each agent answers these tokens."""
+    """Return the HTTP status codes with which the agents respond to these tokens."""
     pod = "exec", "--stdin", target.access.clients.members[0], "--container=postgres"
     done = subprocess.run(
         [*kubectl.program, *pod, "--", "/opt/kube-flask/bin/python3", "-c", ASK_AGENTS],
@@ -295,7 +295,7 @@ def only_new_ones_hold(target: KindTarget, kubectl: Kubectl, former: Mapping[str
 
 
 def alternate(target: KindTarget, settings: Settings, application: Application) -> Login:
-    """Move the application to the twin, while somebody else keeps sessions with its former login; return that."""
+    """Move the application to the twin role, check that the old role's sessions close, and return the old login."""
     former, ways = application.login, application.ways
     rotate(settings, "--role", OWNER)
     application.restart(login_of(target, CURRENT))
@@ -313,7 +313,7 @@ def alternate(target: KindTarget, settings: Settings, application: Application) 
 
 @pytest.fixture(scope="module")
 def shop(target: KindTarget, kubectl: Kubectl, settings: Settings) -> Iterator[None]:
-    """A database whose owner has a twin, and the exporters. The platform keeps its new values afterwards."""
+    """Declare a database whose owner has a twin role, and enable the exporters. Rotated passwords are not undone."""
     with ExitStack() as stack:
         stack.callback(forget, target, kubectl, [EXPORTER], [EXPORTER])
         own = stack.enter_context(declared(target, kubectl, settings, WANTED, APPLY))
@@ -336,12 +336,12 @@ def application(target: KindTarget, shop: None) -> Application:
     ways, owner = ways_in(target), login_of(target, f"db-{OWNER}")
     for way in ways.values():
         eventually(lambda way=way: ask(way, owner, "SELECT 1"), bool, within=MADE_S)
-    # Until every pool has the new roles in its files, which it reads again for that.
+    # Give every pooler time to write the new roles to its files and reload them.
     time.sleep(CALM_S)
     return Application(ways, owner)
 
 
-def test_no_login_of_anybody_is_refused_though_the_command_is_interrupted(
+def test_an_interrupted_rotation_resumes_and_refuses_no_login(
     target: KindTarget, kubectl: Kubectl, settings: Settings, measured: Measured, application: Application
 ) -> None:
     kube = target.access.kube
@@ -369,16 +369,16 @@ def test_no_login_of_anybody_is_refused_though_the_command_is_interrupted(
     assert kube.secret(f"db-{EXPORTER}")["password"] != exporters
     only_new_ones_hold(target, kubectl, former)
     seen = {pod.partition("-")[0] for pod, _ in logs.since(began)}
-    assert seen >= {"postgres", "pgpool"}, "the logs would not have shown a refusal"
+    assert seen >= {"postgres", "pgpool"}, "the log reader missed the deliberately failed logins"
 
 
-def test_both_rotations_refuse_nobody_and_leave_nothing(
+def test_platform_and_role_rotations_refuse_no_login_and_revoke_old_passwords(
     target: KindTarget, kubectl: Kubectl, settings: Settings, measured: Measured, application: Application
 ) -> None:
     former, logs = target.access.kube.secret(SECRET), RefusedLogins(target.access.kube)
     with application.running(), logs.read():
         began, leader = time.time(), primary(target).name
-        # Just when the passwords change.
+        # Kill the primary at the step where the passwords change.
         with rotating(settings, until="ok 2/5"):
             failover = lose(target, kubectl, leader)
         measured("own_with_failover_s", round(time.time() - began, 1))
@@ -393,7 +393,7 @@ def test_both_rotations_refuse_nobody_and_leave_nothing(
         for way in (*application.ways.values(), *([end] for end in target.access.clients.direct)):
             why = refusal(way, left)
             assert REFUSED.search(why), f"{OWNER} at {way}: {why}"
-        # Its writers go on after that.
+        # Check that the writers still work.
         application.restart(application.login)
     measured("writes", len(application.written))
     measured("failed_in_failover", len(application.failed))

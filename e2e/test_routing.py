@@ -1,4 +1,4 @@
-"""pgpool sends whoever says `todo-ro` to the standbys and `todo-rw` to the primary; the servers say who they are."""
+"""pgpool routes reads of application_name `todo-ro` to the standbys, and everything of `todo-rw` to the primary."""
 
 import uuid
 from collections import Counter
@@ -14,7 +14,7 @@ WRITE = f"INSERT INTO {LEDGER} (value) VALUES (%s) RETURNING host(inet_server_ad
 
 
 def answered(target: KindTarget, application_name: str, statement: str, *values: str) -> Counter[str]:
-    """Return how often each server answered, each time on a fresh connection."""
+    """Run a statement on many new connections, and count how often each instance served it."""
     names = {pod.ip: pod.name for pod in target.access.kube.pods("postgres")}
     [pgpool] = target.access.clients.pgpool
     asked = (query(target, pgpool, application_name, statement, *values) for _ in range(TIMES))

@@ -1,4 +1,4 @@
-"""Many clients keep the servers busy and the primary stays; when it is lost then, another one leads."""
+"""Under heavy client load, there is no false failover, and a real failover still succeeds."""
 
 import pytest
 
@@ -18,7 +18,7 @@ pytestmark = pytest.mark.only_on("kind")
 @pytest.mark.parametrize(
     "pgbench", [pytest.param(FEW, id="few"), pytest.param(MANY, id="many", marks=pytest.mark.full)]
 )
-def test_a_busy_primary_is_not_taken_for_a_dead_one(
+def test_a_busy_primary_is_not_failed_over(
     target: KindTarget, recorded: Recorded, pgbench: PgbenchLoad
 ) -> None:
     before = primary(target)
@@ -30,7 +30,7 @@ def test_a_busy_primary_is_not_taken_for_a_dead_one(
 
 
 @pytest.mark.full
-def test_a_lost_primary_has_a_successor_however_busy_all_are(target: KindTarget, recorded: Recorded) -> None:
+def test_failover_succeeds_under_heavy_load(target: KindTarget, recorded: Recorded) -> None:
     experiment, before = load("saturated-pod-lost"), primary(target)
     with recorded(experiment.name) as live, under_pgbench(target, experiment, live):
         live.hold(experiment.steady_s)

@@ -1,4 +1,4 @@
-"""The number of instances follows `kubectl apply` while clients write: nothing is lost, whatever crashes meanwhile."""
+"""Scaling with `kubectl apply` while clients write loses no acknowledged write, even if instances crash meanwhile."""
 
 import re
 import statistics
@@ -39,9 +39,9 @@ WRITERS = load("drain").model_copy(
         "targets": {},
     }
 )
-"""Those that find the primary on any pod."""
+"""The drain experiment, limited to workloads that can reach a primary on any pod, including new ones."""
 MORE_PODS = "budget"
-"""The checker that expects three pods all the time."""
+"""The checker whose findings are expected here, because it assumes exactly three pods."""
 FIVE, READERS, NO_READERS = "postgres.nodes=5", "postgres.readers=2", "postgres.readers=0"
 SLOTS = "SELECT count(*) FROM pg_replication_slots WHERE slot_name LIKE 'node%'"
 ROWS = "SELECT count(*) FROM repmgr.nodes WHERE active"
@@ -49,7 +49,7 @@ CHANGES = 10
 
 
 class Platform(Members):
-    """The platform as somebody who changes its settings sees it."""
+    """Applies manifests and checks the resulting cluster membership."""
 
     def __init__(self, target: KindTarget, settings: Settings, kubectl: Kubectl) -> None:
         super().__init__(settings, target.access.kube, partial(target.access.monitor.line, PGPOOL_PORT))
@@ -59,7 +59,7 @@ class Platform(Members):
         self.kubectl("apply", "--server-side", f"--filename={folder}")
 
     def primary(self, holds: Callable[[Any], bool] = lambda primary: True) -> str:
-        """Wait for a primary of whose status something holds, and return its name."""
+        """Wait for a primary whose status satisfies `holds`, and return its name."""
 
         def found(status: Any) -> list[str]:
             return [node["name"] for node in status["nodes"] if node.get("leads") is not None and holds(node)]
@@ -67,7 +67,7 @@ class Platform(Members):
         return found(self.wait(lambda status: bool(found(status))))[0]
 
     def check(self, number: int) -> None:
-        """Wait for so many members, and see that PostgreSQL and repmgr have them."""
+        """Wait for `number` instances, and check synchronous_standby_names, the slots and repmgr's node table."""
         self.wait_for(number)
         primary = self.primary()
         listed = psql(self.kubectl, primary, "SHOW synchronous_standby_names")
@@ -101,7 +101,7 @@ def five(settings: Settings) -> Path:
 
 
 def pauses(live: Recording, moments: list[float]) -> list[list[float]]:
-    """Return the times between two acknowledged writes from each moment to the next, the longest first."""
+    """For each interval between two `moments`, return the gaps between acknowledged writes, longest first."""
     writes = (one for one in stream(live.path) if isinstance(one, Operation) and one.workload == "pgpool")
     acks = sorted(one.completed for one in writes if one.outcome == "ok")
     return [
@@ -111,12 +111,12 @@ def pauses(live: Recording, moments: list[float]) -> list[list[float]]:
 
 
 def shown(settings: Settings) -> set[str]:
-    """Return the members that the page /cluster draws."""
+    """Return the instances that the /cluster page shows."""
     page = requests.get(f"{settings.url}/cluster", timeout=10).text
     return set(re.findall(r"postgres-\d", page.partition('id="members"')[2].partition("</ul>")[0]))
 
 
-def test_kubectl_scale_is_refused_with_what_to_do(kubectl: Kubectl) -> None:
+def test_kubectl_scale_is_refused_with_instructions(kubectl: Kubectl) -> None:
     scale = "scale", "statefulset/postgres", "--dry-run=server"
     with pytest.raises(Refused, match=r"write postgres\.nodes"):
         kubectl(*scale, "--replicas=5")
@@ -124,7 +124,7 @@ def test_kubectl_scale_is_refused_with_what_to_do(kubectl: Kubectl) -> None:
         kubectl(*scale, f"--replicas={stopped_or_started}")
 
 
-def test_three_become_five_and_three_again(
+def test_scaling_from_three_to_five_instances_and_back(
     target: KindTarget,
     settings: Settings,
     platform: Platform,
@@ -139,14 +139,14 @@ def test_three_become_five_and_three_again(
     with recorded(WRITERS, MORE_PODS) as live:
         moments = [time.monotonic()]
         platform.apply(five)
-        # Three workers have no place for the new pods.
+        # The new pods stay pending, because each of the three worker nodes already runs an instance.
         platform.wait(lambda status: "5 members are wanted: postgres-3" in " ".join(status["why"]))
         live.wait_steady()
         with platform.placed():
             platform.check(5)
         eventually(lambda: shown(settings), lambda seen: len(seen) == 5, within=DEADLINES.served)
         for pool in each_pgpool(target):
-            # What one standby of five has is not acknowledged yet.
+            # With five instances, reads go to the primary: a write on just one standby is not acknowledged yet.
             assert query(target, pool, "todo-ro", "SELECT pg_is_in_recovery()") == [(False,)]
         moments.append(time.monotonic())
         platform.apply(platform.usual)
@@ -179,7 +179,7 @@ STEPS = {
     "handover": "decision hand over",
     "won": r"won \d+ in",
 }
-"""What a member logs when the step begins."""
+"""The log pattern that marks the start of each scaling step."""
 
 
 @pytest.mark.full
@@ -202,7 +202,7 @@ def test_the_primary_is_killed_at_each_step(
 
 
 @pytest.mark.full
-def test_those_that_go_lead_are_wanted_again_or_are_killed(
+def test_scaling_down_when_a_leaving_instance_is_primary_readded_or_killed(
     target: KindTarget, platform: Platform, five: Path, recorded: Recorded, measured: Measured
 ) -> None:
     with recorded(WRITERS, MORE_PODS) as live, platform.placed():
@@ -246,7 +246,7 @@ def test_volumes_of_an_earlier_cluster_are_cloned(
         for folder, number in ((five, 5), (platform.usual, 3)):
             platform.apply(folder)
             platform.wait_for(number)
-        # The restored cluster begins with epoch 0 again, far below what the two volumes have on record.
+        # The restored cluster restarts at epoch 0, far below the epoch recorded on the two leftover volumes.
         kubectl("exec", "postgres-0", "--", "sh", "-c", "echo kube-flask | ha restore --at latest")
         platform.primary(lambda primary: primary["leads"] == 0)
         platform.wait_for(3)
@@ -260,7 +260,7 @@ def test_volumes_of_an_earlier_cluster_are_cloned(
 
 
 @pytest.mark.full
-def test_readers_give_reads_and_nothing_else(
+def test_read_replicas_serve_reads_but_neither_vote_nor_acknowledge(
     target: KindTarget, settings: Settings, platform: Platform, recorded: Recorded
 ) -> None:
     kubectl, readers = platform.kubectl, {"postgres-reader-0", "postgres-reader-1"}
@@ -276,7 +276,7 @@ def test_readers_give_reads_and_nothing_else(
     assert serving() == readers | set(target.facts().members) - {primary}
     states = "SELECT sync_state FROM pg_stat_replication WHERE application_name LIKE '%reader%'"
     assert psql(kubectl, primary, states, ROWS, database="repmgr") == ["async", "async", "3"]
-    # Cut off from the members, the primary still has a reader or two, whose word must count for nothing.
+    # Cut off from the voting standbys, the primary still reaches read replicas. They must not keep it primary.
     with recorded(WRITERS.without(["pgpool-read"])) as live:
         cut = live.inject("members-cut", "primary<>standbys")
         successor(target, Server(primary))

@@ -1,5 +1,4 @@
-"""A second platform fits beside the first in a namespace of its own, and is refused in the same one. Neither loses its
-data with its manifests."""
+"""A second platform is accepted in another namespace and refused in the same one. Deleting manifests keeps data."""
 
 import os
 import subprocess
@@ -27,17 +26,17 @@ def manifests(settings: Settings, out: Path, *sets: str) -> Path:
 
 @pytest.fixture
 def elsewhere(kubectl: Kubectl) -> Iterator[str]:
-    """A namespace that is there, as nothing can be rehearsed in one that is not."""
+    """Create a second namespace, because a server-side dry run needs it to exist."""
     kubectl("create", "namespace", OTHER)
     yield OTHER
     kubectl("delete", "namespace", OTHER, "--wait=false")
 
 
-def test_another_namespace_has_room_for_a_second_platform(
+def test_a_second_platform_is_accepted_in_another_namespace(
     target: KindTarget, settings: Settings, kubectl: Kubectl, elsewhere: str, tmp_path: Path
 ) -> None:
     folder = manifests(settings, tmp_path, f"namespace={elsewhere}")
-    # It has a namespace of its own in each object.
+    # Override the default namespace, which must match the one in each object.
     lines = kubectl(*REHEARSED, f"--namespace={elsewhere}", f"--filename={folder}").splitlines()
     assert len(lines) > 20
 
@@ -66,7 +65,7 @@ spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Mi}}}
 
 
 def deleted(kubectl: Kubectl, *what: str) -> str:
-    """What the API server says against it; empty when it was done."""
+    """Delete objects and return the API server's error, or "" on success."""
     try:
         kubectl("delete", *what, "--wait=false")
     except Refused as refused:
@@ -74,7 +73,7 @@ def deleted(kubectl: Kubectl, *what: str) -> str:
     return ""
 
 
-def test_deleting_the_manifests_leaves_the_data_unless_somebody_says_otherwise(
+def test_deleting_the_manifests_keeps_the_data_unless_the_namespace_is_annotated(
     settings: Settings, kubectl: Kubectl, elsewhere: str, tmp_path: Path
 ) -> None:
     guards = manifests(settings, tmp_path, f"namespace={elsewhere}") / "0000-namespace.k8s.yaml"
@@ -83,7 +82,7 @@ def test_deleting_the_manifests_leaves_the_data_unless_somebody_says_otherwise(
     kubectl("apply", "--server-side", there, f"--filename={guards}")
     kubectl("apply", "--server-side", there, f"--filename={tmp_path / 'claim.yaml'}")
     try:
-        # The API server follows policies once a second.
+        # The API server reloads admission policies once per second.
         rehearsed = ("namespace", elsewhere, "--dry-run=server")
         said = eventually(lambda: deleted(kubectl, *rehearsed), bool, within=10)
         wish = f"annotate namespace {elsewhere} kube-flask/volumes=delete"

@@ -1,4 +1,4 @@
-"""A former container's socket lock names a number that is a living thread here: PostgreSQL starts all the same."""
+"""PostgreSQL starts even if a stale socket lock file contains a PID that now belongs to a running thread."""
 
 import pytest
 
@@ -21,7 +21,7 @@ STARTED = "SELECT extract(epoch FROM pg_postmaster_start_time())"
 
 
 @pytest.mark.full
-def test_a_lock_that_names_a_living_thread_keeps_no_server_down(
+def test_a_stale_lock_file_with_a_live_pid_does_not_prevent_startup(
     target: KindTarget, kubectl: Kubectl, recorded: Recorded
 ) -> None:
     standby = next(member for member in target.facts().members if member != primary(target).name)

@@ -1,4 +1,4 @@
-"""TLS between the parts: what is encrypted, what `require` refuses, and that no client notices a new certificate."""
+"""TLS between components: what is encrypted, what `require` rejects, and certificate renewal without client errors."""
 
 import base64
 import json
@@ -35,7 +35,7 @@ from ha.net import x509
 SECRET, NAME = "kube-flask-tls", "pgpool.kube-flask.svc.cluster.local"
 ROLLOUT_S = 420
 BROUGHT_S = 120
-"""A pod that has started before the Secret was there gets it from its kubelet within 90 s."""
+"""Timeout for a Secret to reach a running pod. The kubelet takes up to 90 s."""
 HOUR_S = 3600
 OURS = x509.authority("a team's own", datetime.now(UTC), timedelta(days=2))
 STRANGER = {"user": "made_with_sql", "password": "its own"}
@@ -63,7 +63,7 @@ def jobs_of(folder: Path) -> set[str]:
 
 @pytest.fixture
 def apply(target: KindTarget, settings: Settings, kubectl: Kubectl) -> Iterator[Apply]:
-    """Applies the manifests with some settings and waits for all pods; at the end those of `make up` again."""
+    """Yield a function that applies settings and waits for all rollouts. Restore the original manifests afterwards."""
 
     left: set[str] = set()
 
@@ -76,7 +76,7 @@ def apply(target: KindTarget, settings: Settings, kubectl: Kubectl) -> Iterator[
             eventually(done, lambda said: "complete" in said or "successfully" in said, within=ROLLOUT_S)
         wait_healthy(target)
 
-    # The suite's own clients follow the platform.
+    # Let the suite's own clients use TLS when the platform requires it.
     target.access.clients.sslmode = "prefer"
     try:
         yield applied
@@ -88,7 +88,7 @@ def apply(target: KindTarget, settings: Settings, kubectl: Kubectl) -> Iterator[
 
 @pytest.fixture
 def stranger(target: KindTarget, kubectl: Kubectl) -> Iterator[None]:
-    """A role whose logins pgpool passes on to the server."""
+    """Create a role with SQL, so that pgpool passes its authentication through to PostgreSQL."""
     name = STRANGER["user"]
     psql(
         kubectl,
@@ -114,7 +114,7 @@ def doors(target: KindTarget) -> list[Endpoint]:
 def checked(
     target: KindTarget, authorities: Path, door: Endpoint, **login: str
 ) -> psycopg2.extensions.connection:
-    """Log in as a client that checks the certificate. Raises psycopg2.Error."""
+    """Connect with sslmode=verify-full. Raises psycopg2.Error."""
     where = {"host": NAME, "hostaddr": door.host, "connect_timeout": int(DEADLINES.promoted)}
     return log_in(
         target, door, "checks", sslmode="verify-full", sslrootcert=str(authorities), **where, **login
@@ -127,12 +127,14 @@ def sessions(target: KindTarget, kubectl: Kubectl, query: str) -> set[str]:
 
 
 def unmoved(target: KindTarget, kubectl: Kubectl) -> tuple[int, set[str]]:
-    """Return what a failover changes, and a restart of any container."""
+    """Return the timeline and the container IDs, which reveal any failover or restart."""
     pods = kubectl.get("pods", LASTING)
     return primary(target).timeline, {pod["status"]["containerStatuses"][0]["containerID"] for pod in pods}
 
 
-def test_no_session_of_the_platform_is_in_clear(target: KindTarget, kubectl: Kubectl, tmp_path: Path) -> None:
+def test_no_session_of_the_platform_is_in_clear_text(
+    target: KindTarget, kubectl: Kubectl, tmp_path: Path
+) -> None:
     (tmp_path / "ca.crt").write_bytes(in_secret(kubectl, "ca.crt"))
 
     def refusals() -> list[str]:
@@ -154,7 +156,7 @@ def test_no_session_of_the_platform_is_in_clear(target: KindTarget, kubectl: Kub
 
 @pytest.mark.full
 @pytest.mark.usefixtures("stranger")
-def test_a_running_platform_comes_to_require_it(
+def test_a_running_platform_can_switch_to_require(
     target: KindTarget,
     settings: Settings,
     kubectl: Kubectl,
@@ -163,7 +165,7 @@ def test_a_running_platform_comes_to_require_it(
     tmp_path: Path,
     measured: Measured,
 ) -> None:
-    # A rollout is a drain of one node after the other, and promises as much.
+    # A rollout must meet the same bounds as draining one node after another.
     with recorded(with_http_writers("drain")) as live:
         apply("tls.mode=require")
         live.wait_steady()
@@ -190,7 +192,9 @@ def test_a_running_platform_comes_to_require_it(
 
 
 @pytest.mark.full
-def test_the_way_back_from_short_certificates_leaves_none_to_end(kubectl: Kubectl, apply: Apply) -> None:
+def test_restoring_the_default_lifetime_replaces_a_short_lived_certificate(
+    kubectl: Kubectl, apply: Apply
+) -> None:
     def days() -> int:
         leaf = load_pem_x509_certificate(in_secret(kubectl, "tls.crt"))
         return (leaf.not_valid_after_utc - leaf.not_valid_before_utc).days
@@ -211,7 +215,7 @@ def test_the_way_back_from_short_certificates_leaves_none_to_end(kubectl: Kubect
 
 @pytest.fixture
 def own(kubectl: Kubectl, tmp_path: Path) -> Iterator[Callable[[x509.Pair], None]]:
-    """Writes the Secret that the manual has cert-manager write: a certificate of this signer, and `ca.crt` of OURS."""
+    """Yield a function that imitates cert-manager: it writes a certificate from `signer`, with OURS as `ca.crt`."""
     [manual] = sections(ROOT / "docs" / "how-to" / "tls.md")["Your own certificate, or cert-manager's"]
     spec = yaml.safe_load(manual.text)["spec"]
 
@@ -227,7 +231,7 @@ def own(kubectl: Kubectl, tmp_path: Path) -> Iterator[Callable[[x509.Pair], None
 
 
 @pytest.mark.full
-def test_a_certificate_of_your_own_is_shown_and_a_wrong_one_is_left_out(
+def test_your_own_certificate_is_presented_and_an_untrusted_one_is_ignored(
     target: KindTarget, kubectl: Kubectl, own: Callable[[x509.Pair], None], apply: Apply, tmp_path: Path
 ) -> None:
     own(OURS)
@@ -238,7 +242,7 @@ def test_a_certificate_of_your_own_is_shown_and_a_wrong_one_is_left_out(
         assert "ha backups:" not in kubectl("exec", primary(target).name, "--", "ha", "backups")
         before = unmoved(target, kubectl)
         own(x509.authority("another", datetime.now(UTC), timedelta(days=1)))
-        # A changed pod has its files brought at once.
+        # Changing a pod makes the kubelet refresh its Secret files immediately.
         kubectl("annotate", "pods", LASTING, "--overwrite", f"changed={time.time()}")
         for pod in (*target.facts().members, *each_pooled(target)):
             eventually(partial(kubectl, "logs", pod), lambda log: "are left out" in log, within=BROUGHT_S)
@@ -252,7 +256,7 @@ def test_a_certificate_of_your_own_is_shown_and_a_wrong_one_is_left_out(
 
 
 @pytest.mark.full
-def test_certificates_of_ten_minutes_and_a_new_authority_cost_nothing_in_an_hour(
+def test_an_hour_of_ten_minute_certificates_and_a_new_ca_causes_no_errors(
     target: KindTarget, kubectl: Kubectl, apply: Apply, tmp_path: Path, measured: Measured
 ) -> None:
     short = ("tls.mode=require", "tls.valid_min=10")
@@ -271,7 +275,7 @@ def test_certificates_of_ten_minutes_and_a_new_authority_cost_nothing_in_an_hour
         apply(*short, "tls.authority=2")
         end = time.monotonic() + HOUR_S
         while time.monotonic() < end and not writers.failed():
-            # As a kubelet does for a client's pod.
+            # Replace the CA file atomically, as the kubelet does in a client's pod.
             (tmp_path / "draft").write_bytes(in_secret(kubectl, "ca.crt"))
             (tmp_path / "draft").rename(authorities)
             leaves.add(load_pem_x509_certificate(in_secret(kubectl, "tls.crt")).serial_number)

@@ -1,4 +1,4 @@
-"""A todo makes the whole way, by the pages and by the API."""
+"""Creates, edits and deletes a todo, through the HTML pages and through the JSON API."""
 
 import re
 import uuid
@@ -24,7 +24,7 @@ def title() -> str:
     return f"{MARK}-{uuid.uuid4()}"
 
 
-def test_by_the_pages(base: str, title: str) -> None:
+def test_a_todo_can_be_managed_through_the_pages(base: str, title: str) -> None:
     with requests.Session() as browser:
         added = browser.post(f"{base}/new", data={"title": title, "text": "by page"}, timeout=WAIT_S)
         assert (added.status_code, title in added.text) == (200, True)
@@ -39,7 +39,7 @@ def test_by_the_pages(base: str, title: str) -> None:
         assert title not in browser.get(base, timeout=WAIT_S).text
 
 
-def test_by_the_api(base: str, title: str) -> None:
+def test_a_todo_can_be_managed_through_the_api(base: str, title: str) -> None:
     created = requests.post(f"{base}/api/todos", json={"title": title, "text": "by API"}, timeout=WAIT_S)
     assert created.status_code == 201
     url = f"{base}/api/todos/{created.json()['todo_id']}"
@@ -50,15 +50,15 @@ def test_by_the_api(base: str, title: str) -> None:
     assert requests.get(url, timeout=WAIT_S).status_code == 404
 
 
-def test_bad_input_is_refused_with_a_sentence(base: str) -> None:
+def test_bad_input_is_refused_with_an_error_message(base: str) -> None:
     answer = requests.post(f"{base}/api/todos", json={"title": ""}, timeout=WAIT_S)
     assert (answer.status_code, "title" in answer.text) == (400, True)
 
 
-def test_the_page_is_on_this_machine_at_the_printed_address(settings: Settings) -> None:
+def test_the_application_is_reachable_at_the_printed_url(settings: Settings) -> None:
     assert "<html" in requests.get(settings.url, timeout=WAIT_S).text
 
 
 @pytest.mark.parametrize("path", ["/healthz", "/readyz"])
-def test_the_probes_are_content(base: str, path: str) -> None:
+def test_the_health_probes_succeed(base: str, path: str) -> None:
     assert requests.get(f"{base}{path}", timeout=WAIT_S).status_code == 200

@@ -1,4 +1,4 @@
-"""The primary dies while it sends a record: its standbys hold the beginning of it, and elect all the same."""
+"""The primary dies while streaming a WAL record. The standbys have only part of it, and still elect a primary."""
 
 import subprocess
 import threading
@@ -15,7 +15,7 @@ from e2e.support.kubectl import Kubectl, Refused
 from e2e.support.platform import log_in, primary, psql
 
 RECORD = "SELECT pg_logical_emit_message(false, 'chaos', repeat('x', 150000000), true)"
-"""One record of 150 MB, flushed: an index build writes up to 256 KB in one, which is harder to hit."""
+"""Writes and flushes one 150 MB WAL record. Real ones, such as 256 KB in an index build, are harder to interrupt."""
 AT_MOST = 4
 LOOK_EVERY_S = 0.02
 BEGUN = "SELECT coalesce(pg_last_wal_receive_lsn() - pg_last_wal_replay_lsn() > 1e7, false)"
@@ -23,7 +23,7 @@ BEGUN = "SELECT coalesce(pg_last_wal_receive_lsn() - pg_last_wal_replay_lsn() > 
 
 @contextmanager
 def a_long_record(kubectl: Kubectl, member: str) -> Iterator[None]:
-    """Write it in the background, again if it got through whole; whoever writes it loses its server."""
+    """Write the large record in the background, repeating until the primary dies or the attempts run out."""
 
     def write() -> None:
         with suppress(Refused, subprocess.TimeoutExpired):
@@ -37,9 +37,9 @@ def a_long_record(kubectl: Kubectl, member: str) -> Iterator[None]:
 
 
 def wait_begun(target: KindTarget, standbys: Sequence[str]) -> None:
-    """Return as soon as all have received part of it: half a second later they would have it all.
+    """Return as soon as every standby has part of the record. Half a second later they would have all of it.
 
-    In one session each: a login for each look would keep both cores busy when the primary dies.
+    One session per standby is reused, because a login for each poll would saturate both cores during the failover.
     """
     deadline = time.monotonic() + DEADLINES.command
     with ExitStack() as open_ones:
@@ -62,7 +62,7 @@ def has_begun(standby: psycopg2.extensions.connection) -> bool:
 def test_the_primary_dies_within_a_record(target: KindTarget, kubectl: Kubectl, recorded: Recorded) -> None:
     old = primary(target)
     standbys = [member for member in target.facts().members if member != old.name]
-    # All replay what was written since their last checkpoint; that is to be this record, and not the test before.
+    # Checkpoint first, so that crash recovery replays only this record and not the previous test's WAL.
     for member in (old.name, *standbys):
         psql(kubectl, member, "CHECKPOINT")
 

@@ -1,4 +1,4 @@
-"""A new primary is lost before anybody followed it: the next one makes the same timeline, and both are told apart."""
+"""A new primary fails before any standby follows it. The next one reuses its timeline ID, but they are not confused."""
 
 import pytest
 
@@ -13,7 +13,7 @@ pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
 def test_two_primaries_make_the_same_timeline(target: KindTarget, recorded: Recorded) -> None:
     old = primary(target)
     with recorded("node-killed") as live:
-        # The agents of both standbys can vote, but whoever wins cannot be followed by the other one.
+        # Both standbys can still vote, but neither can stream from the other after the election.
         parted = live.inject("replication-cut", "candidate<>other-standby")
         dead = live.inject("node-killed", old.name)
         first = successor(target, old)

@@ -1,4 +1,4 @@
-"""A primary leads again that wrote what nobody confirmed: it is shown when standbys have it, and not before (I6)."""
+"""A re-elected primary hides its unacknowledged writes from clients until standbys have received them."""
 
 import psycopg2
 import pytest
@@ -11,12 +11,14 @@ from e2e.support.platform import leads_again, primary, query
 pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
 
 
-def test_what_only_an_old_primary_has_is_not_shown(target: KindTarget, recorded: Recorded) -> None:
+def test_unreplicated_writes_of_a_reelected_primary_are_not_visible(
+    target: KindTarget, recorded: Recorded
+) -> None:
     old = primary(target)
     with recorded("primary-cut-from-standbys") as live:
-        # It goes on writing, for confirmations that do not come.
+        # The primary keeps writing WAL, but no standby acknowledges it.
         cut = live.inject("replication-cut", "primary>standbys")
-        # One standby is not enough to go on without what it wrote.
+        # With one standby paused, the other cannot form a majority without the old primary and its WAL.
         away = live.inject("node-paused", "other-standby")
         leads_again(target, old)
         with pytest.raises(psycopg2.OperationalError, match="rejects connection"):

@@ -1,4 +1,4 @@
-"""Today's manifests are applied over a release while clients write: nothing is lost, and they wait as in a drain."""
+"""Upgrades an earlier release while clients write. No write is lost, and write downtime stays within a drain's."""
 
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -20,17 +20,17 @@ from e2e.support.release import COMMIT, FIRST, SECOND, manifests_of, manifests_w
 from e2e.support.waiting import eventually
 
 ROLLOUT_S = 600
-"""Three nodes one after the other, each with a handover or a restart and the time it must stream before the next."""
+"""Timeout for three instances in turn: each needs a switchover or restart, and must then stream for a while."""
 DATA = "/var/lib/postgresql/pgdata"
 APPLY = "apply", "--server-side"
-"""As the README says it."""
+"""The apply command from the README."""
 
 pytestmark = pytest.mark.only_on("kind")
 
 
 @dataclass(frozen=True)
 class Versions:
-    """The folders of their manifests."""
+    """The manifest folders of the earlier release and of the current version."""
 
     release: Path
     today: Path
@@ -38,7 +38,7 @@ class Versions:
 
 @dataclass(frozen=True)
 class Platform:
-    """What runs in the namespace, as somebody who installs and upgrades it sees it."""
+    """Installs, upgrades and inspects the platform in its namespace."""
 
     target: KindTarget
     settings: Settings
@@ -46,17 +46,17 @@ class Platform:
     shell: Shell
 
     def install(self, folder: Path) -> None:
-        """Run these manifests on empty volumes, in place of all there is. Raises StepFailed, Refused, TargetError."""
+        """Delete the namespace and install these manifests from scratch. Raises StepFailed, Refused or TargetError."""
         try:
-            # Its doors go with the namespace, and the next Secret has other passwords.
+            # Disconnect: the NodePort Services are deleted with the namespace, and the new Secret has new passwords.
             self.target.__exit__(None, None, None)
         except TargetError as error:
             self.shell.note(str(error))
         namespace = self.settings.namespace
-        # What is thrown away is meant to be.
+        # Allow the volumes to be deleted.
         self.kubectl("annotate", "namespace", namespace, "kube-flask/volumes=delete", "--overwrite")
         self.kubectl("delete", "namespace", namespace, "--wait=false")
-        # What is thrown away need not hand over first.
+        # Use a short grace period: pods that are being discarded need no switchover.
         self.kubectl("delete", "pods", "--all", "--grace-period=1", "--wait=false")
         ask = "get", "namespace", namespace, "--ignore-not-found", "--output=name"
         eventually(lambda: self.kubectl(*ask), lambda left: not left, within=DEADLINES.healthy)
@@ -66,41 +66,41 @@ class Platform:
         wait_healthy(self.target)
 
     def upgrade(self, folder: Path) -> None:
-        """Apply these manifests over what runs, and wait until every pod was replaced. Raises AssertionError."""
+        """Apply these manifests over the running ones, and wait until all pods are replaced. Raises AssertionError."""
         old = self.pods()
         self.kubectl(*APPLY, f"--filename={folder}")
         eventually(self.images, lambda seen: len(seen) == 2, within=ROLLOUT_S)
         eventually(lambda: self.pods() & old, lambda left: not left, within=ROLLOUT_S)
 
     def pods(self) -> set[str]:
-        """Return who there is of all workloads, each by what no successor has."""
+        """Return the pod UIDs of all workloads."""
         return {pod.uid for _, name in WORKLOADS for pod in self.target.access.kube.pods(name)}
 
     def images(self) -> set[str]:
-        """Return what the PostgreSQL nodes that are ready run."""
+        """Return the images of the ready PostgreSQL pods."""
         ready = {pod.name for pod in self.target.access.kube.pods("postgres") if pod.ready and not pod.ending}
         pods = [pod for pod in self.kubectl.get("pods") if pod["metadata"]["name"] in ready]
         return set(manifests.image_names(pods))
 
     def data(self) -> dict[str, str]:
-        """Return what tells each node's data from a clone that took its place."""
+        """Return the inode of each instance's data directory, which changes if the instance is cloned."""
         ask = "--container=postgres", "--", "stat", "--format=%i", DATA
         return {member: self.kubectl("exec", member, *ask) for member in self.target.facts().members}
 
     def runs(self, folder: Path) -> bool:
-        """Tell whether it is healthy and every pod is of these manifests."""
+        """Return whether the platform is healthy and its pods run exactly the images of these manifests."""
         wanted = manifests.image_names(manifests.documents(folder))
         pods = self.kubectl.get("pods", LASTING, "--field-selector=status.phase=Running")
         return manifests.image_names(pods) == wanted and not self.target.troubles()
 
     def forget(self, old: Path, new: Path) -> None:
-        """Delete what only the old manifests have, such as Jobs that are done."""
+        """Delete the objects that exist only in the old manifests, such as completed Jobs."""
         if gone := sorted(names(old) - names(new)):
             self.kubectl("delete", "--ignore-not-found", *gone)
 
 
 def names(folder: Path) -> set[str]:
-    """Return what the manifests make, as kubectl names it."""
+    """Return the objects in a folder of manifests as `Kind/name`."""
     return {f"{doc['kind']}/{doc['metadata']['name']}" for doc in manifests.documents(folder)}
 
 
@@ -111,7 +111,7 @@ def platform(target: KindTarget, settings: Settings, kubectl: Kubectl) -> Platfo
 
 @pytest.fixture
 def versions(platform: Platform, request: pytest.FixtureRequest) -> Iterator[Versions]:
-    """The release of that commit runs, on volumes that it has made; in the end what `make up` had left runs again."""
+    """Install the release of the given commit on new volumes. Afterwards, make sure the current version runs again."""
     settings = platform.settings
     both = Versions(manifests_of(platform.shell, settings, request.param), manifests.folder(settings))
     try:
@@ -124,7 +124,7 @@ def versions(platform: Platform, request: pytest.FixtureRequest) -> Iterator[Ver
             platform.forget(both.release, both.today)
         except (AssertionError, Refused, StepFailed, TargetError) as error:
             raise AssertionError(
-                f"The release's test leaves a broken platform ({error}). For a new one: {settings.renewal}"
+                f"The upgrade test left the platform broken ({error}). To recreate it: {settings.renewal}"
             ) from error
 
 
@@ -152,7 +152,7 @@ def test_the_release_is_upgraded(
 
 @pytest.mark.full
 @pytest.mark.parametrize("versions", [FIRST, SECOND], ids=["first", "second"], indirect=True)
-def test_a_release_grows_after_its_upgrade_and_not_with_it(
+def test_an_old_release_can_scale_up_only_after_its_upgrade(
     platform: Platform, versions: Versions, recorded: Recorded
 ) -> None:
     def refusal() -> str:
@@ -162,7 +162,7 @@ def test_a_release_grows_after_its_upgrade_and_not_with_it(
 
     five, data = manifests_with(platform.settings, "postgres.nodes=5"), platform.data()
     platform.kubectl(*APPLY, f"--filename={five / '0000-namespace.k8s.yaml'}")
-    # The release's own policy refuses it until the API server has read the new one.
+    # The old release's admission policy gives another error until the API server has loaded the new policy.
     eventually(refusal, lambda said: "apply it with postgres.nodes 3" in said, within=DEADLINES.service)
     with recorded("drain") as live:
         platform.upgrade(versions.today)

@@ -1,1 +1,1 @@
-"""Small programs that use the examples of docs/how-to/connect.md, each in its own language."""
+"""Small client programs that run the driver examples of docs/how-to/connect.md."""

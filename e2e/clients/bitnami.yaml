@@ -1,5 +1,5 @@
-# What a client sees of Bitnami's chart postgresql-ha, release `old`: names, Secrets, port, users, database, data folder.
-# IMAGE is that of the servers here, whose PostgreSQL is Debian's.
+# Imitates a release named `old` of Bitnami's postgresql-ha chart: its object names, Secrets, port, users, database and
+# data directory. The test replaces IMAGE with this project's PostgreSQL image, which is based on Debian's packages.
 apiVersion: v1
 kind: Secret
 metadata: {name: old-postgresql-ha-postgresql, namespace: web}
@@ -62,7 +62,7 @@ spec:
     - {name: data, emptyDir: {}}
     - {name: secrets, secret: {secretName: old-postgresql-ha-postgresql}}
 ---
-# The application: anything that can be scaled, and that finds its database by variables.
+# A placeholder application. It only has to be scalable and to find its database through environment variables.
 apiVersion: apps/v1
 kind: Deployment
 metadata: {name: shop, namespace: web}

@@ -1,4 +1,4 @@
-"""The clients of docs/how-to/connect.md as open sessions at the pooled port, without whatever would hide an ended one."""
+"""Runs the manual's example clients as long-lived PgBouncer sessions, without retries that would hide an error."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ STARTS = {
     "Spring, and JDBC": "Sessions",
     "Node": "sessions.mjs",
 }
-"""What is started instead of the example's own program, by the headings of the page."""
+"""The program to start instead of the example's default one, keyed by the heading in docs/how-to/connect.md."""
 DONE = "done\n"
 
 
@@ -32,7 +32,7 @@ def missing() -> list[str]:
 
 
 def start(writers: Writers, doors: Sequence[Endpoint], login: Login, sessions: int) -> None:
-    """Install the clients, and have so many sessions write: as many of each client, and as many at each door."""
+    """Install the clients and start `sessions` writing sessions, split evenly among clients and endpoints."""
     many = sessions // (len(doors) * (len(STARTS) + 1))
     ready = {heading: PROGRAMS[heading].ready() for heading in STARTS}
     for number, door in enumerate(doors):
@@ -55,7 +55,7 @@ def start(writers: Writers, doors: Sequence[Endpoint], login: Login, sessions: i
 
 
 def _variables(door: Endpoint, login: Login) -> dict[str, str]:
-    """Return what a role's Secret has; every address leads to this door, whichever an example reads."""
+    """Return the variables of a role's Secret, with every address pointing to `endpoint`."""
     password, place = quote(login.password, safe=""), f"{door.host}:{door.port}/{login.database}"
     return {
         "PGHOST": door.host,
@@ -72,7 +72,7 @@ def _variables(door: Endpoint, login: Login) -> dict[str, str]:
 
 
 def _psql(writers: Writers, variables: Mapping[str, str]) -> subprocess.Popen[str]:
-    """Start one. Without a terminal it ends with its session, where it would else connect again."""
+    """Start psql. Without a terminal, it exits when its session closes instead of reconnecting."""
     psql = subprocess.Popen(
         ["psql", "--no-psqlrc", "--quiet", "--set=ON_ERROR_STOP=1"],
         env=variables,
@@ -87,10 +87,10 @@ def _psql(writers: Writers, variables: Mapping[str, str]) -> subprocess.Popen[st
 
 
 def _typed(psql: subprocess.Popen[str], row: str) -> None:
-    """Have it write a row. Raises OSError with what it says instead."""
+    """Write a row through a running psql. Raises OSError with psql's output if that fails."""
     assert psql.stdin
     assert psql.stdout
     insert = INSERT % f"'{row}'"
     print(f"BEGIN;\n{insert};\nCOMMIT;\n\\echo {DONE}", file=psql.stdin, flush=True)
     if (said := psql.stdout.readline()) != DONE:
-        raise OSError(said or "psql has ended")
+        raise OSError(said or "psql has exited")

@@ -1,4 +1,4 @@
-"""The examples of a page in docs/ as files and commands, so that tests run exactly what people copy."""
+"""Extracts the code blocks of a Markdown page, so that tests run exactly what readers copy."""
 
 from __future__ import annotations
 
@@ -15,20 +15,20 @@ NAME = re.compile(r"(?:#|//) ([\w.-]+\.\w+)\n")
 
 @dataclass(frozen=True)
 class Block:
-    """What stands between two fences."""
+    """A fenced code block."""
 
     language: str
     text: str
 
     @property
     def file(self) -> str:
-        """The name that its first line tells, such as `# settings.py`; empty where it tells none."""
+        """The file name in a comment on the first line, such as `# settings.py`, or "" if there is none."""
         told = NAME.match(self.text)
         return told[1] if told else ""
 
 
 def sections(page: Path) -> dict[str, list[Block]]:
-    """Return the blocks of all headings, in the order of the page; those of a heading's own lines only."""
+    """Return the code blocks under each heading, in page order. A heading's list excludes its subheadings."""
     found: dict[str, list[Block]] = {}
     heading, language, lines = "", "", list[str]()
     inside = False

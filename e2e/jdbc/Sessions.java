@@ -6,7 +6,7 @@ import java.sql.SQLException;
 import java.sql.Statement;
 
 /**
- * What a Java program does first, on the address for everything, the one for reading and the pooled one.
+ * Runs basic JDBC operations against three URLs: read-write, read-only and PgBouncer.
  * Prints one "name=value" per line. User and password are in PGUSER and PGPASSWORD.
  */
 public final class Sessions {
@@ -44,7 +44,7 @@ public final class Sessions {
         }
     }
 
-    /** A batch in a transaction, read back outside of it by a statement that the driver prepares on the server. */
+    /** Inserts a batch in a transaction, then counts its rows with a server-side prepared statement. */
     private static int write(Connection session) throws SQLException {
         session.setAutoCommit(false);
         try (PreparedStatement insert = session.prepareStatement("INSERT INTO words (word) VALUES (?)")) {
@@ -68,7 +68,7 @@ public final class Sessions {
         return found;
     }
 
-    /** What a session sets holds for all that comes after it, except at the pooled address. */
+    /** Sets a session parameter and reads it back. It persists, except on the PgBouncer port. */
     private static String setting(Connection session) throws SQLException {
         ask(session, "SELECT set_config('search_path', 'pg_catalog', false)");
         return ask(session, "SHOW search_path");

@@ -1,4 +1,4 @@
-# PostgreSQL's own tests for the version in the servers' image, which has the programs that run them.
+# Packages PostgreSQL's regression and isolation tests for the version in our image, which already has the test runners.
 ARG POSTGRES
 FROM ${POSTGRES} AS suites
 USER root
@@ -7,7 +7,8 @@ RUN if [ -f /etc/apt/sources.list.d/debian.sources ]; \
     then sed -i 's/^Types: deb$/Types: deb deb-src/' /etc/apt/sources.list.d/debian.sources; \
     else sed -i 'p; s/^deb /deb-src /' /etc/apt/sources.list; fi \
  && apt-get update && apt-get install -y --no-install-recommends bzip2 gcc libc6-dev
-# A version that is new is in the security archive first. Only the headers: their package depends on all of LLVM.
+# A new version appears in the security archive first. The headers are unpacked rather than installed, because their
+# package depends on all of LLVM.
 RUN version=$(dpkg-query --show --showformat='${Version}' postgresql-17) \
  && { apt-get source --download-only --target-release trixie-security postgresql-17 || true; } \
  && apt-get source --download-only "postgresql-17=$version" && apt-get download "postgresql-server-dev-17=$version" \

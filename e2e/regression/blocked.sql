@@ -1,5 +1,6 @@
--- isolationtester asks whether a session is blocked by the process id that it was told at its login. At the pooled
--- port that is one of PgBouncer's making. Its place among those of all sessions tells the name that the session has.
+-- isolationtester checks whether a session is blocked by the process ID that it received at login. PgBouncer makes
+-- that ID up. This replacement maps the ID's position in the list of all IDs to the session's name in the spec, and
+-- finds the real backend by its application_name.
 ALTER FUNCTION pg_catalog.pg_isolation_test_session_is_blocked RENAME TO backend_is_blocked;
 CREATE FUNCTION pg_catalog.pg_isolation_test_session_is_blocked(told int, all_told int[]) RETURNS boolean
 LANGUAGE sql BEGIN ATOMIC

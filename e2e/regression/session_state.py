@@ -1,4 +1,4 @@
-"""Tells from a test's text whether it counts on something that docs/how-to/connect.md says the pooled port does not keep."""
+"""Detects test scripts that depend on session state, which PgBouncer's transaction pooling does not preserve."""
 
 from __future__ import annotations
 
@@ -20,11 +20,11 @@ SESSION_STATE = {
     "setseed()": r"\bsetseed\s*\(",
     "pg_backend_pid()": r"\bpg_backend_pid\s*\(",
 }
-"""By the words of the manual."""
+"""A pattern for each kind of session state, keyed by its name in docs/how-to/connect.md."""
 NO_SQL = re.compile(r"--.*|^[ \t]*[#\\].*|/\*(?s:.*?)\*/", re.MULTILINE)
 
 
 def kept_in_session(script: str) -> list[str]:
-    """Return what a script of psql or a spec of isolationtester keeps in its session."""
+    """Return the kinds of session state that a psql script or an isolationtester spec uses."""
     statements = NO_SQL.sub("", script)
     return [name for name, pattern in SESSION_STATE.items() if re.search(pattern, statements, re.IGNORECASE)]

@@ -1,4 +1,4 @@
-"""Runs a suite beside the primary: some of its tests have the server read their files, and load their library."""
+"""Runs a PostgreSQL test suite in the primary's container, because some tests make the server load their files."""
 
 from __future__ import annotations
 
@@ -21,15 +21,15 @@ LAUNCHER = """#!/bin/sh
 grep -qxF "${PGAPPNAME#*/}" pooled || exec "$@"
 PGPORT=6432 PGUSER=deputy exec "$@"
 """
-"""Starts each test; the runner has put its name into the variable."""
+"""Wrapper that sends the tests listed in the file `pooled` to PgBouncer. PGAPPNAME contains the test's name."""
 DEPUTY = """
 DROP ROLE IF EXISTS deputy;
 CREATE ROLE deputy LOGIN PASSWORD '{}' IN ROLE postgres;
 ALTER ROLE deputy SET role = postgres
 """
-"""The pooled port lets no superuser in. This role is none, and acts as one."""
+"""PgBouncer rejects superusers. This role is not a superuser, but switches to `postgres` at login."""
 RUN_S, STEP_S = 1200, 10
-"""For a suite, and for what one of its tests waits for: isolationtester cancels a step after twice that."""
+"""Timeouts for a suite and for one wait in a test. isolationtester cancels a step after twice STEP_S."""
 AT_ONCE = 4
 DATABASE = """
 CREATE DATABASE {name} TEMPLATE template0 ENCODING 'UTF8' LOCALE 'C';
@@ -38,7 +38,7 @@ FROM pg_settings
 WHERE name ~ '^lc_' OR category ~ '^Query Tuning|Memory$' AND context = 'user' AND name <> 'jit' \\gexec
 ALTER DATABASE {name} SET compute_query_id = regress;
 """
-"""The expected plans are those of PostgreSQL's defaults, and have no identifier for pg_stat_statements."""
+"""Creates the test database. The expected plans assume default planner settings and no query identifiers."""
 TIDY = r"""
 SELECT format('DROP DATABASE %I WITH (FORCE)', datname) FROM pg_database
 WHERE datname ~ '^(isolation_)?regression' \gexec
@@ -50,14 +50,14 @@ SELECT 'DROP ROLE ' || string_agg(quote_ident(rolname), ', ') FROM pg_roles WHER
 
 @dataclass(frozen=True)
 class Suite:
-    """One of the two, as it lies in src/test."""
+    """The regression or the isolation suite, as laid out in PostgreSQL's src/test."""
 
     folder: str
     program: str
     schedule: str
     database: str
     scripts: str
-    """Their paths, with a test's name as the group."""
+    """A pattern for the paths of the test scripts. Its group captures the test's name."""
 
 
 REGRESSION = Suite("regress", "pg_regress", "parallel_schedule", "regression", r"/regress/sql/(.+)\.sql$")
@@ -68,7 +68,7 @@ ISOLATION = Suite(
 
 @dataclass(frozen=True)
 class Outcome:
-    """ran: all tests. diffs: of those whose output is not the expected one."""
+    """The result of a suite: `ran` lists all tests, and `diffs` has the diff of each failed test."""
 
     ran: list[str]
     diffs: dict[str, str]
@@ -76,9 +76,10 @@ class Outcome:
 
 @dataclass
 class Runner:
-    """enter: the command before one that is to run in the primary's container. archive: both suites, as tar.
+    """Runs commands and suites in the primary's container.
 
-    password: the superuser's.
+    `enter` is the command prefix for that container, `archive` a tar file of both suites, and `password` the
+    superuser's password.
     """
 
     enter: Sequence[str]
@@ -86,25 +87,25 @@ class Runner:
     password: str = field(repr=False)
 
     def shell(self, script: str, given: bytes = b"") -> str:
-        """Raises AssertionError, and subprocess.TimeoutExpired."""
+        """Run a shell script and return its output. Raises AssertionError or subprocess.TimeoutExpired."""
         command = [*self.enter, "sh", "-ec", script]
         done = subprocess.run(command, input=given, capture_output=True, timeout=RUN_S + 60, check=False)
         assert done.returncode == 0, (done.stdout[-2000:] + done.stderr).decode(errors="replace")
         return done.stdout.decode(errors="replace")
 
     def sql(self, script: str, *options: str) -> str:
-        """Run a script of psql as the superuser."""
+        """Run a psql script as the superuser."""
         psql = "psql", "--host=/run/postgresql", "--username=postgres", "-qAtX", "--set=ON_ERROR_STOP=1"
         return self.shell(shlex.join([*psql, *options]), script.encode())
 
     def files(self, pattern: str) -> dict[str, str]:
-        """Return the suites' files whose path matches, by the pattern's first group."""
+        """Return the archive's files whose path matches `pattern`, keyed by its first group."""
         with tarfile.open(fileobj=BytesIO(self.archive)) as tar:
             found = {match[1]: tar.extractfile(one) for one in tar if (match := re.search(pattern, one.name))}
             return {name: file.read().decode(errors="replace") for name, file in found.items() if file}
 
     def run(self, suite: Suite, host: str, pooled: Collection[str] = ()) -> Outcome:
-        """Run all its tests in a new database: those named `pooled` at port 6432 of this host, the others at 5432."""
+        """Run a suite in a new database on `host`. Tests listed in `pooled` use port 6432, the others 5432."""
         self.sql(TIDY + DATABASE.format(name=suite.database))
         if pooled and suite is ISOLATION:
             self._tell_sessions_by_name()
@@ -121,9 +122,9 @@ class Runner:
         )
         variables = f"PGPASSWORD=$(cat) PG_TEST_TIMEOUT_DEFAULT={STEP_S}"
         if suite is ISOLATION:
-            # One spec expects the words that libpq has for an ended connection without TLS.
+            # One spec expects libpq's error message for a closed connection without TLS.
             variables += " PGSSLMODE=disable"
-        # It ends with 1 when a test differs.
+        # The test runner exits with 1 when a test's output differs.
         said = self.shell(f"cd {folder}; {variables} {command} || test $? = 1", self.password.encode())
         ran = re.findall(r"^(?:not )?ok +\d+ +[-+] (\S+)", said, re.MULTILINE)
         assert f"\n1..{len(ran)}\n" in said, said
@@ -143,7 +144,7 @@ class Runner:
 
 @contextmanager
 def runner(enter: Sequence[str], archive: bytes, password: str) -> Iterator[Runner]:
-    """Unpack the suites and make their role; in the end nothing is left of either."""
+    """Unpack the suites and create their role. Both are removed on exit."""
     found = Runner(enter, archive, password)
     found.shell(f"rm -rf {FOLDER}; mkdir {FOLDER}; tar -x -C {FOLDER}", archive)
     try:

@@ -1,4 +1,4 @@
-"""Chromium, driven by the protocol that chromedriver speaks; Debian's packages are installed where they are missing."""
+"""Drives Chromium through the WebDriver protocol. Installs the Debian packages if they are missing."""
 
 from __future__ import annotations
 
@@ -22,13 +22,13 @@ OPTIONS = "--headless=new", "--disable-gpu", "--disable-background-networking", 
 
 
 class Browser:
-    """A window of the browser."""
+    """A browser window."""
 
     def __init__(self, url: str) -> None:
         self._url = url
 
     def do(self, command: str, **told: Any) -> Any:
-        """Send a command of the WebDriver protocol and return what it gives."""
+        """Send a WebDriver command and return its result."""
         answer = requests.post(f"{self._url}/{command}", json=told, timeout=ANSWER_S)
         assert answer.ok, answer.text
         return answer.json()["value"]
@@ -38,12 +38,12 @@ class Browser:
         return self.do("execute/sync", script=f"return {expression}", args=[])
 
     def size(self, width: int, height: int) -> None:
-        """Make the page so large, however narrow Chromium lets a window be."""
+        """Set the viewport size. Device emulation bypasses Chromium's minimum window width."""
         metrics = {"width": width, "height": height, "deviceScaleFactor": 1, "mobile": width < 500}
         self.do("goog/cdp/execute", cmd="Emulation.setDeviceMetricsOverride", params=metrics)
 
     def picture(self, path: Path) -> None:
-        """Write what can be seen as a PNG."""
+        """Save a screenshot as a PNG file."""
         path.parent.mkdir(parents=True, exist_ok=True)
         seen = requests.get(f"{self._url}/screenshot", timeout=ANSWER_S).json()["value"]
         path.write_bytes(base64.b64decode(seen))
@@ -51,7 +51,7 @@ class Browser:
 
 @contextmanager
 def browser() -> Iterator[Browser]:
-    """Start one for a block."""
+    """Start a headless browser, and stop it on exit."""
     if not all(map(shutil.which, ("chromium", "chromedriver"))):
         if os.getuid() or not shutil.which("apt-get"):
             raise AssertionError(f"please install {' and '.join(PACKAGES)}")

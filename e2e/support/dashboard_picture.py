@@ -1,4 +1,4 @@
-"""Draw the dashboard for the manual from its file and from what Prometheus answers, without Grafana."""
+"""Draws the dashboard for the manual from its JSON file and Prometheus query results, without Grafana."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from synth.dashboard import COLUMNS, Json
 __all__ = ["draw"]
 
 Series = Mapping[str, list[tuple[float, float]]]
-"""Minutes from the beginning and values, by legend."""
+"""Points (minutes since the start, value), keyed by legend."""
 COLORS = {"green": "#3f9d55", "orange": "#e8912d", "red": "#d4403f", "blue": "#4a7fd0", "text": "#8a8f98"}
 SUFFIXES = {"bytes": "B", "Bps": "B/s", "s": "s", "reqps": "/s", "ops": "/s", "cpm": "/min"}
 INCHES, LINE_INCHES = 13, 0.27
@@ -26,7 +26,7 @@ STYLE = {"font.size": 8, "axes.spines.top": False, "axes.spines.right": False, "
 
 
 def draw(dashboard: Json, ask: Callable[[Json], list[Json]], since: float, file: Path) -> None:
-    """ask: gives Prometheus' result of a panel's query. since: where its range begins."""
+    """Draw all panels into `file`. `run_query` returns a query's result, for a range that starts at `since`."""
     lines = max(panel["gridPos"]["y"] + panel["gridPos"]["h"] for panel in dashboard["panels"])
     with rc_context(STYLE):
         figure = Figure(figsize=(INCHES, lines * LINE_INCHES))
@@ -66,7 +66,7 @@ def _text(value: float, unit: str) -> str:
 
 
 def _shown(value: float | None, how: Json) -> tuple[str, str]:
-    """Return text and color, by the panel's mappings and thresholds."""
+    """Return a value's text and color, according to the panel's mappings and thresholds."""
     for mapping in how["mappings"]:
         options = mapping["options"]
         if word := options.get("result" if value is None else f"{value:g}"):

@@ -1,4 +1,4 @@
-"""The commands of a page in docs/, so that tests run exactly what people are told to type."""
+"""Extracts and runs the shell commands of a manual page, so that tests run exactly what readers type."""
 
 from __future__ import annotations
 
@@ -16,19 +16,21 @@ LOCAL = ROOT / "docs" / "how-to" / "install.md"
 PYTHON, COMPOSE = "Only Python", "docker compose"
 UP = "One node on kind", "One node of your own", "Break it"
 DOWN = ("Remove it",)
-"""The headings of docs/how-to/install.md: run by cluster/tests/test_docs.py, e2e/test_compose.py and
-e2e/support/single_node.py."""
+"""Headings of docs/how-to/install.md whose commands are tested.
+
+They are run by cluster/tests/test_docs.py, e2e/test_compose.py and e2e/support/single_node.py.
+"""
 FENCE = re.compile(r"^```(\w*)$")
 LONGEST_S = 1200
-"""One command: a whole bring-up on a bare machine takes 14 minutes on 2 cores."""
+"""Timeout of one command. Creating the cluster on a fresh machine with 2 cores takes 14 minutes."""
 TAIL = 2000
-"""Characters of a failed command's output that are shown."""
+"""How many characters of a failed command's output are shown."""
 
 
 def blocks(page: str) -> dict[str, list[str]]:
-    """Return the commands of all ```sh blocks by their heading, in order; a comment line is none, nor is ```yaml.
+    """Return the command lines of all ```sh blocks, keyed by heading. Comments and ```yaml blocks are skipped.
 
-    Raises ValueError for a block in another language or outside all headings: nobody would run it.
+    Raises ValueError for a block in another language or before the first heading, because no test would run it.
     """
     found: dict[str, list[str]] = {}
     heading, language = "", None
@@ -51,16 +53,16 @@ def blocks(page: str) -> dict[str, list[str]]:
 
 @dataclass(frozen=True)
 class Typist:
-    """Types commands as a person would, except for what is replaced because it differs from machine to machine."""
+    """Runs commands of the manual in bash, after replacing their machine-specific parts."""
 
     environment: Mapping[str, str] = field(default_factory=dict)
-    """Added to this process's own; commands of the virtual environment are found first."""
+    """Added to this process's environment. The virtual environment comes first on PATH."""
     replaced: Mapping[str, str] = field(default_factory=dict)
     folder: Path = ROOT
-    """Where they are typed."""
+    """The working directory."""
 
     def words(self, command: str) -> str:
-        """Return the command as it is run here."""
+        """Return the command with the replacements applied."""
         for old, new in self.replaced.items():
             command = command.replace(old, new)
         return command
@@ -71,7 +73,7 @@ class Typist:
         return {**os.environ, "PATH": path, **self.environment}
 
     def run(self, commands: Sequence[str]) -> dict[str, str]:
-        """Run one after the other; return the output of each. Raises AssertionError for the first that fails."""
+        """Run the commands in order and return the output of each. Raises AssertionError at the first failure."""
         said = {}
         for command in commands:
             done = subprocess.run(

@@ -1,4 +1,4 @@
-"""What is kept of a failed test: logs and events of all pods, and `ha status`."""
+"""Saves diagnostics after a failed test: logs and events of all pods, and `ha status`."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ __all__ = ["folder_of", "keep"]
 
 
 def keep(kubectl: Kubectl, members: Sequence[str], folder: Path) -> Path:
-    """Write everything into `folder`; what cannot be had is replaced by the reason."""
+    """Write all diagnostics into `folder`. If a command fails, its file contains the error."""
     shutil.rmtree(folder, ignore_errors=True)
     folder.mkdir(parents=True)
     _write(folder / "pods.txt", lambda: kubectl("get", "pods", "--output=wide"))
@@ -29,14 +29,14 @@ def keep(kubectl: Kubectl, members: Sequence[str], folder: Path) -> Path:
     for pod in _names(kubectl):
         logs = ("logs", pod, "--all-containers", "--timestamps")
         _write(folder / f"{pod}.log", partial(kubectl, *logs))
-        # Most containers have no former one; PostgreSQL may have logged what is no text.
+        # Most containers have no previous run, and PostgreSQL's log may contain invalid UTF-8.
         with suppress(subprocess.CalledProcessError, UnicodeDecodeError):
             (folder / f"{pod}.previous.log").write_text(kubectl(*logs, "--previous"))
     return folder
 
 
 def folder_of(test: str) -> str:
-    """Return a test's name as a folder's."""
+    """Convert a test ID to a folder name."""
     return re.sub(r"[^\w.-]+", "_", test.rsplit("/", 1)[-1])
 
 

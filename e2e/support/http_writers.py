@@ -1,4 +1,4 @@
-"""Clients that write over HTTP while something is broken: each of their requests must be served."""
+"""HTTP clients that write during a fault, and the check that all their requests succeeded."""
 
 from __future__ import annotations
 
@@ -14,17 +14,17 @@ from e2e.conftest import Measured
 __all__ = ["all_served", "with_http_writers"]
 
 ENOUGH = {"todos": 2.0, "todos-form": 2.0}
-"""To notice a short refusal."""
+"""Requests per second: enough to detect a short outage."""
 
 
 def with_http_writers(name: str) -> Experiment:
-    """Return an experiment as it is tested, with more writers over HTTP."""
+    """Load an experiment at the tests' reduced load, with higher rates for the HTTP writers."""
     experiment = load(name).slowed(SHARE_TESTED)
     return experiment.model_copy(update={"workloads": experiment.workloads | ENOUGH})
 
 
 def all_served(live: Recording, measured: Measured) -> None:
-    """Raise AssertionError for a write over HTTP that failed; record how long clients waited."""
+    """Assert that every HTTP write succeeded, and record the write downtime and the longest latency."""
     events = (event for event in stream(live.path) if isinstance(event, Operation))
     asked = [event for event in events if event.workload in POSTS]
     done = sorted(each.completed for each in asked)

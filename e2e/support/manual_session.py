@@ -1,4 +1,4 @@
-"""The manual as somebody new follows it: settings go into `my.yaml`, commands are typed, all in one folder."""
+"""Follows the manual as a new user would: adds its settings to `my.yaml` and runs its commands in one folder."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ SETTINGS = {field.name for field in fields(Settings)}
 
 
 def commands(text: str) -> Iterator[str]:
-    """Yield each command of a block, one over several lines as a whole; a comment line is none."""
+    """Yield the commands of a shell block. Continuation lines are joined and comments are skipped."""
     lines = list[str]()
     for line in text.splitlines():
         if line.strip() and not line.startswith("#"):
@@ -36,7 +36,7 @@ def commands(text: str) -> Iterator[str]:
 
 @dataclass(frozen=True)
 class Newcomer(Typist):
-    """Has the environment that is given and nothing of this process's own."""
+    """A command runner that inherits no environment variables from this process."""
 
     def surroundings(self) -> dict[str, str]:
         """Return the environment of every command."""
@@ -50,10 +50,12 @@ class Newcomer(Typist):
         meant: Collection[str] | None = None,
         applied: Callable[[], object] = lambda: None,
     ) -> str:
-        """Do what a section says, in its order, and return what the commands said.
+        """Apply the settings and run the commands of one section in order, and return their output.
 
-        meant: the objects that its `kubectl apply` is to change; None = all is new. applied: waits for what the page
-        promises after it. Raises AssertionError with the page, the heading and the command that went wrong.
+        `meant` lists the objects that the section's `kubectl apply` must change. None skips that check, for a first
+        installation. `applied` is called after the apply, to wait for its effect.
+
+        Raises AssertionError with the page, the heading and the failed command.
         """
         said = list[str]()
         for block in sections(ROOT / page)[heading]:
@@ -68,9 +70,9 @@ class Newcomer(Typist):
         return "".join(said)
 
     def until(self, command: str, words: str, *, within: float) -> str:
-        """Type a command again and again until it succeeds and says these words; return all that it says.
+        """Repeat a command until it succeeds and its output contains `words`, and return the output.
 
-        Raises AssertionError with what it said last.
+        Raises AssertionError with the last output after `within` seconds.
         """
 
         def typed() -> tuple[bool, str]:
@@ -82,15 +84,15 @@ class Newcomer(Typist):
         return eventually(typed, lambda seen: seen[0] and words in seen[1], within=within)[1]
 
     def differs(self, apply: str) -> set[str]:
-        """Return what an apply would change; kubectl ends with 1 when there is anything."""
+        """Return the objects that an apply command would change. `kubectl diff` exits with 1 if there are any."""
         diff = apply.replace("kubectl apply", f"KUBECTL_EXTERNAL_DIFF={DIFF} kubectl diff")
         [said] = self.run([f"{diff}\ntest $? -le 1"]).values()
         return changed(said)
 
     def _note(self, block: Block) -> None:
-        """Add settings to the file that the block names, by default to `my.yaml`.
+        """Append a block's settings to the file that it names, by default `my.yaml`.
 
-        What is there already stays: of several ways to set something a page shows the usual one first.
+        Existing settings are not overwritten: where a page shows alternatives, the usual one comes first.
         """
         file = self.folder / (block.file or MY)
         before, wanted = file.read_text() if file.exists() else "", yaml.safe_load(block.text)

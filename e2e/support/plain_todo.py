@@ -1,6 +1,6 @@
-"""The todo list's JSON API as one would write it first: Flask and SQLAlchemy, no waiting, no keys, no standbys.
+"""A minimal Flask and SQLAlchemy todo API, as a baseline: no retries, idempotency keys or reads from standbys.
 
-Runs in the application's image, with its variables: `python3 -m gunicorn plain_todo:app`.
+It runs in the application's image with the same environment: `python3 -m gunicorn plain_todo:app`.
 """
 
 from __future__ import annotations

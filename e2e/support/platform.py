@@ -1,4 +1,4 @@
-"""The platform as the tests see it, through the instrument's eyes."""
+"""Queries and waits for the state of the platform under test, using the chaos suite's target."""
 
 from __future__ import annotations
 
@@ -36,41 +36,41 @@ __all__ = [
 
 CONNECT_S = 5
 CRASH = "was terminated by segmentation fault"
-"""Of a WARNING by pgpool's main process (reaper in pgpool_main.c)."""
+"""Part of the WARNING that pgpool's main process logs when a child crashes (reaper in pgpool_main.c)."""
 
 
 def wait_healthy(target: KindTarget) -> None:
-    """Wait until nothing is wrong. Raises AssertionError with what still is."""
+    """Wait until the platform is healthy. Raises AssertionError with the remaining problems."""
     eventually(target.troubles, lambda seen: not seen, within=DEADLINES.healthy)
 
 
 def crashes(kubectl: Kubectl, since: str) -> list[str]:
-    """Return what pgpool has said of crashed children since then (RFC 3339). Raises Refused."""
+    """Return pgpool's log lines about crashed child processes after `since` (RFC 3339). Raises Refused."""
     pods = (f"--selector={COMPONENT}=pgpool", "--container=pgpool", "--prefix", "--tail=-1")
     return [line for line in kubectl("logs", *pods, f"--since-time={since}").splitlines() if CRASH in line]
 
 
 def primaries(target: KindTarget) -> list[Server]:
-    """Return who says that it is primary."""
+    """Return the instances that report being primary."""
     return [server for server in target.access.monitor.servers() if server.role == "primary"]
 
 
 def primary(target: KindTarget) -> Server:
-    """Return the one primary. Raises AssertionError when there is none or there are two."""
+    """Return the primary. Raises AssertionError unless there is exactly one."""
     found = primaries(target)
     assert len(found) == 1, f"there must be one primary: {found}"
     return found[0]
 
 
 def nobody_leads(target: KindTarget, seconds: float) -> None:
-    """Look again and again for so long, and raise AssertionError when anybody says that it is primary."""
+    """Poll for `seconds`, and raise AssertionError if any instance reports being primary."""
     deadline = time.monotonic() + seconds
     while time.monotonic() < deadline:
         assert primaries(target) == []
 
 
 def successor(target: KindTarget, old: Server, within: float = DEADLINES.promoted) -> Server:
-    """Wait for another primary than the old one, and return it. Raises AssertionError when there is none in time."""
+    """Wait until an instance other than `old` is the only primary, and return it. Raises AssertionError."""
     [new] = eventually(
         lambda: primaries(target),
         lambda seen: len(seen) == 1 and seen[0].name != old.name,
@@ -80,7 +80,7 @@ def successor(target: KindTarget, old: Server, within: float = DEADLINES.promote
 
 
 def leads_again(target: KindTarget, old: Server) -> None:
-    """Wait until the old primary, and nobody else, leads on a new timeline. Raises AssertionError."""
+    """Wait until `old` is the only primary again, on the next timeline. Raises AssertionError."""
     eventually(
         lambda: [(server.name, server.timeline) for server in primaries(target)],
         lambda seen: seen == [(old.name, old.timeline + 1)],
@@ -89,18 +89,18 @@ def leads_again(target: KindTarget, old: Server) -> None:
 
 
 def each_pgpool(target: KindTarget) -> list[Endpoint]:
-    """An address for each pgpool pod, where the clients' one leads to any of them."""
+    """Return one pgpool endpoint per pooler pod, bypassing the Service's load balancing."""
     [service] = target.access.clients.pgpool
     return [Endpoint(service.host, port) for port in target.access.pool_ports().values()]
 
 
 def each_pooled(target: KindTarget) -> dict[str, Endpoint]:
-    """The address of PgBouncer in each pool, by the pod's name."""
+    """Return the PgBouncer endpoint of each pooler pod, keyed by pod name."""
     return target.access.pooled_by_pod()
 
 
 def switch_over(target: KindTarget, kubectl: Kubectl, *heir: str) -> Server:
-    """Have the primary hand over, to this member if one is named, and return the new one. Raises Refused."""
+    """Run a switchover, to `candidate` if given, and return the new primary. Raises Refused."""
     old = primary(target)
     kubectl("exec", old.name, "--container=postgres", "--", "ha", "switchover", *heir)
     return successor(target, old)
@@ -109,9 +109,9 @@ def switch_over(target: KindTarget, kubectl: Kubectl, *heir: str) -> Server:
 def log_in(
     target: KindTarget, endpoint: Endpoint, application_name: str, **changed: object
 ) -> psycopg2.extensions.connection:
-    """Log in as the clients do; each statement is a transaction. Raises psycopg2.Error.
+    """Open an autocommit connection with the test clients' credentials. Raises psycopg2.Error.
 
-    changed: other keywords of libpq than theirs.
+    `changed` overrides libpq connection parameters.
     """
     usual = parameters([endpoint], target.access.clients.login(application_name))
     conn: psycopg2.extensions.connection = psycopg2.connect(
@@ -124,14 +124,14 @@ def log_in(
 def query(
     target: KindTarget, endpoint: Endpoint, application_name: str, statement: str, *values: str
 ) -> list[tuple[object, ...]]:
-    """Run statements on a connection of its own and return the rows of the last one. Raises psycopg2.Error."""
+    """Run SQL on a new connection and return the rows of its last statement. Raises psycopg2.Error."""
     with closing(log_in(target, endpoint, application_name)) as conn, conn.cursor() as cursor:
         cursor.execute(statement, values or None)
         return list(cursor.fetchall()) if cursor.description else []
 
 
 def psql(kubectl: Kubectl, pod: str, *statements: str, database: str = "postgres") -> list[str]:
-    """Run statements in one session of the superuser in a member's own pod; return the words they print.
+    """Run statements in one superuser session inside an instance's pod. Return the output, split at whitespace.
 
     Raises Refused.
     """
@@ -141,5 +141,5 @@ def psql(kubectl: Kubectl, pod: str, *statements: str, database: str = "postgres
 
 
 def status(kubectl: Kubectl, member: str) -> Any:
-    """Return what `ha status --json` says in a member's own pod, healthy or not. Raises Refused."""
+    """Return the parsed `ha status --json` from an instance's pod, even if it is unhealthy. Raises Refused."""
     return json.loads(kubectl("exec", member, "--container=postgres", "--", "sh", "-c", STATUS))

@@ -1,7 +1,8 @@
-"""Has the kind cluster enforce network policies for a while, which its own network does not.
+"""Temporarily enforces NetworkPolicies on the kind cluster, whose network plugin ignores them.
 
-kube-network-policies, unchanged, judges each new connection. Its own rules need the `queue` of nftables, which some
-kernels lack; it then logs that and listens all the same, and a rule of iptables hands it the packets.
+An unmodified kube-network-policies accepts or drops each new connection. Its own rules need the nftables `queue`
+statement, which some kernels lack. It then logs an error but still listens on the queue, so an iptables rule sends it
+the packets.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ __all__ = ["PROGRAM", "enforced"]
 NAME = "kube-network-policies"
 PROGRAM = gobuild.Program(NAME, "netpol", "sigs.k8s.io/kube-network-policies/cmd")
 LIFE_S = 1200
-"""After a test that was killed it ends by itself, and the rule lets everything pass that nobody listens for."""
+"""The enforcer exits after this time even if the test was killed. Without it, the iptables rule passes all packets."""
 COMMON = f"""
 account=/var/run/secrets/kubernetes.io/serviceaccount program=/usr/local/bin/{NAME} pid=/run/{NAME}.pid
 log=/var/log/{NAME}.log
@@ -53,9 +54,10 @@ rm -rf $account $program $pid
 
 @contextmanager
 def enforced(settings: Settings, kubectl: Kubectl, control: Control) -> Iterator[None]:
-    """Enforce all policies during a block. Raises StepFailed, Refused and FaultError.
+    """Enforce all NetworkPolicies until the context exits. Raises StepFailed, Refused or FaultError.
 
-    Not on the control plane: it would judge what comes by its node ports before that has the node's address.
+    The control plane node is excluded: there, the enforcer would see NodePort traffic before its source address is
+    translated to the node's.
     """
     program = gobuild.ensure(Shell(settings.logs / f"{NAME}.log"), settings, PROGRAM)
     api = kubectl.get("service/kubernetes", "--namespace=default")["spec"]["clusterIP"]
@@ -72,7 +74,7 @@ def enforced(settings: Settings, kubectl: Kubectl, control: Control) -> Iterator
 
 @contextmanager
 def _account(kubectl: Kubectl) -> Iterator[str]:
-    """Give a token that may see what the program judges by."""
+    """Yield a service account token that can list and watch pods, namespaces and NetworkPolicies."""
     home, kinds = "--namespace=kube-system", "clusterrolebinding,clusterrole,serviceaccount"
     remove = ("delete", kinds, NAME, home, "--ignore-not-found")
     kubectl(*remove)

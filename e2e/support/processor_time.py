@@ -1,19 +1,19 @@
-"""How much processor time pods have used: what a thing costs, whatever else the machine does meanwhile."""
+"""Measures the CPU time of pods, which depends less on the machine's other load than throughput does."""
 
 from e2e.support.kubectl import Kubectl
 
 TICKS_PER_S = 100
-"""Of /proc/PID/stat, on every Linux that Kubernetes runs on."""
+"""The unit of /proc/PID/stat on every Linux that Kubernetes runs on."""
 
 
 def processor_s(kubectl: Kubectl, *pods: str) -> float:
-    """Return what the processes in the first container of each of these pods have used so far, ended ones included."""
+    """Return the total CPU seconds used in the first container of these pods, including exited processes."""
     ticks = 0
     for pod in pods:
-        # A process that ends before it is read is no error: its time has become its parent's.
+        # A process may exit before it is read. Its CPU time is then counted in its parent's.
         said = kubectl("exec", pod, "--", "sh", "-c", "cat /proc/[0-9]*/stat 2>/dev/null; true")
         for line in said.splitlines():
-            # A process's name, in brackets, may have spaces. Then the fields 12 and 13 are its own time in the program
-            # and in the kernel, 14 and 15 that of the children it has waited for.
+            # The process name, in parentheses, may contain spaces. After it, fields 12 and 13 are the process's user
+            # and system time, and fields 14 and 15 those of its reaped children.
             ticks += sum(map(int, line.rpartition(")")[2].split()[11:15]))
     return ticks / TICKS_PER_S

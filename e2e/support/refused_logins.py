@@ -1,4 +1,4 @@
-"""What the platform's pods log of refused logins, read all the time: a pod that is deleted takes its log along."""
+"""Collects failed logins from the pods' logs. It polls continuously, because a deleted pod's log is lost."""
 
 from __future__ import annotations
 
@@ -22,19 +22,19 @@ MOST = 100_000
 
 
 class RefusedLogins:
-    """Times are those of `time.time()`: the nodes of kind share this machine's clock."""
+    """Failed logins found in the logs. Times are `time.time()` values: kind's nodes share this machine's clock."""
 
     def __init__(self, kube: Kube) -> None:
         self._kube = kube
         self._began = time.time()
         self._read_at: dict[str, float] = {}
-        """By the pod's uid."""
+        """When each pod's log was last read, keyed by pod UID."""
         self._seen: set[tuple[float, str, str]] = set()
         self._one = threading.Lock()
 
     @contextmanager
     def read(self) -> Iterator[None]:
-        """Read on while the block runs. Of a pod that goes, the last second or two are missed."""
+        """Poll the logs in the background until the context exits. A deleted pod's last two seconds may be missed."""
         stop = threading.Event()
 
         def read_on() -> None:
@@ -51,7 +51,7 @@ class RefusedLogins:
             thread.join()
 
     def since(self, begin: float) -> list[tuple[str, str]]:
-        """Return pod and line of each refusal from then until now. Raises KubeError."""
+        """Return the pod and log line of each failed login since `begin`. Raises KubeError."""
         self._look()
         with self._one:
             return [(pod, line) for at, pod, line in sorted(self._seen) if at >= begin]
@@ -65,7 +65,7 @@ class RefusedLogins:
                 try:
                     lines = self._kube.log(pod.name, now - last + EVERY_S, MOST)
                 except KubeError:
-                    # It has gone, or starts again; its next look begins where the last one ended.
+                    # The pod is deleted or restarting. The next poll resumes from the last successful one.
                     continue
                 self._read_at[pod.uid] = now
                 for said in filter(None, map(STAMPED.fullmatch, filter(IN_A_LOG.search, lines))):

@@ -1,4 +1,4 @@
-"""A release as it was: its sources out of git's history, its images on the nodes, its manifests."""
+"""Rebuilds an earlier release from git history: its sources, its images on the kind nodes and its manifests."""
 
 from __future__ import annotations
 
@@ -17,18 +17,18 @@ from cluster.shell import Shell, StepFailed
 __all__ = ["COMMIT", "FIRST", "SECOND", "git", "manifests_of", "manifests_with", "sources_of"]
 
 COMMIT = "268db31b3c5e0962ee76a8652a05e94828488bfd"
-"""Of the newest release: a new one changes this line and no other."""
+"""The commit of the latest release. A new release changes only this line."""
 SECOND = "23ec6ff5db4f5ce7901897d3b88edffd3aaaebbc"
-"""Of the last release that cannot change its number of instances."""
+"""The commit of the last release that cannot change its number of instances."""
 FIRST = "21225d96ffd03f8e1a018954c9786cb1db9fc354"
-"""Of the first one, from which people still come."""
+"""The commit of the first release, from which upgrades are still supported."""
 
 
 def git(shell: Shell, root: Path, *words: str | Path) -> str:
-    """Return what git says about this repository; a shallow clone first gets the rest of its history.
+    """Run git in this repository and return its output. A shallow clone is completed first if it lacks a release.
 
     Raises:
-        StepFailed: a release is not in it and cannot be fetched; or git refuses the command.
+        StepFailed: a release commit is missing and cannot be fetched, or the git command fails.
 
     """
     ask: list[str | Path] = ["env", "GIT_TERMINAL_PROMPT=0", "git", "-C", root]
@@ -44,10 +44,10 @@ def git(shell: Shell, root: Path, *words: str | Path) -> str:
 
 
 def sources_of(shell: Shell, settings: Settings, commit: str = COMMIT) -> Settings:
-    """Return the settings of a release's own tree, which is taken out of git once.
+    """Return settings that point to a release's source tree, which is exported from git once and cached.
 
     Raises:
-        StepFailed: as `git` does.
+        StepFailed: the release cannot be read from git.
 
     """
     place = settings.cache / f"release-{commit[:7]}"
@@ -56,7 +56,7 @@ def sources_of(shell: Shell, settings: Settings, commit: str = COMMIT) -> Settin
         shutil.rmtree(place, ignore_errors=True)
         tree.mkdir(parents=True)
         archive = place / "tree.tar"
-        # Modes as a checkout has them: docker's cache then knows the layers that the release shares with today.
+        # Use the file modes of a checkout, so that Docker reuses the layers shared with the current version.
         git(shell, settings.root, "-c", "tar.umask=022", "archive", f"--output={archive}", commit)
         shell.run(["tar", "-C", tree, "-xf", archive])
         archive.unlink()
@@ -65,10 +65,10 @@ def sources_of(shell: Shell, settings: Settings, commit: str = COMMIT) -> Settin
 
 
 def manifests_of(shell: Shell, settings: Settings, commit: str = COMMIT) -> Path:
-    """Return the folder of a release's manifests for this cluster, whose nodes have its images by then.
+    """Build a release's images, load them onto the nodes, and return the folder of its manifests.
 
     Raises:
-        StepFailed: as `git` does; or a build, a load or the release's synth failed.
+        StepFailed: git, an image build, an image load or the release's synth failed.
 
     """
     release = sources_of(shell, settings, commit)
@@ -81,7 +81,7 @@ def manifests_of(shell: Shell, settings: Settings, commit: str = COMMIT) -> Path
 
 
 def manifests_with(settings: Settings, *more: str) -> Path:
-    """Return the folder of today's manifests for this cluster with some settings more. Raises StepFailed."""
+    """Synthesize the current manifests with additional settings, and return their folder. Raises StepFailed."""
     tags = [f"images.tag.{image}={tag}" for image, tag in builder.loaded_tags(settings).items()]
     there = replace(settings, cache=settings.cache / "+".join(more))
     there.state.mkdir(parents=True, exist_ok=True)
@@ -90,7 +90,7 @@ def manifests_with(settings: Settings, *more: str) -> Path:
 
 
 def images_of(release: Settings, commit: str) -> Mapping[str, str]:
-    """Return target → reference of the images that its dist/ names, with a tag that no other version has."""
+    """Map each build target to the image that the release's dist/ uses, with a tag unique to that release."""
     named = manifests.image_names(manifests.documents(release.root / "dist"))
     return {
         target: f"{name.partition(':')[0]}:release-{commit[:7]}"

@@ -1,4 +1,4 @@
-"""The results of the suite as a file: one row per test, with its figures, when it ran and what it ran on."""
+"""Stores test results as JSON: one row per test, with its measurements, start time and platform version."""
 
 from __future__ import annotations
 
@@ -15,11 +15,11 @@ Row = dict[str, object]
 
 
 class ResultsError(ValueError):
-    """A file of results cannot be read; one sentence names it."""
+    """A results file is unreadable. The message names the file."""
 
 
 def rows(reports: Iterable[pytest.TestReport], version: str) -> list[Row]:
-    """One row per test, of its failed teardown rather than its call; `version`: as in the clients' histories."""
+    """Convert reports to rows: one for each test call, and one for each failed setup or teardown."""
     return [
         {
             "test": report.nodeid,
@@ -35,13 +35,13 @@ def rows(reports: Iterable[pytest.TestReport], version: str) -> list[Row]:
 
 
 def merged(old: Iterable[Row], new: Iterable[Row]) -> list[Row]:
-    """Each test's last result, by the tests' names: a suite of hours may be run in parts."""
+    """Return the latest row of each test, sorted by name, so that the long suite can be run in parts."""
     last = {str(row["test"]): row for row in (*old, *new)}
     return [last[test] for test in sorted(last)]
 
 
 def kept(path: Path) -> list[Row]:
-    """The rows of a file, none when there is no such file. Raises ResultsError."""
+    """Read the rows of a results file, or none if the file does not exist. Raises ResultsError."""
     if not path.exists():
         return []
     try:
@@ -54,6 +54,6 @@ def kept(path: Path) -> list[Row]:
 
 
 def write(path: Path, results: list[Row]) -> None:
-    """Write the rows, for people who read a diff too."""
+    """Write the rows as indented JSON, which keeps diffs readable."""
     path.parent.mkdir(exist_ok=True)
     path.write_text(json.dumps(results, indent=2) + "\n")

@@ -1,7 +1,8 @@
-"""Runs inside a pgpool pod: a second pgpool beside its own, and one transaction that begins as early as it can.
+"""Script for a pooler pod: starts a second pgpool and opens a transaction on it as early as possible.
 
-The second one looks for its primary in a database that the test makes, when this has told (`waits`) that it may.
-Prints what ROLLBACK has left of the table that the transaction made.
+The second pgpool searches for the primary through a database that does not exist yet. The test creates that database
+after this script has created the file `waits`. The script then creates a table in the transaction, rolls back, and
+prints whether the table still exists.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ FOUND = "find_primary_node: primary node is"
 
 
 def configure(folder: Path, database: str) -> None:
-    """Write the files of a pgpool like the pod's own, with other ports."""
+    """Copy the pod's pgpool configuration, changing the ports and the database for the replication check."""
     for name in FILES:
         shutil.copy(f"{OWN}/{name}", folder)
     text = Path(f"{OWN}/pgpool.conf").read_text().replace(OWN, str(folder))
@@ -41,7 +42,7 @@ def configure(folder: Path, database: str) -> None:
 
 
 def connected(within_s: int) -> psycopg2.extensions.connection | None:
-    """Connect as soon as it listens; None when it lets nobody in then."""
+    """Connect as soon as pgpool listens. Return None if the login times out after `within_s`."""
     deadline = time.monotonic() + PATIENCE_S
     while True:
         try:
@@ -61,14 +62,14 @@ def connected(within_s: int) -> psycopg2.extensions.connection | None:
 
 
 def left_by_rollback(table: str, waits: Path, log: Path) -> str:
-    """Begin, make a table when the primary is found, and roll back; returns the table's name if it is still there."""
+    """Begin a transaction, create a table once the primary is found, and roll back. Return its `to_regclass` row."""
     early = connected(EARLY_S)
     if early:
         early.cursor().execute("SELECT 1")  # psycopg2 sends BEGIN before it
     waits.touch()
     conn = early or connected(PATIENCE_S)
     if conn is None:
-        return "It let nobody in."
+        return "pgpool accepted no connection."
     with closing(conn), conn.cursor() as cursor:
         deadline = time.monotonic() + PATIENCE_S
         while FOUND not in log.read_text() and time.monotonic() < deadline:
@@ -80,7 +81,7 @@ def left_by_rollback(table: str, waits: Path, log: Path) -> str:
 
 
 def main(folder: Path, name: str) -> None:
-    """Both the table and the database are called `name`."""
+    """Run the check in `folder`. Both the table and the database are called `name`."""
     folder.mkdir()
     configure(folder, name)
     command = ["/usr/sbin/pgpool", "-n", "-f", "pgpool.conf", "-a", "pool_hba.conf", "-F", "pcp.conf"]

@@ -1,4 +1,4 @@
-"""The kind cluster of one node, brought up and removed by the commands of docs/how-to/install.md."""
+"""Creates and deletes a single-node kind cluster with the commands of docs/how-to/install.md."""
 
 from __future__ import annotations
 
@@ -17,9 +17,9 @@ __all__ = ["as_documented", "typist"]
 
 @contextmanager
 def as_documented(settings: Settings) -> Iterator[None]:
-    """Type the page from the bring-up on, and its removal when the block ends.
+    """Run the page's installation commands, and its removal commands on exit.
 
-    Raises AssertionError for a command that fails, StepFailed when there is no kind.
+    Raises AssertionError if a command fails, and StepFailed if kind is not available.
     """
     commands = blocks(LOCAL.read_text())
     first, own, *others = UP
@@ -37,9 +37,9 @@ def as_documented(settings: Settings) -> Iterator[None]:
 
 
 def typist(settings: Settings, program: str, tags: dict[str, str]) -> Typist:
-    """Return who types what is meant for a cluster of one's own, with the kind cluster in its place.
+    """Return a runner that redirects the manual's commands to the kind cluster.
 
-    The images are named as the bring-up did, so that applying the page's manifests changes nothing.
+    It uses the image tags that are already deployed, so that applying the page's manifests changes nothing.
     """
     sets = " ".join(f"--set images.tag.{image}={tag}" for image, tag in sorted(tags.items()))
     return Typist(

@@ -1,4 +1,4 @@
-"""A member's volume on a file system of its own, which is small: kind's volumes are folders of its nodes."""
+"""Moves an instance's volume to a small tmpfs, so that tests can fill it. kind's volumes are plain directories."""
 
 from __future__ import annotations
 
@@ -28,12 +28,12 @@ RESTORE = """
 umount "$1" || umount -l "$1"
 find "$1" -mindepth 1 -delete
 """
-"""Emptied: an old record of a vote must not come back."""
+"""Unmounts the tmpfs and empties the directory beneath it, so that an outdated vote record cannot reappear."""
 
 
 @contextmanager
 def small_volume(target: KindTarget, kubectl: Kubectl, member: str, spare_mb: int) -> Iterator[None]:
-    """Leave so much room beside what the member holds. Afterwards it is cloned onto its real volume."""
+    """Limit an instance's volume to `spare_mb` of free space. On exit, it is cloned again onto its real volume."""
     node = kubectl.get("pod", member)["spec"]["nodeName"]
     folder = _folder(kubectl, member)
     _while_down(target, kubectl, member, node, SHRINK, folder, str(spare_mb))
@@ -41,7 +41,7 @@ def small_volume(target: KindTarget, kubectl: Kubectl, member: str, spare_mb: in
         wait_healthy(target)
         yield
     except Exception:
-        # Its pod is replaced next, and what it said goes with it.
+        # Save the logs now: the cleanup below replaces the pod.
         keep(kubectl, target.facts().members, LOGS / f"small-volume-{member}")
         raise
     finally:
@@ -50,17 +50,17 @@ def small_volume(target: KindTarget, kubectl: Kubectl, member: str, spare_mb: in
 
 
 def fill(kubectl: Kubectl, member: str) -> None:
-    """Write until there is no room."""
+    """Fill the volume with a ballast file."""
     _inside(kubectl, member, f"cat /dev/zero > {BALLAST} 2>/dev/null || true")
 
 
 def make_room(kubectl: Kubectl, member: str) -> None:
-    """Take back what `fill` wrote."""
+    """Delete the ballast file that `fill` wrote."""
     _inside(kubectl, member, f"rm -f {BALLAST}")
 
 
 def free_mb(kubectl: Kubectl, member: str) -> int:
-    """What df says inside."""
+    """Return the volume's free space in MB, according to df."""
     return int(_inside(kubectl, member, f"df --output=avail -m {FOLDER} | tail -1"))
 
 
@@ -69,7 +69,7 @@ def _inside(kubectl: Kubectl, member: str, script: str) -> str:
 
 
 def _folder(kubectl: Kubectl, member: str) -> str:
-    """Where the node keeps the volume."""
+    """Return the volume's directory on its Kubernetes node."""
     claim = kubectl.get("pvc", f"data-{member}")
     volume = kubectl.get("pv", claim["spec"]["volumeName"])["spec"]
     path: str = (volume.get("hostPath") or volume["local"])["path"]
@@ -79,7 +79,7 @@ def _folder(kubectl: Kubectl, member: str) -> str:
 def _while_down(
     target: KindTarget, kubectl: Kubectl, member: str, node: str, script: str, *arguments: str
 ) -> None:
-    """Run a script on the member's node while nobody uses its volume."""
+    """Run a script on the instance's Kubernetes node while its pod is stopped and the volume is unused."""
     kubectl("cordon", node)
     try:
         kubectl("delete", "pod", member, "--wait=false")
@@ -91,7 +91,7 @@ def _while_down(
 
 
 def _containers(kubectl: Kubectl, member: str) -> list[str]:
-    """Those of the member's pod that run; its successor waits for the node."""
+    """Return the pod's running containers. A replacement pod has none while the node is cordoned."""
     pods = kubectl.get("pods", f"--field-selector=metadata.name={member}")
     states = [status for pod in pods for status in pod["status"].get("containerStatuses", [])]
     return [status["name"] for status in states if "running" in status["state"]]

@@ -1,4 +1,4 @@
-"""Open sessions that write a row now and then, and what became of each row. Nobody tries anything again."""
+"""Long-lived sessions that write rows periodically and record each outcome. Failed writes are never retried."""
 
 from __future__ import annotations
 
@@ -28,13 +28,13 @@ NAME = "pooled-writer"
 TABLE = "pooled_rows"
 INSERT = f"INSERT INTO {TABLE} VALUES (%s)"
 EVERY_S = 5.0
-"""Between two rows of a session: 200 of them write 40 a second, as two cores may carry the whole cluster."""
+"""Interval between a session's writes. 200 sessions then write 40 rows per second, which two cores can sustain."""
 AT_COMMIT = "at COMMIT"
 
 
 @dataclass(frozen=True)
 class Attempt:
-    """One transaction; the moments are those of the monotonic clock."""
+    """One write transaction. Times are `time.monotonic()` values."""
 
     session: str
     row: str
@@ -44,23 +44,23 @@ class Attempt:
 
     @property
     def waited(self) -> float:
-        """How long its client waited."""
+        """The latency that the client saw, in seconds."""
         return self.ended - self.began
 
     @property
     def is_unknown(self) -> bool:
-        """Whether its client cannot know if the row is there."""
+        """Whether COMMIT failed, so that the client cannot know if the row was stored."""
         return AT_COMMIT in self.error
 
 
 def p95(values: Iterable[float]) -> float:
-    """Return the least of the values that 95 % of them do not exceed."""
+    """Return the 95th percentile (nearest rank)."""
     ordered = sorted(values)
     return ordered[math.ceil(0.95 * len(ordered)) - 1]
 
 
 def write(session: connection, row: str) -> None:
-    """Write a row in a transaction of three messages, as frameworks do. Raises psycopg2.Error."""
+    """Write a row with separate BEGIN, INSERT and COMMIT messages, as frameworks do. Raises psycopg2.Error."""
     with session.cursor() as cursor:
         cursor.execute("BEGIN")
         cursor.execute(INSERT, (row,))
@@ -71,7 +71,7 @@ def write(session: connection, row: str) -> None:
 
 
 class Writers(ExitStack):
-    """Used as a context, which has a table of its own and ends all who write to it."""
+    """Context manager that creates a table, runs writers against it, and stops them and drops the table on exit."""
 
     def __init__(self, target: KindTarget) -> None:
         super().__init__()
@@ -80,7 +80,7 @@ class Writers(ExitStack):
         self._threads: list[threading.Thread] = []
         self._ending = threading.Event()
         self._writing: set[str] = set()
-        """The sessions that no error has ended."""
+        """The sessions that have not been stopped by an error."""
 
     def __enter__(self) -> Writers:
         self._ask(f"DROP TABLE IF EXISTS {TABLE}; CREATE TABLE {TABLE} (name text PRIMARY KEY)")
@@ -89,7 +89,7 @@ class Writers(ExitStack):
         return self
 
     def __exit__(self, *why: Any) -> None:
-        # Before their sessions are closed under them.
+        # Stop the threads before their connections are closed.
         self._ending.set()
         deadline = time.monotonic() + DEADLINES.cut_off
         for thread in self._threads:
@@ -101,20 +101,20 @@ class Writers(ExitStack):
         return query(target, target.access.clients.of(primary(target).name), NAME, statement)
 
     def session(self, door: Endpoint) -> connection:
-        """Open a session that is closed in the end. Raises psycopg2.Error."""
+        """Open a connection that is closed on exit. Raises psycopg2.Error."""
         return self.enter_context(closing(log_in(self._target, door, NAME)))
 
     def sessions(self, name: str, doors: Iterable[Endpoint], many: int, every_s: float = EVERY_S) -> None:
-        """Have so many sessions of psycopg2 write, which never opens one anew; in turn at each of the doors."""
+        """Start `many` psycopg2 writers, spread over the endpoints. They never reconnect."""
         opened = [self.session(door) for door, _ in zip(cycle(doors), range(many))]
         self.start(name, [partial(write, session) for session in opened], every_s)
 
     def logins(self, doors: Iterable[Endpoint]) -> None:
-        """Have somebody log in each second for one row, in turn at each of the doors."""
+        """Start a writer that opens a new connection every second for one row, cycling through the endpoints."""
         turns = cycle(doors)
 
         def once(row: str) -> None:
-            # A login waits for the new primary, as a transaction does.
+            # During a failover, a login waits for the new primary, just as a transaction does.
             session = log_in(self._target, next(turns), NAME, connect_timeout=int(DEADLINES.promoted))
             with closing(session):
                 write(session, row)
@@ -124,7 +124,10 @@ class Writers(ExitStack):
     def start(
         self, name: str, writes: Sequence[Callable[[str], None]], every_s: float, *, goes_on: bool = False
     ) -> None:
-        """Call each with one row after the other, evenly spread over the time; an error ends it unless it `goes_on`."""
+        """Call each function in its own thread with a new row every `every_s`, staggered evenly.
+
+        A thread stops at its first error unless `continue_on_error` is set.
+        """
         for number, one in enumerate(writes):
             session, first = f"{name}/{number}", time.monotonic() + every_s * number / len(writes)
             self._writing.add(session)
@@ -137,13 +140,13 @@ class Writers(ExitStack):
         self, session: str, one: Callable[[str], None], first: float, every_s: float, goes_on: bool
     ) -> None:
         for number in count():
-            # At its own moments, whatever it has waited for: else all would write at once after a hold.
+            # Keep a fixed schedule regardless of latency. Otherwise all sessions would write at once after a stall.
             if self._ending.wait((first - time.monotonic()) % every_s):
                 return
             row, began, said = f"{session}/{number}", time.monotonic(), ""
             try:
                 one(row)
-            except Exception as error:  # noqa: BLE001  Whatever a client raises is what the tests look for.
+            except Exception as error:  # noqa: BLE001  The tests examine every error that a client raises.
                 said = repr(error)
             self._attempts.append(Attempt(session, row, began, time.monotonic(), said))
             if said and not goes_on:
@@ -151,7 +154,7 @@ class Writers(ExitStack):
                 return
 
     def follow(self, name: str, many: int, program: subprocess.Popen[str]) -> None:
-        """Take the lines `row=NAME/SESSION/NUMBER SECONDS [ERROR]` of a program with so many sessions."""
+        """Record the `row=NAME/SESSION/NUMBER SECONDS [ERROR]` lines of an external program with `many` sessions."""
         self._writing.update(f"{name}/{number}" for number in range(many))
 
         def read() -> None:
@@ -167,7 +170,7 @@ class Writers(ExitStack):
                     self._writing.discard(session)
             if not self._ending.is_set():
                 now = time.monotonic()
-                self._attempts.append(Attempt(name, "", now, now, f"it has ended: {''.join(said[-20:])}"))
+                self._attempts.append(Attempt(name, "", now, now, f"exited: {''.join(said[-20:])}"))
                 self._writing.difference_update(f"{name}/{number}" for number in range(many))
 
         reader = threading.Thread(target=read, daemon=True)
@@ -177,19 +180,19 @@ class Writers(ExitStack):
         reader.start()
 
     def attempts(self, name: str = "", since: float = 0.0) -> list[Attempt]:
-        """Return those that have ended since then, of the sessions whose names begin so."""
+        """Return the attempts that finished after `since`, for sessions whose name starts with `name`."""
         return [one for one in self._attempts[:] if one.session.startswith(name) and one.ended >= since]
 
     def failed(self, name: str = "") -> list[Attempt]:
-        """Return those that ended with an error."""
+        """Return the attempts that failed."""
         return [one for one in self.attempts(name) if one.error]
 
     def longest_wait_s(self, since: float = 0.0) -> float:
-        """Return how long a transaction has lasted at most."""
+        """Return the longest transaction latency, in seconds."""
         return round(max(one.waited for one in self.attempts(since=since)), 3)
 
     def wait_for_each(self, within: float = DEADLINES.promoted) -> None:
-        """Wait until each session has begun and ended one more, as who hangs shows no error. Raises AssertionError."""
+        """Wait until every session completes a new attempt, to detect hung sessions. Raises AssertionError."""
         now = time.monotonic()
 
         def silent() -> set[str]:

@@ -1,4 +1,4 @@
-"""Django's settings: those of the page, and what every project has beside them."""
+"""Django settings: DATABASES from the manual's example, plus the minimum that a project needs."""
 
 import settings
 

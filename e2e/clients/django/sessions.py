@@ -1,4 +1,4 @@
-"""Keeps sessions open that write a row now and then, and prints one line for each; an error ends its session."""
+"""Holds open sessions that write rows periodically, and prints one line per row. A session stops on an error."""
 
 import os
 import threading
@@ -12,7 +12,7 @@ NAME, MANY, EVERY_S = os.environ["NAME"], int(os.environ["SESSIONS"]), float(os.
 
 
 def work(session: int) -> None:
-    """Each thread has a connection of its own; Django opens it anew between two requests only, and here are none."""
+    """Write rows on this thread's connection. Django reconnects only between HTTP requests, so never here."""
     first = time.monotonic() + EVERY_S * session / MANY
     for number in count():
         time.sleep((first - time.monotonic()) % EVERY_S)

@@ -1,4 +1,4 @@
-"""Writes orders until there is a file `stop`, and reads them back; prints one "name=value" per line."""
+"""Writes orders until a file named `stop` exists, then reads them back. Prints one "name=value" per line."""
 
 import os
 import time
@@ -11,7 +11,7 @@ from django.core.management import call_command
 
 django.setup()
 
-# Only after setup().
+# Models can be imported only after django.setup().
 from committed import committed  # noqa: E402
 from orders.models import Order  # noqa: E402
 

@@ -1,4 +1,4 @@
-// Keeps sessions open that write a row now and then, and prints one line for each; an error ends its session.
+// Holds open sessions that write rows periodically, and prints one line per row. A session stops on an error.
 import { setTimeout as pause } from "node:timers/promises";
 import pg from "pg";
 
@@ -7,16 +7,16 @@ const every = 1000 * EVERY_S;
 
 async function work(session) {
   const first = performance.now() + (every * session) / SESSIONS;
-  // No pg.Pool: it would replace a session that has ended, and say nothing.
+  // Avoid pg.Pool, which would silently replace a closed session.
   const client = new pg.Client({ connectionString: DATABASE_URL_POOLED });
-  client.on("error", () => {}); // its next query fails, which is told
+  client.on("error", () => {}); // The next query fails and reports the error.
   await client.connect();
   for (let number = 0, said = ""; !said; number++) {
     await pause((((first - performance.now()) % every) + every) % every);
     const [row, began] = [`${NAME}/${session}/${number}`, performance.now()];
     try {
       await client.query("BEGIN");
-      // With a name it is prepared once.
+      // The driver prepares a named statement once per session.
       await client.query({ name: "write", text: INSERT.replace("%s", () => "$1"), values: [row] });
       await client.query("COMMIT");
     } catch (error) {

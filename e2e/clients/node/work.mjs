@@ -1,4 +1,4 @@
-// Writes orders until there is a file `stop`, and reads them back; prints one "name=value" per line.
+// Writes orders until a file named `stop` exists, then reads them back. Prints one "name=value" per line.
 import { existsSync } from "node:fs";
 import { setTimeout as pause } from "node:timers/promises";
 import { committed, everything, reading } from "./database.mjs";

@@ -3,7 +3,7 @@ import java.sql.DriverManager;
 import java.sql.PreparedStatement;
 import java.sql.SQLException;
 
-/** Keeps sessions open that write a row now and then, and prints one line for each; an error ends its session. */
+/** Holds open sessions that write rows periodically, and prints one line per row. A session stops on an error. */
 public class Sessions {
     private static final String OPTIONS = "&connectTimeout=5&socketTimeout=60&tcpKeepAlive=true";
     private static final int MANY = Integer.parseInt(System.getenv("SESSIONS"));
@@ -12,14 +12,14 @@ public class Sessions {
     public static void main(String[] arguments) throws SQLException {
         for (int number = 0; number < MANY; number++) {
             int session = number;
-            // Without Spring's pool: it would replace a session that has ended, and say nothing.
+            // Avoid Spring's connection pool, which would silently replace a closed session.
             Connection connection = DriverManager.getConnection(System.getenv("JDBC_URL_POOLED") + OPTIONS);
             connection.setAutoCommit(false);
             new Thread(() -> work(session, connection)).start();
         }
     }
 
-    /** From its fifth time on, the driver has the statement prepared. */
+    /** Writes rows. From the fifth execution on, the driver uses a server-side prepared statement. */
     private static void work(int session, Connection connection) {
         long first = now() + EVERY_MS * session / MANY;
         String said = "";

@@ -10,7 +10,7 @@ import org.springframework.boot.autoconfigure.EnableAutoConfiguration;
 import org.springframework.context.annotation.Import;
 import org.springframework.jdbc.core.JdbcTemplate;
 
-/** Writes orders until there is a file `stop`, and reads them back; prints one "name=value" per line. */
+/** Writes orders until a file named `stop` exists, then reads them back. Prints one "name=value" per line. */
 @EnableAutoConfiguration
 @Import(Committed.class)
 public class Work implements CommandLineRunner {

@@ -1,4 +1,4 @@
-"""Keeps sessions open that write a row now and then, and prints one line for each; an error ends its session."""
+"""Holds open sessions that write rows periodically, and prints one line per row. A session stops on an error."""
 
 import os
 import threading
@@ -10,12 +10,12 @@ from sqlalchemy import NullPool, create_engine
 from sqlalchemy.exc import SQLAlchemyError
 
 NAME, MANY, EVERY_S = os.environ["NAME"], int(os.environ["SESSIONS"]), float(os.environ["EVERY_S"])
-# Not the page's own engine: its pool_pre_ping would replace a session that has ended, and say nothing.
+# Avoid the example's engine: its pool_pre_ping would silently replace a closed session.
 engine = create_engine(everything.url, connect_args=OPTIONS, poolclass=NullPool)
 
 
 def work(session: int) -> None:
-    """From its sixth time on, psycopg has the statement prepared."""
+    """Write rows. From the sixth execution on, psycopg uses a server-side prepared statement."""
     first = time.monotonic() + EVERY_S * session / MANY
     with engine.connect() as connection:
         for number in count():

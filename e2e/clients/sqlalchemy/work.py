@@ -1,4 +1,4 @@
-"""Writes orders until there is a file `stop`, and reads them back; prints one "name=value" per line."""
+"""Writes orders until a file named `stop` exists, then reads them back. Prints one "name=value" per line."""
 
 import os
 import time
@@ -13,18 +13,18 @@ from sqlalchemy.orm import DeclarativeBase, Mapped, mapped_column
 
 
 class Base(DeclarativeBase):
-    """Of all tables."""
+    """Base class of the models."""
 
 
 class Order(Base):
-    """One order; its name is chosen by whoever writes it, so that writing it again does no harm."""
+    """An order. The client chooses the primary key, which makes retries idempotent."""
 
     __tablename__ = "sqlalchemy_orders"
     name: Mapped[str] = mapped_column(String(40), primary_key=True)
 
 
 def write(name: str, connection: Connection) -> None:
-    """Write one, unless it is there."""
+    """Insert an order unless it already exists."""
     connection.execute(insert(Order).values(name=name).on_conflict_do_nothing())
 
 

@@ -1,1 +1,1 @@
-"""An application of Django's with one model."""
+"""A Django application with one model."""
