@@ -17,7 +17,7 @@ from chaos.targets.kind import KindTarget
 from chaos.targets.target import TargetError
 from cluster.settings import PRESETS, Settings, cache_dir, for_preset
 from cluster.shell import StepFailed
-from e2e.support.evidence import folder_of, keep
+from e2e.support.evidence import folder_of, save_diagnostics
 from e2e.support.kubectl import Kubectl
 from e2e.support.platform import crashes, wait_healthy
 from e2e.support.results import ResultsError, kept, merged, rows, write
@@ -26,17 +26,17 @@ from e2e.support.single_node import as_documented
 ROOT = Path(__file__).parent.parent
 BUILD = ROOT / "build"
 LOGS = BUILD / "e2e-logs"
-KEPT = "gap", "rto", "redundancy", "lateness", "steal", "acknowledged"
+REPORTED_FIGURES = "gap", "rto", "redundancy", "lateness", "steal", "acknowledged"
 """A figure of a chaos verdict goes into the test report if its name contains one of these words."""
-LATE = "versions", "recorded", "writers", "held"
+LATE_FIXTURES = "versions", "recorded", "writers", "held"
 """Tests that use these fixtures run late, and the first fixture listed runs last.
 
 Tests that reinstall the platform run last, and tests that inject faults before them. Before those run the tests that
 fill a pooler, because pgpool then keeps a hundred child processes for two minutes.
 """
-ANOTHER_NODE = pytest.mark.only_on("kind")
+MULTI_NODE = pytest.mark.only_on("kind")
 """Marks tests that break a Kubernetes node or the network between nodes, and so need a multi-node cluster."""
-ENTERED = pytest.StashKey[KindTarget]()
+TARGET = pytest.StashKey[KindTarget]()
 REPORTS = pytest.StashKey[list[pytest.TestReport]]()
 Measured = Callable[[str, object], None]
 Recorded = Callable[..., AbstractContextManager[Recording]]
@@ -67,7 +67,9 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     only = {item: item.get_closest_marker("only_on") for item in items}
     kept = [item for item, mark in only.items() if mark is None or preset in mark.args]
     config.hook.pytest_deselected(items=[item for item in only if item not in kept])
-    items[:] = sorted(kept, key=lambda item: [name in getattr(item, "fixturenames", ()) for name in LATE])
+    items[:] = sorted(
+        kept, key=lambda item: [name in getattr(item, "fixturenames", ()) for name in LATE_FIXTURES]
+    )
 
 
 def settings_of(config: pytest.Config) -> Settings:
@@ -85,7 +87,7 @@ def kubectl(settings: Settings) -> Kubectl:
 
 
 @pytest.fixture(scope="session")
-def _stands(settings: Settings) -> Iterator[None]:
+def _cluster(settings: Settings) -> Iterator[None]:
     """Create and later delete the cluster for the single-node preset. Other presets use that of `make up`."""
     with ExitStack() as stack:
         if settings.preset == "single-node":
@@ -97,7 +99,7 @@ def _stands(settings: Settings) -> Iterator[None]:
 
 
 @pytest.fixture(scope="session")
-def target(pytestconfig: pytest.Config, settings: Settings, _stands: None) -> Iterator[KindTarget]:
+def target(pytestconfig: pytest.Config, settings: Settings, _cluster: None) -> Iterator[KindTarget]:
     if pytestconfig.getoption("kubeconfig"):
         pytest.exit("--kubeconfig is not supported: `pytest e2e` tests the cluster that --preset names.", 1)
     shutil.rmtree(LOGS, ignore_errors=True)
@@ -109,7 +111,7 @@ def target(pytestconfig: pytest.Config, settings: Settings, _stands: None) -> It
             pytest.exit(str(error), 1)
         except AssertionError as error:
             pytest.exit(f"The platform must be healthy before the tests start: {error}", 1)
-        pytestconfig.stash[ENTERED] = target
+        pytestconfig.stash[TARGET] = target
         yield target
 
 
@@ -142,7 +144,7 @@ def recorded(request: pytest.FixtureRequest, target: KindTarget, measured: Measu
             yield live
         verdict = judge(stream(path))
         for name, figure in verdict.figures.items():
-            if any(part in name for part in KEPT):
+            if any(part in name for part in REPORTED_FIGURES):
                 measured(name, round(figure, 3))
         assert verdict.valid, f"the history {path} is inconclusive: {verdict.invalid_because}"
         assert [found for found in verdict.findings if found.checker not in expected] == [], path
@@ -156,10 +158,12 @@ def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, pytest.TestR
     report = yield
     config, reports = item.config, item.config.stash.setdefault(REPORTS, [])
     reports.append(report)
-    target = config.stash.get(ENTERED, None)
+    target = config.stash.get(TARGET, None)
     if report.failed and target:
-        kept_in = keep(Kubectl(settings_of(config)), target.facts().members, LOGS / folder_of(item.nodeid))
-        report.sections.append(("saved diagnostics", f"logs and events of all pods: {kept_in}"))
+        saved_in = save_diagnostics(
+            Kubectl(settings_of(config)), target.facts().members, LOGS / folder_of(item.nodeid)
+        )
+        report.sections.append(("saved diagnostics", f"logs and events of all pods: {saved_in}"))
         crash = getattr(report.longrepr, "reprcrash", None)
         why = crash.message.splitlines()[0] if crash else report.when
         config.get_terminal_writer().line(f"\n{item.nodeid} failed: {why}")
@@ -169,7 +173,7 @@ def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, pytest.TestR
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter, config: pytest.Config) -> None:
-    target, reports = config.stash.get(ENTERED, None), config.stash.get(REPORTS, [])
+    target, reports = config.stash.get(TARGET, None), config.stash.get(REPORTS, [])
     if target is None or not reports:
         return
     write(BUILD / "e2e-report.json", merged((), rows(reports, target.facts().version)))

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from e2e.test_monitoring import RULES, program
+from e2e.test_monitoring import RULES, prometheus_binary
 
 pytestmark = pytest.mark.full
 
@@ -28,38 +28,38 @@ ARCHIVES, FRESH, OLD = (
     'kube_flask_backup_age_seconds{{namespace="{}", type="any"}} 3600',
     'kube_flask_backup_age_seconds{{namespace="{}", type="any"}} 999999',
 )
-LASTS, ENDS = (
+CERT_VALID, CERT_EXPIRING = (
     'kube_flask_certificate_expires_seconds{{namespace="{}", pod="postgres-0"}} 1300000',
     'kube_flask_certificate_expires_seconds{{namespace="{}", pod="postgres-1"}} 1200000',
 )
-WELL = (PRIMARY, STANDBY, POOL, ARCHIVES, FRESH, LASTS)
+HEALTHY = (PRIMARY, STANDBY, POOL, ARCHIVES, FRESH, CERT_VALID)
 OURS, OTHER = "kube-flask", "web"
 
 
 @pytest.mark.parametrize(
-    ("ours", "other", "rings"),
+    ("ours", "other", "firing"),
     [
-        (WELL, (), {}),
-        (WELL, WELL, {}),
+        (HEALTHY, (), {}),
+        (HEALTHY, HEALTHY, {}),
         # The other platform has backups disabled.
-        (WELL, (PRIMARY, POOL), {}),
+        (HEALTHY, (PRIMARY, POOL), {}),
         # Only the primary exports backup metrics.
-        ((STANDBY, POOL), WELL, {"NoPrimary": {OURS}, "NoBackup": {OURS}}),
-        ((POOL,), WELL, {"NoPrimary": {OURS}, "NoBackup": {OURS}}),
-        (WELL, (STANDBY, POOL), {"NoPrimary": {OTHER}}),
-        (WELL, (POOL,), {"NoPrimary": {OTHER}}),
-        ((), WELL, {"NoPrimary": {OURS}, "NoBackup": {OURS}}),
-        ((PRIMARY, ARCHIVES, OLD), WELL, {"NoBackup": {OURS}}),
-        ((PRIMARY, ARCHIVES), WELL, {"NoBackup": {OURS}}),
-        (WELL, (PRIMARY, ARCHIVES, OLD), {"NoBackup": {OTHER}}),
-        (WELL, (*WELL, ENDS), {"CertificateExpires": {OTHER}}),
+        ((STANDBY, POOL), HEALTHY, {"NoPrimary": {OURS}, "NoBackup": {OURS}}),
+        ((POOL,), HEALTHY, {"NoPrimary": {OURS}, "NoBackup": {OURS}}),
+        (HEALTHY, (STANDBY, POOL), {"NoPrimary": {OTHER}}),
+        (HEALTHY, (POOL,), {"NoPrimary": {OTHER}}),
+        ((), HEALTHY, {"NoPrimary": {OURS}, "NoBackup": {OURS}}),
+        ((PRIMARY, ARCHIVES, OLD), HEALTHY, {"NoBackup": {OURS}}),
+        ((PRIMARY, ARCHIVES), HEALTHY, {"NoBackup": {OURS}}),
+        (HEALTHY, (PRIMARY, ARCHIVES, OLD), {"NoBackup": {OTHER}}),
+        (HEALTHY, (*HEALTHY, CERT_EXPIRING), {"CertificateExpires": {OTHER}}),
     ],
 )
 def test_alerts_fire_separately_for_each_platform(
-    ours: tuple[str, ...], other: tuple[str, ...], rings: dict[str, set[str]], tmp_path: Path
+    ours: tuple[str, ...], other: tuple[str, ...], firing: dict[str, set[str]], tmp_path: Path
 ) -> None:
     series = [
-        one.format(name).rsplit(" ", 1) for name, told in ((OURS, ours), (OTHER, other)) for one in told
+        one.format(name).rsplit(" ", 1) for name, metrics in ((OURS, ours), (OTHER, other)) for one in metrics
     ]
     tests = [
         {
@@ -74,7 +74,7 @@ def test_alerts_fire_separately_for_each_platform(
                             "exp_labels": {"namespace": name, **rule["labels"]},
                             "exp_annotations": rule["annotations"],
                         }
-                        for name in rings.get(rule["alert"], ())
+                        for name in firing.get(rule["alert"], ())
                     ],
                 }
                 for group in RULES["groups"]
@@ -85,7 +85,7 @@ def test_alerts_fire_separately_for_each_platform(
     ]
     (tmp_path / "rules.yml").write_text(json.dumps(RULES))
     (tmp_path / "tests.yml").write_text(json.dumps({"rule_files": ["rules.yml"], "tests": tests}))
-    tool = program().with_name("promtool")
+    tool = prometheus_binary().with_name("promtool")
     done = subprocess.run(
         [tool, "test", "rules", tmp_path / "tests.yml"], capture_output=True, text=True, check=False
     )

@@ -12,7 +12,7 @@ from e2e.support.platform import primary, psql
 from e2e.support.waiting import eventually
 
 RELOAD = "SELECT pg_reload_conf()"
-MATCHED = {
+INCREASES = {
     "max_connections": 10,
     "max_worker_processes": 2,
     "max_wal_senders": 1,
@@ -23,8 +23,8 @@ MATCHED = {
 REPLAYS = "SELECT wait_event <> 'RecoveryPause' FROM pg_stat_activity WHERE backend_type = 'startup'"
 
 
-def shown(kubectl: Kubectl, member: str, *names: str) -> list[str]:
-    return psql(kubectl, member, *(f"SHOW {name}" for name in names))
+def show(kubectl: Kubectl, instance: str, *names: str) -> list[str]:
+    return psql(kubectl, instance, *(f"SHOW {name}" for name in names))
 
 
 def test_alter_system_on_the_primary_survives_a_switchover(
@@ -32,24 +32,24 @@ def test_alter_system_on_the_primary_survives_a_switchover(
 ) -> None:
     old = primary(target)
     members = target.facts().members
-    [usual] = shown(kubectl, old.name, "work_mem")
-    [confirms] = psql(kubectl, old.name, "SELECT md5(current_setting('synchronous_standby_names'))")
+    [usual] = show(kubectl, old.name, "work_mem")
+    [sync_names] = psql(kubectl, old.name, "SELECT md5(current_setting('synchronous_standby_names'))")
     with recorded("two-failovers") as live:
         psql(kubectl, old.name, "ALTER SYSTEM SET work_mem = '33MB'")
         psql(kubectl, old.name, "ALTER SYSTEM SET synchronous_standby_names = ''", RELOAD)
         kubectl("exec", old.name, "--container=postgres", "--", "ha", "switchover")
         new = primary(target)
-        assert shown(kubectl, new.name, "work_mem") == ["33MB"]
-        for member in members:
-            [now] = psql(kubectl, member, "SELECT md5(current_setting('synchronous_standby_names'))")
-            assert now == confirms
+        assert show(kubectl, new.name, "work_mem") == ["33MB"]
+        for instance in members:
+            [now] = psql(kubectl, instance, "SELECT md5(current_setting('synchronous_standby_names'))")
+            assert now == sync_names
         psql(kubectl, new.name, "ALTER SYSTEM RESET work_mem")
         psql(kubectl, new.name, "ALTER SYSTEM RESET synchronous_standby_names", RELOAD)
         live.wait_steady(DEADLINES.served)
         assert live.wait_healthy() == []
-        for member in members:
-            look = partial(shown, kubectl, member, "work_mem")
-            eventually(look, lambda seen: seen == [usual], within=DEADLINES.served)
+        for instance in members:
+            probe = partial(show, kubectl, instance, "work_mem")
+            eventually(probe, lambda seen: seen == [usual], within=DEADLINES.served)
 
 
 @pytest.mark.full
@@ -57,24 +57,24 @@ def test_standbys_adopt_the_higher_limits_of_a_new_primary(
     target: KindTarget, kubectl: Kubectl, recorded: Recorded
 ) -> None:
     old = primary(target)
-    heir, other = (member for member in target.facts().members if member != old.name)
-    has = dict(zip(MATCHED, map(int, shown(kubectl, heir, *MATCHED)), strict=True))
-    wanted = {name: str(has[name] + more) for name, more in MATCHED.items()}
+    candidate, other = (instance for instance in target.facts().members if instance != old.name)
+    has = dict(zip(INCREASES, map(int, show(kubectl, candidate, *INCREASES)), strict=True))
+    wanted = {name: str(has[name] + more) for name, more in INCREASES.items()}
     with recorded("two-failovers") as live:
         for name, value in wanted.items():
-            psql(kubectl, heir, f"ALTER SYSTEM SET {name} = {value}")
+            psql(kubectl, candidate, f"ALTER SYSTEM SET {name} = {value}")
         # An instance must never start with a lower value than its primary had, even if one is configured.
         psql(kubectl, other, "ALTER SYSTEM SET max_locks_per_transaction = 10")
-        live.inject("postmaster-killed", heir)
+        live.inject("postmaster-killed", candidate)
         assert live.wait_healthy() == []
         for name in wanted:
-            psql(kubectl, heir, f"ALTER SYSTEM RESET {name}")
-        kubectl("exec", old.name, "--container=postgres", "--", "ha", "switchover", heir)
+            psql(kubectl, candidate, f"ALTER SYSTEM RESET {name}")
+        kubectl("exec", old.name, "--container=postgres", "--", "ha", "switchover", candidate)
         live.wait_steady(DEADLINES.served)
         assert live.wait_healthy() == []
         psql(kubectl, other, "ALTER SYSTEM RESET max_locks_per_transaction")
 
-    assert primary(target).name == heir
-    for member in (old.name, other):
-        assert dict(zip(wanted, shown(kubectl, member, *wanted), strict=True)) == wanted
-        assert psql(kubectl, member, REPLAYS) == ["t"]
+    assert primary(target).name == candidate
+    for instance in (old.name, other):
+        assert dict(zip(wanted, show(kubectl, instance, *wanted), strict=True)) == wanted
+        assert psql(kubectl, instance, REPLAYS) == ["t"]

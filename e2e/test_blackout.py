@@ -15,12 +15,12 @@ from chaos.targets.kind import KindTarget
 from e2e.conftest import Recorded
 from e2e.support.kubectl import Kubectl
 from e2e.support.platform import primary, psql, wait_healthy
-from e2e.support.small_volume import fill, make_room, small_volume
+from e2e.support.small_volume import fill, free_space, small_volume
 from e2e.support.waiting import eventually
 
 BLACKOUT = load("blackout").slowed(SHARE_TESTED)
 SPARE_MB = 400
-ASKED_FOR = "SELECT max(setting::int) FROM pg_file_settings WHERE name = 'max_prepared_transactions'"
+CONFIGURED = "SELECT max(setting::int) FROM pg_file_settings WHERE name = 'max_prepared_transactions'"
 HISTORY = """
 from ha.__main__ import main
 from ha.net.http import call
@@ -33,16 +33,16 @@ raise SystemExit(main(["status", "--decisions", "--json"]))
 pytestmark = pytest.mark.only_on("kind")
 
 
-def under(recorded: Recorded, kind: LoadKind) -> None:
+def blackout_under(recorded: Recorded, kind: LoadKind) -> None:
     with recorded(BLACKOUT) as live:
         live.hold(BLACKOUT.steady_s)
         broken(live, BLACKOUT.under(kind))
 
 
-def history(kubectl: Kubectl, member: str) -> tuple[list[Any], list[Any]]:
+def history(kubectl: Kubectl, instance: str) -> tuple[list[Any], list[Any]]:
     """Return the failovers that this instance knows of, and the decision log of all instances."""
-    said = kubectl("exec", member, "--container=postgres", "--", "python3", "-c", HISTORY)
-    failovers, decisions = map(json.loads, said.split("\n", 1))
+    output = kubectl("exec", instance, "--container=postgres", "--", "python3", "-c", HISTORY)
+    failovers, decisions = map(json.loads, output.split("\n", 1))
     return failovers["failovers"], decisions["decisions"]
 
 
@@ -58,24 +58,24 @@ def test_blackout_during_an_import_with_savepoints(
         broken(live, BLACKOUT.under("savepoints"))
     failovers_now, decisions_now = history(kubectl, members[0])
     last = {one["node"]: one for one in decisions}
-    assert [member for member in members if last[member] not in decisions_now] == []
+    assert [instance for instance in members if last[instance] not in decisions_now] == []
     assert [one for one in failovers[:1] if one not in failovers_now] == []
 
 
 @pytest.mark.full
 @pytest.mark.parametrize("kind", ["transaction", "ddl", "clone"])
 def test_blackout_during_other_workloads(recorded: Recorded, kind: LoadKind) -> None:
-    under(recorded, kind)
+    blackout_under(recorded, kind)
 
 
 @pytest.fixture
-def _prepares(target: KindTarget, kubectl: Kubectl) -> Iterator[None]:
+def _prepared_transactions(target: KindTarget, kubectl: Kubectl) -> Iterator[None]:
     """Enable prepared transactions, which requires restarting all instances. Reset the parameter afterwards."""
     psql(kubectl, primary(target).name, "ALTER SYSTEM SET max_prepared_transactions = 10")
     try:
-        for member in target.facts().members:
-            look = partial(psql, kubectl, member, ASKED_FOR)
-            eventually(look, lambda seen: seen == ["10"], within=DEADLINES.served)
+        for instance in target.facts().members:
+            probe = partial(psql, kubectl, instance, CONFIGURED)
+            eventually(probe, lambda seen: seen == ["10"], within=DEADLINES.served)
         target.fault("postmaster-killed", "all").inject()
         wait_healthy(target)
         yield
@@ -84,9 +84,9 @@ def _prepares(target: KindTarget, kubectl: Kubectl) -> Iterator[None]:
 
 
 @pytest.mark.full
-@pytest.mark.usefixtures("_prepares")
+@pytest.mark.usefixtures("_prepared_transactions")
 def test_blackout_with_prepared_transactions(recorded: Recorded) -> None:
-    under(recorded, "prepared")
+    blackout_under(recorded, "prepared")
 
 
 @pytest.mark.full
@@ -94,7 +94,7 @@ def test_blackout_with_prepared_transactions(recorded: Recorded) -> None:
 def test_blackout_with_a_full_volume(
     target: KindTarget, kubectl: Kubectl, recorded: Recorded, *, on_primary: bool
 ) -> None:
-    full = next(member for member in target.facts().members if member != primary(target).name)
+    full = next(instance for instance in target.facts().members if instance != primary(target).name)
     with small_volume(target, kubectl, full, SPARE_MB):
         if on_primary:
             kubectl("exec", full, "--container=postgres", "--", "ha", "switchover", full)
@@ -102,5 +102,5 @@ def test_blackout_with_a_full_volume(
             fill(kubectl, full)
             live.play(BLACKOUT.faults)
             live.wait_steady(DEADLINES.cut_off)
-            make_room(kubectl, full)
+            free_space(kubectl, full)
             assert live.wait_healthy() == []

@@ -6,7 +6,7 @@ from chaos.deadlines import DEADLINES
 from chaos.targets.kind import KindTarget
 from e2e.conftest import Recorded
 from e2e.support.kubectl import Kubectl
-from e2e.support.platform import leads_again, primary, psql, successor
+from e2e.support.platform import primary, psql, wait_new_primary, wait_reelected
 from e2e.support.waiting import eventually
 
 pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
@@ -18,17 +18,17 @@ def test_a_standby_that_received_nothing_from_the_primary_can_replace_it(
     old = primary(target)
     with recorded("primary-cut-from-standbys") as live:
         cut = live.inject("replication-cut", "primary>standbys")
-        away = live.inject("node-paused", "other-standby")
+        paused = live.inject("node-paused", "other-standby")
         # The old primary is re-elected by the only reachable standby, which then cannot stream from it.
-        leads_again(target, old)
+        wait_reelected(target, old)
         here = [server.name for server in target.access.monitor.servers() if server.role != "silent"]
         eventually(
             lambda: {psql(kubectl, name, "SHOW kube_flask.epoch")[0] for name in here},
             lambda epochs: len(epochs) == 1,
             within=DEADLINES.promoted,
         )
-        live.heal(away)
-        new = successor(target, old, within=DEADLINES.cut_off)
+        live.heal(paused)
+        new = wait_new_primary(target, old, within=DEADLINES.cut_off)
         assert new.timeline == old.timeline + 1
         live.heal(cut)
         live.wait_steady(DEADLINES.served)

@@ -15,12 +15,12 @@ from chaos.run import Recording
 from chaos.targets.kind import KindTarget
 from e2e.conftest import Measured, Recorded
 from e2e.support.kubectl import Kubectl
-from e2e.support.platform import primary, psql, successor
-from e2e.support.waiting import UNANSWERED, eventually
+from e2e.support.platform import primary, psql, wait_new_primary
+from e2e.support.waiting import TRANSIENT_ERRORS, eventually
 
 NAME = "e2e_changes"
 """The name of the slot and of its dedicated database. A logical slot decodes one database."""
-GONE = "e2e_gone"
+ABANDONED = "e2e_gone"
 """The slot of the consumer that stops. It reads until a switchover, so that a standby's copy ends up ahead of it."""
 BATCH = 10
 PAUSE_S = 1.0
@@ -32,20 +32,18 @@ COPIED_S = 180
 A standby checks every 10 s, and keeps its copy of a new slot only once the consumer has passed the copy's start
 position.
 """
-PATIENCE = "SET statement_timeout = '5s'"
+SET_TIMEOUT = "SET statement_timeout = '5s'"
 CHANGES = f"""
 SELECT lsn, substring(data FROM 'n.integer.:([0-9]+)') FROM pg_logical_slot_peek_changes('{NAME}', NULL, NULL)
 """
 COPIES = f"""
-SELECT count(*) FROM pg_replication_slots WHERE slot_name IN ('{NAME}', '{GONE}') AND synced AND NOT temporary
+SELECT count(*) FROM pg_replication_slots WHERE slot_name IN ('{NAME}', '{ABANDONED}') AND synced AND NOT temporary
 """
-MAKE = "SELECT pg_create_logical_replication_slot('{}', 'test_decoding', failover => true)"
-READ_ON = f"SELECT pg_replication_slot_advance('{GONE}', pg_current_wal_lsn())"
-READ_TO_THE_END = (
-    f"DO $$BEGIN LOOP PERFORM pg_replication_slot_advance('{GONE}', pg_current_wal_lsn()); END LOOP; END$$"
-)
+CREATE_SLOT = "SELECT pg_create_logical_replication_slot('{}', 'test_decoding', failover => true)"
+ADVANCE = f"SELECT pg_replication_slot_advance('{ABANDONED}', pg_current_wal_lsn())"
+READ_TO_THE_END = f"DO $$BEGIN LOOP PERFORM pg_replication_slot_advance('{ABANDONED}', pg_current_wal_lsn()); END LOOP; END$$"
 COPIED_UP_TO = f"SELECT confirmed_flush_lsn >= '{{}}' FROM pg_replication_slots WHERE slot_name = '{NAME}'"
-ASKED = """
+LOGICAL_CONFIGURED = """
 SELECT count(*) FROM pg_file_settings
 WHERE sourcefile LIKE '%/postgresql.auto.conf' AND name = 'wal_level' AND setting = 'logical'
 """
@@ -76,8 +74,8 @@ class Writer:
             first, self._next = self._next, self._next + BATCH
             rows = f"INSERT INTO changes SELECT generate_series({first}, {self._next - 1})"
             try:
-                psql(self._kubectl, primary(self._target).name, PATIENCE, rows, database=NAME)
-            except (*UNANSWERED, AssertionError):
+                psql(self._kubectl, primary(self._target).name, SET_TIMEOUT, rows, database=NAME)
+            except (*TRANSIENT_ERRORS, AssertionError):
                 continue
             self.committed |= set(range(first, self._next))
 
@@ -95,7 +93,7 @@ class Consumer:
             name = primary(self._target).name
         except AssertionError:
             return self.seen
-        changes = [line.split("|") for line in psql(self._kubectl, name, PATIENCE, CHANGES, database=NAME)]
+        changes = [line.split("|") for line in psql(self._kubectl, name, SET_TIMEOUT, CHANGES, database=NAME)]
         self.seen |= {int(number) for _, number in changes if number}
         if changes:
             confirm = f"SELECT pg_replication_slot_advance('{NAME}', '{changes[-1][0]}')"
@@ -111,58 +109,60 @@ class Consumer:
 def restart_all(target: KindTarget, kubectl: Kubectl, live: Recording) -> None:
     """Restart PostgreSQL on each standby in turn, and then on the primary by means of a switchover."""
     old = primary(target).name
-    for member in target.facts().members:
-        if member != old:
-            live.inject("postmaster-killed", member)
+    for instance in target.facts().members:
+        if instance != old:
+            live.inject("postmaster-killed", instance)
             assert live.wait_healthy() == []
     kubectl("exec", old, "--container=postgres", "--", "ha", "switchover")
     live.wait_steady(DEADLINES.served)
     assert live.wait_healthy() == []
 
 
-def ask_for(target: KindTarget, kubectl: Kubectl, change: str, there: str) -> None:
+def alter_system(target: KindTarget, kubectl: Kubectl, change: str, expected_count: str) -> None:
     """Run ALTER SYSTEM on the primary, and wait until it reaches every instance's postgresql.auto.conf."""
     members = target.facts().members
     psql(kubectl, primary(target).name, f"ALTER SYSTEM {change}")
     eventually(
-        lambda: {psql(kubectl, member, ASKED)[0] for member in members},
-        lambda seen: seen == {there},
+        lambda: {psql(kubectl, instance, LOGICAL_CONFIGURED)[0] for instance in members},
+        lambda seen: seen == {expected_count},
         within=DEADLINES.served,
     )
 
 
 def levels(target: KindTarget, kubectl: Kubectl) -> set[str]:
-    return {psql(kubectl, member, "SHOW wal_level")[0] for member in target.facts().members}
+    return {psql(kubectl, instance, "SHOW wal_level")[0] for instance in target.facts().members}
 
 
 def wait_copied(target: KindTarget, kubectl: Kubectl, consumer: Consumer) -> None:
     """Wait until both standbys have synchronized both slots, which requires advancing the slots."""
-    standbys = [member for member in target.facts().members if member != primary(target).name]
+    standbys = [instance for instance in target.facts().members if instance != primary(target).name]
 
     def copies() -> list[str]:
         consumer.read()
-        psql(kubectl, primary(target).name, READ_ON)
+        psql(kubectl, primary(target).name, ADVANCE)
         return [psql(kubectl, standby, COPIES)[0] for standby in standbys]
 
     eventually(copies, lambda seen: set(seen) == {"2"}, within=COPIED_S)
 
 
-def hand_over(target: KindTarget, kubectl: Kubectl, live: Recording, consumer: Consumer) -> None:
+def switch_over_and_check_slots(
+    target: KindTarget, kubectl: Kubectl, live: Recording, consumer: Consumer
+) -> None:
     """Switch over, which stops the second consumer. Check that the former primary syncs the first one's slot."""
     old = primary(target).name
     with ThreadPoolExecutor(1) as gone:
         reading = gone.submit(psql, kubectl, old, READ_TO_THE_END)
         kubectl("exec", old, "--container=postgres", "--", "ha", "switchover")
-        assert isinstance(reading.exception(), UNANSWERED)
+        assert isinstance(reading.exception(), TRANSIENT_ERRORS)
     live.wait_steady(DEADLINES.served)
     assert live.wait_healthy() == []
     [now] = psql(kubectl, primary(target).name, "SELECT pg_current_wal_lsn()")
 
-    def has_come() -> list[str]:
+    def has_synced() -> list[str]:
         consumer.read()
         return psql(kubectl, old, COPIED_UP_TO.format(now))
 
-    eventually(has_come, lambda seen: seen == ["t"], within=COPIED_S)
+    eventually(has_synced, lambda seen: seen == ["t"], within=COPIED_S)
 
 
 def test_a_consumer_misses_nothing(
@@ -170,42 +170,42 @@ def test_a_consumer_misses_nothing(
 ) -> None:
     writer, consumer = Writer(target, kubectl), Consumer(target, kubectl)
     with recorded("two-failovers") as live:
-        ask_for(target, kubectl, "SET wal_level = logical", "1")
+        alter_system(target, kubectl, "SET wal_level = logical", "1")
         restart_all(target, kubectl, live)
         assert levels(target, kubectl) == {"logical"}
         old = primary(target)
         psql(kubectl, old.name, f"CREATE DATABASE {NAME}")
         try:
-            slots = [MAKE.format(name) for name in (NAME, GONE)]
+            slots = [CREATE_SLOT.format(name) for name in (NAME, ABANDONED)]
             psql(kubectl, old.name, "CREATE TABLE changes (n int PRIMARY KEY)", *slots, database=NAME)
             with writer.writing():
                 wait_copied(target, kubectl, consumer)
 
-                away = live.inject("node-paused", "standby")
+                paused = live.inject("node-paused", "standby")
                 live.hold(PAUSE_S)
                 consumer.catch_up(writer, ARRIVES_S)
-                live.heal(away)
+                live.heal(paused)
                 assert live.wait_healthy() == []
                 wait_copied(target, kubectl, consumer)
 
                 live.inject("pod-lost", old.name)
-                successor(target, old)
+                wait_new_primary(target, old)
                 live.wait_steady(DEADLINES.served)
                 consumer.catch_up(writer, ARRIVES_S)
                 assert live.wait_healthy() == []
                 # The old primary must have replaced its own slot with a copy of the new primary's.
                 wait_copied(target, kubectl, consumer)
-                hand_over(target, kubectl, live, consumer)
+                switch_over_and_check_slots(target, kubectl, live, consumer)
             consumer.catch_up(writer, ARRIVES_S)
             measured("rows", len(writer.committed))
 
             # Reset wal_level while the slots exist. PostgreSQL would refuse to start with the lower level.
-            ask_for(target, kubectl, "RESET wal_level", "0")
-            leader = primary(target).name
-            standby = next(member for member in target.facts().members if member != leader)
+            alter_system(target, kubectl, "RESET wal_level", "0")
+            primary_name = primary(target).name
+            standby = next(instance for instance in target.facts().members if instance != primary_name)
             live.inject("postmaster-killed", standby)
             assert live.wait_healthy() == []
-            assert primary(target).name == leader
+            assert primary(target).name == primary_name
             assert psql(kubectl, standby, "SHOW wal_level") == ["logical"]
         finally:
             clean_up(target, kubectl)
@@ -215,12 +215,12 @@ def test_a_consumer_misses_nothing(
 
 def clean_up(target: KindTarget, kubectl: Kubectl) -> None:
     """Drop the slots, wait until the standbys have dropped their copies, and drop the database."""
-    slots = f"FROM pg_replication_slots WHERE slot_name IN ('{NAME}', '{GONE}')"
+    slots = f"FROM pg_replication_slots WHERE slot_name IN ('{NAME}', '{ABANDONED}')"
     drop, left = f"SELECT pg_drop_replication_slot(slot_name) {slots}", f"SELECT count(*) {slots}"
 
     def copies() -> set[str]:
         psql(kubectl, primary(target).name, "ALTER SYSTEM RESET wal_level", drop)
-        return {psql(kubectl, member, left)[0] for member in target.facts().members}
+        return {psql(kubectl, instance, left)[0] for instance in target.facts().members}
 
     eventually(copies, lambda seen: seen == {"0"}, within=DEADLINES.served)
     psql(kubectl, primary(target).name, f"DROP DATABASE IF EXISTS {NAME}")

@@ -18,10 +18,10 @@ from e2e.support.platform import primary, psql, wait_healthy
 from e2e.support.waiting import eventually
 
 SECRET = "kube-flask"
-MEMBERS_ONLY = "postgres-password", "repmgr-password", "peer-token"
+INSTANCE_CREDENTIALS = "postgres-password", "repmgr-password", "peer-token"
 """Credentials that only the PostgreSQL instances use, so changing them affects neither pgpool nor the tests."""
-ODD = " :\\'\"%@/ż"
-FOLLOWED_S = 360
+SPECIAL_CHARACTERS = " :\\'\"%@/ż"
+PROPAGATED_S = 360
 """90 s for the kubelets to update the files, 60 s for clients to reload them, and a rollout of three instances."""
 
 
@@ -38,7 +38,7 @@ def uids(target: KindTarget, workloads: Iterable[str]) -> set[str]:
 def changed(kubectl: Kubectl, *keys: str) -> Iterator[None]:
     """Set random values for these keys, or for all keys if none is given. Restore the old values on exit."""
     before = kubectl.get("secret", SECRET)["data"]
-    values = {key: f"{uuid.uuid4()}{ODD}" for key in keys or before}
+    values = {key: f"{uuid.uuid4()}{SPECIAL_CHARACTERS}" for key in keys or before}
     kubectl("patch", "secret", SECRET, "--patch", json.dumps({"stringData": values}))
     try:
         yield
@@ -46,11 +46,11 @@ def changed(kubectl: Kubectl, *keys: str) -> Iterator[None]:
         kubectl("patch", "secret", SECRET, "--patch", json.dumps({"data": before}))
 
 
-def restart_members(target: KindTarget, kubectl: Kubectl) -> None:
+def restart_instances(target: KindTarget, kubectl: Kubectl) -> None:
     """Delete all PostgreSQL pods at once, and wait until their replacements are healthy."""
     before = uids(target, ["postgres"])
     kubectl("delete", "pod", *members(target), "--grace-period=1", "--wait=false")
-    eventually(lambda: uids(target, ["postgres"]) & before, lambda left: not left, within=FOLLOWED_S)
+    eventually(lambda: uids(target, ["postgres"]) & before, lambda left: not left, within=PROPAGATED_S)
     wait_healthy(target)
 
 
@@ -66,11 +66,11 @@ def test_instances_elect_a_primary_after_restarting_with_new_credentials(
     target: KindTarget, kubectl: Kubectl, measured: Measured
 ) -> None:
     known, began = [verifier(target, kubectl)], time.monotonic()
-    with changed(kubectl, *MEMBERS_ONLY):
-        restart_members(target, kubectl)
+    with changed(kubectl, *INSTANCE_CREDENTIALS):
+        restart_instances(target, kubectl)
         measured("healthy_s", round(time.monotonic() - began, 1))
         known.append(verifier(target, kubectl))
-    restart_members(target, kubectl)
+    restart_instances(target, kubectl)
     known.append(verifier(target, kubectl))
     assert len(set(known)) == len(known), "the replication password did not change with the restart"
 
@@ -85,12 +85,12 @@ def test_all_workloads_can_restart_at_once_after_the_secret_changes(
     with changed(kubectl):
         for kind, name in WORKLOADS:
             kubectl("rollout", "restart", f"{kind}/{name}")
-        eventually(lambda: uids(target, names) & before, lambda left: not left, within=FOLLOWED_S)
-        asks = ("exec", members(target)[0], "--container=postgres", "--", "ha", "status")
-        eventually(lambda: kubectl(*asks), lambda said: "healthy" in said, within=FOLLOWED_S)
+        eventually(lambda: uids(target, names) & before, lambda left: not left, within=PROPAGATED_S)
+        status = ("exec", members(target)[0], "--container=postgres", "--", "ha", "status")
+        eventually(lambda: kubectl(*status), lambda output: "healthy" in output, within=PROPAGATED_S)
         measured("followed_s", round(time.monotonic() - began, 1))
         url = f"http://{todo.host}:{todo.port}/api/todos"
         written = requests.post(url, json={"title": f"{MARK}-{uuid.uuid4()}"}, timeout=30)
         assert written.status_code == 201, written.text
     # Restart so that the instances load the restored values, which the tests log in with.
-    restart_members(target, kubectl)
+    restart_instances(target, kubectl)

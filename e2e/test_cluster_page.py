@@ -14,7 +14,7 @@ from e2e.support.browser import Browser, browser
 from e2e.support.kubectl import Kubectl
 from e2e.support.waiting import eventually
 
-DESK, PHONE = (1000, 900), (390, 844)
+DESKTOP, PHONE = (1000, 900), (390, 844)
 HEALED_S = 60
 PRIMARY = "document.querySelector('#state').dataset.primary"
 NEWEST = "document.querySelector('#failovers [data-leader]')?.dataset.leader"
@@ -31,7 +31,7 @@ def page(settings: Settings) -> Iterator[Browser]:
 
 def test_the_page_lists_instances_but_no_pod_addresses(settings: Settings, target: KindTarget) -> None:
     text = requests.get(f"{settings.url}/cluster", timeout=10).text
-    assert all(member in text for member in target.facts().members)
+    assert all(instance in text for instance in target.facts().members)
     addresses = [pod.ip for name in ("postgres", "pgpool") for pod in target.access.kube.pods(name)]
     assert addresses
     assert [address for address in addresses if address in text] == []
@@ -39,13 +39,13 @@ def test_the_page_lists_instances_but_no_pod_addresses(settings: Settings, targe
 
 @pytest.mark.full
 def test_the_page_shows_a_failover_without_a_reload(page: Browser, kubectl: Kubectl) -> None:
-    page.size(*DESK)
+    page.size(*DESKTOP)
     lost = page.value(PRIMARY)
     assert lost
     pictures = iter(range(1000))
     seen: list[str] = []
 
-    def look() -> str:
+    def probe() -> str:
         path: Path = PICTURES / f"desk-{next(pictures):03}.png"
         page.picture(path)
         seen.append(page.value(PRIMARY))
@@ -54,10 +54,10 @@ def test_the_page_shows_a_failover_without_a_reload(page: Browser, kubectl: Kube
     # Delete in a thread, because the failover may finish before kubectl returns.
     loss = Thread(target=kubectl, args=("delete", "pod", lost, "--grace-period=0", "--force"))
     loss.start()
-    now = eventually(look, lambda primary: primary not in ("", lost), within=HEALED_S)
+    now = eventually(probe, lambda primary: primary not in ("", lost), within=HEALED_S)
     assert "" in seen, "the page never showed the state without a primary"
     loss.join()
-    eventually(lambda: page.value(NEWEST), lambda leader: leader == now, within=HEALED_S)
+    eventually(lambda: page.value(NEWEST), lambda name: name == now, within=HEALED_S)
     page.picture(PICTURES / "healed.png")
     page.size(*PHONE)
     page.picture(PICTURES / "phone.png")

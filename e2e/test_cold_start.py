@@ -7,7 +7,7 @@ import pytest
 from chaos.deadlines import DEADLINES
 from chaos.targets.kind import KindTarget
 from e2e.conftest import Recorded
-from e2e.support.platform import nobody_leads, primary
+from e2e.support.platform import assert_no_primary, primary
 
 ALONE_S = 20
 """Long enough for a lone instance to promote itself, if it wrongly would."""
@@ -16,19 +16,19 @@ FIRST, NEXT, LAST = 0, 1, 2
 pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
 
 
-@pytest.mark.parametrize("place", [FIRST, NEXT, LAST], ids=["first", "next", "last"])
+@pytest.mark.parametrize("position", [FIRST, NEXT, LAST], ids=["first", "next", "last"])
 def test_the_cluster_recovers_whenever_the_old_primary_returns(
-    target: KindTarget, recorded: Recorded, place: int
+    target: KindTarget, recorded: Recorded, position: int
 ) -> None:
     old = primary(target).name
-    order = [member for member in target.facts().members if member != old]
-    order.insert(place, old)
+    order = [instance for instance in target.facts().members if instance != old]
+    order.insert(position, old)
 
     with recorded("node-killed") as live:
         with ThreadPoolExecutor(len(order)) as at_once:
-            dead = list(at_once.map(lambda member: live.inject("node-killed", member), order))
+            dead = list(at_once.map(lambda instance: live.inject("node-killed", instance), order))
         live.heal(dead[FIRST])
-        nobody_leads(target, ALONE_S)
+        assert_no_primary(target, ALONE_S)
         live.heal(dead[NEXT])
         live.wait_steady(DEADLINES.healthy)
         live.heal(dead[LAST])

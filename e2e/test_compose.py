@@ -33,8 +33,8 @@ class Stack:
     url: str
 
     def compose(self, words: str) -> str:
-        [said] = self.typist.run([f"docker compose {words}"]).values()
-        return said
+        [output] = self.typist.run([f"docker compose {words}"]).values()
+        return output
 
     def volumes(self) -> set[str]:
         listed = ["docker", "volume", "ls", "--quiet", "--filter", f"name=^{PROJECT}_"]
@@ -79,15 +79,15 @@ def test_the_documented_compose_commands_work(stack: Stack) -> None:
         "docker compose down --volumes",
     )
     wait = [command for command in until_down if "/readyz" in command]
-    said = stack.typist.run(until_down)
+    outputs = stack.typist.run(until_down)
     # The last command restarted the database.
     stack.typist.run(wait)
-    [rows] = (output for command, output in said.items() if "SELECT" in command)
+    [rows] = (output for command, output in outputs.items() if "SELECT" in command)
     assert TITLE in rows
     assert TITLE in requests.get(stack.url, timeout=WAIT_S).text
     password = stack.compose("exec -T postgres cat /var/lib/kube-flask/todo-password").strip()
     assert len(password) == 32
-    assert password not in stack.compose("logs") + json.dumps(said)
+    assert password not in stack.compose("logs") + json.dumps(outputs)
 
     # Simulate a power failure: Docker restarts both containers, and neither waits for the other.
     stack.compose("kill")

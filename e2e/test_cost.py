@@ -21,11 +21,11 @@ from chaos.targets.kind import KindTarget
 from chaos.targets.target import MARK
 from e2e.conftest import BUILD, Measured
 from e2e.support.kubectl import Kubectl
-from e2e.support.processor_time import processor_s
+from e2e.support.processor_time import cpu_seconds
 
 NAME, PORT, NODE_PORT = "plain", 8000, 30999
 ROUNDS, ROUND_S, CLIENTS, READS = 6, 6, 4, 4
-DEARER = 1.4
+MAX_CPU_RATIO = 1.4
 COMMAND = "PYTHONPATH=/plain:$PYTHONPATH exec python3 -m gunicorn --bind [::]:8000 "
 THREADS = "--workers 2 --worker-class gthread --threads 128 --worker-tmp-dir /dev/shm --access-logfile - plain_todo:app"
 
@@ -82,11 +82,11 @@ def served(host: str, port: int) -> int:
     until = time.monotonic() + ROUND_S
 
     def client() -> None:
-        way, headers = HTTPConnection(host, port, timeout=30), {"Content-Type": "application/json"}
+        connection, headers = HTTPConnection(host, port, timeout=30), {"Content-Type": "application/json"}
 
-        def ask(method: str, path: str, told: object = None) -> dict[str, int]:
-            way.request(method, path, json.dumps(told) if told else None, headers)
-            answer = way.getresponse()
+        def request(method: str, path: str, body: object = None) -> dict[str, int]:
+            connection.request(method, path, json.dumps(body) if body else None, headers)
+            answer = connection.getresponse()
             text = answer.read()
             assert answer.status < 300, text
             found.append(answer.status)
@@ -96,10 +96,10 @@ def served(host: str, port: int) -> int:
             return todo
 
         while time.monotonic() < until:
-            todo = ask("POST", "/api/todos", {"title": f"{MARK}-{uuid.uuid4()}"})
+            todo = request("POST", "/api/todos", {"title": f"{MARK}-{uuid.uuid4()}"})
             for _ in range(READS):
-                ask("GET", f"/api/todos/{todo['todo_id']}")
-        way.close()
+                request("GET", f"/api/todos/{todo['todo_id']}")
+        connection.close()
 
     threads = [threading.Thread(target=client) for _ in range(CLIENTS)]
     for thread in threads:
@@ -122,12 +122,12 @@ def test_the_application_uses_little_more_cpu_than_a_minimal_one(
     for _ in range(ROUNDS):
         for name, address in where.items():
             pods = [pod.name for pod in target.access.kube.pods(name) if pod.stands]
-            before = processor_s(kubectl, *pods)
+            before = cpu_seconds(kubectl, *pods)
             rates[name].append(served(*address) / ROUND_S)
-            used[name] += processor_s(kubectl, *pods) - before
+            used[name] += cpu_seconds(kubectl, *pods) - before
     each_ms = {label: 1000 * used[label] / ROUND_S / sum(rates[label]) for label in where}
     for name, label in zip(("real", "plain"), where, strict=True):
         measured(f"{name}_requests_per_s", round(statistics.median(rates[label]), 1))
         measured(f"{name}_processor_ms", round(each_ms[label], 2))
     ours, theirs = each_ms.values()
-    assert ours <= DEARER * theirs
+    assert ours <= MAX_CPU_RATIO * theirs

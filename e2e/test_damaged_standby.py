@@ -5,7 +5,7 @@ import pytest
 from chaos.deadlines import DEADLINES
 from chaos.targets.kind import KindTarget
 from e2e.support.kubectl import Kubectl
-from e2e.support.platform import primary, psql, successor, wait_healthy
+from e2e.support.platform import primary, psql, wait_healthy, wait_new_primary
 from e2e.support.waiting import eventually
 
 BASE = "/var/lib/postgresql/pgdata/base"
@@ -48,4 +48,4 @@ def test_a_damaged_standby_votes_for_the_intact_one(target: KindTarget, kubectl:
         within=DEADLINES.service,
     )
     kubectl("delete", "pod", old.name, "--grace-period=0", "--force")
-    assert successor(target, old).name != damaged
+    assert wait_new_primary(target, old).name != damaged

@@ -11,7 +11,7 @@ from chaos.targets.kind import KindTarget
 from cluster.deploy import APPLY
 from cluster.manifests import folder
 from cluster.settings import Settings
-from e2e.support.kubectl import LASTING, Kubectl
+from e2e.support.kubectl import NOT_JOB_PODS, Kubectl
 from e2e.support.platform import wait_healthy
 
 DIST = Path(__file__).parent.parent / "dist"
@@ -34,7 +34,7 @@ def versions(kubectl: Kubectl, applied_from: Path) -> dict[str, tuple[Any, ...]]
     applied = kubectl.get(f"--filename={applied_from}")
     return {
         _name(item): _version(item["kind"], item["metadata"])
-        for item in [*applied, *kubectl.get("pods", LASTING), kubectl.get("secret", "kube-flask")]
+        for item in [*applied, *kubectl.get("pods", NOT_JOB_PODS), kubectl.get("secret", "kube-flask")]
     }
 
 

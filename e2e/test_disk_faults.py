@@ -5,10 +5,10 @@ from collections.abc import Iterator
 import pytest
 
 from chaos.targets.kind import KindTarget
-from e2e.conftest import ANOTHER_NODE, Recorded
-from e2e.test_experiments import DISK_EXPERIMENTS, played
+from e2e.conftest import MULTI_NODE, Recorded
+from e2e.test_experiments import DISK_EXPERIMENTS, run_experiment
 
-pytestmark = [pytest.mark.full, ANOTHER_NODE]
+pytestmark = [pytest.mark.full, MULTI_NODE]
 
 
 @pytest.fixture(scope="module", autouse=True)
@@ -19,4 +19,4 @@ def _loop_devices(target: KindTarget) -> Iterator[None]:
 
 @pytest.mark.parametrize("name", sorted(DISK_EXPERIMENTS))
 def test_the_experiment_passes(recorded: Recorded, name: str) -> None:
-    played(recorded, name)
+    run_experiment(recorded, name)

@@ -6,10 +6,10 @@ from chaos.deadlines import DEADLINES
 from chaos.targets.kind import KindTarget
 from e2e.conftest import Recorded
 from e2e.support.kubectl import Kubectl
-from e2e.support.platform import primary, psql, successor
+from e2e.support.platform import primary, psql, wait_new_primary
 
 # Commits without waiting for a standby, so that the table exists only on the old primary, like an unacknowledged write.
-ALONE = ("SET synchronous_commit = local", "CREATE TABLE only_here AS SELECT 1 AS n")
+LOCAL_COMMIT = ("SET synchronous_commit = local", "CREATE TABLE only_here AS SELECT 1 AS n")
 FOUND = "SELECT to_regclass('only_here') IS NOT NULL"
 
 pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
@@ -21,12 +21,12 @@ def test_a_diverged_old_primary_discards_its_unreplicated_writes(
     old = primary(target)
     with recorded("primary-cut-from-standbys") as live:
         cut = live.inject("members-cut", "primary<>standbys")
-        assert psql(kubectl, old.name, *ALONE, FOUND) == ["t"]
-        new = successor(target, old)
+        assert psql(kubectl, old.name, *LOCAL_COMMIT, FOUND) == ["t"]
+        new = wait_new_primary(target, old)
         live.wait_steady(DEADLINES.promoted)
         live.heal(cut)
         live.wait_steady(DEADLINES.served)
         assert live.wait_healthy() == []
 
     assert (primary(target).name, primary(target).timeline) == (new.name, old.timeline + 1)
-    assert [psql(kubectl, member, FOUND) for member in target.facts().members] == [["f"]] * 3
+    assert [psql(kubectl, instance, FOUND) for instance in target.facts().members] == [["f"]] * 3

@@ -11,12 +11,19 @@ from chaos.deadlines import DEADLINES
 from chaos.targets.kind import KindTarget
 from cluster.settings import Settings
 from e2e.support.kubectl import Kubectl
-from e2e.support.platform import each_pgpool, each_pooled, primary, status, switch_over, wait_healthy
+from e2e.support.platform import (
+    pgbouncer_endpoints,
+    pgpool_endpoints,
+    primary,
+    status,
+    switch_over,
+    wait_healthy,
+)
 from e2e.support.waiting import eventually
 from e2e.support.writers import Writers
 
 CACHE_S = 30.0
-FOLLOWED_S = 10.0
+PROPAGATED_S = 10.0
 """Well below the DNS cache time, but long enough for a `kubectl exec` into each pod."""
 
 
@@ -39,8 +46,8 @@ def deleted_service(kubectl: Kubectl, name: str, saved: Path) -> Iterator[None]:
 def test_a_deleted_service_stops_no_writes(target: KindTarget, kubectl: Kubectl, tmp_path: Path) -> None:
     before = primary(target).name
     with Writers(target) as writers:
-        writers.sessions("pooled", each_pooled(target).values(), 2, every_s=0.5)
-        writers.logins(each_pgpool(target))
+        writers.sessions("pooled", pgbouncer_endpoints(target).values(), 2, every_s=0.5)
+        writers.logins(pgpool_endpoints(target))
         with deleted_service(kubectl, "postgres", tmp_path / "service.json"):
             report = eventually(
                 lambda: status(kubectl, before),
@@ -58,7 +65,7 @@ def test_a_replaced_pod_is_known_before_the_dns_cache_expires(
 ) -> None:
     members, pools = target.facts().members, [pod.name for pod in target.access.kube.pods("pgpool")]
     old = primary(target).name
-    standby = next(member for member in members if member != old)
+    standby = next(instance for instance in members if instance != old)
     host = f"{standby}.postgres.{settings.namespace}.svc.cluster.local"
     # The application's pods have no agent-managed /etc/hosts, so these lookups fill the DNS servers' caches.
     fill = f"import socket\nfor _ in range(20): socket.gethostbyname('{host}')"
@@ -79,7 +86,7 @@ def test_a_replaced_pod_is_known_before_the_dns_cache_expires(
         lines = {pod: [line.split() for line in text.splitlines()] for pod, text in files.items()}
         return [pod for pod in lines if not any({address, standby} <= set(words) for words in lines[pod])]
 
-    eventually(outdated, lambda pods: not pods, within=FOLLOWED_S)
+    eventually(outdated, lambda pods: not pods, within=PROPAGATED_S)
     wait_healthy(target)
     assert switch_over(target, kubectl, standby).name == standby
     wait_healthy(target)

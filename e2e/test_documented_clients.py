@@ -15,7 +15,7 @@ from e2e.clients.declared import Declared, declared, namespace
 from e2e.clients.programs import PAGE, PROGRAMS, Running
 from e2e.conftest import BUILD, Measured
 from e2e.support.kubectl import Kubectl, changed
-from e2e.support.platform import primary, successor
+from e2e.support.platform import primary, wait_new_primary
 from e2e.support.waiting import eventually
 
 pytestmark = pytest.mark.only_on("kind")
@@ -23,12 +23,12 @@ pytestmark = pytest.mark.only_on("kind")
 HEADINGS = list(PAGE)
 EXAMPLES = HEADINGS[HEADINGS.index("Examples") + 1 : HEADINGS.index("When the primary is lost")]
 PSQL, *OTHERS = EXAMPLES
-ELSEWHERE = "web"
+APP_NAMESPACE = "web"
 """The namespace of the manual's example application."""
 APPLICATIONS = {"shop": "Django", "blog": "Spring, and JDBC"}
 ROWS = 50
 """The number of rows to write before a fault, and again after it."""
-FOLLOWED_S = 30
+PROPAGATED_S = 30
 """Timeout for a password change to take effect when no session uses the old password."""
 START_S = 120
 """Startup timeout, sized for Spring on a busy machine."""
@@ -50,79 +50,81 @@ DATABASE |= {f"Role/{name}" for name in ("create-secret", "pgpool", "postgres")}
 
 
 @pytest.fixture(scope="module")
-def own(target: KindTarget, kubectl: Kubectl, settings: Settings) -> Iterator[Declared]:
+def databases(target: KindTarget, kubectl: Kubectl, settings: Settings) -> Iterator[Declared]:
     """Declare the manual's example database and a second one."""
     wanted = yaml.safe_load(MY_YAML.text)
     wanted["databases"]["blog"] = {}
     # `kubectl diff` exits with 1 when there is a difference.
-    rehearse = f"{DIFF} > {CHANGES} || test $? = 1"
-    with declared(target, kubectl, settings, wanted, [SYNTH, rehearse, APPLY]) as found:
+    save_diff = f"{DIFF} > {CHANGES} || test $? = 1"
+    with declared(target, kubectl, settings, wanted, [SYNTH, save_diff, APPLY]) as found:
         yield found
 
 
-def test_a_database_changes_nothing_else_in_the_cluster(own: Declared) -> None:
+def test_a_database_changes_nothing_else_in_the_cluster(databases: Declared) -> None:
     assert changed(CHANGES.read_text()) == DATABASE
 
 
 def test_the_documented_commands_copy_the_secret_to_another_namespace(
-    own: Declared, kubectl: Kubectl
+    databases: Declared, kubectl: Kubectl
 ) -> None:
-    with namespace(kubectl, ELSEWHERE):
-        own.typed(MORE)
+    with namespace(kubectl, APP_NAMESPACE):
+        databases.run_blocks(MORE)
         kubectl("annotate", "secret", "db-shop", "e2e/changed=since", "--overwrite")
-        own.typed(MORE)
-        copied = kubectl.get("secret", "db-shop", f"--namespace={ELSEWHERE}")["data"]
+        databases.run_blocks(MORE)
+        copied = kubectl.get("secret", "db-shop", f"--namespace={APP_NAMESPACE}")["data"]
         assert copied == kubectl.get("secret", "db-shop")["data"]
 
 
-def test_a_changed_password_takes_effect_without_drift_from_the_manifests(own: Declared) -> None:
-    before = own.secret("shop")["password"]
-    own.typed(commands("The password"))
-    assert own.secret("shop")["password"] != before
-    eventually(lambda: own.ask("shop", "SELECT 1"), bool, within=FOLLOWED_S)
+def test_a_changed_password_takes_effect_without_drift_from_the_manifests(databases: Declared) -> None:
+    before = databases.secret("shop")["password"]
+    databases.run_blocks(commands("The password"))
+    assert databases.secret("shop")["password"] != before
+    eventually(lambda: databases.query("shop", "SELECT 1"), bool, within=PROPAGATED_S)
     # The diff must exit with 0: the live objects still match the manifests.
-    own.typed([DIFF])
+    databases.run_blocks([DIFF])
 
 
-def test_psql_connects_with_only_the_secrets_variables(own: Declared, kubectl: Kubectl) -> None:
+def test_psql_connects_with_only_the_secrets_variables(databases: Declared, kubectl: Kubectl) -> None:
     [example] = commands(PSQL)
     # Run in a pod, where the Secret's host names resolve.
-    variables = [f"{key}={value}" for key, value in own.secret("shop").items() if key.startswith("PG")]
-    asks = f"{example} -qAt -c {shlex.quote('SELECT current_user, current_database(), pg_is_in_recovery()')}"
-    pod = own.target.facts().members[0]
-    said = kubectl("exec", pod, "--container=postgres", "--", "env", *variables, "sh", "-c", asks)
-    assert said.split() == ["shop|shop|f"]
+    variables = [f"{key}={value}" for key, value in databases.secret("shop").items() if key.startswith("PG")]
+    script = (
+        f"{example} -qAt -c {shlex.quote('SELECT current_user, current_database(), pg_is_in_recovery()')}"
+    )
+    pod = databases.target.facts().members[0]
+    output = kubectl("exec", pod, "--container=postgres", "--", "env", *variables, "sh", "-c", script)
+    assert output.split() == ["shop|shop|f"]
 
 
-def test_an_application_sees_its_own_database_only(own: Declared) -> None:
+def test_an_application_sees_its_own_database_only(databases: Declared) -> None:
     for name, other in (("shop", "blog"), ("blog", "shop")):
-        assert own.ask(name, "SELECT current_user, current_database()") == [(name, name)]
+        assert databases.query(name, "SELECT current_user, current_database()") == [(name, name)]
         with pytest.raises(psycopg2.OperationalError, match="permission denied for database"):
-            own.ask(name, "SELECT 1", other)
+            databases.query(name, "SELECT 1", other)
 
 
 @pytest.mark.full
 @pytest.mark.parametrize("port", [5432, 6432])
 @pytest.mark.parametrize("heading", OTHERS)
-def test_an_example_writes_and_reads(own: Declared, heading: str, port: int) -> None:
+def test_an_example_writes_and_reads(databases: Declared, heading: str, port: int) -> None:
     program = PROGRAMS[heading]
     if program.missing:
         pytest.skip(f"needs {', '.join(program.missing)}")
-    with Running(program, own.environment("shop", pooled=port == 6432)) as running:
+    with Running(program, databases.environment("shop", pooled=port == 6432)) as running:
         eventually(running.rows, lambda rows: rows >= ROWS, within=START_S)
         running.end()
-    assert running.told["stored"] == str(len(running.wrote))
-    assert running.told["read"].lower() == "true"
+    assert running.results["stored"] == str(len(running.wrote))
+    assert running.results["read"].lower() == "true"
 
 
 @pytest.mark.full
 def test_two_applications_keep_writing_after_a_failover(
-    own: Declared, target: KindTarget, measured: Measured
+    databases: Declared, target: KindTarget, measured: Measured
 ) -> None:
     programs = {name: PROGRAMS[heading] for name, heading in APPLICATIONS.items()}
     if missing := [tool for program in programs.values() for tool in program.missing]:
         pytest.skip(f"needs {', '.join(missing)}")
-    prepared = {name: Running(program, own.environment(name)) for name, program in programs.items()}
+    prepared = {name: Running(program, databases.environment(name)) for name, program in programs.items()}
     with ExitStack() as stack:
         running = {name: stack.enter_context(one) for name, one in prepared.items()}
 
@@ -132,7 +134,7 @@ def test_two_applications_keep_writing_after_a_failover(
         eventually(rows, lambda seen: min(seen.values()) >= ROWS, within=START_S)
         old = primary(target)
         target.fault("pod-lost", old.name).inject()
-        successor(target, old)
+        wait_new_primary(target, old)
         before = rows()
         eventually(
             rows,
@@ -142,4 +144,4 @@ def test_two_applications_keep_writing_after_a_failover(
         for name, one in running.items():
             one.end()
             measured(f"{name}_longest_gap_s", round(one.longest_gap_s, 1))
-            assert one.told["stored"] == str(len(one.wrote)), name
+            assert one.results["stored"] == str(len(one.wrote)), name

@@ -7,7 +7,7 @@ import pytest
 from chaos.experiment import NEED_LOOP_DEVICES, load, names
 from chaos.run import broken
 from chaos.targets.kind import KindTarget
-from e2e.conftest import ANOTHER_NODE, Recorded
+from e2e.conftest import MULTI_NODE, Recorded
 from e2e.support.platform import primary
 
 IN_CI = {
@@ -51,7 +51,7 @@ Experiments that delete both standbys' pods are not listed: an isolated primary 
 follows.
 """
 
-ONE_NODE_WILL_DO = {"standby-lost"}
+SINGLE_NODE = {"standby-lost"}
 
 
 def cases(wanted: Iterable[str]) -> list[object]:
@@ -60,10 +60,10 @@ def cases(wanted: Iterable[str]) -> list[object]:
 
 def marks(name: str) -> list[pytest.MarkDecorator]:
     full = [] if name in IN_CI else [pytest.mark.full]
-    return full if name in ONE_NODE_WILL_DO else [*full, ANOTHER_NODE]
+    return full if name in SINGLE_NODE else [*full, MULTI_NODE]
 
 
-def played(recorded: Recorded, name: str) -> None:
+def run_experiment(recorded: Recorded, name: str) -> None:
     experiment = load(name)
     with recorded(name) as live:
         live.hold(experiment.steady_s)
@@ -73,12 +73,12 @@ def played(recorded: Recorded, name: str) -> None:
 
 @pytest.mark.parametrize("name", cases(set(names()) - NOBODY_SUCCEEDS))
 def test_the_experiment_passes(recorded: Recorded, name: str) -> None:
-    played(recorded, name)
+    run_experiment(recorded, name)
 
 
 @pytest.mark.parametrize("name", cases(NOBODY_SUCCEEDS))
 def test_the_experiment_passes_without_a_failover(target: KindTarget, recorded: Recorded, name: str) -> None:
     before = primary(target)
-    played(recorded, name)
+    run_experiment(recorded, name)
     after = primary(target)
     assert (after.name, after.timeline) == (before.name, before.timeline)

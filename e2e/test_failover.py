@@ -10,9 +10,9 @@ from chaos.events import Decision
 from chaos.history import stream
 from chaos.targets.kind import KindTarget
 from e2e.conftest import Measured, Recorded
-from e2e.support.http_writers import all_served, with_http_writers
+from e2e.support.http_writers import assert_all_served, with_http_writers
 from e2e.support.kubectl import Kubectl
-from e2e.support.platform import primary, psql, successor
+from e2e.support.platform import primary, psql, wait_new_primary
 from e2e.support.waiting import eventually
 
 NODES = "SELECT node_name, type, active FROM repmgr.nodes ORDER BY node_name"
@@ -32,24 +32,25 @@ def test_the_primary_pod_is_lost(
     since = repmgr(kubectl, old.name, "SELECT extract(epoch FROM now())")[0]
     with recorded(with_http_writers("pod-lost")) as live:
         live.inject("pod-lost", old.name)
-        new = successor(target, old)
+        new = wait_new_primary(target, old)
         live.wait_steady(DEADLINES.promoted)
         assert live.wait_healthy() == []
 
-    all_served(live, measured)
-    told = [
+    assert_all_served(live, measured)
+    decisions = [
         event.text for event in stream(live.path) if isinstance(event, Decision) and event.source == new.name
     ]
     assert any(
-        re.fullmatch(rf"ha\.actions: decision lead \d+ on timeline {new.timeline}", text) for text in told
+        re.fullmatch(rf"ha\.actions: decision lead \d+ on timeline {new.timeline}", text)
+        for text in decisions
     )
     # Check the primary again: the first query may have run before both standbys had reconnected.
     assert (primary(target).name, primary(target).timeline) == (new.name, new.timeline)
     assert [server.timeline for server in target.access.monitor.servers()] == [old.timeline + 1] * len(
         members
     )
-    roles = {member: "primary" if member == new.name else "standby" for member in members}
-    assert repmgr(kubectl, new.name, NODES) == [f"{member}|{role}|t" for member, role in roles.items()]
+    roles = {instance: "primary" if instance == new.name else "standby" for instance in members}
+    assert repmgr(kubectl, new.name, NODES) == [f"{instance}|{role}|t" for instance, role in roles.items()]
     node_id = 1000 + int(new.name.rsplit("-", 1)[1])
     events = repmgr(
         kubectl, new.name, f"{PROMOTED.format(node_id)} AND event_timestamp > to_timestamp({since})"
@@ -63,14 +64,14 @@ def test_failover_during_an_import_in_which_a_standby_restarted(
     target: KindTarget, kubectl: Kubectl, recorded: Recorded
 ) -> None:
     old = primary(target)
-    standby = next(member for member in target.facts().members if member != old.name)
+    standby = next(instance for instance in target.facts().members if instance != old.name)
     with recorded("pod-lost") as live, target.under_load("savepoints", live.run, live.history):
         live.inject("pod-lost", standby)
         # The restarted standby accepts no logins until the import ends, so query the primary.
-        look = partial(psql, kubectl, old.name, STREAMS.format(standby))
-        eventually(look, lambda seen: seen == ["0"], within=DEADLINES.promoted)
-        eventually(look, lambda seen: seen == ["1"], within=DEADLINES.healthy)
+        probe = partial(psql, kubectl, old.name, STREAMS.format(standby))
+        eventually(probe, lambda seen: seen == ["0"], within=DEADLINES.promoted)
+        eventually(probe, lambda seen: seen == ["1"], within=DEADLINES.healthy)
         live.inject("pod-lost", old.name)
-        successor(target, old)
+        wait_new_primary(target, old)
         live.wait_steady(DEADLINES.promoted)
         assert live.wait_healthy() == []

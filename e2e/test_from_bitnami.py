@@ -28,7 +28,7 @@ BACK = "The way back"
 LAYOUT = Path(__file__).parent / "clients" / "bitnami.yaml"
 WEB = "web"
 OLD = "old-postgresql-ha-postgresql-0"
-FOLLOWED_S = 30
+PROPAGATED_S = 30
 """Timeout for a password change to take effect when no session uses the old password."""
 ROWS = 10_000
 USERS = (
@@ -99,7 +99,7 @@ def chart(target: KindTarget, kubectl: Kubectl, tmp_path: Path) -> Iterator[Char
 
 
 @pytest.fixture
-def here(target: KindTarget, kubectl: Kubectl, settings: Settings) -> Iterator[Declared]:
+def destination(target: KindTarget, kubectl: Kubectl, settings: Settings) -> Iterator[Declared]:
     """Declare the destination database as the manual describes."""
     wanted, apply = PAGE[DECLARE]
     try:
@@ -110,43 +110,45 @@ def here(target: KindTarget, kubectl: Kubectl, settings: Settings) -> Iterator[D
 
 
 def test_a_database_migrates_from_bitnami_and_back(
-    chart: Chart, here: Declared, kubectl: Kubectl, measured: Measured
+    chart: Chart, destination: Declared, kubectl: Kubectl, measured: Measured
 ) -> None:
-    def typed(heading: str, *places: int) -> str:
+    def run_section(heading: str, *places: int) -> str:
         blocks = [block.text for block in PAGE[heading] if block.language == "sh"]
-        return here.typed([blocks[place] for place in places or range(len(blocks))])
+        return destination.run_blocks([blocks[place] for place in places or range(len(blocks))])
 
     before = json.loads(chart.psql(CONTENT))
-    typed(PASSWORDS)
-    assert here.secret("shop")["password"] == 'shop\'s "old" one'
+    run_section(PASSWORDS)
+    assert destination.secret("shop")["password"] == 'shop\'s "old" one'
     eventually(
-        lambda: here.secret("shop"), lambda seen: seen["PGPASSWORD"] == seen["password"], within=FOLLOWED_S
+        lambda: destination.secret("shop"),
+        lambda seen: seen["PGPASSWORD"] == seen["password"],
+        within=PROPAGATED_S,
     )
     for role in ("shop", "report"):
-        eventually(lambda role=role: here.ask(role, "SELECT 1", "shop"), bool, within=FOLLOWED_S)
-    assert "pg_trgm" in typed(BETWEEN)
-    typed(REHEARSE)
+        eventually(lambda role=role: destination.query(role, "SELECT 1", "shop"), bool, within=PROPAGATED_S)
+    assert "pg_trgm" in run_section(BETWEEN)
+    run_section(REHEARSE)
     chart.psql("INSERT INTO customers (name) VALUES ('new after the rehearsal')")
     began = time.monotonic()
-    typed(MOVE)
-    assert "the same" in typed(CHECK)
+    run_section(MOVE)
+    assert "the same" in run_section(CHECK)
     measured("pause_s", round(time.monotonic() - began, 1))
 
-    [(content,)] = here.ask("shop", CONTENT)
+    [(content,)] = destination.query("shop", CONTENT)
     moved = json.loads(content)
     assert (moved["orders"], moved["report"], moved["report_more"]) == (ROWS, True, False)
     assert moved == json.loads(chart.psql(CONTENT))
     assert {**moved, "customers": ""} == {**before, "customers": ""}
-    assert here.ask("shop", "SELECT nextval('invoice')") == [(before["invoice"] + 1,)]
-    assert here.ask("report", "SELECT count(*) FROM orders", "shop") == [(ROWS,)]
+    assert destination.query("shop", "SELECT nextval('invoice')") == [(before["invoice"] + 1,)]
+    assert destination.query("report", "SELECT count(*) FROM orders", "shop") == [(ROWS,)]
     with pytest.raises(psycopg2.errors.InsufficientPrivilege):
-        here.ask("report", "SELECT count(*) FROM customers", "shop")
+        destination.query("report", "SELECT count(*) FROM customers", "shop")
     with pytest.raises(Exception, match="read-only transaction"):
         chart.psql("DELETE FROM notes")
 
     start, tidy_up = 0, 1
-    typed(START, start)
-    asks = (
+    run_section(START, start)
+    count_orders = (
         "exec",
         "deployment/shop",
         f"--namespace={WEB}",
@@ -155,13 +157,15 @@ def test_a_database_migrates_from_bitnami_and_back(
         "-qAtc",
         "SELECT count(*) FROM orders",
     )
-    eventually(lambda: kubectl(*asks).strip(), lambda seen: seen == str(ROWS), within=DEADLINES.healthy)
+    eventually(
+        lambda: kubectl(*count_orders).strip(), lambda seen: seen == str(ROWS), within=DEADLINES.healthy
+    )
 
     unwritten, written = 0, 1
-    typed(BACK, unwritten)
+    run_section(BACK, unwritten)
     chart.psql("DELETE FROM notes")
-    here.ask("shop", "INSERT INTO customers (name) VALUES ('written here') RETURNING id")
-    typed(BACK, written)
-    [(content,)] = here.ask("shop", CONTENT)
+    destination.query("shop", "INSERT INTO customers (name) VALUES ('written here') RETURNING id")
+    run_section(BACK, written)
+    [(content,)] = destination.query("shop", CONTENT)
     assert json.loads(chart.psql(CONTENT)) == json.loads(content)
-    typed(START, tidy_up)
+    run_section(START, tidy_up)

@@ -87,10 +87,10 @@ def test_a_storage_class_without_expansion_is_reported_and_nothing_changes(
 ) -> None:
     before = claims(kubectl), kubectl.get("statefulset", "postgres")["metadata"]["uid"]
     with grow(settings, "1000Gi") as running:
-        said, _ = running.communicate(timeout=GROWN_S)
+        output, _ = running.communicate(timeout=GROWN_S)
     assert running.returncode == 1
-    assert "does not expand volumes" in said
-    assert len(said.splitlines()) == 1
+    assert "does not expand volumes" in output
+    assert len(output.splitlines()) == 1
     assert (claims(kubectl), kubectl.get("statefulset", "postgres")["metadata"]["uid"]) == before
 
 
@@ -111,9 +111,9 @@ def test_volumes_grow_while_clients_write(
                 eventually(ended, lambda code: code is not None, within=GROWN_S)
             finally:
                 running.kill()
-                said = running.stdout.read() if running.stdout else ""
-        assert running.returncode == 0, said
-        assert f"storage: {{size: {larger}}}" in said
+                output = running.stdout.read() if running.stdout else ""
+        assert running.returncode == 0, output
+        assert f"storage: {{size: {larger}}}" in output
 
     assert all(claim.has(larger) for claim in claims(kubectl))
     assert pods(kubectl) == before

@@ -49,7 +49,7 @@ def held(target: KindTarget, pool: tuple[str, Endpoint]) -> Iterator[Held]:
         yield sessions
 
 
-def told(session: psycopg2.extensions.connection) -> tuple[int, bool]:
+def backend_of(session: psycopg2.extensions.connection) -> tuple[int, bool]:
     """Return the session's backend PID and whether it is on a standby. Raises psycopg2.Error if it was closed."""
     with session.cursor() as cursor:
         cursor.execute(SESSION)
@@ -57,20 +57,23 @@ def told(session: psycopg2.extensions.connection) -> tuple[int, bool]:
         return pid, on_standby
 
 
-def refusal(door: Endpoint) -> dict[str, str]:
+def refusal(endpoint: Endpoint) -> dict[str, str]:
     """Send a startup packet and return the fields of the ErrorResponse, keyed by their type letter."""
-    asked = b"user\0todo\0database\0todo\0\0"
-    with socket.create_connection((door.host, door.port), CONNECT_S) as client, client.makefile("rb") as said:
-        client.sendall(struct.pack("!ii", len(asked) + 8, 3 << 16) + asked)
-        kind, size = struct.unpack("!ci", said.read(5))
-        fields = said.read(size - 4).decode().split("\0")
+    startup = b"user\0todo\0database\0todo\0\0"
+    with (
+        socket.create_connection((endpoint.host, endpoint.port), CONNECT_S) as client,
+        client.makefile("rb") as response,
+    ):
+        client.sendall(struct.pack("!ii", len(startup) + 8, 3 << 16) + startup)
+        kind, size = struct.unpack("!ci", response.read(5))
+        fields = response.read(size - 4).decode().split("\0")
     assert kind == b"E"
     return {field[0]: field[1:] for field in fields if field}
 
 
-def crowd(kubectl: Kubectl, member: str, pod: str) -> dict[str, int]:
+def connection_counts(kubectl: Kubectl, instance: str, pod: str) -> dict[str, int]:
     """Return a pooler's connection counts from `ha status`."""
-    answer = json.loads(kubectl("exec", member, "--container=postgres", "--", "ha", "status", "--json"))
+    answer = json.loads(kubectl("exec", instance, "--container=postgres", "--", "ha", "status", "--json"))
     [found] = [pool["crowd"] for pool in answer["pools"] if pool["name"] == pod]
     return dict(found)
 
@@ -78,31 +81,31 @@ def crowd(kubectl: Kubectl, member: str, pod: str) -> dict[str, int]:
 def test_idle_clients_keep_their_sessions_in_a_full_pooler(
     target: KindTarget, kubectl: Kubectl, measured: Measured, pool: tuple[str, Endpoint], held: Held
 ) -> None:
-    (pod, door), member = pool, primary(target).name
-    before = [told(session) for session in held]
-    seen = crowd(kubectl, member, pod)
+    (pod, endpoint), instance = pool, primary(target).name
+    before = [backend_of(session) for session in held]
+    seen = connection_counts(kubectl, instance, pod)
     # The todo application uses some of the connection slots.
     assert seen["clients"] == seen["places"] >= len(held) > seen["places"] / 2
     assert not any(on_standby for _, on_standby in before)
 
     began = time.monotonic()
-    said = refusal(door)
+    response = refusal(endpoint)
     measured("refused_after_s", round(time.monotonic() - began, 3))
-    assert (said["S"], said["C"], said["M"]) == ("FATAL", "53300", FULL)
+    assert (response["S"], response["C"], response["M"]) == ("FATAL", "53300", FULL)
     address = target.access.kube.pod(pod).ip
     psql = f"PGPASSWORD=$(cat {SECRET}) psql --host={address} --username=todo --command='SELECT 1' todo"
     with pytest.raises(Refused, match=FULL):
-        kubectl("exec", member, "--container=postgres", "--", "sh", "-c", psql)
+        kubectl("exec", instance, "--container=postgres", "--", "sh", "-c", psql)
 
     time.sleep(max(0.0, IDLE_S - (time.monotonic() - began)))
-    assert [told(session) for session in held] == before
+    assert [backend_of(session) for session in held] == before
     assert target.troubles() == []
-    assert crowd(kubectl, member, pod)["refused"] >= seen["refused"] + 2
+    assert connection_counts(kubectl, instance, pod)["refused"] >= seen["refused"] + 2
 
 
 def test_idle_clients_do_not_notice_that_a_standby_is_lost(target: KindTarget, held: Held) -> None:
-    before = [told(session) for session in held]
+    before = [backend_of(session) for session in held]
     standby = next(name for name in target.facts().members if name != primary(target).name)
     target.access.kube.delete_pod(standby, grace_s=0)
     wait_healthy(target)
-    assert [told(session) for session in held] == before
+    assert [backend_of(session) for session in held] == before

@@ -12,18 +12,18 @@ from cluster import manifests
 from cluster.deploy import APPLY
 from cluster.settings import Settings
 from cluster.shell import Shell
-from e2e import test_own_databases
+from e2e import test_declared_databases
 from e2e.conftest import BUILD, Measured
-from e2e.support.kubectl import LASTING, Kubectl
+from e2e.support.kubectl import NOT_JOB_PODS, Kubectl
 from e2e.support.platform import primary, psql, wait_healthy
 from e2e.support.waiting import eventually
-from e2e.test_own_databases import forget, written
+from e2e.test_declared_databases import drop_declared, synthesize
 
-MOST_CORES = 0.1
+MAX_CORES = 0.1
 """The limit for the database and pooler pods together."""
 MINUTE_S = 60
 """The measurement period. Autovacuum processes each database once per minute."""
-MADE_S = 400
+CREATED_S = 400
 NAMES = tuple(f"idle{number}" for number in range(100))
 USED = "cd /sys/fs/cgroup; cat cpuacct/cpuacct.usage 2>/dev/null || sed -n 's/^usage_usec \\(.*\\)/\\1000/p' cpu.stat"
 """Prints the container's CPU time in nanoseconds, under cgroup v1 or v2."""
@@ -34,7 +34,9 @@ pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
 
 def cores(kubectl: Kubectl) -> dict[str, float]:
     """Return each running pod's average CPU usage over one minute, in cores."""
-    pods = kubectl("get", "pods", LASTING, "--field-selector=status.phase=Running", "--output=name").split()
+    pods = kubectl(
+        "get", "pods", NOT_JOB_PODS, "--field-selector=status.phase=Running", "--output=name"
+    ).split()
 
     def used(pod: str) -> tuple[float, float]:
         return int(kubectl("exec", pod, "--", "sh", "-c", USED)) / 1e9, time.monotonic()
@@ -51,24 +53,24 @@ def cores(kubectl: Kubectl) -> dict[str, float]:
 def check(taken: dict[str, float], measured: Measured) -> None:
     database = sum(share for pod, share in taken.items() if pod.startswith(("postgres", "pgpool")))
     measured("cores", {"all": round(sum(taken.values()), 3), "database": round(database, 3), **taken})
-    assert 0 < database <= MOST_CORES
+    assert 0 < database <= MAX_CORES
 
 
 @pytest.fixture
 def _hundred_databases(
     target: KindTarget, kubectl: Kubectl, settings: Settings, monkeypatch: pytest.MonkeyPatch
 ) -> Iterator[None]:
-    monkeypatch.setattr(test_own_databases, "OWN", {"databases": {name: {} for name in NAMES}})
-    monkeypatch.setattr(test_own_databases, "ROLES", NAMES)
-    monkeypatch.setattr(test_own_databases, "APPLICATIONS", ())
-    folder, leader = BUILD / "idle-cost", primary(target).name
-    before, more = manifests.folder(settings), written(settings, Shell(folder / "log"), folder)
+    monkeypatch.setattr(test_declared_databases, "OWN", {"databases": {name: {} for name in NAMES}})
+    monkeypatch.setattr(test_declared_databases, "ROLES", NAMES)
+    monkeypatch.setattr(test_declared_databases, "APPLICATIONS", ())
+    folder, primary_name = BUILD / "idle-cost", primary(target).name
+    before, more = manifests.folder(settings), synthesize(settings, Shell(folder / "log"), folder)
     try:
         kubectl(*APPLY[settings.preset], f"--filename={more}")
         eventually(
-            lambda: psql(kubectl, leader, MADE, database="repmgr"),
+            lambda: psql(kubectl, primary_name, MADE, database="repmgr"),
             lambda count: count == [str(2 * len(NAMES))],
-            within=MADE_S,
+            within=CREATED_S,
         )
         # Let autovacuum analyze the new catalogs, and let the resulting WAL be archived.
         time.sleep(1.5 * MINUTE_S)
@@ -76,15 +78,15 @@ def _hundred_databases(
     finally:
         kubectl(*APPLY[settings.preset], f"--filename={before}")
         wait_healthy(target)
-        leader = primary(target).name
+        primary_name = primary(target).name
         # Drop in batches: each DROP DATABASE forces a checkpoint, and a single call would time out.
         for first in range(10):
             psql(
                 kubectl,
-                leader,
+                primary_name,
                 *(f"DROP DATABASE IF EXISTS {name} WITH (FORCE)" for name in NAMES[first::10]),
             )
-        forget(target, kubectl, before, more)
+        drop_declared(target, kubectl, before, more)
 
 
 def test_an_idle_platform_stays_below_the_cpu_limit(kubectl: Kubectl, measured: Measured) -> None:

@@ -14,7 +14,7 @@ from e2e.conftest import BUILD
 from e2e.support.kubectl import Kubectl
 
 PROGRAM = Path(__file__).parent / "jdbc" / "Sessions.java"
-PARTICULAR, NEW = "42.7.3", "42.7.7"
+OLD, NEW = "42.7.3", "42.7.7"
 """The older version rejects SCRAM with fewer than 4096 iterations."""
 DOWNLOAD_S, RUN_S = 600, 60
 TOOLS = ("java", "mvn")
@@ -43,13 +43,13 @@ def driver(version: str) -> Path:
     return BUILD / "jdbc" / f"postgresql-{version}.jar"
 
 
-@pytest.mark.parametrize("version", [PARTICULAR, NEW])
+@pytest.mark.parametrize("version", [OLD, NEW])
 def test_a_java_program_works_on_the_primary_and_reads_from_a_standby(
     target: KindTarget, reading: int, version: str
 ) -> None:
-    way, login = target.access.clients.addresses.pool, target.access.clients.login()
-    ports = way.port, reading, target.access.pooled()[0].port
-    urls = [f"jdbc:postgresql://{way.host}:{port}/todo" for port in ports]
+    pooler, login = target.access.clients.addresses.pool, target.access.clients.login()
+    ports = pooler.port, reading, target.access.pooled()[0].port
+    urls = [f"jdbc:postgresql://{pooler.host}:{port}/todo" for port in ports]
     run = subprocess.run(
         ["java", "-cp", str(driver(version)), str(PROGRAM), *urls],
         env={**os.environ, "PGUSER": login.user, "PGPASSWORD": login.password},

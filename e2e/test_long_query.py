@@ -14,12 +14,12 @@ from chaos.deadlines import DEADLINES
 from chaos.targets.kind import KindTarget
 from e2e.conftest import Recorded
 from e2e.support.kubectl import Kubectl
-from e2e.support.platform import log_in, primary, psql, query, successor
+from e2e.support.platform import log_in, primary, psql, query, wait_new_primary
 from e2e.support.waiting import eventually
 
 TABLE = "chaos_long_query"
 SECONDS = 60
-THERE = f"SELECT to_regclass('{TABLE}') IS NOT NULL"
+TABLE_EXISTS = f"SELECT to_regclass('{TABLE}') IS NOT NULL"
 READ = f"SELECT count(*), pg_sleep({SECONDS}) FROM {TABLE}"
 READING = f"SELECT count(*) FROM pg_stat_activity WHERE query = '{READ}' AND wait_event = 'PgSleep'"
 # TRUNCATE's lock conflicts with the query, which blocks the replay of this and all later WAL.
@@ -27,8 +27,8 @@ BURST = f"TRUNCATE {TABLE}; INSERT INTO {TABLE} SELECT generate_series(1, 300000
 NOTICED_S = 3
 """Time for the standby's agent to detect a long transaction. It checks once per second."""
 ROWS = 50000
-PATIENT = "ALTER SYSTEM SET max_standby_streaming_delay = -1"
-USUAL = "ALTER SYSTEM RESET max_standby_streaming_delay"
+UNLIMITED_DELAY = "ALTER SYSTEM SET max_standby_streaming_delay = -1"
+RESET_DELAY = "ALTER SYSTEM RESET max_standby_streaming_delay"
 RELOAD = "SELECT pg_reload_conf()"
 
 pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
@@ -40,8 +40,8 @@ def table(target: KindTarget) -> Iterator[str]:
         query(target, target.access.clients.of(primary(target).name), "todo-rw", statement)
 
     write(f"CREATE TABLE {TABLE} AS SELECT 1 AS n")
-    for member in target.facts().members:
-        there = partial(query, target, target.access.clients.of(member), "todo-ro", THERE)
+    for instance in target.facts().members:
+        there = partial(query, target, target.access.clients.of(instance), "todo-ro", TABLE_EXISTS)
         eventually(there, lambda seen: seen == [(True,)], within=DEADLINES.served)
     yield TABLE
     write(f"DROP TABLE {TABLE}")
@@ -50,12 +50,12 @@ def table(target: KindTarget) -> Iterator[str]:
 def test_vacuum_keeps_rows_that_a_standby_transaction_needs(target: KindTarget, table: str) -> None:
     """Imitates pg_dump on a standby. Replay must continue while the transaction is open."""
     old, clients = primary(target), target.access.clients
-    leader = clients.of(old.name)
-    standby = next(clients.of(member) for member in clients.members if member != old.name)
+    primary_endpoint = clients.of(old.name)
+    standby = next(clients.of(instance) for instance in clients.members if instance != old.name)
     count = f"SELECT count(*) FROM {table}"
 
     def write(statement: str) -> None:
-        query(target, leader, "todo-rw", statement)
+        query(target, primary_endpoint, "todo-rw", statement)
 
     def wait_for(rows: int) -> None:
         there = partial(query, target, standby, "todo-ro", count)
@@ -84,19 +84,19 @@ def test_vacuum_keeps_rows_that_a_standby_transaction_needs(target: KindTarget, 
 
 
 @pytest.fixture
-def patient(target: KindTarget, kubectl: Kubectl) -> Iterator[None]:
+def unlimited_standby_delay(target: KindTarget, kubectl: Kubectl) -> Iterator[None]:
     """Let queries on the standbys block replay indefinitely."""
-    for member in target.facts().members:
-        psql(kubectl, member, PATIENT, RELOAD)
+    for instance in target.facts().members:
+        psql(kubectl, instance, UNLIMITED_DELAY, RELOAD)
     yield
-    for member in target.facts().members:
-        psql(kubectl, member, USUAL, RELOAD)
+    for instance in target.facts().members:
+        psql(kubectl, instance, RESET_DELAY, RELOAD)
 
 
-@pytest.mark.usefixtures("patient")
+@pytest.mark.usefixtures("unlimited_standby_delay")
 def test_a_long_query_does_not_delay_a_promotion(target: KindTarget, recorded: Recorded, table: str) -> None:
     old, clients = primary(target), target.access.clients
-    standbys = [clients.of(member) for member in clients.members if member != old.name]
+    standbys = [clients.of(instance) for instance in clients.members if instance != old.name]
 
     def read(endpoint: Endpoint) -> list[tuple[object, ...]]:
         return query(target, endpoint, "todo-ro", READ)
@@ -110,7 +110,7 @@ def test_a_long_query_does_not_delay_a_promotion(target: KindTarget, recorded: R
             eventually(partial(readers_of, each), lambda seen: seen == [(1,)], within=DEADLINES.served)
         query(target, clients.of(old.name), "todo-rw", BURST)
         live.inject("pod-lost", old.name)
-        successor(target, old)
+        wait_new_primary(target, old)
         live.wait_steady(DEADLINES.promoted)
         assert live.wait_healthy() == []
 

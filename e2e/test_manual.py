@@ -37,9 +37,9 @@ README, INSTALL, CONNECT, BACKUPS = (
 OWN = "A database of your own"
 BESIDE, PLACE = "Restore beside the cluster", "Restore in place"
 APPLY = "kubectl apply --server-side -f dist"
-HERE = "newcomer"
+NAMESPACE = "newcomer"
 """The test's namespace. The manual's namespace is already used by `make up`."""
-MOMENT = "2026-12-20 14:02:59 UTC"
+RECOVERY_TARGET = "2026-12-20 14:02:59 UTC"
 """The recovery target in the manual's example."""
 DATABASE = {"ConfigMap/create-secret", "ConfigMap/ha", "Job/create-secret"}
 DATABASE |= {f"Role/{name}" for name in ("create-secret", "pgpool", "postgres")}
@@ -47,16 +47,16 @@ BACKUP = {"ConfigMap/create-secret", "ConfigMap/ha", "Job/create-secret", "Role/
 BACKUP |= {"CronJob/restore-test", "Deployment/pgpool", "Service/backup"}
 BACKUP |= {"StatefulSet/backup", "StatefulSet/postgres"}
 """The objects that change when a database is added (DATABASE) and when backups are enabled (BACKUP)."""
-MADE_S = 90
+CREATED_S = 90
 """Timeout for a new database: a Job creates the Secret, which agents and poolers poll every few seconds."""
-FOLLOWED_S = 180
+PROPAGATED_S = 180
 """Timeout for a password change: 90 s for the kubelets, and 60 s for clients to reload it."""
 BACKED_UP_S = 420
 """Timeout for the first backup. If the backup repository is not up yet, the agent retries after a minute."""
 GUARDS = "validatingadmissionpolicy,validatingadmissionpolicybinding"
 
 
-def differences(settings: Settings) -> dict[str, str]:
+def replacements(settings: Settings) -> dict[str, str]:
     """Return the replacements for the machine-specific parts of the manual's commands."""
     images = {"registry": "kube-flask", "tag": builder.loaded_tags(settings)}
     return {
@@ -67,16 +67,16 @@ def differences(settings: Settings) -> dict[str, str]:
         "kube-flask images": "true",
         "50Gi": "1Gi",
         "kubectl -n kube-flask exec -it postgres-0 -- ha restore": (
-            f"echo kube-flask | kubectl -n {HERE} exec -i postgres-0 -- ha restore"
+            f"echo kube-flask | kubectl -n {NAMESPACE} exec -i postgres-0 -- ha restore"
         ),
-        "-n kube-flask": f"-n {HERE}",
-        "namespace kube-flask": f"namespace {HERE}",
-        "namespace: kube-flask": f"namespace: {HERE}",
+        "-n kube-flask": f"-n {NAMESPACE}",
+        "namespace kube-flask": f"namespace {NAMESPACE}",
+        "namespace: kube-flask": f"namespace: {NAMESPACE}",
     }
 
 
 @pytest.fixture
-def somebody(settings: Settings, kubectl: Kubectl, tmp_path: Path) -> Iterator[Newcomer]:
+def user(settings: Settings, kubectl: Kubectl, tmp_path: Path) -> Iterator[Newcomer]:
     """Set up a new user: a home with only kubectl and a kubeconfig, and a working folder with a minimal `my.yaml`."""
     home, folder = tmp_path / "home", tmp_path / "shop"
     for path in (home / "bin", home / ".kube", folder):
@@ -84,12 +84,12 @@ def somebody(settings: Settings, kubectl: Kubectl, tmp_path: Path) -> Iterator[N
     shutil.copy(settings.kubeconfig, home / ".kube" / "config")
     (home / "bin" / "kubectl").symlink_to(settings.kubectl[0])
     # Use the smallest preset: two cores cannot run more beside the existing platform.
-    (folder / MY).write_text(f"preset: single-node\nnamespace: {HERE}\ntodo: {{enabled: false}}\n")
+    (folder / MY).write_text(f"preset: single-node\nnamespace: {NAMESPACE}\ntodo: {{enabled: false}}\n")
     # Pass on this machine's settings for reaching the package index.
     network = {name: value for name, value in os.environ.items() if name.startswith(("PIP_", "SSL_"))}
     path = f"{home / 'bin'}{os.pathsep}{os.environ['PATH']}"
     before = kubectl("get", f"namespace,{GUARDS}", "--output=name")
-    yield Newcomer({"PATH": path, "HOME": str(home), **network}, differences(settings), folder)
+    yield Newcomer({"PATH": path, "HOME": str(home), **network}, replacements(settings), folder)
     left = set(kubectl("get", f"namespace,{GUARDS}", "--output=name").split()) - set(before.split())
     if left:
         for namespace in (one for one in left if one.startswith("namespace/")):
@@ -102,7 +102,7 @@ def somebody(settings: Settings, kubectl: Kubectl, tmp_path: Path) -> Iterator[N
 class Application:
     """The example container of docs/how-to/connect.md, configured from its Secret, in a separate namespace."""
 
-    somebody: Newcomer
+    user: Newcomer
     image: str
 
     def start(self) -> None:
@@ -116,87 +116,85 @@ class Application:
         )
         self.somebody.run(
             [
-                the(CONNECT, OWN, "get secret db-shop -o yaml"),
+                command_with(CONNECT, OWN, "get secret db-shop -o yaml"),
                 "kubectl -n web replace --force --grace-period=1 -f pod.json",
                 "kubectl -n web wait --for=condition=Ready pod/shop --timeout=60s",
             ]
         )
 
-    def ask(self, *statements: str) -> str:
+    def psql_command(self, *statements: str) -> str:
         """Return the command that runs these statements in the pod, using the manual's psql example."""
         words = " ".join(f"-c {shlex.quote(statement)}" for statement in statements)
-        return f"kubectl -n web exec shop -- {the(CONNECT, 'psql', 'psql')} -qAt {words}"
+        return f"kubectl -n web exec shop -- {command_with(CONNECT, 'psql', 'psql')} -qAt {words}"
 
     def orders(self) -> list[str]:
         """Return the items in the `orders` table."""
-        [said] = self.somebody.run([self.ask("SELECT item FROM orders")]).values()
-        return said.splitlines()
+        [output] = self.somebody.run([self.psql_command("SELECT item FROM orders")]).values()
+        return output.splitlines()
 
 
-def the(page: str, heading: str, words: str) -> str:
+def command_with(page: str, heading: str, words: str) -> str:
     """Return the only command in a section that contains `words`."""
     blocks = (block.text for block in sections(ROOT / page)[heading] if block.language == "sh")
     [found] = [command for text in blocks for command in commands(text) if words in command]
     return found
 
 
-def install(somebody: Newcomer) -> None:
+def install(user: Newcomer) -> None:
     """Run the README's commands up to `make install`, but not those that create a cluster."""
     [first, *_], last = sections(ROOT / README)["Try it"], "make install"
-    somebody.run([f"set -e; cd ~\n{first.text[: first.text.index(last)]}{last}"])
+    user.run([f"set -e; cd ~\n{first.text[: first.text.index(last)]}{last}"])
 
 
-def restore(somebody: Newcomer, shop: Application) -> None:
+def restore(user: Newcomer, shop: Application) -> None:
     """Drop a table, and undo that with point-in-time recovery.
 
     The restore is in place, because two cores cannot run a third platform. test_restore.py covers restoring to a second
     cluster.
     """
-    somebody.until(the(BACKUPS, BESIDE, "ha backups"), "any moment", within=BACKED_UP_S)
-    moment, _ = somebody.run([shop.ask(CLOCK), shop.ask("DROP TABLE orders")]).values()
-    back = replace(somebody, replaced={MOMENT: moment.strip(), **somebody.replaced})
-    back.run([the(BACKUPS, PLACE, "--at")])
-    back.until(shop.ask("TABLE orders"), "a lamp", within=RESTORED_S)
-    back.until(the(BACKUPS, PLACE, "ha status"), "", within=RESTORED_S)
-    back.run([the(BACKUPS, PLACE, "--done")])
+    user.until(command_with(BACKUPS, BESIDE, "ha backups"), "any moment", within=BACKED_UP_S)
+    recovery_target, _ = user.run([shop.psql_command(CLOCK), shop.psql_command("DROP TABLE orders")]).values()
+    back = replace(user, replaced={RECOVERY_TARGET: recovery_target.strip(), **user.replaced})
+    back.run([command_with(BACKUPS, PLACE, "--at")])
+    back.until(shop.psql_command("TABLE orders"), "a lamp", within=RESTORED_S)
+    back.until(command_with(BACKUPS, PLACE, "ha status"), "", within=RESTORED_S)
+    back.run([command_with(BACKUPS, PLACE, "--done")])
 
 
-def test_from_the_readme_to_the_removal(somebody: Newcomer, settings: Settings, measured: Measured) -> None:
+def test_from_the_readme_to_the_removal(user: Newcomer, settings: Settings, measured: Measured) -> None:
     began = time.monotonic()
 
     def reached(what: str) -> None:
         measured(f"{what}_s", round(time.monotonic() - began))
 
-    install(somebody)
+    install(user)
     reached("installed")
-    somebody.follow(README, "Use it")
+    user.follow(README, "Use it")
     reached("running")
 
     # Check the user name: until the Secret exists, psql gets no URL and logs in with the pod's default role.
-    look = the(CONNECT, OWN, "exec -it") + " -c \"SELECT 'as ' || current_user\""
-    somebody.run(["kubectl create namespace web"])
-    somebody.follow(
-        CONNECT, OWN, meant=DATABASE, applied=lambda: somebody.until(look, "as shop", within=MADE_S)
-    )
-    shop = Application(somebody, f"kube-flask/postgres:{builder.loaded_tags(settings)['postgres']}")
+    probe = command_with(CONNECT, OWN, "exec -it") + " -c \"SELECT 'as ' || current_user\""
+    user.run(["kubectl create namespace web"])
+    user.follow(CONNECT, OWN, meant=DATABASE, applied=lambda: user.until(probe, "as shop", within=CREATED_S))
+    shop = Application(user, f"kube-flask/postgres:{builder.loaded_tags(settings)['postgres']}")
     shop.start()
-    somebody.run([shop.ask("CREATE TABLE orders AS SELECT 'a lamp' AS item")])
+    user.run([shop.psql_command("CREATE TABLE orders AS SELECT 'a lamp' AS item")])
     reached("stored")
 
-    somebody.follow(CONNECT, "The password")
-    somebody.until(f"{shop.ask('SELECT 1')} || true", "authentication failed", within=FOLLOWED_S)
-    assert somebody.differs(APPLY) == set()
+    user.follow(CONNECT, "The password")
+    user.until(f"{shop.psql_command('SELECT 1')} || true", "authentication failed", within=PROPAGATED_S)
+    assert user.differs(APPLY) == set()
     shop.start()
     assert shop.orders() == ["a lamp"]
     reached("password_changed")
 
-    somebody.follow(BACKUPS, "Switch them on", meant=BACKUP)
+    user.follow(BACKUPS, "Switch them on", meant=BACKUP)
     reached("backups_on")
-    restore(somebody, shop)
+    restore(user, shop)
     assert shop.orders() == ["a lamp"]
-    assert somebody.differs(APPLY) == set()
+    assert user.differs(APPLY) == set()
     reached("restored")
 
-    somebody.run(["kubectl delete namespace web"])
-    somebody.follow(INSTALL, "Remove it")
+    user.run(["kubectl delete namespace web"])
+    user.follow(INSTALL, "Remove it")
     reached("removed")

@@ -19,16 +19,16 @@ from chaos.clients.postgres import Endpoint
 from chaos.targets.kind import KindTarget
 from e2e.conftest import Measured
 from e2e.support.kubectl import Kubectl
-from e2e.support.platform import each_pgpool, each_pooled, log_in, primary
-from e2e.support.processor_time import TICKS_PER_S, processor_s
+from e2e.support.platform import log_in, pgbouncer_endpoints, pgpool_endpoints, primary
+from e2e.support.processor_time import TICKS_PER_S, cpu_seconds
 from e2e.support.writers import Writers, p95
 
 CLIENTS, WORKING = 5000, 50
 EVERY_S, SECONDS = 0.5, 20
 """50 clients then run 100 transactions per second. Two cores sustain that, so CPU contention does not skew results."""
-AT_ONCE = 4
+CONCURRENCY = 4
 SPARE_FILES = 1000
-KB_A_CLIENT = 31
+KB_PER_CLIENT = 31
 """The memory per TLS client that the poolers' sizing assumes."""
 PROCESSES = "cat /proc/[0-9]*/stat 2>/dev/null; true"
 
@@ -51,8 +51,10 @@ def pgbouncer(kubectl: Kubectl, pods: Sequence[str]) -> tuple[float, int]:
     """Return PgBouncer's CPU seconds and resident memory in KB, summed over these pods."""
     ticks = pages = 0
     for pod in pods:
-        said = kubectl("exec", pod, "--container=pgpool", "--", "sh", "-c", PROCESSES)
-        [fields] = [line.rpartition(")")[2].split() for line in said.splitlines() if " (pgbouncer) " in line]
+        output = kubectl("exec", pod, "--container=pgpool", "--", "sh", "-c", PROCESSES)
+        [fields] = [
+            line.rpartition(")")[2].split() for line in output.splitlines() if " (pgbouncer) " in line
+        ]
         # These fields of /proc/PID/stat are user time, system time and resident pages.
         ticks += int(fields[11]) + int(fields[12])
         pages += int(fields[21])
@@ -65,23 +67,23 @@ def is_served(session: connection) -> bool:
         return cursor.fetchall() == [(False,)]
 
 
-def worked(target: KindTarget, kubectl: Kubectl, doors: Sequence[Endpoint]) -> dict[str, float]:
+def measure_writes(target: KindTarget, kubectl: Kubectl, endpoints: Sequence[Endpoint]) -> dict[str, float]:
     """Run the writers against these endpoints, and return latency and CPU time per transaction.
 
     The CPU time includes the poolers' idle usage. The run with direct connections shows how large that is.
     """
-    pods = list(each_pooled(target))
+    pods = list(pgbouncer_endpoints(target))
     with Writers(target) as writers:
-        writers.sessions("works", doors, WORKING, EVERY_S)
+        writers.sessions("works", endpoints, WORKING, EVERY_S)
         writers.wait_for_each()
-        began, before = time.monotonic(), (pgbouncer(kubectl, pods)[0], processor_s(kubectl, *pods))
-        looked_s = time.monotonic() - began
+        began, before = time.monotonic(), (pgbouncer(kubectl, pods)[0], cpu_seconds(kubectl, *pods))
+        sampling_s = time.monotonic() - began
         time.sleep(SECONDS)
-        after = pgbouncer(kubectl, pods)[0], processor_s(kubectl, *pods)
+        after = pgbouncer(kubectl, pods)[0], cpu_seconds(kubectl, *pods)
         assert writers.failed() == []
         assert writers.lost() == set()
     # Count transactions over an interval as long as that between the two CPU readings of a pod.
-    waits = [one.waited for one in writers.attempts(since=began) if one.ended < began + looked_s + SECONDS]
+    waits = [one.waited for one in writers.attempts(since=began) if one.ended < began + sampling_s + SECONDS]
     return {
         "transactions": len(waits),
         "median_ms": round(1e3 * median(waits), 2),
@@ -94,27 +96,27 @@ def worked(target: KindTarget, kubectl: Kubectl, doors: Sequence[Endpoint]) -> d
 def test_5000_connections_stay_open_while_50_clients_write(
     target: KindTarget, kubectl: Kubectl, held: ExitStack, measured: Measured
 ) -> None:
-    pooled = each_pooled(target)
-    pods, doors = list(pooled), list(pooled.values())
+    pooled = pgbouncer_endpoints(target)
+    pods, endpoints = list(pooled), list(pooled.values())
     (_, empty_kb), began = pgbouncer(kubectl, pods), time.monotonic()
-    with ThreadPoolExecutor(AT_ONCE) as threads:
+    with ThreadPoolExecutor(CONCURRENCY) as threads:
         opens = threads.map(
-            lambda door: held.enter_context(closing(log_in(target, door, "one of many"))),
-            islice(cycle(doors), CLIENTS),
+            lambda endpoint: held.enter_context(closing(log_in(target, endpoint, "one of many"))),
+            islice(cycle(endpoints), CLIENTS),
         )
         sessions = list(opens)
     measured("opened_in_s", round(time.monotonic() - began, 1))
 
-    ways = {
+    routes = {
         "direct": [target.access.clients.of(primary(target).name)],
-        "pgpool_5432": each_pgpool(target),
-        "pgpool_6432": doors,
+        "pgpool_5432": pgpool_endpoints(target),
+        "pgpool_6432": endpoints,
     }
-    for way, ends in ways.items():
-        measured(way, worked(target, kubectl, ends))
+    for route, ends in routes.items():
+        measured(route, measure_writes(target, kubectl, ends))
 
-    with ThreadPoolExecutor(AT_ONCE) as threads:
+    with ThreadPoolExecutor(CONCURRENCY) as threads:
         assert sum(threads.map(is_served, sessions)) == CLIENTS
     _, full_kb = pgbouncer(kubectl, pods)
     measured("pgbouncer_kb_a_pool", {"before": empty_kb // len(pods), "with_clients": full_kb // len(pods)})
-    assert full_kb - empty_kb < KB_A_CLIENT * CLIENTS
+    assert full_kb - empty_kb < KB_PER_CLIENT * CLIENTS

@@ -31,10 +31,17 @@ from e2e.conftest import BUILD
 from e2e.support.dashboard_picture import draw
 from e2e.support.documented import ROOT
 from e2e.support.kubectl import Kubectl
-from e2e.support.platform import each_pgpool, each_pooled, primary, psql, successor, wait_healthy
+from e2e.support.platform import (
+    pgbouncer_endpoints,
+    pgpool_endpoints,
+    primary,
+    psql,
+    wait_healthy,
+    wait_new_primary,
+)
 from e2e.support.waiting import eventually
 from e2e.support.writers import Writers
-from e2e.test_own_databases import forget, written
+from e2e.test_declared_databases import drop_declared, synthesize
 
 pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
 
@@ -42,13 +49,13 @@ PAGE = sections(ROOT / "docs" / "how-to" / "monitoring.md")
 MONITOR, SCRAPE = (yaml.safe_load(block.text) for block in PAGE["Collect"])
 [RULES] = (yaml.safe_load(block.text)["spec"] for block in PAGE["Alerts"])
 NAME, EXPORTER = "prometheus", "exporter"
-SELDOM = {"__scrape_interval__": "5s", "__scrape_timeout__": "5s"}
+SLOW_SCRAPE = {"__scrape_interval__": "5s", "__scrape_timeout__": "5s"}
 """A longer scrape interval for the exporters, which log in to PostgreSQL on each scrape."""
 PORT = 9090
 ETC, READ_TOKEN = "/tmp/etc", "read-token"
 ONE_SHOT = ("backup", "certificates", "create-secret", "migrate", "restore-test")
 """Pods without metrics."""
-PROVEN = "kube_flask_restore_proven_age_seconds"
+RESTORE_TEST_AGE = "kube_flask_restore_proven_age_seconds"
 """This metric exists only after the first weekly restore test."""
 DASHBOARD = json.loads((ROOT / "monitoring" / "dashboard.json").read_text())
 PANELS = {panel["title"]: panel["targets"] for panel in DASHBOARD["panels"] if panel["type"] != "row"}
@@ -60,7 +67,7 @@ MAY_BE_EMPTY = {
 WINDOW_S = 30
 """The time window of rate() and of range queries."""
 SOON_S, COPY_S, DOWNLOAD_S = 60, 120, 300
-LOOK = """
+HTTP_GET = """
 import sys, urllib.request
 print(urllib.request.urlopen(sys.argv[1], timeout=5).read().decode())
 """
@@ -72,16 +79,16 @@ class Prometheus:
 
     kubectl: Kubectl
 
-    def ask(self, path: str) -> Any:
+    def api(self, path: str) -> Any:
         """Return the data of an HTTP API call. Raises Refused while Prometheus is not up."""
         url = f"http://127.0.0.1:{PORT}/api/v1/{path}"
-        return json.loads(self.kubectl("exec", NAME, "--", "python3", "-c", LOOK, url))["data"]
+        return json.loads(self.kubectl("exec", NAME, "--", "python3", "-c", HTTP_GET, url))["data"]
 
     def result(self, query: dict[str, Any], namespace: str, since: float) -> list[Any]:
         """Run a panel's query as Grafana would. Raises Refused."""
         text = query["expr"].replace("$namespace", namespace).replace("$__rate_interval", f"{WINDOW_S}s")
         span = {"start": since, "end": time.time(), "step": 2} if query["range"] else {}
-        found = self.ask(f"{'query_range' if span else 'query'}?{urlencode({'query': text, **span})}")
+        found = self.api(f"{'query_range' if span else 'query'}?{urlencode({'query': text, **span})}")
         return list(found["result"])
 
     def drawn(self, query: dict[str, Any], namespace: str) -> list[dict[str, str]]:
@@ -94,15 +101,15 @@ class Prometheus:
 
     def pods(self, query: str) -> list[str]:
         """Return the `pod` labels in the result of an instant query."""
-        return sorted(one["metric"]["pod"] for one in self.ask(f"query?query={quote(query)}")["result"])
+        return sorted(one["metric"]["pod"] for one in self.api(f"query?query={quote(query)}")["result"])
 
-    def rang(self) -> set[str]:
+    def fired(self) -> set[str]:
         """Return the names of the alerts that were active in the last minute."""
         query = quote("count by (alertname) (max_over_time(ALERTS[1m]))")
-        return {one["metric"]["alertname"] for one in self.ask(f"query?query={query}")["result"]}
+        return {one["metric"]["alertname"] for one in self.api(f"query?query={query}")["result"]}
 
 
-def program() -> Path:
+def prometheus_binary() -> Path:
     """Return Debian's prometheus binary. It is only unpacked, because installing it would start a service."""
     found = BUILD / NAME / "usr" / "bin" / NAME
     if not found.exists():
@@ -123,7 +130,7 @@ def discovered(pods: list[Any]) -> list[dict[str, Any]]:
                 "__meta_kubernetes_namespace": pod["metadata"]["namespace"],
                 "__meta_kubernetes_pod_name": pod["metadata"]["name"],
                 "__meta_kubernetes_pod_container_port_name": port["name"],
-                **(SELDOM if container["name"] == EXPORTER else {}),
+                **(SLOW_SCRAPE if container["name"] == EXPORTER else {}),
             },
         }
         for pod in pods
@@ -133,7 +140,7 @@ def discovered(pods: list[Any]) -> list[dict[str, Any]]:
     ]
 
 
-def configuration(token: str, authorities: str, found: list[dict[str, Any]]) -> dict[str, str]:
+def configuration(token: str, ca_bundle: str, found: list[dict[str, Any]]) -> dict[str, str]:
     """Return the manual's Prometheus files, with 1 s intervals, no alert delays and `found` as static targets."""
     groups = [
         {**group, "rules": [{**rule, "for": "0s"} for rule in group["rules"]]} for group in RULES["groups"]
@@ -149,7 +156,7 @@ def configuration(token: str, authorities: str, found: list[dict[str, Any]]) -> 
         "prometheus.yml": json.dumps(main),
         "rules.yml": json.dumps({"groups": groups}),
         READ_TOKEN: token,
-        "ca.crt": authorities,
+        "ca.crt": ca_bundle,
     }
 
 
@@ -158,7 +165,7 @@ def exporters(target: KindTarget, kubectl: Kubectl, settings: Settings) -> Itera
     """Enable the exporters and yield their pod names. Restore the original manifests afterwards."""
     folder, before = BUILD / EXPORTER, manifests.folder(settings)
     wanted = replace(settings, synth=(*settings.synth, "--set", "monitoring.exporter=true"))
-    more = written(wanted, Shell(folder / "log"), folder)
+    more = synthesize(wanted, Shell(folder / "log"), folder)
     servers = {pod.uid for pod in target.access.kube.pods("postgres")}
     names = [f"{EXPORTER}-{ordinal}" for ordinal in range(len(servers))]
     try:
@@ -173,7 +180,7 @@ def exporters(target: KindTarget, kubectl: Kubectl, settings: Settings) -> Itera
     finally:
         kubectl(*APPLY[settings.preset], f"--filename={before}")
         wait_healthy(target)
-        forget(target, kubectl, before, more)
+        drop_declared(target, kubectl, before, more)
         kubectl("delete", "--ignore-not-found", f"secret/db-{EXPORTER}")
         drops = f"DROP DATABASE IF EXISTS {EXPORTER} WITH (FORCE)", f"DROP ROLE IF EXISTS {EXPORTER}"
         noted = f"DELETE FROM kube_flask.applied WHERE name = '{EXPORTER}'"
@@ -190,19 +197,19 @@ def prometheus(
     try:
         kubectl("run", NAME, f"--image={image}", "--command", "--", "sleep", "infinity")
         kubectl("wait", "--for=condition=Ready", f"pod/{NAME}", "--timeout=50s")
-        with program().open("rb") as binary:
+        with prometheus_binary().open("rb") as binary:
             copy = [*inside, "sh", "-c", f"cat > /tmp/{NAME} && chmod +x /tmp/{NAME} && mkdir {ETC}"]
             subprocess.run(copy, stdin=binary, check=True, timeout=COPY_S)
         token = target.access.kube.secret("kube-flask")[READ_TOKEN]
-        authorities = target.access.kube.secret("kube-flask-tls")["ca.crt"]
-        for file, text in configuration(token, authorities, discovered(kubectl.get("pods"))).items():
+        ca_bundle = target.access.kube.secret("kube-flask-tls")["ca.crt"]
+        for file, text in configuration(token, ca_bundle, discovered(kubectl.get("pods"))).items():
             subprocess.run([*inside, "sh", "-c", f"cat > {ETC}/{file}"], input=text, text=True, check=True)
         start = (
             f"/tmp/{NAME} --config.file={ETC}/prometheus.yml --storage.tsdb.path=/tmp/data > /tmp/log 2>&1 &"
         )
         kubectl("exec", NAME, "--", "sh", "-c", start)
         found = Prometheus(kubectl)
-        eventually(lambda: found.ask("targets")["activeTargets"], bool, within=SOON_S)
+        eventually(lambda: found.api("targets")["activeTargets"], bool, within=SOON_S)
         yield found
     finally:
         kubectl("delete", "pod", NAME, "--ignore-not-found", "--grace-period=1")
@@ -212,18 +219,18 @@ def test_prometheus_scrapes_every_pod_that_has_metrics(prometheus: Prometheus, k
     names = {pod["metadata"]["name"] for pod in kubectl.get("pods")} - {NAME}
     wanted = {name for name in names if not name.startswith(ONE_SHOT)}
 
-    def well() -> set[str]:
-        targets = prometheus.ask("targets")["activeTargets"]
+    def healthy() -> set[str]:
+        targets = prometheus.api("targets")["activeTargets"]
         return {one["labels"]["pod"] for one in targets if one["health"] == "up"}
 
-    assert eventually(well, lambda found: found == wanted, within=SOON_S)
+    assert eventually(healthy, lambda found: found == wanted, within=SOON_S)
 
 
 def test_each_exporter_scrapes_its_own_instance(prometheus: Prometheus, exporters: list[str]) -> None:
-    well = "pg_up == 1 and on (pod) pg_exporter_last_scrape_error == 0"
-    eventually(lambda: prometheus.pods(well), lambda found: found == exporters, within=2 * SOON_S)
-    leading = "pg_replication_is_replica == 0"
-    eventually(lambda: prometheus.pods(leading), lambda found: len(found) == 1, within=SOON_S)
+    healthy = "pg_up == 1 and on (pod) pg_exporter_last_scrape_error == 0"
+    eventually(lambda: prometheus.pods(healthy), lambda found: found == exporters, within=2 * SOON_S)
+    primaries = "pg_replication_is_replica == 0"
+    eventually(lambda: prometheus.pods(primaries), lambda found: len(found) == 1, within=SOON_S)
 
 
 def test_a_pod_monitor_names_the_same_ports() -> None:
@@ -232,12 +239,12 @@ def test_a_pod_monitor_names_the_same_ports() -> None:
 
 
 def test_alert_rules_use_only_existing_metrics(prometheus: Prometheus) -> None:
-    rules = [rule for group in prometheus.ask("rules")["groups"] for rule in group["rules"]]
+    rules = [rule for group in prometheus.api("rules")["groups"] for rule in group["rules"]]
     assert len(rules) == sum(len(group["rules"]) for group in RULES["groups"])
     named = {name for rule in rules for name in re.findall(r"kube_flask_\w+", rule["query"])}
     # The metadata also lists metrics that currently have no samples.
-    told = {one["metric"] for one in prometheus.ask("targets/metadata")}
-    assert named - told <= {PROVEN}
+    exported = {one["metric"] for one in prometheus.api("targets/metadata")}
+    assert named - exported <= {RESTORE_TEST_AGE}
 
 
 @pytest.mark.parametrize("title", PANELS)
@@ -246,12 +253,12 @@ def test_each_dashboard_panel_has_data(
 ) -> None:
     todo = target.access.clients.addresses.todo
 
-    def look() -> dict[str, list[dict[str, str]]]:
+    def probe() -> dict[str, list[dict[str, str]]]:
         # Without requests the application has neither a rate nor a median.
         requests.get(f"http://{todo.host}:{todo.port}/api/todos", timeout=SOON_S)
         return {query["legendFormat"]: prometheus.drawn(query, settings.namespace) for query in PANELS[title]}
 
-    drawn = eventually(look, lambda found: title in MAY_BE_EMPTY or all(found.values()), within=SOON_S)
+    drawn = eventually(probe, lambda found: title in MAY_BE_EMPTY or all(found.values()), within=SOON_S)
     for legend, series in drawn.items():
         names = [tuple(one.get(label) for label in re.findall(r"{{(\w+)}}", legend)) for one in series]
         assert all(map(all, names)), f"{legend} uses a missing label: {series}"
@@ -262,7 +269,7 @@ def test_the_dashboard_offers_the_namespace(prometheus: Prometheus, settings: Se
     [query] = (one["query"] for one in DASHBOARD["templating"]["list"] if one["name"] == "namespace")
     [(metric, label)] = re.findall(r"label_values\((\w+), (\w+)\)", query)
     path = f"label/{label}/values?{urlencode({'match[]': metric})}"
-    eventually(lambda: prometheus.ask(path), lambda found: found == [settings.namespace], within=SOON_S)
+    eventually(lambda: prometheus.api(path), lambda found: found == [settings.namespace], within=SOON_S)
 
 
 def test_the_dashboard_shows_a_failover_under_writers(
@@ -272,8 +279,8 @@ def test_the_dashboard_shows_a_failover_under_writers(
     todo, old = target.access.clients.addresses.todo, primary(target)
 
     def work(writers: Writers) -> None:
-        writers.sessions(f"pooled {time.time()}", each_pooled(target).values(), 20)
-        writers.sessions(f"pgpool {time.time()}", each_pgpool(target), 10)
+        writers.sessions(f"pooled {time.time()}", pgbouncer_endpoints(target).values(), 20)
+        writers.sessions(f"pgpool {time.time()}", pgpool_endpoints(target), 10)
         for _ in range(WINDOW_S * 6):
             requests.get(f"http://{todo.host}:{todo.port}/api/todos", timeout=SOON_S)
             time.sleep(0.25)
@@ -282,13 +289,13 @@ def test_the_dashboard_shows_a_failover_under_writers(
         since = time.time()
         work(writers)
         target.fault("postmaster-killed", old.name).inject()
-        new = successor(target, old)
+        new = wait_new_primary(target, old)
         wait_healthy(target)
         work(writers)
-        ask = partial(prometheus.result, namespace=settings.namespace, since=since)
-        assert [one["metric"]["pod"] for one in ask(*PANELS["Primary"])] == [new.name]
-        assert all(map(ask, PANELS["Last failover"]))
-        draw(DASHBOARD, ask, since, BUILD / "dashboard.png")
+        run_query = partial(prometheus.result, namespace=settings.namespace, since=since)
+        assert [one["metric"]["pod"] for one in run_query(*PANELS["Primary"])] == [new.name]
+        assert all(map(run_query, PANELS["Last failover"]))
+        draw(DASHBOARD, run_query, since, BUILD / "dashboard.png")
 
 
 def test_a_changed_password_reaches_the_exporters(
@@ -297,15 +304,15 @@ def test_a_changed_password_reaches_the_exporters(
     change = {"stringData": {"password": f"an/other@{time.time()}"}}
     kubectl("patch", "secret", f"db-{EXPORTER}", f"--patch={json.dumps(change)}")
     # The kubelet takes up to 90 s to update the file. pg_replication_is_replica is exported only after a new login.
-    anew = f"pg_replication_is_replica and on (pod) process_start_time_seconds > {time.time() - 2}"
-    eventually(lambda: prometheus.pods(anew), lambda found: found == exporters, within=4 * SOON_S)
+    restarted = f"pg_replication_is_replica and on (pod) process_start_time_seconds > {time.time() - 2}"
+    eventually(lambda: prometheus.pods(restarted), lambda found: found == exporters, within=4 * SOON_S)
 
 
 def test_an_alert_fires_only_when_no_standby_acknowledges_writes(
     prometheus: Prometheus, target: KindTarget, kubectl: Kubectl
 ) -> None:
     # A new cluster may have no backup yet.
-    eventually(prometheus.rang, lambda rang: rang <= {"NoBackup"}, within=2 * SOON_S)
+    eventually(prometheus.fired, lambda fired: fired <= {"NoBackup"}, within=2 * SOON_S)
     standbys = set(target.facts().members) - {primary(target).name}
     kubectl("delete", "pod", *standbys, "--grace-period=0", "--force")
-    eventually(prometheus.rang, lambda rang: "WritesWait" in rang, within=SOON_S)
+    eventually(prometheus.fired, lambda fired: "WritesWait" in fired, within=SOON_S)

@@ -17,9 +17,9 @@ from cluster.deploy import APPLY
 from cluster.settings import Settings
 from cluster.shell import Shell
 from e2e.conftest import Measured, Recorded
-from e2e.support.http_writers import all_served, with_http_writers
+from e2e.support.http_writers import assert_all_served, with_http_writers
 from e2e.support.kubectl import Kubectl
-from e2e.support.platform import primary, successor
+from e2e.support.platform import primary, wait_new_primary
 from e2e.support.policy_enforcer import enforced
 from e2e.support.waiting import eventually
 
@@ -30,7 +30,7 @@ MARK = {"kube-flask/test": "network-policies"}
 MARKED = "--selector=kube-flask/test=network-policies"
 CLIENT = {"kube-flask/client": "true"}
 JOB = {"app.kubernetes.io/name": "restore-test", "app.kubernetes.io/part-of": "kube-flask"}
-VISITORS: dict[str, tuple[str, dict[str, str]]] = {
+PROBE_PODS: dict[str, tuple[str, dict[str, str]]] = {
     "unlabelled": ("", {}),
     "labelled": ("", CLIENT),
     "job": ("", JOB),
@@ -58,7 +58,7 @@ STRICT: dict[str, set[str]] = {
     "todo": DATABASE - {"postgres:5432"} | AGENTS,
 }
 """The ports that each pod may reach with `network.policies: all`."""
-KNOCK = """
+PROBE = """
 import json, socket, sys
 from concurrent.futures import ThreadPoolExecutor
 
@@ -97,10 +97,10 @@ def apply(settings: Settings, kubectl: Kubectl, tmp_path: Path) -> Iterator[Appl
 
 
 @pytest.fixture
-def _visitors(settings: Settings, kubectl: Kubectl, tmp_path: Path) -> Iterator[None]:
+def _probe_pods(settings: Settings, kubectl: Kubectl, tmp_path: Path) -> Iterator[None]:
     [ours] = kubectl.get("statefulset/postgres")["spec"]["template"]["spec"]["containers"]
     file = tmp_path / "visitors.json"
-    file.write_text(json.dumps(visitors(settings.namespace, ours)))
+    file.write_text(json.dumps(probe_pods(settings.namespace, ours)))
     try:
         kubectl_everywhere(kubectl, "apply", f"--filename={file}")
         eventually(partial(phases, kubectl), lambda seen: seen == {"Running"}, within=DEADLINES.served)
@@ -118,7 +118,7 @@ def kubectl_everywhere(kubectl: Kubectl, *args: str) -> None:
     kubectl(*args, "--namespace=")
 
 
-def visitors(home: str, ours: Mapping[str, Any]) -> dict[str, Any]:
+def probe_pods(home: str, ours: Mapping[str, Any]) -> dict[str, Any]:
     """Return the probe pods and their namespaces. The pods listen, so a timeout can only be caused by a policy."""
     container = {key: ours[key] for key in ("image", "imagePullPolicy", "securityContext")}
     container |= {"name": "visitor", "command": ["python3", "-m", "http.server", "--directory=/mnt", "8000"]}
@@ -127,14 +127,14 @@ def visitors(home: str, ours: Mapping[str, Any]) -> dict[str, Any]:
         "terminationGracePeriodSeconds": 1,
         "automountServiceAccountToken": False,
     }
-    spaces = [{"kind": "Namespace", "metadata": {"name": space}} for space, _ in VISITORS.values() if space]
+    spaces = [{"kind": "Namespace", "metadata": {"name": space}} for space, _ in PROBE_PODS.values() if space]
     pods = [
         {
             "kind": "Pod",
             "metadata": {"name": name, "namespace": space or home, "labels": MARK | own},
             "spec": spec,
         }
-        for name, (space, own) in VISITORS.items()
+        for name, (space, own) in PROBE_PODS.items()
     ]
     return {
         "apiVersion": "v1",
@@ -154,30 +154,30 @@ def ends(kubectl: Kubectl, server: str) -> tuple[dict[str, Pod], dict[str, Pod]]
     return callers, called
 
 
-def surprises(kubectl: Kubectl, server: str, reaches: Mapping[str, set[str]]) -> list[str]:
+def violations(kubectl: Kubectl, server: str, reaches: Mapping[str, set[str]]) -> list[str]:
     """Probe every port from every source pod, and return the results that contradict `reaches`."""
     callers, called = ends(kubectl, server)
 
     def of(who: str) -> list[str]:
         places = {port: port.split(":") for port in sorted(PORTS)}
-        doors = {
+        endpoints = {
             port: (called[kind]["status"]["podIP"], int(number))
             for port, (kind, number) in places.items()
             if called[kind] is not callers[who]
         }
         meta = callers[who]["metadata"]
         enter = ("exec", f"--namespace={meta['namespace']}", meta["name"], "--")
-        seen = json.loads(kubectl(*enter, "python3", "-c", KNOCK, json.dumps(doors)))
-        wanted = {port: "open" if port in reaches[who] else "dropped" for port in doors}
-        return [f"{who} to {port}: {seen[port]}" for port in doors if seen[port] != wanted[port]]
+        seen = json.loads(kubectl(*enter, "python3", "-c", PROBE, json.dumps(endpoints)))
+        wanted = {port: "open" if port in reaches[who] else "dropped" for port in endpoints}
+        return [f"{who} to {port}: {seen[port]}" for port in endpoints if seen[port] != wanted[port]]
 
     with ThreadPoolExecutor(4) as pool:
         return [line for lines in pool.map(of, reaches) for line in lines]
 
 
-def holds(kubectl: Kubectl, server: str, reaches: Mapping[str, set[str]]) -> None:
+def wait_reachable(kubectl: Kubectl, server: str, reaches: Mapping[str, set[str]]) -> None:
     """Wait until exactly the ports in `reaches` are reachable. Raises AssertionError."""
-    eventually(partial(surprises, kubectl, server, reaches), lambda seen: not seen, within=SETTLED_S)
+    eventually(partial(violations, kubectl, server, reaches), lambda seen: not seen, within=SETTLED_S)
 
 
 def strict(entrance: str) -> list[str]:
@@ -191,7 +191,7 @@ def strict(entrance: str) -> list[str]:
     ]
 
 
-@pytest.mark.usefixtures("_visitors")
+@pytest.mark.usefixtures("_probe_pods")
 def test_only_permitted_clients_connect_and_failover_still_works(
     target: KindTarget,
     settings: Settings,
@@ -201,25 +201,25 @@ def test_only_permitted_clients_connect_and_failover_still_works(
     measured: Measured,
 ) -> None:
     old = primary(target)
-    see = partial(holds, kubectl, old.name)
+    expect = partial(wait_reachable, kubectl, old.name)
     apply()
-    see(dict.fromkeys(STRICT, PORTS))
+    expect(dict.fromkeys(STRICT, PORTS))
     with enforced(settings, kubectl, target.access.control):
         # The default policies block only the Job's port.
-        see(dict.fromkeys(STRICT, SERVED))
+        expect(dict.fromkeys(STRICT, SERVED))
 
         apply(*strict(target.access.clients.addresses.pool.host))
-        see(STRICT)
+        expect(STRICT)
 
         with recorded(with_http_writers("pod-lost")) as live:
             live.inject("pod-lost", old.name)
-            successor(target, old)
+            wait_new_primary(target, old)
             live.wait_steady(DEADLINES.promoted)
             assert live.wait_healthy() == []
-        all_served(live, measured)
+        assert_all_served(live, measured)
         # Check again, because the old primary's pod was replaced.
-        see(STRICT)
+        expect(STRICT)
 
         apply()
-        see(dict.fromkeys(STRICT, SERVED))
-    see({"unlabelled": PORTS})
+        expect(dict.fromkeys(STRICT, SERVED))
+    expect({"unlabelled": PORTS})

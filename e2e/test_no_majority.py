@@ -8,7 +8,7 @@ from chaos.deadlines import DEADLINES
 from chaos.targets.kind import KindTarget
 from e2e.conftest import Recorded
 from e2e.support.kubectl import Kubectl, Refused
-from e2e.support.platform import nobody_leads, primaries, primary
+from e2e.support.platform import assert_no_primary, primaries, primary
 
 ALONE_S = 30
 """Much longer than the slowest failover with a majority."""
@@ -21,12 +21,12 @@ def test_no_primary_is_elected_until_a_majority_returns(
     target: KindTarget, recorded: Recorded, returns: str
 ) -> None:
     old = primary(target).name
-    standby = next(member for member in target.facts().members if member != old)
+    standby = next(instance for instance in target.facts().members if instance != old)
 
     with recorded("node-killed") as live:
         with ThreadPoolExecutor(2) as at_once:
-            lost = list(at_once.map(lambda member: live.inject("node-killed", member), (old, standby)))
-        nobody_leads(target, ALONE_S)
+            lost = list(at_once.map(lambda instance: live.inject("node-killed", instance), (old, standby)))
+        assert_no_primary(target, ALONE_S)
         if returns == "the standby":
             lost.reverse()
         for fault in lost:
@@ -39,7 +39,7 @@ def test_ha_unlock_promotes_the_last_instance(
     target: KindTarget, recorded: Recorded, kubectl: Kubectl
 ) -> None:
     old = primary(target).name
-    standby, left = (member for member in target.facts().members if member != old)
+    standby, left = (instance for instance in target.facts().members if instance != old)
     unlock = ("exec", left, "--container=postgres", "--", "ha", "unlock")
 
     with recorded("node-killed") as live:
@@ -49,7 +49,7 @@ def test_ha_unlock_promotes_the_last_instance(
         # From now on, every acknowledged write is also on the instance that will survive.
         live.wait_steady(DEADLINES.served)
         lost.append(live.inject("node-killed", old))
-        nobody_leads(target, ALONE_S / 2)
+        assert_no_primary(target, ALONE_S / 2)
         with pytest.raises(Refused, match="or with --yes"):
             kubectl(*unlock)
         assert primaries(target) == []

@@ -16,7 +16,7 @@ import pytest
 from chaos.targets.kind import KindTarget
 from e2e.conftest import Measured
 from e2e.support.kubectl import Kubectl
-from e2e.support.platform import CONNECT_S, each_pgpool, log_in, primary, psql
+from e2e.support.platform import CONNECT_S, log_in, pgpool_endpoints, primary, psql
 from ha.databases.scram import challenge
 
 NAME = "orders"
@@ -27,9 +27,9 @@ RESTORES = 6
 ROWS = 50
 READS = 40
 ALTERED_MB = range(5, 25)
-KEPT = 3
+EARLIER_LOGINS = 3
 """The number of earlier logins per pooler, which leave cached backend connections behind."""
-LEAST_ITERATIONS = 4096
+MIN_ITERATIONS = 4096
 """The SCRAM iteration count that RFC 7677 recommends and JDBC drivers before 42.7.4 require."""
 CANCEL_AFTER_S = 0.5
 CANCELS = 12
@@ -39,7 +39,7 @@ APART_S = 0.2
 HEADER = 5
 """The size of a message header in bytes: type and length."""
 READY = b"Z\0\0\0\5I"
-BESIDE = """
+PRELUDE = """
 import json, time
 from pathlib import Path
 import psycopg2
@@ -102,7 +102,7 @@ def session(target: KindTarget, **changed: Any) -> Iterator[psycopg2.extensions.
         yield cursor
 
 
-def ask(cursor: psycopg2.extensions.cursor, statement: str, *values: object) -> object:
+def fetch_value(cursor: psycopg2.extensions.cursor, statement: str, *values: object) -> object:
     """Run a statement and return the first column of the first row."""
     cursor.execute(statement, values or None)
     [value, *_] = cursor.fetchone() or [None]
@@ -126,7 +126,7 @@ def test_a_client_reads_its_own_writes_immediately(target: KindTarget, table: st
     for number in range(CALLS):
         with session(target) as cursor:
             cursor.execute(f"INSERT INTO {table} (what) VALUES (%s)", (str(number),))
-            found.append(ask(cursor, f"SELECT count(*) FROM {table} WHERE what = %s", str(number)))
+            found.append(fetch_value(cursor, f"SELECT count(*) FROM {table} WHERE what = %s", str(number)))
     assert found == [1] * CALLS
 
 
@@ -137,9 +137,9 @@ def test_a_select_may_call_a_function_that_writes(target: KindTarget, table: str
         cursor.execute(f"CREATE FUNCTION {note}(text) RETURNS text LANGUAGE sql AS '{body}'")
     for number in range(CALLS):
         with session(target) as cursor:
-            assert ask(cursor, f"SELECT {note}(%s)", str(number)) == str(number)
+            assert fetch_value(cursor, f"SELECT {note}(%s)", str(number)) == str(number)
     with session(target) as cursor:
-        assert ask(cursor, f"SELECT count(*) FROM {table}") == CALLS
+        assert fetch_value(cursor, f"SELECT count(*) FROM {table}") == CALLS
 
 
 def test_a_restored_sequence_continues_from_its_dumped_value(target: KindTarget, table: str) -> None:
@@ -151,7 +151,10 @@ def test_a_restored_sequence_continues_from_its_dumped_value(target: KindTarget,
             cursor.execute(f"TRUNCATE {table} RESTART IDENTITY")
             cursor.execute("SELECT pg_catalog.setval(%s, %s, true)", (sequence, ROWS * number))
         with session(target) as cursor:
-            assert ask(cursor, f"INSERT INTO {table} (what) VALUES ('x') RETURNING id") == ROWS * number + 1
+            assert (
+                fetch_value(cursor, f"INSERT INTO {table} (what) VALUES ('x') RETURNING id")
+                == ROWS * number + 1
+            )
 
 
 def test_session_state_lasts_exactly_as_long_as_the_session(target: KindTarget) -> None:
@@ -160,19 +163,19 @@ def test_session_state_lasts_exactly_as_long_as_the_session(target: KindTarget) 
             cursor.execute("SELECT set_config('search_path', 'pg_temp', false)")
             cursor.execute("CREATE TEMPORARY TABLE mine AS SELECT 7 AS seven")
             cursor.execute("PREPARE asked AS SELECT seven FROM mine")
-            assert ask(cursor, "SHOW search_path") == "pg_temp"
-            assert ask(cursor, "EXECUTE asked") == 7
+            assert fetch_value(cursor, "SHOW search_path") == "pg_temp"
+            assert fetch_value(cursor, "EXECUTE asked") == 7
         with session(target) as cursor:
-            assert ask(cursor, "SHOW search_path") == '"$user", public'
-            assert ask(cursor, "SELECT to_regclass('pg_temp.mine')") is None
-            assert ask(cursor, "SELECT count(*) FROM pg_prepared_statements") == 0
+            assert fetch_value(cursor, "SHOW search_path") == '"$user", public'
+            assert fetch_value(cursor, "SELECT to_regclass('pg_temp.mine')") is None
+            assert fetch_value(cursor, "SELECT count(*) FROM pg_prepared_statements") == 0
 
 
 def test_a_random_seed_does_not_leak_to_the_next_client(target: KindTarget) -> None:
     found = []
     for _ in range(CALLS):
         with session(target) as cursor:
-            found.append(ask(cursor, "SELECT random()"))
+            found.append(fetch_value(cursor, "SELECT random()"))
             cursor.execute("SELECT setseed(0.5)")
     assert len(set(found)) == CALLS
 
@@ -188,10 +191,10 @@ def test_a_fragmented_message_is_reassembled(target: KindTarget, begun: int) -> 
         raw.sendall(sync + query[:begun])
         time.sleep(APART_S)
         raw.sendall(query[begun:])
-        said = b""
-        while said.count(READY) < 2 and (more := raw.recv(4096)):
-            said += more
-    assert b"whole" in said
+        output = b""
+        while output.count(READY) < 2 and (more := raw.recv(4096)):
+            output += more
+    assert b"whole" in output
 
 
 def test_discard_all_restores_the_clients_application_name(target: KindTarget) -> None:
@@ -199,35 +202,35 @@ def test_discard_all_restores_the_clients_application_name(target: KindTarget) -
         # Client-side connection pools do this whenever a connection is returned.
         with session(target, application_name=f"client {number}") as cursor:
             cursor.execute("DISCARD ALL")
-            assert ask(cursor, "SHOW application_name") == f"client {number}"
+            assert fetch_value(cursor, "SHOW application_name") == f"client {number}"
 
 
 def test_the_reported_application_name_matches_the_servers(target: KindTarget) -> None:
     for _ in range(2):
         with session(target, application_name="n" * 80) as cursor:
-            told = cursor.connection.get_parameter_status("application_name")
-            assert told == ask(cursor, "SHOW application_name")
+            reported = cursor.connection.get_parameter_status("application_name")
+            assert reported == fetch_value(cursor, "SHOW application_name")
 
 
 def test_new_sessions_begin_with_the_new_settings_of_their_role(target: KindTarget) -> None:
-    pools = each_pgpool(target)
+    pools = pgpool_endpoints(target)
     alter, found = "ALTER ROLE CURRENT_USER IN DATABASE todo", []
     with session(target) as admin:
         for megabytes in ALTERED_MB:
-            for pool in [*pools] * KEPT:
+            for pool in [*pools] * EARLIER_LOGINS:
                 log_in(target, pool, NAME).close()
             admin.execute(f"{alter} SET work_mem = '{megabytes}MB'")
             for pool in pools:
                 with closing(log_in(target, pool, NAME)) as conn, conn.cursor() as cursor:
-                    found.append(ask(cursor, "SHOW work_mem"))
+                    found.append(fetch_value(cursor, "SHOW work_mem"))
         admin.execute(f"{alter} RESET work_mem")
     assert found == [f"{megabytes}MB" for megabytes in ALTERED_MB for _ in pools]
 
 
-@pytest.mark.parametrize("wish", [{"channel_binding": "require"}, {"sslnegotiation": "direct"}])
-def test_channel_binding_and_direct_tls_work(target: KindTarget, wish: dict[str, str]) -> None:
-    with session(target, sslmode="require", **wish) as cursor:
-        assert ask(cursor, "SELECT 1") == 1
+@pytest.mark.parametrize("options", [{"channel_binding": "require"}, {"sslnegotiation": "direct"}])
+def test_channel_binding_and_direct_tls_work(target: KindTarget, options: dict[str, str]) -> None:
+    with session(target, sslmode="require", **options) as cursor:
+        assert fetch_value(cursor, "SELECT 1") == 1
 
 
 def test_a_disconnect_rolls_back_the_open_transaction(target: KindTarget, table: str) -> None:
@@ -237,29 +240,29 @@ def test_a_disconnect_rolls_back_the_open_transaction(target: KindTarget, table:
             with conn.cursor() as cursor:
                 cursor.execute(f"INSERT INTO {table} (what) VALUES ('left')")
         with session(target) as cursor:
-            assert ask(cursor, f"SELECT count(*) FROM {table}") == 0
+            assert fetch_value(cursor, f"SELECT count(*) FROM {table}") == 0
 
 
 def test_a_cancel_request_affects_only_its_own_statement(target: KindTarget, kubectl: Kubectl) -> None:
-    said, same, other = json.loads(inside(target, kubectl, CANCEL))
-    assert "canceling statement due to user request" in said
+    output, same, other = json.loads(run_in_pooler(target, kubectl, CANCEL))
+    assert "canceling statement due to user request" in output
     assert (same, other) == (1, 2)
 
 
 def test_a_cancel_request_works_through_any_pooler(target: KindTarget, kubectl: Kubectl) -> None:
-    assert json.loads(inside(target, kubectl, CANCEL_ANYWHERE)) == ["cancelled"] * CANCELS
+    assert json.loads(run_in_pooler(target, kubectl, CANCEL_ANYWHERE)) == ["cancelled"] * CANCELS
 
 
 def test_the_read_port_connects_only_to_standbys(target: KindTarget, kubectl: Kubectl) -> None:
-    leader = primary(target).name
-    answered = inside(target, kubectl, READ)
-    assert set(answered.split()) == set(target.facts().members) - {leader}
+    primary_name = primary(target).name
+    answered = run_in_pooler(target, kubectl, READ)
+    assert set(answered.split()) == set(target.facts().members) - {primary_name}
 
 
-def inside(target: KindTarget, kubectl: Kubectl, script: str) -> str:
+def run_in_pooler(target: KindTarget, kubectl: Kubectl, script: str) -> str:
     """Run a Python script in a pooler pod, which has all ports and passwords, and return its output."""
     [pod, *_] = [pod for pod in target.access.kube.pods("pgpool") if pod.ready]
-    return kubectl("exec", pod.name, "--container=pgpool", "--", "python3", "-c", BESIDE + script)
+    return kubectl("exec", pod.name, "--container=pgpool", "--", "python3", "-c", PRELUDE + script)
 
 
 @pytest.mark.parametrize("user", ["todo", "postgres"])
@@ -267,12 +270,12 @@ def test_the_scram_challenge_uses_the_servers_salt_and_iterations(
     target: KindTarget, kubectl: Kubectl, measured: Measured, user: str
 ) -> None:
     """PgBouncer's `auth_query` needs an identical verifier, and Java and Go drivers check the iteration count."""
-    leader = primary(target).name
-    [verifier] = psql(kubectl, leader, f"SELECT rolpassword FROM pg_authid WHERE rolname = '{user}'")
-    for pool in each_pgpool(target):
+    primary_name = primary(target).name
+    [verifier] = psql(kubectl, primary_name, f"SELECT rolpassword FROM pg_authid WHERE rolname = '{user}'")
+    for pool in pgpool_endpoints(target):
         salt, iterations = challenge(pool.host, pool.port, user, CONNECT_S)
         measured("scram_iterations", iterations)
-        assert iterations >= LEAST_ITERATIONS
+        assert iterations >= MIN_ITERATIONS
         assert verifier.startswith(f"SCRAM-SHA-256${iterations}:{base64.b64encode(salt).decode()}$")
 
 

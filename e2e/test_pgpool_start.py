@@ -25,13 +25,13 @@ def test_a_transaction_that_begins_before_the_primary_is_found_is_rolled_back(
     target: KindTarget, kubectl: Kubectl
 ) -> None:
     pod, script = target.access.kube.pods("pgpool")[0].name, Path(second_pgpool.__file__).read_text()
-    leader = primary(target).name
+    primary_name = primary(target).name
     with ThreadPoolExecutor(1) as beside:
         left = beside.submit(kubectl, "exec", pod, "--", "python3", "-c", script, FOLDER, NAME)
         eventually(lambda: left.done() or waits(kubectl, pod), bool, within=DEADLINES.promoted)
-        psql(kubectl, leader, f"CREATE DATABASE {NAME}")
+        psql(kubectl, primary_name, f"CREATE DATABASE {NAME}")
         try:
             assert left.result().strip() == "(None,)"
         finally:
-            psql(kubectl, leader, f"DROP DATABASE {NAME} WITH (FORCE)")
-            psql(kubectl, leader, f"DROP TABLE IF EXISTS {NAME}", database="todo")
+            psql(kubectl, primary_name, f"DROP DATABASE {NAME} WITH (FORCE)")
+            psql(kubectl, primary_name, f"DROP TABLE IF EXISTS {NAME}", database="todo")

@@ -39,13 +39,13 @@ PARALLEL = (
 
 
 @contextmanager
-def created(kubectl: Kubectl, member: str, how: str = "") -> Iterator[None]:
+def created(kubectl: Kubectl, instance: str, how: str = "") -> Iterator[None]:
     """Create the test database with the options in `how`, and drop it on exit. Raises Refused."""
-    psql(kubectl, member, f"CREATE DATABASE {DATABASE} {how}")
+    psql(kubectl, instance, f"CREATE DATABASE {DATABASE} {how}")
     try:
         yield
     finally:
-        psql(kubectl, member, f"DROP DATABASE {DATABASE}")
+        psql(kubectl, instance, f"DROP DATABASE {DATABASE}")
 
 
 @pytest.mark.parametrize("application_name", ["todo-rw", "anything"])
@@ -65,37 +65,37 @@ def test_a_client_can_connect_with_or_without_tls(target: KindTarget, applicatio
 def test_a_database_has_the_locale_that_a_dump_names(
     target: KindTarget, kubectl: Kubectl, how: str, order: str
 ) -> None:
-    member = primary(target).name
-    with created(kubectl, member, how):
-        assert psql(kubectl, member, SORTED, database=DATABASE) == [order]
+    instance = primary(target).name
+    with created(kubectl, instance, how):
+        assert psql(kubectl, instance, SORTED, database=DATABASE) == [order]
 
 
 def test_text_search_stems_words_and_folds_case(target: KindTarget, kubectl: Kubectl) -> None:
-    member = primary(target).name
+    instance = primary(target).name
     # A cluster created by the first release keeps its old text search configuration until the parameter is reset.
-    psql(kubectl, member, "ALTER SYSTEM RESET default_text_search_config", "SELECT pg_reload_conf()")
-    configured = partial(psql, kubectl, member, "SHOW default_text_search_config")
+    psql(kubectl, instance, "ALTER SYSTEM RESET default_text_search_config", "SELECT pg_reload_conf()")
+    configured = partial(psql, kubectl, instance, "SHOW default_text_search_config")
     eventually(configured, lambda seen: seen == ["pg_catalog.english"], within=DEADLINES.command)
-    with created(kubectl, member):
+    with created(kubectl, instance):
         words = "SELECT to_tsvector('running'), to_tsvector('simple', '“ÄRGER”')"
-        assert psql(kubectl, member, words, database=DATABASE) == ["'run':1|'ärger':1"]
+        assert psql(kubectl, instance, words, database=DATABASE) == ["'run':1|'ärger':1"]
 
 
 def test_pg_stat_statements_works_after_create_extension(target: KindTarget, kubectl: Kubectl) -> None:
-    member = primary(target).name
-    with created(kubectl, member):
+    instance = primary(target).name
+    with created(kubectl, instance):
         extension, seen = "CREATE EXTENSION pg_stat_statements", "SELECT count(*) > 0 FROM pg_stat_statements"
-        assert psql(kubectl, member, extension, seen, database=DATABASE) == ["t"]
+        assert psql(kubectl, instance, extension, seen, database=DATABASE) == ["t"]
 
 
 def test_a_large_parallel_join_has_the_memory_it_needs(target: KindTarget, kubectl: Kubectl) -> None:
-    member = primary(target).name
-    with created(kubectl, member):
-        assert psql(kubectl, member, *PARALLEL, database=DATABASE) == ["300000"]
+    instance = primary(target).name
+    with created(kubectl, instance):
+        assert psql(kubectl, instance, *PARALLEL, database=DATABASE) == ["300000"]
 
 
 def test_a_legacy_time_zone_name_is_accepted(target: KindTarget, kubectl: Kubectl) -> None:
-    member = primary(target).name
-    assert psql(kubectl, member, "SET timezone = 'Asia/Calcutta'", "SHOW timezone") == ["Asia/Calcutta"]
+    instance = primary(target).name
+    assert psql(kubectl, instance, "SET timezone = 'Asia/Calcutta'", "SHOW timezone") == ["Asia/Calcutta"]
     with pytest.raises(Refused, match="invalid value for parameter"):
-        psql(kubectl, member, "SET timezone = 'Nowhere'")
+        psql(kubectl, instance, "SET timezone = 'Nowhere'")

@@ -17,8 +17,8 @@ def test_writers_and_readers_reuse_the_same_backend_connections(
     [pgpool] = target.access.clients.pgpool
     names = random.Random(1).choices(NAMES, k=TIMES)
     answers = [query(target, pgpool, name, SESSION)[0] for name in names]
-    assert [said for _, said in answers] == names
-    of_writers = [session for session, said in answers if said == "todo-rw"]
+    assert [name for _, name in answers] == names
+    of_writers = [session for session, name in answers if name == "todo-rw"]
     measured("sessions_of_writers", len(set(of_writers)))
     # Each pgpool child caches one connection to the primary. If a change of application_name forced a reconnect, about
     # every second writer would get a new backend.

@@ -14,18 +14,18 @@ from e2e.conftest import Measured
 from e2e.support.kubectl import Kubectl
 from e2e.support.pgbench import command, rate, share
 from e2e.support.platform import primary, psql
-from e2e.support.processor_time import processor_s
+from e2e.support.processor_time import cpu_seconds
 
 RUNS = 5
 CLIENTS = 4
 SECONDS = 5
 SCALE = 10
-DEAREST = {"tpcb": 0.35, "select": 0.5}
+MAX_CPU_SHARE = {"tpcb": 0.35, "select": 0.5}
 """The limit for pgpool's CPU time, as a fraction of the client's and the server's combined CPU time.
 
 If pgpool parsed every statement, as it does for application_name todo-ro, `select` would reach 0.8.
 """
-FASTER = 2.0
+MIN_SPEEDUP = 2.0
 """The minimum speedup for clients that connect per transaction, because pgpool reuses backend connections."""
 PASSWORD = "/etc/kube-flask/secrets/todo-password"
 LOCAL = ("--host=127.0.0.1", "--username=todo", "todo")
@@ -35,12 +35,12 @@ pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
 
 
 @pytest.fixture
-def ways(target: KindTarget, kubectl: Kubectl) -> Iterator[dict[str, str]]:
+def routes(target: KindTarget, kubectl: Kubectl) -> Iterator[dict[str, str]]:
     """Create pgbench's tables, and yield the host names for direct and pgpool access."""
-    leader = primary(target).name
-    bench(kubectl, leader, ["pgbench", "--initialize", "--quiet", f"--scale={SCALE}", *LOCAL])
-    yield {"direct": f"{leader}.postgres", "pgpool": "pgpool"}
-    psql(kubectl, leader, f"DROP TABLE {', '.join(TABLES)}", database="todo")
+    primary_name = primary(target).name
+    bench(kubectl, primary_name, ["pgbench", "--initialize", "--quiet", f"--scale={SCALE}", *LOCAL])
+    yield {"direct": f"{primary_name}.postgres", "pgpool": "pgpool"}
+    psql(kubectl, primary_name, f"DROP TABLE {', '.join(TABLES)}", database="todo")
 
 
 def bench(kubectl: Kubectl, pod: str, words: list[str]) -> str:
@@ -51,47 +51,47 @@ def bench(kubectl: Kubectl, pod: str, words: list[str]) -> str:
 
 def client(target: KindTarget) -> str:
     """Return a standby's pod to run pgbench in, so that neither route has the advantage of being local."""
-    leader = primary(target).name
-    return next(member for member in target.facts().members if member != leader)
+    primary_name = primary(target).name
+    return next(instance for instance in target.facts().members if instance != primary_name)
 
 
-def compare(kubectl: Kubectl, pod: str, ways: dict[str, str], kind: str) -> dict[str, list[float]]:
+def compare(kubectl: Kubectl, pod: str, routes: dict[str, str], kind: str) -> dict[str, list[float]]:
     """Measure transactions per second on both routes, alternating between them."""
-    rates: dict[str, list[float]] = {way: [] for way in ways}
+    rates: dict[str, list[float]] = {route: [] for route in routes}
     for _ in range(RUNS):
-        for way, host in ways.items():
-            rates[way].append(rate(bench(kubectl, pod, command(kind, host, CLIENTS, SECONDS))))
+        for route, host in routes.items():
+            rates[route].append(rate(bench(kubectl, pod, command(kind, host, CLIENTS, SECONDS))))
     return rates
 
 
-@pytest.mark.parametrize("kind", DEAREST)
+@pytest.mark.parametrize("kind", MAX_CPU_SHARE)
 def test_pgpool_uses_at_most_half_the_cpu_of_client_and_server(
-    target: KindTarget, kubectl: Kubectl, ways: dict[str, str], measured: Measured, kind: str
+    target: KindTarget, kubectl: Kubectl, routes: dict[str, str], measured: Measured, kind: str
 ) -> None:
-    asks, pools = client(target), [pod.name for pod in target.access.kube.pods("pgpool") if pod.stands]
-    works = (asks, primary(target).name)
-    rates = compare(kubectl, asks, ways, kind)
-    measured(f"{kind}_per_s", {way: round(median(found)) for way, found in rates.items()})
+    client_pod, pools = client(target), [pod.name for pod in target.access.kube.pods("pgpool") if pod.stands]
+    working_pods = (client_pod, primary(target).name)
+    rates = compare(kubectl, client_pod, routes, kind)
+    measured(f"{kind}_per_s", {route: round(median(found)) for route, found in rates.items()})
     measured(f"{kind}_share", share(rates["pgpool"], rates["direct"]))
 
-    def used(way: str) -> tuple[float, float]:
+    def used(route: str) -> tuple[float, float]:
         """Run pgbench on one route. Return the CPU seconds of the poolers, and of client and server together."""
-        before = processor_s(kubectl, *pools), processor_s(kubectl, *works)
-        bench(kubectl, asks, command(kind, ways[way], CLIENTS, RUNS * SECONDS))
-        return processor_s(kubectl, *pools) - before[0], processor_s(kubectl, *works) - before[1]
+        before = cpu_seconds(kubectl, *pools), cpu_seconds(kubectl, *working_pods)
+        bench(kubectl, client_pod, command(kind, routes[route], CLIENTS, RUNS * SECONDS))
+        return cpu_seconds(kubectl, *pools) - before[0], cpu_seconds(kubectl, *working_pods) - before[1]
 
     # Subtract the poolers' idle usage, which comes from their agents and not from transactions.
-    unasked, _ = used("direct")
+    idle, _ = used("direct")
     pgpool, rest = used("pgpool")
-    spent = {"pgpool": pgpool, "pgpool without clients": unasked, "client and server": rest}
+    spent = {"pgpool": pgpool, "pgpool without clients": idle, "client and server": rest}
     measured(f"{kind}_processor_s", {who: round(seconds, 1) for who, seconds in spent.items()})
-    assert pgpool - unasked <= DEAREST[kind] * rest
+    assert pgpool - idle <= MAX_CPU_SHARE[kind] * rest
 
 
 def test_pgpool_is_faster_for_clients_that_connect_per_transaction(
-    target: KindTarget, kubectl: Kubectl, ways: dict[str, str], measured: Measured
+    target: KindTarget, kubectl: Kubectl, routes: dict[str, str], measured: Measured
 ) -> None:
-    rates = compare(kubectl, client(target), ways, "reconnect")
-    measured("reconnect_per_s", {way: round(median(found)) for way, found in rates.items()})
+    rates = compare(kubectl, client(target), routes, "reconnect")
+    measured("reconnect_per_s", {route: round(median(found)) for route, found in rates.items()})
     measured("reconnect_share", share(rates["pgpool"], rates["direct"]))
-    assert share(rates["pgpool"], rates["direct"]) >= FASTER
+    assert share(rates["pgpool"], rates["direct"]) >= MIN_SPEEDUP

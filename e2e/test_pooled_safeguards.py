@@ -13,12 +13,12 @@ from chaos.mutants.deploy import Platform
 from chaos.mutants.table import MUTANTS
 from chaos.targets.kind import KindTarget
 from cluster.settings import Settings
-from e2e import test_planned_handover as handover
 from e2e import test_pooled_sessions as sessions
-from e2e.support.platform import each_pooled, log_in
+from e2e import test_switchover as switchover
+from e2e.support.platform import log_in, pgbouncer_endpoints
 from e2e.support.waiting import eventually
-from e2e.test_planned_handover import busy, writers  # noqa: F401  Fixtures.
 from e2e.test_pooled_sessions import client  # noqa: F401  A fixture.
+from e2e.test_switchover import busy, writers  # noqa: F401  Fixtures.
 
 pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
 ENDED = "terminating connection|server closed the connection|server conn crashed"
@@ -30,40 +30,40 @@ class Safeguard:
 
     pods: str
     test: Callable[..., None]
-    says: str
+    error_pattern: str
 
 
 SAFEGUARDS = {
     "hold-off": Safeguard(
-        "postgres", handover.test_a_switchover_waits_for_a_transaction_and_nobody_notices, ENDED
+        "postgres", switchover.test_a_switchover_waits_for_a_transaction_without_client_errors, ENDED
     ),
     "hold-once": Safeguard(
-        "postgres", handover.test_a_switchover_waits_for_a_transaction_and_nobody_notices, ENDED
+        "postgres", switchover.test_a_switchover_waits_for_a_transaction_without_client_errors, ENDED
     ),
     "pooled-logins-go-on": Safeguard(
-        "pgpool", handover.test_nobody_is_refused_for_a_server_login_that_a_hold_has_met, "session='open/"
+        "pgpool", switchover.test_a_backend_login_interrupted_by_a_pause_refuses_no_client, "session='open/"
     ),
     "pooled-loss-unheld": Safeguard(
-        "pgpool", handover.test_transactions_wait_for_as_long_as_nobody_leads, "were not in flight"
+        "pgpool", switchover.test_transactions_wait_while_there_is_no_primary, "were not in flight"
     ),
     "pooled-cut-off-off": Safeguard(
-        "pgpool", handover.test_nobody_waits_behind_connections_to_a_node_that_is_cut_off, "open/"
+        "pgpool", switchover.test_no_client_hangs_on_a_node_that_is_cut_off, "open/"
     ),
     "pooled-reset-off": Safeguard(
-        "pgpool", sessions.test_nobody_finds_it_after_its_transaction, r"\(True,\)"
+        "pgpool", sessions.test_session_state_is_reset_after_each_transaction, r"\(True,\)"
     ),
 }
 
 
-def shut_doors(target: KindTarget) -> list[str]:
+def unreachable_poolers(target: KindTarget) -> list[str]:
     """Return the pooler pods that are still terminating or not yet reachable through their NodePort."""
-    shut = [pod.name for pod in target.access.kube.pods("pgpool") if pod.ending]
-    for pod, door in each_pooled(target).items():
+    unreachable = [pod.name for pod in target.access.kube.pods("pgpool") if pod.ending]
+    for pod, endpoint in pgbouncer_endpoints(target).items():
         try:
-            log_in(target, door, "knocks").close()
+            log_in(target, endpoint, "knocks").close()
         except psycopg2.OperationalError:
-            shut.append(pod)
-    return shut
+            unreachable.append(pod)
+    return unreachable
 
 
 @pytest.fixture(params=SAFEGUARDS)
@@ -75,12 +75,12 @@ def missing(
     change = {f"agents/{safeguard.pods}": {"failpoints": {name: True}}}
     with Platform(settings, settings.logs / "safeguards.log", print).changing() as deploy:
         deploy(replace(MUTANTS["async"], name=name, how=f"failpoint {name}", change=change))
-        eventually(partial(shut_doors, target), lambda pods: not pods, within=DEADLINES.healthy)
+        eventually(partial(unreachable_poolers, target), lambda pods: not pods, within=DEADLINES.healthy)
         yield safeguard
 
 
 def test_disabling_a_safeguard_fails_its_test(missing: Safeguard, request: pytest.FixtureRequest) -> None:
     names = signature(missing.test).parameters
     given = {name: "SET" if name == "what" else request.getfixturevalue(name) for name in names}
-    with pytest.raises((AssertionError, psycopg2.Error), match=missing.says):
+    with pytest.raises((AssertionError, psycopg2.Error), match=missing.error_pattern):
         missing.test(**given)

@@ -23,9 +23,9 @@ from e2e.clients.declared import Declared, declared
 from e2e.support.kubectl import Kubectl
 from e2e.support.platform import (
     CONNECT_S,
-    each_pgpool,
-    each_pooled,
     log_in,
+    pgbouncer_endpoints,
+    pgpool_endpoints,
     primary,
     psql,
     query,
@@ -44,9 +44,9 @@ CANCEL = struct.pack("!ii", 16, 80877102)
 KEY = b"K" + struct.pack("!i", 12)
 """The headers of a CancelRequest, and of the BackendKeyData message whose eight bytes the request repeats."""
 SLEEP_S = 10
-FOLLOWED_S = 240
+PROPAGATED_S = 240
 """Timeout for a password change, which takes up to three minutes while sessions are open."""
-GONE = {
+RESET_STATE = {
     "SET": ("SET search_path = nowhere", "current_setting('search_path') = 'nowhere'"),
     "SET of a custom name": (
         "SET app.tenant = '7'",
@@ -65,7 +65,7 @@ GONE = {
     ),
 }
 """Session state that must be reset: the statement that creates it, and a condition that detects it."""
-KEPT = {
+TRACKED_PARAMETERS = {
     "timezone": ("Asia/Tokyo", "America/Lima"),
     "client_encoding": ("LATIN1", "LATIN2"),
     "datestyle": ("ISO, DMY", "ISO, YMD"),
@@ -75,7 +75,7 @@ KEPT = {
 Client = Callable[..., connection]
 
 
-def ask(session: connection, statement: str) -> list[tuple[Any, ...]]:
+def execute(session: connection, statement: str) -> list[tuple[Any, ...]]:
     with session.cursor() as cursor:
         cursor.execute(statement)
         return cursor.fetchall() if cursor.description else []
@@ -84,76 +84,79 @@ def ask(session: connection, statement: str) -> list[tuple[Any, ...]]:
 @pytest.fixture
 def client(target: KindTarget) -> Iterator[Client]:
     """Yield a function that opens a connection, by default to the first pooler. All are closed afterwards."""
-    first, *_ = each_pooled(target).values()
+    first, *_ = pgbouncer_endpoints(target).values()
     with ExitStack() as stack:
-        yield lambda door=first, **changed: stack.enter_context(
-            closing(log_in(target, door, NAME, **changed))
+        yield lambda endpoint=first, **changed: stack.enter_context(
+            closing(log_in(target, endpoint, NAME, **changed))
         )
 
 
-def successor_in(client: Client, pid: int) -> connection:
+def client_on_backend(client: Client, pid: int) -> connection:
     """Return a new client with an open transaction on backend `pid`, where leaked session state would be visible."""
     others = []
     for _ in range(SERVER_SESSIONS):
         other = client()
         # Each open transaction pins its backend, so the next client gets a different one.
-        if ask(other, f"BEGIN; {PID}") == [(pid,)]:
+        if execute(other, f"BEGIN; {PID}") == [(pid,)]:
             for one in others:
-                ask(one, "COMMIT")
+                execute(one, "COMMIT")
             return other
         others.append(other)
     raise AssertionError(f"no client was assigned backend {pid} again")
 
 
-@pytest.mark.parametrize("what", GONE)
+@pytest.mark.parametrize("what", RESET_STATE)
 def test_session_state_is_reset_after_each_transaction(target: KindTarget, client: Client, what: str) -> None:
-    statement, is_there = GONE[what]
+    statement, is_there = RESET_STATE[what]
     # Control: on the pgpool port the state persists, and the condition detects it.
     with closing(client(target.access.clients.addresses.pool)) as plain:
-        ask(plain, statement)
-        assert ask(plain, f"SELECT {is_there}") == [(True,)]
-        ask(plain, "DISCARD ALL")
+        execute(plain, statement)
+        assert execute(plain, f"SELECT {is_there}") == [(True,)]
+        execute(plain, "DISCARD ALL")
     mine = client()
-    [(pid,)] = ask(mine, f"{statement}; {PID}")
-    assert ask(successor_in(client, pid), f"SELECT {is_there}") == [(False,)]
-    assert ask(mine, f"SELECT {is_there}") == [(False,)]
+    [(pid,)] = execute(mine, f"{statement}; {PID}")
+    assert execute(client_on_backend(client, pid), f"SELECT {is_there}") == [(False,)]
+    assert execute(mine, f"SELECT {is_there}") == [(False,)]
 
 
 def test_currval_is_reset_after_each_transaction(client: Client) -> None:
     mine = client()
-    ask(mine, "CREATE SEQUENCE IF NOT EXISTS pooled_numbers")
+    execute(mine, "CREATE SEQUENCE IF NOT EXISTS pooled_numbers")
     try:
-        [(pid, drawn)] = ask(mine, f"BEGIN; {PID}, nextval('pooled_numbers')")
-        assert ask(mine, "SELECT currval('pooled_numbers')") == [(drawn,)]
-        ask(mine, "COMMIT")
-        with closing(successor_in(client, pid)) as other, pytest.raises(errors.ObjectNotInPrerequisiteState):
-            ask(other, "SELECT currval('pooled_numbers')")
+        [(pid, drawn)] = execute(mine, f"BEGIN; {PID}, nextval('pooled_numbers')")
+        assert execute(mine, "SELECT currval('pooled_numbers')") == [(drawn,)]
+        execute(mine, "COMMIT")
+        with (
+            closing(client_on_backend(client, pid)) as other,
+            pytest.raises(errors.ObjectNotInPrerequisiteState),
+        ):
+            execute(other, "SELECT currval('pooled_numbers')")
     finally:
         mine.close()
-        ask(client(), "DROP SEQUENCE pooled_numbers")
+        execute(client(), "DROP SEQUENCE pooled_numbers")
 
 
 def test_a_statement_from_sql_prepare_is_missing_on_another_backend(client: Client) -> None:
     mine, name = client(), f"p{uuid.uuid4().hex}"
-    [(pid,)] = ask(mine, f"PREPARE {name} AS SELECT 1; {PID}")
-    successor_in(client, pid)
+    [(pid,)] = execute(mine, f"PREPARE {name} AS SELECT 1; {PID}")
+    client_on_backend(client, pid)
     with pytest.raises(errors.InvalidSqlStatementName):
-        ask(mine, f"EXECUTE {name}")
+        execute(mine, f"EXECUTE {name}")
 
 
 def test_transaction_scoped_state_works(client: Client) -> None:
     mine, other = client(), client()
     locked = "SELECT NOT pg_try_advisory_xact_lock(6432)"
-    ask(mine, "BEGIN")
-    ask(mine, "SET LOCAL work_mem = '17MB'")
-    ask(mine, "CREATE TEMP TABLE mine ON COMMIT DROP AS SELECT generate_series(1, 3) AS n")
-    ask(mine, "DECLARE numbers CURSOR FOR SELECT n FROM mine ORDER BY n")
-    ask(mine, "SELECT pg_advisory_xact_lock(6432)")
-    assert ask(other, locked) == [(True,)]
-    assert ask(mine, "SHOW work_mem") == [("17MB",)]
-    assert [ask(mine, "FETCH numbers") for _ in range(3)] == [[(1,)], [(2,)], [(3,)]]
-    ask(mine, "COMMIT")
-    assert ask(other, locked) == [(False,)]
+    execute(mine, "BEGIN")
+    execute(mine, "SET LOCAL work_mem = '17MB'")
+    execute(mine, "CREATE TEMP TABLE mine ON COMMIT DROP AS SELECT generate_series(1, 3) AS n")
+    execute(mine, "DECLARE numbers CURSOR FOR SELECT n FROM mine ORDER BY n")
+    execute(mine, "SELECT pg_advisory_xact_lock(6432)")
+    assert execute(other, locked) == [(True,)]
+    assert execute(mine, "SHOW work_mem") == [("17MB",)]
+    assert [execute(mine, "FETCH numbers") for _ in range(3)] == [[(1,)], [(2,)], [(3,)]]
+    execute(mine, "COMMIT")
+    assert execute(other, locked) == [(False,)]
 
 
 def test_protocol_level_prepared_statements_work(target: KindTarget, kubectl: Kubectl) -> None:
@@ -164,22 +167,22 @@ def test_protocol_level_prepared_statements_work(target: KindTarget, kubectl: Ku
         f"pgbench --no-vacuum --protocol=prepared --client={2 * SERVER_SESSIONS} --transactions=5 --file=-"
     )
     pod, script = target.facts().members[0], f"echo 'SELECT :client_id::int' | {login} {bench} {where}"
-    said = kubectl("exec", pod, "--container=postgres", "--", "sh", "-c", script)
-    assert f"actually processed: {10 * SERVER_SESSIONS}/{10 * SERVER_SESSIONS}" in said
+    output = kubectl("exec", pod, "--container=postgres", "--", "sh", "-c", script)
+    assert f"actually processed: {10 * SERVER_SESSIONS}/{10 * SERVER_SESSIONS}" in output
 
 
-@pytest.mark.parametrize("name", KEPT)
+@pytest.mark.parametrize("name", TRACKED_PARAMETERS)
 def test_tracked_parameters_are_preserved_per_client(client: Client, name: str) -> None:
-    clients = {value: client() for value in KEPT[name]}
+    clients = {value: client() for value in TRACKED_PARAMETERS[name]}
     for value, session in clients.items():
-        ask(session, f"SET {name} = '{value}'")
+        execute(session, f"SET {name} = '{value}'")
     for value, session in [*clients.items()] * 3:
-        assert ask(session, f"SHOW {name}") == [(value,)]
-    assert ask(client(), f"SHOW {name}")[0][0] not in clients
+        assert execute(session, f"SHOW {name}") == [(value,)]
+    assert execute(client(), f"SHOW {name}")[0][0] not in clients
 
 
 def test_untracked_startup_options_are_refused_by_name(client: Client) -> None:
-    assert ask(client(options="-c timezone=Asia/Tokyo"), "SHOW timezone") == [("Asia/Tokyo",)]
+    assert execute(client(options="-c timezone=Asia/Tokyo"), "SHOW timezone") == [("Asia/Tokyo",)]
     for name, value in (("statement_timeout", "5s"), ("search_path", "public")):
         with pytest.raises(psycopg2.OperationalError, match=f"unsupported startup parameter.*{name}"):
             client(options=f"-c {name}={value}")
@@ -192,16 +195,16 @@ def test_a_superuser_is_refused_and_the_monitor_is_not(target: KindTarget, clien
         for user in ("postgres", "repmgr", "monitor")
     )
     # Control: the password works on the pgpool port, so it is not the cause of the refusal below.
-    assert ask(client(target.access.clients.addresses.pool, **superuser), WHO) == [("postgres", False)]
-    for door in each_pooled(target).values():
+    assert execute(client(target.access.clients.addresses.pool, **superuser), WHO) == [("postgres", False)]
+    for endpoint in pgbouncer_endpoints(target).values():
         for login in (superuser, replication):
             with pytest.raises(psycopg2.OperationalError, match=f"no such user|{REFUSED}"):
-                client(door, **login)
-        assert ask(client(door, **monitor), WHO) == [("monitor", False)]
+                client(endpoint, **login)
+        assert execute(client(endpoint, **monitor), WHO) == [("monitor", False)]
 
 
 @pytest.fixture
-def walter(target: KindTarget, kubectl: Kubectl) -> Iterator[Callable[[str], object]]:
+def alter_role(target: KindTarget, kubectl: Kubectl) -> Iterator[Callable[[str], object]]:
     """Create a role with SQL rather than the settings, and yield a function that runs ALTER ROLE on it."""
     run, name, quoted = partial(psql, kubectl, primary(target).name), f'"{ROLE}"', PASSWORD.replace("'", "''")
     run(f"CREATE ROLE {name} LOGIN PASSWORD '{quoted}'", f"GRANT CONNECT ON DATABASE todo TO {name}")
@@ -212,89 +215,92 @@ def walter(target: KindTarget, kubectl: Kubectl) -> Iterator[Callable[[str], obj
 
 
 def test_a_role_created_with_sql_can_log_in_and_change_its_password(
-    target: KindTarget, walter: Callable[[str], object], client: Client
+    target: KindTarget, alter_role: Callable[[str], object], client: Client
 ) -> None:
-    doors = each_pooled(target).values()
-    walter("SET search_path = mine")
-    sessions = [client(door, user=ROLE, password=PASSWORD, sslmode="require") for door in doors]
+    endpoints = pgbouncer_endpoints(target).values()
+    alter_role("SET search_path = mine")
+    sessions = [client(endpoint, user=ROLE, password=PASSWORD, sslmode="require") for endpoint in endpoints]
     for session in sessions:
         # Query twice: a value from ALTER ROLE must survive the reset after each transaction.
-        assert [ask(session, "SHOW search_path") for _ in range(2)] == [[("mine",)]] * 2
-    walter(f"PASSWORD '{OTHER}'")
-    for door, session in zip(doors, sessions, strict=True):
+        assert [execute(session, "SHOW search_path") for _ in range(2)] == [[("mine",)]] * 2
+    alter_role(f"PASSWORD '{OTHER}'")
+    for endpoint, session in zip(endpoints, sessions, strict=True):
         with pytest.raises(psycopg2.OperationalError, match=REFUSED):
-            client(door, user=ROLE, password=PASSWORD)
-        assert ask(client(door, user=ROLE, password=OTHER), WHO) == [(ROLE, False)]
-        assert ask(session, WHO) == [(ROLE, False)]
+            client(endpoint, user=ROLE, password=PASSWORD)
+        assert execute(client(endpoint, user=ROLE, password=OTHER), WHO) == [(ROLE, False)]
+        assert execute(session, WHO) == [(ROLE, False)]
 
 
-def relay(listener: socket.socket, door: Endpoint, heard: bytearray) -> None:
+def relay(listener: socket.socket, endpoint: Endpoint, received: bytearray) -> None:
     """Proxy one connection and capture the pooler's responses, because psycopg2 does not expose the cancel key."""
-    with listener.accept()[0] as near, socket.create_connection((door.host, door.port), CONNECT_S) as far:
+    with (
+        listener.accept()[0] as near,
+        socket.create_connection((endpoint.host, endpoint.port), CONNECT_S) as far,
+    ):
         while readable := select.select([near, far], [], [], 2 * SLEEP_S)[0]:
             if not (data := readable[0].recv(4096)):
                 return
             if readable[0] is far:
-                heard += data
+                received += data
             (near if readable[0] is far else far).sendall(data)
 
 
 def test_a_cancel_request_sent_to_the_other_pooler_is_forwarded(target: KindTarget) -> None:
-    one, other, *_ = each_pooled(target).values()
-    heard, sleeps = bytearray(), f"SELECT pg_sleep({SLEEP_S})"
+    one, other, *_ = pgbouncer_endpoints(target).values()
+    received, sleeps = bytearray(), f"SELECT pg_sleep({SLEEP_S})"
     runs = "SELECT pid FROM pg_stat_activity WHERE query = %s AND state = 'active'"
     with socket.create_server(("127.0.0.1", 0)) as listener, ThreadPoolExecutor() as threads:
         listener.settimeout(CONNECT_S)
-        threads.submit(relay, listener, one, heard)
+        threads.submit(relay, listener, one, received)
         with closing(log_in(target, Endpoint(*listener.getsockname()), NAME)) as session:
-            sleeping = threads.submit(ask, session, sleeps)
+            sleeping = threads.submit(execute, session, sleeps)
             eventually(lambda: query(target, one, NAME, runs, sleeps), bool, within=SLEEP_S)
             with socket.create_connection((other.host, other.port), SLEEP_S) as line:
-                line.sendall(CANCEL + heard.partition(KEY)[2][:8])
+                line.sendall(CANCEL + received.partition(KEY)[2][:8])
                 # Wait for the close, as libpq does. PgBouncer drops the request if its sender disconnects first.
                 with suppress(ConnectionResetError):
                     line.recv(1)
             with pytest.raises(errors.QueryCanceled):
                 sleeping.result()
-            assert ask(session, WHO) == [("todo", False)]
+            assert execute(session, WHO) == [("todo", False)]
 
 
 @pytest.fixture(scope="module")
-def own(target: KindTarget, kubectl: Kubectl, settings: Settings) -> Iterator[Declared]:
+def databases(target: KindTarget, kubectl: Kubectl, settings: Settings) -> Iterator[Declared]:
     with declared(target, kubectl, settings, {"databases": {"shop": {}}}, [SYNTH, APPLY]) as found:
         yield found
 
 
 @pytest.mark.full
 @pytest.mark.only_on("kind")
-def test_the_secret_points_to_the_pgbouncer_port(own: Declared, kubectl: Kubectl) -> None:
-    secret, host = own.secret("shop"), f"pgpool.{own.namespace}.svc.cluster.local"
+def test_the_secret_points_to_the_pgbouncer_port(databases: Declared, kubectl: Kubectl) -> None:
+    secret, host = databases.secret("shop"), f"pgpool.{databases.namespace}.svc.cluster.local"
     assert (secret["pooled-host"], secret["pooled-port"]) == (host, "6432")
     assert secret["JDBC_URL_POOLED"] == secret["pooled-jdbc-uri"]
     assert secret["JDBC_URL_POOLED"].startswith(f"jdbc:postgresql://{host}:6432/shop")
     assert secret["DATABASE_URL_POOLED"] == secret["pooled-uri"]
     # Run in a pod, where the host name resolves.
-    asks = "psql", secret["DATABASE_URL_POOLED"], "-qAt", "-c", WHO, "-c", r"\echo :PORT"
-    said = kubectl("exec", own.target.facts().members[0], "--container=postgres", "--", *asks)
-    assert said.split() == ["shop|f", "6432"]
+    command = "psql", secret["DATABASE_URL_POOLED"], "-qAt", "-c", WHO, "-c", r"\echo :PORT"
+    output = kubectl("exec", databases.target.facts().members[0], "--container=postgres", "--", *command)
+    assert output.split() == ["shop|f", "6432"]
 
 
 @pytest.mark.full
 @pytest.mark.only_on("kind")
 def test_open_sessions_survive_a_password_change_and_a_switchover(
-    own: Declared, target: KindTarget, kubectl: Kubectl, client: Client
+    databases: Declared, target: KindTarget, kubectl: Kubectl, client: Client
 ) -> None:
-    shop, doors = partial(client, user="shop", dbname="shop"), each_pooled(target).values()
-    before = own.secret("shop")["password"]
-    sessions = [shop(door, password=before) for door in doors]
-    assert [ask(session, WHO) for session in sessions] == [[("shop", False)]] * len(doors)
+    shop, endpoints = partial(client, user="shop", dbname="shop"), pgbouncer_endpoints(target).values()
+    before = databases.secret("shop")["password"]
+    sessions = [shop(endpoint, password=before) for endpoint in endpoints]
+    assert [execute(session, WHO) for session in sessions] == [[("shop", False)]] * len(endpoints)
     kubectl("patch", "secret", "db-shop", "--patch", json.dumps({"stringData": {"password": OTHER}}))
     # Poll the pgpool port. A login through PgBouncer would refresh its credentials, which is the agent's job here.
-    for pool in each_pgpool(target):
-        eventually(partial(shop, pool, password=OTHER), bool, within=FOLLOWED_S)
+    for pool in pgpool_endpoints(target):
+        eventually(partial(shop, pool, password=OTHER), bool, within=PROPAGATED_S)
     switch_over(target, kubectl)
-    assert [ask(session, WHO) for session in sessions] == [[("shop", False)]] * len(doors)
-    for door in doors:
-        assert ask(shop(door, password=OTHER), WHO) == [("shop", False)]
+    assert [execute(session, WHO) for session in sessions] == [[("shop", False)]] * len(endpoints)
+    for endpoint in endpoints:
+        assert execute(shop(endpoint, password=OTHER), WHO) == [("shop", False)]
         with pytest.raises(psycopg2.OperationalError, match=REFUSED):
-            shop(door, password=before)
+            shop(endpoint, password=before)

@@ -22,7 +22,7 @@ from e2e.support.waiting import eventually
 RELOADED_S = 20
 """Timeout for a reload. Agents poll the settings and ALTER SYSTEM values every 5 s; the rest is margin."""
 ROLLOUT_S = 300
-NOT_GONE_ON_S = 20
+STALLED_S = 20
 """Long enough to show that a rollout has stalled. It normally continues 5 s after an instance becomes ready."""
 AT_START = {
     "autovacuum_max_workers": "4",
@@ -57,7 +57,7 @@ def apply(target: KindTarget, settings: Settings, kubectl: Kubectl, tmp_path: Pa
     finally:
         applied({})
         done = partial(kubectl, "rollout", "status", "statefulset/postgres", "--watch=false")
-        eventually(done, lambda said: "complete" in said, within=ROLLOUT_S)
+        eventually(done, lambda output: "complete" in output, within=ROLLOUT_S)
         wait_healthy(target)
 
 
@@ -66,29 +66,31 @@ def pods(target: KindTarget) -> set[str]:
     return {pod.uid for pod in target.access.kube.pods("postgres")}
 
 
-def shown(target: KindTarget, kubectl: Kubectl, *names: str) -> set[tuple[str, ...]]:
+def parameter_values(target: KindTarget, kubectl: Kubectl, *names: str) -> set[tuple[str, ...]]:
     """Return the distinct values of these parameters across instances. The set has one element if all agree."""
-    asks = [f"SELECT replace(current_setting('{name}'), ' ', '')" for name in names]
-    return {tuple(psql(kubectl, member, *asks)) for member in target.facts().members}
+    queries = [f"SELECT replace(current_setting('{name}'), ' ', '')" for name in names]
+    return {tuple(psql(kubectl, instance, *queries)) for instance in target.facts().members}
 
 
 def test_a_reloadable_parameter_applies_without_restart_and_overrides_alter_system(
     target: KindTarget, kubectl: Kubectl, apply: Apply
 ) -> None:
-    look, before = partial(shown, target, kubectl, "work_mem"), pods(target)
-    usual, leader = look(), primary(target).name
+    probe, before = partial(parameter_values, target, kubectl, "work_mem"), pods(target)
+    usual, primary_name = probe(), primary(target).name
     apply({"work_mem": "17MB"})
-    eventually(look, lambda seen: seen == {("17MB",)}, within=RELOADED_S)
+    eventually(probe, lambda seen: seen == {("17MB",)}, within=RELOADED_S)
     try:
-        psql(kubectl, leader, "ALTER SYSTEM SET work_mem = '33MB'", "SELECT pg_reload_conf()")
-        log = partial(kubectl, "logs", leader, "--container=postgres", "--since=1m")
-        eventually(log, lambda said: "wins over ALTER SYSTEM: work_mem = '17MB'" in said, within=RELOADED_S)
-        eventually(look, lambda seen: seen == {("17MB",)}, within=RELOADED_S)
+        psql(kubectl, primary_name, "ALTER SYSTEM SET work_mem = '33MB'", "SELECT pg_reload_conf()")
+        log = partial(kubectl, "logs", primary_name, "--container=postgres", "--since=1m")
+        eventually(
+            log, lambda output: "wins over ALTER SYSTEM: work_mem = '17MB'" in output, within=RELOADED_S
+        )
+        eventually(probe, lambda seen: seen == {("17MB",)}, within=RELOADED_S)
         apply({})
-        eventually(look, lambda seen: seen == {("33MB",)}, within=RELOADED_S)
+        eventually(probe, lambda seen: seen == {("33MB",)}, within=RELOADED_S)
     finally:
-        psql(kubectl, leader, "ALTER SYSTEM RESET work_mem", "SELECT pg_reload_conf()")
-    eventually(look, lambda seen: seen == usual, within=RELOADED_S)
+        psql(kubectl, primary_name, "ALTER SYSTEM RESET work_mem", "SELECT pg_reload_conf()")
+    eventually(probe, lambda seen: seen == usual, within=RELOADED_S)
     assert pods(target) == before
 
 
@@ -96,38 +98,40 @@ def test_a_reloadable_parameter_applies_without_restart_and_overrides_alter_syst
 def test_a_parameter_that_needs_a_restart_triggers_a_rollout(
     target: KindTarget, kubectl: Kubectl, apply: Apply, recorded: Recorded
 ) -> None:
-    look = partial(shown, target, kubectl, "autovacuum_max_workers", "shared_preload_libraries")
-    [(workers, libraries)] = look()
+    probe = partial(parameter_values, target, kubectl, "autovacuum_max_workers", "shared_preload_libraries")
+    [(workers, libraries)] = probe()
     with recorded("drain") as live:
         for parameters in (AT_START, {}):
             old = pods(target)
             apply(parameters)
-            eventually(partial(rolled, target, old), bool, within=ROLLOUT_S)
+            eventually(partial(rolled_out, target, old), bool, within=ROLLOUT_S)
             live.wait_steady(DEADLINES.served)
             assert live.wait_healthy() == []
             if parameters:
-                assert look() == {("4", f"{libraries},auto_explain")}
-                assert shown(target, kubectl, "auto_explain.log_min_duration") == {("1min",)}
-    assert look() == {(workers, libraries)}
+                assert probe() == {("4", f"{libraries},auto_explain")}
+                assert parameter_values(target, kubectl, "auto_explain.log_min_duration") == {("1min",)}
+    assert probe() == {(workers, libraries)}
 
 
 @pytest.mark.full
 def test_a_value_that_prevents_startup_stalls_the_rollout_at_the_first_instance(
     target: KindTarget, kubectl: Kubectl, apply: Apply
 ) -> None:
-    look, before = partial(shown, target, kubectl, "shared_preload_libraries"), pods(target)
-    usual, first = look(), target.facts().members[-1]
+    probe, before = partial(parameter_values, target, kubectl, "shared_preload_libraries"), pods(target)
+    usual, first = probe(), target.facts().members[-1]
     apply({"shared_preload_libraries": "nobodys"})
     log = partial(kubectl, "logs", first, "--container=postgres")
-    eventually(log, lambda said: "does not hold: shared_preload_libraries" in said, within=DEADLINES.healthy)
-    eventually(look, lambda seen: seen == usual, within=DEADLINES.served)
-    time.sleep(NOT_GONE_ON_S)
+    eventually(
+        log, lambda output: "does not hold: shared_preload_libraries" in output, within=DEADLINES.healthy
+    )
+    eventually(probe, lambda seen: seen == usual, within=DEADLINES.served)
+    time.sleep(STALLED_S)
     assert len(pods(target) & before) == len(before) - 1
     [ready] = [pod.ready for pod in target.access.kube.pods("postgres") if pod.name == first]
     assert not ready
 
 
-def rolled(target: KindTarget, old: set[str]) -> bool:
+def rolled_out(target: KindTarget, old: set[str]) -> bool:
     """Return whether all PostgreSQL pods have been replaced and are ready."""
     found = target.access.kube.pods("postgres")
     return not old & {pod.uid for pod in found} and all(pod.ready and not pod.ending for pod in found)

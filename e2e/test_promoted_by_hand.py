@@ -16,7 +16,7 @@ def test_a_manually_promoted_standby_is_demoted_again(
     target: KindTarget, kubectl: Kubectl, recorded: Recorded
 ) -> None:
     old = primary(target)
-    standby = next(member for member in target.facts().members if member != old.name)
+    standby = next(instance for instance in target.facts().members if instance != old.name)
     started, _ = psql(kubectl, standby, *STATE)
     with recorded("standbys-restarted") as live:
         kubectl("exec", standby, "--container=postgres", "--", *PROMOTE)

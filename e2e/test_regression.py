@@ -12,7 +12,7 @@ from cluster import docker
 from cluster.settings import Settings
 from cluster.shell import Shell
 from e2e.conftest import Measured
-from e2e.regression.session_state import kept_in_session
+from e2e.regression.session_state import session_state_used
 from e2e.regression.suites import ISOLATION, REGRESSION, Runner, Suite, runner
 from e2e.support.kubectl import Kubectl
 from e2e.support.platform import primary, psql
@@ -20,8 +20,8 @@ from e2e.support.waiting import eventually
 
 IMAGE = "kube-flask/regression"
 PACK_S = 120
-FOLLOWED_S = 60
-KEEPING = "SELECT count(xmin) FROM pg_replication_slots"
+PROPAGATED_S = 60
+SLOTS_WITH_XMIN = "SELECT count(xmin) FROM pg_replication_slots"
 EVERYWHERE = {"collate.linux.utf8"}
 """Tests that fail on every port. This one names a locale without its encoding, which the image does not provide."""
 POOLED = {"event_trigger_login"}
@@ -46,7 +46,7 @@ def _no_feedback(target: KindTarget, kubectl: Kubectl) -> Iterator[None]:
     on_primary, reload = partial(psql, kubectl, primary(target).name), "SELECT pg_reload_conf()"
     on_primary("ALTER SYSTEM SET hot_standby_feedback = off", reload)
     try:
-        eventually(lambda: on_primary(KEEPING), lambda slots: slots == ["0"], within=FOLLOWED_S)
+        eventually(lambda: on_primary(SLOTS_WITH_XMIN), lambda slots: slots == ["0"], within=PROPAGATED_S)
         yield
     finally:
         psql(kubectl, primary(target).name, "ALTER SYSTEM RESET hot_standby_feedback", reload)
@@ -71,15 +71,15 @@ def test_only_the_documented_tests_fail(
     suite: Suite,
     address: str,
 ) -> None:
-    leader = primary(target).name
-    pod = leader if address == "direct" else target.access.kube.pods("pgpool")[0].name
+    primary_name = primary(target).name
+    pod = primary_name if address == "direct" else target.access.kube.pods("pgpool")[0].name
     scripts = beside_primary.files(suite.scripts) if address == "6432" else {}
     # Tests that use session state still run, on port 5432, because later tests need their objects. On 6432 they would
     # do damage: once SET SESSION AUTHORIZATION is lost, a statement that should be denied empties a catalog.
-    pooled = {name for name, script in scripts.items() if not kept_in_session(script)}
+    pooled = {name for name, script in scripts.items() if not session_state_used(script)}
     outcome = beside_primary.run(suite, kubectl.get("pod", pod)["status"]["podIP"], pooled)
     measured("tests", len(pooled & set(outcome.ran) or outcome.ran))
     measured("differ", sorted(outcome.diffs))
     known = (EVERYWHERE | POOLED & pooled) & set(outcome.ran)
     assert set(outcome.diffs) == known, "\n".join(diff[:3000] for diff in outcome.diffs.values())
-    assert primary(target).name == leader
+    assert primary(target).name == primary_name

@@ -16,14 +16,14 @@ from chaos.history import stream
 from chaos.run import recover
 from chaos.targets.health import WORKLOADS
 from chaos.targets.kind import KindTarget
-from e2e.conftest import ANOTHER_NODE, Measured, Recorded
-from e2e.support.http_writers import all_served
+from e2e.conftest import MULTI_NODE, Measured, Recorded
+from e2e.support.http_writers import assert_all_served
 from e2e.support.kubectl import Kubectl
 from e2e.support.platform import primary, psql
 from e2e.support.waiting import eventually
 
 FAULTS = (
-    pytest.param("drain", marks=ANOTHER_NODE),
+    pytest.param("drain", marks=MULTI_NODE),
     *("pod-lost", "pgpool-lost", "postmaster-killed", "standby-lost"),
 )
 PAGES = {"todos": 10.0, "todos-form": 10.0, "todos-read": 5.0}
@@ -44,7 +44,7 @@ TOO_MANY_S = 40
 AT_ONCE_S = 2
 
 
-def watched(name: str, rates: dict[str, float]) -> Experiment:
+def with_workloads(name: str, rates: dict[str, float]) -> Experiment:
     """Load an experiment with other workloads and without its database bounds, which other tests check."""
     return load(name).model_copy(update={"workloads": rates, "bounds": {}, "targets": {}})
 
@@ -52,12 +52,12 @@ def watched(name: str, rates: dict[str, float]) -> Experiment:
 @pytest.mark.full
 @pytest.mark.parametrize("name", FAULTS)
 def test_every_request_waits_and_succeeds(recorded: Recorded, measured: Measured, name: str) -> None:
-    experiment = watched(name, PAGES)
+    experiment = with_workloads(name, PAGES)
     with recorded(experiment) as live:
         live.hold(experiment.steady_s)
         live.play(experiment.faults)
         recover(live, experiment)
-    all_served(live, measured)
+    assert_all_served(live, measured)
 
 
 @pytest.mark.full
@@ -70,23 +70,23 @@ def test_no_request_fails_during_a_rollout(
         return {pod.uid for pod in target.access.kube.pods(workload.partition("/")[2])}
 
     before = pods()
-    with recorded(watched("quiet", PAGES)) as live:
+    with recorded(with_workloads("quiet", PAGES)) as live:
         kubectl("rollout", "restart", workload)
         eventually(lambda: pods() & before, lambda left: not left, within=ROLLOUT_S)
         live.wait_steady()
         assert live.wait_healthy() == []
-    all_served(live, measured)
+    assert_all_served(live, measured)
 
 
 @pytest.mark.full
 def test_a_retry_with_an_idempotency_key_is_served_once(
     kubectl: Kubectl, recorded: Recorded, measured: Measured
 ) -> None:
-    with recorded(watched("quiet", KEYED)) as live:
+    with recorded(with_workloads("quiet", KEYED)) as live:
         kubectl("delete", "pod", a_pod(kubectl)["metadata"]["name"], "--grace-period=0", "--force")
         live.wait_steady()
         assert live.wait_healthy() == []
-    all_served(live, measured)
+    assert_all_served(live, measured)
 
 
 @pytest.mark.full
@@ -95,11 +95,11 @@ def test_a_retry_succeeds_when_a_node_is_lost(
     kubectl: Kubectl, recorded: Recorded, measured: Measured
 ) -> None:
     killed = load("node-killed").faults[0].model_copy(update={"on": a_pod(kubectl)["spec"]["nodeName"]})
-    experiment = watched("node-killed", KEYED).with_faults([killed])
+    experiment = with_workloads("node-killed", KEYED).with_faults([killed])
     with recorded(experiment) as live:
         live.play(experiment.faults)
         recover(live, experiment)
-    all_served(live, measured)
+    assert_all_served(live, measured)
 
 
 @pytest.fixture
@@ -114,15 +114,15 @@ def _slow(target: KindTarget, kubectl: Kubectl) -> Iterator[None]:
 def test_requests_beyond_capacity_are_refused_immediately(recorded: Recorded, measured: Measured) -> None:
     # The application sheds no load shortly after a database outage, which an earlier test may have caused.
     time.sleep(HEALS_S)
-    with recorded(watched("quiet", TOO_MANY)) as live:
+    with recorded(with_workloads("quiet", TOO_MANY)) as live:
         live.hold(TOO_MANY_S)
-    asked = [event for event in stream(live.path) if isinstance(event, Operation)]
-    refused = [each.completed - each.sent for each in asked if each.error == "HTTP 503"]
-    measured("requests", len(asked))
+    operations = [event for event in stream(live.path) if isinstance(event, Operation)]
+    refused = [each.completed - each.sent for each in operations if each.error == "HTTP 503"]
+    measured("requests", len(operations))
     measured("refused", len(refused))
     measured("refused within", round(max(refused), 2))
     assert max(refused) < AT_ONCE_S
-    assert [each for each in asked if each.outcome != "ok" and each.error != "HTTP 503"] == []
+    assert [each for each in operations if each.outcome != "ok" and each.error != "HTTP 503"] == []
 
 
 def a_pod(kubectl: Kubectl) -> dict[str, Any]:

@@ -31,12 +31,12 @@ def _has_backups(target: KindTarget, kubectl: Kubectl) -> None:
         pytest.skip("backups are disabled on this cluster; `make up` creates one with backups")
 
 
-@pytest.mark.parametrize("ask", [POINT, CLOCK], ids=["to a restore point", "to a time"])
+@pytest.mark.parametrize("statement", [POINT, CLOCK], ids=["to a restore point", "to a time"])
 def test_a_restore_contains_exactly_the_writes_before_the_recovery_target(
-    target: KindTarget, settings: Settings, measured: Measured, tmp_path: Path, ask: str
+    target: KindTarget, settings: Settings, measured: Measured, tmp_path: Path, statement: str
 ) -> None:
     experiment = load(str(EXPERIMENT)).slowed(SHARE_TESTED)
-    with Twin(settings, tmp_path / "twin.log", target.control.kube.secret, ask) as twin:
+    with Twin(settings, tmp_path / "twin.log", target.control.kube.secret, statement) as twin:
         verdict = run_restore(target, experiment, tmp_path / "history.jsonl", twin)
     measured("restored_s", round(verdict.figures["restored_s"], 1))
     assert verdict.valid, verdict.invalid_because
@@ -49,9 +49,9 @@ def test_an_in_place_restore_recovers_a_dropped_table(target: KindTarget, kubect
     psql(kubectl, primary(target).name, "DROP TABLE IF EXISTS precious")
     psql(kubectl, primary(target).name, "CREATE TABLE precious AS SELECT 42 AS a")
     psql(kubectl, primary(target).name, "ALTER SYSTEM SET work_mem = '5MB'")
-    ask = "SELECT setting FROM kube_flask.parameters WHERE name = 'work_mem'"
+    statement = "SELECT setting FROM kube_flask.parameters WHERE name = 'work_mem'"
     eventually(
-        lambda: psql(kubectl, primary(target).name, ask, database="repmgr"),
+        lambda: psql(kubectl, primary(target).name, statement, database="repmgr"),
         lambda seen: seen == ["5MB"],
         within=60,
     )
@@ -59,24 +59,26 @@ def test_an_in_place_restore_recovers_a_dropped_table(target: KindTarget, kubect
         _drop_and_restore(target, kubectl)
         assert psql(kubectl, primary(target).name, "SHOW work_mem") == ["5MB"]
     kubectl("exec", "postgres-0", "--container=postgres", "--", "ha", "restore", "--done")
-    leader = primary(target).name
-    psql(kubectl, leader, "DROP TABLE precious", "ALTER SYSTEM RESET work_mem", "SELECT pg_reload_conf()")
+    primary_name = primary(target).name
+    psql(
+        kubectl, primary_name, "DROP TABLE precious", "ALTER SYSTEM RESET work_mem", "SELECT pg_reload_conf()"
+    )
 
 
 def _drop_and_restore(target: KindTarget, kubectl: Kubectl) -> None:
     # A freshly restored cluster can be restored again only after its first backup.
     eventually(
         lambda: backup_status(status(kubectl, "postgres-0")["nodes"]),
-        lambda told: told is not None and told["last"] is not None,
+        lambda backups: backups is not None and backups["last"] is not None,
         within=BACKED_UP_S,
     )
-    leader = primary(target).name
-    [at] = psql(kubectl, leader, CLOCK)
-    psql(kubectl, leader, "DROP TABLE precious")
+    primary_name = primary(target).name
+    [at] = psql(kubectl, primary_name, CLOCK)
+    psql(kubectl, primary_name, "DROP TABLE precious")
     # Restore immediately, while the last seconds of WAL are not archived yet.
-    order = f"echo kube-flask | ha restore --at {at} 2>&1 || true"
-    said = kubectl("exec", "postgres-0", "--container=postgres", "--", "sh", "-c", order)
-    assert "it has begun" in said
+    command = f"echo kube-flask | ha restore --at {at} 2>&1 || true"
+    output = kubectl("exec", "postgres-0", "--container=postgres", "--", "sh", "-c", command)
+    assert "it has begun" in output
     eventually(
         lambda: psql(kubectl, "postgres-0", "SELECT a FROM precious"),
         lambda seen: seen == ["42"],

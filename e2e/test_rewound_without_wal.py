@@ -6,11 +6,13 @@ from chaos.deadlines import DEADLINES
 from chaos.targets.kind import KindTarget
 from e2e.conftest import Recorded
 from e2e.support.kubectl import Kubectl
-from e2e.support.platform import primary, psql, successor
+from e2e.support.platform import primary, psql, wait_new_primary
 
-ALONE = ("SET synchronous_commit = local", "CREATE TABLE only_here AS SELECT 1 AS n", "CHECKPOINT")
+LOCAL_COMMIT = ("SET synchronous_commit = local", "CREATE TABLE only_here AS SELECT 1 AS n", "CHECKPOINT")
 # Writes more than wal_keep_size plus max_wal_size, so that the last checkpoint before the divergence is removed.
-MUCH = "CREATE TABLE much AS SELECT repeat(md5(n::text), 30) AS text FROM generate_series(1, 1000000) AS n"
+WRITE_MUCH_WAL = (
+    "CREATE TABLE much AS SELECT repeat(md5(n::text), 30) AS text FROM generate_series(1, 1000000) AS n"
+)
 OLDEST = "SELECT min(substr(name, 9)) FROM pg_ls_waldir() WHERE length(name) = 24"
 
 pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
@@ -22,12 +24,20 @@ def test_an_old_primary_needs_wal_that_the_new_one_has_removed(
     old = primary(target)
     with recorded("primary-cut-from-standbys") as live:
         cut = live.inject("members-cut", "primary<>standbys")
-        psql(kubectl, old.name, *ALONE)
-        [parted] = psql(kubectl, old.name, "SELECT substr(pg_walfile_name(pg_current_wal_lsn()), 9)")
-        new = successor(target, old)
-        psql(kubectl, new.name, MUCH, "DROP TABLE much", "CHECKPOINT", "SELECT pg_switch_wal()", "CHECKPOINT")
+        psql(kubectl, old.name, *LOCAL_COMMIT)
+        [diverged] = psql(kubectl, old.name, "SELECT substr(pg_walfile_name(pg_current_wal_lsn()), 9)")
+        new = wait_new_primary(target, old)
+        psql(
+            kubectl,
+            new.name,
+            WRITE_MUCH_WAL,
+            "DROP TABLE much",
+            "CHECKPOINT",
+            "SELECT pg_switch_wal()",
+            "CHECKPOINT",
+        )
         [oldest] = psql(kubectl, new.name, OLDEST)
-        assert oldest > parted
+        assert oldest > diverged
         live.heal(cut)
         live.wait_steady(DEADLINES.served)
         assert live.wait_healthy() == []

@@ -9,7 +9,7 @@ import pytest
 from chaos.clients.postgres import Endpoint
 from chaos.targets.kind import KindTarget
 from e2e.support.kubectl import Kubectl
-from e2e.support.platform import each_pgpool, log_in, primary, psql
+from e2e.support.platform import log_in, pgpool_endpoints, primary, psql
 
 ROLE = "walter o'brien"
 PASSWORD = " :\\'\"%@/ż\t "
@@ -19,21 +19,23 @@ LOGINS = 10
 
 
 @pytest.fixture
-def walter(target: KindTarget, kubectl: Kubectl) -> Iterator[str]:
+def sql_role(target: KindTarget, kubectl: Kubectl) -> Iterator[str]:
     """Create a role with only the CONNECT privilege, and yield its quoted name."""
-    leader, name = primary(target).name, f'"{ROLE}"'
+    primary_name, name = primary(target).name, f'"{ROLE}"'
     quoted = PASSWORD.replace("'", "''")
     psql(
         kubectl,
-        leader,
+        primary_name,
         f"CREATE ROLE {name} LOGIN PASSWORD '{quoted}'",
         f"GRANT CONNECT ON DATABASE todo TO {name}",
     )
     yield name
-    psql(kubectl, leader, f"REVOKE CONNECT ON DATABASE todo FROM {name}", f"DROP ROLE {name}")
+    psql(kubectl, primary_name, f"REVOKE CONNECT ON DATABASE todo FROM {name}", f"DROP ROLE {name}")
 
 
-def who(target: KindTarget, pool: Endpoint, password: str, name: str = "psql", **more: str) -> object:
+def logged_in_as(
+    target: KindTarget, pool: Endpoint, password: str, name: str = "psql", **more: str
+) -> object:
     """Log in, and return current_user followed by pg_is_in_recovery(). Raises psycopg2.OperationalError."""
     with (
         closing(log_in(target, pool, name, user=ROLE, password=password, **more)) as conn,
@@ -44,21 +46,21 @@ def who(target: KindTarget, pool: Endpoint, password: str, name: str = "psql", *
 
 
 def test_pgpool_passes_authentication_through_to_postgresql(
-    target: KindTarget, kubectl: Kubectl, walter: str
+    target: KindTarget, kubectl: Kubectl, sql_role: str
 ) -> None:
-    pools = each_pgpool(target)
+    pools = pgpool_endpoints(target)
     refused = f'password authentication failed for user "{ROLE}"'
     for pool in pools:
         # Repeat, to show that a wrong password never gets a backend connection left by an earlier client.
         for _ in range(LOGINS):
-            assert who(target, pool, PASSWORD) == f"{ROLE}false"
+            assert logged_in_as(target, pool, PASSWORD) == f"{ROLE}false"
             with pytest.raises(psycopg2.OperationalError, match=refused):
-                who(target, pool, OTHER)
-        assert who(target, pool, PASSWORD, sslmode="require") == f"{ROLE}false"
+                logged_in_as(target, pool, OTHER)
+        assert logged_in_as(target, pool, PASSWORD, sslmode="require") == f"{ROLE}false"
         # Reads are not load-balanced: without the password, pgpool cannot log in to a second instance.
-        assert who(target, pool, PASSWORD, "todo-ro") == f"{ROLE}false"
-    psql(kubectl, primary(target).name, f"ALTER ROLE {walter} PASSWORD '{OTHER}'")
+        assert logged_in_as(target, pool, PASSWORD, "todo-ro") == f"{ROLE}false"
+    psql(kubectl, primary(target).name, f"ALTER ROLE {sql_role} PASSWORD '{OTHER}'")
     for pool in pools:
-        assert who(target, pool, OTHER) == f"{ROLE}false"
+        assert logged_in_as(target, pool, OTHER) == f"{ROLE}false"
         with pytest.raises(psycopg2.OperationalError, match=refused):
-            who(target, pool, PASSWORD)
+            logged_in_as(target, pool, PASSWORD)

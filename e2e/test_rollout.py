@@ -43,34 +43,34 @@ def test_a_rolling_restart_of_all_workloads_loses_no_writes(
         assert live.wait_healthy() == []
 
 
-def refused(kubectl: Kubectl, members: Sequence[str]) -> list[str]:
+def deletion_errors(kubectl: Kubectl, members: Sequence[str]) -> list[str]:
     """Dry-run the controller's deletion of each pod. Return the error for each, or "" if it is allowed."""
-    said = []
-    for member in members:
+    errors = []
+    for instance in members:
         try:
-            kubectl("delete", "pod", member, "--dry-run=server", CONTROLLER)
-            said.append("")
+            kubectl("delete", "pod", instance, "--dry-run=server", CONTROLLER)
+            errors.append("")
         except Refused as error:
-            said.append(error.stderr or "no reason")
-    return said
+            errors.append(error.stderr or "no reason")
+    return errors
 
 
 def test_no_instance_is_deleted_while_another_is_down(target: KindTarget, kubectl: Kubectl) -> None:
-    members, leader = target.facts().members, primary(target).name
-    lost = next(member for member in members if member != leader)
-    others = [member for member in members if member != lost]
-    eventually(lambda: refused(kubectl, members), lambda said: not any(said), within=SOON_S)
+    members, primary_name = target.facts().members, primary(target).name
+    lost = next(instance for instance in members if instance != primary_name)
+    others = [instance for instance in members if instance != lost]
+    eventually(lambda: deletion_errors(kubectl, members), lambda errors: not any(errors), within=SOON_S)
     node = kubectl.get("pod", lost)["spec"]["nodeName"]
     kubectl("cordon", node)
     try:
         kubectl("delete", "pod", lost, "--wait=false")
-        said = eventually(lambda: refused(kubectl, others), all, within=DEADLINES.healthy)
+        errors = eventually(lambda: deletion_errors(kubectl, others), all, within=DEADLINES.healthy)
         assert all(
-            f"{one} has to stay while {lost} is away" in why for one, why in zip(others, said, strict=True)
+            f"{one} has to stay while {lost} is away" in why for one, why in zip(others, errors, strict=True)
         )
         # The instance that is down may still be replaced, because it may need the new settings to recover.
-        eventually(lambda: refused(kubectl, [lost]), lambda said: said == [""], within=SOON_S)
+        eventually(lambda: deletion_errors(kubectl, [lost]), lambda errors: errors == [""], within=SOON_S)
     finally:
         kubectl("uncordon", node)
     wait_healthy(target)
-    eventually(lambda: refused(kubectl, members), lambda said: not any(said), within=SOON_S)
+    eventually(lambda: deletion_errors(kubectl, members), lambda errors: not any(errors), within=SOON_S)

@@ -25,10 +25,10 @@ from chaos.deadlines import DEADLINES
 from chaos.targets.kind import KindTarget
 from cluster.operations.rotate_platform_passwords import KEYS
 from cluster.settings import Settings
-from e2e.clients.declared import MADE_S, declared, forget
+from e2e.clients.declared import CREATED_S, declared, drop_declared
 from e2e.conftest import BUILD, ROOT, Measured
-from e2e.support.kubectl import LASTING, Kubectl
-from e2e.support.platform import each_pgpool, each_pooled, primary, psql, wait_healthy
+from e2e.support.kubectl import NOT_JOB_PODS, Kubectl
+from e2e.support.platform import pgbouncer_endpoints, pgpool_endpoints, primary, psql, wait_healthy
 from e2e.support.refused_logins import RefusedLogins
 from e2e.support.waiting import eventually
 
@@ -38,17 +38,17 @@ SECRET, OWNER, TWIN, CURRENT = "kube-flask", "shop", "shop_2", "db-shop-current"
 EXPORTER = "exporter"
 WANTED = {"databases": {OWNER: {}}, "roles": {TWIN: {"twin_of": OWNER}}, "monitoring": {EXPORTER: True}}
 APPLY = "kube-flask synth --settings my.yaml", "kubectl apply --server-side -f dist"
-PATIENT = {"connect_timeout": 10, "tcp_user_timeout": 10000, "keepalives_idle": 5, "keepalives_interval": 2}
+TIMEOUTS = {"connect_timeout": 10, "tcp_user_timeout": 10000, "keepalives_idle": 5, "keepalives_interval": 2}
 PAUSE_S = 0.25
-CALM_S = 5.0
+SETTLE_S = 5.0
 """Grace period after the failed instance has rejoined. Later write failures count as errors."""
 COMMAND_S = 360
 REFUSED = re.compile(r"(password|SASL) authentication failed|no such user")
 UNFINISHED = "a rotation of the passwords is not finished"
-LIVES = "jsonpath={.items[*].metadata.uid} {.items[*].status.containerStatuses[*].restartCount}"
+UIDS_AND_RESTARTS = "jsonpath={.items[*].metadata.uid} {.items[*].status.containerStatuses[*].restartCount}"
 SCRAPE = "import urllib.request as u; print(u.urlopen('http://127.0.0.1:9187/metrics', timeout=10).read().decode())"
 TABLE = "CREATE TABLE writes (id uuid PRIMARY KEY, login name DEFAULT session_user, acting name DEFAULT current_user)"
-ASK_AGENTS = """
+CALL_AGENTS = """
 import dataclasses, json, sys
 from ha.net.hosts_file import addresses
 from ha.net.http import call
@@ -60,25 +60,25 @@ answers += [call("POST", settings, host, "vote", 10, order={}) for host in membe
 print(json.dumps([answer.status_code for answer in answers]))
 """
 """Calls the agents' APIs with a read token and a peer token. The empty vote request is invalid and harmless."""
-Way = Sequence[Endpoint]
+Route = Sequence[Endpoint]
 
 
-def connect(way: Way, login: Login) -> psycopg2.extensions.connection:
-    session: psycopg2.extensions.connection = psycopg2.connect(**parameters(way, login), **PATIENT)
+def connect(route: Route, login: Login) -> psycopg2.extensions.connection:
+    session: psycopg2.extensions.connection = psycopg2.connect(**parameters(route, login), **TIMEOUTS)
     session.autocommit = True
     return session
 
 
-def ask(way: Way, login: Login, statement: str) -> list[tuple[Any, ...]]:
-    with closing(connect(way, login)) as session, session.cursor() as cursor:
+def query(route: Route, login: Login, statement: str) -> list[tuple[Any, ...]]:
+    with closing(connect(route, login)) as session, session.cursor() as cursor:
         cursor.execute(statement)
         return cursor.fetchall() if cursor.description else []
 
 
-def refusal(way: Way, login: Login) -> str:
+def refusal(route: Route, login: Login) -> str:
     """Try to log in, and return the error message or a note that the login succeeded."""
     try:
-        connect(way, login).close()
+        connect(route, login).close()
     except psycopg2.OperationalError as error:
         return str(error)
     return "the login succeeded"
@@ -90,9 +90,9 @@ def login_of(target: KindTarget, secret: str) -> Login:
     return Login(values["PGUSER"], values["PGPASSWORD"], values["PGDATABASE"], options={"sslmode": "disable"})
 
 
-def ways_in(target: KindTarget) -> dict[str, Way]:
-    pools = {f"pgpool {end.port}": [end] for end in each_pgpool(target)}
-    pooled = {f"pooled {pod}": [end] for pod, end in each_pooled(target).items()}
+def all_routes(target: KindTarget) -> dict[str, Route]:
+    pools = {f"pgpool {end.port}": [end] for end in pgpool_endpoints(target)}
+    pooled = {f"pooled {pod}": [end] for pod, end in pgbouncer_endpoints(target).items()}
     return {**pools, **pooled, "direct": target.access.clients.direct}
 
 
@@ -100,7 +100,7 @@ def ways_in(target: KindTarget) -> dict[str, Way]:
 class Application:
     """A simulated application with one writer per route. Each write opens a new connection and is never retried."""
 
-    ways: Mapping[str, Way]
+    routes: Mapping[str, Route]
     login: Login
     written: list[str] = field(default_factory=list)
     failed: list[tuple[float, float, str]] = field(default_factory=list)
@@ -110,7 +110,9 @@ class Application:
     @contextmanager
     def running(self) -> Iterator[None]:
         stop = threading.Event()
-        threads = [threading.Thread(target=self._write, args=(way, stop), daemon=True) for way in self.ways]
+        threads = [
+            threading.Thread(target=self._write, args=(route, stop), daemon=True) for route in self.routes
+        ]
         for thread in threads:
             thread.start()
         try:
@@ -124,25 +126,25 @@ class Application:
     def restart(self, login: Login) -> None:
         """Switch to these credentials, and wait until every writer has used them."""
         self.login, self.wrote_as = login, {}
-        wanted = dict.fromkeys(self.ways, login.user)
+        wanted = dict.fromkeys(self.routes, login.user)
         eventually(
             lambda: (dict(self.wrote_as), self.failed[-3:]),
             lambda seen: seen[0] == wanted,
             within=DEADLINES.service,
         )
 
-    def _write(self, way: str, stop: threading.Event) -> None:
+    def _write(self, route: str, stop: threading.Event) -> None:
         while not stop.wait(PAUSE_S):
             login, key, began = self.login, str(uuid.uuid4()), time.monotonic()
             try:
-                ask(self.ways[way], login, f"INSERT INTO writes VALUES ('{key}')")
+                query(self.routes[route], login, f"INSERT INTO writes VALUES ('{key}')")
             except psycopg2.Error as error:
-                self.failed.append((began, time.monotonic(), f"{time.strftime('%X')} {way}: {error}"))
+                self.failed.append((began, time.monotonic(), f"{time.strftime('%X')} {route}: {error}"))
             else:
                 self.written.append(key)
-                self.wrote_as[way] = login.user
+                self.wrote_as[route] = login.user
 
-    def wronged(self, since: float, until: float) -> list[str]:
+    def unexpected_failures(self, since: float, until: float) -> list[str]:
         """Return all authentication failures, and any other failure outside the failover from `since` to `until`."""
         return [
             why for began, ended, why in self.failed if REFUSED.search(why) or ended < since or began > until
@@ -165,7 +167,7 @@ def rotating(settings: Settings, *options: str, until: str = "") -> Iterator[Non
     ):
         try:
             eventually(
-                log.read_text, lambda said: until in said or command.poll() is not None, within=COMMAND_S
+                log.read_text, lambda output: until in output or command.poll() is not None, within=COMMAND_S
             )
             assert not command.poll(), log.read_text()
             yield
@@ -179,7 +181,7 @@ def rotate(settings: Settings, *options: str) -> None:
         pass
 
 
-def follow_secret(target: KindTarget) -> None:
+def reload_passwords(target: KindTarget) -> None:
     """Reload the test suite's passwords, which it read from the Secret at startup."""
     access = target.access
     values = access.kube.secret(SECRET)
@@ -189,12 +191,12 @@ def follow_secret(target: KindTarget) -> None:
 
 
 @contextmanager
-def visitors(target: KindTarget) -> Iterator[list[str]]:
+def http_client(target: KindTarget) -> Iterator[list[str]]:
     """Create, read and delete todos over HTTP in a loop. Yield the list of outcomes."""
     todo, outcomes, stop = target.access.clients.addresses.todo, list[str](), threading.Event()
     url = f"http://{todo.host}:{todo.port}/api/todos"
 
-    def visit() -> None:
+    def request_loop() -> None:
         while not stop.wait(PAUSE_S):
             try:
                 made = requests.post(url, json={"title": "in a rotation"}, timeout=30)
@@ -207,7 +209,7 @@ def visitors(target: KindTarget) -> Iterator[list[str]]:
             except requests.RequestException as error:
                 outcomes.append(f"{time.strftime('%X')} {error}")
 
-    thread = threading.Thread(target=visit, daemon=True)
+    thread = threading.Thread(target=request_loop, daemon=True)
     thread.start()
     try:
         yield outcomes
@@ -221,19 +223,22 @@ def status(kubectl: Kubectl) -> str:
 
 
 def exporters_log_in(kubectl: Kubectl) -> None:
-    def told() -> list[bool]:
+    def logged_in() -> list[bool]:
         pods = [f"{EXPORTER}-{ordinal}" for ordinal in range(3)]
         return [
             "\npg_up 1" in kubectl("exec", pod, "--", "/opt/kube-flask/bin/python3", "-c", SCRAPE)
             for pod in pods
         ]
 
-    eventually(told, all, within=MADE_S)
+    eventually(logged_in, all, within=CREATED_S)
 
 
-def lose(target: KindTarget, kubectl: Kubectl, old: str) -> tuple[float, float]:
+def kill_primary(target: KindTarget, kubectl: Kubectl, old: str) -> tuple[float, float]:
     """Kill the primary and wait until it rejoins as a standby. Return the interval in which writes may fail."""
-    since, others = time.monotonic(), [member for member in target.access.clients.members if member != old]
+    since, others = (
+        time.monotonic(),
+        [instance for instance in target.access.clients.members if instance != old],
+    )
     target.fault("pod-lost", old).inject()
     # Query from inside the pods, without a password, because that of `monitor` changes during this time.
     followers = "SELECT application_name FROM pg_stat_replication WHERE state = 'streaming'"
@@ -242,14 +247,14 @@ def lose(target: KindTarget, kubectl: Kubectl, old: str) -> tuple[float, float]:
         lambda names: old in names,
         within=DEADLINES.healthy,
     )
-    return since, time.monotonic() + CALM_S
+    return since, time.monotonic() + SETTLE_S
 
 
-def agents_say(target: KindTarget, kubectl: Kubectl, secret: Mapping[str, str]) -> list[int]:
+def agent_status_codes(target: KindTarget, kubectl: Kubectl, secret: Mapping[str, str]) -> list[int]:
     """Return the HTTP status codes with which the agents respond to these tokens."""
     pod = "exec", "--stdin", target.access.clients.members[0], "--container=postgres"
     done = subprocess.run(
-        [*kubectl.program, *pod, "--", "/opt/kube-flask/bin/python3", "-c", ASK_AGENTS],
+        [*kubectl.program, *pod, "--", "/opt/kube-flask/bin/python3", "-c", CALL_AGENTS],
         input=json.dumps({"read_token": secret["read-token"], "peer_token": secret["peer-token"]}),
         capture_output=True,
         text=True,
@@ -260,22 +265,22 @@ def agents_say(target: KindTarget, kubectl: Kubectl, secret: Mapping[str, str]) 
     return list(json.loads(done.stdout))
 
 
-def only_new_ones_hold(target: KindTarget, kubectl: Kubectl, former: Mapping[str, str]) -> None:
+def assert_only_new_credentials_work(target: KindTarget, kubectl: Kubectl, former: Mapping[str, str]) -> None:
     present = target.access.kube.secret(SECRET)
     assert present.keys() == former.keys()
     assert sorted(key for key in former if former[key] != present[key]) == sorted([*KEYS, "todo-password"])
     twins = "SELECT rolname FROM pg_roles WHERE rolname LIKE '%.twin'"
     of_dropped_roles = "SELECT application_name FROM pg_stat_activity WHERE usesysid > 0 AND usename IS NULL"
-    for member in target.access.clients.members:
-        assert psql(kubectl, member, twins, of_dropped_roles) == []
-    servers, pools = list(target.access.clients.direct), each_pgpool(target)
-    doors = {
+    for instance in target.access.clients.members:
+        assert psql(kubectl, instance, twins, of_dropped_roles) == []
+    servers, pools = list(target.access.clients.direct), pgpool_endpoints(target)
+    endpoints = {
         "postgres": [*servers, *pools],
         "repmgr": servers,
-        "monitor": [*servers, *pools, *each_pooled(target).values()],
-        "todo": [*servers, *pools, *each_pooled(target).values()],
+        "monitor": [*servers, *pools, *pgbouncer_endpoints(target).values()],
+        "todo": [*servers, *pools, *pgbouncer_endpoints(target).values()],
     }
-    for user, ends in doors.items():
+    for user, ends in endpoints.items():
         old, new = (
             Login(
                 user,
@@ -286,22 +291,22 @@ def only_new_ones_hold(target: KindTarget, kubectl: Kubectl, former: Mapping[str
             for one in (former, present)
         )
         for end in ends:
-            assert ask([end], new, "SELECT 1") == [(1,)]
+            assert query([end], new, "SELECT 1") == [(1,)]
             why = refusal([end], old)
             assert REFUSED.search(why), f"{user} at {end}: {why}"
-    answers = agents_say(target, kubectl, present)
+    answers = agent_status_codes(target, kubectl, present)
     assert sorted(answers) == [200] * (len(servers) + len(pools)) + [400] * len(servers)
-    assert agents_say(target, kubectl, former) == [401] * len(answers)
+    assert agent_status_codes(target, kubectl, former) == [401] * len(answers)
 
 
-def alternate(target: KindTarget, settings: Settings, application: Application) -> Login:
+def rotate_application_role(target: KindTarget, settings: Settings, application: Application) -> Login:
     """Move the application to the twin role, check that the old role's sessions close, and return the old login."""
-    former, ways = application.login, application.ways
+    former, routes = application.login, application.routes
     rotate(settings, "--role", OWNER)
     application.restart(login_of(target, CURRENT))
     assert application.login.user == TWIN
     with ExitStack() as stack:
-        kept = [stack.enter_context(closing(connect(way, former))).cursor() for way in ways.values()]
+        kept = [stack.enter_context(closing(connect(route, former))).cursor() for route in routes.values()]
         for cursor in kept:
             cursor.execute("SELECT 1")
         rotate(settings, "--role", OWNER, "--finish")
@@ -315,30 +320,30 @@ def alternate(target: KindTarget, settings: Settings, application: Application) 
 def shop(target: KindTarget, kubectl: Kubectl, settings: Settings) -> Iterator[None]:
     """Declare a database whose owner has a twin role, and enable the exporters. Rotated passwords are not undone."""
     with ExitStack() as stack:
-        stack.callback(forget, target, kubectl, [EXPORTER], [EXPORTER])
+        stack.callback(drop_declared, target, kubectl, [EXPORTER], [EXPORTER])
         own = stack.enter_context(declared(target, kubectl, settings, WANTED, APPLY))
         try:
             eventually(
-                lambda: own.ask(TWIN, "SELECT current_user", OWNER),
-                lambda said: said == [(OWNER,)],
-                within=MADE_S,
+                lambda: own.query(TWIN, "SELECT current_user", OWNER),
+                lambda output: output == [(OWNER,)],
+                within=CREATED_S,
             )
-            ask(target.access.clients.direct, login_of(target, f"db-{OWNER}"), TABLE)
+            query(target.access.clients.direct, login_of(target, f"db-{OWNER}"), TABLE)
             exporters_log_in(kubectl)
             yield
         finally:
-            follow_secret(target)
+            reload_passwords(target)
             kubectl("delete", "secret", CURRENT, "--ignore-not-found")
 
 
 @pytest.fixture
 def application(target: KindTarget, shop: None) -> Application:
-    ways, owner = ways_in(target), login_of(target, f"db-{OWNER}")
-    for way in ways.values():
-        eventually(lambda way=way: ask(way, owner, "SELECT 1"), bool, within=MADE_S)
+    routes, owner = all_routes(target), login_of(target, f"db-{OWNER}")
+    for route in routes.values():
+        eventually(lambda route=route: query(route, owner, "SELECT 1"), bool, within=CREATED_S)
     # Give every pooler time to write the new roles to its files and reload them.
-    time.sleep(CALM_S)
-    return Application(ways, owner)
+    time.sleep(SETTLE_S)
+    return Application(routes, owner)
 
 
 def test_an_interrupted_rotation_resumes_and_refuses_no_login(
@@ -346,10 +351,15 @@ def test_an_interrupted_rotation_resumes_and_refuses_no_login(
 ) -> None:
     kube = target.access.kube
     former, exporters = kube.secret(SECRET), kube.secret(f"db-{EXPORTER}")["password"]
-    stays = "get", "pods", f"{LASTING},app.kubernetes.io/name!={EXPORTER}", f"--output={LIVES}"
+    stays = (
+        "get",
+        "pods",
+        f"{NOT_JOB_PODS},app.kubernetes.io/name!={EXPORTER}",
+        f"--output={UIDS_AND_RESTARTS}",
+    )
     before = kubectl(*stays), primary(target).name
     logs = RefusedLogins(kube)
-    with application.running(), visitors(target) as outcomes, logs.read():
+    with application.running(), http_client(target) as outcomes, logs.read():
         began = time.time()
         with pytest.raises(KeyboardInterrupt), rotating(settings, until="ok 2/5"):
             raise KeyboardInterrupt
@@ -357,7 +367,7 @@ def test_an_interrupted_rotation_resumes_and_refuses_no_login(
         assert UNFINISHED in status(kubectl)
         rotate(settings)
         measured("own_s", round(time.time() - began, 1))
-        follow_secret(target)
+        reload_passwords(target)
         exporters_log_in(kubectl)
         wait_healthy(target)
     measured("writes", len(application.written))
@@ -367,7 +377,7 @@ def test_an_interrupted_rotation_resumes_and_refuses_no_login(
     assert (application.failed, set(outcomes)) == ([], {"ok"})
     assert (kubectl(*stays), primary(target).name) == before
     assert kube.secret(f"db-{EXPORTER}")["password"] != exporters
-    only_new_ones_hold(target, kubectl, former)
+    assert_only_new_credentials_work(target, kubectl, former)
     seen = {pod.partition("-")[0] for pod, _ in logs.since(began)}
     assert seen >= {"postgres", "pgpool"}, "the log reader missed the deliberately failed logins"
 
@@ -377,27 +387,29 @@ def test_platform_and_role_rotations_refuse_no_login_and_revoke_old_passwords(
 ) -> None:
     former, logs = target.access.kube.secret(SECRET), RefusedLogins(target.access.kube)
     with application.running(), logs.read():
-        began, leader = time.time(), primary(target).name
+        began, primary_name = time.time(), primary(target).name
         # Kill the primary at the step where the passwords change.
         with rotating(settings, until="ok 2/5"):
-            failover = lose(target, kubectl, leader)
+            failover = kill_primary(target, kubectl, primary_name)
         measured("own_with_failover_s", round(time.time() - began, 1))
-        follow_secret(target)
+        reload_passwords(target)
         wait_healthy(target)
         refused = logs.since(began)
-        only_new_ones_hold(target, kubectl, former)
+        assert_only_new_credentials_work(target, kubectl, former)
         began = time.time()
-        left = alternate(target, settings, application)
+        left = rotate_application_role(target, settings, application)
         measured("application_s", round(time.time() - began, 1))
         refused += logs.since(began)
-        for way in (*application.ways.values(), *([end] for end in target.access.clients.direct)):
-            why = refusal(way, left)
-            assert REFUSED.search(why), f"{OWNER} at {way}: {why}"
+        for route in (*application.routes.values(), *([end] for end in target.access.clients.direct)):
+            why = refusal(route, left)
+            assert REFUSED.search(why), f"{OWNER} at {route}: {why}"
         # Check that the writers still work.
         application.restart(application.login)
     measured("writes", len(application.written))
     measured("failed_in_failover", len(application.failed))
-    assert (application.wronged(*failover), refused) == ([], [])
-    rows = ask(application.ways["direct"], application.login, "SELECT id::text, login, acting FROM writes")
+    assert (application.unexpected_failures(*failover), refused) == ([], [])
+    rows = query(
+        application.routes["direct"], application.login, "SELECT id::text, login, acting FROM writes"
+    )
     assert set(application.written) <= {key for key, *_ in rows}
     assert {tuple(who) for _, *who in rows} == {(OWNER, OWNER), (TWIN, OWNER)}

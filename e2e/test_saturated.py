@@ -6,7 +6,7 @@ from chaos.experiment import PgbenchLoad, load
 from chaos.run import recover, under_pgbench
 from chaos.targets.kind import KindTarget
 from e2e.conftest import Recorded
-from e2e.support.platform import primary, successor
+from e2e.support.platform import primary, wait_new_primary
 
 SECONDS = 60
 FEW = PgbenchLoad(clients=8, through="direct")
@@ -35,5 +35,5 @@ def test_failover_succeeds_under_heavy_load(target: KindTarget, recorded: Record
     with recorded(experiment.name) as live, under_pgbench(target, experiment, live):
         live.hold(experiment.steady_s)
         live.play(experiment.faults)
-        successor(target, before)
+        wait_new_primary(target, before)
         recover(live, experiment)

@@ -25,7 +25,7 @@ from cluster import manifests
 from cluster.settings import Settings
 from e2e.conftest import Measured, Recorded
 from e2e.support.kubectl import Kubectl, Refused
-from e2e.support.platform import each_pgpool, psql, query, successor
+from e2e.support.platform import pgpool_endpoints, psql, query, wait_new_primary
 from e2e.support.release import manifests_with
 from e2e.support.waiting import eventually
 from ha.base.settings import SECRETS
@@ -100,7 +100,7 @@ def five(settings: Settings) -> Path:
     return manifests_with(settings, FIVE)
 
 
-def pauses(live: Recording, moments: list[float]) -> list[list[float]]:
+def write_gaps(live: Recording, moments: list[float]) -> list[list[float]]:
     """For each interval between two `moments`, return the gaps between acknowledged writes, longest first."""
     writes = (one for one in stream(live.path) if isinstance(one, Operation) and one.workload == "pgpool")
     acks = sorted(one.completed for one in writes if one.outcome == "ok")
@@ -110,7 +110,7 @@ def pauses(live: Recording, moments: list[float]) -> list[list[float]]:
     ]
 
 
-def shown(settings: Settings) -> set[str]:
+def instances_on_page(settings: Settings) -> set[str]:
     """Return the instances that the /cluster page shows."""
     page = requests.get(f"{settings.url}/cluster", timeout=10).text
     return set(re.findall(r"postgres-\d", page.partition('id="members"')[2].partition("</ul>")[0]))
@@ -144,8 +144,8 @@ def test_scaling_from_three_to_five_instances_and_back(
         live.wait_steady()
         with platform.placed():
             platform.check(5)
-        eventually(lambda: shown(settings), lambda seen: len(seen) == 5, within=DEADLINES.served)
-        for pool in each_pgpool(target):
+        eventually(lambda: instances_on_page(settings), lambda seen: len(seen) == 5, within=DEADLINES.served)
+        for pool in pgpool_endpoints(target):
             # With five instances, reads go to the primary: a write on just one standby is not acknowledged yet.
             assert query(target, pool, "todo-ro", "SELECT pg_is_in_recovery()") == [(False,)]
         moments.append(time.monotonic())
@@ -153,7 +153,7 @@ def test_scaling_from_three_to_five_instances_and_back(
         platform.check(3)
         moments.append(time.monotonic())
     assert pods() == before
-    measured("longest pauses, growing and shrinking", [each[:2] for each in pauses(live, moments)])
+    measured("longest pauses, growing and shrinking", [each[:2] for each in write_gaps(live, moments)])
 
 
 @pytest.mark.full
@@ -166,7 +166,7 @@ def test_ten_changes_in_each_direction(
             platform.apply(folder)
             platform.wait_for(number)
             moments.append(time.monotonic())
-    each, took = pauses(live, moments), [end - begin for begin, end in pairwise(moments)]
+    each, took = write_gaps(live, moments), [end - begin for begin, end in pairwise(moments)]
     for first, way in enumerate(("growing", "shrinking")):
         measured(f"{way}: longest pause", sorted(one[0] for one in each[first::2]))
         measured(f"{way}: second longest, at most", max(one[1] for one in each[first::2]))
@@ -198,7 +198,7 @@ def test_the_primary_is_killed_at_each_step(
                 KINDS["pod-lost"].build(target.access.control, victim).inject()
             platform.check(number)
             moments.append(time.monotonic())
-    measured("longest pauses, growing and shrinking", [each[:2] for each in pauses(live, moments)])
+    measured("longest pauses, growing and shrinking", [each[:2] for each in write_gaps(live, moments)])
 
 
 @pytest.mark.full
@@ -233,7 +233,7 @@ def test_scaling_down_when_a_leaving_instance_is_primary_readded_or_killed(
         platform.check(3)
         moments.append(time.monotonic())
     measured(
-        "longest pauses: primary goes, growing, 5-3-5, killed", [one[:2] for one in pauses(live, moments)]
+        "longest pauses: primary goes, growing, 5-3-5, killed", [one[:2] for one in write_gaps(live, moments)]
     )
 
 
@@ -266,8 +266,8 @@ def test_read_replicas_serve_reads_but_neither_vote_nor_acknowledge(
     kubectl, readers = platform.kubectl, {"postgres-reader-0", "postgres-reader-1"}
 
     def serving() -> set[str]:
-        ask = "psql -h pgpool-ro -U monitor postgres -Atc 'SHOW cluster_name'"
-        script = f"export PGPASSWORD=$(cat {SECRETS}/monitor-password); for i in $(seq 40); do {ask}; done"
+        query = "psql -h pgpool-ro -U monitor postgres -Atc 'SHOW cluster_name'"
+        script = f"export PGPASSWORD=$(cat {SECRETS}/monitor-password); for i in $(seq 40); do {query}; done"
         return set(kubectl("exec", "postgres-0", "--", "sh", "-c", script).split())
 
     platform.apply(manifests_with(settings, READERS))
@@ -279,7 +279,7 @@ def test_read_replicas_serve_reads_but_neither_vote_nor_acknowledge(
     # Cut off from the voting standbys, the primary still reaches read replicas. They must not keep it primary.
     with recorded(WRITERS.without(["pgpool-read"])) as live:
         cut = live.inject("members-cut", "primary<>standbys")
-        successor(target, Server(primary))
+        wait_new_primary(target, Server(primary))
         live.heal(cut)
         live.wait_steady(DEADLINES.served)
     assert serving() >= readers

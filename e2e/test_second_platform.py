@@ -14,7 +14,7 @@ from e2e.support.kubectl import Kubectl, Refused
 from e2e.support.waiting import eventually
 
 OTHER = "kube-flask-second"
-REHEARSED = ("apply", "--server-side", "--force-conflicts", "--dry-run=server")
+DRY_RUN = ("apply", "--server-side", "--force-conflicts", "--dry-run=server")
 
 
 def manifests(settings: Settings, out: Path, *sets: str) -> Path:
@@ -37,7 +37,7 @@ def test_a_second_platform_is_accepted_in_another_namespace(
 ) -> None:
     folder = manifests(settings, tmp_path, f"namespace={elsewhere}")
     # Override the default namespace, which must match the one in each object.
-    lines = kubectl(*REHEARSED, f"--namespace={elsewhere}", f"--filename={folder}").splitlines()
+    lines = kubectl(*DRY_RUN, f"--namespace={elsewhere}", f"--filename={folder}").splitlines()
     assert len(lines) > 20
 
 
@@ -47,7 +47,7 @@ def test_the_same_namespace_refuses_every_object_of_a_second_platform(
 ) -> None:
     folder = manifests(settings, tmp_path, change)
     with pytest.raises(Refused) as refused:
-        kubectl(*REHEARSED, f"--filename={folder}")
+        kubectl(*DRY_RUN, f"--filename={folder}")
     assert "the namespace has a platform already" in refused.value.stderr
     taken = {line.split(" ")[0] for line in refused.value.output.splitlines()}
     assert {line.partition("/")[0].split(".")[0] for line in taken} <= {
@@ -64,7 +64,7 @@ spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Mi}}}
 """
 
 
-def deleted(kubectl: Kubectl, *what: str) -> str:
+def try_delete(kubectl: Kubectl, *what: str) -> str:
     """Delete objects and return the API server's error, or "" on success."""
     try:
         kubectl("delete", *what, "--wait=false")
@@ -83,15 +83,15 @@ def test_deleting_the_manifests_keeps_the_data_unless_the_namespace_is_annotated
     kubectl("apply", "--server-side", there, f"--filename={tmp_path / 'claim.yaml'}")
     try:
         # The API server reloads admission policies once per second.
-        rehearsed = ("namespace", elsewhere, "--dry-run=server")
-        said = eventually(lambda: deleted(kubectl, *rehearsed), bool, within=10)
-        wish = f"annotate namespace {elsewhere} kube-flask/volumes=delete"
-        assert f"kubectl {wish} && kubectl delete namespace {elsewhere}" in said
-        assert "it stays, as it holds all data" in deleted(kubectl, there, f"--filename={guards}")
+        dry_run = ("namespace", elsewhere, "--dry-run=server")
+        output = eventually(lambda: try_delete(kubectl, *dry_run), bool, within=10)
+        annotate = f"annotate namespace {elsewhere} kube-flask/volumes=delete"
+        assert f"kubectl {annotate} && kubectl delete namespace {elsewhere}" in output
+        assert "it stays, as it holds all data" in try_delete(kubectl, there, f"--filename={guards}")
         assert not kubectl.get("persistentvolumeclaim", "data", there)["metadata"].get("deletionTimestamp")
         kubectl("apply", "--server-side", there, f"--filename={guards}")
-        eventually(lambda: deleted(kubectl, *rehearsed), bool, within=10)
-        kubectl(*wish.split())
-        assert deleted(kubectl, *rehearsed) == ""
+        eventually(lambda: try_delete(kubectl, *dry_run), bool, within=10)
+        kubectl(*annotate.split())
+        assert try_delete(kubectl, *dry_run) == ""
     finally:
         kubectl("delete", there, "--ignore-not-found", "--wait=false", f"--filename={guards}")

@@ -9,7 +9,7 @@ import pytest
 from chaos.deadlines import DEADLINES
 from chaos.targets.kind import KindTarget
 from e2e.support.kubectl import Kubectl
-from e2e.support.platform import primary, psql, successor, wait_healthy
+from e2e.support.platform import primary, psql, wait_healthy, wait_new_primary
 from e2e.support.waiting import eventually
 
 pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
@@ -59,7 +59,7 @@ def cordoned(kubectl: Kubectl, pod: str) -> Iterator[None]:
 
 def test_replay_lag_on_one_standby_does_not_block_a_failover(target: KindTarget, kubectl: Kubectl) -> None:
     old = primary(target)
-    slow, quick = (member for member in target.facts().members if member != old.name)
+    slow, quick = (instance for instance in target.facts().members if instance != old.name)
     with slow_replay(kubectl, slow), cordoned(kubectl, old.name):
         psql(kubectl, old.name, "DROP TABLE IF EXISTS slow_replay", IMPORT)
         eventually(
@@ -71,7 +71,7 @@ def test_replay_lag_on_one_standby_does_not_block_a_failover(target: KindTarget,
         psql(kubectl, old.name, DISCONNECT.format(slow), *WRITE)
         began = time.monotonic()
         kubectl("delete", "pod", old.name, "--grace-period=0", "--force")
-        assert successor(target, old).name == quick
+        assert wait_new_primary(target, old).name == quick
         psql(kubectl, quick, *WRITE)
         assert time.monotonic() - began < DOWNTIME_S
         assert int(psql(kubectl, slow, BACKLOG_MB)[0]) > 0

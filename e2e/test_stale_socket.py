@@ -24,7 +24,7 @@ STARTED = "SELECT extract(epoch FROM pg_postmaster_start_time())"
 def test_a_stale_lock_file_with_a_live_pid_does_not_prevent_startup(
     target: KindTarget, kubectl: Kubectl, recorded: Recorded
 ) -> None:
-    standby = next(member for member in target.facts().members if member != primary(target).name)
+    standby = next(instance for instance in target.facts().members if instance != primary(target).name)
     with recorded("standbys-restarted") as live:
         before = psql(kubectl, standby, STARTED)
         kubectl("exec", standby, "--container=postgres", "--", "python3", "-c", FORGE_AND_KILL)

@@ -24,9 +24,9 @@ from cluster.deploy import APPLY
 from cluster.settings import Settings
 from e2e.clients.page import sections
 from e2e.conftest import ROOT, Measured, Recorded
-from e2e.support.http_writers import all_served, with_http_writers
-from e2e.support.kubectl import LASTING, Kubectl, Refused
-from e2e.support.platform import each_pgpool, each_pooled, log_in, primary, psql, wait_healthy
+from e2e.support.http_writers import assert_all_served, with_http_writers
+from e2e.support.kubectl import NOT_JOB_PODS, Kubectl, Refused
+from e2e.support.platform import log_in, pgbouncer_endpoints, pgpool_endpoints, primary, psql, wait_healthy
 from e2e.support.release import manifests_with
 from e2e.support.waiting import eventually
 from e2e.support.writers import Writers, write
@@ -34,11 +34,11 @@ from ha.net import x509
 
 SECRET, NAME = "kube-flask-tls", "pgpool.kube-flask.svc.cluster.local"
 ROLLOUT_S = 420
-BROUGHT_S = 120
+SECRET_MOUNTED_S = 120
 """Timeout for a Secret to reach a running pod. The kubelet takes up to 90 s."""
 HOUR_S = 3600
 OURS = x509.authority("a team's own", datetime.now(UTC), timedelta(days=2))
-STRANGER = {"user": "made_with_sql", "password": "its own"}
+SQL_ROLE = {"user": "made_with_sql", "password": "its own"}
 IN_CLEAR = """
 SELECT usename || '/' || application_name FROM pg_stat_ssl JOIN pg_stat_activity USING (pid)
 WHERE client_addr IS NOT NULL AND NOT ssl
@@ -46,7 +46,7 @@ WHERE client_addr IS NOT NULL AND NOT ssl
 ENCRYPTED = """
 SELECT usename || '/' || split_part(backend_type, ' ', 1) FROM pg_stat_ssl JOIN pg_stat_activity USING (pid) WHERE ssl
 """
-ASK_IN_CLEAR = """
+REQUEST_WITHOUT_TLS = """
 import http.client, pathlib, sys
 token = pathlib.Path("/etc/kube-flask/secrets/read-token").read_text().strip()
 for host in sys.argv[1:]:
@@ -73,7 +73,9 @@ def apply(target: KindTarget, settings: Settings, kubectl: Kubectl) -> Iterator[
         left.update(jobs_of(folder))
         for kind, name in (*WORKLOADS, ("statefulset", "backup")):
             done = partial(kubectl, "rollout", "status", f"{kind}/{name}", "--watch=false")
-            eventually(done, lambda said: "complete" in said or "successfully" in said, within=ROLLOUT_S)
+            eventually(
+                done, lambda output: "complete" in output or "successfully" in output, within=ROLLOUT_S
+            )
         wait_healthy(target)
 
     # Let the suite's own clients use TLS when the platform requires it.
@@ -87,13 +89,13 @@ def apply(target: KindTarget, settings: Settings, kubectl: Kubectl) -> Iterator[
 
 
 @pytest.fixture
-def stranger(target: KindTarget, kubectl: Kubectl) -> Iterator[None]:
+def sql_role(target: KindTarget, kubectl: Kubectl) -> Iterator[None]:
     """Create a role with SQL, so that pgpool passes its authentication through to PostgreSQL."""
-    name = STRANGER["user"]
+    name = SQL_ROLE["user"]
     psql(
         kubectl,
         primary(target).name,
-        f"CREATE ROLE {name} LOGIN PASSWORD '{STRANGER['password']}' IN ROLE todo",
+        f"CREATE ROLE {name} LOGIN PASSWORD '{SQL_ROLE['password']}' IN ROLE todo",
     )
     yield
     psql(kubectl, primary(target).name, f"DROP ROLE {name}")
@@ -103,32 +105,32 @@ def in_secret(kubectl: Kubectl, key: str) -> bytes:
     return base64.b64decode(kubectl.get("secret", SECRET)["data"][key])
 
 
-def doors(target: KindTarget) -> list[Endpoint]:
+def all_endpoints(target: KindTarget) -> list[Endpoint]:
     return [
-        *each_pgpool(target),
-        *each_pooled(target).values(),
+        *pgpool_endpoints(target),
+        *pgbouncer_endpoints(target).values(),
         target.access.clients.of(primary(target).name),
     ]
 
 
-def checked(
-    target: KindTarget, authorities: Path, door: Endpoint, **login: str
+def log_in_verified(
+    target: KindTarget, ca_file: Path, endpoint: Endpoint, **login: str
 ) -> psycopg2.extensions.connection:
     """Connect with sslmode=verify-full. Raises psycopg2.Error."""
-    where = {"host": NAME, "hostaddr": door.host, "connect_timeout": int(DEADLINES.promoted)}
+    where = {"host": NAME, "hostaddr": endpoint.host, "connect_timeout": int(DEADLINES.promoted)}
     return log_in(
-        target, door, "checks", sslmode="verify-full", sslrootcert=str(authorities), **where, **login
+        target, endpoint, "checks", sslmode="verify-full", sslrootcert=str(ca_file), **where, **login
     )
 
 
 def sessions(target: KindTarget, kubectl: Kubectl, query: str) -> set[str]:
-    told = (psql(kubectl, member, query) for member in target.facts().members)
-    return {one for each in told for one in each}
+    results = (psql(kubectl, instance, query) for instance in target.facts().members)
+    return {one for each in results for one in each}
 
 
-def unmoved(target: KindTarget, kubectl: Kubectl) -> tuple[int, set[str]]:
+def timeline_and_containers(target: KindTarget, kubectl: Kubectl) -> tuple[int, set[str]]:
     """Return the timeline and the container IDs, which reveal any failover or restart."""
-    pods = kubectl.get("pods", LASTING)
+    pods = kubectl.get("pods", NOT_JOB_PODS)
     return primary(target).timeline, {pod["status"]["containerStatuses"][0]["containerID"] for pod in pods}
 
 
@@ -139,23 +141,26 @@ def test_no_session_of_the_platform_is_in_clear_text(
 
     def refusals() -> list[str]:
         try:
-            for door in doors(target):
-                checked(target, tmp_path / "ca.crt", door).close()
+            for endpoint in all_endpoints(target):
+                log_in_verified(target, tmp_path / "ca.crt", endpoint).close()
         except psycopg2.OperationalError as error:
             return [str(error)]
         return []
 
-    eventually(refusals, lambda said: not said, within=BROUGHT_S)
-    for door in (*each_pgpool(target), *each_pooled(target).values()):
-        with closing(log_in(target, door, "plain", sslmode="disable")) as session, session.cursor() as cursor:
+    eventually(refusals, lambda output: not output, within=SECRET_MOUNTED_S)
+    for endpoint in (*pgpool_endpoints(target), *pgbouncer_endpoints(target).values()):
+        with (
+            closing(log_in(target, endpoint, "plain", sslmode="disable")) as session,
+            session.cursor() as cursor,
+        ):
             cursor.execute("SELECT ssl FROM pg_stat_ssl WHERE pid = pg_backend_pid()")
-            assert cursor.fetchall() == [(True,)], door
+            assert cursor.fetchall() == [(True,)], endpoint
     assert {"repmgr/walsender", "repmgr/client", "monitor/client"} <= sessions(target, kubectl, ENCRYPTED)
     assert sessions(target, kubectl, IN_CLEAR) == set()
 
 
 @pytest.mark.full
-@pytest.mark.usefixtures("stranger")
+@pytest.mark.usefixtures("sql_role")
 def test_a_running_platform_can_switch_to_require(
     target: KindTarget,
     settings: Settings,
@@ -169,16 +174,16 @@ def test_a_running_platform_can_switch_to_require(
     with recorded(with_http_writers("drain")) as live:
         apply("tls.mode=require")
         live.wait_steady()
-    all_served(live, measured)
+    assert_all_served(live, measured)
     assert sessions(target, kubectl, IN_CLEAR) == set()
     (tmp_path / "ca.crt").write_bytes(in_secret(kubectl, "ca.crt"))
-    for door in doors(target):
-        for login in ({}, STRANGER):
-            checked(target, tmp_path / "ca.crt", door, **login).close()
+    for endpoint in all_endpoints(target):
+        for login in ({}, SQL_ROLE):
+            log_in_verified(target, tmp_path / "ca.crt", endpoint, **login).close()
             with pytest.raises(psycopg2.OperationalError, match=r"no encryption|SSL off|SSL required"):
-                log_in(target, door, "plain", sslmode="disable", **login)
+                log_in(target, endpoint, "plain", sslmode="disable", **login)
     in_pod = ("exec", "deployment/todo", "--", "python3", "-c")
-    assert kubectl(*in_pod, ASK_IN_CLEAR, "pgpool", "postgres-0.postgres").split() == ["403", "403"]
+    assert kubectl(*in_pod, REQUEST_WITHOUT_TLS, "pgpool", "postgres-0.postgres").split() == ["403", "403"]
     page = kubectl(
         *in_pod, "import urllib.request as r; print(r.urlopen('http://localhost:8000/cluster').read())"
     )
@@ -214,7 +219,7 @@ def test_restoring_the_default_lifetime_replaces_a_short_lived_certificate(
 
 
 @pytest.fixture
-def own(kubectl: Kubectl, tmp_path: Path) -> Iterator[Callable[[x509.Pair], None]]:
+def issue_certificate(kubectl: Kubectl, tmp_path: Path) -> Iterator[Callable[[x509.Pair], None]]:
     """Yield a function that imitates cert-manager: it writes a certificate from `signer`, with OURS as `ca.crt`."""
     [manual] = sections(ROOT / "docs" / "how-to" / "tls.md")["Your own certificate, or cert-manager's"]
     spec = yaml.safe_load(manual.text)["spec"]
@@ -232,26 +237,32 @@ def own(kubectl: Kubectl, tmp_path: Path) -> Iterator[Callable[[x509.Pair], None
 
 @pytest.mark.full
 def test_your_own_certificate_is_presented_and_an_untrusted_one_is_ignored(
-    target: KindTarget, kubectl: Kubectl, own: Callable[[x509.Pair], None], apply: Apply, tmp_path: Path
+    target: KindTarget,
+    kubectl: Kubectl,
+    issue_certificate: Callable[[x509.Pair], None],
+    apply: Apply,
+    tmp_path: Path,
 ) -> None:
-    own(OURS)
+    issue_certificate(OURS)
     (tmp_path / "ca.crt").write_text(OURS.certificate_pem)
     apply("tls.secret=shop-tls")
     try:
         apply("tls.secret=shop-tls", "tls.mode=require")
         assert "ha backups:" not in kubectl("exec", primary(target).name, "--", "ha", "backups")
-        before = unmoved(target, kubectl)
-        own(x509.authority("another", datetime.now(UTC), timedelta(days=1)))
+        before = timeline_and_containers(target, kubectl)
+        issue_certificate(x509.authority("another", datetime.now(UTC), timedelta(days=1)))
         # Changing a pod makes the kubelet refresh its Secret files immediately.
-        kubectl("annotate", "pods", LASTING, "--overwrite", f"changed={time.time()}")
-        for pod in (*target.facts().members, *each_pooled(target)):
-            eventually(partial(kubectl, "logs", pod), lambda log: "are left out" in log, within=BROUGHT_S)
-        for door in doors(target):
-            checked(target, tmp_path / "ca.crt", door).close()
+        kubectl("annotate", "pods", NOT_JOB_PODS, "--overwrite", f"changed={time.time()}")
+        for pod in (*target.facts().members, *pgbouncer_endpoints(target)):
+            eventually(
+                partial(kubectl, "logs", pod), lambda log: "are left out" in log, within=SECRET_MOUNTED_S
+            )
+        for endpoint in all_endpoints(target):
+            log_in_verified(target, tmp_path / "ca.crt", endpoint).close()
         assert sessions(target, kubectl, IN_CLEAR) == set()
-        assert unmoved(target, kubectl) == before
+        assert timeline_and_containers(target, kubectl) == before
     finally:
-        own(OURS)
+        issue_certificate(OURS)
         apply("tls.secret=shop-tls")
 
 
@@ -261,23 +272,23 @@ def test_an_hour_of_ten_minute_certificates_and_a_new_ca_causes_no_errors(
 ) -> None:
     short = ("tls.mode=require", "tls.valid_min=10")
     apply(*short)
-    authorities, first, leaves = tmp_path / "ca.crt", in_secret(kubectl, "ca.crt"), set()
-    authorities.write_bytes(first)
-    before, turns = unmoved(target, kubectl), cycle(doors(target))
+    ca_file, first, leaves = tmp_path / "ca.crt", in_secret(kubectl, "ca.crt"), set()
+    ca_file.write_bytes(first)
+    before, turns = timeline_and_containers(target, kubectl), cycle(all_endpoints(target))
 
     def log_in_and_write(row: str) -> None:
-        with closing(checked(target, authorities, next(turns))) as session:
+        with closing(log_in_verified(target, ca_file, next(turns))) as session:
             write(session, row)
 
     with Writers(target) as writers:
-        writers.sessions("open", doors(target), 10)
-        writers.start("login", [log_in_and_write], 0.5, goes_on=True)
+        writers.sessions("open", all_endpoints(target), 10)
+        writers.start("login", [log_in_and_write], 0.5, continue_on_error=True)
         apply(*short, "tls.authority=2")
         end = time.monotonic() + HOUR_S
         while time.monotonic() < end and not writers.failed():
             # Replace the CA file atomically, as the kubelet does in a client's pod.
             (tmp_path / "draft").write_bytes(in_secret(kubectl, "ca.crt"))
-            (tmp_path / "draft").rename(authorities)
+            (tmp_path / "draft").rename(ca_file)
             leaves.add(load_pem_x509_certificate(in_secret(kubectl, "tls.crt")).serial_number)
             time.sleep(30)
         writers.wait_for_each()
@@ -286,8 +297,8 @@ def test_an_hour_of_ten_minute_certificates_and_a_new_ca_causes_no_errors(
         measured("longest_wait_s", writers.longest_wait_s())
         assert (writers.failed(), writers.lost()) == ([], set())
     assert len(leaves) >= HOUR_S / 60 // 7
-    assert unmoved(target, kubectl) == before
-    authorities.write_bytes(first)
-    for door in doors(target):
+    assert timeline_and_containers(target, kubectl) == before
+    ca_file.write_bytes(first)
+    for endpoint in all_endpoints(target):
         with pytest.raises(psycopg2.OperationalError, match="certificate verify failed"):
-            checked(target, authorities, door)
+            log_in_verified(target, ca_file, endpoint)

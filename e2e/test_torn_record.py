@@ -16,19 +16,19 @@ from e2e.support.platform import log_in, primary, psql
 
 RECORD = "SELECT pg_logical_emit_message(false, 'chaos', repeat('x', 150000000), true)"
 """Writes and flushes one 150 MB WAL record. Real ones, such as 256 KB in an index build, are harder to interrupt."""
-AT_MOST = 4
-LOOK_EVERY_S = 0.02
+MAX_ATTEMPTS = 4
+POLL_S = 0.02
 BEGUN = "SELECT coalesce(pg_last_wal_receive_lsn() - pg_last_wal_replay_lsn() > 1e7, false)"
 
 
 @contextmanager
-def a_long_record(kubectl: Kubectl, member: str) -> Iterator[None]:
+def a_long_record(kubectl: Kubectl, instance: str) -> Iterator[None]:
     """Write the large record in the background, repeating until the primary dies or the attempts run out."""
 
     def write() -> None:
         with suppress(Refused, subprocess.TimeoutExpired):
-            for _ in range(AT_MOST):
-                psql(kubectl, member, RECORD)
+            for _ in range(MAX_ATTEMPTS):
+                psql(kubectl, instance, RECORD)
 
     writer = threading.Thread(target=write)
     writer.start()
@@ -49,7 +49,7 @@ def wait_begun(target: KindTarget, standbys: Sequence[str]) -> None:
         ]
         while not all(has_begun(each) for each in sessions):
             assert time.monotonic() < deadline, "the record never reached the standbys"
-            time.sleep(LOOK_EVERY_S)
+            time.sleep(POLL_S)
 
 
 def has_begun(standby: psycopg2.extensions.connection) -> bool:
@@ -61,10 +61,10 @@ def has_begun(standby: psycopg2.extensions.connection) -> bool:
 
 def test_the_primary_dies_within_a_record(target: KindTarget, kubectl: Kubectl, recorded: Recorded) -> None:
     old = primary(target)
-    standbys = [member for member in target.facts().members if member != old.name]
+    standbys = [instance for instance in target.facts().members if instance != old.name]
     # Checkpoint first, so that crash recovery replays only this record and not the previous test's WAL.
-    for member in (old.name, *standbys):
-        psql(kubectl, member, "CHECKPOINT")
+    for instance in (old.name, *standbys):
+        psql(kubectl, instance, "CHECKPOINT")
 
     with recorded("postmaster-killed") as live, a_long_record(kubectl, old.name):
         wait_begun(target, standbys)

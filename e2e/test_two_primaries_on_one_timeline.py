@@ -5,7 +5,7 @@ import pytest
 from chaos.deadlines import DEADLINES
 from chaos.targets.kind import KindTarget
 from e2e.conftest import Recorded
-from e2e.support.platform import primary, successor
+from e2e.support.platform import primary, wait_new_primary
 
 pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
 
@@ -14,13 +14,13 @@ def test_two_primaries_make_the_same_timeline(target: KindTarget, recorded: Reco
     old = primary(target)
     with recorded("node-killed") as live:
         # Both standbys can still vote, but neither can stream from the other after the election.
-        parted = live.inject("replication-cut", "candidate<>other-standby")
+        partition = live.inject("replication-cut", "candidate<>other-standby")
         dead = live.inject("node-killed", old.name)
-        first = successor(target, old)
+        first = wait_new_primary(target, old)
         lost = live.inject("node-killed", first.name)
-        live.heal(parted)
+        live.heal(partition)
         live.heal(dead)
-        second = successor(target, first, within=DEADLINES.healthy)
+        second = wait_new_primary(target, first, within=DEADLINES.healthy)
         assert first.timeline == second.timeline == old.timeline + 1
         live.wait_steady(DEADLINES.served)
         live.heal(lost)

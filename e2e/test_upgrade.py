@@ -14,7 +14,7 @@ from cluster import deploy, manifests
 from cluster.settings import Settings
 from cluster.shell import Shell, StepFailed
 from e2e.conftest import Recorded
-from e2e.support.kubectl import LASTING, Kubectl, Refused
+from e2e.support.kubectl import NOT_JOB_PODS, Kubectl, Refused
 from e2e.support.platform import wait_healthy
 from e2e.support.release import COMMIT, FIRST, SECOND, manifests_of, manifests_with
 from e2e.support.waiting import eventually
@@ -58,8 +58,8 @@ class Platform:
         self.kubectl("delete", "namespace", namespace, "--wait=false")
         # Use a short grace period: pods that are being discarded need no switchover.
         self.kubectl("delete", "pods", "--all", "--grace-period=1", "--wait=false")
-        ask = "get", "namespace", namespace, "--ignore-not-found", "--output=name"
-        eventually(lambda: self.kubectl(*ask), lambda left: not left, within=DEADLINES.healthy)
+        arguments = "get", "namespace", namespace, "--ignore-not-found", "--output=name"
+        eventually(lambda: self.kubectl(*arguments), lambda left: not left, within=DEADLINES.healthy)
         self.kubectl(*APPLY, f"--filename={folder}")
         deploy.wait(self.shell, self.settings)
         self.target.__enter__()
@@ -84,16 +84,18 @@ class Platform:
 
     def data(self) -> dict[str, str]:
         """Return the inode of each instance's data directory, which changes if the instance is cloned."""
-        ask = "--container=postgres", "--", "stat", "--format=%i", DATA
-        return {member: self.kubectl("exec", member, *ask) for member in self.target.facts().members}
+        arguments = "--container=postgres", "--", "stat", "--format=%i", DATA
+        return {
+            instance: self.kubectl("exec", instance, *arguments) for instance in self.target.facts().members
+        }
 
     def runs(self, folder: Path) -> bool:
         """Return whether the platform is healthy and its pods run exactly the images of these manifests."""
         wanted = manifests.image_names(manifests.documents(folder))
-        pods = self.kubectl.get("pods", LASTING, "--field-selector=status.phase=Running")
+        pods = self.kubectl.get("pods", NOT_JOB_PODS, "--field-selector=status.phase=Running")
         return manifests.image_names(pods) == wanted and not self.target.troubles()
 
-    def forget(self, old: Path, new: Path) -> None:
+    def delete_obsolete(self, old: Path, new: Path) -> None:
         """Delete the objects that exist only in the old manifests, such as completed Jobs."""
         if gone := sorted(names(old) - names(new)):
             self.kubectl("delete", "--ignore-not-found", *gone)
@@ -121,7 +123,7 @@ def versions(platform: Platform, request: pytest.FixtureRequest) -> Iterator[Ver
         try:
             if not platform.runs(both.today):
                 platform.install(both.today)
-            platform.forget(both.release, both.today)
+            platform.delete_obsolete(both.release, both.today)
         except (AssertionError, Refused, StepFailed, TargetError) as error:
             raise AssertionError(
                 f"The upgrade test left the platform broken ({error}). To recreate it: {settings.renewal}"
@@ -163,7 +165,7 @@ def test_an_old_release_can_scale_up_only_after_its_upgrade(
     five, data = manifests_with(platform.settings, "postgres.nodes=5"), platform.data()
     platform.kubectl(*APPLY, f"--filename={five / '0000-namespace.k8s.yaml'}")
     # The old release's admission policy gives another error until the API server has loaded the new policy.
-    eventually(refusal, lambda said: "apply it with postgres.nodes 3" in said, within=DEADLINES.service)
+    eventually(refusal, lambda output: "apply it with postgres.nodes 3" in output, within=DEADLINES.service)
     with recorded("drain") as live:
         platform.upgrade(versions.today)
         assert live.wait_healthy() == []

@@ -29,11 +29,11 @@ from e2e.support.waiting import eventually
 
 __all__ = ["Declared", "declared", "namespace"]
 
-MADE_S = 90
+CREATED_S = 90
 """Timeout for a new database: a Job creates the Secrets, which agents and poolers poll every few seconds."""
-UNDECLARED_S = 10
+UNDECLARE_DELAY_S = 10
 """Time for every agent to see that the databases are no longer declared. Until then it would recreate them."""
-READING = "chaos-declared-ro"
+READ_SERVICE = "chaos-declared-ro"
 
 
 @dataclass(frozen=True)
@@ -46,7 +46,7 @@ class Declared:
     typist: Typist
     """Runs the manual's commands against the test cluster."""
 
-    def typed(self, blocks: Sequence[str]) -> str:
+    def run_blocks(self, blocks: Sequence[str]) -> str:
         """Run shell blocks of the manual and return their output. Raises AssertionError if any line fails."""
         return "".join(self.typist.run([f"set -e\n{block}" for block in blocks]).values())
 
@@ -60,27 +60,30 @@ class Declared:
 
         With `pooled`, the variables point to the PgBouncer port, as the manual describes.
         """
-        way = self.target.access.clients.addresses.pool
+        pooler = self.target.access.clients.addresses.pool
         found = self.secret(role)
-        for service, end in self.ways().items():
+        for service, end in self.endpoints().items():
             inside, outside = f"{service}.{self.namespace}.svc.cluster.local:5432", f"{end.host}:{end.port}"
             found = {key: value.replace(inside, outside) for key, value in found.items()}
         if pooled:
-            way = self.target.access.pooled()[0]
-            inside, outside = f"pgpool.{self.namespace}.svc.cluster.local:6432", f"{way.host}:{way.port}"
+            pooler = self.target.access.pooled()[0]
+            inside, outside = (
+                f"pgpool.{self.namespace}.svc.cluster.local:6432",
+                f"{pooler.host}:{pooler.port}",
+            )
             found |= {
                 key: found[f"{key}_POOLED"].replace(inside, outside) for key in ("DATABASE_URL", "JDBC_URL")
             }
-        return found | {"PGHOST": way.host, "PGPORT": str(way.port)}
+        return found | {"PGHOST": pooler.host, "PGPORT": str(pooler.port)}
 
-    def ways(self) -> dict[str, Endpoint]:
+    def endpoints(self) -> dict[str, Endpoint]:
         """Return the external endpoint of each Service and each instance."""
         addresses = self.target.access.clients.addresses
-        port = self.kubectl.get("service", READING)["spec"]["ports"][0]["nodePort"]
-        members = {f"{member}.postgres": end for member, end in addresses.direct.items()}
+        port = self.kubectl.get("service", READ_SERVICE)["spec"]["ports"][0]["nodePort"]
+        members = {f"{instance}.postgres": end for instance, end in addresses.direct.items()}
         return {"pgpool": addresses.pool, "pgpool-ro": Endpoint(addresses.pool.host, port), **members}
 
-    def ask(self, role: str, statement: str, database: str = "") -> list[tuple[Any, ...]]:
+    def query(self, role: str, statement: str, database: str = "") -> list[tuple[Any, ...]]:
         """Run a statement through pgpool as `role`, by default in that role's database. Raises psycopg2.Error."""
         clients = self.target.access.clients
         login: Login = replace(
@@ -114,19 +117,19 @@ def declared(
     databases, roles = list(wanted["databases"]), [*wanted["databases"], *wanted.get("roles", {})]
     labels = ",".join(f"{key}={value}" for key, value in LABELS.items())
     # Without --target-port, kubectl would use the Service's port as the pods' port.
-    where = ("--target-port=read", f"--name={READING}", "--type=NodePort", f"--labels={labels}")
+    where = ("--target-port=read", f"--name={READ_SERVICE}", "--type=NodePort", f"--labels={labels}")
     kubectl("expose", "service", "pgpool-ro", *where)
     try:
-        found.typed(commands)
+        found.run_blocks(commands)
         for name in databases:
-            eventually(lambda name=name: found.ask(name, "SELECT 1"), bool, within=MADE_S)
+            eventually(lambda name=name: found.query(name, "SELECT 1"), bool, within=CREATED_S)
         yield found
     finally:
-        kubectl("delete", "service", READING)
-        found.typed([f"kubectl apply --server-side --force-conflicts -f {manifests.folder(settings)}"])
-        time.sleep(UNDECLARED_S)
+        kubectl("delete", "service", READ_SERVICE)
+        found.run_blocks([f"kubectl apply --server-side --force-conflicts -f {manifests.folder(settings)}"])
+        time.sleep(UNDECLARE_DELAY_S)
         wait_healthy(target)
-        forget(target, kubectl, databases, roles)
+        drop_declared(target, kubectl, databases, roles)
         # This includes the Job: a completed Job would not run again when the same databases are declared later.
         if gone := sorted(names(folder / "dist") - names(manifests.folder(settings))):
             kubectl("delete", "--ignore-not-found", *gone)
@@ -154,15 +157,17 @@ def names(folder: Path) -> set[str]:
     return {f"{doc['kind']}/{doc['metadata']['name']}" for doc in manifests.documents(folder)}
 
 
-def forget(target: KindTarget, kubectl: Kubectl, databases: Sequence[str], roles: Sequence[str]) -> None:
+def drop_declared(
+    target: KindTarget, kubectl: Kubectl, databases: Sequence[str], roles: Sequence[str]
+) -> None:
     """Drop the databases, roles and Secrets. Agents never drop them, even when they are no longer declared."""
     kubectl("delete", "--ignore-not-found", *(f"secret/db-{role.replace('_', '-')}" for role in roles))
-    leader = primary(target).name
+    primary_name = primary(target).name
     drops = [f'DROP DATABASE IF EXISTS "{name}" WITH (FORCE)' for name in databases]
-    psql(kubectl, leader, *drops, *(f'DROP ROLE IF EXISTS "{name}"' for name in roles))
+    psql(kubectl, primary_name, *drops, *(f'DROP ROLE IF EXISTS "{name}"' for name in roles))
     # Otherwise the agent treats a later declaration of these names as lost objects, and waits a minute to create them.
     listed = ", ".join(f"'{name}'" for name in roles)
-    psql(kubectl, leader, f"DELETE FROM kube_flask.applied WHERE name IN ({listed})", database="repmgr")
+    psql(kubectl, primary_name, f"DELETE FROM kube_flask.applied WHERE name IN ({listed})", database="repmgr")
 
 
 @contextmanager
@@ -173,5 +178,5 @@ def namespace(kubectl: Kubectl, name: str) -> Iterator[None]:
         yield
     finally:
         kubectl("delete", "namespace", name, "--wait=false")
-        ask = "get", "namespace", name, "--ignore-not-found", "--output=name"
-        eventually(lambda: kubectl(*ask), lambda left: not left, within=DEADLINES.healthy)
+        get_namespace = "get", "namespace", name, "--ignore-not-found", "--output=name"
+        eventually(lambda: kubectl(*get_namespace), lambda left: not left, within=DEADLINES.healthy)

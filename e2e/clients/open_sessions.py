@@ -15,7 +15,7 @@ from e2e.support.writers import EVERY_S, INSERT, Writers
 
 __all__ = ["missing", "start"]
 
-STARTS = {
+ENTRY_POINTS = {
     "Django": "sessions.py",
     "SQLAlchemy": "sessions.py",
     "Spring, and JDBC": "Sessions",
@@ -28,24 +28,24 @@ DONE = "done\n"
 def missing() -> list[str]:
     """Return the tools that this machine lacks."""
     psql = [] if shutil.which("psql") else ["psql"]
-    return psql + [tool for heading in STARTS for tool in PROGRAMS[heading].missing]
+    return psql + [tool for heading in ENTRY_POINTS for tool in PROGRAMS[heading].missing]
 
 
-def start(writers: Writers, doors: Sequence[Endpoint], login: Login, sessions: int) -> None:
+def start(writers: Writers, endpoints: Sequence[Endpoint], login: Login, sessions: int) -> None:
     """Install the clients and start `sessions` writing sessions, split evenly among clients and endpoints."""
-    many = sessions // (len(doors) * (len(STARTS) + 1))
-    ready = {heading: PROGRAMS[heading].ready() for heading in STARTS}
-    for number, door in enumerate(doors):
-        variables = {**os.environ, **_variables(door, login)}
-        psqls = [partial(_typed, _psql(writers, variables)) for _ in range(many)]
+    many = sessions // (len(endpoints) * (len(ENTRY_POINTS) + 1))
+    prepared = {heading: PROGRAMS[heading].prepare() for heading in ENTRY_POINTS}
+    for number, endpoint in enumerate(endpoints):
+        variables = {**os.environ, **_variables(endpoint, login)}
+        psqls = [partial(_write_with_psql, _psql(writers, variables)) for _ in range(many)]
         writers.start(f"psql-{number}", psqls, EVERY_S)
-        for heading, (folder, command) in ready.items():
+        for heading, (folder, command) in prepared.items():
             name = f"{folder.name}-{number}"
-            told = {"NAME": name, "SESSIONS": str(many), "EVERY_S": str(EVERY_S), "INSERT": INSERT}
+            parameters = {"NAME": name, "SESSIONS": str(many), "EVERY_S": str(EVERY_S), "INSERT": INSERT}
             program = subprocess.Popen(
-                [*command[:-1], STARTS[heading]],
+                [*command[:-1], ENTRY_POINTS[heading]],
                 cwd=folder,
-                env={**variables, **PROGRAMS[heading].environment, **told},
+                env={**variables, **PROGRAMS[heading].environment, **parameters},
                 stdin=subprocess.DEVNULL,
                 stdout=subprocess.PIPE,
                 stderr=subprocess.STDOUT,
@@ -54,19 +54,19 @@ def start(writers: Writers, doors: Sequence[Endpoint], login: Login, sessions: i
             writers.follow(name, many, program)
 
 
-def _variables(door: Endpoint, login: Login) -> dict[str, str]:
+def _variables(endpoint: Endpoint, login: Login) -> dict[str, str]:
     """Return the variables of a role's Secret, with every address pointing to `endpoint`."""
-    password, place = quote(login.password, safe=""), f"{door.host}:{door.port}/{login.database}"
+    password, address = quote(login.password, safe=""), f"{endpoint.host}:{endpoint.port}/{login.database}"
     return {
-        "PGHOST": door.host,
-        "PGPORT": str(door.port),
+        "PGHOST": endpoint.host,
+        "PGPORT": str(endpoint.port),
         "PGDATABASE": login.database,
         "PGUSER": login.user,
         "PGPASSWORD": login.password,
-        "JDBC_URL_POOLED": f"jdbc:postgresql://{place}?user={login.user}&password={password}",
+        "JDBC_URL_POOLED": f"jdbc:postgresql://{address}?user={login.user}&password={password}",
         **{
-            f"DATABASE_URL{way}": f"postgresql://{login.user}:{password}@{place}"
-            for way in ("", "_RO", "_POOLED")
+            f"DATABASE_URL{suffix}": f"postgresql://{login.user}:{password}@{address}"
+            for suffix in ("", "_RO", "_POOLED")
         },
     }
 
@@ -86,11 +86,11 @@ def _psql(writers: Writers, variables: Mapping[str, str]) -> subprocess.Popen[st
     return psql
 
 
-def _typed(psql: subprocess.Popen[str], row: str) -> None:
+def _write_with_psql(psql: subprocess.Popen[str], row: str) -> None:
     """Write a row through a running psql. Raises OSError with psql's output if that fails."""
     assert psql.stdin
     assert psql.stdout
     insert = INSERT % f"'{row}'"
     print(f"BEGIN;\n{insert};\nCOMMIT;\n\\echo {DONE}", file=psql.stdin, flush=True)
-    if (said := psql.stdout.readline()) != DONE:
-        raise OSError(said or "psql has exited")
+    if (output := psql.stdout.readline()) != DONE:
+        raise OSError(output or "psql has exited")

@@ -23,8 +23,8 @@ class Block:
     @property
     def file(self) -> str:
         """The file name in a comment on the first line, such as `# settings.py`, or "" if there is none."""
-        told = NAME.match(self.text)
-        return told[1] if told else ""
+        match = NAME.match(self.text)
+        return match[1] if match else ""
 
 
 def sections(page: Path) -> dict[str, list[Block]]:
@@ -41,7 +41,7 @@ def sections(page: Path) -> dict[str, list[Block]]:
             found[heading].append(Block(language, "".join(lines)))
         elif inside:
             lines.append(line)
-        elif told := HEADING.match(line):
-            heading = told[2].strip()
+        elif match := HEADING.match(line):
+            heading = match[2].strip()
             found[heading] = []
     return found

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import re
 
-__all__ = ["kept_in_session"]
+__all__ = ["session_state_used"]
 
 STATEMENT = r"(?:\A|[;{])\s*"
-KEPT = r"LOCAL|CONSTRAINTS|TRANSACTION|TIME ?ZONE|datestyle|intervalstyle|client_encoding|application_name"
+PRESERVED = (
+    r"LOCAL|CONSTRAINTS|TRANSACTION|TIME ?ZONE|datestyle|intervalstyle|client_encoding|application_name"
+)
 SESSION_STATE = {
-    "SET": rf"{STATEMENT}SET\s+(?!(?:{KEPT})\b)|\bset_config\s*\(",
+    "SET": rf"{STATEMENT}SET\s+(?!(?:{PRESERVED})\b)|\bset_config\s*\(",
     "RESET": rf"{STATEMENT}(?:RESET\b|SET\b[^;]*\bDEFAULT\s*;)",
     "temporary tables": r"\b(?:CREATE|REPLACE|INTO|GLOBAL|LOCAL)\s+TEMP(?:ORARY)?\b|\bpg_temp\b",
     "pg_advisory_lock()": r"\bpg_(?:try_)?advisory_lock",
@@ -24,7 +26,7 @@ SESSION_STATE = {
 NO_SQL = re.compile(r"--.*|^[ \t]*[#\\].*|/\*(?s:.*?)\*/", re.MULTILINE)
 
 
-def kept_in_session(script: str) -> list[str]:
+def session_state_used(script: str) -> list[str]:
     """Return the kinds of session state that a psql script or an isolationtester spec uses."""
     statements = NO_SQL.sub("", script)
     return [name for name, pattern in SESSION_STATE.items() if re.search(pattern, statements, re.IGNORECASE)]

@@ -30,7 +30,7 @@ ALTER ROLE deputy SET role = postgres
 """PgBouncer rejects superusers. This role is not a superuser, but switches to `postgres` at login."""
 RUN_S, STEP_S = 1200, 10
 """Timeouts for a suite and for one wait in a test. isolationtester cancels a step after twice STEP_S."""
-AT_ONCE = 4
+CONCURRENCY = 4
 DATABASE = """
 CREATE DATABASE {name} TEMPLATE template0 ENCODING 'UTF8' LOCALE 'C';
 SELECT format('ALTER DATABASE {name} SET %I = %L', name, CASE WHEN name ~ '^lc_' THEN 'C' ELSE boot_val END)
@@ -39,7 +39,7 @@ WHERE name ~ '^lc_' OR category ~ '^Query Tuning|Memory$' AND context = 'user' A
 ALTER DATABASE {name} SET compute_query_id = regress;
 """
 """Creates the test database. The expected plans assume default planner settings and no query identifiers."""
-TIDY = r"""
+CLEAN_UP = r"""
 SELECT format('DROP DATABASE %I WITH (FORCE)', datname) FROM pg_database
 WHERE datname ~ '^(isolation_)?regression' \gexec
 SELECT format('DROP TABLESPACE %I', spcname) FROM pg_tablespace WHERE spcname ~ '^regress_' \gexec
@@ -86,10 +86,10 @@ class Runner:
     archive: bytes = field(repr=False)
     password: str = field(repr=False)
 
-    def shell(self, script: str, given: bytes = b"") -> str:
+    def shell(self, script: str, stdin: bytes = b"") -> str:
         """Run a shell script and return its output. Raises AssertionError or subprocess.TimeoutExpired."""
         command = [*self.enter, "sh", "-ec", script]
-        done = subprocess.run(command, input=given, capture_output=True, timeout=RUN_S + 60, check=False)
+        done = subprocess.run(command, input=stdin, capture_output=True, timeout=RUN_S + 60, check=False)
         assert done.returncode == 0, (done.stdout[-2000:] + done.stderr).decode(errors="replace")
         return done.stdout.decode(errors="replace")
 
@@ -106,9 +106,9 @@ class Runner:
 
     def run(self, suite: Suite, host: str, pooled: Collection[str] = ()) -> Outcome:
         """Run a suite in a new database on `host`. Tests listed in `pooled` use port 6432, the others 5432."""
-        self.sql(TIDY + DATABASE.format(name=suite.database))
+        self.sql(CLEAN_UP + DATABASE.format(name=suite.database))
         if pooled and suite is ISOLATION:
-            self._tell_sessions_by_name()
+            self._identify_sessions_by_name()
         folder = f"{FOLDER}/{suite.folder}"
         self.shell(f"cd {folder}; cat > launcher; chmod +x launcher", LAUNCHER.encode())
         self.shell(f"cat > {folder}/pooled", "\n".join(pooled).encode())
@@ -117,7 +117,7 @@ class Runner:
                 *("timeout", str(RUN_S), f"{PROGRAMS}/{suite.folder}/{suite.program}", "--use-existing"),
                 *(f"--host={host}", "--port=5432", "--user=postgres", "--launcher=./launcher"),
                 *(f"--dbname={suite.database}", f"--schedule={suite.schedule}", f"--dlpath={folder}"),
-                f"--max-connections={AT_ONCE}",
+                f"--max-connections={CONCURRENCY}",
             ]
         )
         variables = f"PGPASSWORD=$(cat) PG_TEST_TIMEOUT_DEFAULT={STEP_S}"
@@ -125,15 +125,15 @@ class Runner:
             # One spec expects libpq's error message for a closed connection without TLS.
             variables += " PGSSLMODE=disable"
         # The test runner exits with 1 when a test's output differs.
-        said = self.shell(f"cd {folder}; {variables} {command} || test $? = 1", self.password.encode())
-        ran = re.findall(r"^(?:not )?ok +\d+ +[-+] (\S+)", said, re.MULTILINE)
-        assert f"\n1..{len(ran)}\n" in said, said
+        output = self.shell(f"cd {folder}; {variables} {command} || test $? = 1", self.password.encode())
+        ran = re.findall(r"^(?:not )?ok +\d+ +[-+] (\S+)", output, re.MULTILINE)
+        assert f"\n1..{len(ran)}\n" in output, output
         diffs = self.shell(f"cd {folder}; test ! -f regression.diffs || cat regression.diffs")
         parts = re.split(r"^diff .*/results/(\S+)\.out\n", diffs, flags=re.MULTILINE)
-        failed = dict.fromkeys(re.findall(r"^not ok +\d+ +[-+] (\S+)", said, re.MULTILINE), "")
+        failed = dict.fromkeys(re.findall(r"^not ok +\d+ +[-+] (\S+)", output, re.MULTILINE), "")
         return Outcome(ran, failed | dict(zip(parts[1::2], parts[2::2], strict=True)))
 
-    def _tell_sessions_by_name(self) -> None:
+    def _identify_sessions_by_name(self) -> None:
         specs = self.files(ISOLATION.scripts)
         sessions = {
             name: re.findall(r'^\s*session\s+"?(\w+)', text, re.MULTILINE) for name, text in specs.items()
@@ -151,5 +151,5 @@ def runner(enter: Sequence[str], archive: bytes, password: str) -> Iterator[Runn
         found.sql(DEPUTY.format(password.replace("'", "''")))
         yield found
     finally:
-        found.sql(f"{TIDY} DROP ROLE IF EXISTS deputy")
+        found.sql(f"{CLEAN_UP} DROP ROLE IF EXISTS deputy")
         found.shell(f"rm -rf {FOLDER}")

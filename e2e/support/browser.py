@@ -17,7 +17,7 @@ import requests
 from e2e.support.waiting import eventually
 
 PACKAGES = "chromium", "chromium-driver"
-START_S, ANSWER_S = 60, 60
+START_S, RESPONSE_S = 60, 60
 OPTIONS = "--headless=new", "--disable-gpu", "--disable-background-networking", "--disable-component-update"
 
 
@@ -27,9 +27,9 @@ class Browser:
     def __init__(self, url: str) -> None:
         self._url = url
 
-    def do(self, command: str, **told: Any) -> Any:
+    def do(self, command: str, **parameters: Any) -> Any:
         """Send a WebDriver command and return its result."""
-        answer = requests.post(f"{self._url}/{command}", json=told, timeout=ANSWER_S)
+        answer = requests.post(f"{self._url}/{command}", json=parameters, timeout=RESPONSE_S)
         assert answer.ok, answer.text
         return answer.json()["value"]
 
@@ -45,7 +45,7 @@ class Browser:
     def picture(self, path: Path) -> None:
         """Save a screenshot as a PNG file."""
         path.parent.mkdir(parents=True, exist_ok=True)
-        seen = requests.get(f"{self._url}/screenshot", timeout=ANSWER_S).json()["value"]
+        seen = requests.get(f"{self._url}/screenshot", timeout=RESPONSE_S).json()["value"]
         path.write_bytes(base64.b64decode(seen))
 
 
@@ -72,7 +72,7 @@ def browser() -> Iterator[Browser]:
         try:
             yield Browser(session)
         finally:
-            requests.delete(session, timeout=ANSWER_S)
+            requests.delete(session, timeout=RESPONSE_S)
     finally:
         driver.terminate()
         driver.wait()

@@ -25,7 +25,7 @@ INCHES, LINE_INCHES = 13, 0.27
 STYLE = {"font.size": 8, "axes.spines.top": False, "axes.spines.right": False, "legend.frameon": False}
 
 
-def draw(dashboard: Json, ask: Callable[[Json], list[Json]], since: float, file: Path) -> None:
+def draw(dashboard: Json, run_query: Callable[[Json], list[Json]], since: float, file: Path) -> None:
     """Draw all panels into `file`. `run_query` returns a query's result, for a range that starts at `since`."""
     lines = max(panel["gridPos"]["y"] + panel["gridPos"]["h"] for panel in dashboard["panels"])
     with rc_context(STYLE):
@@ -40,18 +40,18 @@ def draw(dashboard: Json, ask: Callable[[Json], list[Json]], since: float, file:
             left, below = (0.15, 0.6) if is_stat else (1.4, 1.1)
             place = (x + left) / COLUMNS, 1 - (y + h - below) / lines
             axes = figure.add_axes((*place, (w - left - 0.15) / COLUMNS, (h - below - 1.2) / lines))
-            how = panel["fieldConfig"]["defaults"] | panel["options"]
-            KINDS[panel["type"]](axes, _series(panel, ask, since), how)
+            config = panel["fieldConfig"]["defaults"] | panel["options"]
+            KINDS[panel["type"]](axes, _series(panel, run_query, since), config)
         figure.savefig(file, dpi=100)
 
 
-def _series(panel: Json, ask: Callable[[Json], list[Json]], since: float) -> Series:
+def _series(panel: Json, run_query: Callable[[Json], list[Json]], since: float) -> Series:
     return {
         re.sub(r"{{(\w+)}}", r"{\1}", query["legendFormat"]).format_map(one["metric"]): [
             ((at - since) / 60, float(value)) for at, value in one.get("values") or [one["value"]]
         ]
         for query in panel["targets"]
-        for one in ask(query)
+        for one in run_query(query)
     }
 
 
@@ -65,54 +65,62 @@ def _text(value: float, unit: str) -> str:
     return str(EngFormatter(SUFFIXES.get(unit, ""))(float(f"{value:.3g}")))
 
 
-def _shown(value: float | None, how: Json) -> tuple[str, str]:
+def _text_and_color(value: float | None, config: Json) -> tuple[str, str]:
     """Return a value's text and color, according to the panel's mappings and thresholds."""
-    for mapping in how["mappings"]:
+    for mapping in config["mappings"]:
         options = mapping["options"]
         if word := options.get("result" if value is None else f"{value:g}"):
             return word["text"], COLORS[word["color"]]
     assert value is not None
-    reached = [step["color"] for step in how["thresholds"]["steps"] if value >= (step["value"] or -math.inf)]
-    return _text(value, how["unit"]), COLORS[reached[-1]]
+    reached = [
+        step["color"] for step in config["thresholds"]["steps"] if value >= (step["value"] or -math.inf)
+    ]
+    return _text(value, config["unit"]), COLORS[reached[-1]]
 
 
-def _stat(axes: Axes, series: Series, how: Json) -> None:
+def _stat(axes: Axes, series: Series, config: Json) -> None:
     name, value = next(((name, points[-1][1]) for name, points in series.items()), ("", None))
-    text, color = _shown(value, how)
+    text, color = _text_and_color(value, config)
     axes.set(facecolor=color, xticks=[], yticks=[])
     axes.spines[:].set_visible(False)
     axes.text(
-        0.5, 0.45, name if how["textMode"] == "name" else text, ha="center", va="center", size=17, color="w"
+        0.5,
+        0.45,
+        name if config["textMode"] == "name" else text,
+        ha="center",
+        va="center",
+        size=17,
+        color="w",
     )
 
 
-def _bars(axes: Axes, series: Series, how: Json) -> None:
+def _bars(axes: Axes, series: Series, config: Json) -> None:
     values = [points[-1][1] for points in series.values()]
-    shown = [_shown(value, how) for value in values]
+    shown = [_text_and_color(value, config) for value in values]
     bars = axes.barh(list(series), values, color=[color for _, color in shown])
     axes.bar_label(bars, [text for text, _ in shown], padding=3)
     axes.set(xticks=[], xmargin=0.2)
     axes.invert_yaxis()
 
 
-def _states(axes: Axes, series: Series, how: Json) -> None:
+def _states(axes: Axes, series: Series, config: Json) -> None:
     for row, points in enumerate(series.values()):
         step = points[1][0] - points[0][0]
         for value, same in groupby(points, lambda point: point[1]):
-            times, (text, color) = [at for at, _ in same], _shown(value, how)
+            times, (text, color) = [at for at, _ in same], _text_and_color(value, config)
             bars = axes.barh(row, times[-1] - times[0] + step, left=times[0], color=color)
             axes.bar_label(bars, [text * (len(times) > len(points) / 6)], label_type="center", color="w")
     axes.set_yticks(range(len(series)), list(series))
     axes.invert_yaxis()
 
 
-def _lines(axes: Axes, series: Series, how: Json) -> None:
+def _lines(axes: Axes, series: Series, config: Json) -> None:
     for name, points in series.items():
         axes.plot(*zip(*points, strict=True), label=name, linewidth=1.2)
     is_flat = not any(value > 0 for points in series.values() for _, value in points)
     axes.set_ylim(0, 1 if is_flat else axes.get_ylim()[1] * 1.35)
     axes.yaxis.set_major_locator(MaxNLocator(4))
-    axes.yaxis.set_major_formatter(FuncFormatter(lambda value, _: _text(value, how["unit"])))
+    axes.yaxis.set_major_formatter(FuncFormatter(lambda value, _: _text(value, config["unit"])))
     axes.legend(loc="upper left", ncols=3, fontsize=6, borderaxespad=0, columnspacing=1)
 
 

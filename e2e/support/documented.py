@@ -21,7 +21,7 @@ DOWN = ("Remove it",)
 They are run by cluster/tests/test_docs.py, e2e/test_compose.py and e2e/support/single_node.py.
 """
 FENCE = re.compile(r"^```(\w*)$")
-LONGEST_S = 1200
+TIMEOUT_S = 1200
 """Timeout of one command. Creating the cluster on a fresh machine with 2 cores takes 14 minutes."""
 TAIL = 2000
 """How many characters of a failed command's output are shown."""
@@ -74,7 +74,7 @@ class Typist:
 
     def run(self, commands: Sequence[str]) -> dict[str, str]:
         """Run the commands in order and return the output of each. Raises AssertionError at the first failure."""
-        said = {}
+        outputs = {}
         for command in commands:
             done = subprocess.run(
                 ["bash", "-c", self.words(command)],
@@ -84,9 +84,9 @@ class Typist:
                 stdout=subprocess.PIPE,
                 stderr=subprocess.STDOUT,
                 text=True,
-                timeout=LONGEST_S,
+                timeout=TIMEOUT_S,
                 check=False,
             )
             assert done.returncode == 0, f"{command} ended with {done.returncode}: {done.stdout[-TAIL:]}"
-            said[command] = done.stdout
-        return said
+            outputs[command] = done.stdout
+        return outputs

@@ -12,10 +12,10 @@ from pathlib import Path
 
 from e2e.support.kubectl import Kubectl
 
-__all__ = ["folder_of", "keep"]
+__all__ = ["folder_of", "save_diagnostics"]
 
 
-def keep(kubectl: Kubectl, members: Sequence[str], folder: Path) -> Path:
+def save_diagnostics(kubectl: Kubectl, members: Sequence[str], folder: Path) -> Path:
     """Write all diagnostics into `folder`. If a command fails, its file contains the error."""
     shutil.rmtree(folder, ignore_errors=True)
     folder.mkdir(parents=True)
@@ -23,9 +23,9 @@ def keep(kubectl: Kubectl, members: Sequence[str], folder: Path) -> Path:
     _write(folder / "nodes.txt", lambda: kubectl("get", "nodes", "--output=wide"))
     _write(folder / "describe.txt", lambda: kubectl("describe", "pods,pdb"))
     _write(folder / "events.txt", lambda: kubectl("get", "events", "--sort-by=.lastTimestamp"))
-    for member in members:
-        status = ("exec", member, "--container=postgres", "--", "ha", "status")
-        _write(folder / f"ha-status-{member}.txt", partial(kubectl, *status))
+    for instance in members:
+        status = ("exec", instance, "--container=postgres", "--", "ha", "status")
+        _write(folder / f"ha-status-{instance}.txt", partial(kubectl, *status))
     for pod in _names(kubectl):
         logs = ("logs", pod, "--all-containers", "--timestamps")
         _write(folder / f"{pod}.log", partial(kubectl, *logs))
@@ -47,9 +47,9 @@ def _names(kubectl: Kubectl) -> list[str]:
         return []
 
 
-def _write(path: Path, ask: Callable[[], str]) -> None:
+def _write(path: Path, read: Callable[[], str]) -> None:
     try:
-        text = ask()
+        text = read()
     except (subprocess.CalledProcessError, subprocess.TimeoutExpired, UnicodeDecodeError) as error:
         text = f"{error}\n"
     path.write_text(text)

@@ -11,24 +11,24 @@ from chaos.run import Recording
 from chaos.targets.clients import POSTS
 from e2e.conftest import Measured
 
-__all__ = ["all_served", "with_http_writers"]
+__all__ = ["assert_all_served", "with_http_writers"]
 
-ENOUGH = {"todos": 2.0, "todos-form": 2.0}
+WRITE_RATES = {"todos": 2.0, "todos-form": 2.0}
 """Requests per second: enough to detect a short outage."""
 
 
 def with_http_writers(name: str) -> Experiment:
     """Load an experiment at the tests' reduced load, with higher rates for the HTTP writers."""
     experiment = load(name).slowed(SHARE_TESTED)
-    return experiment.model_copy(update={"workloads": experiment.workloads | ENOUGH})
+    return experiment.model_copy(update={"workloads": experiment.workloads | WRITE_RATES})
 
 
-def all_served(live: Recording, measured: Measured) -> None:
+def assert_all_served(live: Recording, measured: Measured) -> None:
     """Assert that every HTTP write succeeded, and record the write downtime and the longest latency."""
     events = (event for event in stream(live.path) if isinstance(event, Operation))
-    asked = [event for event in events if event.workload in POSTS]
-    done = sorted(each.completed for each in asked)
-    measured("requests", len(asked))
+    writes = [event for event in events if event.workload in POSTS]
+    done = sorted(each.completed for each in writes)
+    measured("requests", len(writes))
     measured("pause", round(max(after - before for before, after in pairwise(done)), 2))
-    measured("longest", round(max(each.completed - each.intended for each in asked), 2))
-    assert [each for each in asked if each.outcome != "ok"] == []
+    measured("longest", round(max(each.completed - each.intended for each in writes), 2))
+    assert [each for each in writes if each.outcome != "ok"] == []

@@ -15,9 +15,9 @@ from pytest_kind import KindCluster
 from chaos.deadlines import DEADLINES
 from cluster.settings import Settings
 
-__all__ = ["LASTING", "Kubectl", "Refused", "changed"]
+__all__ = ["NOT_JOB_PODS", "Kubectl", "Refused", "changed"]
 
-LASTING = "--selector=!batch.kubernetes.io/job-name"
+NOT_JOB_PODS = "--selector=!batch.kubernetes.io/job-name"
 """Leaves out the pods of Jobs: those of a CronJob come and go during any test."""
 CHANGED = re.compile(r"^diff .*\.([A-Z]\w+)\.[\w-]*\.(\S+?)(?:-[0-9a-f]{10})?$", re.MULTILINE)
 """`kubectl diff` compares files named version.Kind.namespace.name. Jobs carry a hash of what they do."""

@@ -17,7 +17,7 @@ __all__ = ["MY", "Newcomer", "commands"]
 
 MY = "my.yaml"
 DIFF = ROOT / "e2e" / "diff_without_status.sh"
-GOES_ON = ("\\", "|", "&&")
+CONTINUATIONS = ("\\", "|", "&&")
 SETTINGS = {field.name for field in fields(Settings)}
 
 
@@ -27,7 +27,7 @@ def commands(text: str) -> Iterator[str]:
     for line in text.splitlines():
         if line.strip() and not line.startswith("#"):
             lines.append(line)
-            if not line.endswith(GOES_ON):
+            if not line.endswith(CONTINUATIONS):
                 yield "\n".join(lines)
                 lines.clear()
     if lines:
@@ -57,17 +57,17 @@ class Newcomer(Typist):
 
         Raises AssertionError with the page, the heading and the failed command.
         """
-        said = list[str]()
+        output = list[str]()
         for block in sections(ROOT / page)[heading]:
             if block.language == "yaml":
-                self._note(block)
+                self._add_settings(block)
                 continue
             for command in commands(block.text):
                 try:
-                    said.append(self._typed(command, meant, applied))
+                    output.append(self._run_checked(command, meant, applied))
                 except AssertionError as error:
                     raise AssertionError(f'{page}, "{heading}": {error}') from None
-        return "".join(said)
+        return "".join(output)
 
     def until(self, command: str, words: str, *, within: float) -> str:
         """Repeat a command until it succeeds and its output contains `words`, and return the output.
@@ -75,21 +75,21 @@ class Newcomer(Typist):
         Raises AssertionError with the last output after `within` seconds.
         """
 
-        def typed() -> tuple[bool, str]:
+        def attempt() -> tuple[bool, str]:
             try:
                 return True, self.run([command])[command]
             except AssertionError as error:
                 return False, str(error)
 
-        return eventually(typed, lambda seen: seen[0] and words in seen[1], within=within)[1]
+        return eventually(attempt, lambda seen: seen[0] and words in seen[1], within=within)[1]
 
     def differs(self, apply: str) -> set[str]:
         """Return the objects that an apply command would change. `kubectl diff` exits with 1 if there are any."""
         diff = apply.replace("kubectl apply", f"KUBECTL_EXTERNAL_DIFF={DIFF} kubectl diff")
-        [said] = self.run([f"{diff}\ntest $? -le 1"]).values()
-        return changed(said)
+        [output] = self.run([f"{diff}\ntest $? -le 1"]).values()
+        return changed(output)
 
-    def _note(self, block: Block) -> None:
+    def _add_settings(self, block: Block) -> None:
         """Append a block's settings to the file that it names, by default `my.yaml`.
 
         Existing settings are not overwritten: where a page shows alternatives, the usual one comes first.
@@ -99,14 +99,14 @@ class Newcomer(Typist):
         if wanted.keys() <= SETTINGS - (yaml.safe_load(before) or {}).keys():
             file.write_text(before + self.words(block.text))
 
-    def _typed(self, command: str, meant: Collection[str] | None, applied: Callable[[], object]) -> str:
+    def _run_checked(self, command: str, meant: Collection[str] | None, applied: Callable[[], object]) -> str:
         applies = "kubectl apply" in command and "-f -" not in command
         if applies and meant is not None:
             assert (seen := self.differs(command)) == set(meant), f"{command} would change {sorted(seen)}"
-        [said] = self.run([command]).values()
+        [output] = self.run([command]).values()
         if applies:
             applied()
             assert not (seen := self.differs(command)), (
                 f"after {command}, it would still change {sorted(seen)}"
             )
-        return said
+        return output

@@ -19,19 +19,19 @@ from e2e.support.kubectl import Kubectl
 from e2e.support.waiting import eventually
 
 __all__ = [
+    "assert_no_primary",
     "crashes",
-    "each_pooled",
-    "leads_again",
     "log_in",
-    "nobody_leads",
+    "pgbouncer_endpoints",
     "primaries",
     "primary",
     "psql",
     "query",
     "status",
-    "successor",
     "switch_over",
     "wait_healthy",
+    "wait_new_primary",
+    "wait_reelected",
 ]
 
 CONNECT_S = 5
@@ -62,14 +62,14 @@ def primary(target: KindTarget) -> Server:
     return found[0]
 
 
-def nobody_leads(target: KindTarget, seconds: float) -> None:
+def assert_no_primary(target: KindTarget, seconds: float) -> None:
     """Poll for `seconds`, and raise AssertionError if any instance reports being primary."""
     deadline = time.monotonic() + seconds
     while time.monotonic() < deadline:
         assert primaries(target) == []
 
 
-def successor(target: KindTarget, old: Server, within: float = DEADLINES.promoted) -> Server:
+def wait_new_primary(target: KindTarget, old: Server, within: float = DEADLINES.promoted) -> Server:
     """Wait until an instance other than `old` is the only primary, and return it. Raises AssertionError."""
     [new] = eventually(
         lambda: primaries(target),
@@ -79,7 +79,7 @@ def successor(target: KindTarget, old: Server, within: float = DEADLINES.promote
     return new
 
 
-def leads_again(target: KindTarget, old: Server) -> None:
+def wait_reelected(target: KindTarget, old: Server) -> None:
     """Wait until `old` is the only primary again, on the next timeline. Raises AssertionError."""
     eventually(
         lambda: [(server.name, server.timeline) for server in primaries(target)],
@@ -88,22 +88,22 @@ def leads_again(target: KindTarget, old: Server) -> None:
     )
 
 
-def each_pgpool(target: KindTarget) -> list[Endpoint]:
+def pgpool_endpoints(target: KindTarget) -> list[Endpoint]:
     """Return one pgpool endpoint per pooler pod, bypassing the Service's load balancing."""
     [service] = target.access.clients.pgpool
     return [Endpoint(service.host, port) for port in target.access.pool_ports().values()]
 
 
-def each_pooled(target: KindTarget) -> dict[str, Endpoint]:
+def pgbouncer_endpoints(target: KindTarget) -> dict[str, Endpoint]:
     """Return the PgBouncer endpoint of each pooler pod, keyed by pod name."""
     return target.access.pooled_by_pod()
 
 
-def switch_over(target: KindTarget, kubectl: Kubectl, *heir: str) -> Server:
+def switch_over(target: KindTarget, kubectl: Kubectl, *candidate: str) -> Server:
     """Run a switchover, to `candidate` if given, and return the new primary. Raises Refused."""
     old = primary(target)
-    kubectl("exec", old.name, "--container=postgres", "--", "ha", "switchover", *heir)
-    return successor(target, old)
+    kubectl("exec", old.name, "--container=postgres", "--", "ha", "switchover", *candidate)
+    return wait_new_primary(target, old)
 
 
 def log_in(
@@ -140,6 +140,6 @@ def psql(kubectl: Kubectl, pod: str, *statements: str, database: str = "postgres
     return kubectl("exec", pod, "--container=postgres", "--", "psql", *login, "-qAt", *commands).split()
 
 
-def status(kubectl: Kubectl, member: str) -> Any:
+def status(kubectl: Kubectl, instance: str) -> Any:
     """Return the parsed `ha status --json` from an instance's pod, even if it is unhealthy. Raises Refused."""
-    return json.loads(kubectl("exec", member, "--container=postgres", "--", "sh", "-c", STATUS))
+    return json.loads(kubectl("exec", instance, "--container=postgres", "--", "sh", "-c", STATUS))

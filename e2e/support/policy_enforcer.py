@@ -22,7 +22,7 @@ __all__ = ["PROGRAM", "enforced"]
 
 NAME = "kube-network-policies"
 PROGRAM = gobuild.Program(NAME, "netpol", "sigs.k8s.io/kube-network-policies/cmd")
-LIFE_S = 1200
+LIFETIME_S = 1200
 """The enforcer exits after this time even if the test was killed. Without it, the iptables rule passes all packets."""
 COMMON = f"""
 account=/var/run/secrets/kubernetes.io/serviceaccount program=/usr/local/bin/{NAME} pid=/run/{NAME}.pid
@@ -35,7 +35,7 @@ set -e
 mkdir -p $account
 cp /etc/kubernetes/pki/ca.crt $account/
 printf %s "$2" > $account/token
-KUBERNETES_SERVICE_HOST=$1 KUBERNETES_SERVICE_PORT=443 setsid timeout {LIFE_S} \\
+KUBERNETES_SERVICE_HOST=$1 KUBERNETES_SERVICE_PORT=443 setsid timeout {LIFETIME_S} \\
   $program --metrics-bind-address=127.0.0.1:9080 --netfilter-bug-1766-fix=false < /dev/null > $log 2>&1 &
 echo $! > $pid
 for _ in $(seq 80); do listens && break; sleep 0.5; done
@@ -84,6 +84,6 @@ def _account(kubectl: Kubectl) -> Iterator[str]:
         kubectl("create", "clusterrole", NAME, "--verb=list,watch", seen)
         whose = f"--serviceaccount=kube-system:{NAME}"
         kubectl("create", "clusterrolebinding", NAME, f"--clusterrole={NAME}", whose)
-        yield kubectl("create", "token", NAME, home, f"--duration={LIFE_S}s").strip()
+        yield kubectl("create", "token", NAME, home, f"--duration={LIFETIME_S}s").strip()
     finally:
         kubectl(*remove)

@@ -14,11 +14,11 @@ from chaos.observers.kubernetes import STAMPED
 
 __all__ = ["RefusedLogins"]
 
-IN_A_LOG = re.compile(
+LOGIN_FAILURE = re.compile(
     r"authentication failed|no such user|not permitted to log in|login failed|no pg_hba.conf entry", re.I
 )
 EVERY_S = 1.0
-MOST = 100_000
+MAX_LINES = 100_000
 
 
 class RefusedLogins:
@@ -30,19 +30,19 @@ class RefusedLogins:
         self._read_at: dict[str, float] = {}
         """When each pod's log was last read, keyed by pod UID."""
         self._seen: set[tuple[float, str, str]] = set()
-        self._one = threading.Lock()
+        self._lock = threading.Lock()
 
     @contextmanager
     def read(self) -> Iterator[None]:
         """Poll the logs in the background until the context exits. A deleted pod's last two seconds may be missed."""
         stop = threading.Event()
 
-        def read_on() -> None:
+        def poll_loop() -> None:
             while not stop.wait(EVERY_S):
                 with suppress(KubeError):
-                    self._look()
+                    self._poll()
 
-        thread = threading.Thread(target=read_on, daemon=True)
+        thread = threading.Thread(target=poll_loop, daemon=True)
         thread.start()
         try:
             yield
@@ -52,21 +52,21 @@ class RefusedLogins:
 
     def since(self, begin: float) -> list[tuple[str, str]]:
         """Return the pod and log line of each failed login since `begin`. Raises KubeError."""
-        self._look()
-        with self._one:
+        self._poll()
+        with self._lock:
             return [(pod, line) for at, pod, line in sorted(self._seen) if at >= begin]
 
-    def _look(self) -> None:
-        with self._one:
+    def _poll(self) -> None:
+        with self._lock:
             for pod in self._kube.pods():
                 if pod.owner == "Job" or not pod.container_id:
                     continue
                 now, last = time.time(), self._read_at.get(pod.uid, self._began)
                 try:
-                    lines = self._kube.log(pod.name, now - last + EVERY_S, MOST)
+                    lines = self._kube.log(pod.name, now - last + EVERY_S, MAX_LINES)
                 except KubeError:
                     # The pod is deleted or restarting. The next poll resumes from the last successful one.
                     continue
                 self._read_at[pod.uid] = now
-                for said in filter(None, map(STAMPED.fullmatch, filter(IN_A_LOG.search, lines))):
-                    self._seen.add((datetime.fromisoformat(said[1]).timestamp(), pod.name, said[2]))
+                for match in filter(None, map(STAMPED.fullmatch, filter(LOGIN_FAILURE.search, lines))):
+                    self._seen.add((datetime.fromisoformat(match[1]).timestamp(), pod.name, match[2]))

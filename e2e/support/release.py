@@ -31,16 +31,16 @@ def git(shell: Shell, root: Path, *words: str | Path) -> str:
         StepFailed: a release commit is missing and cannot be fetched, or the git command fails.
 
     """
-    ask: list[str | Path] = ["env", "GIT_TERMINAL_PROMPT=0", "git", "-C", root]
-    look: list[str | Path] = [*ask, "rev-list", "--no-walk", COMMIT, FIRST]
-    if shell.ask(look) is None and (
-        shell.ask([*ask, "fetch", "--unshallow"]) is None or shell.ask(look) is None
+    command: list[str | Path] = ["env", "GIT_TERMINAL_PROMPT=0", "git", "-C", root]
+    find_releases: list[str | Path] = [*command, "rev-list", "--no-walk", COMMIT, FIRST]
+    if shell.ask(find_releases) is None and (
+        shell.ask([*command, "fetch", "--unshallow"]) is None or shell.ask(find_releases) is None
     ):
         names = " and ".join(commit[:7] for commit in (COMMIT, FIRST))
         raise StepFailed(
             f"the releases {names} are not both in the git history of {root}; `git fetch --unshallow` there brings them"
         )
-    return shell.need([*ask, *words])
+    return shell.need([*command, *words])
 
 
 def sources_of(shell: Shell, settings: Settings, commit: str = COMMIT) -> Settings:

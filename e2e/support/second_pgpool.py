@@ -19,7 +19,7 @@ from pathlib import Path
 import psycopg2
 
 OWN, PORT = "/run/pgpool", 5442
-EARLY_S, PATIENCE_S = 2, 20
+EARLY_S, TIMEOUT_S = 2, 20
 FILES = ("pool_hba.conf", "pcp.conf", "pool_passwd")
 PASSWORD = Path("/etc/kube-flask/secrets/todo-password")
 FOUND = "find_primary_node: primary node is"
@@ -43,7 +43,7 @@ def configure(folder: Path, database: str) -> None:
 
 def connected(within_s: int) -> psycopg2.extensions.connection | None:
     """Connect as soon as pgpool listens. Return None if the login times out after `within_s`."""
-    deadline = time.monotonic() + PATIENCE_S
+    deadline = time.monotonic() + TIMEOUT_S
     while True:
         try:
             return psycopg2.connect(
@@ -67,11 +67,11 @@ def left_by_rollback(table: str, waits: Path, log: Path) -> str:
     if early:
         early.cursor().execute("SELECT 1")  # psycopg2 sends BEGIN before it
     waits.touch()
-    conn = early or connected(PATIENCE_S)
+    conn = early or connected(TIMEOUT_S)
     if conn is None:
         return "pgpool accepted no connection."
     with closing(conn), conn.cursor() as cursor:
-        deadline = time.monotonic() + PATIENCE_S
+        deadline = time.monotonic() + TIMEOUT_S
         while FOUND not in log.read_text() and time.monotonic() < deadline:
             time.sleep(0.1)
         cursor.execute(f"CREATE TABLE {table} ()")

@@ -8,12 +8,12 @@ from contextlib import contextmanager
 from chaos.deadlines import DEADLINES
 from chaos.targets.kind import KindTarget
 from e2e.conftest import LOGS
-from e2e.support.evidence import keep
+from e2e.support.evidence import save_diagnostics
 from e2e.support.kubectl import Kubectl
 from e2e.support.platform import wait_healthy
 from e2e.support.waiting import eventually
 
-__all__ = ["FOLDER", "fill", "free_mb", "make_room", "small_volume"]
+__all__ = ["FOLDER", "fill", "free_mb", "free_space", "small_volume"]
 
 FOLDER = "/var/lib/postgresql"
 BALLAST = f"{FOLDER}/ballast"
@@ -32,66 +32,66 @@ find "$1" -mindepth 1 -delete
 
 
 @contextmanager
-def small_volume(target: KindTarget, kubectl: Kubectl, member: str, spare_mb: int) -> Iterator[None]:
+def small_volume(target: KindTarget, kubectl: Kubectl, instance: str, spare_mb: int) -> Iterator[None]:
     """Limit an instance's volume to `spare_mb` of free space. On exit, it is cloned again onto its real volume."""
-    node = kubectl.get("pod", member)["spec"]["nodeName"]
-    folder = _folder(kubectl, member)
-    _while_down(target, kubectl, member, node, SHRINK, folder, str(spare_mb))
+    node = kubectl.get("pod", instance)["spec"]["nodeName"]
+    folder = _folder(kubectl, instance)
+    _while_down(target, kubectl, instance, node, SHRINK, folder, str(spare_mb))
     try:
         wait_healthy(target)
         yield
     except Exception:
         # Save the logs now: the cleanup below replaces the pod.
-        keep(kubectl, target.facts().members, LOGS / f"small-volume-{member}")
+        save_diagnostics(kubectl, target.facts().members, LOGS / f"small-volume-{instance}")
         raise
     finally:
-        _while_down(target, kubectl, member, node, RESTORE, folder)
+        _while_down(target, kubectl, instance, node, RESTORE, folder)
         wait_healthy(target)
 
 
-def fill(kubectl: Kubectl, member: str) -> None:
+def fill(kubectl: Kubectl, instance: str) -> None:
     """Fill the volume with a ballast file."""
-    _inside(kubectl, member, f"cat /dev/zero > {BALLAST} 2>/dev/null || true")
+    _inside(kubectl, instance, f"cat /dev/zero > {BALLAST} 2>/dev/null || true")
 
 
-def make_room(kubectl: Kubectl, member: str) -> None:
+def free_space(kubectl: Kubectl, instance: str) -> None:
     """Delete the ballast file that `fill` wrote."""
-    _inside(kubectl, member, f"rm -f {BALLAST}")
+    _inside(kubectl, instance, f"rm -f {BALLAST}")
 
 
-def free_mb(kubectl: Kubectl, member: str) -> int:
+def free_mb(kubectl: Kubectl, instance: str) -> int:
     """Return the volume's free space in MB, according to df."""
-    return int(_inside(kubectl, member, f"df --output=avail -m {FOLDER} | tail -1"))
+    return int(_inside(kubectl, instance, f"df --output=avail -m {FOLDER} | tail -1"))
 
 
-def _inside(kubectl: Kubectl, member: str, script: str) -> str:
-    return kubectl("exec", member, "--container=postgres", "--", "sh", "-c", script)
+def _inside(kubectl: Kubectl, instance: str, script: str) -> str:
+    return kubectl("exec", instance, "--container=postgres", "--", "sh", "-c", script)
 
 
-def _folder(kubectl: Kubectl, member: str) -> str:
+def _folder(kubectl: Kubectl, instance: str) -> str:
     """Return the volume's directory on its Kubernetes node."""
-    claim = kubectl.get("pvc", f"data-{member}")
+    claim = kubectl.get("pvc", f"data-{instance}")
     volume = kubectl.get("pv", claim["spec"]["volumeName"])["spec"]
     path: str = (volume.get("hostPath") or volume["local"])["path"]
     return path
 
 
 def _while_down(
-    target: KindTarget, kubectl: Kubectl, member: str, node: str, script: str, *arguments: str
+    target: KindTarget, kubectl: Kubectl, instance: str, node: str, script: str, *arguments: str
 ) -> None:
     """Run a script on the instance's Kubernetes node while its pod is stopped and the volume is unused."""
     kubectl("cordon", node)
     try:
-        kubectl("delete", "pod", member, "--wait=false")
-        eventually(lambda: _containers(kubectl, member), lambda left: not left, within=DEADLINES.drained)
+        kubectl("delete", "pod", instance, "--wait=false")
+        eventually(lambda: _containers(kubectl, instance), lambda left: not left, within=DEADLINES.drained)
         command = ["sh", "-c", script, "sh", *arguments]
         target.access.control.nodes.run(node, command, timeout_s=DEADLINES.command)
     finally:
         kubectl("uncordon", node)
 
 
-def _containers(kubectl: Kubectl, member: str) -> list[str]:
+def _containers(kubectl: Kubectl, instance: str) -> list[str]:
     """Return the pod's running containers. A replacement pod has none while the node is cordoned."""
-    pods = kubectl.get("pods", f"--field-selector=metadata.name={member}")
+    pods = kubectl.get("pods", f"--field-selector=metadata.name={instance}")
     states = [status for pod in pods for status in pod["status"].get("containerStatuses", [])]
     return [status["name"] for status in states if "running" in status["state"]]

@@ -13,7 +13,7 @@ from tenacity import stop_after_delay as after
 from tenacity import wait_fixed as every
 
 POLL_S = 0.5
-UNANSWERED = (
+TRANSIENT_ERRORS = (
     psycopg2.Error,
     requests.RequestException,
     subprocess.CalledProcessError,
@@ -24,7 +24,7 @@ UNANSWERED = (
 T = TypeVar("T")
 
 
-def eventually(look: Callable[[], T], until: Callable[[T], bool], *, within: float) -> T:
+def eventually(probe: Callable[[], T], until: Callable[[T], bool], *, within: float) -> T:
     """Look again and again until what was seen is right, and return it.
 
     Raises AssertionError with the last thing seen after `within` seconds. Errors of those who were asked
@@ -40,6 +40,6 @@ def eventually(look: Callable[[], T], until: Callable[[T], bool], *, within: flo
     return Retrying(
         stop=after(within),
         wait=every(POLL_S),
-        retry=retry_any(retry_if_exception_type(UNANSWERED), retry_if_not_result(until)),
+        retry=retry_any(retry_if_exception_type(TRANSIENT_ERRORS), retry_if_not_result(until)),
         retry_error_callback=give_up,
-    )(look)
+    )(probe)

@@ -78,40 +78,40 @@ class Writers(ExitStack):
         self._target = target
         self._attempts: list[Attempt] = []
         self._threads: list[threading.Thread] = []
-        self._ending = threading.Event()
+        self._stopping = threading.Event()
         self._writing: set[str] = set()
         """The sessions that have not been stopped by an error."""
 
     def __enter__(self) -> Writers:
-        self._ask(f"DROP TABLE IF EXISTS {TABLE}; CREATE TABLE {TABLE} (name text PRIMARY KEY)")
-        self.callback(self._ask, f"DROP TABLE {TABLE}")
+        self._query(f"DROP TABLE IF EXISTS {TABLE}; CREATE TABLE {TABLE} (name text PRIMARY KEY)")
+        self.callback(self._query, f"DROP TABLE {TABLE}")
         self.callback(wait_healthy, self._target)
         return self
 
     def __exit__(self, *why: Any) -> None:
         # Stop the threads before their connections are closed.
-        self._ending.set()
+        self._stopping.set()
         deadline = time.monotonic() + DEADLINES.cut_off
         for thread in self._threads:
             thread.join(max(0.0, deadline - time.monotonic()))
         super().__exit__(*why)
 
-    def _ask(self, statement: str) -> list[tuple[object, ...]]:
+    def _query(self, statement: str) -> list[tuple[object, ...]]:
         target = self._target
         return query(target, target.access.clients.of(primary(target).name), NAME, statement)
 
-    def session(self, door: Endpoint) -> connection:
+    def session(self, endpoint: Endpoint) -> connection:
         """Open a connection that is closed on exit. Raises psycopg2.Error."""
-        return self.enter_context(closing(log_in(self._target, door, NAME)))
+        return self.enter_context(closing(log_in(self._target, endpoint, NAME)))
 
-    def sessions(self, name: str, doors: Iterable[Endpoint], many: int, every_s: float = EVERY_S) -> None:
+    def sessions(self, name: str, endpoints: Iterable[Endpoint], many: int, every_s: float = EVERY_S) -> None:
         """Start `many` psycopg2 writers, spread over the endpoints. They never reconnect."""
-        opened = [self.session(door) for door, _ in zip(cycle(doors), range(many))]
+        opened = [self.session(endpoint) for endpoint, _ in zip(cycle(endpoints), range(many))]
         self.start(name, [partial(write, session) for session in opened], every_s)
 
-    def logins(self, doors: Iterable[Endpoint]) -> None:
+    def logins(self, endpoints: Iterable[Endpoint]) -> None:
         """Start a writer that opens a new connection every second for one row, cycling through the endpoints."""
-        turns = cycle(doors)
+        turns = cycle(endpoints)
 
         def once(row: str) -> None:
             # During a failover, a login waits for the new primary, just as a transaction does.
@@ -119,10 +119,15 @@ class Writers(ExitStack):
             with closing(session):
                 write(session, row)
 
-        self.start("login", [once], 1.0, goes_on=True)
+        self.start("login", [once], 1.0, continue_on_error=True)
 
     def start(
-        self, name: str, writes: Sequence[Callable[[str], None]], every_s: float, *, goes_on: bool = False
+        self,
+        name: str,
+        writes: Sequence[Callable[[str], None]],
+        every_s: float,
+        *,
+        continue_on_error: bool = False,
     ) -> None:
         """Call each function in its own thread with a new row every `every_s`, staggered evenly.
 
@@ -131,25 +136,27 @@ class Writers(ExitStack):
         for number, one in enumerate(writes):
             session, first = f"{name}/{number}", time.monotonic() + every_s * number / len(writes)
             self._writing.add(session)
-            thread = threading.Thread(target=self._work, args=(session, one, first, every_s, goes_on))
+            thread = threading.Thread(
+                target=self._work, args=(session, one, first, every_s, continue_on_error)
+            )
             thread.daemon = True
             thread.start()
             self._threads.append(thread)
 
     def _work(
-        self, session: str, one: Callable[[str], None], first: float, every_s: float, goes_on: bool
+        self, session: str, one: Callable[[str], None], first: float, every_s: float, continue_on_error: bool
     ) -> None:
         for number in count():
             # Keep a fixed schedule regardless of latency. Otherwise all sessions would write at once after a stall.
-            if self._ending.wait((first - time.monotonic()) % every_s):
+            if self._stopping.wait((first - time.monotonic()) % every_s):
                 return
-            row, began, said = f"{session}/{number}", time.monotonic(), ""
+            row, began, messages = f"{session}/{number}", time.monotonic(), ""
             try:
                 one(row)
             except Exception as error:  # noqa: BLE001  The tests examine every error that a client raises.
-                said = repr(error)
-            self._attempts.append(Attempt(session, row, began, time.monotonic(), said))
-            if said and not goes_on:
+                messages = repr(error)
+            self._attempts.append(Attempt(session, row, began, time.monotonic(), messages))
+            if messages and not continue_on_error:
                 self._writing.discard(session)
                 return
 
@@ -158,19 +165,19 @@ class Writers(ExitStack):
         self._writing.update(f"{name}/{number}" for number in range(many))
 
         def read() -> None:
-            said = []
+            messages = []
             for line in program.stdout or ():
                 if not line.startswith("row="):
-                    said.append(line)
+                    messages.append(line)
                     continue
                 row, seconds, *error = line.removeprefix("row=").strip().split(" ", 2)
                 session, now = row.rpartition("/")[0], time.monotonic()
                 self._attempts.append(Attempt(session, row, now - float(seconds), now, "".join(error)))
                 if error:
                     self._writing.discard(session)
-            if not self._ending.is_set():
+            if not self._stopping.is_set():
                 now = time.monotonic()
-                self._attempts.append(Attempt(name, "", now, now, f"exited: {''.join(said[-20:])}"))
+                self._attempts.append(Attempt(name, "", now, now, f"exited: {''.join(messages[-20:])}"))
                 self._writing.difference_update(f"{name}/{number}" for number in range(many))
 
         reader = threading.Thread(target=read, daemon=True)
@@ -202,7 +209,7 @@ class Writers(ExitStack):
 
     def stored(self) -> set[object]:
         """Return the rows that the primary has."""
-        return {row for (row,) in self._ask(f"SELECT name FROM {TABLE}")}
+        return {row for (row,) in self._query(f"SELECT name FROM {TABLE}")}
 
     def lost(self) -> set[str]:
         """Return the rows that were acknowledged and that the primary does not have."""

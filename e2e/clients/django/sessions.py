@@ -16,14 +16,14 @@ def work(session: int) -> None:
     first = time.monotonic() + EVERY_S * session / MANY
     for number in count():
         time.sleep((first - time.monotonic()) % EVERY_S)
-        row, began, said = f"{NAME}/{session}/{number}", time.monotonic(), ""
+        row, began, failure = f"{NAME}/{session}/{number}", time.monotonic(), ""
         try:
             with transaction.atomic(), connection.cursor() as cursor:
                 cursor.execute(os.environ["INSERT"], [row])
         except django.db.Error as error:
-            said = repr(error)
-        os.write(1, f"row={row} {time.monotonic() - began} {said}\n".encode())
-        if said:
+            failure = repr(error)
+        os.write(1, f"row={row} {time.monotonic() - began} {failure}\n".encode())
+        if failure:
             return
 
 

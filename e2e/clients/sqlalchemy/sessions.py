@@ -20,14 +20,14 @@ def work(session: int) -> None:
     with engine.connect() as connection:
         for number in count():
             time.sleep((first - time.monotonic()) % EVERY_S)
-            row, began, said = f"{NAME}/{session}/{number}", time.monotonic(), ""
+            row, began, failure = f"{NAME}/{session}/{number}", time.monotonic(), ""
             try:
                 with connection.begin():
                     connection.exec_driver_sql(os.environ["INSERT"], (row,))
             except SQLAlchemyError as error:
-                said = repr(error)
-            os.write(1, f"row={row} {time.monotonic() - began} {said}\n".encode())
-            if said:
+                failure = repr(error)
+            os.write(1, f"row={row} {time.monotonic() - began} {failure}\n".encode())
+            if failure:
                 return
 
 

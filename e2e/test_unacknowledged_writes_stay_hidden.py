@@ -6,7 +6,7 @@ import pytest
 from chaos.deadlines import DEADLINES
 from chaos.targets.kind import KindTarget
 from e2e.conftest import Recorded
-from e2e.support.platform import leads_again, primary, query
+from e2e.support.platform import primary, query, wait_reelected
 
 pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
 
@@ -19,11 +19,11 @@ def test_unreplicated_writes_of_a_reelected_primary_are_not_visible(
         # The primary keeps writing WAL, but no standby acknowledges it.
         cut = live.inject("replication-cut", "primary>standbys")
         # With one standby paused, the other cannot form a majority without the old primary and its WAL.
-        away = live.inject("node-paused", "other-standby")
-        leads_again(target, old)
+        paused = live.inject("node-paused", "other-standby")
+        wait_reelected(target, old)
         with pytest.raises(psycopg2.OperationalError, match="rejects connection"):
             query(target, target.access.clients.of(old.name), "todo-ro", "SELECT 1")
-        live.heal(away)
+        live.heal(paused)
         live.heal(cut)
         live.wait_steady(DEADLINES.served)
         assert live.wait_healthy() == []

@@ -14,7 +14,7 @@ from chaos.experiment import load
 from chaos.run import recover
 from chaos.targets.kind import KindTarget
 from chaos.targets.target import MARK
-from e2e.conftest import ANOTHER_NODE, Measured, Recorded
+from e2e.conftest import MULTI_NODE, Measured, Recorded
 from e2e.support.kubectl import Kubectl
 
 CLIENTS, READS = 6, 5
@@ -23,9 +23,9 @@ BY_STANDBYS = 0.8
 """The minimum share of reads that standbys must serve when there is no fault."""
 FAULTS = (
     *("pod-lost", "standby-lost"),
-    *(pytest.param(name, marks=ANOTHER_NODE) for name in ("primary-cut-from-one-standby", "drain")),
+    *(pytest.param(name, marks=MULTI_NODE) for name in ("primary-cut-from-one-standby", "drain")),
 )
-ANSWER_S = 25
+RESPONSE_S = 25
 METRICS = re.compile(r'^todo_reads_total\{by="([^"]+)"\} (\S+)$', re.M)
 
 
@@ -33,21 +33,21 @@ class Client:
     """An HTTP client that returns the Todo-Seen header like a cookie, and alternates between two connections."""
 
     def __init__(self, host: str, port: int) -> None:
-        self._ways = [HTTPConnection(host, port, timeout=ANSWER_S) for _ in range(2)]
+        self._connections = [HTTPConnection(host, port, timeout=RESPONSE_S) for _ in range(2)]
         self._seen = ""
 
-    def ask(self, method: str, path: str, told: dict[str, str] | None = None) -> dict[str, object]:
+    def request(self, method: str, path: str, counts: dict[str, str] | None = None) -> dict[str, object]:
         """Send a request and return the response. Retry failures with the same idempotency key."""
         headers = {"Idempotency-Key": uuid.uuid4().hex, "Content-Type": "application/json"}
-        for _ in range(ANSWER_S * 10):
-            self._ways.reverse()
-            way = self._ways[0]
+        for _ in range(RESPONSE_S * 10):
+            self._connections.reverse()
+            connection = self._connections[0]
             try:
-                way.request(method, path, json.dumps(told), headers | {"Todo-Seen": self._seen})
-                answer = way.getresponse()
+                connection.request(method, path, json.dumps(counts), headers | {"Todo-Seen": self._seen})
+                answer = connection.getresponse()
                 text = answer.read()
             except (OSError, HTTPException):
-                way.close()
+                connection.close()
             else:
                 if answer.status < 500:
                     self._seen = answer.headers.get("Todo-Seen", self._seen)
@@ -56,11 +56,11 @@ class Client:
         raise AssertionError(f"no answer to {method} {path}")
 
     def close(self) -> None:
-        for way in self._ways:
-            way.close()
+        for connection in self._connections:
+            connection.close()
 
 
-class Pairs:
+class Workload:
     """Runs clients that write and read back, until `wanted` reads are done. Collects stale reads."""
 
     def __init__(self, target: KindTarget, wanted: int) -> None:
@@ -79,16 +79,16 @@ class Pairs:
 
     def _work(self) -> None:
         client = Client(self._where.host, self._where.port)
-        todo = client.ask("POST", "/api/todos", {"title": f"{MARK}-{uuid.uuid4()}"})
+        todo = client.request("POST", "/api/todos", {"title": f"{MARK}-{uuid.uuid4()}"})
         path = f"/api/todos/{todo['todo_id']}"
         while self.done < self._wanted:
             text = uuid.uuid4().hex
-            assert client.ask("PATCH", path, {"text": text})["status"] == 200
+            assert client.request("PATCH", path, {"text": text})["status"] == 200
             for number in range(READS):
-                if (shown := client.ask("GET", path).get("text")) != text:
+                if (shown := client.request("GET", path).get("text")) != text:
                     self.stale.append(f"read {number + 1} after the write of {text} showed {shown}")
             self.done += READS
-        client.ask("DELETE", path)
+        client.request("DELETE", path)
         client.close()
 
 
@@ -107,16 +107,16 @@ def test_reads_are_fresh_and_mostly_served_by_standbys(
     target: KindTarget, kubectl: Kubectl, measured: Measured, wanted: int
 ) -> None:
     before, began = answered_by(kubectl), time.monotonic()
-    pairs = Pairs(target, wanted)
-    pairs.start()
-    pairs.wait()
-    told = answered_by(kubectl) - before
-    share = told["standby"] / told.total()
-    measured("reads", pairs.done)
+    workload = Workload(target, wanted)
+    workload.start()
+    workload.wait()
+    counts = answered_by(kubectl) - before
+    share = counts["standby"] / counts.total()
+    measured("reads", workload.done)
     measured("seconds", round(time.monotonic() - began, 1))
     measured("by_standbys", round(share, 3))
-    assert pairs.stale == []
-    assert share >= BY_STANDBYS, told
+    assert workload.stale == []
+    assert share >= BY_STANDBYS, counts
 
 
 @pytest.mark.full
@@ -125,11 +125,11 @@ def test_reads_are_fresh_during_a_fault(
     target: KindTarget, recorded: Recorded, measured: Measured, name: str
 ) -> None:
     experiment = load(name).model_copy(update={"workloads": {"todos": 2.0}, "bounds": {}, "targets": {}})
-    pairs = Pairs(target, 10_000)
+    workload = Workload(target, 10_000)
     with recorded(experiment) as live:
-        pairs.start()
+        workload.start()
         live.play(experiment.faults)
         recover(live, experiment)
-        pairs.wait()
-    measured("reads", pairs.done)
-    assert pairs.stale == []
+        workload.wait()
+    measured("reads", workload.done)
+    assert workload.stale == []

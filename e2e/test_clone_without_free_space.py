@@ -16,7 +16,7 @@ pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
 
 FILLER = "CREATE TABLE filler AS SELECT n, repeat(md5(n::text), 8) AS t FROM generate_series(1, 1000000) n"
 SIZE = "SELECT pg_database_size('todo') / 1048576"
-HAVE_IT = """
+CAUGHT_UP = """
 SELECT count(*) FROM pg_stat_replication WHERE pg_wal_lsn_diff(pg_current_wal_lsn(), replay_lsn) < 1048576
 """
 STREAMS = "SELECT count(*) FROM pg_stat_wal_receiver WHERE status = 'streaming'"
@@ -30,7 +30,7 @@ def size_mb(target: KindTarget, kubectl: Kubectl) -> Iterator[int]:
     # Only one standby has acknowledged the table. The other must catch up too, or its WAL would not fit later.
     standbys = len(target.facts().members) - 1
     eventually(
-        lambda: psql(kubectl, primary(target).name, HAVE_IT),
+        lambda: psql(kubectl, primary(target).name, CAUGHT_UP),
         lambda seen: seen == [str(standbys)],
         within=DEADLINES.healthy,
     )
@@ -42,7 +42,7 @@ def test_a_standby_is_cloned_in_place_of_its_old_data(
     target: KindTarget, kubectl: Kubectl, recorded: Recorded, size_mb: int
 ) -> None:
     old = primary(target)
-    standby = next(member for member in target.facts().members if member != old.name)
+    standby = next(instance for instance in target.facts().members if instance != old.name)
     with small_volume(target, kubectl, standby, spare_mb=150):
         assert free_mb(kubectl, standby) < size_mb
         with recorded("standbys-restarted") as live:
@@ -50,7 +50,7 @@ def test_a_standby_is_cloned_in_place_of_its_old_data(
             psql(kubectl, standby, "SELECT pg_promote(false)")
             eventually(
                 lambda: kubectl("logs", standby, "--container=postgres"),
-                lambda said: GIVEN_UP in said,
+                lambda output: GIVEN_UP in output,
                 within=DEADLINES.promoted,
             )
             eventually(

@@ -9,15 +9,15 @@ from cluster.settings import Settings
 from e2e.support.kubectl import Kubectl, Refused
 from e2e.test_second_platform import manifests
 
-THEIRS = "kube-flask-team"
-AS_TEAM = (f"--namespace={THEIRS}", f"--as=system:serviceaccount:{THEIRS}:default")
+TEAM_NAMESPACE = "kube-flask-team"
+AS_TEAM = (f"--namespace={TEAM_NAMESPACE}", f"--as=system:serviceaccount:{TEAM_NAMESPACE}:default")
 
 
 @pytest.fixture
 def team(kubectl: Kubectl) -> Iterator[None]:
     """Create a namespace with a team as its admin. A quota prevents pods, since only the objects matter here."""
-    there = f"--namespace={THEIRS}"
-    kubectl("create", "namespace", THEIRS)
+    there = f"--namespace={TEAM_NAMESPACE}"
+    kubectl("create", "namespace", TEAM_NAMESPACE)
     try:
         kubectl("create", "quota", "none", "--hard=pods=0", there)
         kubectl(
@@ -25,19 +25,19 @@ def team(kubectl: Kubectl) -> Iterator[None]:
             "rolebinding",
             "team",
             "--clusterrole=admin",
-            f"--group=system:serviceaccounts:{THEIRS}",
+            f"--group=system:serviceaccounts:{TEAM_NAMESPACE}",
             there,
         )
         yield
     finally:
-        kubectl("delete", "namespace", THEIRS, "--wait=false")
+        kubectl("delete", "namespace", TEAM_NAMESPACE, "--wait=false")
 
 
 @pytest.mark.usefixtures("team")
 def test_the_admin_role_in_one_namespace_is_enough(
     settings: Settings, kubectl: Kubectl, tmp_path: Path
 ) -> None:
-    sets = (f"namespace={THEIRS}", "databases.shop=")
+    sets = (f"namespace={TEAM_NAMESPACE}", "databases.shop=")
     whole = manifests(settings, tmp_path / "whole", *sets)
     with pytest.raises(Refused) as refused:
         kubectl("apply", "--server-side", *AS_TEAM, f"--filename={whole / '0000-namespace.k8s.yaml'}")

@@ -19,34 +19,34 @@ from chaos.deadlines import DEADLINES
 from chaos.targets.kind import KindTarget
 from chaos.targets.loads.pgbench_load import environment
 from e2e.clients import open_sessions
-from e2e.conftest import ANOTHER_NODE, Measured
+from e2e.conftest import MULTI_NODE, Measured
 from e2e.support.kubectl import Kubectl
 from e2e.support.platform import (
     CONNECT_S,
-    each_pooled,
+    pgbouncer_endpoints,
     primary,
     psql,
     query,
-    successor,
     switch_over,
     wait_healthy,
+    wait_new_primary,
 )
 from e2e.support.waiting import eventually
 from e2e.support.writers import EVERY_S, INSERT, Attempt, Writers, p95, write
-from e2e.test_postgres_parameters import ROLLOUT_S, Apply, apply, pods, rolled, shown  # noqa: F401  A fixture.
+from e2e.test_postgres_parameters import ROLLOUT_S, Apply, apply, parameter_values, pods, rolled_out  # noqa: F401  A fixture.
 
 SESSIONS = 200
 DRAINS = 20
 WAIT_S = 3.0
 """The limit for the 95th percentile of each drain's longest transaction latency."""
 FINISHES_S, TOO_LONG_S = 5, 60
-CALM = "before the handoff"
+LOW_LOAD_LINE = "before the handoff"
 """Part of the line that the primary logs after waiting for low load, just before it pauses the poolers."""
 NOTICED_S = 1.0
 """Time for the poolers to detect a failed primary and start queueing transactions."""
 LEFT_BEHIND_S = 5.0
 """The maximum delay between the new primary's first response and the last waiting client's response or error."""
-LEADERLESS_S = 3.0
+NO_PRIMARY_S = 3.0
 CROWD, LINGER_S = 30, 0.15
 SLOW_LOGINS = """
 CREATE FUNCTION slow_login() RETURNS event_trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_sleep(0.1); END';
@@ -65,9 +65,9 @@ def writers(target: KindTarget) -> Iterator[Writers]:
 @pytest.fixture
 def busy(target: KindTarget, writers: Writers) -> Writers:
     """Start 200 writing sessions across all poolers, plus one new connection per second."""
-    doors = each_pooled(target).values()
-    writers.sessions("open", doors, SESSIONS)
-    writers.logins(doors)
+    endpoints = pgbouncer_endpoints(target).values()
+    writers.sessions("open", endpoints, SESSIONS)
+    writers.logins(endpoints)
     eventually(
         lambda: len(writers.attempts()),
         lambda done: done >= SESSIONS / EVERY_S,
@@ -76,7 +76,7 @@ def busy(target: KindTarget, writers: Writers) -> Writers:
     return writers
 
 
-def noticed_nothing(writers: Writers, measured: Measured) -> None:
+def assert_no_client_errors(writers: Writers, measured: Measured) -> None:
     """Assert that every session is still writing, that none had an error, and that no acknowledged row is lost."""
     writers.wait_for_each()
     measured("transactions", len(writers.attempts()))
@@ -86,25 +86,25 @@ def noticed_nothing(writers: Writers, measured: Measured) -> None:
     assert writers.lost() == set()
 
 
-def not_under_way(writers: Writers, lost: float, noticed: float) -> list[Attempt]:
+def not_in_flight(writers: Writers, lost: float, noticed: float) -> list[Attempt]:
     """Return the failures not caused by being in flight: those that ended before `lost` or began after `noticed`."""
     return [one for one in writers.failed() if one.ended < lost or one.began > noticed]
 
 
-def lead_from(target: KindTarget, kubectl: Kubectl, *, beside_a_pool: bool) -> str:
+def move_primary(target: KindTarget, kubectl: Kubectl, *, with_pooler: bool) -> str:
     """Move the primary to a Kubernetes node with or without a pooler pod, and return its name."""
-    kube, leader = target.access.kube, primary(target).name
+    kube, primary_name = target.access.kube, primary(target).name
     with_pool = {pod.node for pod in kube.pods("pgpool")}
-    fit = [pod.name for pod in kube.pods("postgres") if (pod.node in with_pool) == beside_a_pool]
+    fit = [pod.name for pod in kube.pods("postgres") if (pod.node in with_pool) == with_pooler]
     assert fit, f"no instance is on a suitable node; the poolers are on {with_pool}"
-    if leader not in fit:
-        leader = switch_over(target, kubectl, fit[0]).name
+    if primary_name not in fit:
+        primary_name = switch_over(target, kubectl, fit[0]).name
         wait_healthy(target)
-    return leader
+    return primary_name
 
 
 @contextmanager
-def broken(target: KindTarget, kind: str) -> Iterator[float]:
+def primary_fault(target: KindTarget, kind: str) -> Iterator[float]:
     """Inject a fault into the primary or its node, wait for a new primary, and heal the fault on exit.
 
     Yields the monotonic time at which the injection finished.
@@ -114,7 +114,7 @@ def broken(target: KindTarget, kind: str) -> Iterator[float]:
     try:
         fault.inject()
         complete = time.monotonic()
-        successor(target, old, DEADLINES.cut_off)
+        wait_new_primary(target, old, DEADLINES.cut_off)
         yield complete
     finally:
         fault.heal()
@@ -123,11 +123,13 @@ def broken(target: KindTarget, kind: str) -> Iterator[float]:
             evictions.get()
 
 
-def turns_to_pools(target: KindTarget, leader: str, since: float, handover: Future[object]) -> None:
+def wait_until_pausing(
+    target: KindTarget, primary_name: str, since: float, switchover: Future[object]
+) -> None:
     """Wait until the primary is about to pause the poolers for its switchover, or the switchover has finished."""
     eventually(
-        lambda: target.access.kube.log(leader, time.monotonic() - since, 500),
-        lambda lines: any(CALM in line for line in lines) or handover.done(),
+        lambda: target.access.kube.log(primary_name, time.monotonic() - since, 500),
+        lambda lines: any(LOW_LOAD_LINE in line for line in lines) or switchover.done(),
         within=DEADLINES.promoted,
     )
 
@@ -147,16 +149,16 @@ def test_a_switchover_waits_for_a_transaction_without_client_errors(
     target: KindTarget, kubectl: Kubectl, busy: Writers, measured: Measured
 ) -> None:
     old, began = primary(target).name, time.monotonic()
-    slow = busy.session(next(iter(each_pooled(target).values())))
+    slow = busy.session(next(iter(pgbouncer_endpoints(target).values())))
     with slow.cursor() as cursor, ThreadPoolExecutor() as threads:
         cursor.execute(f"BEGIN; {INSERT}", ("slow",))
-        handover = threads.submit(switch_over, target, kubectl)
+        switchover = threads.submit(switch_over, target, kubectl)
         # Start the delay only now. Otherwise the transaction could end while the primary still waits for low load.
-        turns_to_pools(target, old, began, handover)
+        wait_until_pausing(target, old, began, switchover)
         cursor.execute(f"SELECT pg_sleep({FINISHES_S})")
         cursor.execute("COMMIT")
-        handover.result()
-    noticed_nothing(busy, measured)
+        switchover.result()
+    assert_no_client_errors(busy, measured)
     assert "slow" in busy.stored()
 
 
@@ -167,14 +169,14 @@ def test_a_lost_primary_fails_only_in_flight_transactions(
     at = target.fault("pod-lost", old.name).inject()
     # The primary dies between `at` and `noticed`.
     noticed = time.monotonic() + NOTICED_S
-    successor(target, old)
+    wait_new_primary(target, old)
     busy.wait_for_each()
-    under_way = [one for one in busy.attempts(since=at) if one.began <= noticed]
-    measured("under_way", len(under_way))
+    in_flight = [one for one in busy.attempts(since=at) if one.began <= noticed]
+    measured("under_way", len(in_flight))
     measured("errors", len(busy.failed()))
     measured("turned_away", sum("login has been failing" in one.error for one in busy.failed()))
     measured("longest_wait_s", busy.longest_wait_s())
-    assert not_under_way(busy, at, noticed) == []
+    assert not_in_flight(busy, at, noticed) == []
     assert busy.lost() == set()
 
 
@@ -184,19 +186,19 @@ def test_transactions_wait_while_there_is_no_primary(
 ) -> None:
     old = primary(target)
     with ExitStack() as voters_hang:
-        for member in set(target.facts().members) - {old.name}:
-            fault = target.fault("agent-paused", member)
+        for instance in set(target.facts().members) - {old.name}:
+            fault = target.fault("agent-paused", instance)
             voters_hang.callback(fault.heal)
             fault.inject()
         at = target.fault("pod-lost", old.name).inject()
         noticed = time.monotonic() + NOTICED_S
-        time.sleep(LEADERLESS_S)
+        time.sleep(NO_PRIMARY_S)
     # Any primary is acceptable: the killed instance may have returned by now.
     wait_healthy(target)
     busy.wait_for_each()
     measured("errors", len(busy.failed()))
-    assert not_under_way(busy, at, noticed) == [], "transactions failed that were not in flight"
-    assert busy.longest_wait_s() > LEADERLESS_S - NOTICED_S
+    assert not_in_flight(busy, at, noticed) == [], "transactions failed that were not in flight"
+    assert busy.longest_wait_s() > NO_PRIMARY_S - NOTICED_S
     assert busy.lost() == set()
 
 
@@ -204,10 +206,14 @@ def test_transactions_wait_while_there_is_no_primary(
 def test_a_backend_login_interrupted_by_a_pause_refuses_no_client(
     target: KindTarget, kubectl: Kubectl, writers: Writers, measured: Measured
 ) -> None:
-    door, old, began = next(iter(each_pooled(target).values())), primary(target).name, time.monotonic()
+    endpoint, old, began = (
+        next(iter(pgbouncer_endpoints(target).values())),
+        primary(target).name,
+        time.monotonic(),
+    )
     # PgBouncer never refuses a client that is already queued, so these sessions keep starting new transactions.
-    writers.sessions("open", [door], SESSIONS)
-    slow, crowd = writers.session(door), [writers.session(door) for _ in range(CROWD)]
+    writers.sessions("open", [endpoint], SESSIONS)
+    slow, crowd = writers.session(endpoint), [writers.session(endpoint) for _ in range(CROWD)]
 
     def linger(session: psycopg2.extensions.connection, row: str) -> None:
         session.cursor().execute(f"{INSERT}; SELECT pg_sleep({LINGER_S})", (row,))
@@ -216,12 +222,12 @@ def test_a_backend_login_interrupted_by_a_pause_refuses_no_client(
         # The pause cannot begin while this transaction is open. When it ends, the extra clients make PgBouncer open one
         # backend connection after another.
         cursor.execute("BEGIN; SELECT pg_sleep(1)")
-        handover = threads.submit(switch_over, target, kubectl)
-        turns_to_pools(target, old, began, handover)
+        switchover = threads.submit(switch_over, target, kubectl)
+        wait_until_pausing(target, old, began, switchover)
         writers.start("crowd", [partial(linger, session) for session in crowd], 2 * LINGER_S)
         cursor.execute(f"SELECT pg_sleep({LINGER_S}); COMMIT")
-        handover.result()
-        noticed_nothing(writers, measured)
+        switchover.result()
+        assert_no_client_errors(writers, measured)
 
 
 @pytest.mark.full
@@ -229,8 +235,8 @@ def test_a_backend_login_interrupted_by_a_pause_refuses_no_client(
 def test_only_a_transaction_that_outlasts_the_wait_is_terminated(
     target: KindTarget, kubectl: Kubectl, busy: Writers, measured: Measured
 ) -> None:
-    door, sleeps = next(iter(each_pooled(target).values())), f"SELECT pg_sleep({TOO_LONG_S})"
-    variables = {**os.environ, **environment([door], target.access.clients.login())}
+    endpoint, sleeps = next(iter(pgbouncer_endpoints(target).values())), f"SELECT pg_sleep({TOO_LONG_S})"
+    variables = {**os.environ, **environment([endpoint], target.access.clients.login())}
     # Use psql, because psycopg2 discards the SQLSTATE of an error that closes the connection.
     command = [
         "psql",
@@ -247,25 +253,27 @@ def test_only_a_transaction_that_outlasts_the_wait_is_terminated(
     with subprocess.Popen(
         command, env=variables, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True
     ) as slow:
-        eventually(lambda: query(target, door, "looks", runs, sleeps), bool, within=DEADLINES.first_writes)
+        eventually(
+            lambda: query(target, endpoint, "looks", runs, sleeps), bool, within=DEADLINES.first_writes
+        )
         began = time.monotonic()
         switch_over(target, kubectl)
         measured("switchover_s", round(time.monotonic() - began, 1))
-        said, _ = slow.communicate()
-    assert re.findall(r"(?:FATAL|ERROR): +(\w{5}):", said)[:1] == ["57P01"], said
-    noticed_nothing(busy, measured)
+        output, _ = slow.communicate()
+    assert re.findall(r"(?:FATAL|ERROR): +(\w{5}):", output)[:1] == ["57P01"], output
+    assert_no_client_errors(busy, measured)
     assert "slow" not in busy.stored()
 
 
 @pytest.mark.full
-@ANOTHER_NODE
+@MULTI_NODE
 def test_a_rollout_completes_without_client_errors(
     target: KindTarget, kubectl: Kubectl, busy: Writers, measured: Measured
 ) -> None:
     old = pods(target)
     kubectl("rollout", "restart", "statefulset/postgres")
-    eventually(partial(rolled, target, old), bool, within=ROLLOUT_S)
-    noticed_nothing(busy, measured)
+    eventually(partial(rolled_out, target, old), bool, within=ROLLOUT_S)
+    assert_no_client_errors(busy, measured)
 
 
 @pytest.mark.full
@@ -278,20 +286,20 @@ def test_a_parameter_that_needs_a_restart_applies_without_client_errors(
 ) -> None:
     old = pods(target)
     apply({"autovacuum_max_workers": "4"})
-    eventually(partial(rolled, target, old), bool, within=ROLLOUT_S)
+    eventually(partial(rolled_out, target, old), bool, within=ROLLOUT_S)
     wait_healthy(target)
-    assert shown(target, kubectl, "autovacuum_max_workers") == {("4",)}
-    noticed_nothing(busy, measured)
+    assert parameter_values(target, kubectl, "autovacuum_max_workers") == {("4",)}
+    assert_no_client_errors(busy, measured)
 
 
 @pytest.mark.full
-@ANOTHER_NODE
+@MULTI_NODE
 def test_no_client_hangs_on_a_node_that_is_cut_off(
     target: KindTarget, kubectl: Kubectl, busy: Writers, measured: Measured
 ) -> None:
-    lead_from(target, kubectl, beside_a_pool=False)
+    move_primary(target, kubectl, with_pooler=False)
     began = time.monotonic()
-    with broken(target, "node-cut") as cut:
+    with primary_fault(target, "node-cut") as cut:
         # Check during the partition, because healing the network would unblock any hung client.
         busy.wait_for_each()
     measured("errors", len(busy.failed()))
@@ -307,40 +315,43 @@ def test_no_client_hangs_on_a_node_that_is_cut_off(
 
 
 @pytest.mark.full
-@ANOTHER_NODE
+@MULTI_NODE
 def test_the_documented_clients_get_no_error_in_a_drain(
     target: KindTarget, kubectl: Kubectl, writers: Writers, measured: Measured
 ) -> None:
     if missing := open_sessions.missing():
         pytest.skip(f"needs {', '.join(missing)}")
-    doors, waits = list(each_pooled(target).values()), []
-    open_sessions.start(writers, doors, target.access.clients.login(), SESSIONS)
+    endpoints, waits = list(pgbouncer_endpoints(target).values()), []
+    open_sessions.start(writers, endpoints, target.access.clients.login(), SESSIONS)
     writers.wait_for_each(START_S)
     assert writers.failed() == []
     assert len({one.session for one in writers.attempts()}) == SESSIONS
-    writers.logins(doors)
+    writers.logins(endpoints)
     for number in range(1, DRAINS + 1):
         # Avoid nodes with a pooler: an evicted pooler closes its sessions, which the next test covers.
-        lead_from(target, kubectl, beside_a_pool=False)
+        move_primary(target, kubectl, with_pooler=False)
         began = time.monotonic()
-        with broken(target, "node-drained"):
+        with primary_fault(target, "node-drained"):
             writers.wait_for_each()
         waits.append(writers.longest_wait_s(began))
         measured(f"drain_{number:02}_longest_wait_s", waits[-1])
         assert writers.failed() == [], f"in or before drain {number}"
         wait_healthy(target)
     measured("longest_wait_p95_s", p95(waits))
-    noticed_nothing(writers, measured)
+    assert_no_client_errors(writers, measured)
     assert p95(waits) < WAIT_S
 
 
-def checking_pool(target: KindTarget, first: str, size: int) -> Engine:
+def pre_ping_engine(target: KindTarget, first: str, size: int) -> Engine:
     """Return a SQLAlchemy engine with pre_ping whose new connections prefer the pod `first` while it exists."""
 
     def connect() -> psycopg2.extensions.connection:
         # Resolve the current pods on each connect, as the `pgpool` Service would.
-        doors = [door for pod, door in sorted(each_pooled(target).items(), key=lambda one: one[0] != first)]
-        keywords = parameters(doors, target.access.clients.login()) | {"target_session_attrs": "any"}
+        endpoints = [
+            endpoint
+            for pod, endpoint in sorted(pgbouncer_endpoints(target).items(), key=lambda one: one[0] != first)
+        ]
+        keywords = parameters(endpoints, target.access.clients.login()) | {"target_session_attrs": "any"}
         return psycopg2.connect(**keywords, connect_timeout=CONNECT_S)
 
     return create_engine(
@@ -352,26 +363,26 @@ def checking_pool(target: KindTarget, first: str, size: int) -> Engine:
     )
 
 
-def borrowed(engine: Engine, row: str) -> None:
+def write_with_engine(engine: Engine, row: str) -> None:
     with closing(engine.raw_connection()) as session:
         write(session, row)
 
 
 @pytest.mark.full
-@ANOTHER_NODE
+@MULTI_NODE
 def test_a_drained_pooler_closes_its_sessions_between_transactions(
     target: KindTarget, kubectl: Kubectl, writers: Writers, measured: Measured
 ) -> None:
-    kube, doors, few = target.access.kube, each_pooled(target), 10
-    node = kube.pod(lead_from(target, kubectl, beside_a_pool=True)).node
+    kube, endpoints, few = target.access.kube, pgbouncer_endpoints(target), 10
+    node = kube.pod(move_primary(target, kubectl, with_pooler=True)).node
     [evicted] = [pod.name for pod in kube.pods("pgpool") if pod.node == node]
-    engine = checking_pool(target, evicted, few)
+    engine = pre_ping_engine(target, evicted, few)
     writers.callback(engine.dispose)
-    writers.sessions("plain", [doors.pop(evicted)], few)
-    writers.sessions("other", doors.values(), SESSIONS // 2)
-    writers.start("pre_ping", [partial(borrowed, engine)] * few, 1.0, goes_on=True)
+    writers.sessions("plain", [endpoints.pop(evicted)], few)
+    writers.sessions("other", endpoints.values(), SESSIONS // 2)
+    writers.start("pre_ping", [partial(write_with_engine, engine)] * few, 1.0, continue_on_error=True)
     writers.wait_for_each()
-    with broken(target, "node-drained"):
+    with primary_fault(target, "node-drained"):
         writers.wait_for_each()
     for name in ("plain", "pre_ping", "other"):
         failed = writers.failed(name)

@@ -23,27 +23,27 @@ from cluster.settings import Settings
 from cluster.shell import Shell
 from e2e.conftest import BUILD, Measured
 from e2e.support.kubectl import Kubectl
-from e2e.support.platform import each_pgpool, primary, psql, successor, wait_healthy
+from e2e.support.platform import pgpool_endpoints, primary, psql, wait_healthy, wait_new_primary
 from e2e.support.waiting import eventually
 
-OWN = {
+DECLARED = {
     "databases": {"shop": {"extensions": ["pg_trgm"]}, "blog": {}},
     "roles": {"report": {"in": ["pg_read_all_data"], "databases": ["shop"]}},
 }
 APPLICATIONS = "shop", "blog"
 ROLES = *APPLICATIONS, "report"
-MADE_S = 60
+CREATED_S = 60
 """Timeout for a new database: a Job creates the Secrets, which agents and poolers poll every 5 s."""
 CHANGED_S = 30
 """Timeout for a password change. No session is open, so the one-minute grace period for clients does not apply."""
-ODD = " :\\'\"%@/ż"
+SPECIAL_CHARACTERS = " :\\'\"%@/ż"
 CONNECT_S = 5
 
 pytestmark = pytest.mark.only_on("kind")
 
 
 @dataclass(frozen=True)
-class Own:
+class Applications:
     """Connects as the declared roles, with the credentials from their Secrets."""
 
     target: KindTarget
@@ -60,9 +60,9 @@ class Own:
             self.target.access.clients.login(), user=role, password=password, database=database or role
         )
 
-    def ask(self, ways: list[Endpoint], login: Login, *statements: str) -> object:
+    def query(self, routes: list[Endpoint], login: Login, *statements: str) -> object:
         """Run the statements and return the first row of the last one. Raises psycopg2.Error."""
-        with closing(psycopg2.connect(**parameters(ways, login), connect_timeout=CONNECT_S)) as session:
+        with closing(psycopg2.connect(**parameters(routes, login), connect_timeout=CONNECT_S)) as session:
             session.autocommit = True
             with session.cursor() as cursor:
                 for statement in statements:
@@ -70,7 +70,7 @@ class Own:
                 return cursor.fetchone()
 
     @property
-    def ways(self) -> tuple[list[Endpoint], list[Endpoint]]:
+    def routes(self) -> tuple[list[Endpoint], list[Endpoint]]:
         """The pgpool endpoints and the direct endpoints."""
         clients = self.target.access.clients
         return clients.pgpool, clients.direct
@@ -81,19 +81,19 @@ class Own:
         Every pooler is checked, because each one reloads passwords independently.
         """
         who = "SELECT current_user || ' ' || current_database()"
-        _, direct = self.ways
-        pools = [[pool] for pool in each_pgpool(self.target)]
+        _, direct = self.routes
+        pools = [[pool] for pool in pgpool_endpoints(self.target)]
         return bool(pools) and all(
-            self.ask(way, self.login(name), who) == (f"{name} {name}",)
+            self.query(route, self.login(name), who) == (f"{name} {name}",)
             for name in APPLICATIONS
-            for way in (*pools, direct)
+            for route in (*pools, direct)
         )
 
 
-def written(settings: Settings, shell: Shell, folder: Path) -> Path:
+def synthesize(settings: Settings, shell: Shell, folder: Path) -> Path:
     """Synthesize the deployed manifests plus the databases and roles of DECLARED, and return their folder."""
     folder.mkdir(parents=True, exist_ok=True)
-    (folder / "own.json").write_text(json.dumps(OWN))
+    (folder / "own.json").write_text(json.dumps(DECLARED))
     images = manifests.image_names(manifests.documents(manifests.folder(settings)))
     tags = dict(image.rsplit("/", 1)[-1].split(":") for image in images if "/" in image)
     sets = [word for image, tag in tags.items() for word in ("--set", f"images.tag.{image}={tag}")]
@@ -109,24 +109,24 @@ def written(settings: Settings, shell: Shell, folder: Path) -> Path:
 
 
 @pytest.fixture
-def own(target: KindTarget, kubectl: Kubectl, settings: Settings) -> Iterator[Own]:
+def applications(target: KindTarget, kubectl: Kubectl, settings: Settings) -> Iterator[Applications]:
     """Add the databases and roles to the running platform, and remove them afterwards."""
     folder = BUILD / "own-databases"
     before, pods = manifests.folder(settings), {pod.uid for pod in target.access.kube.pods("postgres")}
-    more = written(settings, Shell(folder / "log"), folder)
+    more = synthesize(settings, Shell(folder / "log"), folder)
     try:
         kubectl(*APPLY[settings.preset], f"--filename={more}")
-        found = Own(target, kubectl)
-        eventually(found.all_log_in, bool, within=MADE_S)
+        found = Applications(target, kubectl)
+        eventually(found.all_log_in, bool, within=CREATED_S)
         assert {pod.uid for pod in target.access.kube.pods("postgres")} == pods, "an instance restarted"
         yield found
     finally:
         kubectl(*APPLY[settings.preset], f"--filename={before}")
         wait_healthy(target)
-        forget(target, kubectl, before, more)
+        drop_declared(target, kubectl, before, more)
 
 
-def forget(target: KindTarget, kubectl: Kubectl, before: Path, more: Path) -> None:
+def drop_declared(target: KindTarget, kubectl: Kubectl, before: Path, more: Path) -> None:
     """Delete the added objects, databases and roles. Agents never drop them, even when no longer declared."""
     names = [
         {f"{doc['kind']}/{doc['metadata']['name']}" for doc in manifests.documents(folder)}
@@ -134,39 +134,49 @@ def forget(target: KindTarget, kubectl: Kubectl, before: Path, more: Path) -> No
     ]
     gone = [*(names[0] - names[1]), *(f"Secret/db-{role}" for role in ROLES)]
     kubectl("delete", "--ignore-not-found", *gone)
-    leader = primary(target).name
+    primary_name = primary(target).name
     listed = ", ".join(f"'{name}'" for name in ROLES)
     drops = [f"DROP DATABASE IF EXISTS {name} WITH (FORCE)" for name in APPLICATIONS]
-    psql(kubectl, leader, *drops, *(f"DROP ROLE IF EXISTS {name}" for name in ROLES))
+    psql(kubectl, primary_name, *drops, *(f"DROP ROLE IF EXISTS {name}" for name in ROLES))
     # Otherwise the agent treats a later declaration of these names as lost objects, and waits a minute to create them.
-    psql(kubectl, leader, f"DELETE FROM kube_flask.applied WHERE name IN ({listed})", database="repmgr")
+    psql(kubectl, primary_name, f"DELETE FROM kube_flask.applied WHERE name IN ({listed})", database="repmgr")
 
 
 def test_declared_databases_are_isolated_and_survive_a_failover(
-    own: Own, target: KindTarget, kubectl: Kubectl, measured: Measured
+    applications: Applications, target: KindTarget, kubectl: Kubectl, measured: Measured
 ) -> None:
-    pool, direct = own.ways
-    for way in (pool, direct):
+    pool, direct = applications.routes
+    for route in (pool, direct):
         for name, other in (APPLICATIONS, APPLICATIONS[::-1]):
             with pytest.raises(psycopg2.OperationalError, match="permission denied for database"):
-                own.ask(way, own.login(name, other), "SELECT 1")
+                applications.query(route, applications.login(name, other), "SELECT 1")
     make = "CREATE TABLE items AS SELECT 'a lamp' AS name", "SELECT similarity(name, 'lamp') > 0.5 FROM items"
-    assert own.ask(pool, own.login("shop"), *make) == (True,)
-    assert own.ask(pool, own.login("report", "shop"), "SELECT name FROM items") == ("a lamp",)
+    assert applications.query(pool, applications.login("shop"), *make) == (True,)
+    assert applications.query(pool, applications.login("report", "shop"), "SELECT name FROM items") == (
+        "a lamp",
+    )
 
-    password = f"{uuid.uuid4()}{ODD}"
+    password = f"{uuid.uuid4()}{SPECIAL_CHARACTERS}"
     kubectl("patch", "secret", "db-shop", "--patch", json.dumps({"stringData": {"password": password}}))
-    eventually(own.all_log_in, bool, within=CHANGED_S)
+    eventually(applications.all_log_in, bool, within=CHANGED_S)
     uri = f"postgresql://shop:{quote(password, safe='')}@"
-    eventually(lambda: own.secret("shop")["uri"], lambda seen: seen.startswith(uri), within=CHANGED_S)
+    eventually(
+        lambda: applications.secret("shop")["uri"], lambda seen: seen.startswith(uri), within=CHANGED_S
+    )
 
     old = primary(target)
     target.fault("pod-lost", old.name).inject()
-    successor(target, old)
-    eventually(own.all_log_in, bool, within=CHANGED_S)
-    assert own.ask(pool, own.login("report", "shop"), "SELECT name FROM items") == ("a lamp",)
+    wait_new_primary(target, old)
+    eventually(applications.all_log_in, bool, within=CHANGED_S)
+    assert applications.query(pool, applications.login("report", "shop"), "SELECT name FROM items") == (
+        "a lamp",
+    )
 
     # After ALTER ROLE, each pgpool has a stale password until a client logs in with the new one.
-    by_hand = replace(own.login("shop"), password="by hand")
-    own.ask(pool, own.login("shop"), f"ALTER ROLE shop PASSWORD '{by_hand.password}'", "SELECT 1")
-    eventually(lambda: own.ask(pool, by_hand, "SELECT 1"), lambda said: said == (1,), within=CHANGED_S)
+    by_hand = replace(applications.login("shop"), password="by hand")
+    applications.query(
+        pool, applications.login("shop"), f"ALTER ROLE shop PASSWORD '{by_hand.password}'", "SELECT 1"
+    )
+    eventually(
+        lambda: applications.query(pool, by_hand, "SELECT 1"), lambda output: output == (1,), within=CHANGED_S
+    )
