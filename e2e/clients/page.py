@@ -3,14 +3,18 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Iterator
 from dataclasses import dataclass
+from itertools import takewhile
 from pathlib import Path
 
-__all__ = ["Block", "sections"]
+__all__ = ["INDENTED", "Block", "parse", "sections"]
 
 FENCE = re.compile(r"^```(\w*)$")
 HEADING = re.compile(r"^(#+) (.+)$")
 NAME = re.compile(r"(?:#|//) ([\w.-]+\.\w+)\n")
+INDENTED = "indented"
+"""The `language` of a line that is indented like code, outside any fence."""
 
 
 @dataclass(frozen=True)
@@ -27,21 +31,25 @@ class Block:
         return match[1] if match else ""
 
 
-def sections(page: Path) -> dict[str, list[Block]]:
-    """Return the code blocks under each heading, in page order. A heading's list excludes its subheadings."""
-    found: dict[str, list[Block]] = {}
-    heading, language, lines = "", "", list[str]()
-    inside = False
-    for line in page.read_text().splitlines(keepends=True):
-        fence = FENCE.match(line)
-        if fence and not inside:
-            inside, language, lines = True, fence[1], []
-        elif fence:
-            inside = False
-            found[heading].append(Block(language, "".join(lines)))
-        elif inside:
-            lines.append(line)
+def parse(markdown: str) -> Iterator[tuple[str, Block | None]]:
+    """Yield each code block with its heading, in page order. A heading itself is yielded with None."""
+    heading, lines = "", iter(markdown.splitlines(keepends=True))
+    for line in lines:
+        if fence := FENCE.match(line):
+            yield heading, Block(fence[1], "".join(takewhile(lambda text: not FENCE.match(text), lines)))
         elif match := HEADING.match(line):
             heading = match[2].strip()
+            yield heading, None
+        elif line.startswith("    ") and line.strip():
+            yield heading, Block(INDENTED, line)
+
+
+def sections(page: Path) -> dict[str, list[Block]]:
+    """Return the fenced blocks under each heading, in page order. A heading's list excludes its subheadings."""
+    found: dict[str, list[Block]] = {}
+    for heading, block in parse(page.read_text()):
+        if block is None:
             found[heading] = []
+        elif block.language != INDENTED:
+            found[heading].append(block)
     return found

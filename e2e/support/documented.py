@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import os
-import re
 import subprocess
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
+
+from e2e.clients.page import INDENTED, parse
 
 __all__ = ["COMPOSE", "DOWN", "LOCAL", "PYTHON", "ROOT", "UP", "Typist", "blocks"]
 
@@ -18,9 +19,8 @@ UP = "One node on kind", "One node of your own", "Break it"
 DOWN = ("Remove it",)
 """Headings of docs/how-to/install.md whose commands are tested.
 
-They are run by cluster/tests/test_docs.py, e2e/test_compose.py and e2e/support/single_node.py.
+They are run by docs/tests/test_install_page.py, e2e/test_compose.py and e2e/support/single_node.py.
 """
-FENCE = re.compile(r"^```(\w*)$")
 TIMEOUT_S = 1200
 """Timeout of one command. Creating the cluster on a fresh machine with 2 cores takes 14 minutes."""
 TAIL = 2000
@@ -33,21 +33,18 @@ def blocks(page: str) -> dict[str, list[str]]:
     Raises ValueError for a block in another language or before the first heading, because no test would run it.
     """
     found: dict[str, list[str]] = {}
-    heading, language = "", None
-    for line in page.splitlines():
-        if fence := FENCE.match(line):
-            language = fence[1] if language is None else None
-            if language not in (None, "sh", "yaml") or (language and not heading):
-                raise ValueError(f"A block ```{language} under {heading!r} is run by no test; write ```sh.")
-        elif language:
-            if language == "sh" and line and not line.startswith("#"):
-                found.setdefault(heading, []).append(line)
-        elif line.startswith("    ") and line.strip():
+    for heading, block in parse(page):
+        if block is None:
+            continue
+        if block.language == INDENTED:
             raise ValueError(
-                f"An indented block under {heading!r} is run by no test; write ```sh: {line.strip()}"
+                f"An indented block under {heading!r} is run by no test; write ```sh: {block.text.strip()}"
             )
-        elif line.startswith("#"):
-            heading = line.lstrip("# ")
+        if block.language not in ("sh", "yaml") or not heading:
+            raise ValueError(f"A block ```{block.language} under {heading!r} is run by no test; write ```sh.")
+        for line in block.text.splitlines():
+            if block.language == "sh" and line and not line.startswith("#"):
+                found.setdefault(heading, []).append(line)
     return found
 
 
@@ -87,6 +84,6 @@ class Typist:
                 timeout=TIMEOUT_S,
                 check=False,
             )
-            assert done.returncode == 0, f"{command} ended with {done.returncode}: {done.stdout[-TAIL:]}"
+            assert done.returncode == 0, f"{command} exited with {done.returncode}: {done.stdout[-TAIL:]}"
             outputs[command] = done.stdout
         return outputs

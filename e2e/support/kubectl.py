@@ -1,4 +1,4 @@
-"""kubectl, for what an administrator does with it; KindCluster of pytest-kind holds the paths."""
+"""kubectl for the tests: the shared wrapper, with the paths of pytest-kind's KindCluster."""
 
 from __future__ import annotations
 
@@ -13,14 +13,15 @@ from typing import Any
 from pytest_kind import KindCluster
 
 from chaos.deadlines import DEADLINES
+from cluster import kubectl
 from cluster.settings import Settings
 
 __all__ = ["NOT_JOB_PODS", "Kubectl", "Refused", "changed"]
 
 NOT_JOB_PODS = "--selector=!batch.kubernetes.io/job-name"
-"""Leaves out the pods of Jobs: those of a CronJob come and go during any test."""
+"""Excludes the pods of Jobs, because a CronJob can start one during any test."""
 CHANGED = re.compile(r"^diff .*\.([A-Z]\w+)\.[\w-]*\.(\S+?)(?:-[0-9a-f]{10})?$", re.MULTILINE)
-"""`kubectl diff` compares files named version.Kind.namespace.name. Jobs carry a hash of what they do."""
+"""Matches the file names of `kubectl diff` (version.Kind.namespace.name), without the hash in a Job's name."""
 
 
 def changed(diff: str) -> set[str]:
@@ -29,7 +30,7 @@ def changed(diff: str) -> set[str]:
 
 
 class Refused(subprocess.CalledProcessError):
-    """kubectl failed; says why, which CalledProcessError does not."""
+    """kubectl exited with an error. Unlike that of CalledProcessError, the message includes stderr."""
 
     def __str__(self) -> str:
         return f"kubectl {' '.join(self.cmd)}: {(self.stderr or '').strip()}"
@@ -39,38 +40,41 @@ class Kubectl:
     """kubectl for the namespace of the platform."""
 
     def __init__(self, settings: Settings) -> None:
-        self._aim = (f"--context={settings.context}", f"--namespace={settings.namespace}")
-        # All paths are given, and nothing but kubectl() is called: it neither downloads nor creates anything.
-        self._cluster = KindCluster(
+        # KindCluster only provides the paths. All are given, so it downloads and creates nothing.
+        cluster = KindCluster(
             settings.name,
             kubeconfig=settings.kubeconfig,
             kind_path=settings.cache / "bin" / "kind",
             kubectl_path=settings.root / ".venv" / "bin" / "kubectl",
         )
+        self._kubectl = kubectl.Kubectl(
+            program=(str(cluster.kubectl_path),),
+            kubeconfig=cluster.kubeconfig_path,
+            context=settings.context,
+            namespace=settings.namespace,
+            timeout_s=DEADLINES.api_call,
+        )
 
     def __call__(self, *args: str) -> str:
-        """Run kubectl and return its output. Raises Refused and subprocess.TimeoutExpired."""
+        """Run kubectl and return its output. Raises Refused or subprocess.TimeoutExpired."""
         try:
-            # A log can hold any bytes that the other end of a connection has sent.
-            output: str = self._cluster.kubectl(
-                *self._aim,
-                *args,
-                stderr=subprocess.PIPE,
-                timeout=DEADLINES.api_call,
-                errors="backslashreplace",
-            )
-        except subprocess.CalledProcessError as error:
-            raise Refused(error.returncode, args, error.output, error.stderr) from error
-        return output
+            return self._kubectl.run(*args)
+        except kubectl.KubectlError as error:
+            if error.returncode is not None:
+                raise Refused(error.returncode, args, error.stdout, error.stderr) from None
+            if isinstance(error.__cause__, OSError):
+                # kubectl could not be started. Polling loops must not retry that.
+                raise
+            raise subprocess.TimeoutExpired(self._kubectl.command(*args), self._kubectl.timeout_s) from None
 
     @property
     def program(self) -> list[str]:
-        """The command before kubectl's own arguments, for what takes long or reads bytes."""
-        return [str(self._cluster.kubectl_path), f"--kubeconfig={self._cluster.kubeconfig_path}", *self._aim]
+        """The kubectl command with its connection options, for calls that run long or stream bytes."""
+        return self._kubectl.command()
 
     @contextmanager
     def logged(self, pattern: str) -> Iterator[Callable[[], str]]:
-        """Follow the members' logs from now on; give what waits for such a line and returns whose it is."""
+        """Follow the instances' logs. Yield a function that waits for a matching line and returns its pod."""
         follow = (
             "logs",
             "--selector=app.kubernetes.io/name=postgres",
@@ -81,20 +85,20 @@ class Kubectl:
         )
         with subprocess.Popen([*self.program, *follow], stdout=subprocess.PIPE, text=True) as logs:
 
-            def who() -> str:
+            def wait_for_match() -> str:
                 line = next((line for line in logs.stdout or () if re.search(pattern, line)), "")
-                assert line, f"no member has logged {pattern!r}"
+                assert line, f"no instance has logged {pattern!r}"
                 return line.split("/")[1]
 
             limit = threading.Timer(DEADLINES.healthy, logs.kill)
             limit.start()
             try:
-                yield who
+                yield wait_for_match
             finally:
                 limit.cancel()
                 logs.kill()
 
     def get(self, *args: str) -> Any:
-        """Return objects as JSON; of a list its items."""
+        """Return the parsed JSON of `kubectl get`, or just the items if the result is a list."""
         answer = json.loads(self("get", *args, "--output=json"))
         return answer["items"] if answer["kind"] == "List" else answer

@@ -1,4 +1,4 @@
-"""Waits until what was seen is right."""
+"""Polls until a condition holds, and fails the test after a timeout."""
 
 from __future__ import annotations
 
@@ -8,9 +8,8 @@ from typing import TypeVar
 
 import psycopg2
 import requests
-from tenacity import RetryCallState, Retrying, retry_any, retry_if_exception_type, retry_if_not_result
-from tenacity import stop_after_delay as after
-from tenacity import wait_fixed as every
+
+from cluster.waiting import WaitTimeout, wait_for
 
 POLL_S = 0.5
 TRANSIENT_ERRORS = (
@@ -20,26 +19,18 @@ TRANSIENT_ERRORS = (
     subprocess.TimeoutExpired,
     TimeoutError,
 )
-"""While something is broken there may be no answer; that is a value like another."""
+"""Errors that are expected during a fault. They count as a failed attempt."""
 T = TypeVar("T")
 
 
 def eventually(probe: Callable[[], T], until: Callable[[T], bool], *, within: float) -> T:
-    """Look again and again until what was seen is right, and return it.
+    """Call `probe` until its result satisfies `until`, and return that result.
 
-    Raises AssertionError with the last thing seen after `within` seconds. Errors of those who were asked
-    count as seen; any other error is raised at once.
+    Raises AssertionError with the last result or transient error after `within` seconds. Any other error
+    propagates at once.
     """
-
-    def give_up(state: RetryCallState) -> T:
-        outcome = state.outcome
-        assert outcome is not None
-        seen = repr(outcome.exception()) if outcome.failed else str(outcome.result())
-        raise AssertionError(f"not within {within:g} s; last seen: {seen}")
-
-    return Retrying(
-        stop=after(within),
-        wait=every(POLL_S),
-        retry=retry_any(retry_if_exception_type(TRANSIENT_ERRORS), retry_if_not_result(until)),
-        retry_error_callback=give_up,
-    )(probe)
+    try:
+        return wait_for(probe, until=until, timeout_s=within, interval_s=POLL_S, retry_on=TRANSIENT_ERRORS)
+    except WaitTimeout as timeout:
+        last = timeout.value if timeout.error is None else repr(timeout.error)
+        raise AssertionError(f"not within {within:g} s; last seen: {last}") from None
