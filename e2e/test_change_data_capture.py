@@ -41,7 +41,10 @@ SELECT count(*) FROM pg_replication_slots WHERE slot_name IN ('{NAME}', '{ABANDO
 """
 CREATE_SLOT = "SELECT pg_create_logical_replication_slot('{}', 'test_decoding', failover => true)"
 ADVANCE = f"SELECT pg_replication_slot_advance('{ABANDONED}', pg_current_wal_lsn())"
-READ_TO_THE_END = f"DO $$BEGIN LOOP PERFORM pg_replication_slot_advance('{ABANDONED}', pg_current_wal_lsn()); END LOOP; END$$"
+ADVANCE_FOREVER = (
+    f"DO $$BEGIN LOOP PERFORM pg_replication_slot_advance('{ABANDONED}', pg_current_wal_lsn());"
+    " END LOOP; END$$"
+)
 COPIED_UP_TO = f"SELECT confirmed_flush_lsn >= '{{}}' FROM pg_replication_slots WHERE slot_name = '{NAME}'"
 LOGICAL_CONFIGURED = """
 SELECT count(*) FROM pg_file_settings
@@ -151,7 +154,7 @@ def switch_over_and_check_slots(
     """Switch over, which stops the second consumer. Check that the former primary syncs the first one's slot."""
     old = primary(target).name
     with ThreadPoolExecutor(1) as gone:
-        reading = gone.submit(psql, kubectl, old, READ_TO_THE_END)
+        reading = gone.submit(psql, kubectl, old, ADVANCE_FOREVER)
         kubectl("exec", old, "--container=postgres", "--", "ha", "switchover")
         assert isinstance(reading.exception(), TRANSIENT_ERRORS)
     live.wait_steady(DEADLINES.served)

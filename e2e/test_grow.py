@@ -14,7 +14,7 @@ from chaos.kube import COMPONENT
 from chaos.targets.kind import KindTarget
 from cluster.deploy import APPLY
 from cluster.manifests import folder
-from cluster.operations.grow_volumes import KEPT
+from cluster.operations.installation import SAVED_STATEFUL_SET
 from cluster.settings import Settings
 from cluster.volumes import Claim, claim_of, number
 from e2e.conftest import Recorded
@@ -78,7 +78,7 @@ def larger(settings: Settings, kubectl: Kubectl) -> Iterator[str]:
     largest = max(number(claim.asked) for claim in claims(kubectl))
     yield f"{int(largest / 2**30) + 1}Gi"
     kubectl("delete", "statefulset", "postgres", "--cascade=orphan", "--ignore-not-found")
-    kubectl("delete", "configmap", KEPT, "--ignore-not-found")
+    kubectl("delete", "configmap", SAVED_STATEFUL_SET, "--ignore-not-found")
     kubectl(*APPLY[settings.preset], f"--filename={folder(settings)}")
 
 

@@ -111,10 +111,10 @@ class Application:
         container = yaml.safe_load(shown[0])["containers"][0]
         container |= {"image": self.image, "command": ["sleep", "infinity"]}
         pod = {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "shop"}}
-        (self.somebody.folder / "pod.json").write_text(
+        (self.user.folder / "pod.json").write_text(
             json.dumps(pod | {"spec": {"containers": [container], "terminationGracePeriodSeconds": 1}})
         )
-        self.somebody.run(
+        self.user.run(
             [
                 command_with(CONNECT, OWN, "get secret db-shop -o yaml"),
                 "kubectl -n web replace --force --grace-period=1 -f pod.json",
@@ -129,7 +129,7 @@ class Application:
 
     def orders(self) -> list[str]:
         """Return the items in the `orders` table."""
-        [output] = self.somebody.run([self.psql_command("SELECT item FROM orders")]).values()
+        [output] = self.user.run([self.psql_command("SELECT item FROM orders")]).values()
         return output.splitlines()
 
 

@@ -63,11 +63,11 @@ import threading
 client, other = connect(5432), connect(5432)
 threading.Timer({CANCEL_AFTER_S}, client.cancel).start()
 try:
-    said = answer(client, "SELECT pg_sleep(15)::text")
+    result = answer(client, "SELECT pg_sleep(15)::text")
 except psycopg2.errors.QueryCanceled as error:
-    said = str(error)
+    result = str(error)
 client.rollback()
-print(json.dumps([said, answer(client, "SELECT 1"), answer(other, "SELECT 2")]))
+print(json.dumps([result, answer(client, "SELECT 1"), answer(other, "SELECT 2")]))
 """
 
 CANCEL_ANYWHERE = f"""

@@ -26,7 +26,7 @@ def shell(tmp_path: Path) -> Iterator[Shell]:
 
 def build(shell: Shell, settings: Settings, package: str) -> None:
     more = replace(settings, packages=(package,))
-    builder.build(shell, more, sources.choose(settings), {"postgres": IMAGE}, anew=True)
+    builder.build(shell, more, sources.choose(settings), {"postgres": IMAGE}, rebuild=True)
 
 
 def test_the_image_has_the_extension_and_postgres_still_runs(settings: Settings, shell: Shell) -> None:

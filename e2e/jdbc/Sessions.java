@@ -16,12 +16,12 @@ public final class Sessions {
     public static void main(String[] urls) throws SQLException {
         try (Connection primary = open(urls[0]); Connection standby = open(urls[1])) {
             System.out.println("driver=" + primary.getMetaData().getDriverVersion());
-            System.out.println("everything.recovery=" + ask(primary, "SELECT pg_is_in_recovery()"));
+            System.out.println("everything.recovery=" + queryValue(primary, "SELECT pg_is_in_recovery()"));
             primary.createStatement().execute("CREATE TEMPORARY TABLE " + TABLE);
-            System.out.println("everything.written=" + write(primary) + " " + ask(primary, "SELECT currval('words_id_seq')"));
+            System.out.println("everything.written=" + write(primary) + " " + queryValue(primary, "SELECT currval('words_id_seq')"));
             System.out.println("everything.search_path=" + setting(primary));
             System.out.println("everything.cancelled=" + cancel(primary));
-            System.out.println("reading.recovery=" + ask(standby, "SELECT pg_is_in_recovery()"));
+            System.out.println("reading.recovery=" + queryValue(standby, "SELECT pg_is_in_recovery()"));
             System.out.println("reading.write=" + refusal(standby, "CREATE TABLE jdbc_never ()"));
         }
         try (Connection pooled = open(urls[2])) {
@@ -37,7 +37,7 @@ public final class Sessions {
         return DriverManager.getConnection(url, System.getenv("PGUSER"), System.getenv("PGPASSWORD"));
     }
 
-    private static String ask(Connection session, String question) throws SQLException {
+    private static String queryValue(Connection session, String question) throws SQLException {
         try (Statement statement = session.createStatement(); ResultSet rows = statement.executeQuery(question)) {
             rows.next();
             return rows.getString(1);
@@ -70,8 +70,8 @@ public final class Sessions {
 
     /** Sets a session parameter and reads it back. It persists, except on the PgBouncer port. */
     private static String setting(Connection session) throws SQLException {
-        ask(session, "SELECT set_config('search_path', 'pg_catalog', false)");
-        return ask(session, "SHOW search_path");
+        queryValue(session, "SELECT set_config('search_path', 'pg_catalog', false)");
+        return queryValue(session, "SHOW search_path");
     }
 
     private static String cancel(Connection session) throws SQLException {

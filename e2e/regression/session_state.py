@@ -22,7 +22,7 @@ SESSION_STATE = {
     "setseed()": r"\bsetseed\s*\(",
     "pg_backend_pid()": r"\bpg_backend_pid\s*\(",
 }
-"""A pattern for each kind of session state, keyed by its name in docs/how-to/connect.md."""
+"""A pattern for each kind of session state, keyed by its name in docs/how-to/pooling.md."""
 NO_SQL = re.compile(r"--.*|^[ \t]*[#\\].*|/\*(?s:.*?)\*/", re.MULTILINE)
 
 

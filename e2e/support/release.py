@@ -10,6 +10,7 @@ from pathlib import Path
 from cluster import manifests
 from cluster.content import Stamp
 from cluster.images import builder, publish
+from cluster.kind import load_images
 from cluster.offline import sources
 from cluster.settings import Settings
 from cluster.shell import Shell, StepFailed
@@ -74,7 +75,7 @@ def manifests_of(shell: Shell, settings: Settings, commit: str = COMMIT) -> Path
     release = sources_of(shell, settings, commit)
     references = images_of(release, commit)
     builder.build(shell, release, sources.choose(settings), references)
-    builder.load(shell, settings, list(references.values()))
+    load_images.load(shell, settings, list(references.values()))
     sets = [f"images.tag.{image}={reference.partition(':')[2]}" for image, reference in references.items()]
     manifests.written(shell, release, settings.preset, sets)
     return manifests.folder(release)

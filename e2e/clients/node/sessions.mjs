@@ -11,7 +11,7 @@ async function work(session) {
   const client = new pg.Client({ connectionString: DATABASE_URL_POOLED });
   client.on("error", () => {}); // The next query fails and reports the error.
   await client.connect();
-  for (let number = 0, said = ""; !said; number++) {
+  for (let number = 0, failure = ""; !failure; number++) {
     await pause((((first - performance.now()) % every) + every) % every);
     const [row, began] = [`${NAME}/${session}/${number}`, performance.now()];
     try {
@@ -20,9 +20,9 @@ async function work(session) {
       await client.query({ name: "write", text: INSERT.replace("%s", () => "$1"), values: [row] });
       await client.query("COMMIT");
     } catch (error) {
-      said = JSON.stringify(`${error.code} ${error.message}`);
+      failure = JSON.stringify(`${error.code} ${error.message}`);
     }
-    console.log(`row=${row} ${(performance.now() - began) / 1000} ${said}`);
+    console.log(`row=${row} ${(performance.now() - began) / 1000} ${failure}`);
   }
 }
 

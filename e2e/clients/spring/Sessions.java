@@ -22,8 +22,8 @@ public class Sessions {
     /** Writes rows. From the fifth execution on, the driver uses a server-side prepared statement. */
     private static void work(int session, Connection connection) {
         long first = now() + EVERY_MS * session / MANY;
-        String said = "";
-        for (int number = 0; said.isEmpty(); number++) {
+        String failure = "";
+        for (int number = 0; failure.isEmpty(); number++) {
             String row = System.getenv("NAME") + "/" + session + "/" + number;
             long began = now();
             try (PreparedStatement insert = connection.prepareStatement(System.getenv("INSERT").replace("%s", "?"))) {
@@ -33,9 +33,9 @@ public class Sessions {
                 insert.executeUpdate();
                 connection.commit();
             } catch (SQLException | InterruptedException error) {
-                said = error.toString().replace('\n', ' ');
+                failure = error.toString().replace('\n', ' ');
             }
-            System.out.println("row=" + row + " " + (now() - began) / 1000.0 + " " + said);
+            System.out.println("row=" + row + " " + (now() - began) / 1000.0 + " " + failure);
         }
     }
 
