@@ -1,4 +1,6 @@
-# `cdk8s synth` runs the `python` that comes first on PATH: the activated .venv, or the one `make synth` puts there.
+# `cdk8s synth` sets up .venv, reads ./my.yaml if it exists, and writes the manifests to dist/.
 language: python
-app: python -m synth
-output: dist
+app: bash synth/cdk8s_app.sh
+# Not dist: cdk8s-cli deletes this folder before it starts the app, so any failure would leave dist/ empty.
+# The app updates dist/ itself once synthesis has succeeded, and puts a copy here.
+output: build/cdk8s
