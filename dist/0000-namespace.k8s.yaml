@@ -53,7 +53,7 @@ spec:
         scope: "*"
   validations:
     - expression: "!(has(oldObject.metadata.labels) && 'kube-flask/nodes' in oldObject.metadata.labels) || (has(object.metadata.labels) && 'kube-flask/nodes' in object.metadata.labels && object.metadata.labels['kube-flask/nodes'] == oldObject.metadata.labels['kube-flask/nodes']) || (has(object.metadata.labels) && 'kube-flask/resizable' in object.metadata.labels && 'kube-flask/resizable' in oldObject.metadata.labels)"
-      messageExpression: "'the number of PostgreSQL nodes cannot change together with this upgrade: apply it with postgres.nodes ' + oldObject.metadata.labels['kube-flask/nodes'] + ', wait for the rollout, and change the number then'"
+      messageExpression: "'the number of PostgreSQL instances cannot change together with this upgrade: apply it with postgres.nodes ' + oldObject.metadata.labels['kube-flask/nodes'] + ', wait for the rollout, and then change the number'"
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding
@@ -114,7 +114,7 @@ spec:
         scope: "*"
   validations:
     - expression: "!(variables.had.startsWith('require/') || variables.wants.startsWith('require/')) || variables.had.replace('require/', 'prefer/') == variables.wants.replace('require/', 'prefer/')"
-      messageExpression: "'tls.mode: require is reached and left through prefer, with the same tls.secret: apply the manifests with tls.mode: prefer, wait for the rollouts of all pods, and then apply these'"
+      messageExpression: "'a change to or from tls.mode: require must pass through prefer with the same tls.secret: apply the manifests with tls.mode: prefer, wait for all rollouts to finish, and then apply these'"
   variables:
     - expression: "has(oldObject.metadata.annotations) && 'kube-flask/tls' in oldObject.metadata.annotations ? string(oldObject.metadata.annotations['kube-flask/tls']) : 'disable/'"
       name: had
@@ -170,7 +170,7 @@ spec:
         scope: "*"
   validations:
     - expression: "!has(object.spec.replicas) || object.spec.replicas in [0, request.name == 'postgres' ? 3 : 0]"
-      messageExpression: "'the number of PostgreSQL instances is a setting: write postgres.nodes (3 or 5) or postgres.readers into your settings, run kube-flask synth with them, and apply the manifests'"
+      messageExpression: "'the number of PostgreSQL instances is a setting: set postgres.nodes (3 or 5) or postgres.readers in your settings, run kube-flask synth with them, and apply the manifests'"
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding
@@ -286,7 +286,7 @@ spec:
         scope: "*"
   validations:
     - expression: variables.mine == '' || variables.mine == variables.before || variables.there == '' || variables.there == variables.mine
-      messageExpression: "'the namespace has a platform already, whose cluster/secret is ' + variables.there + ' and not ' + variables.mine + '; choose another namespace, or set cluster and secret to those'"
+      messageExpression: "'the namespace already has a kube-flask deployment, whose cluster/secret is ' + variables.there + ' and not ' + variables.mine + '; choose another namespace, or set cluster and secret to the existing values'"
   variables:
     - expression: "(has(object.metadata.annotations) && 'kube-flask/platform' in object.metadata.annotations ? object.metadata.annotations['kube-flask/platform'] : '')"
       name: mine
@@ -341,7 +341,7 @@ spec:
         scope: "*"
   validations:
     - expression: has(oldObject.metadata.annotations) && 'kube-flask/volumes' in oldObject.metadata.annotations && oldObject.metadata.annotations['kube-flask/volumes'] == 'delete'
-      messageExpression: "'it stays, as it holds all data and passwords. This policy is deleted with the manifests, so that a second kubectl delete -f WOULD DELETE THE DATA. If you mean that: kubectl annotate namespace ' + request.name + ' kube-flask/volumes=delete && kubectl delete namespace ' + request.name"
+      messageExpression: "'the namespace was not deleted because it holds all data and passwords. This policy is deleted with the manifests, so a second kubectl delete -f WOULD DELETE THE DATA. To delete the data on purpose: kubectl annotate namespace ' + request.name + ' kube-flask/volumes=delete && kubectl delete namespace ' + request.name"
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding
@@ -447,7 +447,7 @@ spec:
         scope: "*"
   validations:
     - expression: variables.away == '' || !variables.ready
-      messageExpression: "request.name + ' has to stay while ' + variables.away + ' is away, and the rollout waits; if it takes the new settings to return: kubectl -n ' + request.namespace + ' delete pod ' + variables.away.replace(',', '')"
+      messageExpression: "request.name + ' cannot restart while ' + variables.away + ' is down, so the rollout waits; if the failed instance needs the new settings to start: kubectl -n ' + request.namespace + ' delete pod ' + variables.away.replace(',', '')"
   variables:
     - expression: "has(oldObject.metadata.annotations) && 'kube-flask/away' in oldObject.metadata.annotations ? oldObject.metadata.annotations['kube-flask/away'] : ''"
       name: away

@@ -1,4 +1,4 @@
-"""Settings in, Kubernetes manifests out: `python -m synth` writes everything `kubectl apply -f` needs."""
+"""Generate Kubernetes manifests from settings with cdk8s: `python -m synth` writes them for `kubectl apply -f`."""
 
 import sys
 

@@ -1,4 +1,4 @@
-"""`python -m synth`: write the manifests of these settings into a folder."""
+"""The command line of `python -m synth`: generate the Kubernetes manifests for the given settings."""
 
 from __future__ import annotations
 
@@ -20,17 +20,19 @@ __all__ = ["main"]
 
 
 def main(argv: Sequence[str] | None = None, program: str = "python -m synth") -> int:
-    """Run the command line; returns the exit status (2 = the settings cannot be used)."""
+    """Run the command and return its exit status: 2 for invalid settings or a missing tool."""
     parser = argparse.ArgumentParser(
-        prog=program, description="Write the manifests of these settings into a folder."
+        prog=program, description="Generate the Kubernetes manifests for the given settings."
     )
-    parser.add_argument("--preset", choices=sorted(PRESETS), help="start from these settings")
+    parser.add_argument(
+        "--preset", choices=sorted(PRESETS), help="start from this predefined set of settings"
+    )
     parser.add_argument(
         "--settings",
         type=Path,
         action="append",
         metavar="FILE",
-        help="YAML, TOML or JSON file with settings; of several the later one wins",
+        help="YAML, TOML or JSON settings file; may be repeated, and later files override earlier ones",
     )
     parser.add_argument(
         "--set",
@@ -38,26 +40,26 @@ def main(argv: Sequence[str] | None = None, program: str = "python -m synth") ->
         action="append",
         default=[],
         metavar="KEY=VALUE",
-        help="one setting; may be repeated",
+        help="override one setting, such as postgres.nodes=5; may be repeated",
     )
     parser.add_argument(
         "--out",
         type=Path,
         metavar="DIR",
-        help="where to write (default: $CDK8S_OUTDIR, else dist); - prints all of it, for `kubectl apply -f -`",
+        help="output folder (default: $CDK8S_OUTDIR, else dist); - prints to stdout, for `kubectl apply -f -`",
     )
     parser.add_argument(
         "--allow-failpoints",
         action="store_true",
-        help="take settings that switch safeties off (failpoints.*); only for a cluster that may lose its data",
+        help="for tests only: accept failpoints.* settings, which disable safety mechanisms and can lose data",
     )
     parser.add_argument(
         "--allow-unsafe-timing",
         action="store_true",
-        help="take timings that break an inequality (timing: bitnami); only to measure a baseline",
+        help="for measurements only: accept unsafe timeouts and the timing profile bitnami",
     )
     args = parser.parse_args(argv)
-    # cdk8s-cli empties its output folder and tells us by this variable where that is.
+    # cdk8s-cli passes its output folder in this variable.
     out = args.out or Path(os.environ.get("CDK8S_OUTDIR") or "dist")
     try:
         allowed = ["failpoints.allowed=true"] if args.allow_failpoints else []
@@ -75,9 +77,9 @@ def main(argv: Sequence[str] | None = None, program: str = "python -m synth") ->
 
 
 def stream(settings: Settings) -> str:
-    """Return all manifests as one text, in the order of their files. Raises UsageError and ToolchainError."""
-    with tempfile.TemporaryDirectory(prefix="kube-flask-synth-") as aside:
-        texts = [(Path(aside) / name).read_text() for name in write(settings, Path(aside))]
+    """Return all manifests as one YAML stream, in file order. Raises UsageError and ToolchainError."""
+    with tempfile.TemporaryDirectory(prefix="kube-flask-synth-") as staging:
+        texts = [(Path(staging) / name).read_text() for name in write(settings, Path(staging))]
     return "---\n".join(text for text in texts if text)
 
 

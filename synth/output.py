@@ -1,4 +1,4 @@
-"""From settings to a folder of files, all or nothing."""
+"""Write the manifests to a folder, keeping the old files if synthesis fails."""
 
 from __future__ import annotations
 
@@ -15,54 +15,54 @@ __all__ = ["write"]
 
 FILE = re.compile(r"[0-9]{4}-(.+)\.k8s\.yaml")
 RELEASE = "dist"
-"""Name of the folder whose manifests are committed and applied by strangers."""
+"""The name of the folder whose manifests are committed and that users apply."""
 
 
 def write(settings: Settings, out: Path) -> list[str]:
-    """Put the manifests into the folder and remove those of an earlier run; returns the file names.
+    """Write the manifests to `out`, remove stale ones from earlier runs, and return the file names.
 
-    Everything is built aside first: a failure leaves the old files as they were. Raises UsageError when
-    the folder cannot be written or is that of a release and a safety is off, ToolchainError when cdk8s has no node.
+    Synthesis runs in a temporary folder, so a failure leaves the old files unchanged. Raises UsageError if `out` is not
+    writable or is named dist while test-only settings are active, and ToolchainError if cdk8s cannot run.
     """
     if out.resolve().name == RELEASE and (unsafe := _unsafe(settings)):
-        raise UsageError(f"--out {out}: {unsafe} never go into a release; give another folder")
+        raise UsageError(f"--out {out}: {unsafe} must not be written to dist; choose another folder")
     if settings.postgres.packages and settings.image("postgres") == Settings().image("postgres"):
         raise UsageError(
-            f"postgres.packages: the release's image {settings.image('postgres')} has none; build one with "
-            "`kube-flask images` and the same settings, which says the images.tag.postgres to set"
+            f"postgres.packages: the default image {settings.image('postgres')} has no extra packages; build one with "
+            "`kube-flask images` and the same settings, which prints the images.tag.postgres to set"
         )
     toolchain.prepare()
     from synth.constructs.charts import build
 
-    with tempfile.TemporaryDirectory(prefix="kube-flask-synth-") as aside:
-        build(settings, Path(aside))
-        # A chart without objects keeps the others' numbers as they are.
-        made = sorted(path for path in Path(aside).iterdir() if path.stat().st_size)
+    with tempfile.TemporaryDirectory(prefix="kube-flask-synth-") as staging:
+        build(settings, Path(staging))
+        # Skip empty charts. They are still synthesized so that the other files keep their numbers.
+        generated = sorted(path for path in Path(staging).iterdir() if path.stat().st_size)
         try:
             out.mkdir(parents=True, exist_ok=True)
-            for path in made:
-                # A rename within the folder: a reader never sees half a file.
+            for path in generated:
+                # A rename within the folder is atomic, so a reader never sees a partial file.
                 shutil.copyfile(path, out / f".{path.name}.new")
                 (out / f".{path.name}.new").replace(out / path.name)
-            for old in set(out.iterdir()) - {out / path.name for path in made}:
+            for old in set(out.iterdir()) - {out / path.name for path in generated}:
                 if _is_ours(old):
                     old.unlink()
         except OSError as error:
             raise UsageError(f"--out {out}: cannot be written ({error.strerror}); give a folder") from None
-    return [path.name for path in made]
+    return [path.name for path in generated]
 
 
 def _is_ours(file: Path) -> bool:
-    """Other cdk8s projects have file names like ours, and may have a copy of our objects."""
+    """Return whether synth wrote this file. Both name and content must match, as other cdk8s apps may share either."""
     from synth.constructs.charts import CHARTS
-    from synth.constructs.pod import PLATFORM
+    from synth.constructs.metadata import PLATFORM
 
     name = FILE.fullmatch(file.name)
     return name is not None and name[1] in dict(CHARTS) and f"{PLATFORM}: " in file.read_text()
 
 
 def _unsafe(settings: Settings) -> str:
-    """What keeps these settings out of a release; empty when nothing does."""
+    """Describe the active test-only settings, or return an empty string if there are none."""
     if settings.failpoints.active:
         return f"failpoints ({', '.join(settings.failpoints.active)})"
     return f"unsafe timings (profile {settings.timing.profile})" if settings.timing.unsafe else ""

@@ -1,4 +1,4 @@
-"""ha.json: what the agents in the postgres and pgpool pods are told (read by ha/base/settings.py)."""
+"""The ConfigMap `ha`: the configuration of the agents in the postgres and pgpool pods (see ha/base/settings.py)."""
 
 from __future__ import annotations
 
@@ -6,8 +6,9 @@ import json
 from dataclasses import asdict
 from typing import Any
 
-from synth.constructs import backup_config, pod
-from synth.constructs.role_secrets import declared
+from synth.constructs import backup_config
+from synth.constructs.pod import HOSTS
+from synth.constructs.role_secrets import databases_json
 from synth.settings import Settings, derive, parameters
 from synth.settings.ports import AGENT_PORT, PCP_PORT, POOLED_PORT, PORT, READ_PORT
 from synth.settings.timing import Timing
@@ -19,7 +20,7 @@ ONLY_FOR_SYNTH = ("allow_unsafe", "child_nodes_disconnect_s")
 
 
 def ha_json(settings: Settings) -> dict[str, Any]:
-    """The agents' settings; ports and names are fixed, everything else follows from the settings."""
+    """Return the contents of ha.json. Ports and names are fixed, and the rest is derived from the settings."""
     timing = settings.timing
     of_postgres, of_pgpool = _split(timing)
     failpoints = settings.failpoints.active
@@ -32,17 +33,17 @@ def ha_json(settings: Settings) -> dict[str, Any]:
         "port": PORT,
         "read_port": READ_PORT,
         "agent_port": AGENT_PORT,
-        "hosts_file": pod.HOSTS,
+        "hosts_file": HOSTS,
         "postgres": {
-            # Agents add what more members need: a change of their number restarts no pod.
+            # The value for three instances. The agents add what more instances need, so scaling restarts no pod.
             "max_connections": derive.max_connections(
                 3, settings.pgpool.replicas, settings.num_init_children
             ),
             "shared_buffers_mb": settings.postgres.shared_buffers_mb,
         },
         "timing": of_postgres,
-        # It searches longer than the slowest promotion with one repeated election; 0, the old chart's value, would be
-        # for ever.
+        # pgpool must search for a primary for longer than the slowest promotion with one repeated election. Bitnami's
+        # value, 0, would search forever.
         "pgpool": {
             "num_init_children": settings.num_init_children,
             "pcp_port": PCP_PORT,
@@ -55,15 +56,15 @@ def ha_json(settings: Settings) -> dict[str, Any]:
             "sessions": settings.pgpool.pooled_sessions,
         },
         "tls": {"mode": settings.tls.mode},
-        **backup_config.told(settings),
+        **backup_config.ha_json_section(settings),
         **({"failpoints_enabled": True, "failpoints": failpoints} if failpoints else {}),
     }
 
 
 def _split(timing: Timing) -> tuple[dict[str, Any], dict[str, Any]]:
-    """Return the timings of PostgreSQL with repmgr, and those of pgpool.
+    """Split the timing settings into those for PostgreSQL and repmgr, and those for pgpool.
 
-    Released agents read them in two groups and refuse a key that they do not know: a new setting needs a new group.
+    Released agents reject unknown keys in these two groups, so a new setting needs a new group.
     """
     values = {name: value for name, value in asdict(timing).items() if name not in ONLY_FOR_SYNTH}
     names = [name for name in values if name.startswith(("pgpool_", "health_check_"))]
@@ -72,19 +73,19 @@ def _split(timing: Timing) -> tuple[dict[str, Any], dict[str, Any]]:
 
 
 def read_at_start(settings: Settings, component: str) -> dict[str, str]:
-    """The part of the ConfigMap whose change takes new pods of this component."""
-    # The numbers of `pooled` are the pools' alone: no server restarts for them.
-    followed = ("members", "sync_standbys", *(() if component == "pgpool" else ("readers", "pooled")))
-    fixed = {key: value for key, value in ha_json(settings).items() if key not in followed}
-    files = {"ha.json": json.dumps(fixed, indent=2) + "\n"}
-    restarting = parameters.read_at_start(settings.postgres.parameters) if component == "postgres" else {}
-    return files | ({"parameters.json": json.dumps(restarting)} if restarting else {})
+    """Return the part of the ConfigMap that a component reads only at startup. A change restarts its pods."""
+    # Only the pooler pods read `pooled`, so changing it restarts no PostgreSQL instance.
+    reloaded = ("members", "sync_standbys", *(() if component == "pgpool" else ("readers", "pooled")))
+    at_start = {key: value for key, value in ha_json(settings).items() if key not in reloaded}
+    files = {"ha.json": json.dumps(at_start, indent=2) + "\n"}
+    needs_restart = parameters.read_at_start(settings.postgres.parameters) if component == "postgres" else {}
+    return files | ({"parameters.json": json.dumps(needs_restart)} if needs_restart else {})
 
 
 def data(settings: Settings) -> dict[str, str]:
-    """Data of the ConfigMap. Running agents follow what is not read at their start."""
+    """Return the ConfigMap's data. Running agents reload whatever `read_at_start` does not include."""
     return {
         "ha.json": json.dumps(ha_json(settings), indent=2) + "\n",
-        "databases.json": json.dumps(declared(settings), indent=2) + "\n",
-        "parameters.json": json.dumps(parameters.written(settings.postgres.parameters), indent=2) + "\n",
+        "databases.json": json.dumps(databases_json(settings), indent=2) + "\n",
+        "parameters.json": json.dumps(parameters.normalized(settings.postgres.parameters), indent=2) + "\n",
     }

@@ -1,4 +1,4 @@
-"""What the agents need for the archive: the settings for it, a passphrase, and the keys of the store."""
+"""The agents' backup configuration: the section of ha.json, the encryption passphrase and the repository's keys."""
 
 from __future__ import annotations
 
@@ -8,31 +8,31 @@ from typing import Any
 
 from cdk8s_plus_33 import k8s
 
-from synth.constructs import pod
+from synth.constructs.volumes import mount
 from synth.settings import Settings
 
-__all__ = ["NAME", "PORT", "keys", "mounts", "secret_name", "told", "volumes"]
+__all__ = ["NAME", "PORT", "backup_mounts", "backup_volumes", "ha_json_section", "keys", "secret_name"]
 
 NAME = "backup"
-"""Of the pod that keeps backups on a volume, of its Service, of its bucket, and of what is mounted."""
+"""The name of the backup repository's pod, Service and bucket, and of the volume with the backup Secrets."""
 PORT = 8432
 FOLDER = "/etc/kube-flask/backup"
 AMAZON = re.compile(r"s3[.-](?:dualstack\.)?([a-z0-9-]+)\.amazonaws\.com")
-ANY_REGION = "us-east-1"
-"""What servers other than Amazon's take, if they ask at all."""
+DEFAULT_REGION = "us-east-1"
+"""The region for S3 servers other than AWS, which accept this one if they check it at all."""
 ONLY_FOR_SYNTH = ("endpoint", "credentials", "identity", "size", "namespace")
-"""Settings of `backup` that shape the manifests; the agents get all others."""
+"""The `backup` settings that affect only the manifests. The agents get all others."""
 
 
 def secret_name(settings: Settings) -> str:
-    """The Secret with the passphrase of all backups."""
+    """Return the name of the Secret with the passphrase that encrypts the backups."""
     return f"{settings.secret}-backup"
 
 
 def keys(settings: Settings) -> dict[str, dict[str, str]]:
-    """The Secret that the Job makes, as `synth.constructs.role_secrets.secrets` says it of others.
+    """Return the key templates of the passphrase Secret by its name, for the create-secret Job.
 
-    None where backups are there already: another passphrase would not open them, and must not look as if it did.
+    The result is empty when existing backups are used, because a newly generated passphrase could not decrypt them.
     """
     backup = settings.backup
     if backup.kind == "none" or backup.namespace or settings.restore.lineage:
@@ -40,8 +40,8 @@ def keys(settings: Settings) -> dict[str, dict[str, str]]:
     return {secret_name(settings): {"user": "backup", "password": "{plain}"}}
 
 
-def told(settings: Settings) -> dict[str, Any]:
-    """What ha.json says of backups; nothing where there are none."""
+def ha_json_section(settings: Settings) -> dict[str, Any]:
+    """Return the `backup` section of ha.json, or an empty dict if backups are disabled."""
     backup, restore = settings.backup, settings.restore
     if backup.kind == "none":
         return {}
@@ -56,19 +56,19 @@ def told(settings: Settings) -> dict[str, Any]:
             "host": host,
             "port": int(port or 443),
             "bucket": backup.bucket or NAME,
-            "region": backup.region or (amazon[1] if amazon else ANY_REGION),
+            "region": backup.region or (amazon[1] if amazon else DEFAULT_REGION),
             **asdict(restore),
         }
     }
 
 
-def mounts(settings: Settings) -> list[k8s.VolumeMount]:
-    """Where ha/backup/pgbackrest.py looks for the passphrase and the keys of the store."""
-    return [pod.mount(NAME, FOLDER, read_only=True)] if settings.backup.kind != "none" else []
+def backup_mounts(settings: Settings) -> list[k8s.VolumeMount]:
+    """Return the mount where ha/backup/pgbackrest.py reads the passphrase and the repository's keys."""
+    return [mount(NAME, FOLDER, read_only=True)] if settings.backup.kind != "none" else []
 
 
-def volumes(settings: Settings) -> list[k8s.Volume]:
-    """Both in one folder. A pod starts without them, too: no lost Secret stands in the way of a database."""
+def backup_volumes(settings: Settings) -> list[k8s.Volume]:
+    """Return one volume with both Secrets. They are optional, so a missing one cannot keep PostgreSQL from starting."""
     if settings.backup.kind == "none":
         return []
     names = [secret_name(settings), settings.backup.credentials]

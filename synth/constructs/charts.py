@@ -1,4 +1,4 @@
-"""Which charts there are, and the order in which `kubectl apply -f` meets them."""
+"""The list of cdk8s charts, in the order in which `kubectl apply -f` applies them."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from synth.constructs.namespace import add_namespace
 from synth.constructs.network_policies import add_network_policies
 from synth.constructs.pgpool import add_pgpool
 from synth.constructs.postgres import add_postgres
-from synth.constructs.secret_job import add_secret
+from synth.constructs.secret_job import add_secret_job
 from synth.constructs.todo import add_migration, add_todo
 from synth.settings import Settings
 
@@ -19,14 +19,14 @@ __all__ = ["CHARTS", "build"]
 
 CHARTS: tuple[tuple[str, Callable[[Chart, Settings], None]], ...] = (
     ("namespace", add_namespace),
-    ("secret", add_secret),
+    ("secret", add_secret_job),
     ("postgres", add_postgres),
     ("pgpool", add_pgpool),
     ("migration", add_migration),
     ("todo", add_todo),
     ("network", add_network_policies),
 )
-"""One file each; the number in the file's name is the position in this table."""
+"""Each chart becomes one file, numbered by its position in this table."""
 APPLICATION = ("migration", "todo")
 
 

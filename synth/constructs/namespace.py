@@ -1,31 +1,34 @@
-"""What takes rights on the whole cluster: the namespace everything else lives in, and the policies that guard it."""
+"""The objects that need cluster-wide permissions: the Namespace and the admission policies that protect it."""
 
 from __future__ import annotations
 
 from cdk8s import Chart
 from cdk8s_plus_33 import k8s
 
-from synth.constructs.admission.immutable_settings import add_guard
-from synth.constructs.admission.namespace_deletion import add_keeper, kept
-from synth.constructs.admission.one_platform import add_owner
-from synth.constructs.admission.rollout import add_rollout_guard
-from synth.constructs.pod import described, identity
+from synth.constructs.admission.immutable_settings import add_immutable_settings_policies
+from synth.constructs.admission.namespace_deletion import (
+    add_namespace_deletion_policy,
+    prune_protection_annotations,
+)
+from synth.constructs.admission.one_platform import add_one_platform_policy
+from synth.constructs.admission.rollout import add_rollout_policy
+from synth.constructs.metadata import platform_annotation, recommended_labels
 from synth.settings import Settings
 
 __all__ = ["add_namespace"]
 
 
 def add_namespace(chart: Chart, settings: Settings) -> None:
-    """Add the Namespace, and what the API server refuses in it; nothing where the settings want neither."""
+    """Add the Namespace and its admission policies, unless `cluster_scoped` is false."""
     if not settings.cluster_scoped:
         return
     meta = k8s.ObjectMeta(
         name=settings.namespace,
-        labels=described(settings, "kube-flask"),
-        annotations=identity(settings) | kept(settings),
+        labels=recommended_labels(settings, "kube-flask"),
+        annotations=platform_annotation(settings) | prune_protection_annotations(settings),
     )
     k8s.KubeNamespace(chart, "namespace", metadata=meta)
-    add_guard(chart, settings)
-    add_owner(chart, settings)
-    add_keeper(chart, settings)
-    add_rollout_guard(chart, settings)
+    add_immutable_settings_policies(chart, settings)
+    add_one_platform_policy(chart, settings)
+    add_namespace_deletion_policy(chart, settings)
+    add_rollout_policy(chart, settings)

@@ -1,8 +1,9 @@
-"""Network policies for the connections that the platform's pods take; those that they make are not limited.
+"""NetworkPolicies for incoming connections to kube-flask's pods. Egress is not restricted.
 
-A policy closes all other ports of its pods, and each of its rules opens what a policy of the user's has closed. So only
-one without a rule, for pods that take no connection, can hurt nobody. That is not so for the pod `backup`: it serves
-platforms in namespaces that are not known here, and a rule for their labels would admit whoever writes those on a pod.
+By default only the Job pods get a policy, which has no rules. Any other policy could cause harm: it closes all unlisted
+ports of its pods, and its rules reopen what the user's own policies have closed. That includes the `backup` pod: it
+serves deployments in namespaces that are unknown here, and a rule that matched only their labels would admit any pod
+with those labels.
 """
 
 from __future__ import annotations
@@ -17,12 +18,13 @@ from synth.constructs import (
     certificates,
     exporter,
     pgpool,
-    pod,
     postgres,
     restore_test,
     secret_job,
     todo,
 )
+from synth.constructs.metadata import object_metadata
+from synth.constructs.values import int_or_string
 from synth.settings import Settings
 from synth.settings.monitoring import EXPORTER
 from synth.settings.network import Network, is_range
@@ -33,49 +35,57 @@ __all__ = ["add_network_policies"]
 NAME, PART_OF = "app.kubernetes.io/name", "app.kubernetes.io/part-of"
 CLIENT = {"kube-flask/client": "true"}
 NO_POD = {"kube-flask/policy": "not-in-use"}
-"""An apply leaves what is no longer named: a policy that is switched off must stay, and let go of its pods."""
-SERVERS = (postgres.NAME, postgres.READERS)
+"""A selector that matches no pod. `kubectl apply` does not delete omitted objects, so a disabled policy is still
+generated, with this selector.
+"""
+INSTANCES = (postgres.NAME, postgres.READERS)
 JOBS = (secret_job.NAME, todo.MIGRATION, restore_test.NAME, certificates.NAME)
 
 Peers = list[k8s.NetworkPolicyPeer]
 Rule = tuple[Sequence[int], Peers]
-"""Ports, and who reaches them."""
+"""Ports, and the peers that may connect to them."""
 
 
 def add_network_policies(chart: Chart, settings: Settings) -> None:
-    """Add a policy for each kind of pod, whether the settings have such pods or not: some may still run."""
+    """Add a policy for every component, even a disabled one, because its pods may still be running."""
     network = settings.network
     if network.policies == "none":
         return
     _add(chart, settings, "jobs", _pods(*JOBS), ())
-    for name, rules in _connections(network).items():
+    for name, rules in _ingress_rules(network).items():
         if network.policies == "all":
-            _add(chart, settings, name, _pods(*SERVERS) if name in SERVERS else _pods(name), rules)
+            _add(chart, settings, name, _pods(*INSTANCES) if name in INSTANCES else _pods(name), rules)
         else:
             _add(chart, settings, name, k8s.LabelSelector(match_labels=NO_POD), ())
 
 
-def _connections(network: Network) -> dict[str, list[Rule]]:
-    """The rules by the pods that take the connections."""
+def _ingress_rules(network: Network) -> dict[str, list[Rule]]:
+    """Return the ingress rules by the component that accepts the connections."""
     labelled = k8s.NetworkPolicyPeer(pod_selector=k8s.LabelSelector(match_labels=CLIENT))
-    clients, monitoring = [labelled, *_named(network.clients)], _named(network.monitoring)
-    agents, archivers = (*SERVERS, pgpool.NAME), (*SERVERS, restore_test.NAME)
+    clients, monitoring = (
+        [labelled, *_configured_peers(network.clients)],
+        _configured_peers(network.monitoring),
+    )
+    agents, archivers = (*INSTANCES, pgpool.NAME), (*INSTANCES, restore_test.NAME)
     copies = [
         k8s.NetworkPolicyPeer(namespace_selector=_namespace(name), pod_selector=_pods(*archivers))
         for name in network.copies
     ]
     return {
         postgres.NAME: [
-            ([PORT], [_ours(*agents, EXPORTER), *clients]),
-            ([AGENT_PORT], [_ours(*agents, todo.NAME, restore_test.NAME), *monitoring]),
+            ([PORT], [_platform_pods(*agents, EXPORTER), *clients]),
+            ([AGENT_PORT], [_platform_pods(*agents, todo.NAME, restore_test.NAME), *monitoring]),
         ],
         pgpool.NAME: [
-            # The servers are clients, too, with a foreign table or a subscription in another of their databases.
-            ([PORT, READ_PORT, POOLED_PORT], [_ours(*agents, todo.NAME, todo.MIGRATION), *clients]),
-            ([AGENT_PORT], [_ours(*agents, todo.NAME), *monitoring]),
+            # The instances are clients too, when a foreign table or a subscription points at another database.
+            ([PORT, READ_PORT, POOLED_PORT], [_platform_pods(*agents, todo.NAME, todo.MIGRATION), *clients]),
+            ([AGENT_PORT], [_platform_pods(*agents, todo.NAME), *monitoring]),
         ],
-        backup_config.NAME: [([backup_config.PORT], [_ours(*archivers), *copies])],
-        todo.NAME: [([todo.HTTP_PORT], _named(network.browsers)), ([todo.METRICS_PORT], monitoring)],
+        backup_config.NAME: [([backup_config.PORT], [_platform_pods(*archivers), *copies])],
+        todo.NAME: [
+            ([todo.HTTP_PORT], _configured_peers(network.browsers)),
+            ([todo.METRICS_PORT], monitoring),
+        ],
         EXPORTER: [([exporter.METRICS_PORT], monitoring)],
     }
 
@@ -84,24 +94,24 @@ def _add(chart: Chart, settings: Settings, name: str, pods: k8s.LabelSelector, r
     ingress = [
         k8s.NetworkPolicyIngressRule(
             from_=peers,
-            ports=[k8s.NetworkPolicyPort(port=pod.number(port), protocol="TCP") for port in ports],
+            ports=[k8s.NetworkPolicyPort(port=int_or_string(port), protocol="TCP") for port in ports],
         )
         for ports, peers in rules
-        # A rule that names nobody admits everybody.
+        # Omit a rule without peers, because it would admit all sources.
         if peers
     ]
     spec = k8s.NetworkPolicySpec(pod_selector=pods, policy_types=["Ingress"], ingress=ingress or None)
-    # Users call their own policies `postgres` or `pgpool`, and an apply would overwrite those.
-    meta = pod.metadata(settings, f"kube-flask-{name}", name)
+    # The prefix keeps an apply from overwriting a user's own policy named `postgres` or `pgpool`.
+    meta = object_metadata(settings, f"kube-flask-{name}", name)
     k8s.KubeNetworkPolicy(chart, name, metadata=meta, spec=spec)
 
 
 def _pods(*names: str) -> k8s.LabelSelector:
-    among = k8s.LabelSelectorRequirement(key=NAME, operator="In", values=list(names))
-    return k8s.LabelSelector(match_labels={PART_OF: "kube-flask"}, match_expressions=[among])
+    name_in = k8s.LabelSelectorRequirement(key=NAME, operator="In", values=list(names))
+    return k8s.LabelSelector(match_labels={PART_OF: "kube-flask"}, match_expressions=[name_in])
 
 
-def _ours(*names: str) -> k8s.NetworkPolicyPeer:
+def _platform_pods(*names: str) -> k8s.NetworkPolicyPeer:
     return k8s.NetworkPolicyPeer(pod_selector=_pods(*names))
 
 
@@ -109,7 +119,7 @@ def _namespace(name: str) -> k8s.LabelSelector:
     return k8s.LabelSelector(match_labels={"kubernetes.io/metadata.name": name})
 
 
-def _named(sources: Sequence[str]) -> Peers:
+def _configured_peers(sources: Sequence[str]) -> Peers:
     return [
         k8s.NetworkPolicyPeer(ip_block=k8s.IpBlock(cidr=source))
         if is_range(source)

@@ -1,75 +1,90 @@
-"""The connection pools: Deployment, disruption budget, and the addresses for writing and for reading."""
+"""The pooler pods (pgpool and PgBouncer): their Deployment, PodDisruptionBudget and Services."""
 
 from __future__ import annotations
 
 from cdk8s import Chart
 from cdk8s_plus_33 import k8s
 
-from synth.constructs import pod, rotation_keys, todo
-from synth.constructs.common import add_account, add_budget, add_headless_service, agent_pod
+from synth.constructs import rotation_keys, todo
+from synth.constructs.agent_pod import agent_pod
+from synth.constructs.deployment import ROLLING_UPDATE
+from synth.constructs.headless_service import add_headless_service
+from synth.constructs.metadata import object_metadata, selector, selector_labels
+from synth.constructs.pod_disruption_budget import add_pod_disruption_budget
+from synth.constructs.rbac import add_agent_service_account
+from synth.constructs.scheduling import anti_affinity, zone_spread
+from synth.constructs.values import named_port
 from synth.settings import Settings
 from synth.settings.ports import POOL_PORTS, PORT
 
 __all__ = ["SECRET_KEYS", "add_pgpool"]
 
 NAME = "pgpool"
-READING = "pgpool-ro"
+READ_ONLY_SERVICE = "pgpool-ro"
 SECRET_KEYS = ("monitor-password", "pcp-password", "read-token")
-"""And the todo application's, where that is enabled."""
+"""The keys of kube-flask's Secret that a pooler pod requires. The demo application's password is optional."""
 UNREADY_AFTER_S = 2
 KEEPALIVE = {
     "net.ipv4.tcp_keepalive_time": "60",
     "net.ipv4.tcp_keepalive_intvl": "10",
     "net.ipv4.tcp_keepalive_probes": "6",
 }
-"""A client that has vanished without a word holds its locks for 2 minutes; the kernel's own times are 2 hours. pgpool
-asks after its clients and has no setting for when. Pod Security allows these in every profile."""
+"""With these sysctls, a client that disappears holds its locks for 2 minutes instead of the default 2 hours.
+pgpool enables TCP keepalive but cannot configure its timing. Every Pod Security profile allows these sysctls.
+"""
 GRACE_S = 30
-"""10 s in which clients are led elsewhere (ha/pgpool/agent.py), and pgpool's fast stop on a slow machine."""
+"""The termination grace period: 10 s of draining clients (ha/pgpool/agent.py), then pgpool's fast shutdown on a
+slow machine.
+"""
 
 
 def add_pgpool(chart: Chart, settings: Settings) -> None:
-    """Add everything the pools consist of."""
-    add_account(chart, settings, NAME, ["get"])
-    # All pools, also unready ones: both unready must not mean that the name is unknown. Clients take the
-    # first address that answers.
+    """Add all objects of the pooler."""
+    add_agent_service_account(chart, settings, NAME, ["get"])
+    # The Service includes unready pods, so that its name still resolves when none is ready. Clients use the first
+    # address that responds.
     add_headless_service(chart, settings, NAME, POOL_PORTS)
-    k8s.KubeService(chart, "reading", metadata=pod.metadata(settings, READING, NAME), spec=_reading_service())
-    # Pools hold no data: a broken one must never stand in the way of a drain.
-    add_budget(chart, settings, NAME, "AlwaysAllow")
-    k8s.KubeDeployment(chart, "pools", metadata=pod.metadata(settings, NAME), spec=_deployment(settings))
+    k8s.KubeService(
+        chart,
+        "reading",
+        metadata=object_metadata(settings, READ_ONLY_SERVICE, NAME),
+        spec=_read_only_service(),
+    )
+    # Pooler pods hold no data, so an unhealthy one must never block a drain.
+    add_pod_disruption_budget(chart, settings, NAME, "AlwaysAllow")
+    k8s.KubeDeployment(chart, "pools", metadata=object_metadata(settings, NAME), spec=_deployment(settings))
 
 
-def _reading_service() -> k8s.ServiceSpec:
-    """The port for reading under PostgreSQL's usual number, for clients that can be given nothing but a host.
+def _read_only_service() -> k8s.ServiceSpec:
+    """Return the Service that exposes the read-only port as 5432, for clients that can configure only a host name.
 
-    One address stands for all pools, and the network chooses: whoever meets a pool that does not serve cannot go on to
-    the next by itself, so other than in the headless Service only ready ones are behind it.
+    It has a single cluster IP, so a client cannot try the next pod by itself. Unlike the headless Service, it therefore
+    includes only ready pods.
     """
-    port = k8s.ServicePort(name="read", port=PORT, target_port=pod.named("read"))
-    return k8s.ServiceSpec(type="ClusterIP", selector=pod.labels(NAME), ports=[port])
+    port = k8s.ServicePort(name="read", port=PORT, target_port=named_port("read"))
+    return k8s.ServiceSpec(type="ClusterIP", selector=selector_labels(NAME), ports=[port])
 
 
 def _deployment(settings: Settings) -> k8s.DeploymentSpec:
     return k8s.DeploymentSpec(
         replicas=settings.pgpool.replicas,
         min_ready_seconds=settings.pgpool.min_ready_s,
-        selector=pod.selector(NAME),
-        # One extra pool at a time, which max_connections counts; never one fewer than promised.
-        strategy=pod.ONE_BY_ONE,
+        selector=selector(NAME),
+        # max_connections allows for exactly one surge pod.
+        strategy=ROLLING_UPDATE,
         template=agent_pod(
             settings,
             NAME,
             settings.pgpool.resources,
             secret_keys=SECRET_KEYS,
-            later_keys=(*todo.keys(settings), *rotation_keys.keys(["monitor"], ["read-token"])),
+            optional_keys=(*todo.keys(settings), *rotation_keys.keys(["monitor"], ["read-token"])),
             ports=POOL_PORTS,
             run="/run/pgpool",
             shm_size="64Mi",
             unready_after_s=UNREADY_AFTER_S,
             pods=settings.pgpool.pods,
-            affinity=pod.anti_affinity(settings, NAME, per_rollout=True),
-            spread=pod.zone_spread(NAME),
+            affinity=anti_affinity(settings, NAME, per_rollout=True),
+            spread=zone_spread(NAME),
             grace_s=GRACE_S,
             sysctls=KEEPALIVE,
         ),

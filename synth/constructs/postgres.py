@@ -1,17 +1,24 @@
-"""The PostgreSQL nodes: StatefulSet, headless Service, disruption budget and the agents' configuration."""
+"""The PostgreSQL instances: StatefulSets, headless Services, PodDisruptionBudget and the agents' ConfigMap."""
 
 from __future__ import annotations
 
 from cdk8s import Chart
 from cdk8s_plus_33 import k8s
 
-from synth.constructs import agent_config, pod, rotation_keys, todo
-from synth.constructs.admission.immutable_settings import guarded
-from synth.constructs.backup_config import mounts, volumes
-from synth.constructs.backup_store import add_store
-from synth.constructs.common import add_account, add_budget, add_headless_service, agent_pod
+from synth.constructs import agent_config, rotation_keys, todo
+from synth.constructs.admission.immutable_settings import with_policy_metadata
+from synth.constructs.agent_pod import agent_pod
+from synth.constructs.backup_config import backup_mounts, backup_volumes
+from synth.constructs.backup_repository import add_backup_repository
 from synth.constructs.exporter import add_exporter
-from synth.constructs.restore_test import add_proof
+from synth.constructs.headless_service import add_headless_service
+from synth.constructs.metadata import object_metadata, selector
+from synth.constructs.pod_disruption_budget import add_pod_disruption_budget
+from synth.constructs.rbac import add_agent_service_account
+from synth.constructs.restore_test import add_restore_test
+from synth.constructs.scheduling import anti_affinity, zone_spread
+from synth.constructs.stateful_set import add_stateful_set, volume_claim_template
+from synth.constructs.volumes import mount
 from synth.settings import Pods, Resources, Settings
 from synth.settings.ports import PORTS
 from synth.settings.quantity import memory_mb
@@ -20,85 +27,92 @@ __all__ = ["SECRET_KEYS", "add_postgres"]
 
 NAME, READERS = "postgres", "postgres-reader"
 MIN_READY_S = 5
-"""A rollout touches the next node only when the last one has streamed for so long."""
+"""A rollout restarts the next instance only after the previous one has been streaming for this long."""
 UNREADY_AFTER_S = 15
-"""Longer than a handoff or failover: the standbys wait for their new primary in it, and a StatefulSet deletes at once
-every old pod that is not ready when a rollout comes to it (Kubernetes 1.37)."""
+"""Longer than a switchover or failover, so that standbys stay ready while they wait for the new primary.
+During a rollout, the StatefulSet controller of Kubernetes 1.37 immediately deletes every old pod that is not ready.
+"""
 SECRET_KEYS = ("postgres-password", "repmgr-password", "monitor-password", "read-token", "peer-token")
-"""And the todo application's, where that is enabled."""
+"""The keys of kube-flask's Secret that an instance requires. The demo application's password is optional."""
 
 
 def add_postgres(chart: Chart, settings: Settings) -> None:
-    """Add everything the PostgreSQL nodes consist of."""
-    # Whose application's keys no longer fit its password gets them anew.
-    add_account(chart, settings, NAME, ["get", "patch"], settings.backup.identity)
-    config_meta = guarded(pod.metadata(settings, agent_config.CONFIG_MAP, "kube-flask"), settings)
-    k8s.KubeConfigMap(chart, "config", metadata=config_meta, data=agent_config.data(settings))
-    # Also the name of a node that is not ready: the others must be able to ask it for its vote.
-    add_headless_service(chart, settings, NAME, PORTS)
-    # A node that does not stream may be the one the quorum waits for: it goes only when two others are well.
-    add_budget(chart, settings, NAME, "IfHealthyBudget")
-    nodes_meta = guarded(pod.metadata(settings, NAME), settings)
-    own = settings.postgres
-    pod.add_stateful_set(
-        chart, "nodes", nodes_meta, _stateful_set(settings, NAME, own.nodes, own.resources, own.pods)
+    """Add all objects of the PostgreSQL instances, and those for backups and the exporter."""
+    # The agent patches a role's Secret to update the derived keys when the password changes.
+    add_agent_service_account(chart, settings, NAME, ["get", "patch"], settings.backup.identity)
+    config_meta = with_policy_metadata(
+        object_metadata(settings, agent_config.CONFIG_MAP, "kube-flask"), settings
     )
-    if own.readers is not None:
+    k8s.KubeConfigMap(chart, "config", metadata=config_meta, data=agent_config.data(settings))
+    # The Service includes unready pods, because other instances must be able to request their votes.
+    add_headless_service(chart, settings, NAME, PORTS)
+    # The quorum may depend on an unready instance, so it may be evicted only while enough others are healthy.
+    add_pod_disruption_budget(chart, settings, NAME, "IfHealthyBudget")
+    nodes_meta = with_policy_metadata(object_metadata(settings, NAME), settings)
+    postgres = settings.postgres
+    add_stateful_set(
+        chart,
+        "nodes",
+        nodes_meta,
+        _stateful_set(settings, NAME, postgres.nodes, postgres.resources, postgres.pods),
+    )
+    if postgres.readers is not None:
         add_headless_service(chart, settings, READERS, PORTS)
         readers = _stateful_set(
-            settings, READERS, own.readers, settings.readers.resources, settings.readers.pods
+            settings, READERS, postgres.readers, settings.readers.resources, settings.readers.pods
         )
-        pod.add_stateful_set(chart, "readers", pod.metadata(settings, READERS), readers)
-    add_store(chart, settings)
-    add_proof(chart, settings)
+        add_stateful_set(chart, "readers", object_metadata(settings, READERS), readers)
+    add_backup_repository(chart, settings)
+    add_restore_test(chart, settings)
     add_exporter(chart, settings)
 
 
 def _stateful_set(
     settings: Settings, name: str, replicas: int, resources: Resources, pods: Pods
 ) -> k8s.StatefulSetSpec:
-    # A reader holds nothing that the members lack.
-    claims = "Retain" if name == NAME else "Delete"
+    # A read replica's volume holds nothing that the voting instances lack, so it can be deleted.
+    retention = "Retain" if name == NAME else "Delete"
     return k8s.StatefulSetSpec(
         service_name=name,
         replicas=replicas,
         min_ready_seconds=MIN_READY_S,
-        # All nodes at once: after a blackout no node may wait for another to be ready before it can vote.
+        # Start all pods at once: after a full outage, no instance becomes ready until a majority can vote.
         pod_management_policy="Parallel",
-        selector=pod.selector(name),
-        # Without a partition a pod that is replaced meanwhile comes back at the old revision, which a Parallel set
-        # deletes at once, for ever (stateful_set_utils.go, newVersionedStatefulSetPod, 1.37).
+        selector=selector(name),
+        # Without an explicit partition, a pod replaced during a rollout is recreated at the old revision, which a
+        # Parallel StatefulSet deletes again, in an endless loop (stateful_set_utils.go, newVersionedStatefulSetPod,
+        # 1.37).
         update_strategy=k8s.StatefulSetUpdateStrategy(
             type="RollingUpdate", rolling_update=k8s.RollingUpdateStatefulSetStrategy(partition=0)
         ),
         persistent_volume_claim_retention_policy=k8s.StatefulSetPersistentVolumeClaimRetentionPolicy(
-            when_deleted=claims, when_scaled=claims
+            when_deleted=retention, when_scaled=retention
         ),
-        volume_claim_templates=[pod.claim("data", settings.storage.size, settings.storage.class_name)],
+        volume_claim_templates=[
+            volume_claim_template("data", settings.storage.size, settings.storage.class_name)
+        ],
         template=agent_pod(
             settings,
             NAME,
             resources,
             secret_keys=SECRET_KEYS,
-            later_keys=(*todo.keys(settings), *rotation_keys.keys()),
+            optional_keys=(*todo.keys(settings), *rotation_keys.keys()),
             ports=PORTS,
             run="/run/postgresql",
-            shm_size=_half(resources.memory_limit),
+            shm_size=_shm_size(resources.memory_limit),
             unready_after_s=UNREADY_AFTER_S,
             name=name,
-            data=[pod.mount("data", "/var/lib/postgresql"), *mounts(settings)],
-            extra=volumes(settings),
+            data=[mount("data", "/var/lib/postgresql"), *backup_mounts(settings)],
+            extra=backup_volumes(settings),
             pods=pods,
-            affinity=pod.anti_affinity(settings, name),
-            spread=pod.zone_spread(
-                name, hard_for=replicas if settings.zones == "hard" and name == NAME else 0
-            ),
+            affinity=anti_affinity(settings, name),
+            spread=zone_spread(name, hard_for=replicas if settings.zones == "hard" and name == NAME else 0),
             grace_s=settings.postgres.termination_grace_s,
         ),
     )
 
 
-def _half(memory: str) -> str:
-    """Parallel queries allocate in /dev/shm, which is half the memory on any Linux; as the API server writes it."""
+def _shm_size(memory: str) -> str:
+    """Return half the memory as a canonical quantity: Linux's usual size of /dev/shm, which parallel queries use."""
     mib = memory_mb(memory) // 2
     return f"{mib}Mi" if mib % 1024 else f"{mib // 1024}Gi"

@@ -1,4 +1,4 @@
-"""The Job that restores the latest state into a volume of its own, now and then, only to see that it works."""
+"""The CronJob that tests the backups by restoring the latest state into a temporary volume."""
 
 from __future__ import annotations
 
@@ -6,23 +6,28 @@ from cdk8s import Chart
 from cdk8s_plus_33 import k8s
 
 from synth.constructs import agent_config
-from synth.constructs import pod as kube
-from synth.constructs.backup_config import mounts, volumes
+from synth.constructs.backup_config import backup_mounts, backup_volumes
+from synth.constructs.metadata import object_metadata, pod_metadata
+from synth.constructs.pod import CONFIG_DIR, POD_NAME, SECRETS_DIR, container_resources, pod_spec
+from synth.constructs.security_context import CONTAINER_SECURITY_CONTEXT
+from synth.constructs.stateful_set import volume_claim_spec
+from synth.constructs.tls_volume import tls_mounts, tls_volumes
+from synth.constructs.volumes import config_volume, empty_dir, mount, secret_volume, tmp_volume
 from synth.settings import Settings
 
-__all__ = ["add_proof"]
+__all__ = ["add_restore_test"]
 
 NAME = "restore-test"
 SECRET_KEYS = ("read-token", "peer-token")
 HOUR = 3
-"""At night in UTC, and not at a full hour, where everybody's Jobs begin."""
+"""The test runs at night in UTC. MINUTE avoids the full hour, when many other CronJobs start."""
 MINUTE = 17
-MOST_S = 24 * 3600
+DEADLINE_S = 24 * 3600
 DATA = "/var/lib/postgresql"
 
 
-def add_proof(chart: Chart, settings: Settings) -> None:
-    """Add it, where there are backups to be tried."""
+def add_restore_test(chart: Chart, settings: Settings) -> None:
+    """Add the CronJob, if backups and restore tests are enabled."""
     if settings.backup.kind == "none" or not settings.backup.test_every_d:
         return
     container = k8s.Container(
@@ -30,40 +35,38 @@ def add_proof(chart: Chart, settings: Settings) -> None:
         image=settings.image("postgres"),
         image_pull_policy=settings.images.pulled,
         command=["ha", "prove"],
-        env=[kube.POD_NAME],
-        resources=kube.container_resources(settings.postgres.resources),
-        security_context=kube.LOCKED_DOWN,
+        env=[POD_NAME],
+        resources=container_resources(settings.postgres.resources),
+        security_context=CONTAINER_SECURITY_CONTEXT,
         volume_mounts=[
-            kube.mount("scratch", DATA),
-            kube.mount("config", kube.CONFIG_DIR, read_only=True),
-            kube.mount("secrets", kube.SECRETS_DIR, read_only=True),
-            *mounts(settings),
-            *kube.tls_mounts(settings, shows=False),
-            kube.mount("run", "/run/postgresql"),
-            kube.mount("tmp", "/tmp"),
-            kube.mount("shm", "/dev/shm"),
+            mount("scratch", DATA),
+            mount("config", CONFIG_DIR, read_only=True),
+            mount("secrets", SECRETS_DIR, read_only=True),
+            *backup_mounts(settings),
+            *tls_mounts(settings, is_server=False),
+            mount("run", "/run/postgresql"),
+            mount("tmp", "/tmp"),
+            mount("shm", "/dev/shm"),
         ],
     )
-    pod = kube.pod_spec(
+    pod = pod_spec(
         settings,
         container,
         volumes=[
             _scratch(settings),
-            kube.config_volume(agent_config.CONFIG_MAP),
-            kube.secret_volume(settings, SECRET_KEYS),
-            *volumes(settings),
-            *kube.tls_volumes(settings, shows=False),
-            kube.empty_dir("run", "16Mi"),
-            kube.tmp(),
-            kube.empty_dir("shm", "64Mi"),
+            config_volume(agent_config.CONFIG_MAP),
+            secret_volume(settings, SECRET_KEYS),
+            *backup_volumes(settings),
+            *tls_volumes(settings, is_server=False),
+            empty_dir("run", "16Mi"),
+            tmp_volume(),
+            empty_dir("shm", "64Mi"),
         ],
         pods=settings.postgres.pods,
         restart_policy="Never",
     )
-    template = k8s.PodTemplateSpec(
-        metadata=kube.pod_metadata(settings, NAME, settings.postgres.pods), spec=pod
-    )
-    job = k8s.JobSpec(backoff_limit=1, active_deadline_seconds=MOST_S, template=template)
+    template = k8s.PodTemplateSpec(metadata=pod_metadata(settings, NAME, settings.postgres.pods), spec=pod)
+    job = k8s.JobSpec(backoff_limit=1, active_deadline_seconds=DEADLINE_S, template=template)
     spec = k8s.CronJobSpec(
         schedule=schedule(settings.backup.test_every_d),
         time_zone="Etc/UTC",
@@ -72,17 +75,17 @@ def add_proof(chart: Chart, settings: Settings) -> None:
         failed_jobs_history_limit=1,
         job_template=k8s.JobTemplateSpec(spec=job),
     )
-    k8s.KubeCronJob(chart, "restore-test", metadata=kube.metadata(settings, NAME), spec=spec)
+    k8s.KubeCronJob(chart, "restore-test", metadata=object_metadata(settings, NAME), spec=spec)
 
 
 def schedule(every_d: int) -> str:
-    """Cron counts from the first of each month: so often at least, and once a month where that is rarer."""
+    """Return a cron schedule that runs at least every `every_d` days. Cron restarts the count each month."""
     days = "*" if every_d == 1 else f"*/{min(every_d, 31)}"
     return f"{MINUTE} {HOUR} {days} * *"
 
 
 def _scratch(settings: Settings) -> k8s.Volume:
-    """A volume as the databases have, which goes with the pod."""
-    spec = kube.claim_spec(settings.storage.size, settings.storage.class_name)
+    """Return an ephemeral volume with the size and StorageClass of a data volume."""
+    spec = volume_claim_spec(settings.storage.size, settings.storage.class_name)
     template = k8s.PersistentVolumeClaimTemplate(spec=spec)
     return k8s.Volume(name="scratch", ephemeral=k8s.EphemeralVolumeSource(volume_claim_template=template))

@@ -1,4 +1,4 @@
-"""What the agents are told of databases and roles, and what a role's Secret says to its application."""
+"""The agents' list of databases and roles, and the connection details in each role's Secret."""
 
 from __future__ import annotations
 
@@ -8,31 +8,31 @@ from synth.settings import Settings
 from synth.settings.databases import Login
 from synth.settings.ports import POOLED_PORT, PORT
 
-__all__ = ["declared", "secret_keys", "secret_name", "secrets"]
+__all__ = ["databases_json", "secret_keys", "secret_name", "secrets"]
 
 
 def secret_name(role: str) -> str:
-    """Name of the Secret of a role that is not the todo application's."""
+    """Return the name of a role's Secret."""
     return f"db-{role.replace('_', '-')}"
 
 
 def secrets(settings: Settings) -> dict[str, dict[str, str]]:
-    """The keys of each role's Secret, by the Secret's name."""
-    return {secret_name(one.name): secret_keys(settings, one) for one in _own(settings)}
+    """Return the key templates of each role's Secret, by the Secret's name."""
+    return {secret_name(one.name): secret_keys(settings, one) for one in _roles_with_secret(settings)}
 
 
-def declared(settings: Settings) -> dict[str, Any]:
-    """The databases and roles for the agents (ha/databases/declared.py), which create and alter, and never drop one."""
+def databases_json(settings: Settings) -> dict[str, Any]:
+    """Return the contents of databases.json. The agents create and alter these databases and roles but drop none."""
     databases = {
         name: {"owner": one.owner or name, "extensions": list(one.extensions), "locale": one.locale}
         for name, one in settings.all_databases.items()
     }
-    own = {one.name for one in _own(settings)}
+    with_secret = {one.name for one in _roles_with_secret(settings)}
     roles = {
         one.name: {
             # The todo application's password is in the Secret that all pods mount.
-            "secret": secret_name(one.name) if one.name in own else "",
-            "keys": secret_keys(settings, one) if one.name in own else {},
+            "secret": secret_name(one.name) if one.name in with_secret else "",
+            "keys": secret_keys(settings, one) if one.name in with_secret else {},
             "in": list(one.role.member_of),
             "databases": list(one.databases),
             "connections": one.role.connections,
@@ -45,15 +45,15 @@ def declared(settings: Settings) -> dict[str, Any]:
 
 
 def secret_keys(settings: Settings, login: Login) -> dict[str, str]:
-    """What the Secret of a role says, for `envFrom` and for single keys.
+    """Return the key templates of a role's Secret, usable with `envFrom` or as single keys.
 
-    `{plain}` stands for the password, and `{password}` for the password as a part of a URL. The Job writes only
-    Secrets that are new; the primary's agent adds keys to those that exist (ha/databases/role_secrets.py).
+    `{plain}` stands for the password, and `{password}` for the URL-encoded password. The create-secret Job writes only
+    new Secrets; the primary's agent adds keys to existing ones (ha/databases/role_secrets.py).
     """
     database = login.databases[0] if login.databases else "postgres"
-    who, credentials = f"{login.name}:{{password}}", f"user={login.name}&password={{password}}"
-    each = ",".join(f"{member}:{PORT}" for member in settings.members)
-    ways = {
+    userinfo, credentials = f"{login.name}:{{password}}", f"user={login.name}&password={{password}}"
+    all_instances = ",".join(f"{member}:{PORT}" for member in settings.members)
+    endpoints = {
         "": (settings.host("pgpool"), PORT, "", ""),
         "pooled-": (settings.host("pgpool"), POOLED_PORT, "", ""),
         "ro-": (settings.host("pgpool-ro"), PORT, "", ""),
@@ -65,12 +65,17 @@ def secret_keys(settings: Settings, login: Login) -> dict[str, str]:
         ),
     }
     keys = {"user": login.name, "password": "{plain}", "dbname": database}
-    for way, (host, port, libpq, jdbc) in ways.items():
-        where = each if way == "direct-" else f"{host}:{port}"
-        uri = f"postgresql://{who}@{where}/{database}{libpq}"
-        jdbc_uri = f"jdbc:postgresql://{where}/{database}?{jdbc}{credentials}"
-        variable = way.removesuffix("-").upper()
-        keys |= {f"{way}host": host, f"{way}port": str(port), f"{way}uri": uri, f"{way}jdbc-uri": jdbc_uri}
+    for prefix, (host, port, libpq, jdbc) in endpoints.items():
+        address = all_instances if prefix == "direct-" else f"{host}:{port}"
+        uri = f"postgresql://{userinfo}@{address}/{database}{libpq}"
+        jdbc_uri = f"jdbc:postgresql://{address}/{database}?{jdbc}{credentials}"
+        variable = prefix.removesuffix("-").upper()
+        keys |= {
+            f"{prefix}host": host,
+            f"{prefix}port": str(port),
+            f"{prefix}uri": uri,
+            f"{prefix}jdbc-uri": jdbc_uri,
+        }
         keys |= {
             "_".join(filter(None, (name, variable))): text
             for name, text in (("DATABASE_URL", uri), ("JDBC_URL", jdbc_uri))
@@ -79,6 +84,6 @@ def secret_keys(settings: Settings, login: Login) -> dict[str, str]:
     return keys | {"PGDATABASE": database}
 
 
-def _own(settings: Settings) -> list[Login]:
-    """All roles but that of the todo application."""
+def _roles_with_secret(settings: Settings) -> list[Login]:
+    """Return the roles that get their own Secret: all except the demo application's."""
     return [one for one in settings.logins if one.name != "todo" or not settings.todo.enabled]

@@ -1,4 +1,7 @@
-"""The keys that the platform's Secret has while `kube-flask rotate` runs, and which of them a pod mounts."""
+"""The extra keys in kube-flask's Secret while `kube-flask rotate` runs.
+
+A role's twin is a second login that pods use while the role's own password is being changed.
+"""
 
 from __future__ import annotations
 
@@ -7,8 +10,9 @@ from collections.abc import Iterable
 __all__ = ["STAGE", "TOKENS", "TWINNED", "keys", "other", "twin", "twin_password"]
 
 STAGE = "rotation"
-"""How far it is. While its value begins with `twins`, pods log in as the twins (ha/base/twin_logins.py,
-app/login.py)."""
+"""The key with the rotation's current stage. While its value starts with `twins`, pods log in as the twin roles
+(ha/base/twin_logins.py, app/login.py).
+"""
 TWINNED = ("repmgr", "monitor", "todo", "exporter")
 TOKENS = ("read-token", "peer-token")
 
@@ -24,10 +28,10 @@ def twin_password(role: str) -> str:
 
 
 def other(token: str) -> str:
-    """Return the key with a token's next value, and then its former one."""
+    """Return the key that holds a token's next value before the switch, and its previous value afterwards."""
     return f"other-{token}"
 
 
 def keys(roles: Iterable[str] = TWINNED, tokens: Iterable[str] = TOKENS) -> tuple[str, ...]:
-    """Return the keys for who needs the twins of these roles, and takes these tokens."""
+    """Return the keys to mount in a pod that logs in as these roles and accepts these tokens."""
     return STAGE, *map(twin_password, roles), *map(other, tokens)

@@ -1,4 +1,4 @@
-"""The Job that generates each password once, inside the cluster, so that none is ever in a file of ours."""
+"""The create-secret Job, which generates passwords inside the cluster so that no manifest contains one."""
 
 from __future__ import annotations
 
@@ -9,83 +9,87 @@ from cdk8s import Chart
 from cdk8s_plus_33 import k8s
 
 from synth.constructs import backup_config, pgpool, postgres, todo
-from synth.constructs import pod as kube
 from synth.constructs.certificates import add_certificates
-from synth.constructs.common import add_job, add_role
+from synth.constructs.job import add_job
+from synth.constructs.metadata import object_metadata
+from synth.constructs.pod import CONFIG_DIR, container_resources, pod_spec
+from synth.constructs.rbac import add_role
 from synth.constructs.role_secrets import secrets
+from synth.constructs.security_context import CONTAINER_SECURITY_CONTEXT
+from synth.constructs.volumes import config_volume, mount, tmp_volume
 from synth.settings import Settings
 
-__all__ = ["add_secret", "keys"]
+__all__ = ["add_secret_job", "keys"]
 
 NAME = "create-secret"
 SCRIPT = Path(__file__).parent / "create_secret.py"
 LOGINS = "logins.json"
-RESTARTS = 10
+BACKOFF_LIMIT = 10
 
 
 def keys(settings: Settings) -> list[str]:
-    """Every key of the platform's Secret that some pod mounts."""
+    """Return every key of kube-flask's Secret that some pod mounts."""
     return sorted({*postgres.SECRET_KEYS, *pgpool.SECRET_KEYS, *todo.keys(settings)})
 
 
-def add_secret(chart: Chart, settings: Settings) -> None:
-    """Add the Job, its script, and the right to create Secrets and to read ours."""
-    script = {SCRIPT.name: SCRIPT.read_text(), LOGINS: json.dumps(_made(settings), indent=2) + "\n"}
-    meta = kube.metadata(settings, NAME)
+def add_secret_job(chart: Chart, settings: Settings) -> None:
+    """Add the Job with its script and RBAC, and the Jobs for the TLS certificate."""
+    script = {SCRIPT.name: SCRIPT.read_text(), LOGINS: json.dumps(_other_secrets(settings), indent=2) + "\n"}
+    meta = object_metadata(settings, NAME)
     k8s.KubeServiceAccount(chart, "account", metadata=meta)
     add_role(chart, settings, NAME, _rules(settings))
     k8s.KubeConfigMap(chart, "script", metadata=meta, data=script)
-    volumes = [kube.config_volume(NAME), kube.tmp()]
-    # Every pod waits for the Secret, those of the databases first.
-    place = settings.postgres.pods
-    pod = kube.pod_spec(
+    volumes = [config_volume(NAME), tmp_volume()]
+    # All pods wait for the Secret, so the Job must be schedulable wherever the PostgreSQL pods are.
+    pod_settings = settings.postgres.pods
+    pod = pod_spec(
         settings,
         _container(settings),
         volumes=volumes,
         restart_policy="OnFailure",
         service_account=NAME,
-        pods=place,
+        pods=pod_settings,
     )
-    add_job(chart, settings, NAME, pod, place, restarts=RESTARTS, config=script)
+    add_job(chart, settings, NAME, pod, pod_settings, backoff_limit=BACKOFF_LIMIT, config=script)
     add_certificates(chart, settings)
 
 
-def _made(settings: Settings) -> dict[str, dict[str, str]]:
-    """The keys of every other Secret that the Job makes, by its name."""
+def _other_secrets(settings: Settings) -> dict[str, dict[str, str]]:
+    """Return the key templates of the role and backup Secrets that the Job creates, by name."""
     return secrets(settings) | backup_config.keys(settings)
 
 
 def _rules(settings: Settings) -> list[k8s.PolicyRule]:
-    """`create` cannot be limited to a name (the API server does not know it yet), the others are."""
+    """Return the Job's RBAC rules. Kubernetes cannot restrict `create` to a resource name."""
     return [
         k8s.PolicyRule(api_groups=[""], resources=["secrets"], verbs=["create"]),
         k8s.PolicyRule(
             api_groups=[""],
             resources=["secrets"],
-            resource_names=[settings.secret, *_made(settings)],
+            resource_names=[settings.secret, *_other_secrets(settings)],
             verbs=["get"],
         ),
-        *([_adding(settings)] if todo.keys(settings) else []),
+        *([_patch_rule(settings)] if todo.keys(settings) else []),
     ]
 
 
-def _adding(settings: Settings) -> k8s.PolicyRule:
-    """The application may be switched on when the Secret is there already."""
+def _patch_rule(settings: Settings) -> k8s.PolicyRule:
+    """Allow adding the demo application's password, in case the application is enabled after the Secret exists."""
     return k8s.PolicyRule(
         api_groups=[""], resources=["secrets"], resource_names=[settings.secret], verbs=["patch"]
     )
 
 
 def _container(settings: Settings) -> k8s.Container:
-    where = ["--namespace", settings.namespace, "--secret", settings.secret]
-    where += [f"--later={key}" for key in todo.keys(settings)]
-    where += ["--logins", f"{kube.CONFIG_DIR}/{LOGINS}"]
+    options = ["--namespace", settings.namespace, "--secret", settings.secret]
+    options += [f"--later={key}" for key in todo.keys(settings)]
+    options += ["--logins", f"{CONFIG_DIR}/{LOGINS}"]
     return k8s.Container(
         name=NAME,
         image=settings.image("todo"),
         image_pull_policy=settings.images.pulled,
-        command=["python3", f"{kube.CONFIG_DIR}/{SCRIPT.name}", *where, *keys(settings)],
-        resources=kube.container_resources(settings.small(cpu="50m", memory="64Mi", memory_limit="128Mi")),
-        security_context=kube.LOCKED_DOWN,
-        volume_mounts=[kube.mount("config", kube.CONFIG_DIR, read_only=True), kube.mount("tmp", "/tmp")],
+        command=["python3", f"{CONFIG_DIR}/{SCRIPT.name}", *options, *keys(settings)],
+        resources=container_resources(settings.small(cpu="50m", memory="64Mi", memory_limit="128Mi")),
+        security_context=CONTAINER_SECURITY_CONTEXT,
+        volume_mounts=[mount("config", CONFIG_DIR, read_only=True), mount("tmp", "/tmp")],
     )

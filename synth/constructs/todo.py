@@ -1,4 +1,4 @@
-"""The application: Deployment, Service, disruption budget, and the Job that migrates its database."""
+"""The todo demo application: Deployment, Service, PodDisruptionBudget, and the schema migration Job."""
 
 from __future__ import annotations
 
@@ -7,9 +7,18 @@ from typing import Any
 from cdk8s import Chart
 from cdk8s_plus_33 import k8s
 
-from synth.constructs import pod as kube
 from synth.constructs import rotation_keys
-from synth.constructs.common import add_budget, add_job
+from synth.constructs.deployment import ROLLING_UPDATE
+from synth.constructs.job import add_job
+from synth.constructs.metadata import object_metadata, pod_metadata, selector, selector_labels
+from synth.constructs.pod import SECRETS_DIR, container_resources, pod_spec
+from synth.constructs.pod_disruption_budget import add_pod_disruption_budget
+from synth.constructs.probes import http_probe
+from synth.constructs.scheduling import anti_affinity, zone_spread
+from synth.constructs.security_context import CONTAINER_SECURITY_CONTEXT
+from synth.constructs.tls_volume import tls_mounts, tls_query, tls_volumes
+from synth.constructs.values import named_port
+from synth.constructs.volumes import mount, secret_volume, tmp_volume
 from synth.settings import Settings
 from synth.settings.ports import AGENT_PORT, POOLED_PORT, PORT, READ_PORT
 
@@ -19,31 +28,31 @@ NAME = "todo"
 MIGRATION = "migrate"
 SECRET_KEYS = ("todo-password",)
 READ_TOKEN = "read-token"
-"""For the page /cluster."""
+"""The key with the read-only token for the agents' API, which the page /cluster uses."""
 HTTP_PORT, METRICS_PORT = 8000, 9100
 DRAIN_S = 15
-"""Seconds after SIGTERM in which requests are still taken: kube-proxies must hear that the pod goes.
+"""Seconds after SIGTERM during which the pod still accepts requests, until every kube-proxy has removed it.
 
-Where a node is drained and all cores are busy, that takes them up to 7 s.
+That takes up to 7 s when a node is drained while all cores are busy.
 """
 GRACEFUL_S = 30
-"""Seconds a request that waits out a failover may still run after that; then it is cut."""
+"""Further seconds in which a request that is waiting for a failover may finish before it is aborted."""
 MIN_READY_S = 5
-"""A rollout ends an old pod only when its successor has stayed ready for so long."""
-MIGRATION_RESTARTS = 60
-"""Each run waits 5 minutes for the database by itself, so the Job gives up after about 10 hours."""
+"""A rollout terminates an old pod only after its replacement has been ready for this long."""
+MIGRATION_BACKOFF_LIMIT = 60
+"""Each attempt waits 5 minutes for the database, so with back-off the Job gives up after about 10 hours."""
 
 
 def keys(settings: Settings) -> tuple[str, ...]:
-    """What the platform's Secret has for this application."""
+    """Return the demo application's keys in kube-flask's Secret, if the application is enabled."""
     return SECRET_KEYS if settings.todo.enabled else ()
 
 
 def add_todo(chart: Chart, settings: Settings) -> None:
     """Add the application."""
-    k8s.KubeService(chart, "service", metadata=kube.metadata(settings, NAME), spec=_service(settings))
-    add_budget(chart, settings, NAME, "AlwaysAllow")
-    k8s.KubeDeployment(chart, "app", metadata=kube.metadata(settings, NAME), spec=_deployment(settings))
+    k8s.KubeService(chart, "service", metadata=object_metadata(settings, NAME), spec=_service(settings))
+    add_pod_disruption_budget(chart, settings, NAME, "AlwaysAllow")
+    k8s.KubeDeployment(chart, "app", metadata=object_metadata(settings, NAME), spec=_deployment(settings))
 
 
 def add_migration(chart: Chart, settings: Settings) -> None:
@@ -51,48 +60,46 @@ def add_migration(chart: Chart, settings: Settings) -> None:
     container = k8s.Container(
         name=MIGRATION, command=["python3", "-m", "app", "migrate"], env=_env(settings), **_common(settings)
     )
-    pod = kube.pod_spec(
+    pod = pod_spec(
         settings, container, volumes=_volumes(settings), pods=settings.todo.pods, restart_policy="OnFailure"
     )
-    add_job(chart, settings, MIGRATION, pod, settings.todo.pods, restarts=MIGRATION_RESTARTS)
+    add_job(chart, settings, MIGRATION, pod, settings.todo.pods, backoff_limit=MIGRATION_BACKOFF_LIMIT)
 
 
 def _service(settings: Settings) -> k8s.ServiceSpec:
     node_port = settings.todo.node_port if settings.todo.service_type != "ClusterIP" else 0
-    port = k8s.ServicePort(name="http", port=80, target_port=kube.named("http"), node_port=node_port or None)
+    port = k8s.ServicePort(name="http", port=80, target_port=named_port("http"), node_port=node_port or None)
     outside = settings.todo.service_type != "ClusterIP" and settings.todo.external_traffic == "Local"
     return k8s.ServiceSpec(
         type=settings.todo.service_type,
         load_balancer_class=settings.todo.load_balancer_class or None,
         external_traffic_policy="Local" if outside else None,
-        selector=kube.labels(NAME),
+        selector=selector_labels(NAME),
         ports=[port],
     )
 
 
 def _deployment(settings: Settings) -> k8s.DeploymentSpec:
-    pod = kube.pod_spec(
+    pod = pod_spec(
         settings,
         _server(settings),
         volumes=_volumes(settings, *([READ_TOKEN] if settings.todo.cluster_page else [])),
         pods=settings.todo.pods,
-        affinity=kube.anti_affinity(settings, NAME, per_rollout=True),
-        spread=kube.zone_spread(NAME),
+        affinity=anti_affinity(settings, NAME, per_rollout=True),
+        spread=zone_spread(NAME),
         grace_s=DRAIN_S + GRACEFUL_S + 10,
     )
     return k8s.DeploymentSpec(
         replicas=settings.todo.replicas,
         min_ready_seconds=MIN_READY_S,
-        selector=kube.selector(NAME),
-        strategy=kube.ONE_BY_ONE,
-        template=k8s.PodTemplateSpec(
-            metadata=kube.pod_metadata(settings, NAME, settings.todo.pods), spec=pod
-        ),
+        selector=selector(NAME),
+        strategy=ROLLING_UPDATE,
+        template=k8s.PodTemplateSpec(metadata=pod_metadata(settings, NAME, settings.todo.pods), spec=pod),
     )
 
 
 def _server(settings: Settings) -> k8s.Container:
-    """gunicorn. /readyz asks the database, /healthz restarts a process that answers nothing for 30 s."""
+    """Return the gunicorn container. It is restarted if /healthz does not respond for 30 s."""
     todo = settings.todo
     sizes = {
         "TODO_POOLED_PORT": POOLED_PORT,
@@ -111,50 +118,50 @@ def _server(settings: Settings) -> k8s.Container:
             k8s.ContainerPort(name="http", container_port=HTTP_PORT),
             k8s.ContainerPort(name="metrics", container_port=METRICS_PORT),
         ],
-        startup_probe=kube.http_probe("http", "/healthz", period_s=1, timeout_s=2, failures=60),
-        # Readiness asks the database. It must outlast a failover: with every pod taken out of the Service, clients
-        # would be refused where a 503 with Retry-After tells them what is going on.
-        readiness_probe=kube.http_probe("http", "/readyz", period_s=2, timeout_s=5, failures=15),
-        liveness_probe=kube.http_probe("http", "/healthz", period_s=5, timeout_s=5, failures=6),
+        startup_probe=http_probe("http", "/healthz", period_s=1, timeout_s=2, failures=60),
+        # /readyz queries the database, so the probe must tolerate a failover. If all pods left the Service, clients
+        # would get a refused connection instead of a 503 with Retry-After.
+        readiness_probe=http_probe("http", "/readyz", period_s=2, timeout_s=5, failures=15),
+        liveness_probe=http_probe("http", "/healthz", period_s=5, timeout_s=5, failures=6),
         **_common(settings),
     )
 
 
 def _cluster_page(settings: Settings) -> dict[str, str]:
-    """Whom the page /cluster asks: the agents' own API, with the token that only reads."""
-    # All that there can be: the agents tell how many there are, and no pod of the application is replaced for that.
+    """Return the environment for the page /cluster: the addresses of the agents' API and the read-only token."""
+    # List all five possible instances. The agents report how many exist, so scaling restarts no application pod.
     names = [f"postgres-{ordinal}" for ordinal in range(5)]
     members = (f"{name}={settings.host(f'{name}.postgres')}:{AGENT_PORT}" for name in names)
     return {
         "TODO_CLUSTER_MEMBERS": ",".join(members),
         "TODO_CLUSTER_POOLS": f"pgpool={settings.host('pgpool')}:{AGENT_PORT}",
-        "TODO_CLUSTER_TOKEN_FILE": f"{kube.SECRETS_DIR}/{READ_TOKEN}",
+        "TODO_CLUSTER_TOKEN_FILE": f"{SECRETS_DIR}/{READ_TOKEN}",
     }
 
 
 def _env(settings: Settings) -> list[k8s.EnvVar]:
-    dsn = f"postgresql+psycopg2://todo@{settings.host('pgpool')}:{PORT}/todo?{kube.tls_query(settings)}"
+    dsn = f"postgresql+psycopg2://todo@{settings.host('pgpool')}:{PORT}/todo?{tls_query(settings)}"
     return [
         k8s.EnvVar(name="TODO_DSN", value=dsn),
-        k8s.EnvVar(name="TODO_PASSWORD_FILE", value=f"{kube.SECRETS_DIR}/{SECRET_KEYS[0]}"),
+        k8s.EnvVar(name="TODO_PASSWORD_FILE", value=f"{SECRETS_DIR}/{SECRET_KEYS[0]}"),
     ]
 
 
 def _volumes(settings: Settings, *more: str) -> list[k8s.Volume]:
-    secrets = kube.secret_volume(settings, (*SECRET_KEYS, *more), rotation_keys.keys([NAME], []))
-    return [secrets, kube.tmp(), *kube.tls_volumes(settings, shows=False)]
+    secrets = secret_volume(settings, (*SECRET_KEYS, *more), rotation_keys.keys([NAME], []))
+    return [secrets, tmp_volume(), *tls_volumes(settings, is_server=False)]
 
 
 def _common(settings: Settings) -> dict[str, Any]:
-    """What the server's and the migration's containers share, as arguments of a Container."""
+    """Return the Container arguments that the server and the migration share."""
     return {
         "image": settings.image("todo"),
         "image_pull_policy": settings.images.pulled,
-        "resources": kube.container_resources(settings.todo.resources),
-        "security_context": kube.LOCKED_DOWN,
+        "resources": container_resources(settings.todo.resources),
+        "security_context": CONTAINER_SECURITY_CONTEXT,
         "volume_mounts": [
-            kube.mount("secrets", kube.SECRETS_DIR, read_only=True),
-            kube.mount("tmp", "/tmp"),
-            *kube.tls_mounts(settings, shows=False),
+            mount("secrets", SECRETS_DIR, read_only=True),
+            mount("tmp", "/tmp"),
+            *tls_mounts(settings, is_server=False),
         ],
     }

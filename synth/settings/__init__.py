@@ -1,4 +1,4 @@
-"""The platform's settings: their model, defaults and validation, and how they are loaded."""
+"""The settings of a deployment: their model, defaults, validation and loading."""
 
 from synth.settings.model import (
     RELEASE,

@@ -1,4 +1,4 @@
-"""The databases and roles of the user's own applications, and what would not work of them."""
+"""The settings for application databases and roles, and their validation."""
 
 from __future__ import annotations
 
@@ -9,116 +9,127 @@ from typing import Annotated
 
 from pydantic import Field
 
-from synth.settings.extensions import lacking
-from synth.settings.value_types import Flag, SettingsError, Text, Whole, group, require
+from synth.settings.extensions import extension_error
+from synth.settings.value_types import Flag, IntRange, SettingsError, Text, group, require
 
-__all__ = ["PREDEFINED", "Database", "DatabaseName", "Login", "Role", "RoleName", "checked", "logins"]
+__all__ = [
+    "PREDEFINED",
+    "Database",
+    "DatabaseName",
+    "Login",
+    "Role",
+    "RoleName",
+    "logins",
+    "validate_databases",
+]
 
 NAME = re.compile(r"[a-z]([a-z0-9_-]{0,56}[a-z0-9])?")
-"""A role's name is a part of its Secret's, and PostgreSQL cuts names after 63 bytes."""
+"""A database or role name. A role's name becomes part of a Secret's name, and PostgreSQL truncates at 63 bytes."""
 LANGUAGES = (
     *("ar", "bg", "ca", "cs", "da", "de", "el", "en", "es", "fi", "fr", "he", "hi", "hr", "hu", "id", "it"),
     *("ja", "ko", "nb", "nl", "pl", "pt", "ro", "ru", "sk", "sv", "tr", "uk", "vi", "zh"),
 )
-"""Those of the postgres image (LANGUAGES in the Dockerfile)."""
+"""The languages whose locales the postgres image has (LANGUAGES in the Dockerfile)."""
 LOCALE = re.compile(rf"({'|'.join(LANGUAGES)})_[A-Z]{{2}}\.(UTF-8|utf8)|C(\.(UTF-8|utf8))?|POSIX")
 EXTENSION = re.compile(r"[a-z][a-z0-9_-]*")
 
-NAME_IS = "name: lower-case letters, digits, '_' and '-', at most 58, a letter first"
-DatabaseName = Annotated[str, Text(NAME, f"a database's {NAME_IS}")]
-RoleName = Annotated[str, Text(NAME, f"a role's {NAME_IS}")]
+NAME_RULES = "name: lower-case letters, digits, '_' and '-', at most 58, a letter first"
+DatabaseName = Annotated[str, Text(NAME, f"a database's {NAME_RULES}")]
+RoleName = Annotated[str, Text(NAME, f"a role's {NAME_RULES}")]
 Extension = Annotated[str, Text(EXTENSION, "an extension's name, such as pg_trgm")]
 Locale = Annotated[
-    str, Text(LOCALE, f"a locale such as de_DE.UTF-8, or C; languages: {' '.join(LANGUAGES)}", optional=True)
+    str, Text(LOCALE, f"a locale such as de_DE.UTF-8 or C (languages {', '.join(LANGUAGES)})", optional=True)
 ]
 
-TAKEN_DATABASES = ("postgres", "repmgr", "template0", "template1")
-TAKEN_ROLES = ("postgres", "repmgr", "monitor", "public", "none")
+RESERVED_DATABASES = ("postgres", "repmgr", "template0", "template1")
+RESERVED_ROLES = ("postgres", "repmgr", "monitor", "public", "none")
 PREDEFINED = (
     *("pg_checkpoint", "pg_create_subscription", "pg_maintain", "pg_monitor", "pg_read_all_data"),
     *("pg_read_all_settings", "pg_read_all_stats", "pg_signal_backend", "pg_stat_scan_tables"),
     *("pg_use_reserved_connections", "pg_write_all_data"),
 )
-"""PostgreSQL's own roles that others may be members of."""
+"""The predefined PostgreSQL roles that may be granted."""
 UNSAFE = ("pg_execute_server_program", "pg_read_server_files", "pg_write_server_files")
 """A member of these roles can read every password in the pod."""
 
 
 @group
 class Database:
-    """One database. It is created and altered, never dropped; what is left out of the settings later stays."""
+    """A database. It is created and altered but never dropped, even if it is removed from the settings."""
 
-    owner: Annotated[str, Text(NAME, f"a role's {NAME_IS}", optional=True)] = ""
-    """The role that owns it; it need not be among `roles`. Empty = one of the database's name."""
+    owner: Annotated[str, Text(NAME, f"a role's {NAME_RULES}", optional=True)] = ""
+    """The role that owns the database; it need not be listed in `roles`. If empty, it has the database's name."""
     extensions: tuple[Extension, ...] = ()
-    """Created in it. Those of other packages than PostgreSQL's own come with `postgres.packages`."""
+    """Extensions to create in the database. Those not bundled with PostgreSQL need `postgres.packages`."""
     locale: Locale = ""
-    """How it sorts and compares text, from its creation on; empty = en_US.UTF-8."""
+    """The database's locale, fixed when it is created. If empty, en_US.UTF-8 is used."""
 
 
 @group
 class Role:
-    """One role that logs in; its password is in the Secret `db-NAME`. Never dropped."""
+    """A login role, with its password in the Secret `db-NAME`. It is never dropped."""
 
     member_of: Annotated[tuple[str, ...], Field(alias="in")] = ()
-    """Roles whose rights it has: others of these, or PostgreSQL's own, such as pg_read_all_data."""
+    """Roles granted to this role: other configured roles, or predefined ones such as `pg_read_all_data`."""
     databases: tuple[DatabaseName, ...] = ()
-    """Which it may connect to, beside those that it owns. Empty = all of `databases`, if it owns none."""
-    connections: Annotated[int, Whole(0, 10000)] = 0
-    """How many it may have at once, on the primary and on each standby; 0 = as many as there are."""
+    """Databases that the role may connect to, besides those it owns.
+    If this is empty and the role owns none, it may connect to all configured databases.
+    """
+    connections: Annotated[int, IntRange(0, 10000)] = 0
+    """The role's connection limit on each instance; 0 means no limit."""
     replication: Flag = False
-    """Whether it may read the stream of changes (change data capture), directly at the servers."""
-    twin_of: Annotated[str, Text(NAME, f"a role's {NAME_IS}", optional=True)] = ""
-    """The role as which it acts, in that one's databases: `kube-flask rotate --role` alternates between the two."""
+    """Whether the role may use logical replication (change data capture), connecting directly to the instances."""
+    twin_of: Annotated[str, Text(NAME, f"a role's {NAME_RULES}", optional=True)] = ""
+    """Makes this role a second login for the named role, with its privileges and databases.
+    `kube-flask rotate --role` alternates between the two to rotate passwords.
+    """
 
 
 @dataclass(frozen=True)
 class Login:
-    """A role with everything said of it, and the databases that it may connect to; the first is its own."""
+    """A role with its settings and the databases that it may connect to. The first is its default database."""
 
     name: str
     role: Role
     databases: tuple[str, ...]
 
 
-def checked(
+def validate_databases(
     databases: Mapping[str, Database], roles: Mapping[str, Role], packages: Collection[str] = ()
 ) -> None:
-    """Raise SettingsError for what each part alone does not show."""
+    """Validate databases and roles against each other and the installed packages. Raises SettingsError."""
     for name, database in databases.items():
         where = f"databases.{name}"
-        require(
-            name not in TAKEN_DATABASES, where, "is a database of the platform itself; choose another name"
-        )
+        require(name not in RESERVED_DATABASES, where, "is a reserved database name; choose another name")
         owner = database.owner or name
         setting = f"{where}.owner" if database.owner else where
-        _free(setting, owner)
+        _check_not_reserved(setting, owner)
         for extension in database.extensions:
-            if why := lacking(extension, packages):
+            if why := extension_error(extension, packages):
                 raise SettingsError(f"{where}.extensions", why)
     for name, role in roles.items():
-        _free(f"roles.{name}", name)
+        _check_not_reserved(f"roles.{name}", name)
         for other in role.member_of:
             setting = f"roles.{name}.in"
-            why = f"names {other}, whose members can read every password in the pod; grant single rights instead"
+            why = f"names {other}, whose members can read every password in the pod; grant specific privileges instead"
             require(other not in UNSAFE, setting, why)
             known = other in PREDEFINED or other in {*roles, *_owners(databases)}
             why = f"names {other}; there is no such role: write one of `roles`, or {', '.join(PREDEFINED)}"
             require(known and other != name, setting, why)
         for other in role.databases:
-            why = f"names {other}, which is not among `databases`; add it there"
+            why = f"names {other}, which is not listed in `databases`; add it there"
             require(other in databases, f"roles.{name}.databases", why)
-    _twins(databases, roles)
-    _without_circle(roles)
+    _check_twins(databases, roles)
+    _check_no_cycle(roles)
     secrets: dict[str, str] = {}
     for login in (*roles, *_owners(databases)):
         same = secrets.setdefault(login.replace("_", "-"), login)
-        why = f"and {same} would share a Secret, whose name has no '_'; rename one"
+        why = f"and {same} would share a Secret, because '_' becomes '-' in its name; rename one"
         require(same == login, f"{'roles' if login in roles else 'databases'}.{login}", why)
 
 
 def logins(databases: Mapping[str, Database], roles: Mapping[str, Role]) -> Iterator[Login]:
-    """Every role that logs in, owners that are not among the roles too."""
+    """Yield every login role, including database owners that are not listed in `roles`."""
     for name in dict.fromkeys([*_owners(databases), *roles]):
         role = roles.get(name, Role())
         if role.twin_of:
@@ -129,7 +140,8 @@ def logins(databases: Mapping[str, Database], roles: Mapping[str, Role]) -> Iter
         yield Login(name, role, tuple(dict.fromkeys([*owned, *others])))
 
 
-def _twins(databases: Mapping[str, Database], roles: Mapping[str, Role]) -> None:
+def _check_twins(databases: Mapping[str, Database], roles: Mapping[str, Role]) -> None:
+    """Validate `twin_of`. A twin is a second login for a role, used to rotate its password."""
     every, twins = {*roles, *_owners(databases)}, dict[str, str]()
     for name, role in roles.items():
         if not (other := role.twin_of):
@@ -139,13 +151,13 @@ def _twins(databases: Mapping[str, Database], roles: Mapping[str, Role]) -> None
         require(other in every and other != name, setting, why)
         require(not roles.get(other, Role()).twin_of, setting, f"names {other}, which is a twin itself")
         first = twins.setdefault(other, name)
-        require(first == name, setting, f"names {other}, which has the twin {first}; one is enough")
+        require(first == name, setting, f"names {other}, which already has the twin {first}; remove one")
         is_plain = not (role.member_of or role.databases or name in _owners(databases))
         is_plain = is_plain and not any(name in one.member_of for one in roles.values())
-        why = f"gives {name} the rights of {other} and no others; name {other} for `in`, `databases` and `owner`"
+        why = f"gives {name} exactly the privileges of {other}; use {other} for `in`, `databases` and `owner`"
         require(is_plain, setting, why)
         current = f"{other}-current".replace("_", "-")
-        why = f"needs the Secret db-{current}, which is that of another role; rename that one"
+        why = f"needs the Secret db-{current}, which belongs to another role; rename that role"
         require(current not in {one.replace("_", "-") for one in every}, setting, why)
 
 
@@ -153,19 +165,17 @@ def _owners(databases: Mapping[str, Database]) -> list[str]:
     return list(dict.fromkeys(database.owner or name for name, database in databases.items()))
 
 
-def _free(setting: str, role: str) -> None:
-    taken = role in TAKEN_ROLES or role.startswith("pg_")
-    require(
-        not taken, setting, f"makes {role} a role of yours, which is the platform's own; choose another name"
-    )
+def _check_not_reserved(setting: str, role: str) -> None:
+    taken = role in RESERVED_ROLES or role.startswith("pg_")
+    require(not taken, setting, f"uses the reserved role name {role}; choose another name")
 
 
-def _without_circle(roles: Mapping[str, Role]) -> None:
+def _check_no_cycle(roles: Mapping[str, Role]) -> None:
     for name in roles:
         reached, todo = set[str](), list(roles[name].member_of)
         while todo:
             other = todo.pop()
-            require(other != name, f"roles.{name}.in", f"makes {name} a member of itself; leave one out")
+            require(other != name, f"roles.{name}.in", f"makes {name} a member of itself; remove the cycle")
             if other not in reached and other in roles:
                 todo += roles[other].member_of
             reached.add(other)

@@ -1,4 +1,4 @@
-"""What follows from the settings by arithmetic; pure functions of numbers."""
+"""Formulas for the values derived from the settings: quorum, connection limits and memory needs."""
 
 from __future__ import annotations
 
@@ -16,92 +16,96 @@ __all__ = [
 ]
 
 MAX_POOL = 1
-"""pgpool's max_pool: a child has at most one session with each server, whichever way its clients come."""
+"""pgpool's max_pool: each child process keeps at most one connection to each instance."""
 RESERVED = 5
-"""Children of a pool beside those for ordinary clients (ha/pgpool/config.py)."""
+"""pgpool child processes in addition to those for ordinary clients (see ha/pgpool/config.py)."""
 PROBES_PER_POOL = 6
-"""Server connections of one pool beside its children: the primary search, the agent's two open sessions, and twice
-that while old ones time out."""
+"""Connections from one pooler pod to an instance besides those of pgpool's children: one for the primary search
+and two for the agent, doubled because old connections may still be timing out.
+"""
 REPMGR = 8
-"""repmgrd of every node, one node's follow, rejoin or clone, and its own checks."""
+"""Connections for every instance's repmgrd, one follow, rejoin or clone operation, and repmgr's own checks."""
 AGENT_PER_NODE = 2
-"""Each node agent asks its own server and may ask each of the others."""
+"""Connections per agent: it queries its own instance and may query each of the others."""
 RESERVE = 20
-"""The migration Job, `ha status`, a person with psql, superuser_reserved_connections (3), backups."""
+"""Connections for the migration Job, `ha status`, psql, superuser_reserved_connections (3) and backups."""
 BACKEND_MB = 2
-"""Memory of one server process after a few statements: 1.4 MB of its own, the rest page tables (measured)."""
+"""Memory of one backend after a few statements: 1.4 MB private, the rest page tables (measured)."""
 NODE_AGENT_MB = 160
-"""Node agent, repmgrd, WAL buffers, lock tables (43 MB with 780 connections, measured) and walsenders."""
+"""Memory for the agent, repmgrd, WAL buffers, lock tables (43 MB with 780 connections, measured) and walsenders."""
 CHILD_MB = 1
-"""Memory of one pgpool child: 0.3 MB idle (measured, 200 children), the rest for the rows it passes on."""
+"""Memory of one pgpool child: 0.3 MB when idle (measured with 200 children), the rest for relaying rows."""
 POOL_AGENT_MB = 96
-"""Pool agent and pgpool's own main, health check and PCP processes."""
+"""Memory for the pooler's agent and pgpool's main, health check and PCP processes."""
 PGBOUNCER_MB = 10
-"""PgBouncer without clients."""
+"""Memory of PgBouncer without clients."""
 POOLED_CLIENT_KB = 31
-"""One client of PgBouncer that uses TLS, as most do unasked (measured)."""
+"""Memory of one PgBouncer client with TLS, which most clients use by default (measured)."""
 FEW_POOLED_CLIENTS = 100
-"""So many fit into every limit that holds pgpool: CHILD_MB and POOL_AGENT_MB have that much to spare."""
+"""This many PgBouncer clients fit wherever pgpool fits, because CHILD_MB and POOL_AGENT_MB have that much slack."""
 
 
 def quorum(nodes: int) -> int:
-    """Smallest number of nodes of which any two groups overlap."""
+    """Return the majority: the smallest number of instances for which any two such groups overlap."""
     return nodes // 2 + 1
 
 
 def sync_standbys(nodes: int) -> int:
-    """k of ANY k: a write is on k+1 nodes, a winner has a majority of grants, and these must meet."""
+    """Return k for `synchronous_standby_names = ANY k`.
+
+    A commit is on k+1 instances and an election needs a majority of votes. The two sets must overlap.
+    """
     return nodes - quorum(nodes)
 
 
 def num_init_children(clients_per_s: int, gap_bound_s: int, pools: int) -> int:
-    """Children of one pool: rate x (gap bound + 1 s).
+    """Return pgpool's num_init_children: connection rate x (maximum write downtime + 1 s), shared by the poolers.
 
-    Everybody who came during the longest gap still waits, and one pool may be lost with the primary's node.
+    All clients that arrive during the downtime wait at once, and one pooler pod may fail with the primary's node.
     """
     waiting = clients_per_s * (gap_bound_s + 1)
     return -(-waiting // (pools - 1))
 
 
 def max_connections(nodes: int, pools: int, children: int) -> int:
-    """What all pools can open, the extra one of a rollout included, and everything beside them.
+    """Return max_connections: what all pooler pods can open, including a rollout's surge pod, plus overhead.
 
-    PgBouncer's sessions have no share of their own: they come on demand, and take from that of the extra pool. One for
-    each database would restart the servers whenever a database is added.
+    PgBouncer has no share of its own: it connects on demand and uses the surge pod's share. A share per database would
+    restart the instances whenever a database is added.
     """
     per_pool = (children + RESERVED) * MAX_POOL + PROBES_PER_POOL
     wanted = (pools + 1) * per_pool + REPMGR + 3 * AGENT_PER_NODE + RESERVE
     more = (nodes - 3) * AGENT_PER_NODE
-    # Agents are told the number for three and add the rest, so that they have at least this.
+    # ha.json has the value for three instances, and the agents add the rest, so they configure at least this.
     return min(-(-wanted // 10) * 10 + more, -(-(wanted + more) // 10) * 10)
 
 
 def app_connections(replicas: int, workers: int, pool_size: int) -> int:
-    """Connections of the application at most, the extra pod of a rollout and the migration included."""
+    """Return the demo application's maximum connections, including a rollout's surge pod and the migration."""
     return (replicas + 1) * workers * pool_size + 1
 
 
 def postgres_memory_mb(shared_buffers_mb: int, connections: int) -> int:
-    """MiB that a node needs when every connection is in use."""
+    """Return the MiB that an instance needs when every connection is in use."""
     return shared_buffers_mb + connections * BACKEND_MB + NODE_AGENT_MB
 
 
 def pgpool_memory_mb(children: int) -> int:
-    """MiB that a pool needs when every child is in use."""
+    """Return the MiB that a pooler pod needs when every pgpool child is in use."""
     return (children + RESERVED) * CHILD_MB + POOL_AGENT_MB
 
 
 def pooled_memory_mb(clients: int) -> int:
-    """MiB that a pool needs beside that for so many clients of its pooled port."""
+    """Return the additional MiB that a pooler pod needs for this many PgBouncer clients."""
     return PGBOUNCER_MB + -(-clients * POOLED_CLIENT_KB // 1024)
 
 
 def pooled_clients(limit_mb: int, children: int) -> int:
-    """Clients of the pooled port for whom a pool's memory has room when every child is in use."""
+    """Return how many PgBouncer clients fit into a pooler pod's memory when every pgpool child is in use."""
     left_mb = limit_mb - pgpool_memory_mb(children) - PGBOUNCER_MB
     return max(FEW_POOLED_CLIENTS, left_mb * 1024 // POOLED_CLIENT_KB)
 
 
 def pooled_sessions(connections: int, nodes: int, pools: int) -> int:
-    """Sessions with a server that each pool can have at best: for one database, and with nobody at other ports."""
+    """Return the most server connections that each PgBouncer can get: with one database and no pgpool clients."""
     return (connections - REPMGR - nodes * AGENT_PER_NODE - RESERVE) // pools - PROBES_PER_POOL

@@ -1,13 +1,13 @@
-"""Which extensions the postgres image has, and which Debian package brings another one."""
+"""The extensions bundled in the postgres image, and the Debian packages that provide others."""
 
 from __future__ import annotations
 
 import difflib
 from collections.abc import Collection
 
-__all__ = ["OWN", "PACKAGES", "lacking"]
+__all__ = ["BUNDLED", "PACKAGES", "extension_error"]
 
-OWN = (
+BUNDLED = (
     *("amcheck", "autoinc", "bloom", "btree_gin", "btree_gist", "citext", "cube", "dblink", "dict_int"),
     *("dict_xsyn", "earthdistance", "file_fdw", "fuzzystrmatch", "hstore", "insert_username", "intagg"),
     *("intarray", "isn", "lo", "ltree", "moddatetime", "pageinspect", "pg_buffercache", "pg_freespacemap"),
@@ -15,7 +15,7 @@ OWN = (
     *("pgcrypto", "pgrowlocks", "pgstattuple", "plpgsql", "postgres_fdw", "refint", "repmgr", "seg"),
     *("sslinfo", "tablefunc", "tcn", "tsm_system_rows", "tsm_system_time", "unaccent", "uuid-ossp", "xml2"),
 )
-"""pg_available_extensions of the image without further packages."""
+"""The contents of pg_available_extensions in the image without extra packages."""
 PACKAGES = {
     **dict.fromkeys(
         ("postgis", "postgis_raster", "postgis_topology", "postgis_sfcgal", "postgis_tiger_geocoder"),
@@ -43,27 +43,27 @@ PACKAGES = {
     "timescaledb": "postgresql-17-timescaledb",
     "vector": "postgresql-17-pgvector",
 }
-"""Common ones, by the packages of Debian 13."""
+"""Common extensions, mapped to their Debian 13 package."""
 MISTAKEN = {
     **dict.fromkeys(("pgvector", "pg_vector", "pg-vector"), "vector"),
     **dict.fromkeys(("cron", "pgcron", "pg-cron"), "pg_cron"),
     **dict.fromkeys(("uuid", "uuid_ossp", "uuidossp"), "uuid-ossp"),
     **dict.fromkeys(("trgm", "pgtrgm", "pg-trgm"), "pg_trgm"),
 }
-"""Names of projects and packages, and what PostgreSQL calls the extension."""
+"""Project and package names that users mistake for an extension's name, mapped to the real name."""
 
 
-def lacking(extension: str, packages: Collection[str]) -> str | None:
-    """What is wrong with this extension in an image with these packages, None when nothing is known to be."""
-    if extension in OWN or PACKAGES.get(extension) in packages:
+def extension_error(extension: str, packages: Collection[str]) -> str | None:
+    """Return an error message if an image with these packages is known to lack the extension, else None."""
+    if extension in BUNDLED or PACKAGES.get(extension) in packages:
         return None
     if extension in PACKAGES:
-        return f"names {extension}, which is not PostgreSQL's own; add {PACKAGES[extension]} to postgres.packages"
+        return f"names {extension}, which is not bundled; add {PACKAGES[extension]} to postgres.packages"
     if extension in MISTAKEN:
         return f"names {extension}; the extension is called {MISTAKEN[extension]}"
     if packages:
-        # One of them may bring it: not every package's extensions are known here.
+        # One of the packages may provide it: PACKAGES does not list every extension.
         return None
-    close = difflib.get_close_matches(extension, [*OWN, *PACKAGES], n=1, cutoff=0.75)
+    close = difflib.get_close_matches(extension, [*BUNDLED, *PACKAGES], n=1, cutoff=0.75)
     hint = f"did you mean {close[0]}? If not, add" if close else "add"
-    return f"names {extension}, which is not PostgreSQL's own; {hint} its Debian package to postgres.packages"
+    return f"names {extension}, which is not bundled; {hint} its Debian package to postgres.packages"

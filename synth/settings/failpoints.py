@@ -1,69 +1,69 @@
-"""Safeties that can be switched off, and what keeps that out of every release."""
+"""Failpoints: test-only settings that each disable one safety mechanism or inject a delay."""
 
 from __future__ import annotations
 
 from dataclasses import fields
 from typing import Annotated
 
-from synth.settings.value_types import Flag, Whole, group, require
+from synth.settings.value_types import Flag, IntRange, group, require
 
 __all__ = ["Failpoints"]
 
 
 @group
 class Failpoints:
-    """Safeties switched off on purpose, to see that the test suite notices. Never for a cluster with data."""
+    """Safety mechanisms disabled on purpose, to check that the tests notice. Never use them with real data."""
 
     allowed: Flag = False
-    """Whether any of them may be given; `--allow-failpoints` sets it."""
+    """Whether failpoints are accepted at all. `--allow-failpoints` sets it."""
     gate_open: Flag = False
-    """Every promotion is allowed."""
+    """Every promotion is allowed, regardless of the election."""
     promise_volatile: Flag = False
-    """What an instance promised in a vote is gone when its agent starts again."""
+    """An instance forgets its promised vote when its agent restarts."""
     lock_off: Flag = False
-    """Two decisions of an instance do not wait for each other."""
+    """An instance's election decisions are not serialized by a lock."""
     lineage_off: Flag = False
-    """A vote compares positions in the WAL, whoever wrote what is before them."""
+    """Elections compare WAL positions only, ignoring which primary wrote the WAL."""
     fence_off: Flag = False
-    """A primary that nobody hears goes on."""
+    """An isolated primary is not fenced and keeps running."""
     sync_off: Flag = False
-    """A write is acknowledged before any standby has it."""
+    """A commit is acknowledged before any standby has it."""
     sync_of_three: Flag = False
-    """One standby's confirmation is enough among five members, too."""
+    """One standby's acknowledgement is enough even with five voting instances."""
     newcomers_confirm: Flag = False
-    """The confirmation of an instance without a vote counts."""
-    hold_before_promote: Annotated[int, Whole(0, 15, "seconds")] = 0
-    """Between the vote and the promotion."""
-    hold_before_follow: Annotated[int, Whole(0, 15, "seconds")] = 0
-    """Between the decision to follow and its record."""
+    """Acknowledgements from non-voting instances count."""
+    hold_before_promote: Annotated[int, IntRange(0, 15, "seconds")] = 0
+    """Delay between winning an election and the promotion."""
+    hold_before_follow: Annotated[int, IntRange(0, 15, "seconds")] = 0
+    """Delay between deciding to follow a primary and persisting that decision."""
     long_branch: Flag = False
-    """A primary to which nobody confirms runs two WAL segments ahead."""
+    """A primary without acknowledging standbys writes two more WAL segments."""
     archive_gate_open: Flag = False
-    """WAL is archived before any standby has confirmed it."""
+    """WAL is archived before any standby has acknowledged it."""
     archive_refill_off: Flag = False
-    """A new primary archives nothing that the last one left."""
+    """A new primary does not archive the WAL that the former primary left unarchived."""
     archive_holds_stop: Flag = False
-    """A primary that stops waits for what it archives."""
+    """A primary's shutdown waits for WAL archiving."""
     hold_off: Flag = False
-    """A primary hands over without asking the pools to hold their transactions."""
+    """A switchover does not pause PgBouncer first."""
     hold_once: Flag = False
-    """The pools hold once, and what is still open then is cut off."""
+    """A switchover pauses PgBouncer only once, and transactions that are still open are aborted."""
     pooled_logins_go_on: Flag = False
-    """PgBouncer begins server logins until it is paused."""
+    """PgBouncer keeps opening server connections until it is paused."""
     pooled_loss_unheld: Flag = False
-    """Pooled transactions do not wait after a lost primary."""
+    """PgBouncer does not hold transactions after the primary fails."""
     pooled_cut_off_off: Flag = False
-    """Who waits for a former primary at the pooled port goes on waiting."""
+    """PgBouncer clients that wait for a former primary are not disconnected."""
     pooled_reset_off: Flag = False
-    """What one client of the pooled port has set holds for the next."""
+    """Session state set by one PgBouncer client leaks to the next."""
     reconciler_off: Flag = False
-    """The pool agent looks and decides nothing."""
-    reconciler_late: Annotated[int, Whole(0, 60, "seconds")] = 0
-    """The pool agent acts so much later."""
+    """The pooler's agent observes the instances but takes no action."""
+    reconciler_late: Annotated[int, IntRange(0, 60, "seconds")] = 0
+    """Delay before the pooler's agent acts."""
 
     @property
     def active(self) -> dict[str, bool | int]:
-        """Those that are given, by the name that the agents know."""
+        """The enabled failpoints and their values, by the names that the agents use."""
         values = {f.name: getattr(self, f.name) for f in fields(self) if f.name != "allowed"}
         return {point.replace("_", "-"): value for point, value in values.items() if value}
 
@@ -72,5 +72,5 @@ class Failpoints:
             require(
                 self.allowed,
                 point.replace("-", "_"),
-                "takes a safety away; leave it out, or add --allow-failpoints for a cluster that may lose its data",
+                "disables a safety mechanism; remove it, or add --allow-failpoints for a disposable test cluster",
             )

@@ -1,4 +1,4 @@
-"""Settings from a preset, a file and the command line: nothing given is lost, nothing wrong is accepted."""
+"""Load the settings from a preset, files and `--set` flags, and report mistakes with their source."""
 
 from __future__ import annotations
 
@@ -19,38 +19,38 @@ import yaml
 from synth.settings import Pgpool, Settings, SettingsError, derive
 from synth.settings.presets import PRESETS
 from synth.settings.quantity import MEMORY, memory_bytes
-from synth.settings.timing import PROFILES
+from synth.settings.timing import MIN_MONITOR_INTERVAL_S, PROFILES
 from synth.settings.value_types import MEANING
 
-__all__ = ["UsageError", "load", "meaning", "settings_of"]
+__all__ = ["RETIRED", "UsageError", "load", "meaning", "settings_of"]
 
 PRESET = "preset "
-"""How the sources of a preset's values begin."""
+"""The prefix of the source of a preset's values."""
 PROFILE = "timing profile"
-"""Source of the numbers that nobody gave but that follow from a profile's name."""
-ELSEWHERE = "another namespace"
-"""Source of what follows from not being the first platform of a cluster."""
-ROOM = "the room in a pool"
-"""Source of a number that follows from its memory."""
+"""The source of values that come from a timing profile."""
+OTHER_NAMESPACE = "another namespace"
+"""The source of defaults that apply only outside the default namespace."""
+MEMORY_LIMIT = "the pooler's memory limit"
+"""The source of a value that is derived from a pooler pod's memory limit."""
 POOLED_CLIENTS = "pgpool.pooled_clients"
 RETIRED = {
-    "timing.child_nodes_disconnect_s": "a primary that nobody hears stops by its agent's own times",
+    "timing.child_nodes_disconnect_s": "the agent fences an isolated primary with its own timeouts",
     "postgres.parameters.update_process_title": "it is always on because the agents read process titles",
     **{
-        f"timing.health_check_{name}": "the agent checks the instances in place of pgpool"
+        f"timing.health_check_{name}": "the agent checks the instances instead of pgpool"
         for name in ("period_s", "timeout_s", "max_retries", "retry_delay_s")
     },
 }
-"""Settings without an effect, and why; files of older releases that have them go on working."""
+"""Settings that are ignored, with the reason. They are accepted so that older settings files keep working."""
 
 
 class UsageError(ValueError):
-    """What was given cannot be used; one sentence names where, which setting and what would be right."""
+    """The input is invalid. The one-line message names the source, the setting and the fix."""
 
 
 @dataclass(frozen=True)
-class Given:
-    """A value and who gave it."""
+class SourcedValue:
+    """A value and its source: a file, a preset or `--set`."""
 
     value: Any
     source: str
@@ -58,13 +58,15 @@ class Given:
 
 MERGE, BOOL, TEXT = (f"tag:yaml.org,2002:{name}" for name in ("merge", "bool", "str"))
 MINUTES = re.compile(r"[-+]?[0-9]+(:[0-9]+)+(\.[0-9]*)?")
-"""1:30 is 90 in YAML 1.1."""
-HIDDEN_BLANK = re.compile(r"^[\s-]*[\w./-]+:\u00a0", re.MULTILINE)
-"""A no-break space, as web pages and macOS's Option key bring it: YAML sees no end of the name."""
+"""Matches values such as 1:30, which YAML 1.1 reads as the base-60 number 90."""
+NO_BREAK_SPACE = re.compile(r"^[\s-]*[\w./-]+:\u00a0", re.MULTILINE)
+"""Matches a no-break space after a key's colon, where YAML would not recognize the key.
+Web pages and macOS's Option key produce such spaces.
+"""
 
 
 class _Loader(yaml.SafeLoader):
-    """YAML without its surprises: a key given twice, a key that is no text, and minutes that become a number."""
+    """A YAML loader that rejects duplicate and boolean keys, and reads values such as 1:30 as strings."""
 
     def resolve(self, kind: Any, value: Any, implicit: Any) -> Any:
         if kind is yaml.ScalarNode and implicit[0] and MINUTES.fullmatch(value):
@@ -86,7 +88,7 @@ class _Loader(yaml.SafeLoader):
 
 
 def _number(loader: Any, node: yaml.ScalarNode) -> int | float:
-    """A number that also knows how it was typed, where it reads otherwise: 00420 is 272, and 1.10 is 1.1."""
+    """Construct a number and remember its original spelling if that differs: 00420 is read as 272, 1.10 as 1.1."""
     kind = node.tag.rpartition(":")[2]
     value: int | float = getattr(loader, f"construct_yaml_{kind}")(node)
     if str(value) == node.value:
@@ -105,39 +107,55 @@ def load(
     sets: Sequence[str] = (),
     say: Callable[[str], object] = lambda line: print(line, file=sys.stderr),
 ) -> Settings:
-    """Build the settings; later sources win: release defaults, preset, files, `--set`. Raises UsageError.
+    """Build the settings. Later sources win: defaults, preset, files, `--set`. Raises UsageError.
 
-    preset: before one that a file names. `say` hears of what is accepted and has no effect, or a smaller one.
+    `preset` overrides a preset named in a file. `say` receives one-line warnings, such as for an ignored setting.
     """
     files = {str(one): _read(one) for one in ([file] if isinstance(file, Path) else file or ())}
     for source, raw in files.items():
         if not raw:
             say(f"{source}: has no settings")
     preset = preset or _preset(files)
-    given = _flat(PRESETS[preset], f"{PRESET}{preset}") if preset else {}
+    given = _flatten(PRESETS[preset], f"{PRESET}{preset}") if preset else {}
     for source, raw in files.items():
-        given |= _flat({name: value for name, value in raw.items() if name != "preset"}, source)
+        given |= _flatten({name: value for name, value in raw.items() if name != "preset"}, source)
     for text in sets:
         name, equals, value = text.partition("=")
         if not equals:
             raise UsageError(f"--set {text}: write it as setting=value, such as postgres.nodes=5")
         name = name.strip()
-        given |= _expand(name, Given(_typed(_kind(name, "--set"), value), "--set"))
+        given |= _expand(name, SourcedValue(_parse_flag_value(_type_of(name, "--set"), value), "--set"))
     profile = given.get("timing.profile")
     if profile and isinstance(profile.value, str) and profile.value in PROFILES:
-        given = _flat({"timing": PROFILES[profile.value]}, PROFILE) | given
+        given = _flatten({"timing": PROFILES[profile.value]}, PROFILE) | given
     namespace = given.get("namespace")
     if namespace and namespace.value != Settings.namespace:
-        # A node port is the whole cluster's, and the first platform has it. A Service keeps the one that it has.
-        given = {"todo.node_port": Given(0, ELSEWHERE)} | given
+        # A NodePort is cluster-wide, and the deployment in the default namespace may be using the default port.
+        # With 0, an existing Service keeps its port.
+        given = {"todo.node_port": SourcedValue(0, OTHER_NAMESPACE)} | given
     for name in sorted(RETIRED.keys() & given.keys()):
-        say(f"{given[name].source}: {name} has no effect any more, {RETIRED[name]}; leave it out")
-    given = _with_room(_for_readers(given))
-    return _built(given) if POOLED_CLIENTS in given else _with_pooled_clients(given, say)
+        say(f"{given[name].source}: {name} is ignored: {RETIRED[name]}; remove it")
+    given = _raise_memory_limits(_inherit_for_readers(given))
+    settings = _build(given) if POOLED_CLIENTS in given else _with_pooled_clients(given, say)
+    _warn_of_short_monitor_interval(settings, given, say)
+    return settings
+
+
+def _warn_of_short_monitor_interval(
+    settings: Settings, given: Mapping[str, SourcedValue], say: Callable[[str], object]
+) -> None:
+    """Warn if the user set a monitor interval that repmgrd will not use."""
+    name, timing = "timing.monitor_interval_s", settings.timing
+    is_raised = timing.monitor_interval_s < MIN_MONITOR_INTERVAL_S and not timing.primary_visibility_consensus
+    if is_raised and name in given and given[name].source != PROFILE:
+        say(
+            f"{given[name].source}: {name} is {timing.monitor_interval_s}, which counts as "
+            f"{MIN_MONITOR_INTERVAL_S} unless timing.primary_visibility_consensus is true"
+        )
 
 
 def _preset(files: Mapping[str, Mapping[str, Any]]) -> str:
-    """What the last file that names one wants to begin with."""
+    """Return the preset of the last file that names one, or an empty string."""
     named = [(source, raw["preset"]) for source, raw in files.items() if "preset" in raw]
     for source, one in named:
         if one not in PRESETS:
@@ -145,8 +163,8 @@ def _preset(files: Mapping[str, Mapping[str, Any]]) -> str:
     return str(named[-1][1]) if named else ""
 
 
-def _for_readers(given: Mapping[str, Given]) -> dict[str, Given]:
-    """Readers, where there are any, have the members' resources and places unless they have their own."""
+def _inherit_for_readers(given: Mapping[str, SourcedValue]) -> dict[str, SourcedValue]:
+    """Let read replicas inherit the `resources` and `pods` settings of `postgres` unless they have their own."""
     inherited = {
         name.replace("postgres", "readers", 1): one
         for name, one in given.items()
@@ -155,35 +173,35 @@ def _for_readers(given: Mapping[str, Given]) -> dict[str, Given]:
     return {**inherited, **given}
 
 
-def _with_room(given: Mapping[str, Given]) -> dict[str, Given]:
+def _raise_memory_limits(given: Mapping[str, SourcedValue]) -> dict[str, SourcedValue]:
     """Raise a default memory limit that is below the memory requested."""
-    found, usual = dict(given), Settings()
+    found, default = dict(given), Settings()
     for part in ("postgres", "readers", "pgpool", "todo"):
         memory, limit = (given.get(f"{part}.resources.{one}") for one in ("memory", "memory_limit"))
         if memory and (limit is None or limit.source.startswith(PRESET)):
-            least = limit.value if limit else getattr(usual, part).resources.memory_limit
+            default_limit = limit.value if limit else getattr(default, part).resources.memory_limit
             if MEMORY.fullmatch(str(memory.value)):
-                most = max(str(memory.value), least, key=memory_bytes)
-                found[f"{part}.resources.memory_limit"] = Given(most, memory.source)
+                raised = max(str(memory.value), default_limit, key=memory_bytes)
+                found[f"{part}.resources.memory_limit"] = SourcedValue(raised, memory.source)
     return found
 
 
-def _with_pooled_clients(given: Mapping[str, Given], say: Callable[[str], object]) -> Settings:
-    """The settings with the usual number of pooled clients, or as many as fit: nobody is refused for a default."""
-    few = _built({**given, POOLED_CLIENTS: Given(derive.FEW_POOLED_CLIENTS, ROOM)})
-    usual, limit = Pgpool.pooled_clients, few.pgpool.resources.memory_limit
-    clients = min(usual, few.room_for_pooled_clients)
-    if clients < usual:
-        need = derive.pgpool_memory_mb(few.num_init_children) + derive.pooled_memory_mb(usual)
+def _with_pooled_clients(given: Mapping[str, SourcedValue], say: Callable[[str], object]) -> Settings:
+    """Build the settings with the default `pooled_clients`, lowered to what fits so that a default never fails."""
+    minimal = _build({**given, POOLED_CLIENTS: SourcedValue(derive.FEW_POOLED_CLIENTS, MEMORY_LIMIT)})
+    default, limit = Pgpool.pooled_clients, minimal.pgpool.resources.memory_limit
+    clients = min(default, minimal.room_for_pooled_clients)
+    if clients < default:
+        need = derive.pgpool_memory_mb(minimal.num_init_children) + derive.pooled_memory_mb(default)
         say(
-            f"{_blamed('pgpool.resources.memory_limit', given)}: {POOLED_CLIENTS} is {clients}, as a pool of {limit} "
-            f"has no room for more; for {usual} raise pgpool.resources.memory_limit to {need}Mi"
+            f"{_source_of('pgpool.resources.memory_limit', given)}: {POOLED_CLIENTS} is lowered to {clients} to fit "
+            f"a pooler pod with {limit}; for {default}, raise pgpool.resources.memory_limit to {need}Mi"
         )
-    return replace(few, pgpool=replace(few.pgpool, pooled_clients=clients))
+    return replace(minimal, pgpool=replace(minimal.pgpool, pooled_clients=clients))
 
 
-def _built(given: Mapping[str, Given]) -> Settings:
-    """The release's settings with these values in their places."""
+def _build(given: Mapping[str, SourcedValue]) -> Settings:
+    """Build the settings from the defaults and the given values. Raises UsageError."""
     tree = asdict(Settings())
     for name, one in given.items():
         *groups, leaf = _path(name)
@@ -197,19 +215,21 @@ def _built(given: Mapping[str, Given]) -> Settings:
     try:
         return Settings(**tree)
     except SettingsError as error:
-        # One value for a whole group was typed under the group's name.
+        # If a shorthand such as `images.tag: X` set the value, report the name that the user wrote.
         together = [name for name, one in given.items() if one is given.get(error.setting)]
         typed = error.setting.rpartition(".")[0] if len(together) > 1 else error.setting
-        raise UsageError(f"{_blamed(error.setting, given)}: {typed} {error}") from None
+        raise UsageError(f"{_source_of(error.setting, given)}: {typed} {error}") from None
 
 
-def _blamed(setting: str, given: Mapping[str, Given]) -> str:
-    """Return the source to blame: that of the setting, else of its group, else of anything."""
+def _source_of(setting: str, given: Mapping[str, SourcedValue]) -> str:
+    """Return the source to name in an error: that of the setting, else those of its group, else all sources."""
     own = [value for name, value in given.items() if name == setting]
     group = [value for name, value in given.items() if name.split(".")[0] == setting.split(".")[0]]
     for candidates in (own, group, list(given.values())):
         sources = dict.fromkeys(
-            value.source for value in candidates if value.source not in (PROFILE, ELSEWHERE, ROOM)
+            value.source
+            for value in candidates
+            if value.source not in (PROFILE, OTHER_NAMESPACE, MEMORY_LIMIT)
         )
         if sources:
             return ", ".join(sources)
@@ -217,20 +237,20 @@ def _blamed(setting: str, given: Mapping[str, Given]) -> str:
 
 
 def _read(file: Path) -> Mapping[str, Any]:
-    """The settings file as a mapping; JSON or TOML when its name says so, YAML otherwise."""
+    """Parse a settings file as JSON or TOML if it has that extension, and as YAML otherwise."""
     try:
         data = file.read_bytes()
-        # By its first bytes, byte-order mark or not: `>` of Windows PowerShell writes UTF-16.
+        # Detect the encoding from the first bytes, with or without a BOM: Windows PowerShell's `>` writes UTF-16.
         text = data.decode(json.detect_encoding(data))
         if file.suffix.lower() == ".json":
             raw = json.loads(text, object_pairs_hook=_unique)
         elif file.suffix.lower() == ".toml":
             raw = tomllib.loads(text)
         else:
-            if match := HIDDEN_BLANK.search(text):
+            if match := NO_BREAK_SPACE.search(text):
                 line = text.count("\n", 0, match.end()) + 1
                 raise UsageError(
-                    f"line {line} has a no-break space after `{match[0].strip()}`; type a plain one"
+                    f"line {line} has a no-break space after `{match[0].strip()}`; replace it with a normal space"
                 )
             raw = yaml.load(text, _Loader)
     except UsageError as error:
@@ -248,7 +268,7 @@ def _read(file: Path) -> Mapping[str, Any]:
         return {}
     if not isinstance(raw, dict):
         raise UsageError(
-            f"{file}: holds {type(raw).__name__}; write settings such as 'postgres: {{nodes: 5}}'"
+            f"{file}: contains a {type(raw).__name__}, not a mapping; write settings such as 'postgres: {{nodes: 5}}'"
         )
     return raw
 
@@ -260,34 +280,38 @@ def _unique(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     return dict(pairs)
 
 
-def _flat(raw: Mapping[Any, Any], source: str, prefix: str = "") -> dict[str, Given]:
-    """Dotted names of all leaves of a nested mapping."""
-    found: dict[str, Given] = {}
+def _flatten(raw: Mapping[Any, Any], source: str, prefix: str = "") -> dict[str, SourcedValue]:
+    """Flatten a nested mapping into its leaf values by dotted name."""
+    found: dict[str, SourcedValue] = {}
     for key, value in raw.items():
         if not isinstance(key, str):
-            raise UsageError(f"{source}: {prefix}{key} is no name; put it in quotes")
-        if value is None and is_dataclass(_kind(prefix + key, source)) and not _is_chosen(prefix + key):
-            # All lines of the group are comments.
+            raise UsageError(f"{source}: the key {prefix}{key} is not a string; put it in quotes")
+        if (
+            value is None
+            and is_dataclass(_type_of(prefix + key, source))
+            and not _is_map_or_entry(prefix + key)
+        ):
+            # The group is empty, for example because all its lines are commented out.
             continue
         if isinstance(value, dict):
-            kind = _kind(prefix + key, source)
+            kind = _type_of(prefix + key, source)
             if not (is_dataclass(kind) or _is_mapping(kind)):
                 raise UsageError(f"{source}: {prefix}{key} is one value, not a group; write {meaning(kind)}")
-            if _is_chosen(prefix + key):
-                # Its name alone says something.
-                found[prefix + key] = Given({}, source)
-            found |= _flat(value, source, f"{prefix}{key}.")
+            if _is_map_or_entry(prefix + key):
+                # An entry without settings, such as `shop: {}`, still declares a database or role.
+                found[prefix + key] = SourcedValue({}, source)
+            found |= _flatten(value, source, f"{prefix}{key}.")
         else:
-            found |= _expand(prefix + key, Given(value, source))
+            found |= _expand(prefix + key, SourcedValue(value, source))
     return found
 
 
-def _expand(name: str, given: Given) -> dict[str, Given]:
-    """The leaves that one value sets: itself, or for a group with a shorthand the fields that stands for."""
-    kind = _kind(name, given.source)
-    if _is_chosen(name) and given.value in (None, ""):
-        # `shop:` in YAML, and --set databases.shop=
-        return {name: Given({}, given.source)}
+def _expand(name: str, given: SourcedValue) -> dict[str, SourcedValue]:
+    """Return the leaf settings that one value sets: the setting itself, or all fields of a group's shorthand."""
+    kind = _type_of(name, given.source)
+    if _is_map_or_entry(name) and given.value in (None, ""):
+        # `shop:` in YAML, or `--set databases.shop=`, declares an entry with default settings.
+        return {name: SourcedValue({}, given.source)}
     if not is_dataclass(kind):
         return {name: given}
     shorthand: tuple[str, ...] = getattr(kind, "SHORTHAND", ())
@@ -297,8 +321,8 @@ def _expand(name: str, given: Given) -> dict[str, Given]:
     return {f"{name}.{field}": given for field in shorthand}
 
 
-def _typed(kind: Any, text: str) -> Any:
-    """What a command line gives as a number, as true or false, or as a list, where the setting is one."""
+def _parse_flag_value(kind: Any, text: str) -> Any:
+    """Convert the text of a `--set` value to a number, boolean or list if the setting has that type."""
     if typing.get_origin(kind) is tuple and not text.startswith("["):
         return [part.strip() for part in text.split(",") if part.strip()]
     if kind in (int, int | None, bool) or typing.get_origin(kind) is tuple:
@@ -310,40 +334,40 @@ def _typed(kind: Any, text: str) -> Any:
 
 
 def _is_mapping(kind: Any) -> bool:
-    """Whether its names are the user's."""
+    """Return whether this type is a map with user-defined keys."""
     return typing.get_origin(kind) is dict
 
 
-def _chosen(name: str) -> tuple[str, str, Any] | None:
-    """For a name within a mapping: the mapping's, what follows, and the type of its values."""
+def _split_map_name(name: str) -> tuple[str, str, Any] | None:
+    """Split a name inside a user-defined map into (the map's name, the rest, the map's value type), else None."""
     for group, kind in settings_of(Settings).items():
         if _is_mapping(kind) and name.startswith(f"{group}."):
             return group, name.removeprefix(f"{group}."), typing.get_args(kind)[1]
     return None
 
 
-def _is_chosen(name: str) -> bool:
-    """Whether this is a mapping, or a group within one under a name of the user's."""
-    found = _chosen(name)
+def _is_map_or_entry(name: str) -> bool:
+    """Return whether the name is a user-defined map, or a group that is an entry of one (`databases.shop`)."""
+    found = _split_map_name(name)
     if found is None:
         return _is_mapping(settings_of(Settings).get(name))
     return is_dataclass(found[2]) and "." not in found[1]
 
 
 def _path(name: str) -> list[str]:
-    """Where a setting is in the tree; a name of the user's may have dots, as that of a parameter does."""
-    if (found := _chosen(name)) is None:
+    """Split a dotted name into its path in the tree. User-defined keys, such as parameters, may contain dots."""
+    if (found := _split_map_name(name)) is None:
         return name.split(".")
     group, rest, kind = found
     return [*group.split("."), *(rest.split(".") if is_dataclass(kind) else [rest])]
 
 
-def _kind(name: str, source: str) -> Any:
-    """Type of a setting or group by its dotted name; raises UsageError for a name there is not."""
+def _type_of(name: str, source: str) -> Any:
+    """Return the type of a setting or group by its dotted name. Raises UsageError for an unknown name."""
     known = settings_of(Settings)
     if name in known:
         return known[name]
-    if found := _chosen(name):
+    if found := _split_map_name(name):
         group, rest, kind = found
         entry = rest.split(".")[0]
         if entry == rest or not is_dataclass(kind):
@@ -351,10 +375,10 @@ def _kind(name: str, source: str) -> Any:
         known = {f"{group}.{entry}.{one}": of for one, of in settings_of(typing.cast(Any, kind)).items()}
         if name in known:
             return known[name]
-    raise UsageError(f"{source}: {name} is no setting; {_hint(name, list(known))}")
+    raise UsageError(f"{source}: {name} is not a setting; {_hint(name, list(known))}")
 
 
-OTHER_WORDS = {
+SYNONYMS = {
     **dict.fromkeys(
         ("replicas", "instances", "postgres.replicas", "postgres.instances", "postgres.replicaCount"),
         "postgres.nodes",
@@ -370,29 +394,33 @@ OTHER_WORDS = {
     **dict.fromkeys(("pgbouncer", "pooler", "pgpool.max_client_conn"), POOLED_CLIENTS),
     "pgpool.default_pool_size": "pgpool.pooled_sessions",
 }
-"""What others call it."""
+"""Names from Helm charts and other tools, mapped to the corresponding setting."""
 
 
 def _hint(name: str, known: Sequence[str]) -> str:
-    """What may be meant, within the same group before elsewhere; else what there is in that group."""
+    """Suggest a similar setting, preferring the same group, or else list the settings of that group."""
     group, _, leaf = name.rpartition(".")
-    beside = [one for one in known if one.rpartition(".")[0] == group]
+    siblings = [one for one in known if one.rpartition(".")[0] == group]
 
     def alike(among: Sequence[str]) -> list[str]:
         each = ((difflib.SequenceMatcher(None, leaf, one.rpartition(".")[2]).ratio(), one) for one in among)
         return [one for ratio, one in sorted(each, reverse=True) if ratio > 0.75][:1]
 
-    meant = (
-        [OTHER_WORDS[name]]
-        if name in OTHER_WORDS
-        else alike(beside) or ([] if beside and group else alike(known))
+    suggestions = (
+        [SYNONYMS[name]]
+        if name in SYNONYMS
+        else alike(siblings) or ([] if siblings and group else alike(known))
     )
-    return f"did you mean {meant[0]}?" if meant else f"there are {', '.join(beside or known)}"
+    return (
+        f"did you mean {suggestions[0]}?"
+        if suggestions
+        else f"valid settings are {', '.join(siblings or known)}"
+    )
 
 
 @cache
 def settings_of(kind: Any) -> Mapping[str, Any]:
-    """Type of every setting and group of settings, by its dotted name."""
+    """Return the type of every setting and group of settings, by dotted name."""
 
     def walk(kind: Any, prefix: str) -> Iterator[tuple[str, Any]]:
         aliases = {name: field.alias for name, field in kind.__pydantic_fields__.items()}
@@ -407,7 +435,7 @@ def settings_of(kind: Any) -> Mapping[str, Any]:
 
 
 def meaning(kind: Any) -> str:
-    """What values a type has, in words."""
+    """Describe the values of a type in words, for an error message."""
     kind = int if kind == int | None else kind
     choices = typing.get_args(kind) if typing.get_origin(kind) is typing.Literal else ()
     return " or ".join(map(str, choices)) if choices else MEANING[(typing.get_origin(kind) or kind).__name__]

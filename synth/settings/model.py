@@ -1,6 +1,6 @@
-"""Every setting of the platform with its reason; a Settings object that exists is a valid one.
+"""The settings model: every setting with its default and validation. A Settings object is always valid.
 
-The text below a setting is its reason in docs/reference/settings.md, too (`synth.reference`).
+The docstring below a setting is also its description in docs/reference/settings.md (see `synth.reference`).
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from typing import Annotated, ClassVar, Literal
 
 from synth.settings import derive, parameters
 from synth.settings.backup import Backup, Restore
-from synth.settings.databases import Database, DatabaseName, Login, Role, RoleName, checked, logins
+from synth.settings.databases import Database, DatabaseName, Login, Role, RoleName, logins, validate_databases
 from synth.settings.failpoints import Failpoints
 from synth.settings.monitoring import Monitoring
 from synth.settings.network import Network
@@ -24,13 +24,13 @@ from synth.settings.value_types import (
     Cpu,
     CpuLimit,
     Flag,
+    IntRange,
     LabelName,
     Memory,
     Number,
-    Plain,
+    ParameterValue,
     SettingsError,
     Text,
-    Whole,
     group,
     label,
     name,
@@ -58,66 +58,78 @@ __all__ = [
 ]
 
 RELEASE = "0.13.0"
-"""Tag of the images that dist/ names; equal to the version in pyproject.toml (a test compares)."""
+"""The image tag used in dist/. It must equal the version in pyproject.toml; a test checks that."""
 TAG = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,127}(@sha256:[0-9a-f]{64})?")
 REGISTRY = re.compile(r"[a-z0-9]([-a-z0-9.]*[a-z0-9])?(:[0-9]+)?(/[a-z0-9]+([._-]+[a-z0-9]+)*)*")
 CLASS = re.compile(r"[a-z0-9]([-a-z0-9.]*[a-z0-9])?(/[A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?)?")
 PACKAGE = re.compile(r"[a-z0-9][a-z0-9+.-]*[a-z0-9+]")
-"""apt-get takes a `-` at the end for the wish to remove it."""
+"""A Debian package name. A trailing `-` is excluded because apt-get reads it as a request to remove the package."""
 LABEL_VALUE = re.compile(r"[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?")
-LEAST_STORAGE = "3Gi"
-"""A clone beside the old data, 1 GB of WAL that a slot may keep, 0.5 GB between checkpoints, the agent's reserve."""
-WAL = ("max_wal_size", "min_wal_size", "wal_keep_size", "max_slot_wal_keep_size")
-"""Parameters that let WAL take so much of the volume."""
-Tag = Annotated[str, Text(TAG, "an image tag: letters, digits, '.', '_' and '-', perhaps @sha256:...")]
+MIN_STORAGE = "3Gi"
+"""The smallest volume: a clone next to the old data, 1 GB of WAL retained by a replication slot, 0.5 GB of WAL
+between checkpoints, and the space that the agent reserves for a full disk.
+"""
+WAL_PARAMETERS = ("max_wal_size", "min_wal_size", "wal_keep_size", "max_slot_wal_keep_size")
+"""The PostgreSQL parameters that determine how much of the volume WAL may use."""
+Tag = Annotated[
+    str, Text(TAG, "an image tag: letters, digits, '.', '_' and '-', optionally followed by @sha256:...")
+]
 
 
 @group
 class Tags:
-    """Tag of each image. `images.tag: X` sets all three; a bring-up on kind gives each its content hash."""
+    """The tag of each image. `images.tag: X` sets all three; `kube-flask up` on kind uses content hashes."""
 
     SHORTHAND: ClassVar[tuple[str, ...]] = ("todo", "postgres", "pgpool")
     todo: Tag = RELEASE
-    """A node that has an image of a tag never asks for it again: your own build needs a tag of its own."""
+    """Tag of the demo application's image, which also runs the create-secret Job. `images.tag: X` sets all three tags.
+    To pin a digest, write `TAG@sha256:...` for each image separately. Give each build of your own a new tag: with
+    `IfNotPresent`, a node does not pull a tag that it already has.
+    """
     postgres: Tag = RELEASE
-    """As `todo`."""
+    """Tag of the PostgreSQL image, optionally with a digest (`TAG@sha256:...`)."""
     pgpool: Tag = RELEASE
-    """As `todo`."""
+    """Tag of the pooler image (pgpool and PgBouncer), optionally with a digest (`TAG@sha256:...`)."""
 
 
 @group
 class Images:
-    """Where the three images come from: REGISTRY/todo:TAG and so on."""
+    """The three container images: `REGISTRY/todo:TAG`, `REGISTRY/postgres:TAG` and `REGISTRY/pgpool:TAG`."""
 
     registry: Annotated[str, Text(REGISTRY, "host[:port]/path in lower case, without a tag")] = "kube-flask"
-    """The default is no registry: the images must be on the nodes already."""
+    """The registry and path to pull from. The default is not a real registry: the images must be on the nodes."""
     tag: Tags = field(default_factory=Tags)
     pull_policy: Literal["IfNotPresent", "Always", "Never"] = "IfNotPresent"
-    """With IfNotPresent a pod starts while the registry is away. Without a registry it is Never: a node that lacks an
-    image would ask Docker Hub for it."""
+    """The `imagePullPolicy` of all containers. With `IfNotPresent`, a pod can restart while the registry is down.
+    With the default registry, `IfNotPresent` becomes `Never`, so that a node does not pull a missing image from Docker
+    Hub.
+    """
     pull_secret: Annotated[str, name("a Secret", optional=True)] = ""
-    """Name of a Secret of type dockerconfigjson, for a private registry; empty = none."""
+    """Name of a Secret of type dockerconfigjson for a private registry. If empty, no pull secret is used."""
 
     @property
     def pulled(self) -> str:
-        """The pull policy of all containers."""
-        unnamed = self.registry == Images.registry and self.pull_policy == "IfNotPresent"
-        return "Never" if unnamed else self.pull_policy
+        """The effective `imagePullPolicy` of all containers."""
+        has_no_registry = self.registry == Images.registry and self.pull_policy == "IfNotPresent"
+        return "Never" if has_no_registry else self.pull_policy
 
 
 @group
 class Resources:
-    """What one pod asks for and may use at most."""
+    """The resource requests and limits of one pod."""
 
     cpu: Cpu
-    """What the scheduler keeps free for a pod."""
+    """CPU request of each pod."""
     memory: Memory
-    """What the scheduler keeps free for a pod."""
+    """Memory request of each pod."""
     memory_limit: Memory
-    """A pod that uses more is killed; it must hold all connections at once. Unless given, it
-    is raised with `memory`."""
+    """Memory limit of each pod; it must cover all connections being in use at once.
+    If not set, it is raised to at least `memory`.
+    """
     cpu_limit: CpuLimit = ""
-    """Empty = none: a throttled agent misses its own deadlines, which looks like a dead node."""
+    """CPU limit of each pod. Empty means no limit, which is safer: a throttled process misses its deadlines and
+    looks as if it had failed.
+    """
 
     def __post_init__(self) -> None:
         enough = memory_bytes(self.memory_limit) >= memory_bytes(self.memory)
@@ -127,101 +139,114 @@ class Resources:
 
 
 LabelValue = Annotated[
-    str, Text(LABEL_VALUE, "a label's value: at most 63 letters, digits, '.', '_', '-'", optional=True)
+    str, Text(LABEL_VALUE, "a label value: at most 63 letters, digits, '.', '_', '-'", optional=True)
 ]
 
 
 @group
 class Toleration:
-    """One taint of nodes that pods put up with, in Kubernetes' own words."""
+    """A Kubernetes toleration. `tolerationSeconds` is not supported."""
 
     key: Annotated[str, Text(LABEL, "a taint's key", optional=True)] = ""
-    """Empty with operator Exists = every taint."""
+    """The taint's key. An empty key with the operator Exists matches every taint."""
     operator: Literal["Equal", "Exists"] = "Equal"
-    """Exists: whatever its value is."""
+    """Equal matches the taint's value; Exists matches any value."""
     value: LabelValue = ""
-    """Of the taint, for Equal."""
+    """The taint's value, for the operator Equal."""
     effect: Literal["", "NoSchedule", "PreferNoSchedule", "NoExecute"] = ""
-    """Empty = each."""
+    """The taint's effect. Empty matches all effects."""
 
     def __post_init__(self) -> None:
         require(
-            bool(self.key) or self.operator == "Exists", "key", "is missing; write it, or operator: Exists"
+            bool(self.key) or self.operator == "Exists", "key", "is missing; set it, or use operator: Exists"
         )
-        require(
-            not self.value or self.operator == "Equal", "value", "goes with operator Equal only; leave it out"
-        )
+        require(not self.value or self.operator == "Equal", "value", "requires operator Equal; remove it")
 
 
 @group
 class Pods:
-    """Where the pods of one kind run, and what is written on them."""
+    """The scheduling constraints and extra metadata of one component's pods."""
 
     node_selector: dict[LabelName, LabelValue] = field(default_factory=dict)
-    """Only nodes with these labels."""
+    """The pods run only on nodes with these labels."""
     tolerations: tuple[Toleration, ...] = ()
-    """Taints of nodes that keep others away, in Kubernetes' own words: `[{key: database, operator: Exists}]`."""
+    """Tolerations of the pods, each with `key`, `operator`, `value` and `effect` as in Kubernetes:
+    `[{key: database, operator: Exists}]`. `tolerationSeconds` is not supported.
+    """
     priority_class: Annotated[str, name("a PriorityClass", optional=True)] = ""
-    """Who goes first where room is short; it must exist."""
+    """Name of an existing PriorityClass for the pods."""
     labels: dict[LabelName, LabelValue] = field(default_factory=dict)
-    """More labels of the pods."""
+    """Extra labels for the pods."""
     annotations: dict[LabelName, Annotation] = field(default_factory=dict)
-    """More annotations of the pods."""
+    """Extra annotations for the pods."""
 
     def __post_init__(self) -> None:
         for one in self.labels:
-            ours = one.startswith(("app.kubernetes.io/", "kube-flask/")) or one == "pod-template-hash"
-            require(not ours, f"labels.{one}", "is the platform's own label; choose another name")
+            reserved = one.startswith(("app.kubernetes.io/", "kube-flask/")) or one == "pod-template-hash"
+            require(not reserved, f"labels.{one}", "is a label reserved by kube-flask; choose another name")
 
 
 @group
 class Storage:
-    """The volume of each PostgreSQL instance; a StatefulSet never changes it."""
+    """The data volume of each PostgreSQL instance. A StatefulSet's volume template is immutable."""
 
     class_name: Annotated[str, name("a StorageClass", optional=True)] = ""
-    """Empty = the cluster's default StorageClass."""
+    """The StorageClass of the volumes. If empty, the cluster's default StorageClass is used."""
     size: Memory = "10Gi"
-    """3Gi at least: WAL, and the data twice, as a standby that must start anew is cloned beside what it has."""
+    """Size of each volume, at least 3Gi. Allow for WAL and twice the data, because a standby is re-cloned next to
+    its old data. To enlarge the volumes of a running cluster, use `kube-flask grow`.
+    """
 
     def __post_init__(self) -> None:
-        enough = memory_bytes(self.size) >= memory_bytes(LEAST_STORAGE)
+        enough = memory_bytes(self.size) >= memory_bytes(MIN_STORAGE)
         require(
             enough,
             "size",
-            f"is {self.size}; WAL, a clone beside the old data and the reserve for a full disk need {LEAST_STORAGE}"
-            " before there is any data: choose that or more",
+            f"is {self.size}; choose at least {MIN_STORAGE}, which WAL, a clone next to the old data and the "
+            "reserve for a full disk need even without data",
         )
 
 
 @group
 class Postgres:
-    """The PostgreSQL instances. What keeps backups, tries them and makes the passwords runs where these pods may."""
+    """The PostgreSQL instances.
+
+    The backup, restore-test, certificates and create-secret pods also use the settings under `postgres.pods`.
+    """
 
     nodes: Number = 3
-    """A quorum needs an odd number: 3 survive the loss of one, 5 of two. A running cluster follows a change."""
-    readers: Annotated[int | None, Whole(0, 4)] = None
-    """Standbys without a vote, for `pgpool-ro`. Write 0 to remove them: an apply leaves what is no longer named."""
-    shared_buffers_mb: Annotated[int, Whole(16, 1 << 20, "MB")] = 512
-    """PostgreSQL's own cache; connections and files need the rest of the pod's memory."""
+    """Number of voting instances: 3 or 5. Three tolerate the failure of one instance, five of two.
+    It can be changed on a running cluster.
+    """
+    readers: Annotated[int | None, IntRange(0, 4)] = None
+    """Number of read replicas: standbys that do not vote and that serve `pgpool-ro`.
+    To remove them, set 0 instead of deleting the line, because `kubectl apply` does not delete omitted objects.
+    """
+    shared_buffers_mb: Annotated[int, IntRange(16, 1 << 20, "MB")] = 512
+    """PostgreSQL's `shared_buffers`. Connections and the page cache need the rest of the pod's memory."""
     resources: Resources = Resources(cpu="500m", memory="1Gi", memory_limit="3Gi")
-    termination_grace_s: Annotated[int, Whole(60, 3600, "seconds")] = 90
-    """A handoff (checkpoint, fast stop, vote: 10 to 15 s) and then a shutdown checkpoint on a slow disk."""
-    parameters: dict[str, Plain] = field(default_factory=dict)
-    """PostgreSQL's own, such as `work_mem: 16MB`. A change holds within seconds; one that needs a restart rolls."""
+    termination_grace_s: Annotated[int, IntRange(60, 3600, "seconds")] = 90
+    """The pods' termination grace period. It must cover a switchover (checkpoint, fast shutdown and election:
+    10 to 15 s) and then a shutdown checkpoint on a slow disk.
+    """
+    parameters: dict[str, ParameterValue] = field(default_factory=dict)
+    """PostgreSQL parameters, such as `work_mem: 16MB`. A change takes effect within seconds; a parameter that needs
+    a restart causes a rolling restart.
+    """
     packages: tuple[Annotated[str, Text(PACKAGE, "the name of a Debian package")], ...] = ()
-    """Debian packages with extensions, such as `postgresql-17-pgvector`, built into the image of the servers."""
+    """Debian packages with extensions, such as `postgresql-17-pgvector`, to build into the PostgreSQL image."""
     pods: Pods = field(default_factory=Pods)
 
     def __post_init__(self) -> None:
         require(
             self.nodes in (3, 5), "nodes", f"is {self.nodes}; a quorum needs an odd number: choose 3 or 5"
         )
-        parameters.checked(self.parameters, self.packages)
+        parameters.validate(self.parameters, self.packages)
 
 
 @group
 class Readers:
-    """The pods of `postgres.readers`. What is not given here is as under `postgres`."""
+    """The pods of the read replicas (`postgres.readers`). Values not set here are inherited from `postgres`."""
 
     resources: Resources = Postgres().resources
     pods: Pods = field(default_factory=Pods)
@@ -229,59 +254,75 @@ class Readers:
 
 @group
 class Pgpool:
-    """The connection pools, which route to the primary or to a standby."""
+    """The pooler pods, which run pgpool and PgBouncer and route connections to the primary or to a standby."""
 
-    replicas: Annotated[int, Whole(2, 10, why="so that one can be lost")] = 2
-    """Each must hold all clients that wait while one is lost: more pools are smaller ones."""
-    clients_per_s: Annotated[int, Whole(1, 1000)] = 20
-    """New clients a second that must find a place while they wait out a failover; connection limits follow."""
-    pooled_clients: Annotated[int, Whole(10, 50000)] = 5000
-    """Clients that each pool holds at port 6432; one takes 31 KB of its memory. Unless given, it is lowered to what
-    `resources.memory_limit` has room for."""
-    pooled_sessions: Annotated[int, Whole(1, 1000)] = 20
-    """Sessions with the primary that those clients share, for each database and pool: so many transactions run at
-    once, the others wait. They count against the servers' `max_connections`, which does not grow with them."""
-    min_ready_s: Annotated[int, Whole(0, 600, "seconds")] = 35
-    """A rollout ends an old pool this long after its successor is ready: nobody's name server may still
-    answer with old addresses only. Longer than the TTL of the cluster's DNS (30 s) where answers are cached."""
+    replicas: Annotated[int, IntRange(2, 10, why="so that one can fail")] = 2
+    """Number of pooler pods. They are sized so that the rest carry all clients if one fails, so with more replicas
+    each pod is smaller.
+    """
+    clients_per_s: Annotated[int, IntRange(1, 1000)] = 20
+    """New connections per second that the pooler pods must be able to hold during a failover.
+    pgpool's `num_init_children` and PostgreSQL's `max_connections` are derived from it.
+    """
+    pooled_clients: Annotated[int, IntRange(10, 50000)] = 5000
+    """Maximum client connections per pooler pod on the PgBouncer port (6432); each uses 31 KB of memory.
+    If not set, it is lowered to what fits into `resources.memory_limit`.
+    """
+    pooled_sessions: Annotated[int, IntRange(1, 1000)] = 20
+    """Server connections that PgBouncer opens to the primary, per database and pooler pod.
+    That many transactions run at once, and the others wait. These connections count against `max_connections`, which is
+    not raised for them.
+    """
+    min_ready_s: Annotated[int, IntRange(0, 600, "seconds")] = 35
+    """How long a rollout keeps an old pooler pod after its replacement is ready, so that no DNS cache holds only
+    old addresses. Where DNS answers are cached, keep it above the TTL of the cluster's DNS (30 s).
+    """
     resources: Resources = Resources(cpu="250m", memory="256Mi", memory_limit="512Mi")
     pods: Pods = field(default_factory=Pods)
 
 
 @group
 class Todo:
-    """The application."""
+    """The todo demo application."""
 
     enabled: Flag = True
-    """false = only the database: no todo application, and no role and database for it. What it has stored stays, and
-    one that runs does until `kubectl delete deployment/todo service/todo poddisruptionbudget/todo`."""
-    replicas: Annotated[int, Whole(2, 50, why="so that one can be lost")] = 2
-    """Pods that serve it."""
+    """If false, only the database is deployed, without the demo application and its role and database.
+    Existing data stays, and a deployed application runs until `kubectl delete deployment/todo service/todo
+    poddisruptionbudget/todo`.
+    """
+    replicas: Annotated[int, IntRange(2, 50, why="so that one can fail")] = 2
+    """Number of application pods."""
     service_type: Literal["LoadBalancer", "NodePort", "ClusterIP"] = "ClusterIP"
-    """How it is reached from outside; ClusterIP: not at all, or by an Ingress. It has no login: whoever reaches it
-    writes into the database."""
+    """Type of the application's Service. With ClusterIP it is reachable from outside only through an Ingress.
+    The application has no authentication: any client that reaches it can write to its database.
+    """
     load_balancer_class: Annotated[
         str,
         Text(CLASS, "a load balancer class such as networking.gke.io/l4-regional-external", optional=True),
     ] = ""
-    """Who makes the load balancer, such as networking.gke.io/l4-regional-external; empty = the cluster's default."""
+    """The Service's `loadBalancerClass`. If empty, the cluster's default is used."""
     external_traffic: Literal["Cluster", "Local"] = "Cluster"
-    """Local: only nodes with a ready pod take traffic, so that a load balancer leaves a dead node by its own checks."""
+    """The Service's `externalTrafficPolicy`. With Local, only nodes with a ready pod receive traffic, so the load
+    balancer's health checks remove a failed node.
+    """
     node_port: Number = 30080
-    """30000 to 32767; 0 = the cluster chooses one, which is the default in any other namespace than `kube-flask`. A
-    Service that has a port keeps it."""
-    workers: Annotated[int, Whole(1, 64)] = 2
-    """Processes of gunicorn in a pod."""
-    pool_size: Annotated[int, Whole(1, 256)] = 6
-    """Database connections of one process at most."""
+    """The Service's NodePort: 30000 to 32767, or 0 to let Kubernetes choose.
+    In namespaces other than `kube-flask` the default is 0. With 0, an existing Service keeps its port.
+    """
+    workers: Annotated[int, IntRange(1, 64)] = 2
+    """Number of gunicorn worker processes per pod."""
+    pool_size: Annotated[int, IntRange(1, 256)] = 6
+    """Maximum number of database connections per worker process."""
     cluster_page: Flag = True
-    """Its page /cluster shows everybody who is primary, the pools and the last failovers; false = no such page."""
+    """Whether to serve the page /cluster, which shows every visitor the primary, the poolers and recent failovers."""
     resources: Resources = Resources(cpu="100m", memory="192Mi", memory_limit="512Mi")
     pods: Pods = field(default_factory=Pods)
 
     def __post_init__(self) -> None:
         balanced = not self.load_balancer_class or self.service_type == "LoadBalancer"
-        require(balanced, "load_balancer_class", "needs service_type LoadBalancer; set it or drop this")
+        require(
+            balanced, "load_balancer_class", "requires service_type LoadBalancer; set that or remove this"
+        )
         good = self.node_port == 0 or 30000 <= self.node_port <= 32767
         require(
             good, "node_port", f"is {self.node_port}; choose 30000 to 32767, or 0 to let the cluster choose"
@@ -290,28 +331,34 @@ class Todo:
 
 @group
 class Settings:
-    """The whole platform. What follows from these numbers is in synth/settings/derive.py."""
+    """All settings of one deployment. The formulas for derived values are in synth/settings/derive.py."""
 
     namespace: Annotated[str, label("a namespace")] = "kube-flask"
-    """Where everything is put; another one makes a second platform, beside the first."""
+    """The namespace of all objects. Use another namespace for a second, independent deployment."""
     cluster_scoped: Flag = True
-    """false = only what is in the namespace, which must exist: for who has no rights beyond it. The API server then
-    refuses nothing that would harm the data, such as deleting it with the namespace: docs/how-to/delivery.md says what."""
+    """If false, the Namespace and the admission policies are omitted, for users without cluster-wide permissions.
+    The namespace must then exist, and nothing blocks changes that lose data, such as deleting the namespace;
+    docs/how-to/delivery.md lists them.
+    """
     cluster: Annotated[str, label("the database cluster")] = "kube-flask"
-    """Name that repmgr and the agents know the database cluster by."""
+    """Name of the database cluster in repmgr and the agents."""
     secret: Annotated[str, name("a Secret")] = "kube-flask"
-    """The Secret with all passwords and tokens; one of yours that exists is used as it is."""
+    """Name of the Secret with kube-flask's own passwords and tokens. An existing Secret keeps its values."""
     cluster_domain: Annotated[str, name("the cluster's DNS domain")] = "cluster.local"
-    """The domain of the cluster's own names, where it is another one."""
+    """The DNS domain of the Kubernetes cluster."""
     anti_affinity: Literal["hard", "soft"] = "hard"
-    """hard: no two pods of a kind on one host, else they stay Pending. soft: only if there is room."""
+    """`hard`: two pods of a component never share a node, even if one must stay Pending.
+    `soft`: they are placed on different nodes where possible.
+    """
     zones: Literal["hard", "soft"] = "soft"
-    """hard: no zone gets more than half of the PostgreSQL instances, rounded up, else they stay Pending; every node
-    must have a zone, and one without a node that takes them does not count. soft: where there is room."""
+    """`hard`: no zone gets more than half of the voting instances, rounded up, even if one must stay Pending.
+    Every node then needs a zone label, and a zone without an eligible node is not counted. `soft`: the instances are
+    spread over zones where possible.
+    """
     databases: dict[DatabaseName, Database] = field(default_factory=dict)
-    """Databases of your own applications, such as `{shop: {extensions: [pg_trgm]}}`."""
+    """The databases of your applications, such as `{shop: {extensions: [pg_trgm]}}`."""
     roles: dict[RoleName, Role] = field(default_factory=dict)
-    """Roles that log in beside the databases' owners, such as `{report: {in: [pg_read_all_data]}}`."""
+    """Login roles in addition to the database owners, such as `{report: {in: [pg_read_all_data]}}`."""
     images: Images = field(default_factory=Images)
     storage: Storage = field(default_factory=Storage)
     timing: Timing = field(default_factory=Timing)
@@ -327,17 +374,23 @@ class Settings:
     failpoints: Failpoints = field(default_factory=Failpoints)
 
     def __post_init__(self) -> None:
-        able = not self.restore.lineage or self.backup.kind != "none"
-        require(able, "restore.lineage", "needs the settings of `backup` that say where it is kept")
+        has_repository = not self.restore.lineage or self.backup.kind != "none"
+        require(
+            has_repository,
+            "restore.lineage",
+            "requires the `backup` settings of the repository to restore from",
+        )
         self.monitoring.check(self.databases)
-        checked(self.all_databases, self.roles, self.postgres.packages)
-        self._has_a_secret_of_its_own()
+        validate_databases(self.all_databases, self.roles, self.postgres.packages)
+        self._check_secret_name()
         need = derive.postgres_memory_mb(self.postgres.shared_buffers_mb, self.max_connections)
-        self._fits("postgres", self.postgres.resources, need, f"{self.max_connections} connections")
+        self._check_memory_limit(
+            "postgres", self.postgres.resources, need, f"{self.max_connections} connections"
+        )
         need = derive.pgpool_memory_mb(self.num_init_children)
-        self._fits("pgpool", self.pgpool.resources, need, f"{self.num_init_children} clients")
-        self._fits_parameters(self.postgres.parameters)
-        self._fits_pooled()
+        self._check_memory_limit("pgpool", self.pgpool.resources, need, f"{self.num_init_children} clients")
+        self._check_parameters(self.postgres.parameters)
+        self._check_pgbouncer()
 
         need = self.todo.enabled and derive.app_connections(
             self.todo.replicas, self.todo.workers, self.todo.pool_size
@@ -345,56 +398,60 @@ class Settings:
         require(
             need <= self.num_init_children,
             "todo.pool_size",
-            f"is {self.todo.pool_size}; with it the application can open {need} connections and a pool that is "
-            f"alone holds {self.num_init_children}: lower it, or raise pgpool.clients_per_s",
+            f"is {self.todo.pool_size}, so the application can open {need} connections, but one pooler pod "
+            f"accepts only {self.num_init_children}; lower it, or raise pgpool.clients_per_s",
         )
 
-    def _has_a_secret_of_its_own(self) -> None:
+    def _check_secret_name(self) -> None:
         for one in self.logins:
             taken = f"db-{one.name.replace('_', '-')}"
-            why = f"makes {taken}, which is the Secret of the role {one.name}; choose another name"
+            why = f"results in the Secret {taken}, which belongs to the role {one.name}; choose another name"
             require(taken not in (self.secret, f"{self.secret}-backup", f"{self.secret}-tls"), "secret", why)
 
-    def _fits_parameters(self, own: dict[str, str]) -> None:
-        """What PostgreSQL's parameters raise takes memory, too, and the platform has its own needs."""
-        parameters.fits(own, self.postgres.nodes, self.max_connections)
-        most = parameters.size(own, "max_connections", self.max_connections)
-        need = derive.postgres_memory_mb(self.postgres.shared_buffers_mb, most) + parameters.memory_mb(
-            own, most
+    def _check_parameters(self, configured: dict[str, str]) -> None:
+        """Check `postgres.parameters` against kube-flask's minimum values, the memory limits and the volume size."""
+        parameters.require_minimums(configured, self.postgres.nodes, self.max_connections)
+        maximum = parameters.integer_value(configured, "max_connections", self.max_connections)
+        need = derive.postgres_memory_mb(self.postgres.shared_buffers_mb, maximum) + parameters.memory_mb(
+            configured, maximum
         )
-        self._fits("postgres", self.postgres.resources, need, f"{most} connections and postgres.parameters")
+        self._check_memory_limit(
+            "postgres", self.postgres.resources, need, f"{maximum} connections and postgres.parameters"
+        )
         if self.postgres.readers:
-            self._fits("readers", self.readers.resources, need, f"the {most} connections of the members")
-        for one in WAL:
-            why = (
-                f"is {own.get(one)}, more than the volume has (storage.size {self.storage.size}); choose less"
+            self._check_memory_limit(
+                "readers", self.readers.resources, need, f"the voting instances' {maximum} connections"
             )
-            fits = parameters.size(own, one) < memory_mb(self.storage.size)
+        for one in WAL_PARAMETERS:
+            why = f"is {configured.get(one)}, which does not fit storage.size ({self.storage.size}); lower it"
+            fits = parameters.integer_value(configured, one) < memory_mb(self.storage.size)
             require(fits, f"postgres.parameters.{one}", why)
 
-    def _fits_pooled(self) -> None:
+    def _check_pgbouncer(self) -> None:
         pool = self.pgpool
         need = derive.pgpool_memory_mb(self.num_init_children) + derive.pooled_memory_mb(pool.pooled_clients)
         require(
             pool.pooled_clients <= self.room_for_pooled_clients,
             "pgpool.pooled_clients",
-            f"is {pool.pooled_clients}, and a pool of {pool.resources.memory_limit} has room for "
-            f"{self.room_for_pooled_clients}: lower it, or raise pgpool.resources.memory_limit to {need}Mi",
+            f"is {pool.pooled_clients}, but a pooler pod with {pool.resources.memory_limit} fits only "
+            f"{self.room_for_pooled_clients}; lower it, or raise pgpool.resources.memory_limit to {need}Mi",
         )
-        connections = parameters.size(self.postgres.parameters, "max_connections", self.max_connections)
-        # The default is never refused: sessions are opened on demand, and many never use that port.
-        most = max(
+        connections = parameters.integer_value(
+            self.postgres.parameters, "max_connections", self.max_connections
+        )
+        # The default is always accepted: PgBouncer opens connections on demand, and many deployments never use it.
+        maximum = max(
             Pgpool.pooled_sessions, derive.pooled_sessions(connections, self.postgres.nodes, pool.replicas)
         )
         require(
-            pool.pooled_sessions <= most,
+            pool.pooled_sessions <= maximum,
             "pgpool.pooled_sessions",
-            f"is {pool.pooled_sessions}, for each of {pool.replicas} pools, and a server takes {connections} "
-            f"connections in all: choose {most} or fewer, or raise postgres.parameters.max_connections",
+            f"is {pool.pooled_sessions} for each of {pool.replicas} pooler pods, but max_connections is "
+            f"{connections}; choose {maximum} or fewer, or raise postgres.parameters.max_connections",
         )
 
-    def _fits(self, part: str, given: Resources, need_mb: int, because: str) -> None:
-        """Out of memory at the worst moment would be a fault of ours: the limit holds the full house."""
+    def _check_memory_limit(self, part: str, given: Resources, need_mb: int, because: str) -> None:
+        """Require a memory limit that covers all connections at once, so that peak load causes no OOM kill."""
         require(
             memory_mb(given.memory_limit) >= need_mb,
             f"{part}.resources.memory_limit",
@@ -404,60 +461,63 @@ class Settings:
 
     @property
     def members(self) -> tuple[str, ...]:
-        """Host name of every PostgreSQL instance, by ordinal; the same string everywhere, as repmgr compares it."""
+        """The host name of every voting instance, by ordinal. repmgr compares these strings, so use no other form."""
         return tuple(self.host(f"postgres-{ordinal}.postgres") for ordinal in range(self.postgres.nodes))
 
     @property
     def tls_secret(self) -> str:
-        """The Secret with the certificate that all parts show; empty where each pod makes its own."""
+        """The Secret with the certificate that all components present; empty if each pod generates its own."""
         return self.tls.secret or ("" if self.tls.mode == "disable" else f"{self.secret}-tls")
 
     @property
     def all_databases(self) -> dict[str, Database]:
-        """Those of applications, and the exporter's."""
+        """The databases of the applications and of the exporter."""
         return self._of_applications | self.monitoring.databases
 
     @property
     def _of_applications(self) -> dict[str, Database]:
-        """Those of the user, and that of the application where it is enabled."""
+        """The configured databases, plus the demo application's if it is enabled."""
         return ({"todo": Database()} if self.todo.enabled else {}) | self.databases
 
     @property
     def logins(self) -> tuple[Login, ...]:
-        """Every role of an application, and the exporter's."""
+        """The login roles of the applications and of the exporter."""
         return self.monitoring.beside(logins(self._of_applications, self.roles))
 
     @property
     def sync_standbys(self) -> int:
-        """How many standbys confirm a commit."""
+        """The number of synchronous standbys that must acknowledge a commit."""
         return derive.sync_standbys(self.postgres.nodes)
 
     @property
     def num_init_children(self) -> int:
-        """Clients that one pool can hold."""
+        """The number of client connections that pgpool accepts in one pooler pod."""
         return derive.num_init_children(
             self.pgpool.clients_per_s, self.timing.gap_bound_s, self.pgpool.replicas
         )
 
     @property
     def room_for_pooled_clients(self) -> int:
-        """Clients of the pooled port that fit into one pool's memory."""
+        """The number of PgBouncer clients that fit into the memory limit of one pooler pod."""
         return derive.pooled_clients(memory_mb(self.pgpool.resources.memory_limit), self.num_init_children)
 
     @property
     def max_connections(self) -> int:
-        """Connections that one PostgreSQL instance accepts."""
+        """The derived `max_connections` of each PostgreSQL instance."""
         return derive.max_connections(self.postgres.nodes, self.pgpool.replicas, self.num_init_children)
 
     def host(self, service: str) -> str:
-        """Full DNS name of a Service (or pod.service) of ours, without the trailing dot."""
+        """Return the fully qualified DNS name of a Service (or `pod.service`), without the trailing dot."""
         return f"{service}.{self.namespace}.svc.{self.cluster_domain}"
 
     def small(self, cpu: str, memory: str, memory_limit: str) -> Resources:
-        """What a small pod beside the databases needs; a quota that asks for a limit of the CPU asks all pods."""
+        """Return the resources of a small auxiliary pod.
+
+        It gets a CPU limit if the PostgreSQL pods have one, because a ResourceQuota on CPU limits applies to all pods.
+        """
         limit = "1" if self.postgres.resources.cpu_limit else ""
         return Resources(cpu=cpu, memory=memory, memory_limit=memory_limit, cpu_limit=limit)
 
     def image(self, name: str) -> str:
-        """Full name of one of our three images."""
+        """Return the full reference of the image `todo`, `postgres` or `pgpool`."""
         return f"{self.images.registry}/{name}:{getattr(self.images.tag, name)}"

@@ -1,4 +1,4 @@
-"""The settings of what Prometheus is told beside the agents' own metrics."""
+"""The settings for Prometheus metrics beyond those that the agents always serve."""
 
 from __future__ import annotations
 
@@ -11,30 +11,32 @@ from synth.settings.value_types import Flag, group, require
 __all__ = ["EXPORTER", "Monitoring"]
 
 EXPORTER = "exporter"
-"""Name of its pods, its role and its database."""
+"""The name of the exporter's pods, role and database."""
 
 
 @group
 class Monitoring:
-    """PostgreSQL's own figures."""
+    """PostgreSQL's own statistics as Prometheus metrics."""
 
     exporter: Flag = False
-    """true = a pod with postgres_exporter beside each server, with a role and a database `exporter`; no server restarts
-    for it. After false they run until `kubectl delete statefulset -l app.kubernetes.io/component=exporter`."""
+    """If true, a postgres_exporter pod runs next to each instance, with a role and a database named `exporter`.
+    Enabling it restarts no instance. After you disable it, the pods run until `kubectl delete statefulset -l
+    app.kubernetes.io/component=exporter`.
+    """
 
     def check(self, databases: Mapping[str, Database]) -> None:
-        """Raise SettingsError where an application has the exporter's name."""
+        """Raise SettingsError if an application's database or owner has the exporter's name."""
         for name, database in databases.items() if self.exporter else ():
-            why = f"needs the name {EXPORTER}, which databases.{name} or its owner has; rename that"
+            why = f"needs the name {EXPORTER}, which databases.{name} or its owner already uses; rename that"
             require(EXPORTER not in (name, database.owner), "monitoring.exporter", why)
 
     @property
     def databases(self) -> dict[str, Database]:
-        """pg_stat_statements counts in all databases, and is read in one that has the extension."""
+        """The exporter's database. pg_stat_statements covers all databases but is read in one with the extension."""
         return {EXPORTER: Database(extensions=("pg_stat_statements",))} if self.exporter else {}
 
     def beside(self, logins: Iterable[Login]) -> tuple[Login, ...]:
-        """These roles and the exporter's; one of its name among them keeps what it was given."""
+        """Return `logins` plus the exporter's role. A configured role with that name keeps its settings."""
         by_name = {one.name: one for one in logins}
         if self.exporter:
             given = by_name.get(EXPORTER, Login(EXPORTER, Role(), ()))

@@ -1,4 +1,4 @@
-"""The settings of the network policies."""
+"""The NetworkPolicy settings."""
 
 from __future__ import annotations
 
@@ -13,18 +13,18 @@ __all__ = ["Network", "is_range"]
 
 
 def is_range(source: str) -> bool:
-    """Tell a range of addresses from the name of a namespace."""
+    """Return whether a source is a CIDR range rather than the name of a namespace."""
     return "/" in source
 
 
 def _source(value: str) -> str:
-    """The API server takes a range in one spelling only, and would refuse it in the middle of an apply."""
+    """Accept a namespace or a canonical CIDR range. The API server would reject other forms during the apply."""
     if DNS_LABEL.fullmatch(value):
         return value
     try:
         meant = ipaddress.ip_network(value, strict=False)
     except ValueError:
-        why = f"is {value!r}; write the name of a namespace, or addresses such as 10.0.0.0/16"
+        why = f"is {value!r}; write the name of a namespace, or a CIDR range such as 10.0.0.0/16"
         raise ValueError(why) from None
     if str(meant) != value:
         raise ValueError(f"is {value!r}; write {meant}")
@@ -36,22 +36,27 @@ Source = Annotated[str, Strict(), AfterValidator(_source)]
 
 @group
 class Network:
-    """Who may reach the platform's pods, where the cluster's network enforces policies."""
+    """NetworkPolicies for incoming connections. They take effect only if the cluster's network plugin enforces them."""
 
     policies: Literal["none", "jobs", "all"] = "jobs"
-    """Which pods are closed. jobs: those that take no connection. all: the others too, to whoever is not named here.
-    none: no policy is written, and those that the cluster has stay."""
+    """Which pods are isolated. `jobs`: only the Job pods, which accept no connections.
+    `all`: every pod; only kube-flask's own pods and the sources below may connect. `none`: no policies are generated,
+    and existing ones stay in the cluster.
+    """
     clients: tuple[Source, ...] = ()
-    """Namespaces and addresses that reach the database, such as `[shop, 10.8.0.0/16]`. Pods in the platform's own
-    namespace do with the label `kube-flask/client: "true"`."""
+    """Namespaces and CIDR ranges that may connect to the database, such as `[shop, 10.8.0.0/16]`.
+    Pods in kube-flask's own namespace may connect if they have the label `kube-flask/client: "true"`.
+    """
     monitoring: tuple[Source, ...] = ()
-    """Namespaces and addresses that reach the metrics."""
+    """Namespaces and CIDR ranges that may scrape the metrics."""
     browsers: tuple[Source, ...] = ()
-    """Namespaces and addresses that reach the todo application: that of an Ingress controller, or `0.0.0.0/0`."""
+    """Namespaces and CIDR ranges that may reach the demo application, such as an Ingress controller's namespace
+    or `0.0.0.0/0`.
+    """
     copies: tuple[Annotated[str, label("a namespace")], ...] = ()
-    """Namespaces of the platforms whose `backup.namespace` names this one."""
+    """Namespaces of other deployments that use this one's backup volume through their `backup.namespace`."""
 
     def __post_init__(self) -> None:
         for one in ("clients", "monitoring", "browsers", "copies"):
-            why = f"closes nothing while network.policies is {self.policies}; set that to all, or leave this out"
+            why = f"has no effect while network.policies is {self.policies}; set that to all, or remove this"
             require(self.policies == "all" or not getattr(self, one), one, why)

@@ -1,4 +1,4 @@
-"""What PostgreSQL 17 takes as the value of each of its parameters (postgresql-17.tsv), read as its guc.c reads it."""
+"""Validate values of PostgreSQL 17's parameters (listed in postgresql-17.tsv) the way its guc.c parses them."""
 
 from __future__ import annotations
 
@@ -17,17 +17,17 @@ NUMBER = re.compile(
     r"\s*([+-]?)(0[xX][0-9a-fA-F]+|(?:[0-9]+\.?[0-9]*|\.[0-9]+)(?:[eE][+-]?[0-9]+)?)\s*(\S*)\s*"
 )
 OCTAL = re.compile(r"0[0-9]+")
-ANY = 1e300
+UNBOUNDED = 1e300
 MANY = 10
 BOOLEANS = ("true", "false", "yes", "no", "on", "off", "1", "0")
-"""Or the beginning of one, unless it is that of two."""
+"""PostgreSQL also accepts any unambiguous prefix of these."""
 HIDDEN = {"on": ("true", "yes", "1"), "off": ("false", "no", "0"), "debug2": ("debug",)}
-"""Other words for a choice, which pg_settings does not name."""
+"""Synonyms of enum values that PostgreSQL accepts but pg_settings does not list."""
 
 
 @dataclass(frozen=True)
 class Parameter:
-    """One row of the table. `least` and `most` are in its unit."""
+    """One row of postgresql-17.tsv. `least` and `most` are the minimum and maximum, in the parameter's unit."""
 
     name: str
     context: str
@@ -39,13 +39,13 @@ class Parameter:
 
     @property
     def restarts(self) -> bool:
-        """Whether a change takes a restart."""
+        """Whether a change requires a restart."""
         return self.context == "postmaster"
 
     def wrong(self, value: str) -> str:
-        """What is wrong with a value, and what would be right; empty when PostgreSQL takes it."""
+        """Return an error message with the fix if PostgreSQL would reject the value, else an empty string."""
         if "\n" in value or "\r" in value:
-            return "has a line end within; write one line"
+            return "contains a line break; write it on one line"
         match self.kind:
             case "bool":
                 return "" if _is_boolean(value) else f"is {value!r}; write on or off"
@@ -55,17 +55,17 @@ class Parameter:
                 number = self.number(value)
                 if number is not None and float(self.least) <= number <= float(self.most):
                     return ""
-                if meant := self._meant(value):
-                    return f"is {value!r}; write {meant}"
-                return f"is {value!r}{self._unit_of(value)}; choose {self.between()}"
+                if suggestion := self._suggestion(value):
+                    return f"is {value!r}; write {suggestion}"
+                return f"is {value!r}{self._implied_unit(value)}; choose {self.between()}"
         return ""
 
     def is_on(self, value: str) -> bool:
-        """Whether a value that is not `wrong` switches it on."""
+        """Return whether a valid boolean value means true."""
         return any(word.startswith(value.lower()) for word in BOOLEANS[::2])
 
     def number(self, value: str) -> float | None:
-        """A number in the parameter's unit, rounded as PostgreSQL does; None for what is none."""
+        """Parse a number into the parameter's unit, rounding as PostgreSQL does. Return None if it is invalid."""
         match = NUMBER.fullmatch(value)
         if match is None:
             return None
@@ -87,8 +87,8 @@ class Parameter:
         size = -size if sign == "-" else size
         return float(round(size)) if whole and math.isfinite(size) else size
 
-    def _meant(self, value: str) -> str:
-        """A value whose unit PostgreSQL does not know, with one that it does; empty where nobody knows."""
+    def _suggestion(self, value: str) -> str:
+        """Suggest a value with a valid unit for one with an unknown unit, or return an empty string."""
         if self._units is TIME and (clock := re.fullmatch(r"([0-9]+):([0-5][0-9])", value)):
             return f"{int(clock[1]) * 60 + int(clock[2])}s"
         match = NUMBER.fullmatch(value)
@@ -99,10 +99,10 @@ class Parameter:
         return f"{match[2]}{near[0]}" if match and near and match[3] not in self._units else ""
 
     def between(self) -> str:
-        """The range, with units."""
+        """Describe the valid range, with units."""
         names = f" ({', '.join(reversed(self._units))})" if self._units else ""
-        upwards = "or more" if float(self.most) > ANY else f"to {self._shown(self.most)}"
-        return f"{self._shown(self.least)} {upwards}{names}"
+        upwards = "or more" if float(self.most) > UNBOUNDED else f"to {self._format_bound(self.most)}"
+        return f"{self._format_bound(self.least)} {upwards}{names}"
 
     @property
     def _units(self) -> dict[str, float]:
@@ -112,12 +112,12 @@ class Parameter:
 
     @property
     def _step(self) -> float:
-        """The parameter's unit in bytes or milliseconds: 8kB is one."""
+        """The size of the parameter's unit in bytes or milliseconds, such as 8192 for 8kB."""
         count, name = re.fullmatch(r"([0-9]*)(\w+)", self.unit).groups()  # type: ignore[union-attr]
         return int(count or 1) * self._units[name]
 
-    def _shown(self, bound: str) -> str:
-        """A bound in the largest unit that divides it, else in one of which it has many, rounded towards 0."""
+    def _format_bound(self, bound: str) -> str:
+        """Format a bound in the largest unit that divides it, or else rounded down to two or more digits."""
         size = float(bound)
         if not self.unit or size <= 0:
             return bound
@@ -127,8 +127,8 @@ class Parameter:
         name, each = fit[0] if fit and size / fit[0][1] < 1000 else many[0]
         return f"{int(size / each)}{name}"
 
-    def _unit_of(self, value: str) -> str:
-        """What a number without a unit was taken for."""
+    def _implied_unit(self, value: str) -> str:
+        """Name the unit that is implied if the value is a bare number, for an error message."""
         match = NUMBER.fullmatch(value)
         return f", in {self.unit}" if self.unit and match is not None and not match[3] else ""
 
@@ -148,7 +148,7 @@ def _or(choices: list[str]) -> str:
 
 @cache
 def known() -> dict[str, Parameter]:
-    """Every parameter by its name in lower case."""
+    """Return every parameter by its lower-case name."""
     lines = TABLE.read_text().splitlines()
     rows = (Parameter(*line.split("\t")) for line in lines if not line.startswith("#"))
     return {row.name.lower(): row for row in rows}

@@ -1,7 +1,7 @@
-"""`postgres.parameters`: which of PostgreSQL's own a user may set, what the platform needs of them, what they cost.
+"""Validate `postgres.parameters`: which parameters users may set, their minimum values, and their memory cost.
 
-A custom one (`myapp.user`) is anybody's. One of a library needs that library, and a name that nearly is another one is
-taken for a mistake.
+Custom parameters such as `myapp.user` are accepted. A library's parameter requires that library to be loaded. A name
+that closely resembles a known one is rejected as a typo.
 """
 
 from __future__ import annotations
@@ -12,14 +12,14 @@ import re
 from collections.abc import Collection, Mapping
 
 from synth.settings.parameter_values import known
-from synth.settings.preloaded_libraries import absent
+from synth.settings.preloaded_libraries import library_error
 from synth.settings.value_types import require
 
-__all__ = ["checked", "fits", "memory_mb", "read_at_start", "size", "written"]
+__all__ = ["integer_value", "memory_mb", "normalized", "read_at_start", "require_minimums", "validate"]
 
 Values = Mapping[str, str]
-OWNED = {
-    "acknowledged writes rest on it": (
+MANAGED = {
+    "the durability of acknowledged writes depends on it": (
         *("fsync", "full_page_writes", "wal_log_hints", "data_sync_retry"),
         *("synchronous_commit", "synchronous_standby_names"),
     ),
@@ -30,11 +30,11 @@ OWNED = {
         *("recovery_target_name", "recovery_target_time", "recovery_target_timeline", "recovery_target_xid"),
         *("sync_replication_slots", "synchronized_standby_slots"),
     ),
-    "how fast a failover is rests on it": ("wal_receiver_status_interval", "wal_retrieve_retry_interval"),
-    "WAL is archived where the setting `backup` says so": (
+    "failover time depends on it": ("wal_receiver_status_interval", "wal_retrieve_retry_interval"),
+    "the `backup` settings configure WAL archiving": (
         *("archive_mode", "archive_command", "archive_library", "archive_timeout", "archive_cleanup_command"),
     ),
-    "agents, pools and probes find the server by it": (
+    "agents, poolers and probes rely on it to find the server": (
         *("listen_addresses", "port", "cluster_name", "bonjour", "bonjour_name", "external_pid_file"),
         *("unix_socket_directories", "unix_socket_group", "unix_socket_permissions"),
         *("config_file", "data_directory", "hba_file", "ident_file"),
@@ -43,16 +43,16 @@ OWNED = {
         *("ssl_crl_file", "ssl_crl_dir", "ssl_dh_params_file", "krb_server_keyfile"),
         *("ssl_passphrase_command", "ssl_passphrase_command_supports_reload"),
     ),
-    "it would hide damage that a standby does not have": (
+    "it would hide corruption that a standby does not have": (
         *("ignore_invalid_pages", "zero_damaged_pages", "ignore_checksum_failure"),
     ),
-    "agents take a server that waits before it answers for a lost one": ("pre_auth_delay", "post_auth_delay"),
-    "a standby would end at the first page that differs": ("wal_consistency_checking",),
-    "the log goes to where `kubectl logs` finds it, and not onto the volume": ("logging_collector",),
-    "pgpool and pg_hba.conf know scram-sha-256 only": ("password_encryption",),
+    "agents would treat a server that delays logins as failed": ("pre_auth_delay", "post_auth_delay"),
+    "a standby would exit at the first page that differs": ("wal_consistency_checking",),
+    "the log must go to `kubectl logs` and not to the data volume": ("logging_collector",),
+    "pgpool and pg_hba.conf are configured for scram-sha-256 only": ("password_encryption",),
 }
-"""Why they are the agents' own."""
-ELSEWHERE = {
+"""Parameters that users may not set, grouped by the reason."""
+OTHER_SETTING = {
     "shared_buffers": "postgres.shared_buffers_mb",
     "wal_sender_timeout": "timing.wal_sender_timeout_s",
     "wal_receiver_timeout": "timing.wal_sender_timeout_s",
@@ -61,9 +61,9 @@ ELSEWHERE = {
     "transaction_read_only": "postgres.parameters.default_transaction_read_only",
     "transaction_deferrable": "postgres.parameters.default_transaction_deferrable",
 }
-"""What is set by another setting."""
-FORMER = {"sort_mem": "work_mem", "vacuum_mem": "maintenance_work_mem"}
-"""Names that PostgreSQL still takes (map_old_guc_names, guc.c)."""
+"""Parameters that must be set through another setting."""
+OLD_NAMES = {"sort_mem": "work_mem", "vacuum_mem": "maintenance_work_mem"}
+"""Old parameter names that PostgreSQL still accepts (map_old_guc_names in guc.c)."""
 REMOVED = (
     *("checkpoint_segments", "db_user_namespace", "default_with_oids", "force_parallel_mode", "lc_collate"),
     *("lc_ctype", "old_snapshot_threshold", "operator_precedence_warning", "promote_trigger_file"),
@@ -71,9 +71,9 @@ REMOVED = (
     *("trace_recovery_messages", "vacuum_cleanup_index_scale_factor", "vacuum_defer_cleanup_age"),
     "wal_keep_segments",
 )
-"""What earlier versions had (their release notes), of which settings are copied."""
+"""Parameters removed before PostgreSQL 17, which users may copy from older configurations."""
 SUCCESSORS = {"checkpoint_segments": "max_wal_size", "wal_keep_segments": "wal_keep_size"}
-LATER = (
+ADDED_IN_18 = (
     *("autovacuum_vacuum_max_threshold", "autovacuum_worker_slots", "enable_distinct_reordering"),
     *("enable_self_join_elimination", "extension_control_path", "file_copy_method"),
     *(
@@ -87,27 +87,27 @@ LATER = (
     *("oauth_validator_libraries", "ssl_groups", "ssl_tls13_ciphers", "track_cost_delay_timing"),
     *("vacuum_max_eager_freeze_failure_rate", "vacuum_truncate"),
 )
-"""What came with PostgreSQL 18."""
-LEAST = {"min_wal_size": 32, "max_wal_size": 32}
-"""Two segments of WAL, in MB: with less PostgreSQL does not start."""
-LONGEST_HELD_UP = (0, 30_000, "no standby can vote while a query holds it up: choose 0 to 30s")
-WITHIN = {
-    "max_standby_streaming_delay": LONGEST_HELD_UP,
-    "max_standby_archive_delay": LONGEST_HELD_UP,
+"""Parameters added in PostgreSQL 18."""
+MINIMUM_MB = {"min_wal_size": 32, "max_wal_size": 32}
+"""Minimum values in MB: PostgreSQL does not start with less than two WAL segments."""
+STANDBY_DELAY_RANGE = (0, 30_000, "a standby cannot vote while a query blocks WAL replay: choose 0 to 30s")
+RANGES = {
+    "max_standby_streaming_delay": STANDBY_DELAY_RANGE,
+    "max_standby_archive_delay": STANDBY_DELAY_RANGE,
     "max_slot_wal_keep_size": (
         256,
         math.inf,
-        "a standby needs some when it returns, and one that never does must not fill the volume: choose 256MB or "
-        "more, or leave it out for half of what the volume has room for",
+        "a standby needs retained WAL to rejoin, but one that stays down must not fill the volume: choose 256MB or "
+        "more, or remove it to use half of the available space",
     ),
 }
-"""What a failover rests on: the least and the most, in the parameter's unit, and what is said of any other value."""
+"""Ranges that failover depends on: (minimum, maximum, error message), in the parameter's unit."""
 PRELOADING = ("shared_preload_libraries", "session_preload_libraries", "local_preload_libraries")
-LOADED = ("pg_stat_statements", "repmgr")
+ALWAYS_LOADED = ("pg_stat_statements", "repmgr")
 LIBRARIES = {
     **{
         name: name
-        for name in (*LOADED, "auto_explain", "auth_delay", "pg_prewarm", "pgaudit", "pg_hint_plan")
+        for name in (*ALWAYS_LOADED, "auto_explain", "auth_delay", "pg_prewarm", "pgaudit", "pg_hint_plan")
     },
     **{name: name for name in ("pg_wait_sampling", "pg_stat_kcache", "pg_qualstats", "pg_partman_bgw")},
     **{name: name for name in ("timescaledb", "citus", "set_user", "pgauditlogtofile", "pg_failover_slots")},
@@ -118,19 +118,19 @@ LIBRARIES = {
         "credcheck": "credcheck",
     },
 }
-"""Whose parameters do nothing, or worse, unless it is loaded from the start on; by the part before the dot."""
-SERVERS_OWN = (
+"""Libraries that must be preloaded for their parameters to work, by parameter prefix (the part before the dot)."""
+SHARED_PRELOAD_ONLY = (
     *("pg_cron", "citus", "timescaledb", "pg_squeeze", "pg_partman_bgw", "pg_failover_slots"),
     *("pg_wait_sampling", "pg_stat_kcache"),
 )
-"""Libraries that end a session which loads them."""
+"""Libraries that work only in shared_preload_libraries and terminate a session that loads them."""
 NAME = re.compile(r"[a-z_][a-z0-9_$]*(\.[a-z_][a-z0-9_$]*)*", re.IGNORECASE)
-HERE = "postgres.parameters."
+PREFIX = "postgres.parameters."
 RESERVED = ("reserved_connections", "superuser_reserved_connections")
 SLOTS = 7
-"""Of senders and of replication slots: beside one for each instance, for clones, backups and consumers."""
+"""WAL senders and replication slots needed besides one per instance: for clones, backups and logical replication."""
 LOCK_BYTES = 400
-"""Of one lock in the table that all share, with its holders."""
+"""The size of one entry in the shared lock table, including its holders."""
 BLOCK = 8 << 10
 BUFFERS = (
     *("wal_buffers", "commit_timestamp_buffers", "multixact_member_buffers", "multixact_offset_buffers"),
@@ -138,157 +138,159 @@ BUFFERS = (
 )
 
 
-def checked(parameters: Values, packages: Collection[str] | None = None) -> None:
-    """Raise SettingsError for the first one that PostgreSQL would not take, or that is not the user's to set.
+def validate(parameters: Values, packages: Collection[str] | None = None) -> None:
+    """Raise SettingsError for the first parameter that PostgreSQL would reject or that users may not set.
 
-    packages: what is built into the image; None where that is not known.
+    `packages` are the Debian packages built into the image, or None if they are unknown.
     """
     loaded = libraries(parameters)
     seen: dict[str, str] = {}
     for given, value in parameters.items():
         name = _name(given)
-        require(name not in seen, f"parameters.{given}", f"is {seen.get(name)} once more; keep one of them")
+        require(name not in seen, f"parameters.{given}", f"duplicates {seen.get(name)}; keep one of them")
         seen[name] = given
-        require(not (why := _refusal(name, value, loaded)), f"parameters.{given}", why)
+        require(not (why := _error(name, value, loaded)), f"parameters.{given}", why)
     for name, given in seen.items():
         if name in PRELOADING and packages is not None:
             for library in sorted(libraries({name: parameters[given]})):
-                require(not (why := absent(library, packages)), f"parameters.{given}", why)
-    _copies_slots({name: parameters[given] for name, given in seen.items()}, seen)
+                require(not (why := library_error(library, packages)), f"parameters.{given}", why)
+    _check_slot_sync({name: parameters[given] for name, given in seen.items()}, seen)
 
 
-def _copies_slots(values: Values, given: Values) -> None:
-    """Raise SettingsError where consumers of changes would find no slot after a failover."""
+def _check_slot_sync(values: Values, given: Values) -> None:
+    """Raise SettingsError if logical replication slots would not survive a failover."""
     name = "hot_standby_feedback"
     if name in values and values.get("wal_level", "").lower() == "logical":
         require(
             known()[name].is_on(values[name]),
             f"parameters.{given[name]}",
-            f"is {values[name]!r}; with wal_level logical standbys need it to copy the consumers' slots: write on",
+            f"is {values[name]!r}; with wal_level logical, standbys need it to synchronize logical slots: write on",
         )
 
 
 def libraries(parameters: Values, by: Collection[str] = PRELOADING) -> set[str]:
-    """What is loaded before anybody asks for it."""
+    """Return the libraries preloaded by the parameters in `by`, plus those that are always loaded."""
     named = [value for name, value in parameters.items() if _name(name) in by]
     files = (re.split(r"[/\\]", one.strip(" \"'"))[-1] for text in named for one in text.split(","))
-    return {*LOADED, *(file.removesuffix(".so") for file in files if file)}
+    return {*ALWAYS_LOADED, *(file.removesuffix(".so") for file in files if file)}
 
 
 def _name(given: str) -> str:
-    return FORMER.get(given.lower(), given.lower())
+    return OLD_NAMES.get(given.lower(), given.lower())
 
 
-def _refusal(name: str, value: str, loaded: set[str]) -> str:
-    """Why not; empty when nothing is wrong."""
-    if name in ELSEWHERE:
-        return f"has a setting of its own; use {ELSEWHERE[name]}"
-    if why := next((why for why, names in OWNED.items() if name in names), ""):
-        return f"is the agents' own: {why}; leave it out"
+def _error(name: str, value: str, loaded: set[str]) -> str:
+    """Return an error message for an unacceptable parameter, or an empty string."""
+    if name in OTHER_SETTING:
+        return f"has a setting of its own; use {OTHER_SETTING[name]}"
+    if why := next((why for why, names in MANAGED.items() if name in names), ""):
+        return f"is managed by kube-flask: {why}; remove it"
     parameter = known().get(name)
     if parameter is None:
-        return _unknown(name, value, loaded)
+        return _unknown_name_error(name, value, loaded)
     if parameter.context == "internal":
-        return "is fixed when PostgreSQL is built or its data made; leave it out"
-    if "." in name and (why := _not_loaded(name, loaded)):
+        return "is fixed when PostgreSQL is built or initdb runs; remove it"
+    if "." in name and (why := _not_loaded_error(name, loaded)):
         return why
     if name == "wal_level" and value.lower() == "minimal":
-        return "is 'minimal', which standbys cannot follow; write replica or logical"
+        return "is 'minimal', which does not support standbys; write replica or logical"
     if wrong := parameter.wrong(value):
         return wrong
-    if name in PRELOADING[1:] and (alone := libraries({name: value}) & {*SERVERS_OWN}):
-        return f"would end every session, as {min(alone)} is the server's; use shared_preload_libraries"
-    if name in LEAST and (parameter.number(value) or 0) < LEAST[name]:
-        return f"is {value!r}; PostgreSQL needs two segments of WAL: choose {LEAST[name]}MB or more"
-    least, most, why = WITHIN.get(name, (-math.inf, math.inf, ""))
-    return "" if least <= (parameter.number(value) or 0) <= most else f"is {value!r}; {why}"
+    if name in PRELOADING[1:] and (startup_only := libraries({name: value}) & {*SHARED_PRELOAD_ONLY}):
+        return f"would end every session, as {min(startup_only)} loads only at startup; use shared_preload_libraries"
+    if name in MINIMUM_MB and (parameter.number(value) or 0) < MINIMUM_MB[name]:
+        return f"is {value!r}; PostgreSQL needs two segments of WAL: choose {MINIMUM_MB[name]}MB or more"
+    minimum, maximum, why = RANGES.get(name, (-math.inf, math.inf, ""))
+    return "" if minimum <= (parameter.number(value) or 0) <= maximum else f"is {value!r}; {why}"
 
 
-def _unknown(name: str, value: str, loaded: set[str]) -> str:
-    """Of a name that is not in PostgreSQL's list: one of a library, one of the user's own, or a mistake."""
+def _unknown_name_error(name: str, value: str, loaded: set[str]) -> str:
+    """Return an error message for a name that PostgreSQL does not list, unless it is a valid custom parameter."""
     prefix, dot, _ = name.partition(".")
     if name in REMOVED:
-        instead = f"use {SUCCESSORS[name]}" if name in SUCCESSORS else "leave it out"
-        return f"is of earlier versions, and PostgreSQL 17 has none any more; {instead}"
-    if name in LATER:
-        return "came with PostgreSQL 18, and this is 17; leave it out"
+        instead = f"use {SUCCESSORS[name]}" if name in SUCCESSORS else "remove it"
+        return f"no longer exists in PostgreSQL 17; {instead}"
+    if name in ADDED_IN_18:
+        return "was added in PostgreSQL 18, and kube-flask runs 17; remove it"
     if not dot or not NAME.fullmatch(name):
-        return f"is none of PostgreSQL's parameters; {_nearest(name)}"
+        return f"is not a PostgreSQL parameter; {_suggestion(name)}"
     if prefix == "kube_flask":
-        return "is the agents' own: they tell each other by it who leads; leave it out"
+        return "is managed by kube-flask: the agents use it to tell each other which instance is primary; remove it"
     if name.replace(".", "_") in known():
-        return f"is none of PostgreSQL's parameters; did you mean {name.replace('.', '_')}?"
+        return f"is not a PostgreSQL parameter; did you mean {name.replace('.', '_')}?"
     if any(other.startswith(f"{prefix}.") for other in known()):
-        return f"is none of {prefix}'s parameters; {_nearest(name)}"
+        return f"is not a parameter of {prefix}; {_suggestion(name)}"
     if prefix not in loaded and prefix not in LIBRARIES:
         alike = [one for one in LIBRARIES if one[0] == prefix[0]]
         if near := difflib.get_close_matches(prefix, alike, 1, 0.85):
-            return f"is nobody's; did you mean {near[0]}{name.removeprefix(prefix)}?"
+            return f"belongs to no known library; did you mean {near[0]}{name.removeprefix(prefix)}?"
     if "\n" in value or "\r" in value:
-        return "has a line end within; write one line"
-    return _not_loaded(name, loaded)
+        return "contains a line break; write it on one line"
+    return _not_loaded_error(name, loaded)
 
 
-def _not_loaded(name: str, loaded: set[str]) -> str:
+def _not_loaded_error(name: str, loaded: set[str]) -> str:
     library = LIBRARIES.get(name.partition(".")[0])
     if library is None or library in loaded:
         return ""
-    return f"is of the library {library}, which is not loaded; add it to postgres.parameters.shared_preload_libraries"
+    return f"needs the library {library}, which is not loaded; add it to postgres.parameters.shared_preload_libraries"
 
 
-def _nearest(name: str) -> str:
-    mine = [one.name for one in known().values() if one.context != "internal"]
-    by_name = {one.lower(): one for one in mine}
+def _suggestion(name: str) -> str:
+    settable = [one.name for one in known().values() if one.context != "internal"]
+    by_name = {one.lower(): one for one in settable}
     near = difflib.get_close_matches(name, by_name, 1, 0.6)
     return f"did you mean {by_name[near[0]]}?" if near else "see pg_settings for their names"
 
 
-def size(parameters: Values, name: str, usual: int = 0) -> int:
-    """What a whole number among them is, in its own unit; `usual` without it."""
+def integer_value(parameters: Values, name: str, usual: int = 0) -> int:
+    """Return the value of an integer parameter in its own unit, or `usual` if it is not set."""
     given = {_name(each): value for each, value in parameters.items()}
     return int(known()[name].number(given[name]) or 0) if name in given else usual
 
 
-def fits(parameters: Values, nodes: int, connections: int) -> None:
-    """Raise SettingsError where the platform itself needs more. connections: what all pools can open, and the rest."""
+def require_minimums(parameters: Values, nodes: int, connections: int) -> None:
+    """Raise SettingsError if a parameter is below kube-flask's minimum. `connections` is that of max_connections."""
     needed = {
-        "max_connections": (connections, "which follow from pgpool.clients_per_s"),
+        "max_connections": (connections, "derived from pgpool.clients_per_s"),
         "max_worker_processes": (8, "for replication and parallel queries"),
         "max_wal_senders": (nodes + SLOTS, "for its standbys, clones and backups"),
         "max_replication_slots": (nodes + SLOTS, "for its standbys and clones"),
         "max_locks_per_transaction": (64, "for its own tables and yours"),
-        "reserved_connections": (10, "for agents, which ask a full server, too"),
-        "superuser_reserved_connections": (3, "for agents, which ask a full server, too"),
+        "reserved_connections": (10, "so that agents can connect to a full server"),
+        "superuser_reserved_connections": (3, "so that agents can connect to a full server"),
     }
-    for name, (least, why) in needed.items():
-        has = size(parameters, name, least)
-        require(has >= least, f"{HERE}{name}", f"is {has}; the platform needs {least}, {why}; choose more")
-    kept = {
-        name: size(parameters, name, least) - least for name, (least, _) in needed.items() if name in RESERVED
+    for name, (minimum, why) in needed.items():
+        has = integer_value(parameters, name, minimum)
+        require(has >= minimum, f"{PREFIX}{name}", f"is {has}; kube-flask needs {minimum}, {why}; raise it")
+    extra_reserved = {
+        name: integer_value(parameters, name, minimum) - minimum
+        for name, (minimum, _) in needed.items()
+        if name in RESERVED
     }
-    enough = connections + sum(kept.values())
+    enough = connections + sum(extra_reserved.values())
     require(
-        size(parameters, "max_connections", connections) >= enough,
-        HERE + max(kept, key=lambda name: kept[name]),
-        f"takes {sum(kept.values())} connections from clients; set max_connections to {enough} or more, too",
+        integer_value(parameters, "max_connections", connections) >= enough,
+        PREFIX + max(extra_reserved, key=lambda name: extra_reserved[name]),
+        f"takes {sum(extra_reserved.values())} connections from clients; also set max_connections to {enough} or more",
     )
 
 
 def memory_mb(parameters: Values, connections: int) -> int:
-    """MiB that a server takes at its start for what is raised here, beside what `connections` of it need."""
-    owners = connections + size(parameters, "max_prepared_transactions")
+    """Return the extra MiB of shared memory that these parameters allocate, beyond the cost of the connections."""
+    owners = connections + integer_value(parameters, "max_prepared_transactions")
     locks = sum(
-        max(0, size(parameters, name, 64) - 64)
+        max(0, integer_value(parameters, name, 64) - 64)
         for name in ("max_locks_per_transaction", "max_pred_locks_per_transaction")
     )
-    blocks = sum(max(0, size(parameters, name)) for name in BUFFERS)
-    texts = connections * max(0, size(parameters, "track_activity_query_size", 1024) - 1024)
+    blocks = sum(max(0, integer_value(parameters, name)) for name in BUFFERS)
+    texts = connections * max(0, integer_value(parameters, "track_activity_query_size", 1024) - 1024)
     shared = owners * locks * LOCK_BYTES + blocks * BLOCK + texts
-    return (shared >> 20) + size(parameters, "min_dynamic_shared_memory")
+    return (shared >> 20) + integer_value(parameters, "min_dynamic_shared_memory")
 
 
-def written(parameters: Values) -> dict[str, str]:
-    """As the agents read them: PostgreSQL's own spelling of the names, and plain numbers where there is no unit."""
+def normalized(parameters: Values) -> dict[str, str]:
+    """Normalize parameters for the agents: PostgreSQL's spelling of names, and decimal form for unitless integers."""
     found = {}
     for given, value in parameters.items():
         one = known().get(_name(given))
@@ -299,7 +301,7 @@ def written(parameters: Values) -> dict[str, str]:
 
 
 def read_at_start(parameters: Values) -> dict[str, str]:
-    """Those whose change takes a restart. Of a library that is not in the list, any may."""
+    """Return the parameters whose change requires a restart. Unlisted ones of a preloaded library are assumed to."""
     loaded, table = libraries(parameters, PRELOADING[:1]), known()
 
     def restarts(name: str) -> bool:
@@ -308,4 +310,4 @@ def read_at_start(parameters: Values) -> dict[str, str]:
             table[name.lower()].restarts if name.lower() in table else LIBRARIES.get(prefix, prefix) in loaded
         )
 
-    return {name: value for name, value in written(parameters).items() if restarts(name)}
+    return {name: value for name, value in normalized(parameters).items() if restarts(name)}

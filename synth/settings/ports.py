@@ -1,4 +1,4 @@
-"""The ports of the pods; they are the same on every platform."""
+"""The port numbers of the pods. They are not configurable."""
 
 from __future__ import annotations
 
@@ -6,12 +6,12 @@ __all__ = ["AGENT_PORT", "PCP_PORT", "POOLED_PORT", "POOL_PORTS", "PORT", "PORTS
 
 PORT = 5432
 READ_PORT = 5433
-"""Of the pgpool pods: a client that connects there reads from a standby."""
+"""The read-only port of the pooler pods, which routes to a standby."""
 POOLED_PORT = 6432
-"""Of the pgpool pods: PgBouncer, where clients share sessions of the primary, a transaction at a time."""
+"""The PgBouncer port of the pooler pods, for transaction pooling to the primary."""
 AGENT_PORT = 8008
 PORTS = {"postgres": PORT, "agent": AGENT_PORT}
-"""Named ports of the postgres and the pgpool pods alike."""
+"""The named ports that both the PostgreSQL and the pooler pods have."""
 POOL_PORTS = {**PORTS, "read": READ_PORT, "pooled": POOLED_PORT}
 PCP_PORT = 9898
-"""pgpool's control port, on localhost of its pod only."""
+"""pgpool's control port, which listens only on localhost."""

@@ -1,13 +1,13 @@
-"""Which libraries the postgres image can load at its start, and which Debian package brings another one."""
+"""The preloadable libraries bundled in the postgres image, and the Debian packages that provide others."""
 
 from __future__ import annotations
 
 import difflib
 from collections.abc import Collection
 
-__all__ = ["absent"]
+__all__ = ["library_error"]
 
-OWN = (
+BUNDLED = (
     *("auth_delay", "auto_explain", "basic_archive", "passwordcheck", "pg_prewarm", "pg_stat_statements"),
     *("pgcrypto", "plpgsql", "postgres_fdw", "repmgr", "sepgsql"),
 )
@@ -21,14 +21,14 @@ PACKAGES = {
         **{"plpgsql_check": "plpgsql-check", "timescaledb": "timescaledb"},
     }.items()
 }
-"""By the packages of Debian 13."""
+"""Libraries, mapped to their Debian 13 package."""
 
 
-def absent(library: str, packages: Collection[str]) -> str:
-    """Why an image with these packages does not have it; empty when it has, or when nobody knows."""
-    if library in OWN or PACKAGES.get(library) in packages:
+def library_error(library: str, packages: Collection[str]) -> str:
+    """Return an error message if an image with these packages is known to lack the library, else an empty string."""
+    if library in BUNDLED or PACKAGES.get(library) in packages:
         return ""
     if library in PACKAGES:
-        return f"names {library}, which is not PostgreSQL's own; add {PACKAGES[library]} to postgres.packages"
-    near = difflib.get_close_matches(library, [*OWN, *PACKAGES], 1, 0.8)
-    return f"names {library}, which nobody has; did you mean {near[0]}?" if near else ""
+        return f"names {library}, which is not bundled; add {PACKAGES[library]} to postgres.packages"
+    near = difflib.get_close_matches(library, [*BUNDLED, *PACKAGES], 1, 0.8)
+    return f"names {library}, which is not a known library; did you mean {near[0]}?" if near else ""

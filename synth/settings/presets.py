@@ -1,4 +1,4 @@
-"""Named sets of settings for the places where people run the platform first."""
+"""Presets: named sets of settings for kind, single-node clusters and GKE."""
 
 from __future__ import annotations
 
@@ -6,9 +6,9 @@ from typing import Any
 
 __all__ = ["PRESETS"]
 
-# Storage stays that of a release: it is immutable, and so dist/ can be checked against a running kind cluster
-# (--dry-run=server); kind's and minikube's volumes take only what is written.
-# Requests are small so that 3 + 2 + 2 pods fit beside Kubernetes on 2 cores; limits only stop a runaway.
+# Storage keeps its defaults because it is immutable: dist/ can then be checked against a running kind cluster with
+# --dry-run=server. Volumes on kind and minikube use only the space that is written.
+# Requests are small so that 3 + 2 + 2 pods fit on 2 cores next to Kubernetes. Limits only stop a runaway process.
 SMALL: dict[str, Any] = {
     "postgres": {
         "shared_buffers_mb": 64,
@@ -28,17 +28,17 @@ SMALL: dict[str, Any] = {
     },
 }
 PRESETS: dict[str, dict[str, Any]] = {
-    # Three workers on one machine: everything as in a release, only small. One node of two cores
-    # has no room for backups and the weekly restore test beside the rest, three have.
+    # Three worker nodes on one machine: the default topology with small requests. Backups are enabled only here,
+    # because a single 2-core node cannot also fit the backup pod and the weekly restore test.
     "kind": {**SMALL, "backup": {"kind": "volume", "size": "5Gi"}},
-    # Docker Desktop or minikube: all pods on one host. A process or pod may fail as anywhere; the host is a
-    # single point of failure, and draining it cannot end, because the budgets keep two nodes running.
+    # Docker Desktop or minikube: all pods on one node. Failover works for processes and pods, but the node is a single
+    # point of failure, and draining it never finishes because the PodDisruptionBudget keeps two instances running.
     "single-node": {**SMALL, "anti_affinity": "soft"},
-    # Nodes of 2 cores and 8 GiB (e2-standard-2, the default of `python -m cluster up --on gke`), of which GKE leaves
-    # pods 1.6 cores: one postgres and one pgpool, or one pgpool, the todos and a run's clients. What a rollout adds
-    # finds room on the fourth node.
+    # Nodes with 2 cores and 8 GiB (e2-standard-2, the default of `python -m cluster up --on gke`), of which GKE leaves
+    # 1.6 cores to pods. A node fits one postgres and one pgpool pod, or one pgpool pod, the todo pods and a chaos run's
+    # clients. A rollout's surge pods fit on the fourth node.
     "gke": {
-        # Balanced persistent disks, bound where the pod is placed: what GKE's own class of this name makes.
+        # GKE's built-in StorageClass for balanced persistent disks, provisioned in the zone of the pod.
         "storage": {"class_name": "standard-rwo", "size": "20Gi"},
         "zones": "hard",
         "postgres": {
@@ -46,9 +46,9 @@ PRESETS: dict[str, dict[str, Any]] = {
             "resources": {"cpu": "1", "memory": "4Gi", "memory_limit": "6Gi"},
         },
         "pgpool": {"resources": {"cpu": "500m", "memory": "512Mi", "memory_limit": "1Gi"}},
-        # One more than elsewhere: with Local only the nodes that run one carry the traffic. This class and policy
-        # together are checked every 3 s and leave after 2 failures (ingress-gce, pkg/healthchecksl4), the older
-        # kind of load balancer after 24 s; GKE 1.33.1-gke.1779000 or newer.
+        # Three replicas, because with externalTrafficPolicy Local only nodes that run one receive traffic. With this
+        # class and policy, the load balancer checks nodes every 3 s and removes one after 2 failures (ingress-gce,
+        # pkg/healthchecksl4); the older load balancer type takes 24 s. It needs GKE 1.33.1-gke.1779000 or newer.
         "todo": {
             "replicas": 3,
             "service_type": "LoadBalancer",

@@ -1,4 +1,4 @@
-"""Kubernetes quantities as numbers, for the checks that compare them."""
+"""Parse Kubernetes quantities of memory and CPU into numbers."""
 
 from __future__ import annotations
 
@@ -13,21 +13,21 @@ CPU = re.compile(r"([1-9][0-9]*)(m?)|(0\.[0-9]*[1-9]|[1-9][0-9]*\.[0-9]+)")
 
 
 def memory_bytes(text: str) -> int:
-    """Bytes in a quantity such as 512Mi; raises ValueError for anything that is not one, and for 0."""
+    """Return the bytes in a quantity such as 512Mi. Raises ValueError for an invalid quantity or 0."""
     match = MEMORY.fullmatch(text)
     if not match:
-        raise ValueError(f"{text!r} is no amount of memory")
+        raise ValueError(f"{text!r} is not a valid quantity of memory")
     return int(match[1]) * UNITS[match[2]]
 
 
 def memory_mb(text: str) -> int:
-    """Whole MiB in a quantity; raises ValueError."""
+    """Return the whole MiB in a quantity. Raises ValueError."""
     return memory_bytes(text) // 2**20
 
 
 def cpu_cores(text: str) -> float:
-    """Cores in a quantity such as 250m or 1.5; raises ValueError for anything that is not one, and for 0."""
+    """Return the cores in a quantity such as 250m or 1.5. Raises ValueError for an invalid quantity or 0."""
     match = CPU.fullmatch(text)
     if not match:
-        raise ValueError(f"{text!r} is no amount of CPU")
+        raise ValueError(f"{text!r} is not a valid quantity of CPU")
     return float(match[3]) if match[3] else int(match[1]) / (1000 if match[2] else 1)

@@ -1,23 +1,24 @@
-"""How fast a dead primary is noticed: three profiles, and the inequalities that a safe one keeps."""
+"""Failure detection timeouts: three profiles, and the constraints that safe timeouts must satisfy."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 from typing import Annotated, ClassVar, Literal
 
-from synth.settings.value_types import Flag, Whole, group, require
+from synth.settings.value_types import Flag, IntRange, group, require
 
-__all__ = ["BASELINE", "PROFILES", "Timing"]
+__all__ = ["BASELINE", "MIN_MONITOR_INTERVAL_S", "PROFILES", "Timing"]
 
 STATUS_S = 1
-"""wal_receiver_status_interval in every profile: how often a standby tells the primary that it is there."""
+"""wal_receiver_status_interval in every profile: how often a standby reports to the primary."""
 BASELINE = "bitnami"
 PROFILES: dict[str, dict[str, int]] = {
-    # What is not named here is equal in both, the defaults of Timing.
+    # Settings that are not listed have the defaults of Timing in both profiles.
     "fast": {"reconnect_attempts": 2, "wal_sender_timeout_s": 2},
     "safe": {"reconnect_attempts": 3, "wal_sender_timeout_s": 3},
-    # The chart 16.3.4 (connect to interval) and the images postgresql-repmgr 17 and pgpool 4.6 (monitor, connect). The
-    # re-run and wal_sender_timeout they leave to repmgr and to PostgreSQL.
+    # The defaults of Bitnami's chart 16.3.4 (connect_timeout_s, reconnect_*) and of its images postgresql-repmgr 17 and
+    # pgpool 4.6 (monitor interval, pgpool's connect timeout). Bitnami leaves election_rerun_s and wal_sender_timeout_s
+    # at the defaults of repmgr and PostgreSQL.
     BASELINE: {
         "monitor_interval_s": 2,
         "reconnect_attempts": 2,
@@ -28,71 +29,84 @@ PROFILES: dict[str, dict[str, int]] = {
         "pgpool_connect_timeout_ms": 10_000,
     },
 }
-"""What a timing profile sets. `bitnami` is what others are compared with, and nothing to run."""
+"""The values of each profile. `bitnami` is a baseline for measurements and not for production."""
+MIN_MONITOR_INTERVAL_S = 5
+"""ha/templates/repmgr.conf.j2 raises monitor_interval_s to this unless primary_visibility_consensus is on."""
 
 
 @group
 class Timing:
-    """How fast repmgr, PostgreSQL and pgpool notice a dead server. `timing: fast` chooses a whole profile.
+    """How fast repmgr, PostgreSQL and pgpool detect a failed instance. `timing: fast` selects a whole profile.
 
-    The agents notice most failures before them, with times of their own.
+    The agents detect most failures earlier, with timeouts of their own.
     """
 
     SHORTHAND: ClassVar[tuple[str, ...]] = ("profile",)
     profile: Literal["fast", "safe", "bitnami"] = "safe"
-    """On an overloaded machine `fast` fails over for nothing. `bitnami` has the old chart's timings, to be measured."""
+    """The timing profile. On an overloaded machine, `fast` causes unnecessary failovers."""
     allow_unsafe: Flag = False
-    """Whether timings may be taken that are only to be measured; `--allow-unsafe-timing` sets it."""
-    monitor_interval_s: Annotated[int, Whole(1, 60, "seconds")] = 1
-    """How often repmgrd checks its upstream. Less than 5 counts as 5, unless `primary_visibility_consensus` is on."""
-    reconnect_attempts: Annotated[int, Whole(1, 60)] = PROFILES["safe"]["reconnect_attempts"]
-    """Unanswered calls after which repmgrd takes a primary for dead; one more forgives a longer pause."""
-    reconnect_interval_s: Annotated[int, Whole(1, 60, "seconds")] = 1
-    """Between these calls."""
-    connect_timeout_s: Annotated[int, Whole(1, 60, "seconds")] = 1
-    """How long a call to a silent server lasts."""
-    election_rerun_s: Annotated[int, Whole(1, 60, "seconds")] = 3
-    """Until repmgrd holds an election again that nobody has won."""
+    """For tests only: accept unsafe timeouts and the profile `bitnami`. `--allow-unsafe-timing` sets it."""
+    monitor_interval_s: Annotated[int, IntRange(1, 60, "seconds")] = 1
+    """How often repmgrd checks its upstream instance.
+    A value below 5 counts as 5, unless `primary_visibility_consensus` is true.
+    """
+    reconnect_attempts: Annotated[int, IntRange(1, 60)] = PROFILES["safe"]["reconnect_attempts"]
+    """Failed connection attempts after which repmgrd considers the primary down. More tolerate a longer stall."""
+    reconnect_interval_s: Annotated[int, IntRange(1, 60, "seconds")] = 1
+    """Delay between repmgrd's connection attempts."""
+    connect_timeout_s: Annotated[int, IntRange(1, 60, "seconds")] = 1
+    """Timeout of one connection attempt to an unresponsive instance."""
+    election_rerun_s: Annotated[int, IntRange(1, 60, "seconds")] = 3
+    """Delay before repmgrd repeats an election that had no winner."""
     primary_visibility_consensus: Flag = False
-    """repmgr's own second opinion: a standby that saw the primary lately cancels an election. Our vote asks again."""
-    wal_sender_timeout_s: Annotated[int, Whole(1, 120, "seconds")] = PROFILES["safe"]["wal_sender_timeout_s"]
-    """After so much silence a standby disconnects from its primary, and a primary from a standby that is down."""
-    child_nodes_disconnect_s: Annotated[int, Whole(1, 60, "seconds")] = 2
-    """No effect any more: a primary that nobody hears stops by its agent's own times."""
-    pgpool_connect_timeout_ms: Annotated[int, Whole(100, 60_000, "milliseconds")] = 1000
-    """How long pgpool tries to connect to a silent server."""
-    health_check_period_s: Annotated[int, Whole(1, 60, "seconds")] = 1
-    """No effect any more: pgpool's health check is off. Agents of older releases still read it and the next three."""
-    health_check_timeout_s: Annotated[int, Whole(1, 60, "seconds")] = 2
-    """No effect any more."""
-    health_check_max_retries: Annotated[int, Whole(0, 60)] = 2
-    """No effect any more."""
-    health_check_retry_delay_s: Annotated[int, Whole(1, 60, "seconds")] = 1
-    """No effect any more."""
+    """repmgr's option of this name: a standby that saw the primary recently cancels the election.
+    kube-flask's own election checks the primary again in any case.
+    """
+    wal_sender_timeout_s: Annotated[int, IntRange(1, 120, "seconds")] = PROFILES["safe"][
+        "wal_sender_timeout_s"
+    ]
+    """PostgreSQL's `wal_sender_timeout` and `wal_receiver_timeout`: after this much silence, the primary or the
+    standby closes the replication connection.
+    """
+    child_nodes_disconnect_s: Annotated[int, IntRange(1, 60, "seconds")] = 2
+    """Ignored: the agent fences an isolated primary with its own timeouts."""
+    pgpool_connect_timeout_ms: Annotated[int, IntRange(100, 60_000, "milliseconds")] = 1000
+    """Timeout of pgpool's connection attempts to an unresponsive instance."""
+    health_check_period_s: Annotated[int, IntRange(1, 60, "seconds")] = 1
+    """Ignored: pgpool's health check is disabled. Agents of older releases still read all `health_check_*` settings."""
+    health_check_timeout_s: Annotated[int, IntRange(1, 60, "seconds")] = 2
+    """Ignored, like `health_check_period_s`."""
+    health_check_max_retries: Annotated[int, IntRange(0, 60)] = 2
+    """Ignored, like `health_check_period_s`."""
+    health_check_retry_delay_s: Annotated[int, IntRange(1, 60, "seconds")] = 1
+    """Ignored, like `health_check_period_s`."""
 
     @property
     def earliest_promotion_s(self) -> int:
-        """Least seconds from a cut to a promotion by repmgrd on its other side: C + A*C + (A-1)*I + C."""
+        """The minimum seconds from a network partition until repmgrd promotes a standby on the other side.
+
+        With connect timeout C, reconnect attempts A and reconnect interval I, that is C + A*C + (A-1)*I + C.
+        """
         connect, attempts = self.connect_timeout_s, self.reconnect_attempts
         return connect + attempts * connect + self.patience_s + connect
 
     @property
     def patience_s(self) -> int:
-        """Seconds that repmgr gives a primary which refuses to come back: (A-1)*I."""
+        """The seconds that repmgr waits for a primary that refuses connections: (attempts - 1) * interval."""
         return (self.reconnect_attempts - 1) * self.reconnect_interval_s
 
     @property
     def gap_bound_s(self) -> int:
-        """Longest write gap of a cut-off primary, in seconds.
+        """The upper bound of the write downtime after the primary is partitioned, in seconds.
 
-        The monitor's turn, detection, 1 s of polling, 2 s to the first confirmation.
+        It adds one monitor interval, the detection time, 1 s of polling, and 2 s until a standby first acknowledges.
         """
         return self.monitor_interval_s + self.earliest_promotion_s + 1 + 2
 
     @property
     def unsafe(self) -> bool:
-        """Whether these timings may only be measured, never released."""
-        return self.profile == BASELINE or not all(holds for holds, _, _ in self._inequalities())
+        """Whether these timeouts are fit only for measurements and must not be written to dist/."""
+        return self.profile == BASELINE or not all(holds for holds, _, _ in self._constraints())
 
     def __post_init__(self) -> None:
         if self.allow_unsafe:
@@ -100,21 +114,21 @@ class Timing:
         require(
             self.profile != BASELINE,
             "profile",
-            f"is {BASELINE}, the old chart's timings, which are slow: choose fast or safe, or add "
+            f"is {BASELINE}, the slow timeouts of Bitnami's chart; choose fast or safe, or add "
             "--allow-unsafe-timing to measure a baseline",
         )
-        for holds, setting, why in self._inequalities():
+        for holds, setting, why in self._constraints():
             require(holds, setting, why)
 
-    def _inequalities(self) -> Iterator[tuple[bool, str, str]]:
-        """What a safe timing keeps: whether it holds, the setting to blame, and the sentence that says so."""
+    def _constraints(self) -> Iterator[tuple[bool, str, str]]:
+        """Yield each safety constraint as (whether it holds, the setting to report, the error message)."""
         yield (
             self.wal_sender_timeout_s >= 2 * STATUS_S,
             "wal_sender_timeout_s",
-            f"is {self.wal_sender_timeout_s}, and a standby reports every {STATUS_S} s: one late report would "
-            f"drop it; choose {2 * STATUS_S} or more",
+            f"is {self.wal_sender_timeout_s}, but a standby reports every {STATUS_S} s, so one late report would "
+            f"disconnect it; choose {2 * STATUS_S} or more",
         )
-        # Whoever saw the primary less than two monitor intervals ago cancels the election, for ever.
+        # A standby that saw the primary less than two monitor intervals ago would cancel every election.
         yield (
             not self.primary_visibility_consensus or self.patience_s >= 2 * self.monitor_interval_s,
             "primary_visibility_consensus",

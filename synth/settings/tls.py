@@ -1,11 +1,11 @@
-"""The settings of TLS."""
+"""The TLS settings."""
 
 from __future__ import annotations
 
 import re
 from typing import Annotated, Literal
 
-from synth.settings.value_types import Text, Whole, group, name
+from synth.settings.value_types import IntRange, Text, group, name
 
 __all__ = ["Tls"]
 
@@ -15,18 +15,20 @@ DAY_MIN = 24 * 60
 
 @group
 class Tls:
-    """Encryption between the platform's parts, and for clients."""
+    """TLS between kube-flask's components, and for clients."""
 
     mode: Literal["disable", "prefer", "require"] = "prefer"
-    """prefer: the parts encrypt what they tell each other, and clients choose. require: the parts also check each
-    other's certificate, and no client is let in without TLS; a running platform gets there, and back, through prefer.
-    disable: only clients that ask for it get TLS."""
+    """`prefer`: traffic between components is encrypted, and clients may choose.
+    `require`: components also verify each other's certificate, and clients without TLS are rejected. `disable`: only
+    clients that request TLS get it. A running cluster must pass through `prefer` on its way to or from `require`.
+    """
     secret: Annotated[str, name("a Secret of type kubernetes.io/tls", optional=True)] = ""
-    """A Secret of type kubernetes.io/tls with your certificate, or cert-manager's; empty = the platform makes and
-    renews its own."""
+    """Name of a Secret with your own certificate, or one from cert-manager.
+    If empty, kube-flask issues and renews a certificate with its own CA.
+    """
     names: tuple[Annotated[str, Text(HOST, "a host name in lower case")], ...] = ()
-    """More host names for the platform's own certificate, such as that of a load balancer."""
-    valid_min: Annotated[int, Whole(10, 366 * DAY_MIN, "minutes")] = 90 * DAY_MIN
-    """The life of the platform's own certificate, 90 days; it is renewed after half of it."""
-    authority: Annotated[int, Whole(1, 1_000_000)] = 1
-    """Raise it to have the platform's own authority replaced."""
+    """Extra host names for the certificate that kube-flask issues, such as that of a load balancer."""
+    valid_min: Annotated[int, IntRange(10, 366 * DAY_MIN, "minutes")] = 90 * DAY_MIN
+    """Validity of the certificate that kube-flask issues (default: 90 days). It is renewed after half of that time."""
+    authority: Annotated[int, IntRange(1, 1_000_000)] = 1
+    """Generation number of kube-flask's own CA. Increase it to rotate the CA."""

@@ -1,4 +1,4 @@
-"""The kinds of values that settings have: what each accepts, in words that a refusal and the manual share."""
+"""The value types of settings: their validation, and descriptions shared by error messages and the settings page."""
 
 from __future__ import annotations
 
@@ -19,13 +19,13 @@ __all__ = [
     "Cpu",
     "CpuLimit",
     "Flag",
+    "IntRange",
     "LabelName",
     "Memory",
     "Number",
-    "Plain",
+    "ParameterValue",
     "SettingsError",
     "Text",
-    "Whole",
     "group",
     "label",
     "name",
@@ -39,16 +39,16 @@ DNS_LABEL = re.compile(r"[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?")
 LABEL = re.compile(r"([a-z0-9]([-a-z0-9.]*[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?")
 MEANING = {
     **{"int": "a whole number", "bool": "true or false", "str": "text", "string": "text"},
-    **{"tuple": "a list such as [one, another]", "dict": "names with their values"},
+    **{"tuple": "a list such as [one, another]", "dict": "a map of names to values"},
 }
-"""Of Python's types, and of pydantic's name for one."""
+"""Descriptions of types, by their Python or pydantic name."""
 
 
 CONFIG = ConfigDict(extra="forbid", use_attribute_docstrings=True, populate_by_name=True)
 
 
 class SettingsError(ValueError):
-    """A setting is wrong: `setting` is its dotted name, the text says what would be right."""
+    """A setting is invalid. `setting` is its dotted name, and the message says how to fix it."""
 
     def __init__(self, setting: str, why: str) -> None:
         super().__init__(why)
@@ -56,16 +56,16 @@ class SettingsError(ValueError):
 
 
 def require(holds: bool, setting: str, why: str) -> None:
-    """Raise SettingsError unless it holds."""
+    """Raise SettingsError with the message `why` unless the condition holds."""
     if not holds:
         raise SettingsError(setting, why)
 
 
 @dataclass_transform(frozen_default=True, field_specifiers=(dataclasses.field,))
 def group(kind: type[Kind]) -> type[Kind]:
-    """Make a frozen dataclass of settings, which raises SettingsError for a value that it does not accept.
+    """Turn a class into a frozen dataclass of settings that raises SettingsError for an invalid value.
 
-    The text below a setting is its description, which docs/reference/settings.md shows.
+    The docstring below each field is its description in docs/reference/settings.md.
     """
     made = dataclass(frozen=True, config=CONFIG)(kind)
     validate = made.__init__
@@ -75,15 +75,15 @@ def group(kind: type[Kind]) -> type[Kind]:
         try:
             validate(self, *args, **values)
         except ValidationError as error:
-            raise _refusal(error) from None
+            raise _settings_error(error) from None
 
     made.__init__ = init  # type: ignore[method-assign]
     return cast(type[Kind], made)
 
 
-def _refusal(refused: ValidationError) -> SettingsError:
-    """The first thing that is wrong, as one of ours."""
-    error = refused.errors()[0]
+def _settings_error(failure: ValidationError) -> SettingsError:
+    """Convert the first of pydantic's validation errors into a SettingsError."""
+    error = failure.errors()[0]
     setting = ".".join(str(part) for part in error["loc"] if part != "[key]")
     cause = error.get("ctx", {}).get("error")
     if isinstance(cause, SettingsError):
@@ -92,7 +92,7 @@ def _refusal(refused: ValidationError) -> SettingsError:
         return SettingsError(setting, str(cause))
     value, wanted = error["input"], error["type"].removesuffix("_type")
     if value is None:
-        return SettingsError(setting, "has no value; write one, or take the line out")
+        return SettingsError(setting, "has no value; write one, or remove the line")
     if wanted == "string" and (read := _read_as(value)):
         return SettingsError(setting, f"{read}; put it in quotes")
     if wanted == "tuple" and isinstance(value, str):
@@ -108,11 +108,11 @@ def _refusal(refused: ValidationError) -> SettingsError:
 
 
 def _read_as(value: Any) -> str:
-    """What YAML has made of a word that was to be text; empty where it was no word."""
+    """Explain which type YAML gave to an unquoted value that should be a string; empty if it is not a scalar."""
     if isinstance(value, bool):
         return f"is a word that YAML reads as {str(value).lower()}"
     if isinstance(value, date):
-        # As it was written, or nearly so.
+        # The ISO form is the same as, or close to, what the user wrote.
         return f"is {value}, which YAML reads as a date"
     if isinstance(value, int | float):
         typed = getattr(value, "typed", "")
@@ -121,8 +121,8 @@ def _read_as(value: Any) -> str:
 
 
 @dataclasses.dataclass(frozen=True)
-class Whole:
-    """A whole number; `why` says what the bounds are for where that is not plain."""
+class IntRange:
+    """An integer within a range. `why` explains the bounds where they are not obvious."""
 
     low: int
     high: int
@@ -133,106 +133,106 @@ class Whole:
         return " ".join(filter(None, (f"{self.low} to {self.high}", self.unit, self.why)))
 
     def __get_pydantic_core_schema__(self, source: Any, handler: GetCoreSchemaHandler) -> CoreSchema:
-        """Refuse what YAML reads as another kind of value, then what is out of bounds."""
+        """Reject values that are not integers, then those out of range."""
         schema = core_schema.no_info_after_validator_function(
-            self._checked, core_schema.int_schema(strict=True)
+            self._validate, core_schema.int_schema(strict=True)
         )
         return schema if source is int else core_schema.nullable_schema(schema)
 
-    def _checked(self, value: int) -> int:
+    def _validate(self, value: int) -> int:
         if not self.low <= value <= self.high:
             raise ValueError(f"is {value}; choose {self}")
         return value
 
 
-NEARLY = re.compile(r"([1-9][0-9]*) *([kmgt])i?b?", re.IGNORECASE)
-"""Memory as people write it."""
+INFORMAL_SIZE = re.compile(r"([1-9][0-9]*) *([kmgt])i?b?", re.IGNORECASE)
+"""Matches informal memory sizes such as `10 GB`, to suggest the Kubernetes form."""
 
 
-def _amount(value: Any) -> Any:
-    """Kubernetes takes memory without a unit for bytes, and nobody means those below a megabyte."""
+def _memory(value: Any) -> Any:
+    """Validate a memory quantity. A bare number below 1 MiB is rejected, because Kubernetes would read it as bytes."""
     plain = value if isinstance(value, int) and not isinstance(value, bool) else None
     if isinstance(value, str) and value.isascii() and value.isdigit():
         plain = int(value)
-    if isinstance(value, str) and not MEMORY.fullmatch(value) and (match := NEARLY.fullmatch(value)):
+    if isinstance(value, str) and not MEMORY.fullmatch(value) and (match := INFORMAL_SIZE.fullmatch(value)):
         raise ValueError(f"is {value!r}; write {match[1]}{match[2].upper()}i")
     if plain is None or plain >= 1 << 20 or plain == 0:
         return str(value) if plain and not isinstance(value, str) else value
     if plain < 1024:
-        meant = f"{plain}Gi" if plain < 100 else f"{plain}Mi or {plain}Gi"
+        suggestion = f"{plain}Gi" if plain < 100 else f"{plain}Mi or {plain}Gi"
     else:
-        meant = f"{plain}Mi" if plain % 1024 else f"{plain // 1024}Gi"
-    raise ValueError(f"is {plain}; a unit is missing: write {meant}")
+        suggestion = f"{plain}Mi" if plain % 1024 else f"{plain // 1024}Gi"
+    raise ValueError(f"is {plain}; a unit is missing: write {suggestion}")
 
 
 def _cores(value: Any) -> Any:
-    """As a number, too, as every manifest has it."""
+    """Accept a CPU quantity as a number too, as manifests do, and reject one that probably lacks the `m` suffix."""
     if isinstance(value, int | float) and not isinstance(value, bool):
         value = f"{value:g}"
-    if isinstance(value, str) and value.isdigit() and int(value) > MOST_CORES:
+    if isinstance(value, str) and value.isdigit() and int(value) > MAX_CORES:
         cores = int(value) / 1000
         raise ValueError(f"is {value} cores; write {value}m for {cores:g}, or {value}000m if you mean them")
     return value
 
 
-MOST_CORES = 99
-"""More without a unit are thousandths that lack it."""
+MAX_CORES = 99
+"""A larger CPU value without a unit is assumed to be millicores with the `m` missing."""
 
 
 @dataclasses.dataclass(frozen=True)
 class Text:
-    """Text of one shape; `meaning` says it in words."""
+    """A string that matches the pattern `shape`. `meaning` describes it in words."""
 
     shape: re.Pattern[str]
     meaning: str
     optional: bool = False
-    """Whether it may be empty."""
+    """Whether the string may be empty."""
 
     def __str__(self) -> str:
         return self.meaning
 
     def __get_pydantic_core_schema__(self, source: Any, handler: GetCoreSchemaHandler) -> CoreSchema:
-        """Refuse what YAML reads as a number, then what has another shape."""
+        """Reject values that are not strings, then those that do not match the pattern."""
         return core_schema.no_info_after_validator_function(
-            self._checked, core_schema.str_schema(strict=True)
+            self._validate, core_schema.str_schema(strict=True)
         )
 
-    def _checked(self, value: str) -> str:
+    def _validate(self, value: str) -> str:
         if not (self.optional and not value) and not self.shape.fullmatch(value):
             raise ValueError(f"is {value!r}; write {self.meaning}")
         return value
 
 
 def name(of: str, *, optional: bool = False) -> Text:
-    """What the API server takes as the name of an object."""
+    """Return the type of a Kubernetes object name (a DNS subdomain)."""
     return Text(DNS_NAME, f"the name of {of}: lower-case letters, digits and '-'", optional)
 
 
 def label(of: str) -> Text:
-    """What it takes where dots are not allowed."""
+    """Return the type of a Kubernetes name without dots (a DNS label)."""
     return Text(DNS_LABEL, f"the name of {of}: lower-case letters, digits and '-'")
 
 
-def _plain(value: Any) -> Any:
-    """As a person would write it in a file of text: YAML reads `off` as false, 1.10 as a number, and has lists."""
+def _parameter_value(value: Any) -> Any:
+    """Convert a YAML boolean, number or list to its postgresql.conf form. YAML reads `off` as false, for example."""
     if isinstance(value, bool):
         return "on" if value else "off"
     if isinstance(value, list):
-        return ", ".join(str(_plain(one)) for one in value)
+        return ", ".join(str(_parameter_value(one)) for one in value)
     return str(value) if isinstance(value, int | float) else value
 
 
-def _words(value: Any) -> Any:
-    """Kubernetes' words for true and false. What a number was before YAML read it nobody knows: 00420 is 272."""
+def _boolean_as_text(value: Any) -> Any:
+    """Convert booleans to "true" or "false". Numbers stay invalid, as their spelling is lost: 00420 becomes 272."""
     return str(value).lower() if isinstance(value, bool) else value
 
 
-Plain = Annotated[str, BeforeValidator(_plain)]
-"""One value of PostgreSQL's, whatever YAML takes it for."""
-Annotation = Annotated[str, Strict(), BeforeValidator(_words)]
+ParameterValue = Annotated[str, BeforeValidator(_parameter_value)]
+"""The value of a PostgreSQL parameter as a string, whichever type YAML gave it."""
+Annotation = Annotated[str, Strict(), BeforeValidator(_boolean_as_text)]
 Flag = Annotated[bool, Strict()]
 Number = Annotated[int, Strict()]
-Memory = Annotated[str, Text(MEMORY, "a quantity such as 512Mi or 10Gi"), BeforeValidator(_amount)]
+Memory = Annotated[str, Text(MEMORY, "a quantity such as 512Mi or 10Gi"), BeforeValidator(_memory)]
 Cpu = Annotated[str, Text(CPU, "a quantity such as 250m or 2"), BeforeValidator(_cores)]
 CpuLimit = Annotated[str, Text(CPU, "a quantity such as 250m or 2", optional=True), BeforeValidator(_cores)]
-LabelName = Annotated[str, Text(LABEL, "a label's name, such as example.org/pool")]
+LabelName = Annotated[str, Text(LABEL, "a label name, such as example.org/pool")]

@@ -1,4 +1,4 @@
-"""What the tests look at: the manifests of one set of settings, parsed."""
+"""Test helpers: the parsed manifests of one set of settings, and the settings variants under test."""
 
 from __future__ import annotations
 
@@ -42,9 +42,10 @@ Doc = dict[str, Any]
 
 
 def ha_json(settings: Settings) -> dict[str, Any]:
-    """Return what the agents are told.
+    """Return the agents' configuration.
 
-    What imports cdk8s starts a node. Tests import it where they use it: each process of a run imports all of them.
+    Importing cdk8s starts a Node.js process, and every xdist worker imports all test modules. Tests therefore import
+    modules that need cdk8s inside the function that uses them.
     """
     from synth.constructs import agent_config
 
@@ -67,9 +68,9 @@ class Pod:
 
     @property
     def secret_keys(self) -> dict[str, bool]:
-        """The keys of the platform's Secret that are mounted, and whether it also starts without.
+        """The mounted keys of kube-flask's Secret, each with whether it is optional.
 
-        Not those of a rotation, which must be optional; docs/reference/security.md says who has them, and is tested.
+        The keys for password rotation are left out, after checking that they are optional.
         """
         (volume,) = [v["projected"] for v in self.spec["volumes"] if v["name"] == "secrets"] or [
             {"sources": ()}
@@ -86,7 +87,7 @@ class Pod:
 
 @dataclass(frozen=True)
 class Platform:
-    """Settings, the files made of them by name, and all objects in the order of `kubectl apply -f`."""
+    """The settings, the generated files by name, and all objects in the order of `kubectl apply -f`."""
 
     settings: Settings
     files: dict[str, str]
@@ -94,7 +95,7 @@ class Platform:
 
     @classmethod
     def of(cls, variant: str, folder: Path) -> Platform:
-        """Write a variant, unless another process of this run has."""
+        """Synthesize a variant, unless another worker of this test run already has."""
         return cls.written(load(**VARIANTS[variant]), folder)
 
     @classmethod

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from e2e.support.release import COMMIT, SECOND
-from synth.aliases import MODULES
+from synth.aliases import MODULES, NAMES
 from synth.toolchain import prepare
 
 ROOT = Path(__file__).parents[2]
@@ -53,7 +53,18 @@ def test_released_names_can_be_imported(commit):
 
 
 @pytest.mark.parametrize(("released", "present"), MODULES.items())
-def test_an_alias_is_the_module_itself(released, present):
+def test_a_module_alias_is_the_moved_module_itself(released, present):
     prepare()
     assert importlib.import_module(released) is importlib.import_module(present)
     assert importlib.import_module(present).__name__ == present
+
+
+@pytest.mark.parametrize(("released", "present"), NAMES.items())
+def test_a_name_alias_is_the_renamed_object_itself(released, present):
+    prepare()
+    old, new = (name.rpartition(".") for name in (released, present))
+    assert getattr(importlib.import_module(old[0]), old[2]) is vars(importlib.import_module(new[0]))[new[2]]
+
+
+def test_an_unknown_name_is_still_an_attribute_error():
+    assert not hasattr(importlib.import_module("synth.checks"), "Unknown")

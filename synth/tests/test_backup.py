@@ -1,4 +1,4 @@
-"""What the settings `backup` and `restore` take, and the sentences for what they do not."""
+"""Validation of the `backup` and `restore` settings."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ def given(folder: Path, text: str) -> Path:
     return folder / "my.yaml"
 
 
-def test_without_them_there_are_no_backups() -> None:
+def test_backups_are_disabled_by_default() -> None:
     assert load().backup.kind == "none"
     assert load().restore.lineage == ""
 
@@ -34,7 +34,7 @@ def test_without_them_there_are_no_backups() -> None:
         ("1.2.3", "1.2.3"),
     ],
 )
-def test_a_moment_is_a_time_or_a_name(tmp_path: Path, at: str, meant: str) -> None:
+def test_a_recovery_target_is_a_timestamp_or_a_name(tmp_path: Path, at: str, meant: str) -> None:
     text = f"backup: {{kind: volume}}\nrestore: {{lineage: {LINEAGE}, at: {at}}}"
     assert load(file=given(tmp_path, text)).restore.at == meant
     sets = ["backup.kind=volume", f"restore.lineage={LINEAGE}", f"restore.at={at.strip(chr(39))}"]
@@ -42,14 +42,14 @@ def test_a_moment_is_a_time_or_a_name(tmp_path: Path, at: str, meant: str) -> No
 
 
 @pytest.mark.parametrize(
-    ("text", "says"),
+    ("text", "message"),
     [
-        (f"restore: {{lineage: {LINEAGE}}}", "restore.lineage needs the settings of `backup`"),
-        ("restore: {at: before-the-drop}", "restore.at needs restore.lineage, which `ha backups` shows"),
+        (f"restore: {{lineage: {LINEAGE}}}", "restore.lineage requires the `backup` settings"),
+        ("restore: {at: before-the-drop}", "restore.at requires restore.lineage, which `ha backups` shows"),
         ("restore: {lineage: mine}", "restore.lineage is 'mine'; write a lineage that `ha backups` shows"),
         (
             "restore: {at: 2026-12-20T14:03:00}",
-            "restore.at is 2026-12-20T14:03:00, which is another moment in each",
+            "restore.at is 2026-12-20T14:03:00, which has no time zone",
         ),
         (
             "restore: {at: '2026-12-32'}",
@@ -62,25 +62,34 @@ def test_a_moment_is_a_time_or_a_name(tmp_path: Path, at: str, meant: str) -> No
         ),
         (
             "backup: {kind: volume}\nrestore: {at: 2026-12-20T14:03:00Z}",
-            "restore.at needs restore.lineage, which `ha backups` shows",
+            "restore.at requires restore.lineage, which `ha backups` shows",
         ),
         ("restore: {at: the day before}", "restore.at is 'the day before'; write latest, a time such as"),
         ("backup: {kind: tape}", "backup.kind is 'tape'; write none or volume or s3 or gcs or azure"),
-        ("backup: {kind: gcs}", "backup.bucket is missing; kind gcs keeps backups in one"),
-        ("backup: {kind: volume, bucket: acme}", "backup.bucket goes with s3, gcs or azure; kind is volume"),
-        ("backup: {kind: s3, bucket: acme}", "backup.endpoint is missing; write the server's name"),
-        ("backup: {kind: gcs, bucket: acme, region: eu}", "backup.region goes with s3; kind is gcs"),
+        ("backup: {kind: gcs}", "backup.bucket is missing; kind gcs requires it"),
+        (
+            "backup: {kind: volume, bucket: acme}",
+            "backup.bucket applies only to s3, gcs or azure, but kind is volume",
+        ),
+        ("backup: {kind: s3, bucket: acme}", "backup.endpoint is missing; write the S3 server's host name"),
+        (
+            "backup: {kind: gcs, bucket: acme, region: eu}",
+            "backup.region applies only to s3, but kind is gcs",
+        ),
         (
             "backup: {kind: azure, bucket: acme}",
-            "backup.credentials is missing; azure takes no pods for users",
+            "backup.credentials is missing; workload identity is not supported for azure",
         ),
-        ("backup: {credentials: keys}", "backup.credentials goes with s3, gcs or azure; kind is none"),
-        (f"{S3[:-1]}, namespace: shop}}", "backup.namespace goes with volume; kind is s3"),
+        (
+            "backup: {credentials: keys}",
+            "backup.credentials applies only to s3, gcs or azure, but kind is none",
+        ),
+        (f"{S3[:-1]}, namespace: shop}}", "backup.namespace applies only to volume, but kind is s3"),
         ("backup: {every_h: 48, full_every_d: 1}", "backup.every_h is 48, longer than full_every_d"),
         ("backup: {lose_at_most_s: 1}", "backup.lose_at_most_s is 1; choose 10 to 3600 seconds"),
     ],
 )
-def test_what_would_not_work_is_refused_with_a_sentence(tmp_path: Path, text: str, says: str) -> None:
+def test_invalid_backup_settings_are_rejected_with_a_message(tmp_path: Path, text: str, message: str) -> None:
     with pytest.raises(UsageError) as refused:
         load(file=given(tmp_path, text))
-    assert str(refused.value).startswith(f"{tmp_path / 'my.yaml'}: {says}")
+    assert str(refused.value).startswith(f"{tmp_path / 'my.yaml'}: {message}")

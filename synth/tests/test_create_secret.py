@@ -22,7 +22,7 @@ def stored(**values: str) -> dict[str, Any]:
 
 
 class Fake(ThreadingHTTPServer):
-    """An API server with one resource."""
+    """A fake API server with one Secret."""
 
     def __init__(self) -> None:
         self.secret: dict[str, Any] | None = None
@@ -82,20 +82,20 @@ def run(fake: Fake, token: str = "token", later: str = "") -> str:
     return ensure(api, "shop", "mine", KEYS, later=[later])
 
 
-def test_it_is_created_once_with_a_value_for_every_key(fake: Fake) -> None:
+def test_the_secret_is_created_with_a_value_for_every_key(fake: Fake) -> None:
     assert run(fake) == "secret shop/mine: created with generated values"
     (post,) = fake.posts
     assert (post["metadata"]["name"], post["metadata"]["namespace"]) == ("mine", "shop")
     assert sorted(post["stringData"]) == KEYS
 
 
-def test_a_secret_of_the_users_is_kept(fake: Fake) -> None:
+def test_an_existing_secret_is_unchanged(fake: Fake) -> None:
     fake.secret = stored(read_token="a", todo_password="b", other="c")
     assert run(fake) == "secret shop/mine: exists, kept as it is"
     assert not fake.posts
 
 
-def test_one_that_appears_meanwhile_is_kept(fake: Fake) -> None:
+def test_a_concurrently_created_secret_is_unchanged(fake: Fake) -> None:
     fake.rival = stored(read_token="a", todo_password="b")
     assert run(fake) == "secret shop/mine: exists, kept as it is"
 
@@ -107,7 +107,7 @@ def test_a_key_that_is_missing_is_named(fake: Fake) -> None:
     assert not fake.posts
 
 
-def test_the_password_of_an_application_that_is_switched_on_later_is_added(fake: Fake) -> None:
+def test_the_password_of_an_application_that_is_enabled_later_is_added(fake: Fake) -> None:
     fake.secret = stored(read_token="a")
     assert run(fake, later="todo-password") == "secret shop/mine: exists, generated todo-password"
     assert not fake.posts
@@ -115,23 +115,23 @@ def test_the_password_of_an_application_that_is_switched_on_later_is_added(fake:
     assert (key, len(value)) == ("todo-password", 48)
 
 
-def test_nothing_is_added_beside_a_key_that_is_missing(fake: Fake) -> None:
+def test_no_key_is_added_if_a_required_key_is_missing(fake: Fake) -> None:
     fake.secret = stored()
     with pytest.raises(SystemExit, match="lacks read-token, todo-password: add a value"):
         run(fake, later="todo-password")
     assert not fake.patches
 
 
-def test_a_secret_that_cannot_be_changed_says_so(fake: Fake) -> None:
+def test_an_immutable_secret_is_reported(fake: Fake) -> None:
     fake.secret = stored(read_token="a") | {"immutable": True}
-    with pytest.raises(SystemExit, match=r"add a value for each.*said 422: .*field is immutable"):
+    with pytest.raises(SystemExit, match=r"add a value for each.*returned 422: .*field is immutable"):
         run(fake, later="todo-password")
 
 
 @pytest.mark.parametrize("value", ["two\nlines", "nul\0", "x" * 1001, "\x85"])
-def test_a_value_that_no_pod_could_use_is_named(fake: Fake, value: str) -> None:
+def test_an_invalid_value_is_reported_with_its_key(fake: Fake, value: str) -> None:
     fake.secret = stored(read_token="a", todo_password=value)
-    with pytest.raises(SystemExit, match="exists but todo-password cannot be used: a value is one line"):
+    with pytest.raises(SystemExit, match="exists but todo-password cannot be used: a value must be one line"):
         run(fake)
 
 
@@ -142,14 +142,14 @@ def test_any_printable_value_is_kept(fake: Fake, value: str) -> None:
 
 
 @pytest.mark.parametrize("status", [403, 500])
-def test_a_refusal_is_passed_on(fake: Fake, status: int) -> None:
+def test_an_api_error_is_reported(fake: Fake, status: int) -> None:
     fake.refuse = status
-    with pytest.raises(SystemExit, match=f"the API server said {status}"):
+    with pytest.raises(SystemExit, match=f"the API server returned {status}"):
         run(fake)
 
 
-def test_a_wrong_token_is_a_refusal(fake: Fake) -> None:
-    with pytest.raises(SystemExit, match="said 401"):
+def test_an_invalid_token_is_reported(fake: Fake) -> None:
+    with pytest.raises(SystemExit, match="returned 401"):
         run(fake, token="other")
 
 
@@ -160,7 +160,7 @@ def test_values_are_long_different_and_need_no_quoting() -> None:
 
 
 @pytest.mark.parametrize("secret", [{}, {"data": None}, {"data": {"read-token": ""}}])
-def test_empty_is_missing(secret: dict[str, Any]) -> None:
+def test_an_empty_value_counts_as_missing(secret: dict[str, Any]) -> None:
     assert missing(secret, ["read-token"]) == ["read-token"]
 
 

@@ -1,4 +1,4 @@
-"""The dashboard asks for what the code serves, can be read, and is committed as it is written."""
+"""The dashboard queries only metrics that exist, has a valid layout, and is current in monitoring/."""
 
 from __future__ import annotations
 
@@ -43,17 +43,17 @@ numbers.requests.labels("GET", "200").inc()
 print(numbers.text().decode())
 """
 EXPORTER = Path(__file__).with_name("exporter.prom")
-"""Lines that postgres_exporter 0.17.1 served with the options of synth/constructs/exporter.py."""
+"""Sample output of postgres_exporter 0.17.1 with the options in synth/constructs/exporter.py."""
 Served = dict[str, set[tuple[str, str]]]
 each_panel = pytest.mark.parametrize("panel", PANELS, ids=lambda panel: panel["title"])
 
 
 @pytest.fixture(scope="module")
 def served(tmp_path_factory: pytest.TempPathFactory) -> Served:
-    """Labels and their values by metric, of a primary with backups after a failover, a pool and the application."""
+    """The labels of each metric served by a primary (with backups, after a failover), a pooler and the demo app."""
     replicas = (Replica("postgres-1", "streaming", "quorum", 9),)
     me = NodeStatus("postgres-0", "primary", free_bytes=1, size_bytes=2, replicas=replicas)
-    # A process of its own: the application changes how the library counts.
+    # Use a subprocess, because the application switches prometheus_client to multiprocess mode.
     environ = os.environ | {"PROMETHEUS_MULTIPROC_DIR": str(tmp_path_factory.mktemp("metrics"))}
     todo = subprocess.check_output([sys.executable, "-c", APPLICATION], cwd=ROOT, env=environ, text=True)
     families = [
@@ -71,28 +71,28 @@ def served(tmp_path_factory: pytest.TempPathFactory) -> Served:
 
 
 def selectors(query: str) -> list[tuple[str, set[tuple[str, str]]]]:
-    """Each metric with what it matches. Whatever is no function, keyword or label counts as a metric."""
+    """Return each metric in a query with its label matchers. Any name but a function, keyword or label is a metric."""
     rest = re.sub(r"\b(by|on) \([^)]*\)|\[[^\]]*\]|(?<!=)\"\w*\"|\b(and|or)\b", "", query)
     found = re.findall(r"\b([a-z_]\w*)\b(?! *\()(\{[^}]*\})?", rest)
     return [(name, set(re.findall(r'(\w+)="([^"]*)"', matches))) for name, matches in found]
 
 
-def test_a_metric_of_any_name_is_noticed() -> None:
+def test_selectors_finds_metrics_of_any_name() -> None:
     query = 'sum by (pod) (rate(pg_x{a="b"}[$__rate_interval])) or on () up'
     assert selectors(query) == [("pg_x", {("a", "b")}), ("up", set())]
 
 
 @each_panel
-def test_it_asks_one_namespace_for_what_is_served(panel: dict[str, Any], served: Served) -> None:
+def test_panels_query_existing_metrics_in_one_namespace(panel: dict[str, Any], served: Served) -> None:
     for target in panel["targets"]:
-        asked = selectors(target["expr"])
-        assert asked
-        for name, matches in asked:
+        queried = selectors(target["expr"])
+        assert queried
+        for name, matches in queried:
             assert name in served
             assert matches - served[name] == {("namespace", "$namespace")}
         used = re.findall(r"(?:by|on) \((\w+)\)", target["expr"])
         used += re.findall(r"{{(\w+)}}", target["legendFormat"])
-        assert set(used) <= OF_PROMETHEUS | {label for name, _ in asked for label, _ in served[name]}
+        assert set(used) <= OF_PROMETHEUS | {label for name, _ in queried for label, _ in served[name]}
 
 
 def test_no_panel_covers_another_or_leaves_the_grid() -> None:
@@ -105,7 +105,7 @@ def test_no_panel_covers_another_or_leaves_the_grid() -> None:
     assert len({panel["id"] for panel in PLACED}) == len({panel["title"] for panel in PLACED}) == len(PLACED)
 
 
-def test_a_figure_that_is_not_heard_of_is_neither_old_nor_green() -> None:
+def test_a_stat_without_data_shows_neither_a_stale_value_nor_green() -> None:
     for panel in (panel for panel in PANELS if panel["type"] == "stat"):
         assert all(target["instant"] and not target["range"] for target in panel["targets"])
         mappings = panel["fieldConfig"]["defaults"]["mappings"]
@@ -113,7 +113,7 @@ def test_a_figure_that_is_not_heard_of_is_neither_old_nor_green() -> None:
         assert (nothing["match"], nothing["result"]["color"] in ("red", "orange")) == ("null", True)
 
 
-def test_the_steps_of_a_failover_have_the_words_of_the_cluster_page() -> None:
+def test_failover_phases_are_named_as_on_the_cluster_page() -> None:
     assert {phase: word for word, phase in dashboard.PHASES.items()} == WORDS | {"total": "total"}
 
 
@@ -135,7 +135,9 @@ def test_the_committed_files_are_current(tmp_path: Path) -> None:
         )
 
 
-def test_a_file_is_no_folder(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_an_output_path_that_is_a_file_is_rejected(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     (tmp_path / "file").touch()
     assert dashboard.main(["--out", str(tmp_path / "file")]) == 2
     assert "cannot be written" in capsys.readouterr().err

@@ -1,4 +1,4 @@
-"""The committed manifests are what synth writes, valid, and have a number of their own."""
+"""The committed dist/ is current and valid, and the version is raised when it changes."""
 
 from __future__ import annotations
 
@@ -24,8 +24,8 @@ DIST = ROOT / "dist"
 NAMES = sorted(path.name for path in DIST.iterdir())
 SHIPPED = {path for paths in INPUTS.values() for path in paths} | {"dist"}
 OLDEST, NEWEST = "1.33", "1.37"
-"""Kubernetes versions promised."""
-# They are large, and would be read anew for each object.
+"""The oldest and newest supported Kubernetes versions."""
+# Cache the schemas: they are large and would be read again for each object.
 kubernetes_validate.utils.schema_contents = cache(kubernetes_validate.utils.schema_contents)
 
 
@@ -34,19 +34,19 @@ def test_dist_is_current(release: Platform, name: str) -> None:
     assert (DIST / name).read_text() == release.files[name], "run `make synth` and commit dist/"
 
 
-def test_dist_has_these_files_and_no_other(release: Platform) -> None:
-    # It starts a node, which whoever only collects this has no use for.
+def test_dist_has_one_file_per_chart(release: Platform) -> None:
+    # Imported here because importing cdk8s starts Node.js, which test collection does not need.
     from synth.constructs.charts import CHARTS
 
     charts = [f"{index:04}-{name}.k8s.yaml" for index, (name, _) in enumerate(CHARTS)]
     assert NAMES == sorted(release.files) == charts
 
 
-def test_dist_has_safe_timings_and_every_safety_on() -> None:
+def test_dist_has_safe_timeouts_and_no_failpoints() -> None:
     docs = [doc for name in NAMES for doc in yaml.load_all((DIST / name).read_text(), yaml.CSafeLoader)]
-    (told,) = [json.loads(doc["data"]["ha.json"]) for doc in docs if "ha.json" in doc.get("data", {})]
-    assert not Timing(**told["timing"]).unsafe
-    assert not any("failpoint" in key for key in told)
+    (agent_config,) = [json.loads(doc["data"]["ha.json"]) for doc in docs if "ha.json" in doc.get("data", {})]
+    assert not Timing(**agent_config["timing"]).unsafe
+    assert not any("failpoint" in key for key in agent_config)
 
 
 def test_the_namespace_comes_first(platform: Platform) -> None:
@@ -54,7 +54,7 @@ def test_the_namespace_comes_first(platform: Platform) -> None:
     assert (first["kind"], first["metadata"]["name"]) == ("Namespace", platform.settings.namespace)
 
 
-def test_what_a_pod_waits_for_comes_before_it(platform: Platform) -> None:
+def test_objects_come_after_their_dependencies(platform: Platform) -> None:
     order = [f"{doc['kind']}/{doc['metadata']['name']}" for doc in platform.docs]
     assert order.index("Role/create-secret") < order.index("RoleBinding/create-secret")
     jobs = [index for index, name in enumerate(order) if name.startswith("Job/")]
@@ -62,7 +62,7 @@ def test_what_a_pod_waits_for_comes_before_it(platform: Platform) -> None:
     assert order.index("Deployment/pgpool") < jobs[-1] < order.index("Deployment/todo")
 
 
-def test_no_object_is_there_twice(platform: Platform) -> None:
+def test_no_object_is_duplicated(platform: Platform) -> None:
     keys = Counter((doc["kind"], doc["metadata"]["name"]) for doc in platform.docs)
     assert not [key for key, count in keys.items() if count > 1]
 
@@ -72,18 +72,18 @@ def test_the_tag_is_the_version_of_the_project() -> None:
 
 
 @pytest.mark.parametrize("version", [OLDEST, NEWEST])
-def test_every_object_is_valid_in(version: str, platform: Platform) -> None:
+def test_every_object_is_valid_for_the_kubernetes_version(version: str, platform: Platform) -> None:
     for doc in platform.docs:
         valid(json.dumps(doc), version)
 
 
 @cache
 def valid(doc: str, version: str) -> None:
-    """Most objects are the same in many variants."""
+    """Validate an object. The result is cached, because most objects are the same in many variants."""
     kubernetes_validate.validate(json.loads(doc), version, strict=True)
 
 
-def test_lists_that_are_compared_as_a_whole_name_what_the_api_server_fills_in(platform: Platform) -> None:
+def test_atomic_lists_spell_out_the_api_server_defaults(platform: Platform) -> None:
     for doc in platform.of_kind("StatefulSet"):
         for claim in doc["spec"]["volumeClaimTemplates"]:
             assert (claim["apiVersion"], claim["kind"]) == ("v1", "PersistentVolumeClaim")
@@ -92,14 +92,14 @@ def test_lists_that_are_compared_as_a_whole_name_what_the_api_server_fills_in(pl
         assert {rule["scope"] for rule in doc["spec"]["matchConstraints"]["resourceRules"]} == {"*"}
 
 
-def test_a_misspelt_key_would_be_noticed(release: Platform) -> None:
+def test_schema_validation_detects_a_misspelled_key(release: Platform) -> None:
     pool = copy.deepcopy(release.one("Deployment", "pgpool"))
     pool["spec"]["replica"] = 2
     with pytest.raises(kubernetes_validate.ValidationError, match="replica"):
         kubernetes_validate.validate(pool, OLDEST, strict=True)
 
 
-def test_what_has_changed_since_the_release_has_another_number(tmp_path: Path) -> None:
+def test_changes_since_the_last_release_require_a_new_version(tmp_path: Path) -> None:
     shell = Shell(tmp_path / "log")
     try:
         project = tomllib.loads(git(shell, ROOT, "show", f"{COMMIT}:pyproject.toml"))["project"]
@@ -108,6 +108,6 @@ def test_what_has_changed_since_the_release_has_another_number(tmp_path: Path) -
     except StepFailed as error:
         pytest.skip(str(error))
     assert not changed or project["version"] != RELEASE, (
-        f"{len(changed)} files of the images or dist/ are not those of {RELEASE}, such as {changed[0]}: raise RELEASE"
+        f"{len(changed)} files of the images or dist/ changed since {RELEASE}, such as {changed[0]}: raise RELEASE"
         " in synth/settings/model.py and the version in pyproject.toml, then `make synth`"
     )

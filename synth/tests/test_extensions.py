@@ -3,14 +3,14 @@ from pathlib import Path
 import pytest
 
 from synth.output import write
-from synth.settings.extensions import OWN, PACKAGES, lacking
+from synth.settings.extensions import BUNDLED, PACKAGES, extension_error
 from synth.settings.load import UsageError, load
 
 VECTOR = "postgresql-17-pgvector"
 
 
 @pytest.mark.parametrize(
-    ("extension", "packages", "said"),
+    ("extension", "packages", "message"),
     [
         ("pg_trgm", (), None),
         ("vector", (VECTOR,), None),
@@ -22,23 +22,23 @@ VECTOR = "postgresql-17-pgvector"
         ("unheard_of", ("postgresql-17-unheard-of",), None),
     ],
 )
-def test_an_extension_is_there_or_its_package_is_named(
-    extension: str, packages: tuple[str, ...], said: str | None
+def test_an_extension_is_available_or_the_error_names_its_package(
+    extension: str, packages: tuple[str, ...], message: str | None
 ) -> None:
-    found = lacking(extension, packages)
-    assert found is None if said is None else said in (found or "")
+    found = extension_error(extension, packages)
+    assert found is None if message is None else message in (found or "")
 
 
-def test_nothing_comes_from_two_places() -> None:
-    assert not PACKAGES.keys() & set(OWN)
+def test_no_bundled_extension_is_also_listed_as_a_package() -> None:
+    assert not PACKAGES.keys() & set(BUNDLED)
 
 
-def test_the_sentence_names_the_setting() -> None:
+def test_the_error_names_the_setting() -> None:
     with pytest.raises(UsageError, match=r"databases\.shop\.extensions names vector"):
         load(sets=["databases.shop.extensions=vector"])
 
 
-def test_a_package_that_apt_would_take_for_a_removal_is_none() -> None:
+def test_a_package_name_with_a_trailing_hyphen_is_rejected() -> None:
     with pytest.raises(UsageError, match="write the name of a Debian package"):
         load(sets=["postgres.packages=postgresql-17-"])
 
@@ -47,7 +47,7 @@ def test_a_package_that_apt_would_take_for_a_removal_is_none() -> None:
     ("sets", "refused"),
     [((), True), (("images.tag.postgres=mine",), False), (("images.registry=registry.corp/db",), False)],
 )
-def test_packages_need_an_image_of_their_own(
+def test_packages_require_a_custom_image(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, sets: tuple[str, ...], refused: bool
 ) -> None:
     monkeypatch.setattr(
@@ -55,7 +55,9 @@ def test_packages_need_an_image_of_their_own(
     )
     settings = load(sets=[f"postgres.packages={VECTOR}", *sets])
     if refused:
-        with pytest.raises(UsageError, match=r"postgres\.packages: .* says the images\.tag\.postgres to set"):
+        with pytest.raises(
+            UsageError, match=r"postgres\.packages: .* prints the images\.tag\.postgres to set"
+        ):
             write(settings, tmp_path)
     else:
         write(settings, tmp_path)

@@ -24,7 +24,7 @@ def file(tmp_path: Path) -> File:
     return write
 
 
-def test_nothing_given_is_the_release() -> None:
+def test_no_input_gives_the_defaults() -> None:
     assert load() == Settings()
 
 
@@ -35,7 +35,7 @@ def test_later_sources_win(file: File) -> None:
     assert (given.backup.kind, given.pgpool.replicas, given.todo.replicas) == ("volume", 3, 5)
 
 
-def test_a_group_given_in_part_keeps_the_rest(file: File) -> None:
+def test_a_partly_configured_group_keeps_its_other_values(file: File) -> None:
     given = load("kind", file("postgres:\n  resources:\n    cpu: 300m"))
     assert given.postgres.resources.cpu == "300m"
     assert given.postgres.resources.memory == load("kind").postgres.resources.memory
@@ -50,7 +50,9 @@ def test_a_group_given_in_part_keeps_the_rest(file: File) -> None:
         ("a.toml", "[postgres]\r\nnodes = 5 # fünf\r\n"),
     ],
 )
-def test_each_format_and_encoding_says_the_same(tmp_path: Path, name: str, text: str, encoding: str) -> None:
+def test_every_format_and_encoding_gives_the_same_settings(
+    tmp_path: Path, name: str, text: str, encoding: str
+) -> None:
     (tmp_path / name).write_bytes(text.encode(encoding))
     assert load(file=tmp_path / name).postgres.nodes == 5
 
@@ -58,26 +60,43 @@ def test_each_format_and_encoding_says_the_same(tmp_path: Path, name: str, text:
 @pytest.mark.parametrize(
     "name", ["child_nodes_disconnect_s", "health_check_period_s", "health_check_max_retries"]
 )
-def test_a_setting_without_an_effect_is_taken_with_one_line(file: File, name: str) -> None:
-    said: list[str] = []
+def test_an_ignored_setting_is_accepted_with_one_warning(file: File, name: str) -> None:
+    warnings: list[str] = []
     path = file(f"timing: {{{name}: 30}}\npostgres: {{nodes: 5}}")
-    assert load(file=path, say=said.append).postgres.nodes == 5
-    (line,) = said
-    assert line.startswith(f"{path}: timing.{name} has no effect any more, ")
+    assert load(file=path, say=warnings.append).postgres.nodes == 5
+    (line,) = warnings
+    assert line.startswith(f"{path}: timing.{name} is ignored: ")
+
+
+@pytest.mark.parametrize(
+    ("sets", "warns"),
+    [
+        (["timing.monitor_interval_s=4"], True),
+        (["timing.monitor_interval_s=5"], False),
+        (["timing.monitor_interval_s=1", "timing.primary_visibility_consensus=true"], False),
+        (["timing=bitnami", "timing.allow_unsafe=true"], False),
+        ([], False),
+    ],
+)
+def test_a_monitor_interval_that_counts_as_5_gives_one_warning(sets: list[str], warns: bool) -> None:
+    warnings: list[str] = []
+    load("kind", sets=sets, say=warnings.append)
+    line = "--set: timing.monitor_interval_s is 4, which counts as 5 unless timing.primary_visibility_consensus is true"
+    assert warnings == ([line] if warns else [])
 
 
 @pytest.mark.parametrize(
     "text", ["", "# nothing yet", "postgres: {}", "postgres:\n  # nodes: 5", "databases:"]
 )
-def test_an_empty_file_changes_nothing_and_says_so(file: File, text: str) -> None:
-    said: list[str] = []
+def test_an_empty_file_changes_nothing_and_gives_a_warning(file: File, text: str) -> None:
+    warnings: list[str] = []
     path = file(text)
-    assert load(file=path, say=said.append) == Settings()
-    # What should have filled it may have failed.
-    assert said == ([] if ":" in text else [f"{path}: has no settings"])
+    assert load(file=path, say=warnings.append) == Settings()
+    # Warn, because the command that should have written the file may have failed.
+    assert warnings == ([] if ":" in text else [f"{path}: has no settings"])
 
 
-def test_a_file_may_name_the_preset_that_it_begins_with(file: File) -> None:
+def test_a_file_can_select_a_preset(file: File) -> None:
     base = file("preset: single-node\npostgres: {resources: {cpu: 300m}}", "base.yaml")
     given = load(file=[base, file("databases: {shop: {}}")])
     assert given == load("single-node", base, ["databases.shop="])
@@ -86,26 +105,26 @@ def test_a_file_may_name_the_preset_that_it_begins_with(file: File) -> None:
 
 
 @pytest.mark.parametrize("preset", [None, *PRESETS])
-def test_more_memory_raises_a_limit_that_nobody_chose(file: File, preset: str | None) -> None:
+def test_a_higher_memory_request_raises_the_default_limit(file: File, preset: str | None) -> None:
     usual = load(preset).postgres.resources
     more = load(preset, file("postgres: {resources: {memory: 7Gi}}")).postgres.resources
     less = load(preset, file("postgres: {resources: {memory: 200Mi}}")).postgres.resources
     assert (more.memory, more.memory_limit, less.memory_limit) == ("7Gi", "7Gi", usual.memory_limit)
 
 
-def test_one_tag_is_for_all_images_and_one_of_them_can_differ() -> None:
+def test_one_tag_sets_all_images_and_can_be_overridden_per_image() -> None:
     tags = load(sets=["images.tag=1.10", "images.tag.postgres=0123456"]).images.tag
     assert (tags.todo, tags.postgres, tags.pgpool) == ("1.10", "0123456", "1.10")
 
 
 @pytest.mark.parametrize("profile", PROFILES)
-def test_a_profile_brings_its_numbers(profile: str) -> None:
+def test_a_timing_profile_sets_its_values(profile: str) -> None:
     timing = load("kind", sets=[f"timing={profile}", "timing.allow_unsafe=true"]).timing
     assert timing.profile == profile
     assert {name: getattr(timing, name) for name in PROFILES[profile]} == PROFILES[profile]
 
 
-def test_a_number_beside_a_profile_wins() -> None:
+def test_an_explicit_value_overrides_the_timing_profile() -> None:
     timing = load("kind", sets=["timing.profile=fast", "timing.reconnect_attempts=4"]).timing
     assert (timing.reconnect_attempts, timing.wal_sender_timeout_s) == (4, 2)
 
@@ -115,17 +134,17 @@ def test_presets_run_the_default_timing_profile(preset: str) -> None:
     assert load(preset).timing.profile == "safe"
 
 
-WRONG = {
-    "node: 5": "node is no setting; did you mean",
-    "postgres: {node: 5}": "postgres.node is no setting; did you mean postgres.nodes",
+INVALID = {
+    "node: 5": "node is not a setting; did you mean",
+    "postgres: {node: 5}": "postgres.node is not a setting; did you mean postgres.nodes",
     "nodes: 5": "did you mean postgres.nodes",
-    "colour: red": "there are namespace, ",
+    "colour: red": "valid settings are namespace, ",
     "postgres: {nodes: 4}": "postgres.nodes is 4; a quorum needs an odd number: choose 3 or 5",
     "postgres: {nodes: 1}": "choose 3 or 5",
     "postgres: {nodes: '3'}": "postgres.nodes is '3'; write a whole number",
     "postgres: {nodes: 3.0}": "write a whole number",
     "postgres: {nodes: true}": "write a whole number",
-    "postgres: {nodes: }": "postgres.nodes has no value; write one, or take the line out",
+    "postgres: {nodes: }": "postgres.nodes has no value; write one, or remove the line",
     "postgres: 5": "postgres is a group of settings; give postgres.nodes",
     "postgres: {resources: {memory: 4096}}": "postgres.resources.memory is 4096; a unit is missing: write 4Gi",
     "postgres: {resources: {memory: '4096'}}": "postgres.resources.memory is 4096; a unit is missing: write 4Gi",
@@ -135,8 +154,8 @@ WRONG = {
     "postgres: {resources: {cpu: '2000'}}": "postgres.resources.cpu is 2000 cores; write 2000m for 2, or 2000000m",
     "pgpool: {resources: {cpu: 250}}": "pgpool.resources.cpu is 250 cores; write 250m for 0.25, or 250000m",
     "postgres: {resources: {cpu: true}}": "postgres.resources.cpu is a word that YAML reads as true; put it in quotes",
-    "postgres: {replicas: 5}": "postgres.replicas is no setting; did you mean postgres.nodes?",
-    "replicas: 5": "replicas is no setting; did you mean postgres.nodes?",
+    "postgres: {replicas: 5}": "postgres.replicas is not a setting; did you mean postgres.nodes?",
+    "replicas: 5": "replicas is not a setting; did you mean postgres.nodes?",
     "pgpool: {nodes: 3}": "did you mean pgpool.replicas?",
     "persistence: {size: 8Gi}": "did you mean storage.size?",
     "backup: {enabled: true}": "did you mean backup.kind?",
@@ -145,15 +164,17 @@ WRONG = {
     "databases: {shop: {owner: no}}": "databases.shop.owner is a word that YAML reads as false; put it in quotes",
     "databases: {shop-a: , shop_a: }": "databases.shop_a and shop-a would share a Secret",
     "storage: {storageClassName: ssd}": "did you mean storage.class_name?",
-    "tls: {enabled: true}": "tls.enabled is no setting; did you mean tls.secret?",
+    "tls: {enabled: true}": "tls.enabled is not a setting; did you mean tls.secret?",
     "postgres: {pods: {annotations: {example.org/cost: 00420}}}": "is 00420, which YAML reads as the number 272; put",
     "images: {tag: {postgres: 2026-12-21}}": "images.tag.postgres is 2026-12-21, which YAML reads as a date; put it in",
     "databases: {no: {}}": 'YAML reads `no` as false (line 1); write "no"',
-    "images:\n  registry:\u00a0host/db": "line 2 has a no-break space after `registry:`; type a plain one",
+    "images:\n  registry:\u00a0host/db": (
+        "line 2 has a no-break space after `registry:`; replace it with a normal space"
+    ),
     "postgres: {parameters: {statement_timeout: 1:30}}": "statement_timeout is '1:30'; write 90s",
-    "postgres: {parameters: {max_wal_size: 50GB}}": "max_wal_size is 50GB, more than the volume has",
-    "secret: db-shop\ndatabases: {shop: {}}": "secret makes db-shop, which is the Secret of the role shop",
-    "secret: db\nroles: {backup: {}}": "secret makes db-backup, which is the Secret of the role backup",
+    "postgres: {parameters: {max_wal_size: 50GB}}": "max_wal_size is 50GB, which does not fit storage.size",
+    "secret: db-shop\ndatabases: {shop: {}}": "secret results in the Secret db-shop, which belongs to the role shop",
+    "secret: db\nroles: {backup: {}}": "secret results in the Secret db-backup, which belongs to the role backup",
     "namespace: {name: x}": "namespace is one value, not a group; write text",
     "namespace: My_Shop": "namespace is 'My_Shop'; write the name of a namespace",
     "images: {tag: 1.10}": "images.tag is 1.10, which YAML reads as the number 1.1; put it in quotes",
@@ -164,69 +185,69 @@ WRONG = {
     "anti_affinity: none": "anti_affinity is 'none'; write hard or soft",
     "storage: {size: 10 GB}": "storage.size is '10 GB'; write 10Gi",
     "storage: {size: ten}": "storage.size is 'ten'; write a quantity such as 512Mi or 10Gi",
-    "storage: {size: 2Gi}": "storage.size is 2Gi; WAL, a clone beside the old data and the reserve",
+    "storage: {size: 2Gi}": "storage.size is 2Gi; choose at least 3Gi, which WAL, a clone next to the old data",
     "postgres: {resources: {cpu: '0'}}": "postgres.resources.cpu is '0'; write a quantity",
     "postgres: {resources: {memory: 9Gi, memory_limit: 3Gi}}": "memory_limit is 3Gi, less than memory (9Gi); raise it",
     "postgres: {shared_buffers_mb: 4096}": "postgres.resources.memory_limit is 3Gi; with 790 connections it must be",
     "pgpool: {clients_per_s: 500}": "raise it or lower pgpool.clients_per_s",
     "pgpool: {replicas: 1}": "pgpool.replicas is 1; choose 2 to 10",
-    "todo: {pool_size: 200}": "todo.pool_size is 200; with it the application can open",
+    "todo: {pool_size: 200}": "todo.pool_size is 200, so the application can open",
     "todo: {node_port: 80}": "todo.node_port is 80; choose 30000 to 32767, or 0",
     "todo: {load_balancer_class: 'a b'}": "todo.load_balancer_class is 'a b'; write a load balancer class",
-    "todo: {load_balancer_class: x, service_type: NodePort}": "needs service_type LoadBalancer; set it or drop",
+    "todo: {load_balancer_class: x, service_type: NodePort}": "requires service_type LoadBalancer; set that or",
     "timing: quick": "timing.profile is 'quick'; write fast or safe or bitnami",
-    "timing: bitnami": "timing.profile is bitnami, the old chart's timings, which are slow: choose fast or safe",
-    "timing: {wal_sender_timeout_s: 1}": "one late report would drop it; choose 2 or more",
+    "timing: bitnami": "timing.profile is bitnami, the slow timeouts of Bitnami's chart; choose fast or safe",
+    "timing: {wal_sender_timeout_s: 1}": "one late report would disconnect it; choose 2 or more",
     "timing: {profile: fast, primary_visibility_consensus: true}": "lets one standby cancel every election",
-    "failpoints: {gate_open: true}": "failpoints.gate_open takes a safety away; leave it out, or add --allow",
+    "failpoints: {gate_open: true}": "failpoints.gate_open disables a safety mechanism; remove it, or add --allow",
     "failpoints: {allowed: true, hold_before_promote: 60}": "hold_before_promote is 60; choose 0 to 15 seconds",
-    "failpoints: {gate: true}": "failpoints.gate is no setting",
+    "failpoints: {gate: true}": "failpoints.gate is not a setting",
     "todo: {replicas: 2}\ntodo: {workers: 3}": "'todo' is given twice (line 2); keep one",
     "todo: {replicas: 2, replicas: 3}": "'replicas' is given twice",
-    "- a": "holds list; write settings such as",
+    "- a": "contains a list, not a mapping; write settings such as",
     "a: [": "is not valid YAML, TOML or JSON",
     "a: 1\n---\nb: 2": "is not valid YAML, TOML or JSON",
-    "1: 2": "1 is no name; put it in quotes",
+    "1: 2": "the key 1 is not a string; put it in quotes",
     "? {a: 1}\n: 2": "is not valid YAML, TOML or JSON",
 }
 
 
-@pytest.mark.parametrize("text", WRONG)
-def test_a_wrong_file_is_refused_with_a_sentence(file: File, text: str) -> None:
+@pytest.mark.parametrize("text", INVALID)
+def test_an_invalid_file_is_rejected_with_a_one_line_message(file: File, text: str) -> None:
     path = file(text)
     with pytest.raises(UsageError) as caught:
         load(file=path)
-    sentence = str(caught.value)
-    assert sentence.startswith(f"{path}: ")
-    assert WRONG[text] in sentence
-    assert "\n" not in sentence
+    message = str(caught.value)
+    assert message.startswith(f"{path}: ")
+    assert INVALID[text] in message
+    assert "\n" not in message
 
 
 @pytest.mark.parametrize(
-    ("given", "sentence"),
+    ("given", "message"),
     [
         ("postgres.nodes", "--set postgres.nodes: write it as setting=value"),
         ("postgres.nodes=4", "--set: postgres.nodes is 4; "),
         ("postgres.nodes=many", "--set: postgres.nodes is 'many'; write a whole number"),
-        ("=3", "--set:  is no setting"),
-        ("failpoints.gate_open=true", "--set: failpoints.gate_open takes a safety away"),
+        ("=3", "--set:  is not a setting"),
+        ("failpoints.gate_open=true", "--set: failpoints.gate_open disables a safety mechanism"),
         ("failpoints.gate_open=yes", "--set: failpoints.gate_open is 'yes'; write true or false"),
         ("postgres=3", "--set: postgres is a group of settings"),
     ],
 )
-def test_a_wrong_flag_is_refused_with_a_sentence(given: str, sentence: str) -> None:
+def test_an_invalid_flag_is_rejected_with_a_message(given: str, message: str) -> None:
     with pytest.raises(UsageError) as caught:
         load(sets=[given])
-    assert str(caught.value).startswith(sentence)
+    assert str(caught.value).startswith(message)
 
 
-def test_of_several_files_the_later_one_wins(file: File) -> None:
+def test_a_later_file_overrides_an_earlier_one(file: File) -> None:
     base = file("databases: {shop: {}}\npostgres: {nodes: 5}", "base.yaml")
     given = load(file=[base, file("postgres: {nodes: 3}\ndatabases: {blog: {}}")])
     assert (given.postgres.nodes, list(given.databases)) == (3, ["shop", "blog"])
 
 
-def test_what_yaml_repeats_is_as_if_written_out(file: File) -> None:
+def test_yaml_anchors_and_merge_keys_are_expanded(file: File) -> None:
     text = "{shop: &usual {extensions: [pg_trgm], owner: me}, stock: {<<: *usual, owner: you}, blog: *usual}"
     given = load(file=file(f"databases: {text}")).databases
     assert {name: (one.owner, one.extensions) for name, one in given.items()} == {
@@ -236,7 +257,7 @@ def test_what_yaml_repeats_is_as_if_written_out(file: File) -> None:
     }
 
 
-def test_numbers_and_truths_are_taken_as_manifests_write_them(file: File) -> None:
+def test_numbers_and_booleans_are_accepted_as_in_manifests(file: File) -> None:
     text = (
         "{pods: {annotations: {prometheus.io/scrape: true, a: 'off'}}, resources: {cpu: 2, cpu_limit: 2.5}}"
     )
@@ -245,7 +266,7 @@ def test_numbers_and_truths_are_taken_as_manifests_write_them(file: File) -> Non
     assert (given.resources.cpu, given.resources.cpu_limit) == ("2", "2.5")
 
 
-def test_json_with_a_key_twice_is_refused(tmp_path: Path) -> None:
+def test_json_with_a_duplicate_key_is_rejected(tmp_path: Path) -> None:
     (tmp_path / "a.json").write_text('{"todo": {"replicas": 2, "replicas": 3}}')
     with pytest.raises(UsageError, match="'replicas' is given twice"):
         load(file=tmp_path / "a.json")
@@ -257,13 +278,13 @@ def test_a_file_that_cannot_be_read_is_named(tmp_path: Path, name: str) -> None:
         load(file=tmp_path / name)
 
 
-def test_a_twin_is_a_member_of_its_role_and_has_that_ones_databases(file: File) -> None:
+def test_a_twin_is_a_member_of_its_role_and_shares_its_databases(file: File) -> None:
     given = load(file=file("databases: {shop: , blog: }\nroles: {shop_2: {twin_of: shop}}"))
     [twin] = [one for one in given.logins if one.name == "shop_2"]
     assert (twin.role.member_of, twin.databases) == (("shop",), ("shop",))
 
 
-def test_names_of_ones_own_databases_and_parameters(file: File) -> None:
+def test_databases_roles_and_parameters_have_user_defined_keys(file: File) -> None:
     text = """
 databases:
   shop: {owner: seller, extensions: [pg_trgm], locale: de_DE.UTF-8}
@@ -283,36 +304,42 @@ postgres: {parameters: {jit: off, auto_explain.log_min_duration: 250, session_pr
 
 
 @pytest.mark.parametrize(
-    ("text", "sentence"),
+    ("text", "message"),
     [
         ("databases: [shop]", "databases is a list; write {shop: {}}"),
         (
             "databases: {shop: {extension: [a]}}",
-            "databases.shop.extension is no setting; did you mean databases.shop.extensions?",
+            "databases.shop.extension is not a setting; did you mean databases.shop.extensions?",
         ),
         ("databases: {shop: {extensions: 'a, b'}}", "extensions is 'a, b'; write a list: [a, b]"),
         ("databases: {Shop: }", "databases.Shop is 'Shop'; write a database's name"),
-        ("databases: {shop: {owner: monitor}}", "databases.shop.owner makes monitor a role of yours"),
+        ("databases: {shop: {owner: monitor}}", "databases.shop.owner uses the reserved role name monitor"),
         ("databases: {shop: {locale: fr}}", "databases.shop.locale is 'fr'; write a locale such as"),
-        ("databases: {postgres: }", "databases.postgres is a database of the platform itself"),
+        ("databases: {postgres: }", "databases.postgres is a reserved database name"),
         ("roles: {a: {in: [b]}}", "roles.a.in names b; there is no such role"),
         ("roles: {a: {in: [b]}, b: {in: [a]}}", "roles.a.in makes a a member of itself"),
         ("roles: {a: {in: [pg_read_server_files]}}", "can read every password in the pod"),
-        ("roles: {a: {databases: [shop]}}", "roles.a.databases names shop, which is not among `databases`"),
+        (
+            "roles: {a: {databases: [shop]}}",
+            "roles.a.databases names shop, which is not listed in `databases`",
+        ),
         ("roles: {a-b: , a_b: }", "would share a Secret"),
         ("roles: {a: {twin_of: b}}", "roles.a.twin_of names b; there is no such role"),
         ("roles: {a: {twin_of: a}}", "roles.a.twin_of names a; there is no such role"),
         ("roles: {a: {twin_of: b}, b: {twin_of: a}}", "names b, which is a twin itself"),
-        ("roles: {a: , b: {twin_of: a}, c: {twin_of: a}}", "roles.c.twin_of names a, which has the twin b"),
-        ("roles: {a: , b: {twin_of: a, in: [pg_monitor]}}", "gives b the rights of a and no others"),
-        ("roles: {a: {in: [b]}, b: {twin_of: a}}", "gives b the rights of a and no others"),
+        (
+            "roles: {a: , b: {twin_of: a}, c: {twin_of: a}}",
+            "roles.c.twin_of names a, which already has the twin b",
+        ),
+        ("roles: {a: , b: {twin_of: a, in: [pg_monitor]}}", "gives b exactly the privileges of a"),
+        ("roles: {a: {in: [b]}, b: {twin_of: a}}", "gives b exactly the privileges of a"),
         ("roles: {a: , a_current: {twin_of: a}}", "needs the Secret db-a-current"),
     ],
 )
-def test_what_cannot_be_a_database_or_role_is_refused(file: File, text: str, sentence: str) -> None:
+def test_invalid_databases_and_roles_are_rejected(file: File, text: str, message: str) -> None:
     with pytest.raises(UsageError) as refused:
         load(file=file(text))
-    assert sentence in str(refused.value)
+    assert message in str(refused.value)
 
 
 @pytest.mark.parametrize(
@@ -324,5 +351,5 @@ def test_what_cannot_be_a_database_or_role_is_refused(file: File, text: str, sen
         (["todo.node_port=30080", "namespace=shop"], 30080),
     ],
 )
-def test_only_the_first_platform_of_a_cluster_takes_a_node_port_unasked(sets: list[str], port: int) -> None:
+def test_the_default_node_port_applies_only_in_the_default_namespace(sets: list[str], port: int) -> None:
     assert load(sets=sets).todo.node_port == port

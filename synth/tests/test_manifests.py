@@ -1,4 +1,4 @@
-"""What the manifests promise, and that their parts meet, derived from the settings they were made of."""
+"""Availability and security properties of the manifests, and the consistency of their objects, for each variant."""
 
 from __future__ import annotations
 
@@ -36,20 +36,20 @@ def test_an_eviction_leaves_a_quorum_that_acknowledges(platform: Platform) -> No
     assert budget["unhealthyPodEvictionPolicy"] == "IfHealthyBudget"
 
 
-def test_an_acknowledged_write_and_a_vote_share_a_node(platform: Platform) -> None:
-    told = config(platform)
-    nodes, copies = len(told["members"]), told["sync_standbys"] + 1
-    votes = max(nodes - told["sync_standbys"], nodes // 2 + 1)
+def test_the_write_quorum_and_the_election_quorum_overlap(platform: Platform) -> None:
+    agent_config = config(platform)
+    nodes, copies = len(agent_config["members"]), agent_config["sync_standbys"] + 1
+    votes = max(nodes - agent_config["sync_standbys"], nodes // 2 + 1)
     assert copies + votes > nodes
 
 
-def test_one_lost_node_stops_no_writes(platform: Platform) -> None:
-    told = config(platform)
-    assert len(told["members"]) - 1 >= 1 + told["sync_standbys"]
+def test_one_failed_instance_does_not_stop_writes(platform: Platform) -> None:
+    agent_config = config(platform)
+    assert len(agent_config["members"]) - 1 >= 1 + agent_config["sync_standbys"]
 
 
 @pytest.mark.parametrize("name", ["pgpool", "todo"])
-def test_budgets_let_every_drain_end_and_keep_one_serving(platform: Platform, name: str) -> None:
+def test_disruption_budgets_allow_drains_and_keep_one_pod_serving(platform: Platform, name: str) -> None:
     budget = platform.one("PodDisruptionBudget", name)["spec"]
     replicas = platform.one("Deployment", name)["spec"]["replicas"]
     assert 1 <= budget["maxUnavailable"] < replicas
@@ -57,7 +57,7 @@ def test_budgets_let_every_drain_end_and_keep_one_serving(platform: Platform, na
 
 
 @pytest.mark.parametrize("name", SERVERS)
-def test_one_host_lost_is_one_pod_lost_unless_soft(platform: Platform, name: str) -> None:
+def test_anti_affinity_is_required_unless_it_is_soft(platform: Platform, name: str) -> None:
     rules = platform.pod(name).spec["affinity"]["podAntiAffinity"]
     required = "requiredDuringSchedulingIgnoredDuringExecution" in rules
     assert required == (platform.settings.anti_affinity == "hard")
@@ -65,18 +65,18 @@ def test_one_host_lost_is_one_pod_lost_unless_soft(platform: Platform, name: str
     assert rule.get("podAffinityTerm", rule)["topologyKey"] == "kubernetes.io/hostname"
 
 
-def test_a_rollout_never_has_fewer_pods_than_promised(platform: Platform) -> None:
+def test_a_rollout_never_reduces_the_number_of_ready_pods(platform: Platform) -> None:
     for deployment in platform.of_kind("Deployment"):
         rolling = deployment["spec"]["strategy"]["rollingUpdate"]
         assert rolling == {"maxSurge": 1, "maxUnavailable": 0}
 
 
 @pytest.mark.parametrize("name", SERVERS)
-def test_a_rollout_waits_until_the_last_pod_has_proved_itself(platform: Platform, name: str) -> None:
+def test_a_rollout_waits_until_each_new_pod_has_stayed_ready(platform: Platform, name: str) -> None:
     assert platform.pod(name).owner["spec"]["minReadySeconds"] >= 5
 
 
-def test_a_released_pool_outlives_what_name_servers_remember(release: Platform) -> None:
+def test_an_old_pooler_pod_outlives_the_dns_ttl(release: Platform) -> None:
     assert release.pod("pgpool").owner["spec"]["minReadySeconds"] > DNS_TTL_S
 
 
@@ -86,22 +86,27 @@ def test_pgpool_searches_longer_than_a_promotion_with_a_second_election(platform
     assert config(platform)["pgpool"]["search_primary_timeout_s"] >= slowest
 
 
-def test_every_client_of_every_pool_finds_a_connection(platform: Platform) -> None:
-    told = config(platform)
+def test_max_connections_covers_every_client_of_every_pooler(platform: Platform) -> None:
+    agent_config = config(platform)
     pools = platform.one("Deployment", "pgpool")["spec"]["replicas"]
-    assert told["postgres"]["max_connections"] >= (pools + 1) * (told["pgpool"]["num_init_children"] + 6)
+    assert agent_config["postgres"]["max_connections"] >= (pools + 1) * (
+        agent_config["pgpool"]["num_init_children"] + 6
+    )
 
 
-def test_one_pool_alone_holds_everybody_who_waits_out_a_failover(platform: Platform) -> None:
+def test_the_remaining_poolers_hold_all_clients_during_a_failover(platform: Platform) -> None:
     given = platform.settings
     waiting = given.pgpool.clients_per_s * (given.timing.gap_bound_s + 1)
     assert config(platform)["pgpool"]["num_init_children"] * (given.pgpool.replicas - 1) >= waiting
 
 
-def test_memory_limits_hold_the_full_house(platform: Platform) -> None:
-    told = config(platform)
+def test_the_memory_limit_covers_all_connections(platform: Platform) -> None:
+    agent_config = config(platform)
     limit = memory_mb(platform.pod("postgres").container["resources"]["limits"]["memory"])
-    assert limit >= told["postgres"]["shared_buffers_mb"] + 2 * told["postgres"]["max_connections"]
+    assert (
+        limit
+        >= agent_config["postgres"]["shared_buffers_mb"] + 2 * agent_config["postgres"]["max_connections"]
+    )
 
 
 @pytest.mark.parametrize("name", SERVERS)
@@ -112,13 +117,14 @@ def test_a_paused_pod_is_killed_after_30_s_and_not_before(platform: Platform, na
 
 
 @pytest.mark.parametrize("name", SERVERS)
-def test_readiness_is_another_question_and_quick(platform: Platform, name: str) -> None:
+def test_readiness_probes_have_their_own_path_and_suitable_thresholds(platform: Platform, name: str) -> None:
     probe = platform.pod(name).container["readinessProbe"]
     assert probe["httpGet"]["path"] == "/readyz"
-    # The servers' readiness drives rollouts; the application's must not empty its Service during a failover.
+    # Readiness drives the instances' rollouts. The application's must not empty its Service during a failover.
     leaves_after_s = probe["periodSeconds"] * probe["failureThreshold"]
     if name == "postgres":
-        # A rollout deletes at once every old pod that is not ready, and standbys are not in the middle of a handoff.
+        # A rollout immediately deletes every old pod that is not ready, so standbys must stay ready during a
+        # switchover.
         assert leaves_after_s >= 10
     else:
         gap_s = platform.settings.timing.gap_bound_s
@@ -144,19 +150,19 @@ def test_pods_are_locked_down(platform: Platform) -> None:
         assert pod.spec["enableServiceLinks"] is False
 
 
-def test_a_file_in_tmp_is_refused_before_it_ends_the_pod(platform: Platform) -> None:
-    # The kubelet ends a pod whose volume on disk is larger than its limit; one in memory cannot become larger.
+def test_a_large_file_in_tmp_cannot_evict_the_pod(platform: Platform) -> None:
+    # The kubelet evicts a pod whose disk-backed emptyDir exceeds its limit. A memory-backed one cannot exceed it.
     for pod in platform.pods:
-        (place,) = (volume["emptyDir"] for volume in pod.spec["volumes"] if volume["name"] == "tmp")
-        assert place == {"medium": "Memory", "sizeLimit": "64Mi"}
+        (empty_dir,) = (volume["emptyDir"] for volume in pod.spec["volumes"] if volume["name"] == "tmp")
+        assert empty_dir == {"medium": "Memory", "sizeLimit": "64Mi"}
         (mount,) = (one for one in pod.container["volumeMounts"] if one["name"] == "tmp")
         assert mount["mountPath"] == "/tmp"
         assert memory_mb(pod.container["resources"]["limits"]["memory"]) >= 2 * 64
 
 
-def test_no_file_ends_a_databases_pod(platform: Platform) -> None:
+def test_no_emptydir_can_evict_a_postgres_pod(platform: Platform) -> None:
     volumes = [one for one in platform.pod("postgres").spec["volumes"] if "emptyDir" in one]
-    # Into its hosts only the agent writes.
+    # Only the agent writes to the hosts volume.
     assert [one["name"] for one in volumes if one["emptyDir"].get("medium") != "Memory"] == ["hosts"]
 
 
@@ -165,12 +171,12 @@ def test_a_vanished_client_frees_its_locks_within_minutes(platform: Platform) ->
     seconds = {
         one["name"].removeprefix("net.ipv4.tcp_keepalive_"): int(one["value"]) for one in pod["sysctls"]
     }
-    # Exactly these names: Pod Security allows them since 1.29, kubelets call them safe, and few others.
+    # Only these three sysctls: Pod Security allows them since 1.29, and the kubelet treats them as safe.
     assert seconds.keys() == {"time", "intvl", "probes"}
     assert seconds["time"] + seconds["intvl"] * seconds["probes"] <= 120
 
 
-def test_every_pod_asks_for_something_and_is_bounded(platform: Platform) -> None:
+def test_every_pod_has_requests_and_a_memory_limit(platform: Platform) -> None:
     for pod in platform.pods:
         resources = pod.container["resources"]
         assert {"cpu", "memory"} <= resources["requests"].keys()
@@ -181,14 +187,14 @@ def test_every_pod_asks_for_something_and_is_bounded(platform: Platform) -> None
 def test_the_small_presets_leave_half_of_two_cores_to_kubernetes(
     variant: Callable[[str], Platform], preset: str
 ) -> None:
-    asked = 0.0
+    requested = 0.0
     for pod in variant(preset).pods:
         cpu = cpu_cores(pod.container["resources"]["requests"]["cpu"])
-        asked += cpu * pod.owner["spec"].get("replicas", 1)
-    assert asked <= CORES / 1.8
+        requested += cpu * pod.owner["spec"].get("replicas", 1)
+    assert requested <= CORES / 1.8
 
 
-def test_there_is_time_to_hand_over_and_to_drain(platform: Platform) -> None:
+def test_grace_periods_cover_a_switchover_and_draining(platform: Platform) -> None:
     assert platform.pod("postgres").spec["terminationGracePeriodSeconds"] >= 60
     todo = platform.pod("todo")
     env = {entry["name"]: entry.get("value") for entry in todo.container["env"]}
@@ -212,11 +218,11 @@ def test_no_secret_is_in_any_file(platform: Platform) -> None:
 CLUSTER_WIDE = {"Namespace", "ValidatingAdmissionPolicy", "ValidatingAdmissionPolicyBinding"}
 
 
-def meets(selector: dict[str, str], pod: Pod) -> bool:
+def matches(selector: dict[str, str], pod: Pod) -> bool:
     return selector.items() <= pod.labels.items()
 
 
-def chosen(doc: Doc) -> dict[str, str]:
+def selector_of(doc: Doc) -> dict[str, str]:
     selector: dict[str, Any] = doc["spec"]["selector"]
     return dict(selector.get("matchLabels", selector))
 
@@ -226,10 +232,10 @@ def names(platform: Platform, kind: str) -> set[str]:
 
 
 @pytest.mark.parametrize("kind", ["Service", "PodDisruptionBudget", "StatefulSet", "Deployment"])
-def test_every_selector_meets_the_pods_of_one_component(platform: Platform, kind: str) -> None:
+def test_every_selector_matches_the_pods_of_one_component(platform: Platform, kind: str) -> None:
     for doc in platform.of_kind(kind):
-        met = [pod.name for pod in platform.pods if meets(chosen(doc), pod)]
-        assert met == [doc["metadata"]["labels"]["app.kubernetes.io/name"]]
+        matched = [pod.name for pod in platform.pods if matches(selector_of(doc), pod)]
+        assert matched == [doc["metadata"]["labels"]["app.kubernetes.io/name"]]
 
 
 LABELS = {"name", "instance", "version", "component", "part-of", "managed-by"}
@@ -239,26 +245,26 @@ def test_every_object_has_the_labels_that_kubernetes_recommends(platform: Platfo
     for doc in platform.docs:
         assert doc["metadata"]["labels"].keys() >= {f"app.kubernetes.io/{name}" for name in LABELS}
     for pod in platform.pods:
-        # A version would end every pod at each release.
+        # A version label would restart every pod at each release.
         assert pod.labels.keys() >= {f"app.kubernetes.io/{name}" for name in LABELS - {"version"}}
         assert "app.kubernetes.io/version" not in pod.labels
 
 
 @pytest.mark.parametrize("kind", ["StatefulSet", "Deployment"])
-def test_what_runs_keeps_its_selector_which_cannot_be_changed(platform: Platform, kind: str) -> None:
+def test_immutable_selectors_are_unchanged(platform: Platform, kind: str) -> None:
     for doc in platform.of_kind(kind):
-        assert chosen(doc) == {
+        assert selector_of(doc) == {
             "app.kubernetes.io/name": doc["metadata"]["name"],
             "app.kubernetes.io/part-of": "kube-flask",
         }
 
 
-def test_pods_keep_away_from_and_spread_over_their_own_kind(platform: Platform) -> None:
+def test_anti_affinity_and_zone_spread_select_the_pods_own_component(platform: Platform) -> None:
     for pod in (platform.pod(name) for name in ("postgres", "pgpool", "todo")):
         rules = pod.spec["affinity"]["podAntiAffinity"]
         (rule,) = next(iter(rules.values()))
         terms = [rule.get("podAffinityTerm", rule), *pod.spec["topologySpreadConstraints"]]
-        assert all(meets(term["labelSelector"]["matchLabels"], pod) for term in terms)
+        assert all(matches(term["labelSelector"]["matchLabels"], pod) for term in terms)
 
 
 def test_everything_is_in_the_namespace(platform: Platform) -> None:
@@ -275,13 +281,13 @@ def test_volumes_and_mounts_agree(platform: Platform) -> None:
 
 
 @pytest.mark.parametrize("name", ["postgres", "pgpool"])
-def test_the_agent_may_write_to_its_pods_hosts(platform: Platform, name: str) -> None:
+def test_the_agent_has_a_writable_hosts_file(platform: Platform, name: str) -> None:
     pod = platform.pod(name)
     (copy,) = pod.spec["initContainers"]
     (volume,) = (v for v in pod.spec["volumes"] if v["name"] == "hosts")
     (mount,) = (m for m in pod.container["volumeMounts"] if m["name"] == "hosts")
-    told = json.loads(platform.one("ConfigMap", "ha")["data"]["ha.json"])
-    assert mount == {"name": "hosts", "mountPath": told["hosts_file"], "subPath": "hosts"}
+    agent_config = json.loads(platform.one("ConfigMap", "ha")["data"]["ha.json"])
+    assert mount == {"name": "hosts", "mountPath": agent_config["hosts_file"], "subPath": "hosts"}
     assert copy["command"] == [
         "cp",
         "/etc/hosts",
@@ -292,17 +298,19 @@ def test_the_agent_may_write_to_its_pods_hosts(platform: Platform, name: str) ->
 
 
 @pytest.mark.parametrize("name", ["postgres", "pgpool"])
-def test_the_copy_is_as_locked_down_as_the_pod_and_costs_it_nothing(platform: Platform, name: str) -> None:
+def test_the_init_container_is_locked_down_and_adds_no_resource_requests(
+    platform: Platform, name: str
+) -> None:
     pod = platform.pod(name)
     (copy,) = pod.spec["initContainers"]
     same = ("image", "imagePullPolicy", "securityContext")
     assert [copy[key] for key in same] == [pod.container[key] for key in same]
-    asked, given = copy["resources"]["requests"], pod.container["resources"]["requests"]
-    assert cpu_cores(asked["cpu"]) <= cpu_cores(given["cpu"])
-    assert memory_bytes(asked["memory"]) <= memory_bytes(given["memory"])
+    requested, given = copy["resources"]["requests"], pod.container["resources"]["requests"]
+    assert cpu_cores(requested["cpu"]) <= cpu_cores(given["cpu"])
+    assert memory_bytes(requested["memory"]) <= memory_bytes(given["memory"])
 
 
-def test_config_maps_exist_and_a_change_of_theirs_rolls_the_pods(platform: Platform) -> None:
+def test_mounted_config_maps_exist_and_have_a_checksum_annotation(platform: Platform) -> None:
     for pod in platform.pods:
         mounted = {volume["configMap"]["name"] for volume in pod.spec["volumes"] if "configMap" in volume}
         assert mounted <= names(platform, "ConfigMap")
@@ -323,7 +331,7 @@ def test_the_job_creates_every_key_that_is_mounted(platform: Platform) -> None:
     assert set(command[command.index("--logins") + 2 :]) == mounted == set(keys(platform.settings))
 
 
-def test_an_application_that_is_switched_on_later_keeps_no_server_from_starting(platform: Platform) -> None:
+def test_enabling_the_demo_app_later_does_not_block_pod_startup(platform: Platform) -> None:
     for name in ("postgres", "pgpool"):
         assert [key for key, optional in platform.pod(name).secret_keys.items() if optional] == [
             "todo-password"
@@ -336,21 +344,21 @@ def test_an_application_that_is_switched_on_later_keeps_no_server_from_starting(
     ]
 
 
-def test_only_postgres_pods_hold_what_can_change_the_cluster(platform: Platform) -> None:
+def test_only_postgres_pods_mount_privileged_credentials(platform: Platform) -> None:
     for pod in platform.pods:
         keys = pod.secret_keys.keys()
         privileged = {"postgres-password", "repmgr-password", "peer-token"}
         assert (keys & privileged == privileged) if pod.name == "postgres" else not keys & privileged
 
 
-def test_ports_are_called_by_names_the_container_has(platform: Platform) -> None:
+def test_probes_and_services_use_port_names_that_the_container_has(platform: Platform) -> None:
     for pod in platform.pods:
         container = pod.container
         ports = {port["name"] for port in container.get("ports", [])}
         probes = [container[key] for key in container if key.endswith("Probe")]
         assert {(probe.get("httpGet") or probe["tcpSocket"])["port"] for probe in probes} <= ports
         for service in platform.of_kind("Service"):
-            if meets(chosen(service), pod):
+            if matches(selector_of(service), pod):
                 assert {port["targetPort"] for port in service["spec"]["ports"]} <= ports
 
 
@@ -358,23 +366,26 @@ def test_the_stateful_set_names_a_headless_service(platform: Platform) -> None:
     for doc in platform.of_kind("StatefulSet"):
         service = platform.one("Service", doc["spec"]["serviceName"])["spec"]
         assert service["clusterIP"] == "None"
-        # Whoever elects must be found before it is ready; the store of backups is of use only then.
+        # Instances must resolve before they are ready, to hold elections. The backup repository is useful only when
+        # ready.
         assert service.get("publishNotReadyAddresses", False) is (doc["metadata"]["name"] == "postgres")
 
 
-def test_the_address_for_reading_leads_to_pools_that_serve(platform: Platform) -> None:
-    told = json.loads(platform.one("ConfigMap", "ha")["data"]["ha.json"])
+def test_the_read_only_service_includes_only_ready_poolers(platform: Platform) -> None:
+    agent_config = json.loads(platform.one("ConfigMap", "ha")["data"]["ha.json"])
     container = {port["name"]: port["containerPort"] for port in platform.pod("pgpool").container["ports"]}
     every, serving = (platform.one("Service", name)["spec"] for name in ("pgpool", "pgpool-ro"))
     assert container == {
-        "postgres": told["port"],
-        "agent": told["agent_port"],
-        "read": told["read_port"],
-        "pooled": told["pooled"]["port"],
+        "postgres": agent_config["port"],
+        "agent": agent_config["agent_port"],
+        "read": agent_config["read_port"],
+        "pooled": agent_config["pooled"]["port"],
     }
     assert {port["name"]: port["port"] for port in every["ports"]} == container
     assert every["publishNotReadyAddresses"] is True
-    assert [(port["port"], port["targetPort"]) for port in serving["ports"]] == [(told["port"], "read")]
+    assert [(port["port"], port["targetPort"]) for port in serving["ports"]] == [
+        (agent_config["port"], "read")
+    ]
     assert (serving["type"], serving.get("publishNotReadyAddresses", False)) == ("ClusterIP", False)
     assert "clusterIP" not in serving
 
@@ -382,7 +393,7 @@ def test_the_address_for_reading_leads_to_pools_that_serve(platform: Platform) -
 JOBS = ("create-secret", "certificates")
 
 
-def test_each_service_account_may_do_what_it_needs_with_what_is_named(platform: Platform) -> None:
+def test_each_service_account_is_limited_to_named_resources(platform: Platform) -> None:
     accounts = {pod.spec.get("serviceAccountName") for pod in platform.pods} - {None}
     assert accounts == names(platform, "ServiceAccount") == {*JOBS, "postgres", "pgpool"}
     own = [role for role in platform.settings.logins if role.name != "todo"]
@@ -392,7 +403,7 @@ def test_each_service_account_may_do_what_it_needs_with_what_is_named(platform: 
             {"kind": "ServiceAccount", "name": account, "namespace": platform.settings.namespace}
         ]
         for rule in platform.one("Role", binding["roleRef"]["name"])["rules"]:
-            # Without a name it would be a right to all of them; `create` cannot have one.
+            # A rule without names would cover all objects of the kind. Only `create` cannot be limited by name.
             assert rule.get("resourceNames") or (account in JOBS and rule["verbs"] == ["create"])
             backups = {"kube-flask-backup"} if platform.settings.backup.kind != "none" else set()
             secrets = {platform.settings.secret} | backups if account == "create-secret" else set()
@@ -402,7 +413,7 @@ def test_each_service_account_may_do_what_it_needs_with_what_is_named(platform: 
                 assert set(rule["resourceNames"]) == secrets | {f"db-{role.name}" for role in own}
 
 
-def test_the_guard_is_bound_and_sees_what_carries_the_number(platform: Platform) -> None:
+def test_the_resize_policy_exists_and_its_objects_are_labelled(platform: Platform) -> None:
     from synth.constructs.admission.immutable_settings import NODES_LABEL
 
     assert f"{platform.settings.namespace}-postgres-nodes" in names(platform, "ValidatingAdmissionPolicy")
@@ -415,14 +426,14 @@ def test_the_guard_is_bound_and_sees_what_carries_the_number(platform: Platform)
     assert labelled == {("ConfigMap", number), ("StatefulSet", number)}
 
 
-def test_more_members_or_readers_replace_no_servers_pod(release: Platform, tmp_path: Path) -> None:
+def test_adding_instances_or_read_replicas_restarts_no_instance(release: Platform, tmp_path: Path) -> None:
     sets = ["postgres.nodes=5", "postgres.readers=2", "readers.resources.memory=8Gi"]
     more = Platform.written(load(sets=sets), tmp_path / "more")
     before, after = (one.one("StatefulSet", "postgres")["spec"] for one in (release, more))
     assert (after["replicas"], after["template"]) == (5, before["template"])
     reader = more.pod("postgres-reader")
     assert reader.container["resources"]["requests"] == {"cpu": "500m", "memory": "8Gi"}
-    assert not meets(more.one("PodDisruptionBudget", "postgres")["spec"]["selector"]["matchLabels"], reader)
+    assert not matches(more.one("PodDisruptionBudget", "postgres")["spec"]["selector"]["matchLabels"], reader)
 
 
 def test_each_policy_is_bound_to_the_namespace_and_named_after_it(platform: Platform) -> None:
@@ -439,28 +450,28 @@ def test_deleting_the_manifests_leaves_the_namespace_with_the_data(platform: Pla
     (rule,) = policy["matchConstraints"]["resourceRules"]
     assert (rule["resources"], rule["operations"]) == (["namespaces"], ["DELETE"])
     assert policy["failurePolicy"] == "Fail"
-    # Without the policy, which a tool that prunes may delete first.
-    kept = platform.one("Namespace", namespace)["metadata"]["annotations"]
-    assert kept["argocd.argoproj.io/sync-options"] == "Prune=false,Delete=false"
-    assert kept["kustomize.toolkit.fluxcd.io/prune"] == "disabled"
+    # These annotations protect the Namespace even if a GitOps tool prunes the policy first.
+    annotations = platform.one("Namespace", namespace)["metadata"]["annotations"]
+    assert annotations["argocd.argoproj.io/sync-options"] == "Prune=false,Delete=false"
+    assert annotations["kustomize.toolkit.fluxcd.io/prune"] == "disabled"
 
 
-def test_a_rollout_waits_for_members_that_are_away(platform: Platform) -> None:
+def test_a_rollout_waits_for_instances_that_are_down(platform: Platform) -> None:
     policy = platform.one("ValidatingAdmissionPolicy", f"{platform.settings.namespace}-rollouts-wait")["spec"]
-    assert meets(policy["matchConstraints"]["objectSelector"]["matchLabels"], platform.pod("postgres"))
+    assert matches(policy["matchConstraints"]["objectSelector"]["matchLabels"], platform.pod("postgres"))
     assert f"'{AWAY}' in oldObject" in policy["variables"][0]["expression"]
-    (right,) = platform.one("Role", "rollouts-wait")["rules"]
-    (who,) = platform.one("RoleBinding", "rollouts-wait")["subjects"]
-    assert who["name"] == platform.pod("postgres").spec["serviceAccountName"]
+    (rule,) = platform.one("Role", "rollouts-wait")["rules"]
+    (subject,) = platform.one("RoleBinding", "rollouts-wait")["subjects"]
+    assert subject["name"] == platform.pod("postgres").spec["serviceAccountName"]
     members = [f"postgres-{ordinal}" for ordinal in range(5)]
-    assert right["resources"] == ["pods/status"]
-    assert (right["verbs"], right["resourceNames"]) == (["patch"], members)
+    assert rule["resources"] == ["pods/status"]
+    assert (rule["verbs"], rule["resourceNames"]) == (["patch"], members)
 
 
-def test_every_object_says_whose_it_is_to_the_policy_that_refuses_a_second_platform(
+def test_the_one_platform_policy_covers_every_object(
     platform: Platform,
 ) -> None:
-    from synth.constructs.pod import PLATFORM
+    from synth.constructs.metadata import PLATFORM
 
     settings = platform.settings
     policy = platform.one("ValidatingAdmissionPolicy", f"{settings.namespace}-one-platform")["spec"]
@@ -491,11 +502,11 @@ def test_two_platforms_in_two_namespaces_share_no_object_and_no_port(
         for pod in platform.pods:
             assert "hostNetwork" not in pod.spec
             assert not [port for port in pod.container.get("ports", []) if "hostPort" in port]
-            # Terms without a namespace of their own see only the pod's.
+            # An affinity term without a namespace matches only pods in the pod's own namespace.
             assert "namespace" not in json.dumps(pod.spec.get("affinity") or {}).lower()
 
 
-def test_without_the_application_there_is_nothing_of_it(tmp_path: Path) -> None:
+def test_a_disabled_demo_app_leaves_nothing_in_the_manifests(tmp_path: Path) -> None:
     write(load(sets=["todo.enabled=false"]), tmp_path)
     docs = [doc for path in tmp_path.iterdir() for doc in yaml.load_all(path.read_text(), yaml.CSafeLoader)]
     assert not [doc for doc in docs if doc["metadata"]["name"].startswith(("todo", "migrate"))]

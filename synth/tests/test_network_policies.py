@@ -1,4 +1,4 @@
-"""What the network policies select and admit; e2e/test_network_policies.py sees them enforced."""
+"""What the NetworkPolicies select and admit. e2e/test_network_policies.py checks that they are enforced."""
 
 from __future__ import annotations
 
@@ -20,18 +20,18 @@ NAMED = [
 ]
 
 
-def made(folders: pytest.TempPathFactory, *sets: str) -> Platform:
+def synthesize(folders: pytest.TempPathFactory, *sets: str) -> Platform:
     return Platform.written(load(sets=list(sets)), folders.mktemp("network") / "out")
 
 
 @pytest.fixture(scope="module")
 def closed(tmp_path_factory: pytest.TempPathFactory) -> Platform:
-    return made(tmp_path_factory, *ALL)
+    return synthesize(tmp_path_factory, *ALL)
 
 
 @pytest.fixture(scope="module")
 def named(tmp_path_factory: pytest.TempPathFactory) -> Platform:
-    return made(tmp_path_factory, *ALL, *NAMED)
+    return synthesize(tmp_path_factory, *ALL, *NAMED)
 
 
 def ours(name: str) -> dict[str, str]:
@@ -65,12 +65,12 @@ def test_the_default_opens_nothing_and_closes_no_port_that_is_served(platform: P
         assert bool(policies(platform, pod.labels)) == (not ports(pod)), pod.name
 
 
-def test_all_leaves_no_pod_out(closed: Platform) -> None:
+def test_policies_all_selects_every_pod(closed: Platform) -> None:
     for name in {pod.name for pod in closed.pods} | {"restore-test", "certificates", "exporter"}:
         assert len(policies(closed, ours(name))) == 1, name
 
 
-def test_pods_of_others_in_the_namespace_are_left_alone(closed: Platform) -> None:
+def test_other_pods_in_the_namespace_are_not_selected(closed: Platform) -> None:
     assert policies(closed, {NAME: "postgres"}) == []
 
 
@@ -79,7 +79,7 @@ def test_every_port_of_a_pod_has_its_rule(named: Platform) -> None:
         assert all(peers(named, pod.name, port) for port in ports(pod)), pod.name
 
 
-def test_who_names_nobody_admits_nobody_from_another_namespace(closed: Platform) -> None:
+def test_without_configured_sources_no_other_namespace_is_admitted(closed: Platform) -> None:
     for doc in closed.of_kind("NetworkPolicy"):
         assert doc["spec"]["policyTypes"] == ["Ingress"]
         for rule in doc["spec"].get("ingress", ()):
@@ -98,13 +98,13 @@ def test_who_names_nobody_admits_nobody_from_another_namespace(closed: Platform)
         ("migrate", "pgpool", 5432),
     ],
 )
-def test_pods_that_the_test_on_kind_lacks_get_through(
+def test_connections_that_the_e2e_test_does_not_cover_are_allowed(
     closed: Platform, caller: str, called: str, port: int
 ) -> None:
     assert any(selects(peer["podSelector"], ours(caller)) for peer in peers(closed, called, port))
 
 
-def test_a_source_is_a_namespace_or_addresses(named: Platform) -> None:
+def test_a_source_is_a_namespace_or_a_cidr_range(named: Platform) -> None:
     prometheus = {"namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": "prometheus"}}}
     assert peers(named, "exporter", 9187) == [prometheus]
     assert peers(named, "todo", 8000) == [{"ipBlock": {"cidr": "::/0"}}]
@@ -117,31 +117,31 @@ def test_an_apply_of_the_default_overwrites_every_policy(release: Platform, name
     assert usual == strict
 
 
-def test_no_pod_restarts_for_them(closed: Platform, named: Platform) -> None:
+def test_changing_the_sources_restarts_no_pod(closed: Platform, named: Platform) -> None:
     assert [name for name, text in named.files.items() if closed.files[name] != text] == [
         "0006-network.k8s.yaml"
     ]
 
 
 def test_none_writes_no_file(tmp_path_factory: pytest.TempPathFactory) -> None:
-    assert max(made(tmp_path_factory, "network.policies=none").files) == "0005-todo.k8s.yaml"
+    assert max(synthesize(tmp_path_factory, "network.policies=none").files) == "0005-todo.k8s.yaml"
 
 
 def test_the_file_keeps_its_number_without_the_application(tmp_path_factory: pytest.TempPathFactory) -> None:
-    assert max(made(tmp_path_factory, "todo.enabled=false").files) == "0006-network.k8s.yaml"
+    assert max(synthesize(tmp_path_factory, "todo.enabled=false").files) == "0006-network.k8s.yaml"
 
 
 @pytest.mark.parametrize(
-    ("sets", "sentence"),
+    ("sets", "message"),
     [
-        (["network.clients=shop"], "closes nothing while network.policies is jobs; set that to all"),
+        (["network.clients=shop"], "has no effect while network.policies is jobs; set that to all"),
         ([*ALL, "network.clients=10.0.0.7"], "is '10.0.0.7'; write 10.0.0.7/32"),
         ([*ALL, "network.clients=10.0.0.7/8"], "is '10.0.0.7/8'; write 10.0.0.0/8"),
-        ([*ALL, "network.monitoring=Shop"], "write the name of a namespace, or addresses such as"),
+        ([*ALL, "network.monitoring=Shop"], "write the name of a namespace, or a CIDR range such as"),
         ([*ALL, "network.copies=10.0.0.0/8"], "write the name of a namespace: "),
     ],
 )
-def test_a_bad_setting_gets_a_sentence(sets: list[str], sentence: str) -> None:
+def test_invalid_network_settings_are_rejected_with_a_message(sets: list[str], message: str) -> None:
     with pytest.raises(UsageError) as refused:
         load(sets=sets)
-    assert sentence in str(refused.value)
+    assert message in str(refused.value)

@@ -1,4 +1,4 @@
-"""Which of PostgreSQL's parameters are taken; the values that are were tried on a real server."""
+"""Validation of `postgres.parameters`. The accepted values were checked against a real PostgreSQL server."""
 
 from __future__ import annotations
 
@@ -13,14 +13,14 @@ from synth.settings import Settings
 from synth.settings.load import UsageError, load
 from synth.settings.parameter_values import known
 from synth.settings.parameters import (
-    ELSEWHERE,
-    LATER,
-    OWNED,
+    ADDED_IN_18,
+    MANAGED,
+    OTHER_SETTING,
     REMOVED,
-    checked,
     memory_mb,
+    normalized,
     read_at_start,
-    written,
+    validate,
 )
 from synth.settings.value_types import SettingsError
 from synth.tests.platform import ha_json
@@ -49,21 +49,21 @@ def given(*parameters: str) -> Settings:
         *("myapp.user=x", "audit.user=x", "hnsw.ef_search=100", "pg_stat_statements.track=all"),
     ],
 )
-def test_what_postgresql_takes_is_taken(parameter: str) -> None:
+def test_values_that_postgresql_accepts_are_accepted(parameter: str) -> None:
     name, _, value = parameter.partition("=")
     assert given(parameter).postgres.parameters == {name: value}
 
 
 @pytest.mark.parametrize(
-    ("parameter", "sentence"),
+    ("parameter", "message"),
     [
-        ("wrk_mem=1MB", "is none of PostgreSQL's parameters; did you mean work_mem?"),
+        ("wrk_mem=1MB", "is not a PostgreSQL parameter; did you mean work_mem?"),
         (
             "stats_temp_directory=/tmp",
-            "is of earlier versions, and PostgreSQL 17 has none any more; leave it out",
+            "no longer exists in PostgreSQL 17; remove it",
         ),
         ("wal_keep_segments=64", "use wal_keep_size"),
-        ("io_method=worker", "came with PostgreSQL 18, and this is 17; leave it out"),
+        ("io_method=worker", "was added in PostgreSQL 18, and kube-flask runs 17; remove it"),
         ("log.statement=all", "did you mean log_statement?"),
         ("work_mem=16", "is '16', in kB; choose 64kB to 2047GB (B, kB, MB, GB, TB)"),
         ("work_mem=16mb", "is '16mb'; write 16MB"),
@@ -73,47 +73,56 @@ def test_what_postgresql_takes_is_taken(parameter: str) -> None:
         ("max_files_per_process=70MB", "is '70MB'; choose 64 to 2147483647"),
         ("jit=o", "is 'o'; write on or off"),
         ("log_statement=some", "is 'some'; write none, ddl, mod or all"),
-        ("search_path=a\nb", "has a line end within"),
-        ("wal_level=minimal", "which standbys cannot follow; write replica or logical"),
+        ("search_path=a\nb", "contains a line break"),
+        ("wal_level=minimal", "which does not support standbys; write replica or logical"),
         ("min_wal_size=2MB", "choose 32MB or more"),
         ("server_version=18", "is fixed when PostgreSQL is built"),
         ("shared_buffers=1GB", "has a setting of its own; use postgres.shared_buffers_mb"),
-        ("fsync=off", "is the agents' own: acknowledged writes rest on it; leave it out"),
-        ("Archive_Mode=on", "is the agents' own: WAL is archived where the setting `backup` says so"),
-        ("kube_flask.epoch=1", "is the agents' own"),
+        (
+            "fsync=off",
+            "is managed by kube-flask: the durability of acknowledged writes depends on it; remove it",
+        ),
+        ("Archive_Mode=on", "is managed by kube-flask: the `backup` settings configure WAL archiving"),
+        ("kube_flask.epoch=1", "is managed by kube-flask"),
         ("auto_explain.log_min_duration=1s", "add it to postgres.parameters.shared_preload_libraries"),
-        ("cron.database_name=shop", "is of the library pg_cron, which is not loaded"),
-        ("session_preload_libraries=pg_cron", "as pg_cron is the server's; use shared_preload_libraries"),
-        ("auto_explan.log_analyze=on", "is nobody's; did you mean auto_explain.log_analyze?"),
+        ("cron.database_name=shop", "needs the library pg_cron, which is not loaded"),
+        (
+            "session_preload_libraries=pg_cron",
+            "as pg_cron loads only at startup; use shared_preload_libraries",
+        ),
+        ("auto_explan.log_analyze=on", "belongs to no known library; did you mean auto_explain.log_analyze?"),
         ("pg_stat_statements.trak=all", "did you mean pg_stat_statements.track?"),
-        ("max_connections=100", "is 100; the platform needs 790, which follow from pgpool.clients_per_s"),
-        ("max_replication_slots=4", "is 4; the platform needs 10"),
-        ("reserved_connections=20", "takes 10 connections from clients; set max_connections to 800 or more"),
-        ("reserved_connections=0", "is 0; the platform needs 10, for agents"),
+        ("max_connections=100", "is 100; kube-flask needs 790, derived from pgpool.clients_per_s"),
+        ("max_replication_slots=4", "is 4; kube-flask needs 10"),
+        (
+            "reserved_connections=20",
+            "takes 10 connections from clients; also set max_connections to 800 or more",
+        ),
+        ("reserved_connections=0", "is 0; kube-flask needs 10, so that agents"),
         (
             "max_standby_streaming_delay=-1",
-            "is '-1'; no standby can vote while a query holds it up: choose 0 to",
+            "is '-1'; a standby cannot vote while a query blocks WAL replay: choose 0 to",
         ),
         ("max_standby_archive_delay=31s", "choose 0 to 30s"),
-        ("max_slot_wal_keep_size=-1", "must not fill the volume: choose 256MB or more, or leave it out"),
+        ("max_slot_wal_keep_size=-1", "must not fill the volume: choose 256MB or more, or remove it"),
         ("max_slot_wal_keep_size=64MB", "choose 256MB or more"),
         (
             "post_auth_delay=5",
-            "agents take a server that waits before it answers for a lost one; leave it out",
+            "agents would treat a server that delays logins as failed; remove it",
         ),
     ],
 )
-def test_what_is_wrong_is_refused_with_a_sentence(parameter: str, sentence: str) -> None:
+def test_an_invalid_parameter_is_rejected_with_a_one_line_message(parameter: str, message: str) -> None:
     with pytest.raises(UsageError) as caught:
         given(parameter)
-    told = str(caught.value)
-    assert told.startswith(f"--set: postgres.parameters.{parameter.partition('=')[0]} ")
-    assert sentence in told
-    assert "\n" not in told
+    error = str(caught.value)
+    assert error.startswith(f"--set: postgres.parameters.{parameter.partition('=')[0]} ")
+    assert message in error
+    assert "\n" not in error
 
 
 @pytest.mark.parametrize("value", ["off", "F", "no", "0"])
-def test_the_slots_of_consumers_are_copied(value: str) -> None:
+def test_logical_wal_level_requires_hot_standby_feedback(value: str) -> None:
     feedback = "Hot_Standby_Feedback"
     with pytest.raises(UsageError, match=f"{feedback} is '{value}'; with wal_level logical .* write on"):
         given("wal_level=Logical", f"{feedback}={value}")
@@ -121,26 +130,28 @@ def test_the_slots_of_consumers_are_copied(value: str) -> None:
 
 
 @pytest.mark.parametrize(
-    ("libraries", "packages", "sentence"),
+    ("libraries", "packages", "message"),
     [
         ("auto_explain, $libdir/pg_prewarm.so, of_my_own", (), None),
         ("pg_cron", ("postgresql-17-cron",), None),
-        ("auto_explian", (), "names auto_explian, which nobody has; did you mean auto_explain?"),
+        ("auto_explian", (), "names auto_explian, which is not a known library; did you mean auto_explain?"),
         ("auto_explain, pg_cron", (), "names pg_cron, .*; add postgresql-17-cron to postgres.packages"),
     ],
 )
-def test_a_library_is_in_the_image(libraries: str, packages: tuple[str, ...], sentence: str | None) -> None:
-    with nullcontext() if sentence is None else pytest.raises(SettingsError, match=sentence):
-        checked({"shared_preload_libraries": libraries}, packages)
+def test_a_preloaded_library_must_be_in_the_image(
+    libraries: str, packages: tuple[str, ...], message: str | None
+) -> None:
+    with nullcontext() if message is None else pytest.raises(SettingsError, match=message):
+        validate({"shared_preload_libraries": libraries}, packages)
 
 
-def test_one_name_in_two_spellings_is_refused() -> None:
-    with pytest.raises(UsageError, match="work_mem is Work_Mem once more; keep one"):
+def test_one_name_in_two_spellings_is_rejected() -> None:
+    with pytest.raises(UsageError, match="work_mem duplicates Work_Mem; keep one"):
         given("Work_Mem=1MB", "work_mem=2MB")
 
 
 @pytest.mark.parametrize("by", ["shared_preload_libraries", "session_preload_libraries"])
-def test_a_librarys_parameters_come_with_it(by: str) -> None:
+def test_parameters_of_a_loaded_library_are_accepted_and_validated(by: str) -> None:
     one, more = "auto_explain.log_min_duration=250ms", "theirs.zone=UTC"
     assert len(given(f"{by}=$libdir/auto_explain.so, theirs", one, more).postgres.parameters) == 3
     with pytest.raises(UsageError, match=r"log_min_duration is 'soon'; choose -1 to 24d"):
@@ -156,19 +167,19 @@ def test_a_librarys_parameters_come_with_it(by: str) -> None:
         "min_dynamic_shared_memory=2GB",
     ],
 )
-def test_memory_that_the_pod_does_not_have_is_refused(parameter: str) -> None:
+def test_parameters_that_exceed_the_memory_limit_are_rejected(parameter: str) -> None:
     with pytest.raises(UsageError, match=r"connections and postgres\.parameters it must be at least"):
         given(parameter)
 
 
-def test_what_nobody_raised_costs_nothing() -> None:
+def test_default_values_need_no_extra_memory() -> None:
     assert memory_mb({"max_locks_per_transaction": "64", "wal_buffers": "-1"}, 1000) == 0
 
 
-def test_agents_read_postgresqls_own_spelling() -> None:
+def test_parameters_are_normalized_for_the_agents() -> None:
     parameters = {"timezone": "UTC", "MAX_WORKER_PROCESSES": "0x10", "My.User": "A", "sort_mem": "1MB"}
-    told = {"TimeZone": "UTC", "max_worker_processes": "16", "my.user": "A", "work_mem": "1MB"}
-    assert written(parameters) == told
+    expected = {"TimeZone": "UTC", "max_worker_processes": "16", "my.user": "A", "work_mem": "1MB"}
+    assert normalized(parameters) == expected
 
 
 @pytest.mark.parametrize(
@@ -183,11 +194,11 @@ def test_agents_read_postgresqls_own_spelling() -> None:
         ({"shared_preload_libraries": "theirs", "theirs.size": "1"}, True),
     ],
 )
-def test_new_pods_for_what_takes_a_restart(parameter: dict[str, str], restarts: bool) -> None:
-    assert (set(read_at_start(parameter)) == set(written(parameter))) == restarts
+def test_parameters_that_need_a_restart_are_read_at_start(parameter: dict[str, str], restarts: bool) -> None:
+    assert (set(read_at_start(parameter)) == set(normalized(parameter))) == restarts
 
 
-def test_only_servers_are_rolled_for_it() -> None:
+def test_a_restart_parameter_restarts_only_postgres_pods() -> None:
     from synth.constructs import agent_config
 
     usual, other = Settings(), given("max_worker_processes=16")
@@ -199,15 +210,15 @@ def test_only_servers_are_rolled_for_it() -> None:
 
 
 @pytest.mark.parametrize("nodes", [3, 5])
-def test_the_least_is_what_the_agents_make_room_for(nodes: int) -> None:
+def test_minimum_values_equal_those_that_the_agents_configure(nodes: int) -> None:
     settings = load(sets=[f"postgres.nodes={nodes}"])
     for name, least in sizes(AgentSettings.parse(ha_json(settings), Secrets(), "postgres-0"), {}, {}).items():
         load(sets=[f"postgres.nodes={nodes}", f"postgres.parameters.{name}={least}"])
         if name != "max_prepared_transactions":
-            with pytest.raises(UsageError, match="the platform needs"):
+            with pytest.raises(UsageError, match="kube-flask needs"):
                 load(sets=[f"postgres.nodes={nodes}", f"postgres.parameters.{name}={least - 1}"])
 
 
-def test_every_refused_name_is_one_of_postgresqls() -> None:
-    assert {name for names in OWNED.values() for name in names} | set(ELSEWHERE) <= set(known())
-    assert not {*REMOVED, *LATER} & set(known())
+def test_parameter_tables_agree_with_postgresql_17() -> None:
+    assert {name for names in MANAGED.values() for name in names} | set(OTHER_SETTING) <= set(known())
+    assert not {*REMOVED, *ADDED_IN_18} & set(known())

@@ -1,4 +1,4 @@
-"""What settings are refused, what follows from the others, and the page about them."""
+"""Timing constraints, derived values, quantities, and the generated settings page."""
 
 from __future__ import annotations
 
@@ -21,11 +21,11 @@ from synth.tests.platform import ha_json
 PAGE = Path(__file__).parents[2] / "docs" / "reference" / "settings.md"
 SAFE = [name for name in PROFILES if name != BASELINE]
 EDGES: dict[str, tuple[dict[str, Any], dict[str, Any], str, str]] = {
-    "one late report drops no standby": (
+    "one late report disconnects no standby": (
         {"wal_sender_timeout_s": 2},
         {"wal_sender_timeout_s": 1},
         "wal_sender_timeout_s",
-        "is 1, and a standby reports every 1 s: one late report would drop it; choose 2 or more",
+        "is 1, but a standby reports every 1 s, so one late report would disconnect it; choose 2 or more",
     ),
     "one standby cannot cancel every election": (
         {"primary_visibility_consensus": True},
@@ -35,30 +35,30 @@ EDGES: dict[str, tuple[dict[str, Any], dict[str, Any], str, str]] = {
         "at least 2 * monitor_interval_s, 4 s; raise reconnect_attempts or set it to false",
     ),
 }
-"""Of the profile safe: what is still taken, what no longer is, whom the sentence names, and the sentence."""
+"""Boundary cases for the profile safe: (accepted values, rejected values, setting reported, error message)."""
 
 
 @pytest.mark.parametrize("edge", EDGES)
-def test_the_edge_is_taken(edge: str) -> None:
+def test_a_boundary_value_is_accepted(edge: str) -> None:
     timing = Timing(**EDGES[edge][0])
     assert not timing.unsafe
 
 
 @pytest.mark.parametrize("edge", EDGES)
-def test_a_step_further_is_refused_with_a_sentence(edge: str) -> None:
-    _, beyond, setting, sentence = EDGES[edge]
+def test_a_value_past_the_boundary_is_rejected(edge: str) -> None:
+    _, beyond, setting, message = EDGES[edge]
     with pytest.raises(SettingsError) as caught:
         Timing(**beyond)
-    assert (caught.value.setting, str(caught.value)) == (setting, sentence)
+    assert (caught.value.setting, str(caught.value)) == (setting, message)
 
 
 @pytest.mark.parametrize("edge", EDGES)
-def test_it_can_be_measured_and_is_known_to_be_unsafe(edge: str) -> None:
+def test_allow_unsafe_accepts_such_a_value_and_marks_it_unsafe(edge: str) -> None:
     assert Timing(**EDGES[edge][1], allow_unsafe=True).unsafe
 
 
 @pytest.mark.parametrize(
-    ("given", "sentence"),
+    ("given", "message"),
     [
         ({"reconnect_attempts": 0}, "is 0; choose 1 to 60"),
         ({"election_rerun_s": 0}, "is 0; choose 1 to 60 seconds"),
@@ -67,42 +67,42 @@ def test_it_can_be_measured_and_is_known_to_be_unsafe(edge: str) -> None:
         ({"pgpool_connect_timeout_ms": 1}, "is 1; choose 100 to 60000 milliseconds"),
     ],
 )
-def test_what_is_out_of_range_cannot_be_measured_either(given: dict[str, Any], sentence: str) -> None:
+def test_allow_unsafe_does_not_accept_out_of_range_values(given: dict[str, Any], message: str) -> None:
     with pytest.raises(SettingsError) as caught:
         Timing(**given, allow_unsafe=True)
-    assert (caught.value.setting, str(caught.value)) == (next(iter(given)), sentence)
+    assert (caught.value.setting, str(caught.value)) == (next(iter(given)), message)
 
 
 @pytest.mark.parametrize("profile", SAFE)
-def test_the_profiles_to_run_need_no_permission(profile: str) -> None:
+def test_production_profiles_are_not_unsafe(profile: str) -> None:
     assert not load(sets=[f"timing={profile}"]).timing.unsafe
 
 
-def test_the_safe_profile_is_what_nobody_asked_for() -> None:
+def test_the_safe_profile_is_the_default() -> None:
     assert Timing() == load(sets=["timing=safe"]).timing
 
 
-def test_the_old_charts_timings_need_a_permission() -> None:
+def test_the_bitnami_profile_requires_allow_unsafe() -> None:
     with pytest.raises(UsageError) as caught:
         load(sets=["timing=bitnami"])
     assert str(caught.value) == (
-        "--set: timing.profile is bitnami, the old chart's timings, which are slow: choose fast or safe, or add "
+        "--set: timing.profile is bitnami, the slow timeouts of Bitnami's chart; choose fast or safe, or add "
         "--allow-unsafe-timing to measure a baseline"
     )
 
 
-def test_the_baseline_stays_one_whatever_its_numbers() -> None:
+def test_the_bitnami_profile_is_unsafe_regardless_of_its_values() -> None:
     assert Timing(profile="bitnami", allow_unsafe=True).unsafe
 
 
-def test_the_agents_are_told_every_number_of_the_baseline() -> None:
+def test_the_agents_get_every_value_of_the_bitnami_profile() -> None:
     settings = load("kind", sets=["timing=bitnami", "timing.allow_unsafe=true"])
-    told = AgentSettings.parse(ha_json(settings), Secrets(), "postgres-0")
-    numbers = asdict(told.timing) | asdict(told.pgpool)
-    numbers |= {"pgpool_connect_timeout_ms": told.pgpool.connect_timeout_ms}
+    parsed = AgentSettings.parse(ha_json(settings), Secrets(), "postgres-0")
+    numbers = asdict(parsed.timing) | asdict(parsed.pgpool)
+    numbers |= {"pgpool_connect_timeout_ms": parsed.pgpool.connect_timeout_ms}
     assert {name: numbers[name] for name in PROFILES[BASELINE]} == PROFILES[BASELINE]
-    assert told.timing.profile == BASELINE
-    assert 0 < settings.timing.gap_bound_s < told.pgpool.search_primary_timeout_s
+    assert parsed.timing.profile == BASELINE
+    assert 0 < settings.timing.gap_bound_s < parsed.pgpool.search_primary_timeout_s
 
 
 @pytest.mark.parametrize("group", ["postgres", "timing", "pgpool", "pooled", "backup"])
@@ -113,10 +113,10 @@ def test_the_agents_read_a_group_as_it_is_written(group: str) -> None:
 
 
 @pytest.mark.parametrize("on", [True, False])
-def test_the_agents_are_told_of_repmgrs_second_opinion(on: bool) -> None:
+def test_the_agents_get_primary_visibility_consensus(on: bool) -> None:
     settings = load(sets=[f"timing.primary_visibility_consensus={str(on).lower()}"])
-    told = AgentSettings.parse(ha_json(settings), Secrets(), "postgres-0")
-    assert told.timing.primary_visibility_consensus is on
+    parsed = AgentSettings.parse(ha_json(settings), Secrets(), "postgres-0")
+    assert parsed.timing.primary_visibility_consensus is on
 
 
 @pytest.mark.parametrize(("nodes", "quorum", "k"), [(3, 2, 1), (5, 3, 2)])
@@ -128,7 +128,9 @@ def test_quorum_and_synchronous_standbys(nodes: int, quorum: int, k: int) -> Non
     ("rate", "gap_s", "pools", "children"),
     [(20, 9, 2, 200), (20, 11, 2, 240), (20, 9, 3, 100), (7, 9, 4, 24)],
 )
-def test_children_hold_all_who_came_in_the_gap(rate: int, gap_s: int, pools: int, children: int) -> None:
+def test_num_init_children_holds_all_clients_that_arrive_during_the_downtime(
+    rate: int, gap_s: int, pools: int, children: int
+) -> None:
     assert derive.num_init_children(rate, gap_s, pools) == children
 
 
@@ -153,23 +155,29 @@ def test_cpu(text: str, value: float) -> None:
 
 
 @pytest.mark.parametrize("text", ["", "0", "1GB", "-1Gi", "1 Gi", "Gi", "1.5Gi"])
-def test_no_memory(text: str) -> None:
-    with pytest.raises(ValueError, match="no amount"):
+def test_invalid_memory_quantities_are_rejected(text: str) -> None:
+    with pytest.raises(ValueError, match="not a valid quantity"):
         memory_bytes(text)
 
 
 @pytest.mark.parametrize("text", ["", "0", "0m", "0.0", "2 cores", "1.5m"])
-def test_no_cpu(text: str) -> None:
-    with pytest.raises(ValueError, match="no amount"):
+def test_invalid_cpu_quantities_are_rejected(text: str) -> None:
+    with pytest.raises(ValueError, match="not a valid quantity"):
         cpu_cores(text)
 
 
-def test_the_page_about_the_settings_is_current() -> None:
+def test_the_settings_page_is_current() -> None:
     assert PAGE.read_text() == reference.page(), "run `kube-flask settings > docs/reference/settings.md`"
 
 
-def test_every_setting_has_its_reason_on_the_page() -> None:
+def test_every_setting_except_test_only_and_ignored_ones_has_a_description() -> None:
     tables = PAGE.read_text().partition("## Presets")[0]
-    reasons = dict(re.findall(r"^\| `([a-z_.]+)` \|.*\| ([^|]*) \|$", tables, re.M))
-    assert all(reasons.values())
-    assert list(reasons) == [name for name, kind in settings_of(Settings).items() if not is_dataclass(kind)]
+    descriptions = dict(re.findall(r"^\| `([a-z_.]+)` \|.*\| ([^|]*) \|$", tables, re.M))
+    assert all(descriptions.values())
+    hidden = ("failpoints.", "timing.allow_unsafe", "timing.health_check_", "timing.child_nodes_disconnect_s")
+    names = [name for name, kind in settings_of(Settings).items() if not is_dataclass(kind)]
+    assert list(descriptions) == [name for name in names if not name.startswith(hidden)]
+
+
+def test_the_settings_page_mentions_nothing_that_is_only_for_tests() -> None:
+    assert not re.search("failpoint|unsafe|bitnami", PAGE.read_text())

@@ -1,4 +1,4 @@
-"""Who gets which part of the certificate, by `tls.mode` and `tls.secret`."""
+"""Which pods get which TLS files, depending on `tls.mode` and `tls.secret`, and how the certificate is renewed."""
 
 from __future__ import annotations
 
@@ -26,24 +26,24 @@ def test_where_the_certificate_comes_from(
     assert bool(platform.of_kind("CronJob")) is is_made
     for name, keys in (("pgpool", ["tls.crt", "tls.key", "ca.crt"]), ("todo", ["ca.crt"])):
         mounted = [one["secret"] for one in platform.pod(name).spec["volumes"] if one["name"] == "tls"]
-        told = [
+        found = [
             (one["secretName"], one["optional"], [item["key"] for item in one["items"]]) for one in mounted
         ]
-        assert told == ([(secret, is_optional, keys)] if secret else [])
+        assert found == ([(secret, is_optional, keys)] if secret else [])
 
 
-def test_the_certificate_has_the_names_of_all_services_and_ones_own() -> None:
+def test_the_certificate_covers_all_services_and_the_extra_names() -> None:
     named = names(load(sets=["namespace=shop", "tls.names=[db.example.org]"]))
     assert {"pgpool", "pgpool-ro.shop", "*.postgres.shop.svc.cluster.local", "db.example.org"} <= set(named)
 
 
 @pytest.mark.parametrize(("valid_min", "cron"), [(10, "*/1"), (600, "*/30"), (1200, "43"), (129600, "43")])
-def test_the_job_looks_often_enough(valid_min: int, cron: str) -> None:
+def test_the_renewal_schedule_matches_the_validity(valid_min: int, cron: str) -> None:
     assert schedule(valid_min) == f"{cron} * * * *"
 
 
 @pytest.mark.parametrize(("valid_min", "is_short"), [(179, True), (180, False)])
-def test_only_a_short_life_takes_the_right_to_delete_jobs(
+def test_only_a_short_lived_certificate_needs_permission_to_delete_jobs(
     tmp_path: Path, valid_min: int, is_short: bool
 ) -> None:
     platform = Platform.written(load(sets=[f"tls.valid_min={valid_min}"]), tmp_path / "dist")
@@ -52,6 +52,6 @@ def test_only_a_short_life_takes_the_right_to_delete_jobs(
 
 
 @pytest.mark.parametrize("wrong", ["tls.mode=off", "tls.valid_min=5", "tls.names=[10.0.0.1]"])
-def test_what_cannot_work_is_refused(wrong: str) -> None:
+def test_invalid_tls_settings_are_rejected(wrong: str) -> None:
     with pytest.raises(UsageError, match=wrong.partition("=")[0]):
         load(sets=[wrong])

@@ -1,4 +1,4 @@
-"""One setting changes: everything that depends on it follows."""
+"""Changing a setting updates everything in the manifests that depends on it."""
 
 from __future__ import annotations
 
@@ -39,28 +39,28 @@ def dsn(platform: Platform) -> str:
     return str(env["TODO_DSN"])
 
 
-def test_the_agents_accept_what_they_are_told(platform: Platform) -> None:
-    told = AgentSettings.parse(config(platform), Secrets(), "postgres-0")
-    assert [member.host for member in told.members] == list(platform.settings.members)
-    assert told.sync_standbys == platform.settings.sync_standbys
-    assert told.timing.profile == platform.settings.timing.profile
+def test_the_agents_accept_the_generated_configuration(platform: Platform) -> None:
+    agent_config = AgentSettings.parse(config(platform), Secrets(), "postgres-0")
+    assert [member.host for member in agent_config.members] == list(platform.settings.members)
+    assert agent_config.sync_standbys == platform.settings.sync_standbys
+    assert agent_config.timing.profile == platform.settings.timing.profile
 
 
-def test_no_failpoint_is_told_unless_it_is_given(platform: Platform) -> None:
+def test_ha_json_has_no_failpoints_by_default(platform: Platform) -> None:
     assert not any("failpoint" in key for key in config(platform))
 
 
-def test_the_agents_accept_every_failpoint_there_is(tmp_path: Path) -> None:
+def test_the_agents_accept_every_failpoint(tmp_path: Path) -> None:
     sets = [
         f"failpoints.{name.replace('-', '_')}={1 if point.most_s else 'true'}"
         for name, point in FAILPOINTS.items()
     ]
     settings = load("kind", sets=["failpoints.allowed=true", *sets])
-    told = AgentSettings.parse(ha_json(settings), Secrets(), "postgres-0")
-    assert told.failpoints.active.keys() == settings.failpoints.active.keys() == FAILPOINTS.keys()
+    agent_config = AgentSettings.parse(ha_json(settings), Secrets(), "postgres-0")
+    assert agent_config.failpoints.active.keys() == settings.failpoints.active.keys() == FAILPOINTS.keys()
 
 
-def test_members_are_the_pods_of_the_stateful_set(platform: Platform) -> None:
+def test_configured_instances_are_the_pods_of_the_stateful_set(platform: Platform) -> None:
     nodes = platform.one("StatefulSet", "postgres")
     name, service, namespace = (
         nodes["metadata"]["name"],
@@ -72,29 +72,31 @@ def test_members_are_the_pods_of_the_stateful_set(platform: Platform) -> None:
     assert config(platform)["members"] == expected
 
 
-def test_the_application_reaches_the_pools(platform: Platform) -> None:
+def test_the_application_connects_to_the_poolers(platform: Platform) -> None:
     pools = f"pgpool.{platform.settings.namespace}.svc.{platform.settings.cluster_domain}"
     assert config(platform)["pools"] == pools
     assert dsn(platform) == f"postgresql+psycopg2://todo@{pools}:5432/todo?sslmode=prefer"
 
 
-def test_the_page_of_the_cluster_asks_every_agent_with_the_token_that_reads(platform: Platform) -> None:
-    pod, told = platform.pod("todo"), config(platform)
+def test_the_cluster_page_queries_every_agent_with_the_read_only_token(platform: Platform) -> None:
+    pod, agent_config = platform.pod("todo"), config(platform)
     env = {entry["name"]: entry["value"] for entry in pod.container["env"]}
-    asked = Application.from_env(
+    requested = Application.from_env(
         {name: value for name, value in env.items() if name.startswith("TODO_CLUSTER")}
     )
-    hosts = [told["members"][0].replace("-0.", f"-{ordinal}.") for ordinal in range(5)]
-    assert [agent.host for agent in asked.cluster_members] == hosts
-    assert [agent.host for agent in asked.cluster_pools] == [told["pools"]]
-    assert {agent.port for agent in (*asked.cluster_members, *asked.cluster_pools)} == {told["agent_port"]}
+    hosts = [agent_config["members"][0].replace("-0.", f"-{ordinal}.") for ordinal in range(5)]
+    assert [agent.host for agent in requested.cluster_members] == hosts
+    assert [agent.host for agent in requested.cluster_pools] == [agent_config["pools"]]
+    assert {agent.port for agent in (*requested.cluster_members, *requested.cluster_pools)} == {
+        agent_config["agent_port"]
+    }
     assert pod.secret_keys == {"todo-password": False, "read-token": False}
-    assert Path(asked.cluster_token_file).name == "read-token"
+    assert Path(requested.cluster_token_file).name == "read-token"
 
 
-def test_five_nodes_mean_two_confirmations(variant: Variant) -> None:
-    told = config(variant("five-nodes"))
-    assert (len(told["members"]), told["sync_standbys"]) == (5, 2)
+def test_five_instances_have_two_synchronous_standbys(variant: Variant) -> None:
+    agent_config = config(variant("five-nodes"))
+    assert (len(agent_config["members"]), agent_config["sync_standbys"]) == (5, 2)
 
 
 def test_another_namespace_and_secret_are_used_everywhere(variant: Variant) -> None:
@@ -105,7 +107,7 @@ def test_another_namespace_and_secret_are_used_everywhere(variant: Variant) -> N
         assert "secretName: kube-flask" not in text
 
 
-def test_the_port_of_a_second_copy_is_the_clusters_choice(variant: Variant) -> None:
+def test_a_second_deployment_has_no_fixed_node_port(variant: Variant) -> None:
     (port,) = variant("elsewhere").one("Service", "todo")["spec"]["ports"]
     assert "nodePort" not in port
 
@@ -128,47 +130,52 @@ def test_one_node_is_enough_for_single_node(variant: Variant) -> None:
             assert spread["whenUnsatisfiable"] == "ScheduleAnyway"
 
 
-def test_a_node_of_two_cores_has_room_for_all_and_for_a_rollout(variant: Variant) -> None:
-    # kubeadm's static pods 650m, two CoreDNS 200m, kindnet 100m, and what a rollout has on top: one pgpool, one todo.
-    asked, node = 0.95, variant("single-node")
+def test_single_node_with_a_rollout_fits_on_two_cores(variant: Variant) -> None:
+    # kubeadm's static pods request 650m, two CoreDNS pods 200m and kindnet 100m. A rollout adds a pgpool and a todo
+    # pod.
+    requested, node = 0.95, variant("single-node")
     for pod in node.pods:
         replicas, surge = pod.owner["spec"].get("replicas", 0), pod.owner["kind"] == "Deployment"
-        asked += (replicas + surge) * cpu_cores(str(pod.container["resources"]["requests"]["cpu"]))
-    assert round(asked, 3) <= 2
+        requested += (replicas + surge) * cpu_cores(str(pod.container["resources"]["requests"]["cpu"]))
+    assert round(requested, 3) <= 2
 
 
 @pytest.mark.parametrize(
-    ("nodes", "there", "fit"),
+    ("nodes", "pods_per_zone", "schedulable"),
     [
-        # One after the other in an empty cluster: never all in one zone.
+        # Pods scheduled one by one into an empty cluster never all land in one zone.
         (3, {"a": 0, "b": 0}, "ab"),
         (3, {"a": 1, "b": 0}, "ab"),
         (3, {"a": 2, "b": 0}, "b"),
         (5, {"a": 3, "b": 0}, "b"),
-        # The same as when one returns while the other zone has lost its own.
+        # This is also the case of a pod that is rescheduled while the other zone has lost its pods.
         (5, {"a": 2, "b": 0}, "ab"),
-        # A zone is lost: its nodes have taints, or are gone.
+        # A zone has failed: its nodes are tainted or deleted.
         (3, {"a": 1}, "a"),
         (3, {"a": 2}, "a"),
         (5, {"a": 4}, "a"),
         (3, {"a": 1, "b": 1, "c": 0}, "abc"),
     ],
 )
-def test_no_zone_gets_all_and_a_lost_one_keeps_nobody_from_returning(
-    nodes: int, there: dict[str, int], fit: str
+def test_hard_zone_spread_limits_each_zone_but_tolerates_a_failed_zone(
+    nodes: int, pods_per_zone: dict[str, int], schedulable: str
 ) -> None:
-    from synth.constructs import pod as kube
+    from synth.constructs.scheduling import zone_spread
 
-    hard, soft = kube.zone_spread("postgres", hard_for=nodes)
+    hard, soft = zone_spread("postgres", hard_for=nodes)
     assert (hard.when_unsatisfiable, hard.node_taints_policy) == ("DoNotSchedule", "Honor")
     assert (soft.when_unsatisfiable, soft.max_skew) == ("ScheduleAnyway", 1)
-    # podtopologyspread/filtering.go: what is there, and one more, less the smallest zone.
+    # The scheduler's formula (podtopologyspread/filtering.go): the zone's pods, plus one, minus the smallest zone's.
     assert hard.min_domains is None
-    able = [zone for zone, pods in there.items() if pods + 1 - min(there.values()) <= hard.max_skew]
-    assert "".join(able) == fit
+    allowed = [
+        zone
+        for zone, pods in pods_per_zone.items()
+        if pods + 1 - min(pods_per_zone.values()) <= hard.max_skew
+    ]
+    assert "".join(allowed) == schedulable
 
 
-def test_on_gke_the_nodes_are_spread_over_zones_or_wait(variant: Variant) -> None:
+def test_on_gke_instances_must_be_spread_over_zones(variant: Variant) -> None:
     gke = variant("gke")
     rules = {name: gke.pod(name).spec["topologySpreadConstraints"] for name in ("postgres", "pgpool")}
     assert {name: [one["whenUnsatisfiable"] for one in each] for name, each in rules.items()} == {
@@ -179,7 +186,7 @@ def test_on_gke_the_nodes_are_spread_over_zones_or_wait(variant: Variant) -> Non
     assert claim["spec"]["storageClassName"] == "standard-rwo"
 
 
-def test_on_gke_a_dead_node_leaves_the_load_balancer_by_its_own_checks(variant: Variant) -> None:
+def test_on_gke_load_balancer_health_checks_remove_a_failed_node(variant: Variant) -> None:
     spec = variant("gke").one("Service", "todo")["spec"]
     assert spec["externalTrafficPolicy"] == "Local"
     assert spec["loadBalancerClass"] == "networking.gke.io/l4-regional-external"
@@ -187,15 +194,15 @@ def test_on_gke_a_dead_node_leaves_the_load_balancer_by_its_own_checks(variant: 
 
 
 @pytest.mark.parametrize("pods", [("postgres", "pgpool"), ("pgpool", "todo", "todo")])
-def test_on_gke_a_node_of_the_default_type_has_room(variant: Variant, pods: tuple[str, ...]) -> None:
-    asked = {p.name: p.container["resources"]["requests"] for p in variant("gke").pods}
-    # 4 GiB for each core; GKE and Kubernetes take a quarter of the memory and up to 375m.
+def test_on_gke_the_pods_fit_the_default_machine_type(variant: Variant, pods: tuple[str, ...]) -> None:
+    requested = {p.name: p.container["resources"]["requests"] for p in variant("gke").pods}
+    # A node has 4 GiB per core. GKE and Kubernetes reserve a quarter of the memory and up to 375m of CPU.
     cores = int(GkeSettings.machine_type.rpartition("-")[2])
-    assert sum(cpu_cores(asked[name]["cpu"]) for name in pods) <= cores - 0.375
-    assert sum(memory_mb(asked[name]["memory"]) for name in pods) <= cores * 3 * 1024
+    assert sum(cpu_cores(requested[name]["cpu"]) for name in pods) <= cores - 0.375
+    assert sum(memory_mb(requested[name]["memory"]) for name in pods) <= cores * 3 * 1024
 
 
-def test_only_what_is_there_to_be_tried_puts_a_page_without_login_outside(variant: Variant) -> None:
+def test_only_presets_expose_the_unauthenticated_demo_app(variant: Variant) -> None:
     specs = {
         name: variant(name).one("Service", "todo")["spec"] for name in ("release", "kind", "single-node")
     }
@@ -229,14 +236,14 @@ def test_a_job_that_changed_has_another_name(
     assert not [job for job in jobs if release.pod(job).owner["metadata"]["name"] in texts]
 
 
-def test_what_takes_rights_on_the_whole_cluster_can_be_left_out(tmp_path: Path, release: Platform) -> None:
+def test_cluster_scoped_objects_can_be_omitted(tmp_path: Path, release: Platform) -> None:
     (tmp_path / "0000-namespace.k8s.yaml").write_text(release.files["0000-namespace.k8s.yaml"])
     write(load(sets=["cluster_scoped=false"]), tmp_path)
     left = {path.name: path.read_text() for path in tmp_path.iterdir()}
     assert release.files == left | {"0000-namespace.k8s.yaml": release.files["0000-namespace.k8s.yaml"]}
     docs = [doc for text in left.values() for doc in yaml.load_all(text, yaml.CSafeLoader)]
     assert all(doc["metadata"]["namespace"] == "kube-flask" for doc in docs)
-    # The role `admin` of a namespace may read this and not write it, and nobody can give more than they have.
+    # A namespace admin cannot write pods/status, and RBAC forbids granting permissions that one lacks.
     assert "pods/status" not in "".join(left.values())
 
 
@@ -247,7 +254,7 @@ def test_a_job_that_did_not_change_keeps_its_name(tmp_path: Path, release: Platf
 
 
 def pod_specs(part: Any) -> Iterator[dict[str, Any]]:
-    """Every pod's spec in a manifest, that of a CronJob too."""
+    """Yield every pod spec in a manifest, including that of a CronJob."""
     if isinstance(part, dict) and "containers" in part:
         yield part
     elif isinstance(part, dict):
@@ -255,7 +262,7 @@ def pod_specs(part: Any) -> Iterator[dict[str, Any]]:
             yield from pod_specs(one)
 
 
-def test_every_pod_goes_where_the_databases_may_and_names_all_that_a_quota_asks_for(tmp_path: Path) -> None:
+def test_every_pod_gets_the_scheduling_settings_and_the_limits_that_a_quota_needs(tmp_path: Path) -> None:
     (tmp_path / "my.yaml").write_text("""
 postgres: &all
   pods:
@@ -291,7 +298,7 @@ backup: {kind: volume}
     assert [job["annotations"]["sidecar.istio.io/inject"] for job in jobs] == ["false"] * 3
 
 
-def test_without_a_registry_no_node_asks_one_for_the_images(release: Platform, variant: Variant) -> None:
+def test_without_a_registry_images_are_never_pulled(release: Platform, variant: Variant) -> None:
     policies = [
         {pod.container["imagePullPolicy"] for pod in one.pods} for one in (release, variant("elsewhere"))
     ]
@@ -300,7 +307,7 @@ def test_without_a_registry_no_node_asks_one_for_the_images(release: Platform, v
 
 @pytest.fixture(scope="module")
 def changed(tmp_path_factory: pytest.TempPathFactory) -> dict[str, str]:
-    """The files of several settings that have nothing to do with one another."""
+    """The files generated with several unrelated settings changed at once."""
     sets = [
         "storage.class_name=ssd",
         "storage.size=50Gi",
@@ -312,7 +319,7 @@ def changed(tmp_path_factory: pytest.TempPathFactory) -> dict[str, str]:
     return {name: (folder / name).read_text() for name in write(load(sets=sets), folder)}
 
 
-def test_storage_and_limits_follow(changed: dict[str, str]) -> None:
+def test_storage_and_limit_settings_reach_the_manifests(changed: dict[str, str]) -> None:
     nodes, todo = changed["0002-postgres.k8s.yaml"], changed["0005-todo.k8s.yaml"]
     assert "storageClassName: ssd" in nodes
     assert "storage: 50Gi" in nodes
@@ -320,13 +327,13 @@ def test_storage_and_limits_follow(changed: dict[str, str]) -> None:
     assert "nodePort" not in todo
 
 
-def test_without_the_page_of_the_cluster_the_application_has_no_token(changed: dict[str, str]) -> None:
+def test_without_the_cluster_page_the_application_has_no_token(changed: dict[str, str]) -> None:
     text = changed["0005-todo.k8s.yaml"]
     assert "CLUSTER" not in text
     assert "read-token" not in text
 
 
-def test_a_certificate_of_ones_own_is_mounted_where_postgresql_looks_for_it(changed: dict[str, str]) -> None:
+def test_a_custom_certificate_is_mounted_where_the_agent_reads_it(changed: dict[str, str]) -> None:
     docs = [doc for text in changed.values() for doc in yaml.load_all(text, yaml.CSafeLoader)]
     (nodes,) = (doc["spec"]["template"]["spec"] for doc in docs if doc["kind"] == "StatefulSet")
     (volume,) = (volume["secret"] for volume in nodes["volumes"] if volume["name"] == "tls")

@@ -1,8 +1,9 @@
-"""The API server refuses changes during which old and new pods would not get along, each with the way that works.
+"""Admission policies that deny changes under which old and new pods could not work together.
 
-Agents of the releases up to 0.8 take N and k from ha.json, so the number must not change in the apply that replaces
-them. `kubectl scale` would change the pods without the quorum, the Secrets and the connection limits. And pods that
-require TLS understand only those that show the same certificate and ask for TLS themselves.
+- Agents of releases up to 0.8 read the number of instances and of synchronous standbys only from ha.json, so that
+  number must not change in the same apply that upgrades them.
+- `kubectl scale` would change the pods without updating the quorum, the Secrets and the connection limits.
+- Pods that require TLS can talk only to pods that use TLS and present the same certificate.
 """
 
 from __future__ import annotations
@@ -13,79 +14,79 @@ from cdk8s_plus_33 import k8s
 from synth.constructs.admission.policy import add_policy, rule
 from synth.settings import Settings
 
-__all__ = ["NODES_LABEL", "add_guard", "guarded"]
+__all__ = ["NODES_LABEL", "add_immutable_settings_policies", "with_policy_metadata"]
 
 NODES_LABEL = "kube-flask/nodes"
-"""On every object that would carry another number of nodes into a running cluster."""
+"""The label with the number of voting instances, on each object whose update would change that number."""
 RESIZABLE = "kube-flask/resizable"
-"""On those objects, by a release whose agents can change the number."""
+"""A label on the same objects. It marks a release whose agents can change the number of instances."""
 NAME = "postgres-nodes"
-"""As in those releases, whose policy refuses every change and must be replaced."""
+"""Releases up to 0.8 have a policy of this name that denies every change. Reusing the name replaces it."""
 OLD, NEW = "oldObject.metadata.labels", "object.metadata.labels"
-HAD = f"has({OLD}) && '{NODES_LABEL}' in {OLD}"
-"""An object that gets the label only now has no number to keep."""
-SAME = f"has({NEW}) && '{NODES_LABEL}' in {NEW} && {NEW}['{NODES_LABEL}'] == {OLD}['{NODES_LABEL}']"
-BOTH_ABLE = f"has({NEW}) && '{RESIZABLE}' in {NEW} && '{RESIZABLE}' in {OLD}"
-SENTENCE = (
-    "'the number of PostgreSQL nodes cannot change together with this upgrade: apply it with postgres.nodes ' + "
-    f"{OLD}['{NODES_LABEL}'] + ', wait for the rollout, and change the number then'"
+HAD_LABEL = f"has({OLD}) && '{NODES_LABEL}' in {OLD}"
+"""CEL: the old object has the label. If it gets the label only now, there is no number to preserve."""
+SAME_NUMBER = f"has({NEW}) && '{NODES_LABEL}' in {NEW} && {NEW}['{NODES_LABEL}'] == {OLD}['{NODES_LABEL}']"
+BOTH_RESIZABLE = f"has({NEW}) && '{RESIZABLE}' in {NEW} && '{RESIZABLE}' in {OLD}"
+RESIZE_MESSAGE = (
+    "'the number of PostgreSQL instances cannot change together with this upgrade: apply it with postgres.nodes ' + "
+    f"{OLD}['{NODES_LABEL}'] + ', wait for the rollout, and then change the number'"
 )
-SCALED = (
-    "'the number of PostgreSQL instances is a setting: write postgres.nodes (3 or 5) or postgres.readers into "
+SCALE_MESSAGE = (
+    "'the number of PostgreSQL instances is a setting: set postgres.nodes (3 or 5) or postgres.readers in "
     "your settings, run kube-flask synth with them, and apply the manifests'"
 )
 TLS = "kube-flask/tls"
-"""Annotation of those objects, too: `tls.mode`, a slash, and the Secret with the certificate."""
-TLS_JUMP = (
-    "'tls.mode: require is reached and left through prefer, with the same tls.secret: apply the manifests with "
-    "tls.mode: prefer, wait for the rollouts of all pods, and then apply these'"
+"""An annotation on the labelled objects: `tls.mode`, a slash, and the name of the certificate's Secret."""
+TLS_MESSAGE = (
+    "'a change to or from tls.mode: require must pass through prefer with the same tls.secret: apply the manifests "
+    "with tls.mode: prefer, wait for all rollouts to finish, and then apply these'"
 )
 
 
-def guarded(metadata: k8s.ObjectMeta, settings: Settings) -> k8s.ObjectMeta:
-    """The same metadata with what the policies compare."""
-    both = {**(metadata.labels or {}), NODES_LABEL: str(settings.postgres.nodes), RESIZABLE: "true"}
+def with_policy_metadata(metadata: k8s.ObjectMeta, settings: Settings) -> k8s.ObjectMeta:
+    """Return the metadata with the labels and the annotation that these policies compare."""
+    labels = {**(metadata.labels or {}), NODES_LABEL: str(settings.postgres.nodes), RESIZABLE: "true"}
     annotations = {**(metadata.annotations or {}), TLS: f"{settings.tls.mode}/{settings.tls_secret}"}
     return k8s.ObjectMeta(
-        name=metadata.name, namespace=metadata.namespace, labels=both, annotations=annotations
+        name=metadata.name, namespace=metadata.namespace, labels=labels, annotations=annotations
     )
 
 
-def add_guard(chart: Chart, settings: Settings) -> None:
-    """Add the policies."""
+def add_immutable_settings_policies(chart: Chart, settings: Settings) -> None:
+    """Add the policies on the number of instances, on TLS mode changes, and on `kubectl scale`."""
     labelled = k8s.LabelSelectorRequirement(key=NODES_LABEL, operator="Exists")
-    carriers = k8s.LabelSelector(match_expressions=[labelled])
+    labelled_objects = k8s.LabelSelector(match_expressions=[labelled])
     updates = [rule("apps", ["statefulsets"], "UPDATE"), rule("", ["configmaps"], "UPDATE")]
     add_policy(
         chart,
         settings,
         NAME,
-        objects=carriers,
+        objects=labelled_objects,
         rules=updates,
-        right=f"!({HAD}) || ({SAME}) || ({BOTH_ABLE})",
-        sentence=SENTENCE,
+        expression=f"!({HAD_LABEL}) || ({SAME_NUMBER}) || ({BOTH_RESIZABLE})",
+        message=RESIZE_MESSAGE,
     )
     add_policy(
         chart,
         settings,
         "tls-mode",
-        objects=carriers,
+        objects=labelled_objects,
         rules=updates,
         variables={"had": _tls_of("oldObject"), "wants": _tls_of("object")},
-        right="!(variables.had.startsWith('require/') || variables.wants.startsWith('require/'))"
+        expression="!(variables.had.startsWith('require/') || variables.wants.startsWith('require/'))"
         " || variables.had.replace('require/', 'prefer/') == variables.wants.replace('require/', 'prefer/')",
-        sentence=TLS_JUMP,
+        message=TLS_MESSAGE,
     )
-    wanted = f"request.name == 'postgres' ? {settings.postgres.nodes} : {settings.postgres.readers or 0}"
+    configured = f"request.name == 'postgres' ? {settings.postgres.nodes} : {settings.postgres.readers or 0}"
     add_policy(
         chart,
         settings,
         "postgres-scale",
         rules=[rule("apps", ["statefulsets/scale"], "UPDATE")],
         only_if={"ours": "request.name in ['postgres', 'postgres-reader']"},
-        # Stopping all of them and starting them again changes no number.
-        right=f"!has(object.spec.replicas) || object.spec.replicas in [0, {wanted}]",
-        sentence=SCALED,
+        # Scaling to 0 and back is allowed, because it does not change the configured number.
+        expression=f"!has(object.spec.replicas) || object.spec.replicas in [0, {configured}]",
+        message=SCALE_MESSAGE,
     )
 
 

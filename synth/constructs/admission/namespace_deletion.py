@@ -1,7 +1,7 @@
-"""Deleting the manifests leaves the data: the API server refuses to delete the Namespace, with all volumes in it.
+"""The admission policy that denies deleting the Namespace, so that `kubectl delete -f` keeps the volumes.
 
-`kubectl delete -f` begins with the Namespace, as an apply has to, and a Namespace takes everything along. The policy is
-among those manifests, too: whoever deletes them a second time is no longer stopped.
+The Namespace comes first in the manifests, as an apply requires, and deleting it would delete everything in it. The
+policy is itself in the manifests, so a second `kubectl delete -f` is no longer denied.
 """
 
 from __future__ import annotations
@@ -11,38 +11,39 @@ from cdk8s import Chart
 from synth.constructs.admission.policy import add_policy, rule
 from synth.settings import Settings
 
-__all__ = ["add_keeper", "kept"]
+__all__ = ["add_namespace_deletion_policy", "prune_protection_annotations"]
 
-WISH, DELETE = "kube-flask/volumes", "delete"
-"""Annotation of a Namespace that may be deleted."""
-WISHED = (
-    f"has(oldObject.metadata.annotations) && '{WISH}' in oldObject.metadata.annotations && "
-    f"oldObject.metadata.annotations['{WISH}'] == '{DELETE}'"
+ANNOTATION, DELETE = "kube-flask/volumes", "delete"
+"""The annotation, and its value, that allow deleting the Namespace."""
+DELETION_ALLOWED = (
+    f"has(oldObject.metadata.annotations) && '{ANNOTATION}' in oldObject.metadata.annotations && "
+    f"oldObject.metadata.annotations['{ANNOTATION}'] == '{DELETE}'"
 )
-SENTENCE = (
-    "'it stays, as it holds all data and passwords. This policy is deleted with the manifests, so that a second "
-    "kubectl delete -f WOULD DELETE THE DATA. If you mean that: "
-    f"kubectl annotate namespace ' + request.name + ' {WISH}={DELETE} && kubectl delete namespace ' + request.name"
+MESSAGE = (
+    "'the namespace was not deleted because it holds all data and passwords. This policy is deleted with the "
+    "manifests, so a second kubectl delete -f WOULD DELETE THE DATA. To delete the data on purpose: "
+    f"kubectl annotate namespace ' + request.name + ' {ANNOTATION}={DELETE} && "
+    "kubectl delete namespace ' + request.name"
 )
-PRUNING = {
+NO_PRUNING = {
     "argocd.argoproj.io/sync-options": "Prune=false,Delete=false",
     "kustomize.toolkit.fluxcd.io/prune": "disabled",
 }
-"""Argo CD and Flux may delete the policy first."""
+"""Annotations that keep Argo CD and Flux from pruning the Namespace, since they may delete the policy first."""
 
 
 def _is_copy(settings: Settings) -> bool:
-    """What was restored beside its source is thrown away as easily as it was made."""
+    """Return whether this deployment uses another one's backup volume. Such a restored copy is disposable."""
     return bool(settings.backup.namespace)
 
 
-def kept(settings: Settings) -> dict[str, str]:
-    """Annotations of the Namespace."""
-    return {} if _is_copy(settings) else PRUNING
+def prune_protection_annotations(settings: Settings) -> dict[str, str]:
+    """Return the annotations that protect the Namespace from pruning, unless the deployment is a restored copy."""
+    return {} if _is_copy(settings) else NO_PRUNING
 
 
-def add_keeper(chart: Chart, settings: Settings) -> None:
-    """Add the policy."""
+def add_namespace_deletion_policy(chart: Chart, settings: Settings) -> None:
+    """Add the policy, unless the deployment is a restored copy."""
     if not _is_copy(settings):
         rules = [rule("", ["namespaces"], "DELETE")]
-        add_policy(chart, settings, "keeps-data", rules=rules, right=WISHED, sentence=SENTENCE)
+        add_policy(chart, settings, "keeps-data", rules=rules, expression=DELETION_ALLOWED, message=MESSAGE)

@@ -1,7 +1,7 @@
-"""A namespace has one platform: the API server refuses every object of a second one, and the first is left as it is.
+"""The admission policy that denies a second kube-flask deployment in the same namespace.
 
-Both would have the same names for everything. Which is which is told by an annotation of the Namespace, and by the
-same one of each object; what has none, as in releases up to 0.3.0, is taken as it comes.
+Its objects would have the same names and overwrite those of the first. The policy compares an annotation on each object
+with the same annotation on the Namespace. Objects without it, as in releases up to 0.3.0, are allowed.
 """
 
 from __future__ import annotations
@@ -10,23 +10,25 @@ from cdk8s import Chart
 from cdk8s_plus_33 import k8s
 
 from synth.constructs.admission.policy import add_policy, rule
-from synth.constructs.pod import PLATFORM
+from synth.constructs.metadata import PLATFORM
 from synth.settings import Settings
 
-__all__ = ["add_owner"]
+__all__ = ["add_one_platform_policy"]
 
 
-def _read(thing: str) -> str:
-    """CEL: the annotation of an object, or nothing."""
-    there = f"has({thing}.metadata.annotations) && '{PLATFORM}' in {thing}.metadata.annotations"
-    return f"({there} ? {thing}.metadata.annotations['{PLATFORM}'] : '')"
+def _annotation_of(cel_object: str) -> str:
+    """Return a CEL expression for an object's platform annotation, or '' if it has none."""
+    has_annotation = (
+        f"has({cel_object}.metadata.annotations) && '{PLATFORM}' in {cel_object}.metadata.annotations"
+    )
+    return f"({has_annotation} ? {cel_object}.metadata.annotations['{PLATFORM}'] : '')"
 
 
 VARIABLES = {
-    "mine": _read("object"),
-    "before": f"request.operation == 'CREATE' ? '' : {_read('oldObject')}",
-    # A Namespace is in none.
-    "there": f"request.kind.kind == 'Namespace' ? variables.before : {_read('namespaceObject')}",
+    "mine": _annotation_of("object"),
+    "before": f"request.operation == 'CREATE' ? '' : {_annotation_of('oldObject')}",
+    # A Namespace has no namespaceObject, so compare it with its own previous annotation.
+    "there": f"request.kind.kind == 'Namespace' ? variables.before : {_annotation_of('namespaceObject')}",
 }
 ALLOWED = " || ".join(
     f"variables.{one} == {other}"
@@ -37,10 +39,10 @@ ALLOWED = " || ".join(
         ("there", "variables.mine"),
     )
 )
-"""What stays as it was may change otherwise: controllers write to what an earlier platform has left."""
-SENTENCE = (
-    "'the namespace has a platform already, whose cluster/secret is ' + variables.there + ' and not ' + "
-    "variables.mine + '; choose another namespace, or set cluster and secret to those'"
+"""An update that keeps the annotation is allowed, because controllers write to objects of an earlier deployment."""
+MESSAGE = (
+    "'the namespace already has a kube-flask deployment, whose cluster/secret is ' + variables.there + ' and not ' + "
+    "variables.mine + '; choose another namespace, or set cluster and secret to the existing values'"
 )
 RESOURCES = {
     "networking.k8s.io": ("networkpolicies",),
@@ -52,8 +54,8 @@ RESOURCES = {
 }
 
 
-def add_owner(chart: Chart, settings: Settings) -> None:
-    """Add the policy."""
+def add_one_platform_policy(chart: Chart, settings: Settings) -> None:
+    """Add the policy that allows only one deployment per namespace."""
     rules = [rule(group, resources, "CREATE", "UPDATE") for group, resources in RESOURCES.items()]
     add_policy(
         chart,
@@ -62,6 +64,6 @@ def add_owner(chart: Chart, settings: Settings) -> None:
         objects=k8s.LabelSelector(match_labels={"app.kubernetes.io/part-of": "kube-flask"}),
         rules=[rule("", ["namespaces"], "UPDATE"), *rules],
         variables=VARIABLES,
-        right=ALLOWED,
-        sentence=SENTENCE,
+        expression=ALLOWED,
+        message=MESSAGE,
     )

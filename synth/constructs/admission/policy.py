@@ -1,4 +1,4 @@
-"""What the API server itself refuses in a namespace, with a sentence: a ValidatingAdmissionPolicy and its binding."""
+"""Build a ValidatingAdmissionPolicy and bind it to the deployment's namespace."""
 
 from __future__ import annotations
 
@@ -7,14 +7,14 @@ from collections.abc import Mapping, Sequence
 from cdk8s import Chart
 from cdk8s_plus_33 import k8s
 
-from synth.constructs.pod import described
+from synth.constructs.metadata import recommended_labels
 from synth.settings import Settings
 
 __all__ = ["add_policy", "rule"]
 
 
 def rule(group: str, resources: Sequence[str], *operations: str) -> k8s.NamedRuleWithOperations:
-    """What a policy looks at; every list says all that the API server would fill in."""
+    """Return a resource rule. It spells out the API server's defaults, so that GitOps tools see no drift."""
     return k8s.NamedRuleWithOperations(
         api_groups=[group],
         api_versions=["v1"],
@@ -30,19 +30,20 @@ def add_policy(
     name: str,
     *,
     rules: Sequence[k8s.NamedRuleWithOperations],
-    right: str,
-    sentence: str,
+    expression: str,
+    message: str,
     objects: k8s.LabelSelector | None = None,
     only_if: Mapping[str, str] | None = None,
     variables: Mapping[str, str] | None = None,
     failure_policy: str = "Fail",
 ) -> None:
-    """Add the policy and bind it to our namespace; both are cluster-wide objects, hence the namespace in their name.
+    """Add a policy that denies a request with `message` unless `expression` is true, and its binding.
 
-    right, sentence, only_if, variables: expressions in CEL. A request is refused with the sentence unless it is right.
+    `expression`, `message` and the values of `only_if` and `variables` are CEL. Both objects are cluster-scoped, so
+    their names start with the namespace.
     """
     name = f"{settings.namespace}-{name}"
-    meta = k8s.ObjectMeta(name=name, labels=described(settings, "kube-flask"))
+    meta = k8s.ObjectMeta(name=name, labels=recommended_labels(settings, "kube-flask"))
     conditions = [k8s.MatchCondition(name=each, expression=text) for each, text in (only_if or {}).items()]
     k8s.KubeValidatingAdmissionPolicy(
         chart,
@@ -54,10 +55,10 @@ def add_policy(
             match_conditions=conditions or None,
             variables=[k8s.Variable(name=each, expression=text) for each, text in (variables or {}).items()]
             or None,
-            validations=[k8s.Validation(expression=right, message_expression=sentence)],
+            validations=[k8s.Validation(expression=expression, message_expression=message)],
         ),
     )
-    here = k8s.LabelSelector(match_labels={"kubernetes.io/metadata.name": settings.namespace})
+    our_namespace = k8s.LabelSelector(match_labels={"kubernetes.io/metadata.name": settings.namespace})
     k8s.KubeValidatingAdmissionPolicyBinding(
         chart,
         f"{name}-binding",
@@ -65,6 +66,6 @@ def add_policy(
         spec=k8s.ValidatingAdmissionPolicyBindingSpec(
             policy_name=name,
             validation_actions=["Deny"],
-            match_resources=k8s.MatchResources(namespace_selector=here),
+            match_resources=k8s.MatchResources(namespace_selector=our_namespace),
         ),
     )

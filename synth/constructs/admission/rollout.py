@@ -1,9 +1,10 @@
-"""A rollout takes one member after the other: the API server refuses its controller one that has to stay.
+"""The admission policy that pauses a rollout while another voting instance is down.
 
-Each instance notes on its pod who of the others is away (ha/failover/absent_instances.py). Up to 1.36 the controller
-does not
-look, as the set is Parallel. It tries again when the note changes. Drains have the disruption budget instead, and who
-deletes a pod by hand is not stopped.
+Each agent lists the instances that are down in an annotation on its own pod (ha/failover/absent_instances.py), and the
+policy keeps the StatefulSet controller from deleting such a pod. Up to Kubernetes 1.36, the controller does not check
+the other pods of a Parallel StatefulSet itself. It retries when the annotation changes.
+
+Drains are limited by the PodDisruptionBudget instead, and deleting a pod by hand is not denied.
 """
 
 from __future__ import annotations
@@ -12,13 +13,14 @@ from cdk8s import Chart
 from cdk8s_plus_33 import k8s
 
 from synth.constructs.admission.policy import add_policy, rule
-from synth.constructs.common import add_role
-from synth.constructs.pod import labels
+from synth.constructs.metadata import selector_labels
+from synth.constructs.rbac import add_role
 from synth.settings import Settings
 
-__all__ = ["AWAY", "add_rollout_guard"]
+__all__ = ["AWAY", "add_rollout_policy"]
 
 AWAY = "kube-flask/away"
+"""The pod annotation that lists the other voting instances that are down."""
 NAME = "rollouts-wait"
 CONTROLLER = "system:serviceaccount:kube-system:statefulset-controller"
 VARIABLES = {
@@ -27,29 +29,32 @@ VARIABLES = {
     "ready": "has(oldObject.status.conditions) && "
     "oldObject.status.conditions.exists(one, one.type == 'Ready' && one.status == 'True')",
 }
-SENTENCE = (
-    "request.name + ' has to stay while ' + variables.away + ' is away, and the rollout waits; if it takes the new "
-    "settings to return: kubectl -n ' + request.namespace + ' delete pod ' + variables.away.replace(',', '')"
+MESSAGE = (
+    "request.name + ' cannot restart while ' + variables.away + ' is down, so the rollout waits; if the failed "
+    "instance needs the new settings to start: kubectl -n ' + request.namespace + ' delete pod ' + "
+    "variables.away.replace(',', '')"
 )
 
 
-def add_rollout_guard(chart: Chart, settings: Settings) -> None:
-    """Add the policy, and the right to write those notes, which the administrator of a namespace cannot give."""
-    # Of five also when three are wanted: the other two may go only when they have taken their notes back.
+def add_rollout_policy(chart: Chart, settings: Settings) -> None:
+    """Add the policy, and the agents' permission to write the annotation, which a namespace admin cannot grant."""
+    # Always cover five pods: when scaling down to three, the other two must clear their annotation to be deleted.
     names = [f"postgres-{ordinal}" for ordinal in range(5)]
-    note = k8s.PolicyRule(api_groups=[""], resources=["pods/status"], resource_names=names, verbs=["patch"])
-    add_role(chart, settings, NAME, [note], account="postgres")
+    annotate = k8s.PolicyRule(
+        api_groups=[""], resources=["pods/status"], resource_names=names, verbs=["patch"]
+    )
+    add_role(chart, settings, NAME, [annotate], account="postgres")
     add_policy(
         chart,
         settings,
         NAME,
-        objects=k8s.LabelSelector(match_labels=labels("postgres")),
+        objects=k8s.LabelSelector(match_labels=selector_labels("postgres")),
         rules=[rule("", ["pods"], "DELETE")],
         only_if={"rollout": f"request.userInfo.username == '{CONTROLLER}'"},
         variables=VARIABLES,
-        # One that is not ready is no loss, and may need the new settings to become it.
-        right="variables.away == '' || !variables.ready",
-        sentence=SENTENCE,
-        # A rollout that takes one too many is better than none for ever.
+        # Deleting a pod that is not ready costs no availability, and it may need the new settings to become ready.
+        expression="variables.away == '' || !variables.ready",
+        message=MESSAGE,
+        # If the policy cannot be evaluated, restarting one pod too many is better than blocking rollouts forever.
         failure_policy="Ignore",
     )

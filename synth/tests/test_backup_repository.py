@@ -1,4 +1,4 @@
-"""Backups in the manifests: without the setting nothing is there, with it all parts meet."""
+"""Backups in the manifests: absent by default, and consistent across all objects when enabled."""
 
 from __future__ import annotations
 
@@ -27,10 +27,10 @@ S3 = ("backup.kind=s3", "backup.bucket=acme-db", "backup.endpoint=s3.eu-central-
 
 @pytest.fixture(scope="module")
 def volume(tmp_path_factory: pytest.TempPathFactory) -> Docs:
-    return made(tmp_path_factory.mktemp("volume"), "backup.kind=volume", "backup.size=50Gi")
+    return synthesize(tmp_path_factory.mktemp("volume"), "backup.kind=volume", "backup.size=50Gi")
 
 
-def made(folder: Path, *sets: str) -> Docs:
+def synthesize(folder: Path, *sets: str) -> Docs:
     names = write(load(sets=list(sets)), folder)
     return [doc for name in names for doc in yaml.load_all((folder / name).read_text(), yaml.CSafeLoader)]
 
@@ -44,8 +44,8 @@ def agents(*sets: str) -> AgentSettings:
     return AgentSettings.parse(ha_json(load(sets=list(sets))), Secrets(), "postgres-0")
 
 
-def test_without_the_setting_nothing_speaks_of_it(release: Platform) -> None:
-    # The network policies and the certificate's names are the same whichever pods there are.
+def test_the_default_manifests_do_not_mention_backups(release: Platform) -> None:
+    # The NetworkPolicies and the certificate's names are the same whichever pods exist.
     others = [
         doc for doc in release.docs if not re.match("kube-flask-|certificates", doc["metadata"]["name"])
     ]
@@ -59,18 +59,18 @@ def test_every_object_is_valid(volume: Docs, version: str) -> None:
         kubernetes_validate.validate(doc, version, strict=True)
 
 
-def test_the_agents_find_the_store_where_it_listens(volume: Docs) -> None:
-    told = agents("backup.kind=volume").backup
+def test_the_agents_are_configured_with_the_repository_address(volume: Docs) -> None:
+    backup = agents("backup.kind=volume").backup
     service = one(volume, "Service", "backup")
     (port,) = service["spec"]["ports"]
-    assert (told.host, told.port) == ("backup.kube-flask.svc.cluster.local", port["port"])
+    assert (backup.host, backup.port) == ("backup.kube-flask.svc.cluster.local", port["port"])
     pod = one(volume, "StatefulSet", "backup")["spec"]["template"]
     assert service["spec"]["selector"].items() <= pod["metadata"]["labels"].items()
     (container,) = pod["spec"]["containers"]
-    assert (container["command"], container["ports"][0]["containerPort"]) == (["ha", "store"], told.port)
+    assert (container["command"], container["ports"][0]["containerPort"]) == (["ha", "store"], backup.port)
 
 
-def test_both_sides_mount_the_passphrase_that_the_job_makes(volume: Docs) -> None:
+def test_instances_and_repository_mount_the_generated_passphrase(volume: Docs) -> None:
     logins = json.loads(one(volume, "ConfigMap", "create-secret")["data"]["logins.json"])
     assert logins["kube-flask-backup"][PASSPHRASE] == "{plain}"
     for name in ("postgres", "backup"):
@@ -81,13 +81,13 @@ def test_both_sides_mount_the_passphrase_that_the_job_makes(volume: Docs) -> Non
         assert source["secret"] == {"name": "kube-flask-backup", "optional": True}
 
 
-def test_the_volume_outlives_the_platform(volume: Docs) -> None:
+def test_the_backup_volume_is_retained_on_deletion(volume: Docs) -> None:
     spec = one(volume, "StatefulSet", "backup")["spec"]
     assert spec["persistentVolumeClaimRetentionPolicy"]["whenDeleted"] == "Retain"
     assert spec["volumeClaimTemplates"][0]["spec"]["resources"]["requests"]["storage"] == "50Gi"
 
 
-def test_a_restore_is_tried_every_week_into_a_volume_of_its_own(volume: Docs) -> None:
+def test_the_restore_test_runs_weekly_on_its_own_volume(volume: Docs) -> None:
     spec = one(volume, "CronJob", "restore-test")["spec"]
     assert spec["schedule"] == "17 3 */7 * *"
     pod = spec["jobTemplate"]["spec"]["template"]["spec"]
@@ -96,44 +96,48 @@ def test_a_restore_is_tried_every_week_into_a_volume_of_its_own(volume: Docs) ->
     assert scratch["volumeClaimTemplate"]["spec"]["resources"] == servers["resources"]
 
 
-def test_it_can_be_left_out(tmp_path: Path) -> None:
-    docs = made(tmp_path, "backup.kind=volume", "backup.test_every_d=0")
+def test_the_restore_test_can_be_disabled(tmp_path: Path) -> None:
+    docs = synthesize(tmp_path, "backup.kind=volume", "backup.test_every_d=0")
     assert [doc["metadata"]["name"] for doc in docs if doc["kind"] == "CronJob"] == ["certificates"]
 
 
-def test_pools_are_told_nothing_that_they_could_read(volume: Docs) -> None:
+def test_pooler_pods_do_not_mount_the_backup_secrets(volume: Docs) -> None:
     pod = one(volume, "Deployment", "pgpool")["spec"]["template"]["spec"]
     assert not [each for each in pod["volumes"] if each["name"] == "backup"]
 
 
-def test_another_platforms_volume_is_used_with_its_passphrase(tmp_path: Path) -> None:
+def test_a_restored_copy_uses_the_volume_and_passphrase_of_its_source(tmp_path: Path) -> None:
     sets = (
         "namespace=again",
         "backup.kind=volume",
         "backup.namespace=kube-flask",
         f"restore.lineage={LINEAGE}",
     )
-    docs = made(tmp_path, *sets)
+    docs = synthesize(tmp_path, *sets)
     assert not [doc for doc in docs if doc["metadata"]["name"] == "backup"]
-    # A copy beside its source is thrown away with its namespace.
+    # A restored copy is disposable, so its namespace may be deleted.
     assert not [doc for doc in docs if doc["metadata"]["name"].endswith("keeps-data")]
     assert json.loads(one(docs, "ConfigMap", "create-secret")["data"]["logins.json"]) == {}
-    told = agents(*sets).backup
-    assert (told.host, told.lineage, told.at) == ("backup.kube-flask.svc.cluster.local", LINEAGE, "latest")
+    backup = agents(*sets).backup
+    assert (backup.host, backup.lineage, backup.at) == (
+        "backup.kube-flask.svc.cluster.local",
+        LINEAGE,
+        "latest",
+    )
 
 
-def test_a_bucket_and_who_may_use_it(tmp_path: Path) -> None:
+def test_s3_credentials_and_workload_identity_reach_the_pods(tmp_path: Path) -> None:
     identity = "backup.identity.eks.amazonaws.com/role-arn=arn:aws:iam::1:role/db"
-    docs = made(tmp_path, *S3, "backup.credentials=store-keys", identity)
+    docs = synthesize(tmp_path, *S3, "backup.credentials=store-keys", identity)
     account = one(docs, "ServiceAccount", "postgres")
     assert account["metadata"]["annotations"]["eks.amazonaws.com/role-arn"] == "arn:aws:iam::1:role/db"
     pod = one(docs, "StatefulSet", "postgres")["spec"]["template"]["spec"]
     sources = next(each for each in pod["volumes"] if each["name"] == "backup")["projected"]["sources"]
     assert [each["secret"]["name"] for each in sources] == ["kube-flask-backup", "store-keys"]
-    told = agents(*S3).backup
-    assert (told.region, told.port, told.bucket) == ("eu-central-1", 443, "acme-db")
+    backup = agents(*S3).backup
+    assert (backup.region, backup.port, backup.bucket) == ("eu-central-1", 443, "acme-db")
 
 
-def test_another_server_may_have_a_port_and_no_region() -> None:
-    told = agents("backup.kind=s3", "backup.bucket=acme-db", "backup.endpoint=minio.corp:9000").backup
-    assert (told.host, told.port, told.region) == ("minio.corp", 9000, "us-east-1")
+def test_a_non_aws_endpoint_may_have_a_port_and_no_region() -> None:
+    backup = agents("backup.kind=s3", "backup.bucket=acme-db", "backup.endpoint=minio.corp:9000").backup
+    assert (backup.host, backup.port, backup.region) == ("minio.corp", 9000, "us-east-1")

@@ -1,4 +1,4 @@
-"""The pooled port: how many it is given, what is refused, what restarts for it, and its keys in the roles' Secrets."""
+"""The PgBouncer port: its limits, their validation, which pods a change restarts, and its keys in role Secrets."""
 
 from __future__ import annotations
 
@@ -31,14 +31,14 @@ POOLED = {
     "DATABASE_URL_POOLED": URI,
     "JDBC_URL_POOLED": JDBC_URI,
 }
-"""Of the role shop in the variant elsewhere, with the password a/b."""
+"""The PgBouncer keys of the role shop in the variant `elsewhere`, with the password a/b."""
 
 
 @pytest.mark.parametrize("preset", [None, *PRESETS])
-def test_it_is_on_and_every_preset_has_room_for_all(preset: str | None) -> None:
-    said: list[str] = []
-    settings = load(preset, say=said.append)
-    assert (ha_json(settings)["pooled"], said) == ({"port": 6432, "clients": 5000, "sessions": 20}, [])
+def test_pgbouncer_is_enabled_and_every_preset_fits_the_default_clients(preset: str | None) -> None:
+    warnings: list[str] = []
+    settings = load(preset, say=warnings.append)
+    assert (ha_json(settings)["pooled"], warnings) == ({"port": 6432, "clients": 5000, "sessions": 20}, [])
     need = derive.pgpool_memory_mb(settings.num_init_children) + derive.pooled_memory_mb(5000)
     assert need <= memory_mb(settings.pgpool.resources.memory_limit)
 
@@ -53,18 +53,18 @@ def test_it_is_on_and_every_preset_has_room_for_all(preset: str | None) -> None:
     ],
     ids=["nearly enough", "tight", "the least for pgpool alone", "more children"],
 )
-def test_a_number_that_nobody_gave_is_lowered_to_what_fits(
+def test_the_default_client_limit_is_lowered_to_fit_the_memory(
     sets: list[str], clients: int, enough: str
 ) -> None:
-    said: list[str] = []
-    assert ha_json(load(sets=sets, say=said.append))["pooled"]["clients"] == clients
-    [line] = said
-    assert line.startswith(f"--set: pgpool.pooled_clients is {clients}, as a pool of ")
-    assert line.endswith(f"for 5000 raise {LIMIT} to {enough}")
-    # Both ways to be rid of that line work.
-    assert load(sets=[*sets, f"{LIMIT}={enough}"], say=said.append).pgpool.pooled_clients == 5000
-    load(sets=[*sets, f"pgpool.pooled_clients={clients}"], say=said.append)
-    assert said == [line]
+    warnings: list[str] = []
+    assert ha_json(load(sets=sets, say=warnings.append))["pooled"]["clients"] == clients
+    [line] = warnings
+    assert line.startswith(f"--set: pgpool.pooled_clients is lowered to {clients} to fit a pooler pod with ")
+    assert line.endswith(f"for 5000, raise {LIMIT} to {enough}")
+    # Both ways to silence the warning work.
+    assert load(sets=[*sets, f"{LIMIT}={enough}"], say=warnings.append).pgpool.pooled_clients == 5000
+    load(sets=[*sets, f"pgpool.pooled_clients={clients}"], say=warnings.append)
+    assert warnings == [line]
 
 
 @pytest.mark.parametrize(
@@ -80,43 +80,48 @@ def test_a_number_that_nobody_gave_is_lowered_to_what_fits(
     ids=[
         "many databases",
         "many small pools",
-        "its console's name",
-        "the edge",
+        "the name of PgBouncer's admin database",
+        "the most sessions",
         "more connections",
         "memory",
     ],
 )
-def test_what_may_fit_is_taken_without_a_word(sets: list[str]) -> None:
-    said: list[str] = []
-    load(sets=sets, say=said.append)
-    assert said == []
+def test_settings_that_can_fit_are_accepted_without_a_warning(sets: list[str]) -> None:
+    warnings: list[str] = []
+    load(sets=sets, say=warnings.append)
+    assert warnings == []
 
 
 @pytest.mark.parametrize(
-    ("sets", "sentence"),
+    ("sets", "message"),
     [
         (
             ["pgpool.pooled_clients=20000"],
-            f"pooled_clients is 20000, and a pool of 512Mi has room for 5318: lower it, or raise {LIMIT} to 957Mi",
+            "pooled_clients is 20000, but a pooler pod with 512Mi fits only 5318; lower it, "
+            f"or raise {LIMIT} to 957Mi",
         ),
         (
             ["pgpool.pooled_clients=5000", f"{LIMIT}=400Mi"],
-            f"pooled_clients is 5000, and a pool of 400Mi has room for 1618: lower it, or raise {LIMIT} to 503Mi",
+            "pooled_clients is 5000, but a pooler pod with 400Mi fits only 1618; lower it, "
+            f"or raise {LIMIT} to 503Mi",
         ),
         (
             ["pgpool.pooled_sessions=373"],
-            "pooled_sessions is 373, for each of 2 pools, and a server takes 790 connections in all: choose 372 or "
+            "pooled_sessions is 373 for each of 2 pooler pods, but max_connections is 790; choose 372 or "
             "fewer, or raise postgres.parameters.max_connections",
         ),
         (["pgpool.pooled_clients=0"], "pooled_clients is 0; choose 10 to 50000"),
         (["pgpool.pooled_sessions=0"], "pooled_sessions is 0; choose 1 to 1000"),
-        (["pgpool.max_client_conn=9"], "max_client_conn is no setting; did you mean pgpool.pooled_clients?"),
+        (
+            ["pgpool.max_client_conn=9"],
+            "max_client_conn is not a setting; did you mean pgpool.pooled_clients?",
+        ),
     ],
 )
-def test_what_cannot_fit_is_refused_with_a_sentence(sets: list[str], sentence: str) -> None:
+def test_limits_that_cannot_fit_are_rejected_with_a_message(sets: list[str], message: str) -> None:
     with pytest.raises(UsageError) as refused:
         load(sets=sets)
-    assert str(refused.value) == f"--set: pgpool.{sentence}"
+    assert str(refused.value) == f"--set: pgpool.{message}"
 
 
 @pytest.mark.parametrize(
@@ -127,8 +132,8 @@ def test_what_cannot_fit_is_refused_with_a_sentence(sets: list[str], sentence: s
         ("databases.shop=", []),
     ],
 )
-def test_no_server_restarts_for_its_numbers(change: str, restarted: list[str]) -> None:
-    # It starts a node, which whoever only collects this has no use for.
+def test_pgbouncer_settings_restart_no_instance(change: str, restarted: list[str]) -> None:
+    # Imported here because importing cdk8s starts Node.js, which test collection does not need.
     from synth.constructs.agent_config import read_at_start
 
     before, after = load(), load(sets=[change])
@@ -136,7 +141,7 @@ def test_no_server_restarts_for_its_numbers(change: str, restarted: list[str]) -
     assert [one for one in both if read_at_start(before, one) != read_at_start(after, one)] == restarted
 
 
-def test_a_new_secret_has_its_address(variant: Callable[[str], Platform]) -> None:
+def test_a_new_role_secret_has_the_pgbouncer_keys(variant: Callable[[str], Platform]) -> None:
     made = json.loads(variant("elsewhere").one("ConfigMap", "create-secret")["data"]["logins.json"])
     assert all(POOLED.keys() <= made[name].keys() for name in ("db-shop", "db-blog", "db-report"))
     values = create_secret.filled(made["db-shop"], "a/b")
@@ -145,7 +150,7 @@ def test_a_new_secret_has_its_address(variant: Callable[[str], Platform]) -> Non
 
 
 @pytest.mark.parametrize(("ours", "written"), [(True, {"db-shop": POOLED}), (False, {})])
-def test_the_primary_adds_it_to_a_secret_of_an_earlier_release(
+def test_the_primary_adds_the_pgbouncer_keys_to_a_secret_of_an_earlier_release(
     variant: Callable[[str], Platform], ours: bool, written: dict[str, dict[str, str]]
 ) -> None:
     platform = variant("elsewhere")

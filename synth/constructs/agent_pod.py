@@ -1,0 +1,112 @@
+"""The pod template shared by the PostgreSQL and pooler pods, each of which is run by an agent."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from cdk8s_plus_33 import k8s
+
+from synth.constructs import agent_config
+from synth.constructs.metadata import pod_metadata
+from synth.constructs.pod import CONFIG_DIR, HOSTS, POD_NAME, SECRETS_DIR, container_resources, pod_spec
+from synth.constructs.probes import agent_probes
+from synth.constructs.security_context import CONTAINER_SECURITY_CONTEXT
+from synth.constructs.tls_volume import tls_mounts, tls_volumes
+from synth.constructs.volumes import config_volume, empty_dir, mount, secret_volume, tmp_volume
+from synth.settings import Pods, Resources, Settings
+
+__all__ = ["agent_pod", "writable_hosts_file"]
+
+HOSTS_DIR = "/hosts"
+
+
+def agent_pod(
+    settings: Settings,
+    component: str,
+    resources: Resources,
+    *,
+    secret_keys: Sequence[str],
+    optional_keys: Sequence[str],
+    ports: Mapping[str, int],
+    run: str,
+    shm_size: str,
+    unready_after_s: int,
+    pods: Pods,
+    name: str = "",
+    data: Sequence[k8s.VolumeMount] = (),
+    extra: Sequence[k8s.Volume] = (),
+    **more: Any,
+) -> k8s.PodTemplateSpec:
+    """Return the template of a pod in which an agent runs PostgreSQL or the pooler.
+
+    `name` is the name in the pod's labels, if it differs from `component`. `more` is passed on to `pod_spec`.
+    """
+    copy_hosts, hosts = writable_hosts_file(settings, settings.image(component), resources)
+    container = k8s.Container(
+        name=component,
+        image=settings.image(component),
+        image_pull_policy=settings.images.pulled,
+        env=[POD_NAME],
+        ports=[k8s.ContainerPort(name=name, container_port=port) for name, port in ports.items()],
+        resources=container_resources(resources),
+        security_context=CONTAINER_SECURITY_CONTEXT,
+        volume_mounts=[
+            *data,
+            mount("config", CONFIG_DIR, read_only=True),
+            mount("secrets", SECRETS_DIR, read_only=True),
+            mount("run", run),
+            mount("tmp", "/tmp"),
+            mount("shm", "/dev/shm"),
+            # Mount the writable copy over /etc/hosts, where every resolver reads it.
+            k8s.VolumeMount(name="hosts", mount_path=HOSTS, sub_path="hosts"),
+            *tls_mounts(settings),
+        ],
+        **agent_probes(unready_after_s),
+    )
+    volumes = [
+        hosts,
+        config_volume(agent_config.CONFIG_MAP),
+        # Keys that are added later, such as the demo application's password, must not keep the pod from starting.
+        secret_volume(settings, secret_keys, optional_keys),
+        # The pooler's agent caches passwords on disk here, in case its node restarts before the API server does.
+        empty_dir("run", "16Mi", memory=component != "pgpool"),
+        tmp_volume(),
+        empty_dir("shm", shm_size),
+        *tls_volumes(settings),
+        *extra,
+    ]
+    return k8s.PodTemplateSpec(
+        metadata=pod_metadata(
+            settings, name or component, pods, agent_config.read_at_start(settings, component), component
+        ),
+        spec=pod_spec(
+            settings,
+            container,
+            init_container=copy_hosts,
+            volumes=volumes,
+            pods=pods,
+            service_account=component,
+            **more,
+        ),
+    )
+
+
+def writable_hosts_file(
+    settings: Settings, image: str, resources: Resources
+) -> tuple[k8s.Container, k8s.Volume]:
+    """Return an init container and a volume that give the agent a writable copy of /etc/hosts.
+
+    The kubelet's own file belongs to root, and the kubelet does not manage /etc/hosts if a container mounts something
+    there (kubelet_pods.go, makeMounts). The agent keeps the instances' addresses in it (ha/net/hosts_file.py).
+    """
+    copy = k8s.Container(
+        name="hosts",
+        image=image,
+        image_pull_policy=settings.images.pulled,
+        command=["cp", HOSTS, f"{HOSTS_DIR}/hosts"],
+        resources=container_resources(resources),
+        security_context=CONTAINER_SECURITY_CONTEXT,
+        volume_mounts=[mount("hosts", HOSTS_DIR)],
+    )
+    return copy, empty_dir("hosts", "1Mi", memory=False)

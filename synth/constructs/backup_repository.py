@@ -1,0 +1,87 @@
+"""The backup repository for `backup: {kind: volume}`: a StatefulSet with one pod and its own volume.
+
+It serves S3 (ha/backup/s3_server.py), although pgBackRest could also use SFTP, for two reasons. Released agents support
+only S3, and need the repository during a rolling upgrade and from other namespaces. And over SFTP, pgBackRest 2.55 does
+not fsync directories, so a power failure could lose a WAL segment that counts as archived.
+"""
+
+from __future__ import annotations
+
+from cdk8s import Chart
+from cdk8s_plus_33 import k8s
+
+from synth.constructs import agent_config
+from synth.constructs.backup_config import NAME, PORT, backup_mounts, backup_volumes
+from synth.constructs.metadata import object_metadata, pod_metadata, selector, selector_labels
+from synth.constructs.pod import CONFIG_DIR, POD_NAME, container_resources, pod_spec
+from synth.constructs.security_context import CONTAINER_SECURITY_CONTEXT
+from synth.constructs.stateful_set import add_stateful_set, volume_claim_template
+from synth.constructs.tls_volume import tls_mounts, tls_volumes
+from synth.constructs.values import named_port
+from synth.constructs.volumes import config_volume, empty_dir, mount, tmp_volume
+from synth.settings import Settings
+
+__all__ = ["add_backup_repository"]
+
+
+def add_backup_repository(chart: Chart, settings: Settings) -> None:
+    """Add the repository's Service and StatefulSet, if this deployment has its own backup volume."""
+    if settings.backup.kind != "volume" or settings.backup.namespace:
+        return
+    ports = {"store": PORT}
+    service = k8s.ServiceSpec(
+        cluster_ip="None",
+        selector=selector_labels(NAME),
+        ports=[k8s.ServicePort(name="store", port=PORT, target_port=named_port("store"))],
+    )
+    k8s.KubeService(chart, "store-service", metadata=object_metadata(settings, NAME), spec=service)
+    container = k8s.Container(
+        name=NAME,
+        image=settings.image("postgres"),
+        image_pull_policy=settings.images.pulled,
+        command=["ha", "store"],
+        env=[POD_NAME],
+        ports=[k8s.ContainerPort(name=name, container_port=port) for name, port in ports.items()],
+        resources=container_resources(settings.small(cpu="20m", memory="96Mi", memory_limit="512Mi")),
+        security_context=CONTAINER_SECURITY_CONTEXT,
+        volume_mounts=[
+            mount("store", "/var/lib/postgresql"),
+            mount("config", CONFIG_DIR, read_only=True),
+            *backup_mounts(settings),
+            *tls_mounts(settings),
+            mount("run", "/run/postgresql"),
+            mount("tmp", "/tmp"),
+        ],
+        readiness_probe=k8s.Probe(tcp_socket=k8s.TcpSocketAction(port=named_port("store")), period_seconds=5),
+    )
+    pod = pod_spec(
+        settings,
+        container,
+        volumes=[
+            config_volume(agent_config.CONFIG_MAP),
+            *backup_volumes(settings),
+            *tls_volumes(settings),
+            empty_dir("run", "16Mi"),
+            tmp_volume(),
+        ],
+        pods=settings.postgres.pods,
+    )
+    spec = k8s.StatefulSetSpec(
+        service_name=NAME,
+        replicas=1,
+        selector=selector(NAME),
+        # Deleting the StatefulSet must not delete the backups.
+        persistent_volume_claim_retention_policy=k8s.StatefulSetPersistentVolumeClaimRetentionPolicy(
+            when_deleted="Retain", when_scaled="Retain"
+        ),
+        volume_claim_templates=[
+            volume_claim_template("store", settings.backup.size, settings.storage.class_name)
+        ],
+        template=k8s.PodTemplateSpec(
+            metadata=pod_metadata(
+                settings, NAME, settings.postgres.pods, agent_config.read_at_start(settings, NAME)
+            ),
+            spec=pod,
+        ),
+    )
+    add_stateful_set(chart, "store", object_metadata(settings, NAME), spec)

@@ -1,0 +1,25 @@
+"""The headless Services, which give the pods their DNS_CONFIG names."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from cdk8s import Chart
+from cdk8s_plus_33 import k8s
+
+from synth.constructs.metadata import object_metadata, selector_labels
+from synth.constructs.values import named_port
+from synth.settings import Settings
+
+__all__ = ["add_headless_service"]
+
+
+def add_headless_service(chart: Chart, settings: Settings, component: str, ports: Mapping[str, int]) -> None:
+    """Add a headless Service whose DNS_CONFIG records include pods that are not ready."""
+    spec = k8s.ServiceSpec(
+        cluster_ip="None",
+        publish_not_ready_addresses=True,
+        selector=selector_labels(component),
+        ports=[k8s.ServicePort(name=n, port=p, target_port=named_port(n)) for n, p in ports.items()],
+    )
+    k8s.KubeService(chart, f"service-{component}", metadata=object_metadata(settings, component), spec=spec)

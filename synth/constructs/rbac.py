@@ -1,0 +1,74 @@
+"""ServiceAccounts, Roles and RoleBindings."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+
+from cdk8s import Chart
+from cdk8s_plus_33 import k8s
+from constructs import Construct
+
+from synth.constructs import agent_config
+from synth.constructs.metadata import object_metadata
+from synth.constructs.role_secrets import secrets
+from synth.settings import Settings
+
+__all__ = ["add_agent_service_account", "add_role"]
+
+INSTANCES = [*(f"postgres-{i}" for i in range(5)), *(f"postgres-reader-{i}" for i in range(4))]
+"""Every pod name that an instance can have, so that scaling needs no RBAC change."""
+SERVICES = ["postgres", "postgres-reader", "pgpool"]
+
+
+def add_agent_service_account(
+    chart: Chart,
+    settings: Settings,
+    component: str,
+    secrets_verbs: Sequence[str],
+    identity: Mapping[str, str] | None = None,
+) -> None:
+    """Add the agents' ServiceAccount, which may read their ConfigMap, the roles' Secrets and the pods' addresses.
+
+    `identity` holds the ServiceAccount's annotations for cloud workload identity.
+    """
+    meta = object_metadata(settings, component)
+    if identity:
+        meta = k8s.ObjectMeta(
+            name=meta.name,
+            namespace=meta.namespace,
+            labels=meta.labels,
+            annotations={**identity, **(meta.annotations or {})},
+        )
+    names = list(secrets(settings))
+    rules = [
+        k8s.PolicyRule(
+            api_groups=[""], resources=["configmaps"], resource_names=[agent_config.CONFIG_MAP], verbs=["get"]
+        ),
+        # The agents read pod addresses from the API, because DNS may cache a replaced pod's old address for 30 s.
+        k8s.PolicyRule(api_groups=[""], resources=["pods"], resource_names=INSTANCES, verbs=["get"]),
+        k8s.PolicyRule(api_groups=[""], resources=["endpoints"], resource_names=SERVICES, verbs=["get"]),
+    ]
+    if names:
+        # A rule with an empty resourceNames list would grant access to all Secrets.
+        rules.append(
+            k8s.PolicyRule(
+                api_groups=[""], resources=["secrets"], resource_names=names, verbs=list(secrets_verbs)
+            )
+        )
+    k8s.KubeServiceAccount(chart, "account", metadata=meta)
+    add_role(chart, settings, component, rules)
+
+
+def add_role(
+    chart: Construct, settings: Settings, name: str, rules: Sequence[k8s.PolicyRule], account: str = ""
+) -> None:
+    """Add a Role and bind it to the ServiceAccount `account`, by default the one with the Role's name."""
+    meta = object_metadata(settings, name)
+    k8s.KubeRole(chart, "role", metadata=meta, rules=list(rules))
+    k8s.KubeRoleBinding(
+        chart,
+        "binding",
+        metadata=meta,
+        role_ref=k8s.RoleRef(api_group="rbac.authorization.k8s.io", kind="Role", name=name),
+        subjects=[k8s.Subject(kind="ServiceAccount", name=account or name, namespace=settings.namespace)],
+    )

@@ -1,0 +1,49 @@
+"""Pod anti-affinity and topology spread over zones."""
+
+from __future__ import annotations
+
+from cdk8s_plus_33 import k8s
+
+from synth.constructs.metadata import selector
+from synth.settings import Settings
+
+__all__ = ["anti_affinity", "zone_spread"]
+
+
+def anti_affinity(settings: Settings, component: str, *, per_rollout: bool = False) -> k8s.Affinity:
+    """Keep a component's pods on different nodes, as strictly as `anti_affinity` is configured.
+
+    With `per_rollout`, a Deployment's new pods may share nodes with its old ones, so a surge needs no spare node.
+    """
+    term = k8s.PodAffinityTerm(
+        label_selector=selector(component),
+        topology_key="kubernetes.io/hostname",
+        match_label_keys=["pod-template-hash"] if per_rollout else None,
+    )
+    if settings.anti_affinity == "hard":
+        rule = k8s.PodAntiAffinity(required_during_scheduling_ignored_during_execution=[term])
+    else:
+        weighted = k8s.WeightedPodAffinityTerm(weight=100, pod_affinity_term=term)
+        rule = k8s.PodAntiAffinity(preferred_during_scheduling_ignored_during_execution=[weighted])
+    return k8s.Affinity(pod_anti_affinity=rule)
+
+
+def zone_spread(component: str, *, hard_for: int = 0) -> list[k8s.TopologySpreadConstraint]:
+    """Spread a component's pods evenly over zones where possible.
+
+    If `hard_for` is the number of pods, no zone gets more than half of them, rounded up, and excess pods stay Pending.
+    With two zones, a smaller skew would keep a healthy pod from being rescheduled while the other zone has lost its
+    pod. A zone whose nodes are all down or cordoned is not counted.
+    """
+
+    def constraint(max_skew: int, unsatisfiable: str, taints: str | None) -> k8s.TopologySpreadConstraint:
+        return k8s.TopologySpreadConstraint(
+            max_skew=max_skew,
+            topology_key="topology.kubernetes.io/zone",
+            when_unsatisfiable=unsatisfiable,
+            label_selector=selector(component),
+            node_taints_policy=taints,
+        )
+
+    hard = [constraint(-(-hard_for // 2), "DoNotSchedule", "Honor")] if hard_for else []
+    return [*hard, constraint(1, "ScheduleAnyway", None)]

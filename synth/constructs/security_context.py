@@ -1,0 +1,36 @@
+"""The security contexts of all pods and containers: non-root, read-only root, no capabilities."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from cdk8s_plus_33 import k8s
+
+__all__ = ["CONTAINER_SECURITY_CONTEXT", "UID", "pod_security_context"]
+
+UID = 999
+"""The user and group of every container: `postgres` in the images, never root."""
+CONTAINER_SECURITY_CONTEXT = k8s.SecurityContext(
+    allow_privilege_escalation=False,
+    capabilities=k8s.Capabilities(drop=["ALL"]),
+    privileged=False,
+    read_only_root_filesystem=True,
+    run_as_group=UID,
+    run_as_non_root=True,
+    run_as_user=UID,
+    seccomp_profile=k8s.SeccompProfile(type="RuntimeDefault"),
+)
+
+
+def pod_security_context(sysctls: Mapping[str, str]) -> k8s.PodSecurityContext:
+    """Return the security context of a pod, with these sysctls."""
+    return k8s.PodSecurityContext(
+        fs_group=UID,
+        # Skip the recursive chown if the volume already has the group: a large PGDATA would delay every start.
+        fs_group_change_policy="OnRootMismatch",
+        run_as_group=UID,
+        run_as_non_root=True,
+        run_as_user=UID,
+        seccomp_profile=k8s.SeccompProfile(type="RuntimeDefault"),
+        sysctls=[k8s.Sysctl(name=name, value=value) for name, value in sysctls.items()] or None,
+    )
