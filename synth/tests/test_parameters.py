@@ -124,7 +124,7 @@ def test_an_invalid_parameter_is_rejected_with_a_one_line_message(parameter: str
 @pytest.mark.parametrize("value", ["off", "F", "no", "0"])
 def test_logical_wal_level_requires_hot_standby_feedback(value: str) -> None:
     feedback = "Hot_Standby_Feedback"
-    with pytest.raises(UsageError, match=f"{feedback} is '{value}'; with wal_level logical .* write on"):
+    with pytest.raises(UsageError, match=f"{feedback} is '{value}'; with wal_level logical, .* write on"):
         given("wal_level=Logical", f"{feedback}={value}")
     given("wal_level=logical", f"{feedback}=tr")
 
