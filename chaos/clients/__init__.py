@@ -1,1 +1,1 @@
-"""Clients: what they try to do with the database, on a schedule, and how each attempt ends."""
+"""Client workloads: scheduled writes and reads against the database, and the outcome of each attempt."""

@@ -1,7 +1,7 @@
-"""The open-loop generator: fixed schedules that no slow answer can stretch, driven by one thread.
+"""Open-loop load generator: one thread starts operations on fixed schedules that slow responses cannot delay.
 
-On this machine it has a process of its own: in the runner's, one of the threads that waits for a core while it holds
-Python's lock would make the clients late.
+When the clients run on the runner's machine, the generator gets its own process. In the runner's process, any thread
+that waits for a CPU while it holds the GIL would delay the clients.
 """
 
 from __future__ import annotations
@@ -28,10 +28,12 @@ from chaos.history import History
 from chaos.observers.recorder import DEADLINE
 from chaos.targets.target import TargetError
 
-PREFER_S = 0.5
-SILENT_S = 5.0
-"""After so long without any answer a client asks once a second. Whoever gives up leaves its login with the server, and
-a busy machine would never get out of that."""
+PRIORITY_REFRESH_S = 0.5
+SLOW_DOWN_AFTER_S = 5.0
+"""After this long with only timeouts, a workload slows down to one attempt a second.
+
+Each abandoned attempt leaves a pending login on the server. At the full rate, a busy machine would never catch up.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,50 +45,51 @@ class Task:
     session: str
     start: Callable[[], Coroutine[Any, Any, Attempt]]
     fresh: bool = False
-    """Of a read: as in `Read`."""
+    """For reads: whether the endpoint guarantees that the session sees its own acknowledged writes."""
 
 
 class Workload:
     """A stream of operations on a fixed schedule. All methods are called in the generator's one thread."""
 
     name: str
-    """As it stands in the history; unique among the workloads of a run."""
+    """The name in the history; unique among the workloads of a run."""
     rate: float
-    """Operations a second."""
+    """Operations per second."""
     timeout_s: float
-    """Seconds after which an attempt has ended, whatever happens."""
+    """The maximum duration of an attempt."""
 
     def task(self, run: str, number: int) -> Task | None:
-        """Return the operation of the given number; None when there is nothing to do yet (nothing written to read).
+        """Return operation `number`, or None if there is nothing to do yet (for example, no write to read back).
 
-        A value written begins with `<run>-` and is unique within the run.
+        Every written value starts with `<run>-` and is unique within the run.
         """
         raise NotImplementedError
 
     def done(self, task: Task, attempt: Attempt) -> None:
-        """Learn of every end, so that sessions can be reused and reads know what was acknowledged."""
+        """Handle a finished attempt, so that its session can be reused and readers know what was acknowledged."""
 
     async def prepare(self) -> None:
-        """Do what is to be done beside the schedule, such as opening connections; called again after every end.
+        """Do background work, such as opening connections. Called at the start and after every attempt.
 
-        The schedule begins when the first call has ended, or after `timeout_s`.
+        The schedule starts when the first call returns, or after `timeout_s`.
         """
 
     def close(self) -> None:
-        """Close what is open; nothing is under way any more."""
+        """Close all connections. No attempt is in flight any more."""
 
 
-async def ready(fd: int, to: Literal["read", "write"], deadline: float) -> None:
-    """Wait until a descriptor can be read or written. Raises TimeoutError at the deadline.
+async def wait_for_fd(fd: int, to: Literal["read", "write"], deadline: float) -> None:
+    """Wait until a file descriptor is readable or writable. Raises TimeoutError at the deadline.
 
-    asyncio hands out what came before what is overdue: an answer that lay here while the loop was late came in time.
+    asyncio handles I/O events before expired timers. A response that arrived while the event loop was delayed therefore
+    counts as on time.
     """
     loop = asyncio.get_running_loop()
-    came: asyncio.Future[bool] = loop.create_future()
+    result: asyncio.Future[bool] = loop.create_future()
 
     def end(in_time: bool) -> None:
-        if not came.done():
-            came.set_result(in_time)
+        if not result.done():
+            result.set_result(in_time)
 
     add, remove = (
         (loop.add_reader, loop.remove_reader) if to == "read" else (loop.add_writer, loop.remove_writer)
@@ -94,7 +97,7 @@ async def ready(fd: int, to: Literal["read", "write"], deadline: float) -> None:
     add(fd, end, True)
     timer = loop.call_at(deadline, end, False)
     try:
-        if not await came:
+        if not await result:
             raise TimeoutError("no answer in time")
     finally:
         timer.cancel()
@@ -102,15 +105,15 @@ async def ready(fd: int, to: Literal["read", "write"], deadline: float) -> None:
 
 
 async def in_thread(call: Callable[[], Attempt], deadline: float, late: Attempt) -> Attempt:
-    """Run `call` and return what it returns, or `late` at the deadline; raises what it raises.
+    """Run `call` in a thread and return its result, or `late` at the deadline. Exceptions propagate.
 
-    Every call gets a new thread: in a pool it could wait for one, and its latency would be the instrument's.
+    Every call gets a new thread. In a thread pool, the wait for a free thread would count as the database's latency.
     """
     ended: Future[Attempt] = Future()
     ended.set_running_or_notify_cancel()
 
     def work() -> None:
-        # Else it is put off while it holds Python's lock, and the loop with it.
+        # Otherwise this thread can be preempted while it holds the GIL, which also stalls the event loop.
         prefer_thread()
         try:
             ended.set_result(call())
@@ -126,39 +129,40 @@ async def in_thread(call: Callable[[], Attempt], deadline: float, late: Attempt)
 
 
 class Generator:
-    """Starts the operations of all workloads from `__enter__` to `__exit__` and writes each into the history.
+    """Runs all workloads from `__enter__` to `__exit__` and appends each operation to the history.
 
-    A workload of rate r starts one every 1/r seconds, whatever became of the ones before, and one a second as long as
-    nothing answers. `__exit__` waits for those under way, at the longest their `timeout_s`. An error of the generator's
-    own (never one of the system under test: that is an outcome) ends the schedule and is raised by `counts` and by
-    `__exit__`.
+    A workload of rate r starts an operation every 1/r seconds, without waiting for earlier ones. It slows down to one a
+    second while all its attempts time out. `__exit__` waits for operations in flight, at most their `timeout_s`.
+
+    An error from the system under test is recorded as an outcome. An exception in the generator itself stops the
+    schedule and is raised by `counts` and `__exit__`.
     """
 
     def __init__(self, workloads: Sequence[Workload], history: History, run: str) -> None:
         names = [workload.name for workload in workloads]
         if len(set(names)) != len(names):
-            raise ValueError(f"two workloads have one name: {', '.join(sorted(names))}; name them apart")
+            raise ValueError(f"workload names must be unique, but got: {', '.join(sorted(names))}")
         self._workloads, self._history, self._run = workloads, history, run
         self.rates = {workload.name: workload.rate for workload in workloads}
-        """Operations a second by workload."""
+        """Operations per second, by workload."""
         self._counts = dict.fromkeys(names, 0)
-        self._silent: dict[str, float] = {}
-        """Since when each attempt of a workload has ended by its deadline."""
+        self._timing_out_since: dict[str, float] = {}
+        """By workload: the time since which every attempt has timed out."""
         self._attempts: set[asyncio.Task[None]] = set()
-        self._beside: set[asyncio.Task[None]] = set()
-        """The schedules, and what is prepared for them."""
+        self._background: set[asyncio.Task[None]] = set()
+        """The schedule tasks and the running `Workload.prepare` calls."""
         self._stop = asyncio.Event()
         self._error: BaseException | None = None
 
     def counts(self) -> Mapping[str, int]:
-        """How many operations of each workload have been acknowledged so far; for any thread."""
+        """Return the number of acknowledged operations by workload. Thread-safe."""
         if self._error is not None:
             raise self._error
         return dict(self._counts)
 
     def __enter__(self) -> Generator:
-        # A full collection over everything that was ever imported takes longer than an operation may be late. It stays
-        # frozen: the clients are the last thing that their process does.
+        # A full garbage collection over all imported modules would delay operations by more than is allowed. The
+        # objects are never unfrozen, because the process exits when the clients stop.
         gc.collect()
         gc.freeze()
         self._loop = asyncio.new_event_loop()
@@ -178,26 +182,26 @@ class Generator:
             raise self._error
 
     async def _drive(self) -> None:
-        self._prefer()
-        self._begin(self._schedule(), self._beside)
+        self._raise_priority()
+        self._spawn(self._schedule(), self._background)
         await self._stop.wait()
         self._cancel()
-        while left := self._attempts | self._beside:
+        while left := self._attempts | self._background:
             await asyncio.wait(left)
 
     def _cancel(self) -> None:
-        for task in self._beside:
+        for task in self._background:
             task.cancel()
 
-    def _prefer(self) -> None:
-        """Prefer the threads there are, and again those that are started while the clients write."""
+    def _raise_priority(self) -> None:
+        """Give all threads real-time priority, and repeat this periodically to cover new threads."""
         prefer_threads()
-        # Attempts that block have threads of their own, and this one waits until each of them runs.
+        # Blocking attempts run in new threads, and Thread.start() waits until they run, so they must inherit it.
         prefer_thread(inherited=True)
-        self._loop.call_later(PREFER_S, self._prefer)
+        self._loop.call_later(PRIORITY_REFRESH_S, self._raise_priority)
 
-    def _begin(self, work: Coroutine[Any, Any, None], among: set[asyncio.Task[None]]) -> asyncio.Task[None]:
-        """Let something go on by itself; an error in it ends the schedule."""
+    def _spawn(self, work: Coroutine[Any, Any, None], among: set[asyncio.Task[None]]) -> asyncio.Task[None]:
+        """Start a task and track it in `among`. An exception in the task stops the schedule."""
         task = asyncio.create_task(work)
         among.add(task)
 
@@ -211,24 +215,24 @@ class Generator:
         return task
 
     async def _schedule(self) -> None:
-        first = [self._begin(workload.prepare(), self._beside) for workload in self._workloads]
+        first = [self._spawn(workload.prepare(), self._background) for workload in self._workloads]
         await asyncio.wait(first, timeout=max(workload.timeout_s for workload in self._workloads))
         began = time.monotonic()
-        for place, workload in enumerate(self._workloads):
-            # Equal rates do not fall on the same moment.
-            at = began + place / (len(self._workloads) * workload.rate)
-            self._begin(self._follow(workload, at), self._beside)
+        for index, workload in enumerate(self._workloads):
+            # Stagger the workloads, so that those with equal rates do not fire at the same time.
+            at = began + index / (len(self._workloads) * workload.rate)
+            self._spawn(self._run_schedule(workload, at), self._background)
 
-    async def _follow(self, workload: Workload, first: float) -> None:
-        """Begin the operations of a workload at their times."""
+    async def _run_schedule(self, workload: Workload, first: float) -> None:
+        """Start the workload's operations at their scheduled times."""
         for number in count():
             intended = first + number / workload.rate
             await asyncio.sleep(intended - time.monotonic())
-            silent_s = time.monotonic() - self._silent.get(workload.name, math.inf)
-            if silent_s > SILENT_S and number % max(1, round(workload.rate)):
+            timing_out_s = time.monotonic() - self._timing_out_since.get(workload.name, math.inf)
+            if timing_out_s > SLOW_DOWN_AFTER_S and number % max(1, round(workload.rate)):
                 continue
             if task := workload.task(self._run, number):
-                self._begin(self._attempt(workload, task, intended), self._attempts)
+                self._spawn(self._attempt(workload, task, intended), self._attempts)
 
     async def _attempt(self, workload: Workload, task: Task, intended: float) -> None:
         sent = time.monotonic()
@@ -236,9 +240,9 @@ class Generator:
         times = (intended, sent, time.monotonic())
         self._counts[workload.name] += attempt.outcome == "ok"
         if attempt.error == DEADLINE:
-            self._silent.setdefault(workload.name, sent)
+            self._timing_out_since.setdefault(workload.name, sent)
         else:
-            self._silent.pop(workload.name, None)
+            self._timing_out_since.pop(workload.name, None)
         ended = (*times, attempt.outcome, attempt.error, attempt.server, task.session)
         self._history.append(
             Operation(workload.name, task.value, *ended)
@@ -247,80 +251,80 @@ class Generator:
         )
         workload.done(task, attempt)
         if not self._stop.is_set():
-            self._begin(workload.prepare(), self._beside)
+            self._spawn(workload.prepare(), self._background)
 
 
 def made(make: Callable[[str, float], Sequence[Workload]], rates: Mapping[str, float]) -> list[Workload]:
-    """Return the workloads of all kinds; readers look for what a writer wrote, so writers are made first."""
+    """Build the workloads of all kinds. Writers are built first, because each reader refers to a writer."""
     kinds = sorted(rates, key=lambda kind: kind.endswith("-read"))
     return [workload for kind in kinds for workload in make(kind, rates[kind])]
 
 
-# -- in a process of its own -----------------------------------------------------------------------
+# -- running the generator in a separate process ---------------------------------------------------
 
 COUNT, END = "count", "end"
-ANSWER_S = 60.0
-"""Far more than an answer takes on the busiest machine, and than the longest attempt."""
+REPLY_TIMEOUT_S = 60.0
+"""Well above the longest attempt, and above the reply time on a very busy machine."""
 
 
 class LocalLoad:
-    """The clients of one run; what they do is written by their own process into the same history."""
+    """Runs the clients of one run in a child process, which appends to the same history file."""
 
     def __init__(self, workloads: Sequence[Workload], history: History, run: str) -> None:
-        # Not a fork: that would copy locks which other threads of the runner hold.
+        # Do not fork: the child would inherit locks that other threads of the runner hold.
         context = get_context("spawn")
-        self._line, theirs = context.Pipe()
-        self._theirs, self._asking = theirs, threading.Lock()
+        self._pipe, child_end = context.Pipe()
+        self._child_end, self._request_lock = child_end, threading.Lock()
         self._process = context.Process(
-            target=_serve, args=(workloads, history.path, run, theirs), name="clients", daemon=True
+            target=_serve, args=(workloads, history.path, run, child_end), name="clients", daemon=True
         )
         self.rates: Mapping[str, float] = {workload.name: workload.rate for workload in workloads}
-        """Operations a second by workload."""
+        """Operations per second, by workload."""
 
     def counts(self) -> Mapping[str, int]:
-        """Return what was acknowledged so far; for any thread. Raises TargetError when the clients have ended."""
-        # The runner's own threads must not be late either, and they come and go.
+        """Return the acknowledged operations by workload. Thread-safe. Raises TargetError if the clients exited."""
+        # The runner's threads must be on time too, and new ones may have started since the last call.
         prefer_threads()
-        return self._ask(COUNT)
+        return self._request(COUNT)
 
     def __enter__(self) -> LocalLoad:
         self._process.start()
-        self._theirs.close()
+        self._child_end.close()
         try:
-            self._ask(COUNT)
+            self._request(COUNT)
         except TargetError:
-            self._end()
+            self._shut_down()
             raise
         return self
 
     def __exit__(self, kind: object, *_: object) -> None:
         try:
-            self._ask(END)
+            self._request(END)
         except TargetError:
-            # What came before tells more.
+            # Do not hide an exception that is already propagating: it is more informative.
             if kind is None:
                 raise
         finally:
-            self._end()
+            self._shut_down()
 
-    def _ask(self, what: str) -> Mapping[str, int]:
-        with self._asking:
-            with suppress(OSError):  # they ended: what they said last is still to be heard
-                self._line.send(what)
-            if not self._line.poll(ANSWER_S):
-                raise TargetError(f"The clients' process gave no answer within {ANSWER_S:g} s.")
+    def _request(self, what: str) -> Mapping[str, int]:
+        with self._request_lock:
+            with suppress(OSError):  # the process exited, but its last message can still be read
+                self._pipe.send(what)
+            if not self._pipe.poll(REPLY_TIMEOUT_S):
+                raise TargetError(f"The client process did not reply within {REPLY_TIMEOUT_S:g} s.")
             try:
-                reply: Mapping[str, int] | str = self._line.recv()
+                reply: Mapping[str, int] | str = self._pipe.recv()
             except (EOFError, OSError) as error:
-                raise TargetError("The clients' process ended although it was not told to.") from error
+                raise TargetError("The client process exited unexpectedly.") from error
         if isinstance(reply, str):
-            raise TargetError(f"The clients ended: {reply}.")
+            raise TargetError(f"The client process failed: {reply}.")
         return reply
 
-    def _end(self) -> None:
-        self._line.close()
-        # No longer: every answer that was needed has come, or was reported as missing.
-        self._process.join(ANSWER_S)
+    def _shut_down(self) -> None:
+        self._pipe.close()
+        # Do not wait longer: every needed reply has arrived or was reported as missing.
+        self._process.join(REPLY_TIMEOUT_S)
         if self._process.is_alive():
             self._process.kill()
             self._process.join()
@@ -328,18 +332,18 @@ class LocalLoad:
         release_threads()
 
 
-def _serve(workloads: Sequence[Workload], path: Path, run: str, line: Connection) -> None:
-    """Run the clients until the runner ends them, or has ended itself."""
-    # Ctrl-C reaches the whole group; the runner ends them when it has healed what it broke.
+def _serve(workloads: Sequence[Workload], path: Path, run: str, pipe: Connection) -> None:
+    """Run the clients until the runner stops them or exits."""
+    # Ctrl-C reaches the whole process group. Ignore it: the runner heals its faults first, then stops the clients.
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     prefer_this_process()
-    with suppress(OSError):  # the runner has ended
+    with suppress(OSError):  # the runner has exited
         try:
             with History(path, joined=True) as history, Generator(workloads, history, run) as generator:
-                while line.recv() == COUNT:
-                    line.send(dict(generator.counts()))
-            line.send({})
+                while pipe.recv() == COUNT:
+                    pipe.send(dict(generator.counts()))
+            pipe.send({})
         except EOFError:
             pass
-        except Exception as error:  # noqa: BLE001  the runner gets it, and ends the run
-            line.send(f"{type(error).__name__}: {error}")
+        except Exception as error:  # noqa: BLE001  sent to the runner, which aborts the run
+            pipe.send(f"{type(error).__name__}: {error}")

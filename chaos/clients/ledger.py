@@ -1,6 +1,6 @@
-"""The ledger: a table of unique values, its writers and readers over SQL, and what each server holds after a run."""
+"""The ledger workload: writers and readers of a table of unique values, and each instance's rows after a run."""
 
-# ruff: noqa: D102  What the methods of workloads are for stands at Workload.
+# ruff: noqa: D102  Workload documents these methods.
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from chaos.clients.postgres import (
     Login,
     Servers,
     Session,
-    Sessions,
+    SessionPool,
     execute,
     parameters,
 )
@@ -30,54 +30,54 @@ from chaos.events import Attempt, Present
 from chaos.observers.recorder import DEADLINE, INSERT, explain, outcome_of
 from chaos.targets.target import TargetError, wait_until
 
-UNSETTLED = 64
-"""How many writes of unknown outcome are remembered; what is older was looked for often enough."""
+MAX_UNKNOWN_WRITES = 64
+"""How many writes with an unknown outcome are remembered. Older ones have been read back often enough."""
 LEDGER = "chaos_ledger"
 Kind = Literal["ledger", "todos"]
 COLUMNS: dict[Kind, tuple[str, str]] = {"ledger": (LEDGER, "value"), "todos": ("todos", "title")}
-# No unique constraint: a value that was written twice must be seen, not refused. The index is for the readers;
-# with the collation it serves prefixes, too. That it is there is asked first: to ask by CREATE INDEX waits for every
-# insert under way, and one that no standby confirms never ends.
+# There is no unique constraint: a duplicate write must be detected, not rejected. The index is for the readers, and the
+# "C" collation makes it usable for prefix searches. READY checks for the index first, because CREATE INDEX IF NOT
+# EXISTS waits for every insert in flight, and an insert that no standby acknowledges never finishes.
 READY = f"SELECT to_regclass('{LEDGER}_value') IS NOT NULL"
 CREATE = f"""
 CREATE TABLE IF NOT EXISTS {LEDGER} (value text COLLATE "C" NOT NULL, at timestamptz NOT NULL DEFAULT now());
 CREATE INDEX IF NOT EXISTS {LEDGER}_value ON {LEDGER} (value)
 """
 CHUNK = 10_000
-"""Rows at a time: one line of a history holds them, and a million rows are never in memory at once."""
+"""Rows per fetch and per history line, so that a million rows are never in memory at once."""
 CONNECT_S = 3
 QUERY_MS = 60_000
 SPARE_SESSIONS = 4
-"""Beyond those that can be blocked at once: for those that end a moment after their deadline."""
-LOOK = f"SELECT current_setting('cluster_name'), EXISTS (SELECT FROM {LEDGER} WHERE value = %s)"
+"""Sessions in addition to those that can be blocked at once, for attempts that finish just after their deadline."""
+FIND_VALUE = f"SELECT current_setting('cluster_name'), EXISTS (SELECT FROM {LEDGER} WHERE value = %s)"
 
 
 @dataclass
-class Book:
-    """The writes of one workload; belongs to the generator's thread."""
+class WriteTracker:
+    """Tracks the writes of one workload for its readers. Use it only from the generator's thread."""
 
     acknowledged: Task | None = None
-    """The newest with an acknowledgement."""
-    _under_way: dict[str, Task] = field(default_factory=dict)
-    _unknown: deque[Task] = field(default_factory=lambda: deque(maxlen=UNSETTLED))
+    """The most recently acknowledged write."""
+    _in_flight: dict[str, Task] = field(default_factory=dict)
+    _unknown: deque[Task] = field(default_factory=lambda: deque(maxlen=MAX_UNKNOWN_WRITES))
 
     def begun(self, task: Task) -> None:
-        self._under_way[task.value] = task
+        self._in_flight[task.value] = task
 
     def ended(self, task: Task, attempt: Attempt) -> None:
-        del self._under_way[task.value]
+        del self._in_flight[task.value]
         if attempt.outcome == "ok":
             self.acknowledged = task
         elif attempt.outcome == "unknown":
             self._unknown.append(task)
 
     @property
-    def unsettled(self) -> Task | None:
-        """A write that may be shown without having been acknowledged: the longest under way, or else an unknown one.
+    def unacknowledged(self) -> Task | None:
+        """A write that is not acknowledged: the oldest one in flight, or else one with an unknown outcome.
 
-        If it is shown and then lost, a client acted on something that never happened.
+        If a read returns such a write and it is later lost, a client has seen data that was never durable.
         """
-        oldest = next(iter(self._under_way.values()), None)
+        oldest = next(iter(self._in_flight.values()), None)
         if oldest is None and self._unknown:
             self._unknown.rotate()
             return self._unknown[0]
@@ -94,22 +94,22 @@ def _connect(endpoints: Sequence[Endpoint], login: Login) -> connection:
 def ask(
     endpoints: Sequence[Endpoint], login: Login, statement: str, *values: str
 ) -> list[tuple[object, ...]]:
-    """Return the rows of a statement, if it has any; of several endpoints the writable one's. Raises psycopg2.Error."""
+    """Run a statement and return its rows, if any. Of several endpoints, use the primary. Raises psycopg2.Error."""
     with closing(_connect(endpoints, login)) as conn, conn, conn.cursor() as cur:
         cur.execute(statement, values or None)
         return list(cur.fetchall()) if cur.description else []
 
 
 def prepare(endpoints: Sequence[Endpoint], login: Login) -> None:
-    """Make the ledger's table where it is missing. Raises psycopg2.Error."""
+    """Create the ledger table if it is missing. Raises psycopg2.Error."""
     if ask(endpoints, login, READY) == [(False,)]:
         ask(endpoints, login, CREATE)
 
 
 def forget(endpoints: Sequence[Endpoint], login: Login, run: str | None = None, of: Kind = "ledger") -> None:
-    """Remove the rows of a run; without a run, the ledger's table. Raises psycopg2.Error.
+    """Delete the rows of a run, or drop the ledger table if `run` is None. Raises psycopg2.Error.
 
-    Raises ValueError for all rows of a table that is not the ledger: it may hold a user's own.
+    Raises ValueError if `run` is None for any other table, because that table may hold a user's own data.
     """
     table, column = COLUMNS[of]
     if run is not None:
@@ -117,13 +117,13 @@ def forget(endpoints: Sequence[Endpoint], login: Login, run: str | None = None, 
     elif of == "ledger":
         ask(endpoints, login, f"DROP TABLE IF EXISTS {table}")
     else:
-        raise ValueError(f"only a run's own rows may be removed from {table}; name the run")
+        raise ValueError(f"only the rows of one run may be deleted from {table}; name the run")
 
 
 def rows(endpoints: Sequence[Endpoint], login: Login, run: str, of: Kind = "ledger") -> Iterator[list[str]]:
-    """Yield what is stored of a run, duplicates included, in lists of at most CHUNK. Raises psycopg2.Error.
+    """Yield the stored values of a run, duplicates included, in lists of at most CHUNK. Raises psycopg2.Error.
 
-    What is read is one snapshot. Asked through several endpoints, it is the writable one's.
+    All rows come from one snapshot. Of several endpoints, the writable one is read.
     """
     table, column = COLUMNS[of]
     with closing(_connect(endpoints, login)) as conn, conn.cursor(name="chaos_rows") as cur:
@@ -133,12 +133,14 @@ def rows(endpoints: Sequence[Endpoint], login: Login, run: str, of: Kind = "ledg
 
 
 class Ledger(Workload):
-    """Inserts unique values, each attempt on a connection of its own, or on one that was opened before.
+    """Inserts unique values, on a new connection per attempt or on pooled connections.
 
-    rate: attempts a second. timeout_s: seconds from the beginning, the connect included, to COMMIT's answer; then the
-    socket is closed (never a cancel request: a cancelled wait for a standby reports success). sessions: how many are
-    kept open, None for as many as can be blocked at once, and some. One that breaks is replaced beside the schedule; an
-    attempt opens its own only when none is open.
+    - rate: attempts per second.
+    - timeout_s: the limit from the start of an attempt, connecting included, to the response to COMMIT. At the limit
+      the socket is closed. No cancel request is sent, because a cancelled wait for a synchronous standby reports
+      success.
+    - sessions: the number of connections kept open. None means as many as can be blocked at once, plus a few spares. A
+      broken connection is replaced in the background. An attempt connects by itself only if no connection is idle.
     """
 
     def __init__(
@@ -150,21 +152,21 @@ class Ledger(Workload):
         timeout_s: float = 1.0,
         sessions: int | None = 0,
     ) -> None:
-        self.name, self.rate, self.timeout_s, self._keeps = name, rate, timeout_s, sessions != 0
+        self.name, self.rate, self.timeout_s, self._is_pooled = name, rate, timeout_s, sessions != 0
         number = math.ceil(rate * timeout_s) + SPARE_SESSIONS if sessions is None else sessions
         self._servers = Servers(endpoints, login)
-        self._sessions = Sessions(name, number, self._servers, timeout_s)
+        self._sessions = SessionPool(name, number, self._servers, timeout_s)
         self._taken: dict[str, Session] = {}
-        self.book = Book()
+        self.writes = WriteTracker()
 
     def task(self, run: str, number: int) -> Task:
-        """Return the insert of the next value, on the session that has rested longest."""
+        """Return the insert of the next value, on the session that has been idle longest."""
         value = f"{run}-{self.name}-{number}"
         session = self._taken[value] = self._sessions.take()
-        # Connections that are not kept are one client's: what that was acknowledged, its fresh reads must show.
-        who = session.name if self._keeps else self.name
-        task = Task(value, "write", who, lambda: self._attempt(value, session))
-        self.book.begun(task)
+        # Without a pool, all connections count as one session, whose fresh reads must see its acknowledged writes.
+        session_name = session.name if self._is_pooled else self.name
+        task = Task(value, "write", session_name, lambda: self._attempt(value, session))
+        self.writes.begun(task)
         return task
 
     async def _attempt(self, value: str, session: Session) -> Attempt:
@@ -174,28 +176,28 @@ class Ledger(Workload):
         except (psycopg2.Error, TimeoutError) as error:
             return Attempt("fail", explain(error))
         attempt = await insert(conn, value, deadline)
-        if self._keeps:
+        if self._is_pooled:
             await roll_back(conn, deadline)
         return attempt
 
     def done(self, task: Task, attempt: Attempt) -> None:
-        self._sessions.give_back(self._taken.pop(task.value))
-        self.book.ended(task, attempt)
+        self._sessions.release(self._taken.pop(task.value))
+        self.writes.ended(task, attempt)
 
     async def prepare(self) -> None:
         await self._sessions.fill()
 
     def close(self) -> None:
         for session in self._taken.values():
-            self._sessions.give_back(session)
+            self._sessions.release(session)
         self._sessions.close()
 
 
 class Probe(Ledger):
-    """Tries to write to one member on connections opened before: a deposed one must refuse.
+    """Writes directly to one instance on pooled connections, to check that a former primary rejects writes.
 
-    Of a standby every attempt fails with 25006. An acknowledgement names the server that gave it, by its own word: a
-    node port may lead elsewhere for a moment, and a member must not be blamed for what another one did.
+    On a standby every attempt fails with SQLSTATE 25006. An acknowledged write records the name that the server itself
+    reports, because a NodePort may briefly route to another instance.
     """
 
     def __init__(self, member: str, endpoint: Endpoint, login: Login, rate: float = 5.0) -> None:
@@ -203,7 +205,7 @@ class Probe(Ledger):
 
 
 async def insert(conn: connection, value: str, deadline: float) -> Attempt:
-    """BEGIN, INSERT, COMMIT; on any error the connection is left as it is. Never raises because of the server."""
+    """Run BEGIN, INSERT and COMMIT, and return the outcome. Never raises for a server error, and does not roll back."""
     commit_sent, server = False, ""
     try:
         conn.notices.clear()
@@ -214,20 +216,20 @@ async def insert(conn: connection, value: str, deadline: float) -> Attempt:
         commit_sent = True
         await execute(cur, deadline, "COMMIT")
     except TimeoutError:
-        # A client that gives up stops listening: a late answer must reach no one.
+        # Close the connection after a timeout, so that a late response is never read.
         conn.close()
         return Attempt("unknown" if commit_sent else "fail", DEADLINE)
     except psycopg2.Error as error:
         return Attempt(outcome_of(error.pgcode, commit_sent=commit_sent), explain(error))
-    # COMMIT of a transaction that had failed answers without an error, with another tag.
+    # COMMIT of an aborted transaction raises no error; it returns the command tag ROLLBACK.
     if cur.statusmessage != "COMMIT":
         return Attempt("fail", f"COMMIT answered {cur.statusmessage}")
-    # A cancelled wait for the standbys is acknowledged all the same, with a warning.
+    # If the wait for the standbys is cancelled, COMMIT still succeeds, with a warning.
     return Attempt("ok", " ".join(conn.notices[-1].split()) if conn.notices else "", server)
 
 
 async def roll_back(conn: connection, deadline: float) -> None:
-    """End what an error left open, so that the session can be used again; a session that cannot is closed."""
+    """Roll back an open transaction so that the session can be reused. Close the session if that fails."""
     try:
         if not conn.closed and conn.get_transaction_status() != TRANSACTION_STATUS_IDLE:
             await execute(conn.cursor(), deadline, "ROLLBACK")
@@ -237,10 +239,10 @@ async def roll_back(conn: connection, deadline: float) -> None:
 
 @dataclass(eq=False)
 class LedgerReads(Workload):
-    """Looks in turn for the newest acknowledged value of `of`, and for one that has no acknowledgement (yet).
+    """Alternately reads the newest acknowledged value of the writer `of`, and a value that is not acknowledged.
 
-    fresh: the endpoint promises to show whatever `of` was acknowledged before; such a read counts as one of the
-    session that wrote the value. The other reads only tell what was shown, or how stale a standby is.
+    With `fresh`, the endpoint guarantees that earlier acknowledged writes are visible, and the read is attributed to
+    the session that wrote the value. Other reads only record what was visible, or how stale a standby is.
     """
 
     name: str
@@ -252,8 +254,8 @@ class LedgerReads(Workload):
     timeout_s: float = 1.0
 
     def task(self, run: str, number: int) -> Task | None:
-        unsettled = self.of.book.unsettled if number % 2 else None
-        wanted = unsettled or self.of.book.acknowledged
+        unacknowledged = self.of.writes.unacknowledged if number % 2 else None
+        wanted = unacknowledged or self.of.writes.acknowledged
         if wanted is None:
             return None
         value = wanted.value
@@ -266,9 +268,9 @@ class LedgerReads(Workload):
             conn = await Servers(self.endpoints, self.login).connect(deadline)
             cur = conn.cursor()
             if self.fresh:
-                # As the application does: a standby, to which a pgpool without a primary may send it, refuses this.
+                # Same as the application. A pgpool without a primary may route to a standby, which rejects this.
                 await execute(cur, deadline, "BEGIN READ WRITE")
-            await execute(cur, deadline, LOOK, value)
+            await execute(cur, deadline, FIND_VALUE, value)
             [(server, found)] = cur.fetchall()
         except (psycopg2.Error, TimeoutError) as error:
             return Attempt("fail", explain(error))
@@ -278,33 +280,33 @@ class LedgerReads(Workload):
         return Attempt("ok", server=server, found=found)
 
 
-# -- what each server holds after a run ------------------------------------------------------------
+# -- the rows on each instance after a run ---------------------------------------------------------
 
 CAUGHT_UP_S = 20.0
-"""For a standby to have replayed what its primary had written."""
+"""Time for a standby to replay the WAL that the primary has written."""
 RECOVERY = "SELECT pg_is_in_recovery()"
 REPLAYED = "SELECT 1 WHERE NOT pg_is_in_recovery() OR pg_last_wal_replay_lsn() >= %s::pg_lsn"
-"""Has a row once that is so."""
+"""Returns a row on a primary, and on a standby that has replayed up to the given LSN."""
 WRITTEN = "SELECT pg_current_wal_lsn()"
 
 
 def recovering(endpoint: Endpoint, login: Login) -> bool:
-    """Tell whether a server is a standby, or still starting. Raises psycopg2.Error."""
+    """Return whether a server is in recovery (a standby, or still starting). Raises psycopg2.Error."""
     return ask([endpoint], login, RECOVERY) == [(True,)]
 
 
 def present(
     members: Mapping[str, Endpoint], tables: Mapping[Kind, Login], run: str, *, late: bool = False
 ) -> Iterator[Present]:
-    """Yield what every member has of a run, once it has replayed what the primary had written.
+    """Yield each instance's rows of a run, after the instance has replayed the primary's current WAL.
 
-    tables: with whose login each is read. late: a member that does not catch up is read as it is; what it lacks counts
-    as lost there. Raises psycopg2.Error, and TargetError for such a member without `late`.
+    `tables` maps each table to the login that reads it. An instance that does not catch up raises TargetError. With
+    `late` it is read anyway, and its missing rows count as lost on that instance. Raises psycopg2.Error.
     """
-    anybody = next(iter(tables.values()))
-    [(written,)] = ask(list(members.values()), anybody, WRITTEN)
+    any_login = next(iter(tables.values()))
+    [(written,)] = ask(list(members.values()), any_login, WRITTEN)
     for member, endpoint in members.items():
-        has_all = partial(ask, [endpoint], anybody, REPLAYED, str(written))
+        has_all = partial(ask, [endpoint], any_login, REPLAYED, str(written))
         if not wait_until(has_all, CAUGHT_UP_S, every_s=0.1) and not late:
             where = f"{endpoint.host}:{endpoint.port}"
             raise TargetError(

@@ -1,4 +1,4 @@
-"""A client that keeps its sessions open and waits for slow answers, and so can tell who ended a session."""
+"""A client that keeps its sessions open and waits for slow responses, to detect sessions that the server closes."""
 
 # ruff: noqa: D102  Workload documents these methods.
 
@@ -18,8 +18,8 @@ from chaos.events import SESSION_ENDED, Attempt
 from chaos.observers.recorder import DEADLINE, explain
 
 SESSIONS = 4
-PATIENCE_S = 50.0
-"""Below the time for which the runner waits for the clients to stop."""
+WRITE_TIMEOUT_S = 50.0
+"""Must stay below the time that the runner waits for the clients to stop."""
 CONNECT_S = 5.0
 
 
@@ -36,10 +36,10 @@ class PatientLedger(Workload):
         rate: float,
         endpoints: Sequence[Endpoint],
         login: Login,
-        timeout_s: float = PATIENCE_S,
+        timeout_s: float = WRITE_TIMEOUT_S,
     ) -> None:
         self.name, self.rate, self.timeout_s = name, rate, timeout_s
-        # Each session tries another endpoint first, so that all poolers get some.
+        # Each session tries a different endpoint first, so that every pooler pod gets a session.
         firsts = [number % len(endpoints) for number in range(SESSIONS)]
         self._servers = [Servers([*endpoints[first:], *endpoints[:first]], login) for first in firsts]
         self._sessions = [Session(f"{name}-{number}") for number in range(SESSIONS)]

@@ -1,4 +1,4 @@
-"""PostgreSQL as an attempt sees it: asynchronous connections, kept sessions, and what an error means for a write."""
+"""PostgreSQL access for the workloads: endpoints, logins, asynchronous connections and a session pool."""
 
 from __future__ import annotations
 
@@ -14,19 +14,19 @@ from typing import Any
 import psycopg2
 from psycopg2.extensions import POLL_OK, POLL_READ, connection, cursor
 
-from chaos.clients.generator import ready
+from chaos.clients.generator import wait_for_fd
 
 NAME = "kube-flask-chaos"
-PAUSE_S = 0.2
-"""Between two tries to open a session; one after the other, so that a server that comes back is not stormed."""
+RECONNECT_DELAY_S = 0.2
+"""Delay between connection attempts. Sessions open one at a time, so that a recovering server is not flooded."""
 
 
 @dataclass(frozen=True)
 class Endpoint:
-    """Where a PostgreSQL (or a pooler) listens.
+    """The address of a PostgreSQL server or a pooler.
 
-    `host` is a numeric address, or the folder of a Unix socket: a name may not resolve while something is broken,
-    so it is resolved before an endpoint is made. `name` is what a server's certificate is checked against.
+    `host` is an IP address or the directory of a Unix socket. Host names are resolved beforehand, because DNS may fail
+    during a fault. `name` is the host name that the server's certificate is verified against.
     """
 
     host: str
@@ -40,9 +40,9 @@ class Endpoint:
 
 @dataclass(frozen=True)
 class Login:
-    """As whom to connect. `application_name` also chooses pgpool's route (todo-rw, todo-ro).
+    """Credentials and database for a connection. `application_name` also selects pgpool's route (todo-rw, todo-ro).
 
-    `options` are further libpq keywords, such as sslmode.
+    `options` are additional libpq keywords, such as sslmode.
     """
 
     user: str
@@ -53,9 +53,9 @@ class Login:
 
 
 def parameters(endpoints: Sequence[Endpoint], login: Login) -> dict[str, Any]:
-    """Return the keywords for libpq: of several endpoints it tries each, in this order, until one is writable.
+    """Return libpq's connection keywords. Given several endpoints, libpq tries them in order until one is writable.
 
-    The login's own `target_session_attrs` goes before that.
+    A `target_session_attrs` in the login's options overrides this.
     """
     return {
         "target_session_attrs": "read-write" if len(endpoints) > 1 else "any",
@@ -71,80 +71,82 @@ def parameters(endpoints: Sequence[Endpoint], login: Login) -> dict[str, Any]:
 
 
 class Servers:
-    """The endpoints of one client, in the order in which it asks them.
+    """The endpoints of one client, in the order in which it tries them.
 
-    The server that let it write last comes first, as with drivers that know their servers (pgjdbc with
-    targetServerType=primary): in a random order a client with few attempts may find a dead standby several times in a
-    row. The one that timed out or refused comes last: libpq asks no other after one that refuses a login, as a former
-    primary does until it follows the new one, and those drivers go on.
+    The server that last accepted a connection is tried first, as in drivers that cache host status (pgjdbc with
+    targetServerType=primary). With a random order, a client that makes few attempts could hit a dead standby several
+    times in a row.
+
+    A server that timed out or rejected the login is tried last. A former primary rejects logins until it follows the
+    new primary. libpq tries no further host after a rejected login, whereas those drivers do.
     """
 
     def __init__(self, endpoints: Sequence[Endpoint], login: Login) -> None:
         self._order, self._login = tuple(endpoints), login
 
     async def connect(self, deadline: float) -> connection:
-        """Open a connection. Raises psycopg2.Error, and TimeoutError at the deadline; it is closed then."""
+        """Open a connection. Raises psycopg2.Error, or TimeoutError at the deadline, after closing the socket."""
         conn: connection = psycopg2.connect(**parameters(self._order, self._login), async_=1)
         try:
-            await _settle(conn, deadline)
+            await _wait_for_result(conn, deadline)
         except BaseException as error:
             if isinstance(error, TimeoutError | psycopg2.Error):
-                self._put(conn, last=True)
+                self._reorder(conn, last=True)
             conn.close()
             raise
-        self._put(conn, last=False)
+        self._reorder(conn, last=False)
         return conn
 
-    def _put(self, conn: connection, last: bool) -> None:
-        """Put the one that let it in, or was being asked to (libpq, PQhost), at an end of the order."""
-        asked = conn.info.host, conn.info.port
+    def _reorder(self, conn: connection, last: bool) -> None:
+        """Move the endpoint that libpq tried last (PQhost) to the front or the back of the order."""
+        tried = conn.info.host, conn.info.port
         self._order = tuple(
-            sorted(self._order, key=lambda end: ((end.name or end.host, end.port) == asked) == last)
+            sorted(self._order, key=lambda end: ((end.name or end.host, end.port) == tried) == last)
         )
 
 
 async def execute(cur: cursor, deadline: float, statement: str, *values: object) -> None:
-    """Run one statement; its rows are the cursor's. Raises psycopg2.Error, and TimeoutError at the deadline."""
+    """Run one statement; fetch its rows from `cur`. Raises psycopg2.Error, or TimeoutError at the deadline."""
     cur.execute(statement, values or None)
-    await _settle(cur.connection, deadline)
+    await _wait_for_result(cur.connection, deadline)
 
 
-async def _settle(conn: connection, deadline: float) -> None:
-    # libpq may change its socket while it connects, so it is asked for each time.
+async def _wait_for_result(conn: connection, deadline: float) -> None:
+    # libpq may switch sockets while it connects, so fileno() is called on every iteration.
     while (state := conn.poll()) != POLL_OK:
-        await ready(conn.fileno(), "read" if state == POLL_READ else "write", deadline)
+        await wait_for_fd(conn.fileno(), "read" if state == POLL_READ else "write", deadline)
 
 
 @dataclass
 class Session:
-    """One connection by its name; `conn` is None while it has yet to be opened."""
+    """A named connection. `conn` is None until it is opened."""
 
     name: str
     conn: connection | None = None
 
 
-class Sessions:
-    """Keeps `number` connections open; belongs to the generator's thread."""
+class SessionPool:
+    """A pool that keeps `number` connections open. Use it only from the generator's thread."""
 
     def __init__(self, name: str, number: int, servers: Servers, timeout_s: float) -> None:
         self._number, self._servers, self._timeout_s = number, servers, timeout_s
-        self._name, self._made = name, 0
+        self._name, self._created = name, 0
         self._idle: deque[Session] = deque()
         self._in_use = 0
         self._filling = False
 
     def take(self) -> Session:
-        """Return the session that has rested longest, or a new one without a connection when none is open."""
+        """Return the session that has been idle longest, or a new, unconnected one if none is idle."""
         self._in_use += 1
         while self._idle:
             session = self._idle.popleft()
             if session.conn is not None and alive(session.conn):
                 return session
             _close(session)
-        return self._named()
+        return self._new_session()
 
-    def give_back(self, session: Session) -> None:
-        """Take a session back; one that is closed, or one too many, is dropped."""
+    def release(self, session: Session) -> None:
+        """Return a session to the pool. It is dropped if it is closed or the pool is full."""
         self._in_use -= 1
         usable = session.conn is not None and not session.conn.closed
         if usable and len(self._idle) + self._in_use < self._number:
@@ -153,7 +155,7 @@ class Sessions:
             _close(session)
 
     async def fill(self) -> None:
-        """Open what is missing, unless that is under way."""
+        """Open the missing connections, unless another call is already doing so."""
         if self._filling:
             return
         self._filling = True
@@ -162,31 +164,31 @@ class Sessions:
                 try:
                     conn = await self._servers.connect(time.monotonic() + self._timeout_s)
                 except (psycopg2.Error, TimeoutError):
-                    await asyncio.sleep(PAUSE_S)
+                    await asyncio.sleep(RECONNECT_DELAY_S)
                 else:
-                    self._idle.append(self._named(conn))
+                    self._idle.append(self._new_session(conn))
         finally:
             self._filling = False
 
-    def _named(self, conn: connection | None = None) -> Session:
-        session = Session(f"{self._name}-{self._made}", conn)
-        self._made += 1
+    def _new_session(self, conn: connection | None = None) -> Session:
+        session = Session(f"{self._name}-{self._created}", conn)
+        self._created += 1
         return session
 
     def close(self) -> None:
-        """Close what is open."""
+        """Close all idle connections."""
         while self._idle:
             _close(self._idle.popleft())
 
 
 def alive(conn: connection) -> bool:
-    """Tell whether a resting connection still stands: one that the server closed stays readable for ever.
+    """Return whether an idle connection is still open. A socket that the server closed stays readable forever.
 
-    Without this look every session that one fault broke would cost an attempt of its own.
+    Without this check, every session that a fault broke would cause one more failed attempt.
     """
     try:
         for _ in range(2):
-            # Not select(): it refuses descriptors from 1024 on.
+            # select() cannot handle file descriptors of 1024 and above.
             poller = select.poll()
             poller.register(conn.fileno(), select.POLLIN)
             if not poller.poll(0):

@@ -1,9 +1,8 @@
-"""What the runner asks of the kernel and of Python, so that its own waiting is not measured as the database's.
+"""Real-time thread priority for the runner, so that its scheduling delays are not measured as database latency.
 
-On one machine with its cluster, a client that waits for a core while the servers work measures its own absence. The
-clients need a few per cent of a core, so the servers lose nothing when these go first. A real-time class does it (a
-sleeper wakes up to 5 ms late at a load of 50 on 2 cores); niceness hardly counts between process groups
-(sched_autogroup: 55 ms with nice -10).
+When the clients share a machine with the cluster, they compete with the servers for CPU. They need only a few percent
+of a core, so running them first costs the servers nothing. With SCHED_RR, a sleeping thread wakes at most 5 ms late at
+a load of 50 on 2 cores. Niceness has little effect between process groups (sched_autogroup: 55 ms with nice -10).
 """
 
 from __future__ import annotations
@@ -21,18 +20,19 @@ T = TypeVar("T")
 
 
 def prefer_this_process() -> None:
-    """Let no thread keep Python's lock for long while another one has something to do; Python's own is 5 ms.
+    """Shorten Python's GIL switch interval (5 ms by default), so that no thread blocks the others for long.
 
-    What the kernel can do is asked for by the generator, as long as it runs: who judges should not go first.
+    This does not set real-time priority. The generator sets that only while it runs, so the checkers do not get it.
     """
     sys.setswitchinterval(SWITCH_S)
 
 
 def prefer_thread(native_id: int = 0, inherited: bool = False) -> bool:
-    """Run a thread, by default this one, as soon as it has something to do; False where the kernel refuses (no root).
+    """Give a thread (by default this one) real-time priority. Return False if the kernel refuses (not root).
 
-    Threads and processes that it starts do not inherit this, for one of them may be the system under test, unless
-    it is `inherited`: starting a thread waits until that runs, on a busy machine for seconds.
+    By default, new threads and child processes do not inherit the priority, because a child may be the system under
+    test. With `inherited` they do: Thread.start() waits until the new thread runs, which can take seconds on a busy
+    machine.
     """
     with suppress(OSError, AttributeError):
         lowest = os.sched_param(os.sched_get_priority_min(os.SCHED_RR))
@@ -42,7 +42,7 @@ def prefer_thread(native_id: int = 0, inherited: bool = False) -> bool:
 
 
 def likewise() -> Callable[[], object] | None:
-    """Return what a thread calls first to be preferred when the one that asks here is; None when it is not."""
+    """Return a thread initializer that sets real-time priority if the calling thread has it, otherwise None."""
     with suppress(OSError, AttributeError):
         if os.sched_getscheduler(0) & ~os.SCHED_RESET_ON_FORK == os.SCHED_RR:
             return prefer_thread
@@ -50,16 +50,16 @@ def likewise() -> Callable[[], object] | None:
 
 
 def at_once(calls: Sequence[Callable[[], T]]) -> list[T]:
-    """Call all at the same time, preferred as the caller is; return their answers, or raise the first one's error."""
+    """Run the calls concurrently at the caller's priority. Return their results, or raise the first error in order."""
     with ThreadPoolExecutor(max(1, len(calls)), "at once", likewise()) as threads:
         return [future.result() for future in [threads.submit(call) for call in calls]]
 
 
 def prefer_threads() -> None:
-    """Prefer all threads of this process that there are by now.
+    """Give all existing threads of this process real-time priority.
 
-    One alone is not enough: another that is put off while it holds Python's lock puts off all. New threads need
-    it again.
+    One thread is not enough: any thread that is preempted while it holds the GIL stalls all others. Call this again to
+    cover new threads.
     """
     for thread in threading.enumerate():
         if thread.native_id is not None:
@@ -67,7 +67,7 @@ def prefer_threads() -> None:
 
 
 def release_threads() -> None:
-    """Let all threads of this process wait for their turn as others do."""
+    """Return all threads of this process to normal priority."""
     for thread in threading.enumerate():
         if thread.native_id is not None:
             with suppress(OSError, AttributeError):

@@ -1,6 +1,6 @@
-"""Todos over HTTP: unique titles, each posted once, and read again by the browser that posted them."""
+"""HTTP workloads for the todo application: post unique titles, and read them back with the same browser session."""
 
-# ruff: noqa: D102  What the methods of workloads are for stands at Workload.
+# ruff: noqa: D102  Workload documents these methods.
 
 from __future__ import annotations
 
@@ -17,18 +17,18 @@ from chaos.events import Attempt, Outcome
 from chaos.observers.recorder import DEADLINE
 
 BROWSERS = 4
-"""Enough that a read meets another browser's write before its own."""
+"""Enough browser sessions that other sessions write between one session's write and its read."""
 CONNECT_S = 1.0
-ANSWER_S = 25.0
-"""The application waits out a failover, for 20 s at most."""
-SILENT_S = 2.0
+READ_S = 25.0
+"""The application holds a request for up to 20 s during a failover."""
+RETRY_AFTER_S = 2.0
 """A client waits this long for an answer; then it retries with the same key."""
-AGAIN_S = 0.1
+RETRY_DELAY_S = 0.1
 
 
 @dataclass(frozen=True)
-class Shown:
-    """A todo that was acknowledged: by which id its browser finds it."""
+class PostedTodo:
+    """An acknowledged todo, with its id and the browser session that posted it."""
 
     value: str
     todo_id: int
@@ -36,19 +36,19 @@ class Shown:
 
 
 class Todos(Workload):
-    """Posts todos through the application at a numeric address; nothing is retried. rate: posts a second."""
+    """Posts `rate` todos per second to the application's IP address, without retries."""
 
-    timeout_s = CONNECT_S + ANSWER_S
-    timeouts = (CONNECT_S, ANSWER_S)
-    """For the connection, and for the answer after it."""
+    timeout_s = CONNECT_S + READ_S
+    timeouts = (CONNECT_S, READ_S)
+    """The connect timeout and the read timeout."""
 
     def __init__(self, name: str, rate: float, host: str, port: int) -> None:
         ipaddress.ip_address(host)
         self.name, self.rate = name, rate
         self.url = f"http://{f'[{host}]' if ':' in host else host}:{port}/api/todos"
         self.browsers = tuple(_browser() for _ in range(BROWSERS))
-        self.newest: Shown | None = None
-        self._shown: dict[str, Shown] = {}
+        self.newest: PostedTodo | None = None
+        self._posted: dict[str, PostedTodo] = {}
 
     def session(self, browser: int) -> str:
         return f"{self.name}-{browser}"
@@ -65,21 +65,21 @@ class Todos(Workload):
 
     def _post(self, value: str, browser: int) -> Attempt:
         send = self.browsers[browser].post
-        answer = ask(lambda: send(self.url, json={"title": value}, timeout=self.timeouts))
-        if isinstance(answer, Attempt):
-            return answer
-        if answer.status_code == 201:
+        response = send_request(lambda: send(self.url, json={"title": value}, timeout=self.timeouts))
+        if isinstance(response, Attempt):
+            return response
+        if response.status_code == 201:
             try:
-                self._shown[value] = Shown(value, int(answer.json()["todo_id"]), browser)
+                self._posted[value] = PostedTodo(value, int(response.json()["todo_id"]), browser)
             except (ValueError, KeyError, TypeError):
                 return Attempt("unknown", "HTTP 201 without a todo")
             return Attempt("ok")
-        return rejected(answer)
+        return rejected(response)
 
     def done(self, task: Task, attempt: Attempt) -> None:
-        shown = self._shown.pop(task.value, None)
+        posted = self._posted.pop(task.value, None)
         if attempt.outcome == "ok":
-            self.newest = shown
+            self.newest = posted
 
     def close(self) -> None:
         for browser in self.browsers:
@@ -87,37 +87,39 @@ class Todos(Workload):
 
 
 class TodoForms(Todos):
-    """Posts todos as the page's form does; nobody is told their ids, so that none is read again."""
+    """Posts todos through the HTML form. The response contains no id, so these todos are not read back."""
 
     def _post(self, value: str, browser: int) -> Attempt:
         send, url = self.browsers[browser].post, self.url.removesuffix("/api/todos") + "/new"
         form = {"title": value, "text": ""}
-        answer = ask(lambda: send(url, data=form, timeout=self.timeouts, allow_redirects=False))
-        if isinstance(answer, Attempt):
-            return answer
-        return Attempt("ok") if answer.status_code == 303 else rejected(answer)
+        response = send_request(lambda: send(url, data=form, timeout=self.timeouts, allow_redirects=False))
+        if isinstance(response, Attempt):
+            return response
+        return Attempt("ok") if response.status_code == 303 else rejected(response)
 
 
 class KeyedTodos(Todos):
-    """Posts todos with a key of their own, again when the connection is refused, reset or silent."""
+    """Posts todos with an Idempotency-Key, and retries when the connection is refused, is reset or times out."""
 
     def _post(self, value: str, browser: int) -> Attempt:
         send, deadline = self.browsers[browser].post, time.monotonic() + self.timeout_s
         body, key = {"title": value}, {"Idempotency-Key": value}
         while True:
-            answer = ask(lambda: send(self.url, json=body, headers=key, timeout=(CONNECT_S, SILENT_S)))
-            if isinstance(answer, requests.Response):
-                stored = answer.status_code == 201
-                return Attempt("ok") if stored else Attempt("unknown", f"HTTP {answer.status_code}")
+            response = send_request(
+                lambda: send(self.url, json=body, headers=key, timeout=(CONNECT_S, RETRY_AFTER_S))
+            )
+            if isinstance(response, requests.Response):
+                stored = response.status_code == 201
+                return Attempt("ok") if stored else Attempt("unknown", f"HTTP {response.status_code}")
             if time.monotonic() > deadline:
-                return answer
-            time.sleep(AGAIN_S)
+                return response
+            time.sleep(RETRY_DELAY_S)
 
 
 class TodoReads(Workload):
-    """Gets the newest acknowledged todo of `of`, with the cookies of the browser that posted it.
+    """Reads the newest acknowledged todo of the writer `of`, with the cookies of the browser that posted it.
 
-    The application promises that a browser is shown what it posted, so every such read is `fresh`.
+    The application guarantees read-your-writes for each browser, so every such read is marked `fresh`.
     """
 
     def __init__(self, name: str, rate: float, of: Todos) -> None:
@@ -137,37 +139,37 @@ class TodoReads(Workload):
             fresh=True,
         )
 
-    def _get(self, wanted: Shown) -> Attempt:
+    def _get(self, wanted: PostedTodo) -> Attempt:
         send, url = self._of.browsers[wanted.browser].get, f"{self._of.url}/{wanted.todo_id}"
-        answer = ask(lambda: send(url, timeout=self._of.timeouts))
-        if isinstance(answer, Attempt):
-            return Attempt("fail", answer.error)
-        if answer.status_code == 404:
+        response = send_request(lambda: send(url, timeout=self._of.timeouts))
+        if isinstance(response, Attempt):
+            return Attempt("fail", response.error)
+        if response.status_code == 404:
             return Attempt("ok", found=False)
-        if answer.status_code != 200:
-            return Attempt("fail", f"HTTP {answer.status_code}")
+        if response.status_code != 200:
+            return Attempt("fail", f"HTTP {response.status_code}")
         try:
-            return Attempt("ok", found=answer.json()["title"] == wanted.value)
+            return Attempt("ok", found=response.json()["title"] == wanted.value)
         except (ValueError, KeyError, TypeError):
             return Attempt("fail", "HTTP 200 without a todo")
 
 
 def _browser() -> requests.Session:
     browser = requests.Session()
-    # No proxy of the environment may stand between; and a connection per request, as many browsers would have.
+    # Ignore proxy settings in the environment. Open a connection per request, to simulate many browsers.
     browser.trust_env = False
     browser.headers["Connection"] = "close"
     return browser
 
 
-def rejected(answer: requests.Response) -> Attempt:
-    """Return how a write ended: the application answers 4xx before it writes; after a 5xx the outcome is unknown."""
-    outcome: Outcome = "fail" if 400 <= answer.status_code < 500 else "unknown"
-    return Attempt(outcome, f"HTTP {answer.status_code}")
+def rejected(response: requests.Response) -> Attempt:
+    """Return the outcome of a rejected write: a 4xx is sent before writing, and after a 5xx the outcome is unknown."""
+    outcome: Outcome = "fail" if 400 <= response.status_code < 500 else "unknown"
+    return Attempt(outcome, f"HTTP {response.status_code}")
 
 
-def ask(send: Callable[[], requests.Response]) -> requests.Response | Attempt:
-    """Return the answer, or how a write without one has ended: only who never connected surely stored nothing."""
+def send_request(send: Callable[[], requests.Response]) -> requests.Response | Attempt:
+    """Return the response, or the outcome if there is none. Only a failed connect proves that nothing was stored."""
     try:
         return send()
     except requests.ConnectTimeout:

@@ -1,1 +1,1 @@
-"""What can be broken, and put right again."""
+"""Faults that can be injected into a cluster, and the code that heals them."""

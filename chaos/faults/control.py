@@ -1,4 +1,4 @@
-"""What faults work with: the API server, and the nodes, on which they run the functions of node.sh."""
+"""The base class of faults, and their access to the API server and to the nodes, where they run node.sh."""
 
 from __future__ import annotations
 
@@ -21,63 +21,63 @@ from chaos.targets.target import TargetError
 
 NODE = Path(__file__).with_name("node.sh")
 SCRIPTS = dict(re.findall(r"(?ms)^(\w+)\(\) {\n(.*?)^}\n", NODE.read_text()))
-"""The bodies of its functions."""
+"""The bodies of the functions in node.sh, by name."""
 
 
 def script(name: str, *called: str) -> str:
-    """Return a function of node.sh as a script, led by those that it calls."""
+    """Return a function of node.sh as a script, preceded by the definitions of the functions that it calls."""
     return "".join(f"{of}() {{\n{SCRIPTS[of]}}}\n" for of in called) + dedent(SCRIPTS[name])
 
 
 ARM, DISARM = script("arm"), script("disarm")
 RUNNING, PAUSED = "running", "paused"
 RUN_S = 10.0
-"""One command on a node, also when all cores are busy."""
+"""Timeout for one command on a node; long enough when all cores are busy."""
 TICK_S = 0.02
-"""/proc/uptime counts hundredths of a second."""
-ANEW = "run `kube-flask down`, then `kube-flask up`"
+"""The resolution of /proc/uptime."""
+RECREATE_HINT = "run `kube-flask down`, then `kube-flask up`"
 
 
 class FaultError(TargetError):
-    """Something could not be broken or put right; one sentence says what, why, and what to do."""
+    """A fault could not be injected or healed. The message says what failed, why, and what to do."""
 
 
 class Nodes(Protocol):
-    """The nodes, and what runs them: docker for kind, a cloud's API elsewhere. Every method raises FaultError."""
+    """Controls the nodes: through docker on kind, otherwise through a cloud API. Every method raises FaultError."""
 
     def run(self, node: str, argv: Sequence[str], timeout_s: float = RUN_S) -> str:
-        """Return what a command prints on a node, as root; works also when the node's network does not."""
+        """Run a command on a node as root and return its output. Works even when the node's network is cut."""
 
     def states(self) -> Mapping[str, str]:
-        """Return `running`, `paused`, `exited` or another word for every node there is, by name."""
+        """Return each node's state by node name: `running`, `paused`, `exited` or another word."""
 
     def kill(self, node: str) -> None:
-        """End it at once, as if its power were cut (its disk keeps what the page cache held)."""
+        """Kill the node abruptly. Unlike in a power cut, unflushed writes in the page cache survive."""
 
     def start(self, node: str) -> None:
-        """Start it again with the address it had."""
+        """Start the node again with its previous address."""
 
     def pause(self, node: str) -> None:
-        """Stop all its processes where they are; its network goes on acknowledging packets."""
+        """Freeze all processes of the node. Its network stack still acknowledges packets."""
 
     def unpause(self, node: str) -> None:
-        """Let them go on."""
+        """Resume the processes of a paused node."""
 
 
 @dataclass(frozen=True)
 class Control:
-    """Access to one cluster, for faults; may be used by several threads at once."""
+    """The access to one cluster that faults use. Thread-safe."""
 
     kube: Kube
     nodes: Nodes
     evictions: SimpleQueue[Eviction] = field(default_factory=SimpleQueue)
-    """Every eviction that a drain asked for, and its answer."""
+    """Every eviction that a drain requested, with the API server's response."""
     lease_s: float = 0.0
-    """After this time a node itself undoes what was done on it, should the runner be gone; 0 = never."""
+    """A node undoes a fault by itself after this time, in case the runner has died; 0 = never."""
     spared_port: int = 0
-    """TCP port of the nodes that no cut closes, where commands come over the network; 0 = none."""
+    """A TCP port of the nodes that network faults leave open, because commands arrive through it; 0 = none."""
     ready_s: float = 120.0
-    """For a node that was started to be Ready."""
+    """Time for a restarted node to become Ready."""
 
     def sh(self, node: str, script: str, *args: str) -> list[str]:
         """Run a script on a node and return the lines it prints. Raises FaultError."""
@@ -97,7 +97,7 @@ class Control:
         """Return the name of a pod's node. Raises TargetError."""
         if node := self.kube.pod(pod).node:
             return node
-        raise FaultError(f"{pod} is on no node now; wait until it is scheduled, see `kubectl get pods`.")
+        raise FaultError(f"{pod} is not on a node; wait until it is scheduled, see `kubectl get pods`.")
 
     def node(self, name: str) -> NodeInfo:
         """Return a node with its addresses. Raises TargetError."""
@@ -109,31 +109,31 @@ class Control:
 
 @dataclass(eq=False)
 class ClusterFault:
-    """What faults of a cluster have in common; the heal undoes what was noted, and nothing where that was nothing."""
+    """Base class of cluster faults. `heal` runs the undo scripts that the injection registered, if there are any."""
 
     control: Control
     name: str
     on: str
-    """What it hits."""
+    """The pod, node or link that the fault targets, or `cluster`."""
     isolating = False
-    """Whether nobody elsewhere hears the members on the node that it hits."""
+    """Whether the fault makes the instances on the targeted node unreachable from outside."""
     isolates: tuple[str, ...] = field(default=(), init=False)
     _healed: threading.Event = field(default_factory=threading.Event, init=False)
-    """Set by the heal: an injection that is still under way breaks nothing more."""
+    """Set by `heal`, so that an injection that is still running stops."""
     _undo: list[tuple[str, str, tuple[str, ...]]] = field(default_factory=list, init=False)
-    """Nodes, each with its timer, and the script that undoes the fault there with its arguments."""
+    """For each affected node: its name, the name of its undo timer, and the undo script with its arguments."""
 
     def __post_init__(self) -> None:
-        """See whom it isolates, while that can still be asked. Raises KubeError."""
+        """Record which instances the fault will isolate, before it is injected. Raises KubeError."""
         if self.isolating:
             here = (pod.name for pod in self.control.kube.pods("postgres") if pod.node == self.on)
             self.isolates = tuple(here)
 
-    def breaks(self, node: str, undo: str, *args: str) -> bool:
-        """Note what undoes the fault on a node that is about to be broken; False when it is healed already.
+    def register_undo(self, node: str, undo: str, *args: str) -> bool:
+        """Register the undo script for a node before the fault is injected there. Return False if already healed.
 
-        Noted first: should the run be interrupted now, the heal knows what to do. Should the runner be gone, the node
-        does it by itself. Raises FaultError.
+        Registering first lets `heal` clean up after an interrupted injection. With a lease, a timer on the node also
+        runs the script, in case the runner dies. Raises FaultError.
         """
         timer = f"kube-flask-chaos-{secrets.token_hex(4)}"
         self._undo.append((node, timer, (undo, *args)))
@@ -144,7 +144,7 @@ class ClusterFault:
         return True
 
     def heal(self) -> None:
-        """Undo it on every node that was broken; one that was restarted has nothing of it left. Raises FaultError."""
+        """Undo the fault on every affected node. A node that is down loses it on restart. Raises FaultError."""
         self._healed.set()
         while self._undo:
             node, timer, undo = self._undo[-1]
@@ -158,10 +158,10 @@ class ClusterFault:
             self._undo.pop()
 
 
-def moment(lines: Sequence[str], before: float) -> float:
-    """Return the monotonic moment of the line `at UPTIME` that a script printed right before it broke something.
+def injection_time(lines: Sequence[str], before: float) -> float:
+    """Return the monotonic time of the line `at UPTIME`, which a script prints right before it injects a fault.
 
-    Falls back to `before`, the moment the script was sent, when the node's clock is not this machine's.
+    If the node does not share this machine's clock, return `before`, the time at which the script was sent.
     """
     offset = time.clock_gettime(time.CLOCK_BOOTTIME) - time.monotonic()
     stamp = next((line for line in lines if line.startswith("at ")), "at 0")

@@ -14,18 +14,18 @@ from pathlib import Path
 
 from chaos.clients.scheduling import at_once
 from chaos.deadlines import DEADLINES
-from chaos.faults.control import ClusterFault, Control, FaultError, moment
+from chaos.faults.control import ClusterFault, Control, FaultError, injection_time
 from chaos.faults.kinds import FaultKind
 from chaos.faults.nodes import cordon, uncordon
-from chaos.faults.pods import containers, processes_of
+from chaos.faults.pods import init_processes, processes_of
 from chaos.kube import KubeError
 from chaos.targets.target import wait_until
 
 SCRIPT = Path(__file__).with_name("disks.sh").read_text()
 IMAGE_SIZE = "16G"
-"""Sparse. Holds a table of 2 GB with its index twice (VACUUM FULL), all the WAL of that, and a clone beside it."""
+"""The image is sparse. It fits two copies of a 2 GB table and its index (VACUUM FULL), their WAL, and a clone."""
 BYTES_PER_S, WRITES_PER_S = 25 * 2**20, 120
-"""A small cloud disk."""
+"""The write limits of a small cloud disk."""
 ACTION_S = 300.0
 """Deadline of one action on a node; the longest ones copy a volume."""
 STALL_S = 600.0
@@ -123,9 +123,9 @@ class _DiskFault(ClusterFault):
         """Find the instance's node. Raises TargetError."""
         self._disk = Disk(self.on, self.control.node_of(self.on))
 
-    def _break(self, action: str, *arguments: str) -> float:
+    def _inject(self, action: str, *arguments: str) -> float:
         before = time.monotonic()
-        return moment(self._disk.do(self.control, action, *arguments), before)
+        return injection_time(self._disk.do(self.control, action, *arguments), before)
 
 
 class DiskSlow(_DiskFault):
@@ -133,27 +133,27 @@ class DiskSlow(_DiskFault):
 
     def inject(self) -> float:
         container = self.control.kube.pod(self.on).container_id
-        if not self.breaks(self._disk.node, SCRIPT, "unthrottle", self.on):
+        if not self.register_undo(self._disk.node, SCRIPT, "unthrottle", self.on):
             return time.monotonic()
-        return self._break("throttle", container, str(BYTES_PER_S), str(WRITES_PER_S))
+        return self._inject("throttle", container, str(BYTES_PER_S), str(WRITES_PER_S))
 
 
 class DiskStalled(_DiskFault):
-    """Freezes the file system: every write waits, reads go on."""
+    """Freezes the file system: writes block, and reads still work."""
 
     def inject(self) -> float:
         self.control = replace(self.control, lease_s=STALL_S)
         stall = secrets.token_hex(4)
-        if not self.breaks(self._disk.node, SCRIPT, "thaw", self.on, stall):
+        if not self.register_undo(self._disk.node, SCRIPT, "thaw", self.on, stall):
             return time.monotonic()
-        return self._break("freeze", stall)
+        return self._inject("freeze", stall)
 
 
 class DiskFailed(_DiskFault):
     """Shuts the file system down under the running instance. The heal replaces the pod and mounts it again."""
 
     def inject(self) -> float:
-        return self._break("shut_down")
+        return self._inject("shut_down")
 
     def heal(self) -> None:
         if loop_disks(self.control).get(self._disk) == "failed":
@@ -167,8 +167,8 @@ class PowerCut(DiskFailed):
     def inject(self) -> float:
         control, node = self.control, self._disk.node
         cordon(control, node)
-        pids = [str(first.pid) for first in containers(processes_of(control, node, self.on))]
-        at = self._break("shut_down", *pids)
+        pids = [str(first.pid) for first in init_processes(processes_of(control, node, self.on))]
+        at = self._inject("shut_down", *pids)
         _evicted(control, self._disk, grace_s=1)
         return at
 
@@ -182,4 +182,4 @@ DISK_FAULTS: Mapping[str, FaultKind] = {
         ("power-cut", PowerCut, "the instance is killed and its unflushed writes are lost"),
     )
 }
-"""Not in kinds.yaml: they need loop devices, and a soak's seed must keep its faults."""
+"""These are not in kinds.yaml: they need loop devices, and adding them would change the faults of existing seeds."""

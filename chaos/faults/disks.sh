@@ -27,7 +27,7 @@ mount_image() {
   mount -t ext4 -o loop "$image" "$1"
 }
 
-# Waits until no container has the file system either: a new mount would otherwise reuse the old superblock.
+# Also waits until no container has the file system mounted: a new mount would otherwise reuse the old superblock.
 unmount_image() {
   if is_mounted; then unthrottle; thaw; umount "$folder"; fi
   for _ in $(seq 300); do
@@ -99,7 +99,7 @@ throttle() {
   limit "$2" "$3" || die "$group has neither blkio.throttle.write_bps_device nor io.max"
 }
 
-# $1, $2: as for cgroup v2, where `max` is no limit.
+# $1: bytes per second, $2: write requests per second. As in cgroup v2, `max` means no limit.
 limit() {
   if [ -e "$group/io.max" ]; then
     echo "$number wbps=$1 wiops=$2" > "$group/io.max"
@@ -125,7 +125,7 @@ freeze() {
   fsfreeze --freeze "$folder"
 }
 
-# $1, optional: end only the stall of that name. The timer that a killed run left must not end a later one.
+# $1, optional: thaw only the stall of that name, so that a timer left by a killed run cannot thaw a later stall.
 thaw() {
   [ -e "$base.frozen" ] || return 0
   [ $# = 0 ] || [ "$1" = "$(cat "$base.frozen")" ] || return 0
@@ -151,7 +151,7 @@ if [ "$action" = list ]; then list; exit; fi
 instance=$2; shift 2
 base=$disks/$instance; image=$base.img
 mkdir -p "$disks"
-# An action of an interrupted run goes on here, so the heal has to wait for it.
+# An action of an interrupted run may still be running on the node, so wait for it.
 exec 9> "$base.lock"; flock 9
 folder=$(cat "$base.folder" 2>/dev/null || true)
 "$action" "$@"

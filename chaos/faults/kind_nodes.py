@@ -1,6 +1,6 @@
-"""kind's nodes: docker containers, which are killed, paused and entered through docker's command line."""
+"""Controls kind's nodes, which are docker containers: kill, pause, start and run commands through the docker CLI."""
 
-# ruff: noqa: D102  What the methods of DockerNodes are for stands at Nodes.
+# ruff: noqa: D102  The Nodes protocol documents the methods of DockerNodes.
 
 from __future__ import annotations
 
@@ -19,42 +19,42 @@ from contextlib import ExitStack, contextmanager, suppress
 from itertools import takewhile
 from typing import Any
 
-from chaos.faults.control import ANEW, RUN_S, FaultError
+from chaos.faults.control import RECREATE_HINT, RUN_S, FaultError
 
-ENGINE_S = 60.0
-FIRST = ("nice", "--adjustment=-20")
-"""So that a fault begins and ends on time also when many processes wait for the cores."""
+DOCKER_TIMEOUT_S = 60.0
+HIGH_PRIORITY = ("nice", "--adjustment=-20")
+"""Highest priority, so that a fault starts and stops on time even when the CPUs are overloaded."""
 KUBELET_FLAGS = "/var/lib/kubelet/kubeadm-flags.env"
-NO_DOCKER = "docker cannot be run ({}); install it, or mend PATH."
+NO_DOCKER = "docker cannot be run ({}); install it, or fix PATH."
 PLACEHOLDER_S = 60
 PLACEHOLDERS_MAX = 32
-GREETING_S = 2.0
-"""For an idle shell to show that it still works: its node may have been killed, or be paused."""
+SHELL_CHECK_S = 2.0
+"""Timeout for checking that an idle shell still works. Its node may have been killed or paused."""
 CHUNK = 65536
 
 
 class Shell:
-    """One open shell, for one command at a time."""
+    """A persistent shell that runs one command at a time."""
 
     def __init__(self, enter: Sequence[str]) -> None:
         pipe = subprocess.PIPE
         self._child = subprocess.Popen(enter, stdin=pipe, stdout=pipe, stderr=subprocess.STDOUT, bufsize=0)
 
     def run(self, argv: Sequence[str], timeout_s: float) -> tuple[str, str, int]:
-        """Return what a command prints, its errors and its exit code.
+        """Run a command and return its stdout, stderr and exit code.
 
-        Raises TimeoutError, and EOFError with the last words of a shell that has ended; it is closed then.
+        Raises TimeoutError, or EOFError with the shell's last output if it exited. The shell is closed in both cases.
         """
         mark = uuid.uuid4().hex
-        # The shell keeps the errors until the command has ended, so that all comes one after the other. What docker has
-        # to say of its own comes before the first mark.
+        # The shell buffers stderr until the command exits, so that it does not interleave with stdout. Docker's own
+        # warnings come before the first mark.
         line = (
             f"printf %s: {mark}; exec 3>&1; error=$({shlex.join(argv)} < /dev/null 2>&1 >&3 3>&-); "
             f"printf '\\n%s%d %s%s\\n' {mark} $? \"$error\" {mark}\n"
         )
         assert self._child.stdin
         try:
-            with suppress(BrokenPipeError):  # it has ended: what it said last is still to be read
+            with suppress(BrokenPipeError):  # the shell exited, but its last output can still be read
                 self._child.stdin.write(line.encode())
             _, stdout, end, _ = self._read(mark, timeout_s).split(mark)
         except BaseException:
@@ -66,7 +66,7 @@ class Shell:
     def _read(self, mark: str, timeout_s: float) -> str:
         deadline, read = time.monotonic() + timeout_s, b""
         assert self._child.stdout
-        # Not select(): it refuses descriptors from 1024 on.
+        # select() cannot handle file descriptors of 1024 and above.
         poller = select.poll()
         poller.register(self._child.stdout, select.POLLIN)
         while not read.endswith(f"{mark}\n".encode()):
@@ -79,15 +79,16 @@ class Shell:
         return read.decode(errors="replace")
 
     def close(self) -> None:
-        """End it, and the process that entered the node for it."""
+        """Kill the `docker exec` process, which closes the shell."""
         with self._child:
             self._child.kill()
 
 
 class DockerNodes:
-    """The nodes of one kind cluster. Shells stay open on them, each used again for as long as it answers.
+    """The nodes of one kind cluster. Shells on the nodes stay open and are reused for as long as they respond.
 
-    A fault must happen when the history says so, and entering a node anew can take seconds while a pod is torn down.
+    A fault must happen at the time that the history records, and a new `docker exec` can take seconds while a pod is
+    being torn down.
     """
 
     def __init__(self, cluster: str) -> None:
@@ -107,17 +108,19 @@ class DockerNodes:
         what = f"`{_short(argv)}` on {node}"
         idle = self._idle.setdefault(node, deque())
         try:
-            shell = _living(idle) or Shell(["docker", "exec", "--interactive", node, *FIRST, "sh"])
-            stdout, complaint, code = shell.run(argv, timeout_s)
+            shell = _take_working_shell(idle) or Shell(
+                ["docker", "exec", "--interactive", node, *HIGH_PRIORITY, "sh"]
+            )
+            stdout, stderr, code = shell.run(argv, timeout_s)
         except TimeoutError as error:
-            raise FaultError(f"{what} did not end within {timeout_s:g} s.") from error
+            raise FaultError(f"{what} did not finish within {timeout_s:g} s.") from error
         except EOFError as error:
-            raise FaultError(f"{what} could not be run: {str(error) or 'the shell there ended'}") from error
+            raise FaultError(f"{what} could not be run: {str(error) or 'the shell exited'}") from error
         except OSError as error:
             raise FaultError(NO_DOCKER.format(error)) from error
         idle.append(shell)
         if code:
-            why = " ".join(complaint.split())[-300:]
+            why = " ".join(stderr.split())[-300:]
             raise FaultError(f"{what} failed: {why or f'exit code {code}'}")
         return stdout
 
@@ -138,9 +141,9 @@ class DockerNodes:
         _docker("unpause", node)
 
     def start(self, node: str) -> None:
-        """Start the node's container with the address that its kubelet and its routes know.
+        """Start the node's container with the address that its kubelet and the routes expect.
 
-        docker gives a container the lowest free address, so nodes that were down together would swap theirs.
+        Docker assigns the lowest free address, so nodes that were down at the same time could swap addresses.
         """
         with self._starting, ExitStack() as stack:
             wanted = self._kubelet_address(node)
@@ -153,42 +156,44 @@ class DockerNodes:
         if got != wanted:
             raise FaultError(
                 f"{node} was started with the address {got} instead of {wanted}, so the cluster cannot work; "
-                f"{ANEW}."
+                f"{RECREATE_HINT}."
             )
 
     def _kubelet_address(self, node: str) -> str:
-        # It comes as a tar, where the text of a file stands as it is.
+        # `docker cp` writes an uncompressed tar archive, so the file's text can be searched directly.
         match = re.search(r'--node-ip=([^\s"]+)', _docker("cp", f"{node}:{KUBELET_FLAGS}", "-"))
         if not match:
-            raise FaultError(f"{KUBELET_FLAGS} of {node} names no --node-ip; {ANEW}.")
+            raise FaultError(f"{KUBELET_FLAGS} of {node} has no --node-ip; {RECREATE_HINT}.")
         return match[1]
 
 
-def _living(idle: deque[Shell]) -> Shell | None:
-    """Take one that answers. It is tested before it gets the command, so that none is ever run twice."""
+def _take_working_shell(idle: deque[Shell]) -> Shell | None:
+    """Take an idle shell that still responds. Testing it first avoids retries, so no command ever runs twice."""
     while idle:
         shell = idle.pop()
         with suppress(EOFError, TimeoutError):
-            shell.run(["true"], GREETING_S)
+            shell.run(["true"], SHELL_CHECK_S)
             return shell
     return None
 
 
 def free_below(network: str, address: str) -> int:
-    """Return how many lower addresses of a docker network are free. Raises FaultError for too many."""
+    """Count the free addresses below `address` in a docker network. Raises FaultError if there are too many."""
     facts = _inspect("network", network)
     config = next(c for c in facts["IPAM"]["Config"] if ":" not in c["Subnet"])
     used = {config["Gateway"], *(c["IPv4Address"].partition("/")[0] for c in facts["Containers"].values())}
     lower = takewhile(lambda host: str(host) != address, ipaddress.ip_network(config["Subnet"]).hosts())
     count = sum(str(host) not in used for host in lower)
     if count > PLACEHOLDERS_MAX:
-        raise FaultError(f"{address} is too far up in the docker network {network}; {ANEW}.")
+        raise FaultError(
+            f"The docker network {network} has too many free addresses below {address}; {RECREATE_HINT}."
+        )
     return count
 
 
 @contextmanager
 def _placeholder(network: str, image: str) -> Iterator[None]:
-    """Keep the lowest free address of a network from being given away; ends by itself should we be killed."""
+    """Occupy the network's lowest free address with a container, which exits by itself if the runner is killed."""
     flags = ("--detach", "--rm", f"--network={network}", "--label=kube-flask-chaos", "--entrypoint=sleep")
     container = _docker("run", *flags, image, str(PLACEHOLDER_S)).strip()
     try:
@@ -204,7 +209,7 @@ def _inspect(kind: str, name: str) -> Any:
 def _docker(*words: str) -> str:
     try:
         done = subprocess.run(
-            ["docker", *words], capture_output=True, errors="replace", timeout=ENGINE_S, check=True
+            ["docker", *words], capture_output=True, errors="replace", timeout=DOCKER_TIMEOUT_S, check=True
         )
     except subprocess.CalledProcessError as error:
         why = " ".join(error.stderr.split())[-300:]
@@ -212,7 +217,7 @@ def _docker(*words: str) -> str:
             f"`docker {_short(words)}` failed: {why or f'exit code {error.returncode}'}"
         ) from error
     except subprocess.TimeoutExpired as error:
-        raise FaultError(f"`docker {_short(words)}` did not end within {ENGINE_S:g} s.") from error
+        raise FaultError(f"`docker {_short(words)}` did not finish within {DOCKER_TIMEOUT_S:g} s.") from error
     except OSError as error:
         raise FaultError(NO_DOCKER.format(error)) from error
     return done.stdout

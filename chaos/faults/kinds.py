@@ -1,4 +1,4 @@
-"""Every kind of fault by name, as kinds.yaml lists them, and how each is made."""
+"""Loads the kinds of fault from kinds.yaml and maps each to its implementation."""
 
 from __future__ import annotations
 
@@ -16,14 +16,14 @@ from chaos.targets.target import Fault
 
 Aim = Literal["member", "node", "pool", "link", "cluster"]
 Make = Callable[[Control, str, str], Fault]
-"""Is given the kind's name and what is hit: a pod, a node, a link `postgres-0>postgres-1`, `cluster`."""
+"""Builds a fault from the kind's name and its target: a pod, a node, a link `postgres-0>postgres-1`, or `cluster`."""
 TODO_POD_LOST = "todo-pod-lost"
-"""Of all kinds the one that needs the application."""
+"""The only kind of fault that needs the todo application."""
 
 
 @dataclass(frozen=True)
 class FaultKind:
-    """What can be done, and to what; kinds.yaml says what the rest means."""
+    """A kind of fault and what it can target. The header of kinds.yaml documents the fields."""
 
     name: str
     summary: str
@@ -35,29 +35,31 @@ class FaultKind:
     last: bool = False
 
     def build(self, control: Control, on: str) -> Fault:
-        """Return a fault that hits what `on` names."""
+        """Return a fault of this kind that targets `on`."""
         return self.make(control, self.name, on)
 
 
 PROCESSES: Mapping[str, Callable[[Sequence[pods.Process]], Sequence[pods.Process]]] = {
-    "postmaster": partial(pods.eldest, comm="postgres"),
-    "postgres": partial(pods.family, comm="postgres"),
+    "postmaster": partial(pods.top_level, comm="postgres"),
+    "postgres": partial(pods.all_named, comm="postgres"),
     "backend": pods.backend,
-    "repmgrd": partial(pods.family, comm="repmgrd"),
+    "repmgrd": partial(pods.all_named, comm="repmgrd"),
     "agent": pods.agent,
-    "pgpool": partial(pods.eldest, comm="pgpool"),
-    "all-of-pgpool": partial(pods.family, comm="pgpool"),
+    "pgpool": partial(pods.top_level, comm="pgpool"),
+    "all-of-pgpool": partial(pods.all_named, comm="pgpool"),
 }
 
 
-PLACES: Mapping[str, Callable[[Control, str], Sequence[network.Place]]] = {
-    "cut both": partial(network.cut_off, rules=network.DEAF + network.MUTE),
-    "cut incoming": partial(network.cut_off, rules=network.DEAF),
-    "cut outgoing": partial(network.cut_off, rules=network.MUTE),
-    "link nodes": partial(network.parted, rules=network.between_nodes),
-    "link some": partial(network.parted, rules=partial(network.between_nodes, loss=network.LOSS)),
-    "link members": partial(network.parted, rules=network.between_members),
-    "link servers": partial(network.parted, rules=partial(network.between_members, port=network.SERVER_PORT)),
+DROP_RULES: Mapping[str, Callable[[Control, str], Sequence[network.NodeRules]]] = {
+    "cut both": partial(network.cut_off, rules=network.DROP_INCOMING + network.DROP_OUTGOING),
+    "cut incoming": partial(network.cut_off, rules=network.DROP_INCOMING),
+    "cut outgoing": partial(network.cut_off, rules=network.DROP_OUTGOING),
+    "link nodes": partial(network.partition, rules=network.between_nodes),
+    "link some": partial(network.partition, rules=partial(network.between_nodes, loss=network.LOSS)),
+    "link members": partial(network.partition, rules=network.between_instances),
+    "link servers": partial(
+        network.partition, rules=partial(network.between_instances, port=network.SERVER_PORT)
+    ),
     "dns": partial(network.everywhere, rules=network.DNS_DROPPED),
     "archive": partial(network.everywhere, rules=network.ARCHIVE_DROPPED),
 }
@@ -69,14 +71,14 @@ def _kind(name: str, how: str, **options: Any) -> FaultKind:
     if what in PROCESSES:
         make = partial(pods.SignalFault, choose=PROCESSES[what], signal=word)
         return FaultKind(name, make=make, heals_itself=word == "KILL", **options)
-    if how in PLACES:
-        make = partial(network.PacketsDropped, places=PLACES[how], isolating=word == "cut")
+    if how in DROP_RULES:
+        make = partial(network.PacketsDropped, places=DROP_RULES[how], isolating=word == "cut")
     else:
         make = getattr(pods, how, None) or getattr(nodes, how)
     return FaultKind(name, make=make, **options)
 
 
 KINDS: Mapping[str, FaultKind] = {
-    name: _kind(name, **told)
-    for name, told in yaml.safe_load(Path(__file__).with_name("kinds.yaml").read_text()).items()
+    name: _kind(name, **fields)
+    for name, fields in yaml.safe_load(Path(__file__).with_name("kinds.yaml").read_text()).items()
 }

@@ -1,10 +1,10 @@
-"""Dropped packets: what is dropped where, and the chains of rules that do it.
+"""Network faults: iptables rules that drop packets on the nodes.
 
-Every fault has chains of its own. Incoming packets are dropped before connection tracking sees them (raw PREROUTING),
-outgoing ones before their address is translated (mangle POSTROUTING), so the addresses in rules are the pods' own.
-Except for DNS only eth0 is filtered: traffic within a node goes on.
+Every fault has its own chains. Incoming packets are dropped before connection tracking (raw PREROUTING), and outgoing
+packets before source NAT (mangle POSTROUTING), so rules match the pods' own addresses. Node and link faults filter only
+eth0, so traffic within a node still flows.
 
-A link `a>b` is one direction: what a sends does not reach b. It is dropped where it arrives, on the node of b.
+The link `a>b` is one direction: packets from a do not reach b. They are dropped on arrival, on the node of b.
 """
 
 from __future__ import annotations
@@ -18,11 +18,11 @@ from functools import partial
 from typing import Literal, NamedTuple
 
 from chaos.clients.scheduling import at_once
-from chaos.faults.control import RUNNING, ClusterFault, Control, FaultError, moment, script
+from chaos.faults.control import RUNNING, ClusterFault, Control, FaultError, injection_time, script
 from chaos.kube import NodeInfo
 
 CHAIN = "KF-CHAOS-"
-"""What the names of all our chains begin with."""
+"""The name prefix of all chains that faults create."""
 
 ADD_CHAINS, REMOVE_CHAINS = script("add_chains"), script("remove_chains")
 DEVICE = "eth0"
@@ -30,7 +30,7 @@ DEVICE = "eth0"
 
 @dataclass(frozen=True)
 class Rule:
-    """One rule: `incoming` or outgoing packets that match are dropped, or spared."""
+    """An iptables rule that drops matching incoming or outgoing packets (DROP), or lets them through (RETURN)."""
 
     incoming: bool
     match: str = ""
@@ -38,12 +38,12 @@ class Rule:
 
 
 def chain_name() -> str:
-    """Return a unique name; both tables use it. iptables allows 28 characters."""
+    """Return a unique chain name, which is used in both tables. iptables allows 28 characters."""
     return CHAIN + secrets.token_hex(4)
 
 
 def restore_text(chain: str, rules: Sequence[Rule], device: str = DEVICE) -> str:
-    """Return what iptables-restore reads. An empty `device` means every one, loopback and pods included."""
+    """Return the input for iptables-restore. An empty `device` means all interfaces, including loopback and pods."""
     blocks = []
     for table, hook, flag, incoming in (
         ("raw", "PREROUTING", "-i", True),
@@ -57,105 +57,107 @@ def restore_text(chain: str, rules: Sequence[Rule], device: str = DEVICE) -> str
     return "\n".join(blocks)
 
 
-DEAF, MUTE = (Rule(incoming=True),), (Rule(incoming=False),)
-"""The rules of a node that receives nothing, and of one whose packets reach no other."""
+DROP_INCOMING, DROP_OUTGOING = (Rule(incoming=True),), (Rule(incoming=False),)
+"""Rules that drop all incoming packets of a node, and all its outgoing packets."""
 DNS_DROPPED = (Rule(True, "-p udp --dport 53"), Rule(True, "-p tcp --dport 53"))
-"""The rules of a node whose pods get no answer from any DNS server.
+"""Rules that drop all DNS queries of a node's pods.
 
-Not CoreDNS scaled to none: a Service without pods refuses at once, which is the milder failure. Dropped packets also
-begin and end at one moment, need no API server, and leave CoreDNS where it is.
+Scaling CoreDNS to zero would be a milder failure, because a Service without pods rejects queries immediately. Dropping
+packets also starts and stops at an exact time, needs no API server, and does not move the CoreDNS pods.
 """
 ARCHIVE_DROPPED = (Rule(True, "-p tcp --dport 8432"),)
-"""The rules of a node whose pods get no answer from the store of backups, of the kind `volume`; its port is synth's."""
+"""Rules that drop all requests to the in-cluster backup repository (kind `volume`). The port must match synth's."""
 
 
 def spared(port: int) -> list[Rule]:
-    """Return the rules that let a TCP service of the node itself through; none for port 0."""
+    """Return the rules that keep a TCP port of the node itself reachable; none for port 0."""
     if not port:
         return []
     return [Rule(True, f"-p tcp --dport {port}", "RETURN"), Rule(False, f"-p tcp --sport {port}", "RETURN")]
 
 
-class Place(NamedTuple):
-    """What is dropped on one node."""
+class NodeRules(NamedTuple):
+    """The rules to install on one node."""
 
     node: str
     rules: Sequence[Rule]
     ipv6: bool = False
-    """Whether the rules also hold for IPv6."""
+    """Whether the rules also apply to IPv6."""
     device: str = DEVICE
 
 
 @dataclass(eq=False)
 class PacketsDropped(ClusterFault):
-    """Packets that are dropped by rules of its own."""
+    """A fault that drops packets with its own iptables chains."""
 
-    places: Callable[[Control, str], Sequence[Place]]
-    """Says where and which when it is injected."""
+    places: Callable[[Control, str], Sequence[NodeRules]]
+    """Returns the rules for each node. Called at injection time."""
     isolating: bool = False
     _chain: str = field(default_factory=chain_name, init=False)
 
     def inject(self) -> float:
-        """Drop everywhere at once. Raises FaultError."""
+        """Install the rules on all affected nodes concurrently. Raises FaultError."""
         return min(at_once([partial(self._drop, place) for place in self.places(self.control, self.on)]))
 
-    def _drop(self, place: Place) -> float:
-        """Put rules on a node and return the moment. A node that does not run is left alone."""
+    def _drop(self, place: NodeRules) -> float:
+        """Install the rules on one node and return the injection time. A node that is not running is skipped."""
         before = time.monotonic()
         runs = self.control.nodes.states().get(place.node) == RUNNING
-        if not runs or not self.breaks(place.node, REMOVE_CHAINS, self._chain):
+        if not runs or not self.register_undo(place.node, REMOVE_CHAINS, self._chain):
             return before
         rules = [*spared(self.control.spared_port), *place.rules]
         text = restore_text(self._chain, rules, place.device)
         before = time.monotonic()
-        return moment(self.control.sh(place.node, ADD_CHAINS, text, text if place.ipv6 else ""), before)
+        return injection_time(
+            self.control.sh(place.node, ADD_CHAINS, text, text if place.ipv6 else ""), before
+        )
 
 
-def cut_off(_: Control, node: str, rules: Sequence[Rule]) -> list[Place]:
-    """Drop a node's packets from or to elsewhere; what runs on it goes on, and on it all can talk."""
-    return [Place(node, rules, ipv6=True)]
+def cut_off(_: Control, node: str, rules: Sequence[Rule]) -> list[NodeRules]:
+    """Drop a node's incoming or outgoing packets. Its pods keep running and can still reach each other."""
+    return [NodeRules(node, rules, ipv6=True)]
 
 
-def everywhere(control: Control, _: str, rules: Sequence[Rule]) -> list[Place]:
-    """Drop packets to a service on every node that runs."""
-    return [Place(node, rules, device="") for node in control.running()]
+def everywhere(control: Control, _: str, rules: Sequence[Rule]) -> list[NodeRules]:
+    """Apply the rules to all interfaces of every running node."""
+    return [NodeRules(node, rules, device="") for node in control.running()]
 
 
 LOSS = 0.3
-"""Share of the packets; TCP goes on with so many lost, at a crawl."""
+"""The fraction of packets that a lossy link drops. TCP still works at this loss rate, but very slowly."""
 SERVER_PORT = 5432
-"""Of PostgreSQL in every member."""
+"""The PostgreSQL port of every instance."""
 
 
-def parted(
+def partition(
     control: Control, link: str, rules: Callable[[Control, NodeInfo, NodeInfo], Sequence[Rule]]
-) -> list[Place]:
-    """Drop packets of a link between two members: one way (a>b) or both (a<>b). Raises TargetError."""
+) -> list[NodeRules]:
+    """Drop packets on the link between two instances, one way (a>b) or both (a<>b). Raises TargetError."""
     one, arrow, other = re.split("(<>|>)", link)
     sender, receiver = (control.node(control.node_of(member)) for member in (one, other))
     if sender.name == receiver.name:
         raise FaultError(f"{one} and {other} are both on {sender.name}, there is no link between them.")
-    places = [Place(receiver.name, rules(control, sender, receiver))]
+    places = [NodeRules(receiver.name, rules(control, sender, receiver))]
     if arrow == "<>":
-        places.append(Place(sender.name, rules(control, receiver, sender)))
+        places.append(NodeRules(sender.name, rules(control, receiver, sender)))
     return places
 
 
 def between_nodes(_: Control, sender: NodeInfo, __: NodeInfo, loss: float = 1.0) -> list[Rule]:
-    """Drop whatever the sender's node and any pod on it send to the receiver's node, or `loss` of it.
+    """Drop all packets (or the fraction `loss`) from the sender's node and its pods to the receiver's node.
 
-    Holds for pods that are replaced meanwhile. It also parts the pgpools, the application and CoreDNS on the
-    one node from what is on the other, and clients that come in through the sender's NodePorts.
+    The rules also cover pods that are replaced during the fault. They affect pgpool, the application and CoreDNS on
+    these nodes too, and clients that connect through the sender's NodePorts.
     """
     chance = "" if loss >= 1 else f" -m statistic --mode random --probability {loss:g}"
     return [Rule(True, f"-s {source}{chance}") for source in (sender.pod_cidr, sender.address) if source]
 
 
-def between_members(control: Control, sender: NodeInfo, receiver: NodeInfo, port: int = 0) -> list[Rule]:
-    """Drop what the sending member and its successors send to the receiving one; every other pod there is spared.
+def between_instances(control: Control, sender: NodeInfo, receiver: NodeInfo, port: int = 0) -> list[Rule]:
+    """Drop packets from the sending instance, or a pod that replaces it, to the receiving instance.
 
-    Pods of other kinds that come to one of both nodes during the fault are not spared. `port` limits it to one
-    TCP service of either. Raises KubeError.
+    All other pods on the two nodes are exempt, except those that start during the fault. `port` limits the rules to
+    connections to that TCP port of either instance. Raises KubeError.
     """
     there = [pod for node in (sender, receiver) for pod in control.kube.pods_on(node.name)]
     others = {pod.ip for pod in there if pod.ip and pod.component != "postgres"}

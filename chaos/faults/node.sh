@@ -1,8 +1,9 @@
-# What faults run on nodes: POSIX shell, since there is no Python. Each function is sent as one command, because to enter
-# a node costs up to 0.2 s, and prints a line `at UPTIME` right before it breaks something.
+# Functions that faults run on nodes. They are POSIX shell, because nodes have no Python. Each function is sent as one
+# command, because entering a node costs up to 0.2 s. A function prints `at UPTIME` right before it injects a fault.
 
-# $1: seconds, $2: the timer's name, $3: a script, then its arguments. systemd keeps it whatever becomes of us. In a
-# file, because systemd would look for variables of its own in the script's words.
+# Starts a systemd timer that runs an undo script even if the runner dies. The script is saved to a file, because
+# systemd would expand the variables in it.
+# $1: seconds, $2: the timer's name, $3: the script, followed by its arguments.
 arm() {
   after=$1; name=$2; file=/run/$2.sh
   printf '%s\n' "$3" > "$file" || exit
@@ -10,14 +11,15 @@ arm() {
   systemd-run --quiet --collect --on-active="$after" --timer-property=AccuracySec=1s --unit="$name" /bin/sh "$file" "$@"
 }
 
-# $1: the timer's name. One that has gone off is no matter.
+# Cancels an undo timer, which may have fired already. $1: the timer's name.
 disarm() {
   systemctl stop "$1.timer" 2>/dev/null; rm -f "/run/$1.sh"
 }
 
-# $1: a pod's name. HOSTNAME is looked for in the containers' first processes, since PostgreSQL overwrites its
-# environment; then all in their PID namespaces are listed: `pid container stat-after-the-name|command line`, the latter
-# without the NULs between its words. By the shell alone: a program for each process would take too long on a busy machine.
+# Lists the processes of the pod $1. Finds each container's PID 1 by its HOSTNAME (PostgreSQL overwrites its own
+# environment), then prints every process in that PID namespace as `pid container stat-from-the-name-on|command line`.
+# The command line lacks the NULs between its words. Files are read with shell builtins, because starting a program per
+# process is too slow on a busy machine.
 processes() {
   cd /proc || exit
   inits=$(grep -lzsx "HOSTNAME=$1" [0-9]*/environ | sed 's/environ/status/')
@@ -31,7 +33,7 @@ processes() {
   done
 }
 
-# $1: a signal; then `pid:start`, so that a later process of the same number is spared.
+# Sends the signal $1 to processes given as `pid:start`. The start time protects a process that reuses the PID.
 signal() {
   signal=$1; shift
   read -r now _ < /proc/uptime; echo "at $now"
@@ -50,7 +52,7 @@ add_chains() {
   printf '%s\n' "$1" | iptables-restore --noflush
 }
 
-# $1: what the names of the chains begin with. A table is changed in one go.
+# Removes all chains whose names start with $1. Each table is changed atomically.
 remove_chains() {
   for tool in iptables ip6tables; do for table in raw mangle; do
     rules=$($tool -t $table -S | sed -n -e "s/^-A \([A-Z]* .*-j $1.*\)/-D \1/p" -e "s/^-N \($1.*\)/-F \1\n-X \1/p" \
@@ -61,8 +63,8 @@ remove_chains() {
   done; done
 }
 
-# $1: seconds after which each of them ends by itself; one for every core, at the usual priority. They end with the file:
-# to look for them among all processes takes too long on a node that they keep busy.
+# Starts one busy loop per core at normal priority; each exits after $1 seconds. The loops also exit when the marker
+# file is removed, because searching for them among all processes is too slow on the overloaded node.
 hog() {
   read -r now _ < /proc/uptime; echo "at $now"
   : > /run/kube-flask-chaos-hog
@@ -75,7 +77,8 @@ hog_end() {
   if rm /run/kube-flask-chaos-hog 2>/dev/null; then echo "hog /run/kube-flask-chaos-hog"; fi
 }
 
-# $1: the folder of the static pods' manifests, $2: the name of one, without its end.
+# Stops a static pod: moves its manifest away and kills its process.
+# $1: the manifest directory, $2: the manifest's name without `.yaml`.
 manifest_aside() {
   cd "$1" || exit
   read -r now _ < /proc/uptime; echo "at $now"
@@ -84,7 +87,7 @@ manifest_aside() {
   exit 0
 }
 
-# $1: the folder. A manifest that is there again is kept.
+# Restores the moved manifests into the directory $1. A manifest that already exists there is not overwritten.
 manifests_back() {
   cd "$1" 2>/dev/null || exit 0
   for aside in ../*.kube-flask-chaos; do
@@ -95,8 +98,8 @@ manifests_back() {
   done
 }
 
-# $1: what our chains begin with, $2: the folder of the static pods' manifests.
-# Only processes of pods get SIGCONT: nothing else on a node was stopped by a fault.
+# Undoes all faults on this node. $1: the name prefix of the chains, $2: the static pods' manifest directory.
+# Only processes of pods get SIGCONT, because faults stop no other processes.
 heal() {
   for pid in $(ps -A -o pid=,stat= | awk '$2 ~ /^T/ { print $1 }'); do
     grep -qs kubepods /proc/$pid/cgroup || continue

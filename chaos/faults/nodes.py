@@ -1,6 +1,6 @@
-"""Faults of whole nodes (killed, paused, drained, kept busy), and of the API server."""
+"""Faults of whole nodes (killed, paused, drained, CPU overload) and of the API server."""
 
-# ruff: noqa: D102  What inject and heal are for stands at Fault.
+# ruff: noqa: D102  Fault documents inject and heal.
 
 from __future__ import annotations
 
@@ -9,17 +9,26 @@ from collections.abc import Iterable
 
 from chaos.deadlines import DEADLINES
 from chaos.events import Eviction
-from chaos.faults.control import ANEW, PAUSED, RUNNING, ClusterFault, Control, FaultError, moment, script
+from chaos.faults.control import (
+    PAUSED,
+    RECREATE_HINT,
+    RUNNING,
+    ClusterFault,
+    Control,
+    FaultError,
+    injection_time,
+    script,
+)
 from chaos.kube import KubeError, PodInfo
 from chaos.targets.target import wait_until
 
 HOG, HOG_END = script("hog"), script("hog_end")
 HOG_S = 600
-"""A hog ends by itself after this time, should the runner be gone."""
+"""The busy loops exit by themselves after this time, in case the runner has died."""
 
 
 class NodeKilled(ClusterFault):
-    """A node whose processes all end at once. The page cache stays, so it is no power loss."""
+    """Kills all processes of a node at once. The page cache survives, so this is not a power loss."""
 
     def inject(self) -> float:
         at = time.monotonic()
@@ -27,7 +36,7 @@ class NodeKilled(ClusterFault):
         return at
 
     def heal(self) -> None:
-        """Start it unless it runs, and wait until its kubelet says that it is Ready. Raises FaultError."""
+        """Start the node if it is down, and wait until its kubelet reports Ready. Raises FaultError."""
         if self.control.nodes.states().get(self.on) in (RUNNING, PAUSED):
             return
         began = time.time()
@@ -36,7 +45,7 @@ class NodeKilled(ClusterFault):
 
 
 class NodePaused(ClusterFault):
-    """A node whose processes all stop where they are, and later go on as if nothing had happened."""
+    """Freezes all processes of a node. The heal resumes them."""
 
     isolating = True
 
@@ -51,11 +60,11 @@ class NodePaused(ClusterFault):
 
 
 class CpuHog(ClusterFault):
-    """A node on which every core is kept busy; on kind the nodes share the machine's cores."""
+    """Keeps every core of a node busy. On kind, all nodes share the machine's cores."""
 
     def inject(self) -> float:
         before = time.monotonic()
-        return moment(self.control.sh(self.on, HOG, str(HOG_S)), before)
+        return injection_time(self.control.sh(self.on, HOG, str(HOG_S)), before)
 
     def heal(self) -> None:
         if self.control.nodes.states().get(self.on) == RUNNING:
@@ -63,9 +72,10 @@ class CpuHog(ClusterFault):
 
 
 def wait_ready(control: Control, since: dict[str, float]) -> None:
-    """Wait until nodes are Ready by a word of their kubelets after a moment of the wall clock.
+    """Wait until each node is Ready with a kubelet heartbeat no older than its wall-clock time in `since`.
 
-    The API server calls a dead node Ready for some 40 s. Raises FaultError after `control.ready_s`.
+    The heartbeat matters because the API server reports a dead node as Ready for about 40 s. Raises FaultError after
+    `control.ready_s`.
     """
 
     def ready() -> bool:
@@ -83,49 +93,49 @@ def wait_ready(control: Control, since: dict[str, float]) -> None:
 
 
 CORDONED = "kube-flask.dev/chaos-cordoned"
-"""Annotation of nodes that a fault cordoned: only these are uncordoned."""
+"""Marks the nodes that a fault cordoned. A heal uncordons only these."""
 REFUSED = 429
 FINISHED = ("Succeeded", "Failed")
-STAYING = ("DaemonSet", "Node")
-"""Controllers whose pods a drain leaves: evicted ones would come back, static ones cannot be evicted."""
+NOT_EVICTED_OWNERS = ("DaemonSet", "Node")
+"""Owner kinds whose pods a drain skips: DaemonSet pods would be recreated, and static pods cannot be evicted."""
 
 
 class NodeDrained(ClusterFault):
-    """A node that is drained while it is injected; the heal lets pods come back."""
+    """Drains a node. The heal uncordons it."""
 
     def inject(self) -> float:
-        """Cordon, and evict until all are gone; a refused eviction is asked again, as often as it takes.
+        """Cordon the node and evict its pods, retrying refused evictions.
 
-        Returns the moment of the first eviction. Raises FaultError when pods stay for DEADLINES.drained.
+        Returns the time of the first eviction. Raises FaultError if pods remain after DEADLINES.drained.
         """
         try:
             cordon(self.control, self.on)
-            asked: set[str] = set()
+            accepted: set[str] = set()
             at = time.monotonic()
-            emptied = wait_until(lambda: self._emptied(asked), DEADLINES.drained, self._healed)
+            emptied = wait_until(lambda: self._evict_remaining(accepted), DEADLINES.drained, self._healed)
             left = [] if emptied else to_evict(self.control.kube.pods_on(self.on))
         except KubeError as error:
             raise FaultError(f"{self.on} cannot be drained: {error}") from error
         if left and not self._healed.is_set():
             names = ", ".join(pod.name for pod in left)
-            raise FaultError(f"{self.on} was not drained within {DEADLINES.drained:g} s, {names} stayed.")
+            raise FaultError(f"{self.on} was not drained within {DEADLINES.drained:g} s; {names} remained.")
         return at
 
-    def _emptied(self, asked: set[str]) -> bool:
-        """Ask for every pod that is left and was not yet promised to go; return whether all are gone."""
+    def _evict_remaining(self, accepted: set[str]) -> bool:
+        """Request the eviction of every remaining pod that has no accepted one yet. Return whether all are gone."""
         try:
             left = to_evict(self.control.kube.pods_on(self.on))
             for pod in left:
-                is_due = pod.uid not in asked and not pod.ending and not self._healed.is_set()
-                if is_due and self._ask(pod) != REFUSED:
-                    asked.add(pod.uid)
+                is_due = pod.uid not in accepted and not pod.ending and not self._healed.is_set()
+                if is_due and self._evict(pod) != REFUSED:
+                    accepted.add(pod.uid)
             return not left
         except KubeError as error:
             if error.status:
                 raise
-            return False  # No answer: another fault may have hit the API server.
+            return False  # No response: another fault may have stopped the API server.
 
-    def _ask(self, pod: PodInfo) -> int:
+    def _evict(self, pod: PodInfo) -> int:
         alike = self.control.kube.pods(pod.component) if pod.component else []
         ready, at = sum(other.stands for other in alike), time.monotonic()
         try:
@@ -138,26 +148,26 @@ class NodeDrained(ClusterFault):
         return status
 
     def heal(self) -> None:
-        """Stop evicting, and let pods come to the node again if it was us who kept them off. Raises FaultError."""
+        """Stop evicting, and uncordon the node if a fault cordoned it. Raises FaultError."""
         self._healed.set()
         uncordon(self.control, self.on)
 
 
 def to_evict(pods: Iterable[PodInfo]) -> list[PodInfo]:
-    """Return the pods that a drain makes go."""
-    return [pod for pod in pods if pod.owner not in STAYING and pod.phase not in FINISHED]
+    """Return the pods that a drain evicts."""
+    return [pod for pod in pods if pod.owner not in NOT_EVICTED_OWNERS and pod.phase not in FINISHED]
 
 
 def cordon(control: Control, node: str) -> None:
     """Cordon a node unless it is cordoned, and mark it for `uncordon`. Raises TargetError."""
     if control.node(node).schedulable:
-        # The mark first: a cordoned node without it would stay cordoned.
+        # Annotate first: after an interruption, a cordoned node without the annotation would stay cordoned.
         control.kube.annotate("node", node, {CORDONED: "yes"})
         control.kube.cordon(node, on=True)
 
 
 def uncordon(control: Control, node: str) -> bool:
-    """Uncordon a node that we cordoned; return whether it was one. Raises FaultError."""
+    """Uncordon a node if a fault cordoned it, and return whether that was the case. Raises FaultError."""
     try:
         if CORDONED not in control.kube.annotations("node", node):
             return False
@@ -173,43 +183,43 @@ def uncordon(control: Control, node: str) -> bool:
 MANIFEST_ASIDE, MANIFEST_BACK = script("manifest_aside"), script("manifests_back")
 MANIFESTS = "/etc/kubernetes/manifests"
 API_SERVER = "kube-apiserver"
-SILENT_S = 30.0
-ANSWERS_S = 120.0
-"""A kubelet looks for manifests every 20 s should it miss a change; then the API server starts."""
+API_STOP_S = 30.0
+API_START_S = 120.0
+"""A kubelet that misses a manifest change rescans within 20 s; after that, the API server has to start."""
 
 
 class ApiServerStopped(ClusterFault):
-    """The API server alone; its store, the scheduler and all kubelets go on."""
+    """Stops only the API server. etcd, the scheduler and the kubelets keep running."""
 
     def __post_init__(self) -> None:
         """Find the node of the API server by the name that kind gives it. Raises FaultError."""
         found = sorted(node for node in self.control.nodes.states() if node.endswith("-control-plane"))
         if not found:
             raise FaultError(
-                "No node is called ...-control-plane, so the API server's manifest is not in our reach."
+                "No node is named *-control-plane, so the API server's manifest cannot be found."
             )
         self._node = found[0]
 
     def inject(self) -> float:
-        """Take its static pod away and kill it. Raises FaultError when it goes on answering."""
+        """Move the API server's static pod manifest away and kill it. Raises FaultError if it still responds."""
         before = time.monotonic()
-        if not self.breaks(self._node, MANIFEST_BACK, MANIFESTS):
+        if not self.register_undo(self._node, MANIFEST_BACK, MANIFESTS):
             return before
-        at = moment(self.control.sh(self._node, MANIFEST_ASIDE, MANIFESTS, API_SERVER), before)
-        if not wait_until(lambda: not answers(self.control), SILENT_S):
+        at = injection_time(self.control.sh(self._node, MANIFEST_ASIDE, MANIFESTS, API_SERVER), before)
+        if not wait_until(lambda: not api_responds(self.control), API_STOP_S):
             raise FaultError(
-                f"The API server still answers {SILENT_S:g} s after its manifest was moved aside."
+                f"The API server still answers {API_STOP_S:g} s after its manifest was moved aside."
             )
         return at
 
     def heal(self) -> None:
-        """Put its manifest back if it is away, and wait until it answers. Raises FaultError."""
+        """Restore the manifest if it was moved, and wait until the API server responds. Raises FaultError."""
         super().heal()
         wait_for_api(self.control)
 
 
-def answers(control: Control) -> bool:
-    """Return whether the API server answers."""
+def api_responds(control: Control) -> bool:
+    """Return whether the API server responds."""
     try:
         control.kube.node_infos()
     except KubeError:
@@ -218,6 +228,6 @@ def answers(control: Control) -> bool:
 
 
 def wait_for_api(control: Control) -> None:
-    """Wait until the API server answers. Raises FaultError after ANSWERS_S."""
-    if not wait_until(lambda: answers(control), ANSWERS_S):
-        raise FaultError(f"The API server did not answer within {ANSWERS_S:g} s; {ANEW}.")
+    """Wait until the API server responds. Raises FaultError after API_START_S."""
+    if not wait_until(lambda: api_responds(control), API_START_S):
+        raise FaultError(f"The API server did not answer within {API_START_S:g} s; {RECREATE_HINT}.")

@@ -1,4 +1,4 @@
-"""Schedules of faults, made from a seed or from a history to be replayed. Pure."""
+"""Builds fault schedules from a random seed, or from a history for replay. No I/O."""
 
 from __future__ import annotations
 
@@ -14,12 +14,12 @@ from chaos.faults.kinds import KINDS, Aim
 AT_ONCE = 3
 HOLD_S = (5.0, 30.0)
 SPREAD_S = 5.0
-"""Faults of one schedule begin within so long of each other."""
-ENOUGH = 20
-"""Draws for one more fault that goes with the others, before a schedule has fewer."""
+"""All faults of a schedule start within this time."""
+MAX_DRAWS = 20
+"""Random draws per schedule. If too many of them conflict, the schedule has fewer faults."""
 _MEMBERS = ("primary", "standby", "other-standby")
 ROLES: Mapping[Aim, tuple[str, ...]] = {
-    # Twice: what hits the primary is what matters most.
+    # The primary is listed twice, so it is drawn twice as often: its faults matter most.
     "member": ("primary", *_MEMBERS),
     "node": ("primary", *_MEMBERS),
     "pool": ("pgpool-a", "pgpool-b"),
@@ -36,29 +36,29 @@ ROLES: Mapping[Aim, tuple[str, ...]] = {
     "cluster": ("cluster",),
 }
 Aimed = tuple[str, str]
-"""A kind of fault, and its aim."""
+"""A kind of fault and its target."""
 Plan = tuple[FaultStep, ...]
-"""Faults in the order of their injection; a role in `on` is resolved when one is injected."""
+"""Faults in injection order. A role in `on` is resolved at injection time."""
 
 
 def random_plan(
     seed: int, number: int = 0, *, kinds: Sequence[str] = tuple(KINDS), at_once: int = AT_ONCE
 ) -> Plan:
-    """Return the `number`th schedule of a seed: one to `at_once` faults, the first at once.
+    """Return schedule `number` of a seed: one to `at_once` faults, of which the first starts immediately.
 
-    The same arguments give the same schedule, on any machine. Raises ValueError for a kind there is not.
+    The same arguments give the same schedule on any machine. Raises ValueError for an unknown kind.
     """
     _check(kinds)
-    dice = random.Random(f"{seed}/{number}")
-    size, chosen = dice.randint(1, at_once), list[Aimed]()
-    for _ in range(ENOUGH):
-        kind = dice.choice(kinds)
-        on = dice.choice(ROLES[KINDS[kind].aims_at])
+    rng = random.Random(f"{seed}/{number}")
+    size, chosen = rng.randint(1, at_once), list[Aimed]()
+    for _ in range(MAX_DRAWS):
+        kind = rng.choice(kinds)
+        on = rng.choice(ROLES[KINDS[kind].aims_at])
         if len(chosen) < size and not any(clash((kind, on), other) for other in chosen):
             chosen.append((kind, on))
     chosen.sort(key=lambda it: KINDS[it[0]].last)
-    offsets = [0.0, *sorted(round(dice.uniform(0, SPREAD_S), 2) for _ in chosen[1:])]
-    holds = [0.0 if KINDS[kind].heals_itself else round(dice.uniform(*HOLD_S), 2) for kind, _ in chosen]
+    offsets = [0.0, *sorted(round(rng.uniform(0, SPREAD_S), 2) for _ in chosen[1:])]
+    holds = [0.0 if KINDS[kind].heals_itself else round(rng.uniform(*HOLD_S), 2) for kind, _ in chosen]
     return tuple(
         FaultStep(kind=kind, on=on, after_s=after_s, hold_s=hold_s)
         for (kind, on), after_s, hold_s in zip(chosen, offsets, holds, strict=True)
@@ -66,9 +66,9 @@ def random_plan(
 
 
 def single_plan(seed: int, number: int, *, kinds: Sequence[str] = tuple(KINDS)) -> Plan:
-    """Return one fault: the `number`th card, from 1, of decks that hold every kind once and are shuffled anew.
+    """Return a schedule with one fault. `number` counts from 1 through successive shuffles of all kinds.
 
-    So after N decks every kind has come N times. Raises ValueError for a kind there is not.
+    After N shuffles, every kind has occurred N times. Raises ValueError for an unknown kind.
     """
     _check(kinds)
     decks, card = divmod(number - 1, len(kinds))
@@ -86,12 +86,12 @@ def _check(kinds: Sequence[str]) -> None:
 
 
 def ends(on: str) -> set[str]:
-    """Return the roles and names that an aim is about."""
+    """Return the roles and names in a target, for example both ends of a link."""
     return set(re.split(r"<>|>", on.replace("standbys", "standby>other-standby")))
 
 
 def clash(one: Aimed, other: Aimed) -> bool:
-    """Return whether one of both could not be injected or healed because of the other."""
+    """Return whether either fault would prevent the other from being injected or healed."""
     return one == other or _excludes(one, other) or _excludes(other, one)
 
 
@@ -102,10 +102,10 @@ def _excludes(one: Aimed, other: Aimed) -> bool:
 
 
 def plan_of(events: Iterable[Event]) -> Plan:
-    """Return the schedule that a history's faults followed; the first begins at 0.
+    """Return the schedule of the faults in a history, with the first fault at time 0.
 
-    Members are called by what they were then, as far as the history's samples tell, because the member of that name may
-    be something else when it is replayed. A fault without a heal has a hold of 0.
+    Instance names are replaced by their roles at injection time, where the samples show them, because the same instance
+    may have another role in the replay. A fault that was never healed gets a hold time of 0.
     """
     members: tuple[str, ...] = ()
     primary: list[tuple[float, str]] = []
@@ -127,14 +127,14 @@ def plan_of(events: Iterable[Event]) -> Plan:
         heal = next((heal for heal in heals if (heal.name, heal.on) == (inject.name, inject.on)), inject)
         if heal is not inject:
             heals.remove(heal)
-        was = max((seen for seen in primary if seen[0] <= inject.at), default=(0.0, ""))[1]
+        primary_then = max((seen for seen in primary if seen[0] <= inject.at), default=(0.0, ""))[1]
         after_s, hold_s = round(inject.at - injects[0].at, 2), round(heal.at - inject.at, 2)
-        on = _called(inject, members, was, pools)
+        on = _target_as_role(inject, members, primary_then, pools)
         steps.append(FaultStep(kind=inject.name, on=on, after_s=after_s, hold_s=hold_s))
     return tuple(steps)
 
 
-def _called(mark: FaultMark, members: Sequence[str], primary: str, pools: Sequence[str]) -> str:
+def _target_as_role(mark: FaultMark, members: Sequence[str], primary: str, pools: Sequence[str]) -> str:
     aim = _aim(mark)
     if aim == "cluster":
         return "cluster"

@@ -1,6 +1,6 @@
-"""Faults of pods: deleted, or signals to some of their processes as the node sees them.
+"""Faults of pods: deleting a pod, or sending signals to some of its processes.
 
-Signals are sent from the node: the first process of a container ignores SIGSTOP from inside.
+Signals are sent from the node, because a container's PID 1 ignores SIGSTOP from inside the container.
 """
 
 from __future__ import annotations
@@ -12,13 +12,13 @@ from dataclasses import dataclass
 from functools import partial
 
 from chaos.clients.scheduling import at_once
-from chaos.faults.control import RUNNING, ClusterFault, Control, FaultError, moment, script
+from chaos.faults.control import RUNNING, ClusterFault, Control, FaultError, injection_time, script
 from chaos.kube import KubeError
 from chaos.targets.target import TargetError, wait_until
 
 PROCESSES, SIGNAL = script("processes"), script("signal")
 FOUND_S = 20.0
-"""How long it may take until the process is there: another fault may just have ended it."""
+"""How long to wait for the target process to exist. Another fault may have just killed it."""
 
 
 @dataclass(eq=False)
@@ -33,23 +33,25 @@ class SignalFault(ClusterFault):
         """Send the signal. Raises FaultError when there is no such process within FOUND_S."""
         at = wait_until(self._send, FOUND_S, self._healed)
         if at is None and not self._healed.is_set():
-            raise FaultError(f"{self.name} found nothing to hit in {self.on}{self._why}")
+            raise FaultError(f"{self.name} found no matching process in {self.on}{self._why}")
         return at or time.monotonic()
 
     def _send(self) -> float | None:
-        """Return the moment, None when nothing was hit: `_why` tells more, unless the fault is healed already."""
-        self._why = "; see `kubectl get pods` whether it runs"
+        """Send the signal and return the time. Return None if no process got it, with the reason in `_why`."""
+        self._why = "; check with `kubectl get pods` that the pod is running"
         try:
             node = self.control.node_of(self.on)
-            tickets = [it.ticket for it in self.choose(processes_of(self.control, node, self.on))]
-            if not tickets or (self.signal == "STOP" and not self.breaks(node, SIGNAL, "CONT", *tickets)):
+            targets = [it.pid_and_start for it in self.choose(processes_of(self.control, node, self.on))]
+            if not targets or (
+                self.signal == "STOP" and not self.register_undo(node, SIGNAL, "CONT", *targets)
+            ):
                 return None
             before = time.monotonic()
-            lines = self.control.sh(node, SIGNAL, self.signal, *tickets)
+            lines = self.control.sh(node, SIGNAL, self.signal, *targets)
         except TargetError as error:
             self._why = f": {error}"
             return None
-        return moment(lines, before) if any(line.startswith("sent ") for line in lines) else None
+        return injection_time(lines, before) if any(line.startswith("sent ") for line in lines) else None
 
 
 def processes_of(control: Control, node: str, pod: str) -> list[Process]:
@@ -57,53 +59,53 @@ def processes_of(control: Control, node: str, pod: str) -> list[Process]:
     return parse(control.sh(node, PROCESSES, pod))
 
 
-# `postgres: CLUSTER: USER DATABASE HOST(PORT) WHAT`; the name of the cluster is there when it is set.
-# The titles of what sends and receives WAL look the same.
+# Matches a backend's process title, `postgres: CLUSTER: USER DATABASE HOST(PORT) ACTIVITY`. CLUSTER appears only if
+# cluster_name is set. WAL senders and receivers have similar titles and are excluded.
 BACKEND = re.compile(
     r"postgres: (?:[^ ]+: )?(?!walsender |walreceiver )([^ ]+) [^ ]+ (?:\[local\]|[^ ]+\(\d+\)) "
 )
 OWN_USERS = ("repmgr", "postgres")
-"""The platform's own connections; killing one tests the same, but no client's write is under way in it."""
+"""kube-flask's own roles. Killing one of their backends has the same effect, but interrupts no client write."""
 PAUSE = "catatonit"
-"""What holds a pod's namespaces on the nodes we build; `pause` on others."""
+"""The sandbox process that holds a pod's namespaces on this project's kind nodes; other nodes call it `pause`."""
 
 
 @dataclass(frozen=True)
 class Process:
-    """One process at one moment, by its number on the node."""
+    """A snapshot of one process. PIDs are those of the node's PID namespace."""
 
     pid: int
     parent: int
     container: int
-    """The number of its container's first process."""
+    """The PID of its container's init process."""
     start: int
-    """In ticks since the node's boot: tells it from a later process of the same number."""
+    """The start time in clock ticks since boot. It distinguishes this process from a later one with the same PID."""
     comm: str
     command: str
 
     @property
-    def ticket(self) -> str:
-        """What the script that sends signals takes."""
+    def pid_and_start(self) -> str:
+        """The `pid:start` argument that the signal script expects."""
         return f"{self.pid}:{self.start}"
 
 
 def parse(lines: Iterable[str]) -> list[Process]:
-    """Return the processes that the script PROCESSES printed."""
+    """Parse the output of the PROCESSES script."""
     processes = []
     for line in filter(None, lines):
         numbers, _, command = line.partition("|")
         pid, container, rest = numbers.split(" ", 2)
         comm, _, stat = rest.rpartition(") ")
-        # The 4th and the 22nd field of /proc/PID/stat; the first two are cut off.
+        # ppid and starttime are fields 4 and 22 of /proc/PID/stat; `stat` starts at field 3.
         parent, start = stat.split()[1], stat.split()[19]
         processes.append(Process(int(pid), int(parent), int(container), int(start), comm, command.strip()))
     return processes
 
 
 def backend(processes: Sequence[Process]) -> list[Process]:
-    """Return the oldest backend of a client, else one of the platform's own connections.
+    """Return the oldest client backend, or else the oldest backend of kube-flask's own roles.
 
-    The oldest, because a fresh connection is gone before a signal arrives.
+    The oldest is chosen because a short-lived connection may close before the signal arrives.
     """
     titles = {process: BACKEND.match(process.command) for process in processes if process.comm == "postgres"}
     users = {process: title[1] for process, title in titles.items() if title}
@@ -111,46 +113,48 @@ def backend(processes: Sequence[Process]) -> list[Process]:
 
 
 def agent(processes: Sequence[Process]) -> list[Process]:
-    """Return the agent of a node or a pool, the first process of its container."""
-    return [process for process in containers(processes) if process.comm == "ha"]
+    """Return the node agent or the pool agent, which is its container's init process."""
+    return [process for process in init_processes(processes) if process.comm == "ha"]
 
 
-def containers(processes: Sequence[Process]) -> list[Process]:
-    """Return the first process of every container: with it the whole container ends."""
+def init_processes(processes: Sequence[Process]) -> list[Process]:
+    """Return the init process of every container. Killing it terminates the whole container."""
     return [process for process in processes if process.pid == process.container and process.comm != PAUSE]
 
 
-def eldest(processes: Sequence[Process], comm: str) -> list[Process]:
-    """Return the processes of a name whose parent has another one: the postmaster of `postgres`."""
+def top_level(processes: Sequence[Process], comm: str) -> list[Process]:
+    """Return the processes named `comm` whose parent has another name; for `postgres`, that is the postmaster."""
     alike = [process for process in processes if process.comm == comm]
     pids = {process.pid for process in alike}
     return [process for process in alike if process.parent not in pids]
 
 
-def family(processes: Sequence[Process], comm: str) -> list[Process]:
-    """Return the eldest, then all it started."""
-    first = eldest(processes, comm)
+def all_named(processes: Sequence[Process], comm: str) -> list[Process]:
+    """Return all processes named `comm`, with the top-level ones first."""
+    first = top_level(processes, comm)
     return [*first, *(process for process in processes if process.comm == comm and process not in first)]
 
 
-# -- the pod itself --------------------------------------------------------------------------------
+# -- deleting a pod --------------------------------------------------------------------------------
 
 
 class PodLost(ClusterFault):
-    """A pod whose object is deleted without grace while its containers are killed.
+    """Force-deletes a pod and kills its containers at the same time.
 
-    The deletion alone would leave the containers their grace period; the kill alone would let the kubelet
-    start them again in place.
+    Deleting alone would give the containers time to shut down. Killing alone would let the kubelet restart them in
+    place.
     """
 
     def inject(self) -> float:
         """Delete and kill at the same time. Raises FaultError."""
         node = self.control.node_of(self.on)
         alive = self.control.nodes.states().get(node) == RUNNING
-        firsts = containers(processes_of(self.control, node, self.on)) if alive else []
+        inits = init_processes(processes_of(self.control, node, self.on)) if alive else []
         calls: list[Callable[[], object]] = []
-        if firsts:
-            calls.append(partial(self.control.sh, node, SIGNAL, "KILL", *(first.ticket for first in firsts)))
+        if inits:
+            calls.append(
+                partial(self.control.sh, node, SIGNAL, "KILL", *(first.pid_and_start for first in inits))
+            )
         calls.append(partial(_delete, self.control, self.on, 0))
         at = time.monotonic()
         at_once(calls)
@@ -158,17 +162,17 @@ class PodLost(ClusterFault):
 
 
 class PodDeleted(ClusterFault):
-    """A pod that is deleted with the grace period of its manifest."""
+    """Deletes a pod with its normal termination grace period."""
 
     def inject(self) -> float:
-        """Ask for the deletion. Raises FaultError."""
+        """Request the deletion. Raises FaultError."""
         at = time.monotonic()
         _delete(self.control, self.on, None)
         return at
 
 
 def todo_pod_lost(control: Control, name: str, on: str) -> PodLost:
-    """Aim at the first Ready pod of the application, unless one is named. Raises TargetError when there is none."""
+    """Target the named application pod, or the first Ready one. Raises TargetError if none is Ready."""
     ready = [pod.name for pod in control.kube.pods("todo") if pod.stands] if on == "cluster" else [on]
     if not ready:
         raise FaultError("No pod of the application is Ready; see `kubectl get pods`.")

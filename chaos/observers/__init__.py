@@ -1,1 +1,1 @@
-"""What is looked at again and again while something is broken, and written into the history."""
+"""Observers poll the system during a run and append what they see to the history."""

@@ -1,4 +1,4 @@
-"""What Kubernetes tells: budgets and evictions, and the decisions in the logs of the database's and the pools' pods."""
+"""Observers that use the Kubernetes API: the PodDisruptionBudget, evictions, and decisions in the pods' logs."""
 
 from __future__ import annotations
 
@@ -16,38 +16,38 @@ from chaos.history import History
 from chaos.kube import ALLOWED, Kube, KubeError
 
 EVERY_S = 1.0
-"""Four questions each time. Five times a second they cost a tenth of a machine with two cores."""
+"""Each poll makes up to four API requests. Five polls a second would use a tenth of a two-core machine."""
 
 
 @dataclass(frozen=True)
 class Budgets:
-    """The status of the members' budget, and dry-run evictions of the ready ones in turn.
+    """Records the status of the instances' PodDisruptionBudget, and a dry-run eviction of each Ready pod in turn.
 
-    A dry run is decided exactly as an eviction is, and changes nothing. `asked` holds real ones that a fault
-    asked for meanwhile; they are written down, too.
+    A dry run is decided exactly like a real eviction, but changes nothing. The queue holds the real evictions that
+    faults requested, which are recorded too.
     """
 
     kube: Kube
-    asked: SimpleQueue[Eviction]
+    requested: SimpleQueue[Eviction]
     name: str = "budget"
 
     def observe(self, history: History, stop: threading.Event) -> None:
-        """Ask until `stop`; a round that the API server does not answer leaves no event."""
+        """Poll until `stop` is set. A request that the API server does not answer records no event."""
         turn = 0
         while not stop.is_set():
             began = time.monotonic()
             with suppress(KubeError):
-                self._round(history, turn)
+                self._poll(history, turn)
             turn += 1
             stop.wait(max(0.0, began + EVERY_S - time.monotonic()))
-        self._note(history)
+        self._record_requested(history)
 
-    def _note(self, history: History) -> None:
-        while not self.asked.empty():
-            history.append(self.asked.get())
+    def _record_requested(self, history: History) -> None:
+        while not self.requested.empty():
+            history.append(self.requested.get())
 
-    def _round(self, history: History, turn: int) -> None:
-        self._note(history)
+    def _poll(self, history: History, turn: int) -> None:
+        self._record_requested(history)
         budget = self.kube.budget("postgres")
         history.append(budget)
         ready = self._ready()
@@ -55,8 +55,8 @@ class Budgets:
             return
         pod, at = ready[turn % len(ready)], time.monotonic()
         status = self.kube.evict(pod, dry_run=True)
-        # A pod that stopped being ready since may rightly be evicted: 40 s after a node has died Kubernetes gives its
-        # pods up, perhaps between the two questions.
+        # Do not record an allowed eviction if the pod is no longer Ready, because evicting it is then correct.
+        # Kubernetes marks pods as not Ready 40 s after their node dies, which can happen between the two requests.
         if status != ALLOWED or len(ready) >= budget.expected or pod in self._ready():
             history.append(Eviction(pod, at, status, dry_run=True, ready=len(ready)))
 
@@ -67,7 +67,7 @@ class Budgets:
 # -- decisions -------------------------------------------------------------------------------------
 
 STAMPED = re.compile(r"(\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(?:\.\d+)?Z) (.*)")
-"""By the kubelet; its own complaints about a log that it cannot read are not."""
+"""A log line with the kubelet's timestamp. The kubelet's own errors about an unreadable log have none."""
 DECISIONS = {
     r"\S+ \S+ INFO (ha\.\w+) (.*)": r"\1: \2",
     r"\S+ \S+ (WARNING|ERROR|CRITICAL) (ha\.\w+) (.*)": r"\2 \1: \3",
@@ -80,21 +80,21 @@ DECISIONS = {
     r"(?:=== |set new primary|failover: |failover done|find_primary_node: primary node is|setting backend node"
     r"|received (?:failback|degenerate)|health check failed).*)": r"pgpool \1: \2",
 }
-"""The lines that tell one, and how it is written down: led by who took it."""
+"""Patterns of the log lines that report a decision, and the text to record, which starts with the component's name."""
 LOGS_S = 1.0
-"""A pod that is gone takes the lines of its last second with it; a new one's first are read all the same."""
-MOST = 1000
-"""Lines of one look, of which a busy primary that hands over writes 300 in a second."""
+"""Log polling interval. A deleted pod's last second of logs is lost; a new pod's first lines are still read."""
+MAX_LINES = 1000
+"""Maximum lines per poll. A busy primary logs 300 lines a second during a switchover."""
 
 
 def order_of(stamp: str) -> tuple[str, str]:
-    """Return what sorts as time does: the kubelet leaves out the last zeros of a fraction."""
+    """Return a chronological sort key for a timestamp. The kubelet omits trailing zeros of the fraction."""
     whole, _, fraction = stamp.removesuffix("Z").partition(".")
     return whole, fraction.ljust(9, "0")
 
 
 def decision_in(text: str) -> str | None:
-    """Return the decision in a line of a postgres or pgpool pod; None when there is none."""
+    """Return the decision in a log line of a postgres or pgpool pod, or None if the line has none."""
     for line, decision in DECISIONS.items():
         if match := re.fullmatch(line, text):
             return match.expand(decision)
@@ -103,27 +103,27 @@ def decision_in(text: str) -> str | None:
 
 @dataclass(frozen=True)
 class Decisions:
-    """Lines of decisions of all members and pools, stamped by the kubelet of their node.
+    """Records the decisions in the logs of all instances and pooler pods, with the kubelet's timestamps.
 
-    Logs are asked for again and again: for one that is followed, the kubelet asks containerd at every line whether its
-    container still runs, and in a handoff that was a sixth of two cores.
+    Logs are polled, not followed. For a followed log, the kubelet checks with containerd after every line that the
+    container still runs, which uses a sixth of two cores during a switchover.
     """
 
     kube: Kube
     name: str = "decisions"
 
     def observe(self, history: History, stop: threading.Event) -> None:
-        """Read until `stop`, every pod's log in a thread of its own."""
+        """Read logs until `stop` is set, with one thread per pod."""
         began = time.monotonic()
-        # Taken once: all nodes of kind share this machine's clock.
+        # Computed once, because all kind nodes share this machine's clock.
         offset = began - time.time()
         first = order_of(datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%S.%fZ"))
         newest: dict[str, tuple[str, str]] = {}
         threads: dict[str, threading.Thread] = {}
 
-        def keep(pod: str, stamp: str, text: str) -> None:
+        def record(pod: str, stamp: str, text: str) -> None:
             if order_of(stamp) <= newest.get(pod, first):
-                return  # It came before.
+                return  # Already seen, or older than this run.
             newest[pod] = order_of(stamp)
             if (what := decision_in(text)) is not None:
                 history.append(Decision(pod, datetime.fromisoformat(stamp).timestamp() + offset, what))
@@ -133,28 +133,28 @@ class Decisions:
                 for pod in self.kube.pods():
                     is_read = pod.name in threads and threads[pod.name].is_alive()
                     if pod.component in ("postgres", "pgpool") and pod.container_id and not is_read:
-                        what = (pod.name, began, keep, stop)
-                        threads[pod.name] = threading.Thread(target=self._read_on, args=what, daemon=True)
+                        what = (pod.name, began, record, stop)
+                        threads[pod.name] = threading.Thread(target=self._poll_log, args=what, daemon=True)
                         threads[pod.name].start()
             stop.wait(LOGS_S)
         for thread in threads.values():
             thread.join()
 
-    def _read_on(
-        self, pod: str, read_at: float, keep: Callable[[str, str, str], None], stop: threading.Event
+    def _poll_log(
+        self, pod: str, read_at: float, record: Callable[[str, str, str], None], stop: threading.Event
     ) -> None:
-        """Until `stop`, and then once more; a pod that is not there is read on when its successor is seen."""
+        """Poll a pod's log until `stop`, then once more. Return if the pod is gone; its successor gets a new thread."""
         is_last = False
         while not is_last:
             is_last = stop.wait(LOGS_S)
             now = time.monotonic()
             try:
-                # In whole seconds, and by the node's clock, so that lines come twice.
-                lines = self.kube.log(pod, now - read_at + LOGS_S, MOST)
+                # The API takes whole seconds on the node's clock, so polls overlap and return some lines twice.
+                lines = self.kube.log(pod, now - read_at + LOGS_S, MAX_LINES)
             except KubeError as error:
                 if error.is_missing:
                     return
                 continue
             for match in filter(None, map(STAMPED.match, lines)):
-                keep(pod, match[1], match[2])
+                record(pod, match[1], match[2])
             read_at = now

@@ -1,4 +1,4 @@
-"""Runs the recorder in a member's own container and writes what it prints into the history."""
+"""Runs recorder.py inside an instance's container and appends its output to the history."""
 
 from __future__ import annotations
 
@@ -21,31 +21,34 @@ from chaos.kube import KubeError
 from chaos.observers import recorder
 
 LONGEST_S = 1800.0
-"""A recorder whose runner crashed ends by itself after this time."""
+"""The recorder exits by itself after this time, in case the runner has crashed."""
 END_S = 10.0
-LOOK_S = 0.2
-AGAIN_S = 1.0
+POLL_S = 0.2
+RESTART_DELAY_S = 1.0
 LOADER = "import sys; exec(compile(sys.stdin.read(int(sys.stdin.readline())), 'recorder', 'exec'))"
-"""Takes the length of the script, then the script. The rest of standard input is the recorder's, which ends with it: a
-second command to end it would be slow on a node that has just been unpaused, and its last rows would be missed."""
+"""Reads the script's length and then the script from stdin, and runs it.
+
+The recorder keeps the rest of stdin and exits when it closes. A separate stop command would be slow on a node that was
+just unpaused, and the recorder's last rows would be missed.
+"""
 Place = Callable[[Sequence[str]], Sequence[str]]
-"""Where a recorder runs: returns the command that runs another one there, its input and output connected to ours."""
+"""Wraps a command so that it runs in the recorder's container, with stdin and stdout connected to this process."""
 
 
 def in_container(node: str, container: str, argv: Sequence[str]) -> list[str]:
-    """Return the command for a container on a kind node, which needs neither the node's network nor the API server.
+    """Wrap a command to run in a container on a kind node, without using the node's network or the API server.
 
-    container: its id, as `ctr --namespace=k8s.io tasks` names it.
+    `container` is the container's id, as listed by `ctr --namespace=k8s.io tasks`.
     """
     enter = ["docker", "exec", "--interactive", node, "ctr", "--namespace=k8s.io", "tasks", "exec"]
     return [*enter, f"--exec-id=chaos-{uuid.uuid4().hex[:12]}", container, *argv]
 
 
 class OnNode:
-    """The recorder of one member. run: the prefix of what it writes.
+    """Runs the recorder of one instance. `run` is the prefix of the values that it writes.
 
-    `place` is asked for whenever it begins: a member's container changes. writer: as whom it writes; None: as the
-    application, whose password is in the container.
+    `place` is called at every start, because the instance's container can be replaced. `writer` is the login for the
+    writes. None means the application's role, whose password is mounted in the container.
     """
 
     def __init__(
@@ -53,14 +56,14 @@ class OnNode:
     ) -> None:
         self.name = f"recorder on {member}"
         self.begun = threading.Event()
-        """It records: a container cannot be entered once its node is paused."""
+        """Set once the recorder produces events. Wait for it before a fault: a paused node cannot be entered."""
         self._place, self._writer = place, writer
         self._command = command(member, run, writer)
 
     def observe(self, history: History, stop: threading.Event) -> None:
-        """Record until `stop`. An earlier end, of its container perhaps, is noted as a decision, and it begins again.
+        """Record until `stop`. If the recorder exits early, say with its container, record a Decision and restart it.
 
-        Raises RuntimeError when nothing could be recorded, ValueError when what came is not understood.
+        Raises RuntimeError if nothing was recorded, and ValueError for output that cannot be parsed.
         """
         output = ""
         while not stop.is_set():
@@ -70,12 +73,12 @@ class OnNode:
                 output = str(error)
             if not stop.is_set():
                 history.append(Decision(self.name, time.monotonic(), f"ended: {output}"))
-                stop.wait(AGAIN_S)
+                stop.wait(RESTART_DELAY_S)
         if not self.begun.is_set():
-            raise RuntimeError(f"the {self.name} said nothing: {output}")
+            raise RuntimeError(f"the {self.name} produced no events: {output}")
 
     def _record(self, place: Place, history: History, stop: threading.Event) -> str:
-        """Record in one container, and return the recorder's last words."""
+        """Run the recorder in one container until it exits, and return the end of its stderr."""
         pipe = subprocess.PIPE
         with (
             tempfile.TemporaryFile("w+", encoding="utf-8", errors="replace") as errors,
@@ -85,9 +88,11 @@ class OnNode:
         ):
             assert process.stdin is not None
             assert process.stdout is not None
-            _hand_over(process.stdin, self._writer)
-            ender = threading.Thread(target=_end, args=(process, process.stdin, stop), daemon=True)
-            ender.start()
+            _send_script(process.stdin, self._writer)
+            stopper = threading.Thread(
+                target=_stop_recorder, args=(process, process.stdin, stop), daemon=True
+            )
+            stopper.start()
             boot = recorder.BOOT.read_text() if recorder.BOOT.exists() else ""
             try:
                 for event in collect(process.stdout, boot):
@@ -96,31 +101,31 @@ class OnNode:
             except BaseException:
                 process.kill()
                 raise
-            ender.join()
+            stopper.join()
             errors.seek(0)
             return " ".join(errors.read().split())[-300:]
 
 
 def command(member: str, run: str, writer: Login | None) -> list[str]:
-    """Return the command that takes the recorder's script, and then the password of the `writer` if there is one."""
+    """Return the command that reads the recorder's script from stdin, followed by the password of `writer`, if any."""
     flags = [f"--member={member}", f"--run={run}", f"--seconds={LONGEST_S:g}"]
     if writer:
         flags += [f"--user={writer.user}", f"--database={writer.database}", "--password-follows"]
     return ["python3", "-c", LOADER, *flags]
 
 
-def _hand_over(stdin: IO[str], writer: Login | None) -> None:
+def _send_script(stdin: IO[str], writer: Login | None) -> None:
     script = Path(recorder.__file__).read_text()
-    with suppress(BrokenPipeError):  # it ended at once; its errors say why
+    with suppress(BrokenPipeError):  # the process exited immediately; its stderr has the reason
         stdin.write(f"{len(script)}\n{script}")
         if writer:
             stdin.write(f"{writer.password}\n")
         stdin.flush()
 
 
-def _end(process: subprocess.Popen[str], stdin: IO[str], stop: threading.Event) -> None:
-    """End the recorder when `stop` is set; what it printed until then is still read."""
-    while not stop.wait(LOOK_S) and process.poll() is None:
+def _stop_recorder(process: subprocess.Popen[str], stdin: IO[str], stop: threading.Event) -> None:
+    """Stop the recorder when `stop` is set. Its output up to then is still read."""
+    while not stop.wait(POLL_S) and process.poll() is None:
         pass
     with suppress(BrokenPipeError):
         stdin.close()
@@ -131,11 +136,12 @@ def _end(process: subprocess.Popen[str], stdin: IO[str], stop: threading.Event) 
 
 
 def collect(lines: Iterable[str], boot: str, now: Callable[[], float] = time.monotonic) -> Iterator[Event]:
-    """Yield the events of a recorder's lines; a torn last line is left out.
+    """Yield the events in a recorder's output. An incomplete last line is ignored.
 
-    What was begun and has not ended with the last line comes at the end, as unknown.
-    On a machine of the same `boot` its clock is ours. Of another the first line tells the offset, which is too large
-    by as long as that line took to get here. Raises ValueError for a line that is none of a recorder's.
+    Writes that started but never finished are yielded last, with the outcome unknown.
+
+    A recorder with the same `boot` id shares this machine's clock. Otherwise its first line gives the clock offset,
+    which is too large by that line's transit time. Raises ValueError for a line that is not recorder output.
     """
     offset: float | None = None
     begun: dict[str, Operation] = {}
@@ -146,7 +152,7 @@ def collect(lines: Iterable[str], boot: str, now: Callable[[], float] = time.mon
         if raw.get("kind") == "clock":
             offset = 0.0 if boot and raw["boot"] == boot else now() - raw["monotonic"]
         elif offset is None:
-            raise ValueError(f"a recorder's first line tells its clock, this one does not: {line[:200]!r}")
+            raise ValueError(f"expected the recorder's clock in its first line, got: {line[:200]!r}")
         elif raw.get("kind") == "begun":
             sent = raw["sent"] + offset
             begun[raw["value"]] = Operation(
@@ -166,16 +172,16 @@ def _decoded(line: str) -> dict[str, Any]:
     except ValueError:
         raw = None
     if not isinstance(raw, dict):
-        raise ValueError(f"not a line of a recorder: {line[:200]!r}")
+        raise ValueError(f"invalid recorder output: {line[:200]!r}")
     return raw
 
 
 def shifted(event: Event, offset: float) -> Event:
-    """Return the event on a clock that shows `offset` seconds more. Raises ValueError for other kinds of events."""
+    """Return the event with `offset` seconds added to its times. Raises ValueError for unsupported event types."""
     match event:
         case Operation() | Read():
             intended, sent, completed = (t + offset for t in (event.intended, event.sent, event.completed))
             return replace(event, intended=intended, sent=sent, completed=completed)
         case Sample() | PoolView() | Machine() | Present() | Decision():
             return replace(event, at=event.at + offset)
-    raise ValueError(f"a recorder elsewhere does not see such an event: {event}")
+    raise ValueError(f"unexpected event type from a remote recorder: {event}")

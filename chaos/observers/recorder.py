@@ -1,9 +1,11 @@
-"""Watches one PostgreSQL from within its own container, and tries to write there, also while its node is cut off.
+"""Samples one PostgreSQL server and tries to write to it from inside its container, even while its node is cut off.
 
-One file that is sent into a postgres container: the standard library and psycopg2, nothing of chaos. What an error
-means is said here for all clients. It prints JSON lines, first a `clock`, then events as chaos.events reads them,
-stamped by this machine's monotonic clock (all containers of one kernel share it). A write is also printed when it
-begins, for it may never end. It ends after --seconds, with its standard input, or when its output is no longer read.
+This file is sent into the postgres container on its own, so it may import only the standard library and psycopg2. It
+also holds the error classification that all clients share.
+
+The output is JSON lines: first a `clock`, then events in the format of chaos.events. Times come from the monotonic
+clock, which all containers on one kernel share. A write is also printed when it starts, because it may never finish.
+The recorder exits after --seconds, when stdin closes, or when stdout is no longer read.
 """
 
 from __future__ import annotations
@@ -25,15 +27,17 @@ from psycopg2.extensions import POLL_OK, POLL_READ, connection, cursor
 
 SECRETS = Path("/etc/kube-flask/secrets")
 BOOT = Path("/proc/sys/kernel/random/boot_id")
-"""What tells a machine, since it was started, from any other; only Linux has it."""
+"""Identifies one boot of one machine. Linux only."""
 TIMEOUT_S = 1.0
-"""For one attempt, or one answer."""
+"""Timeout for one write attempt or one sample."""
 DEADLINE = "deadline"
-"""The error of an attempt that was given up: no server answered in time."""
-# A standby may not call pg_current_wal_lsn(), not even in a branch of an expression that is not taken; but a query
-# whose condition has no column is skipped as a whole. The condition is evaluated once: a server that is promoted
-# between two answers would be both. A timeline is the first 8 digits of a WAL file's name. An epoch of -1 is none: the
-# server neither leads nor follows.
+"""The error text of an attempt that timed out."""
+# The role, timeline, LSN, number of streaming connections and epoch of a server.
+# - A standby must not call pg_current_wal_lsn(), not even in an untaken branch of an expression. A query whose WHERE
+#   clause refers to no column is skipped as a whole, hence the UNION.
+# - pg_is_in_recovery() is evaluated once. Otherwise a server promoted in between would return both rows.
+# - The timeline is the first 8 hex digits of a WAL file's name.
+# - An epoch of -1 becomes NULL: the server is neither the primary nor following one.
 STATE = """
 WITH it AS MATERIALIZED (SELECT pg_is_in_recovery() AS follows)
 SELECT 'standby', coalesce((SELECT received_tli FROM pg_stat_wal_receiver), 0),
@@ -48,13 +52,13 @@ SELECT 'primary', ('x' || substr(pg_walfile_name(pg_current_wal_lsn()), 1, 8))::
        nullif(nullif(current_setting('kube_flask.epoch', true), ''), '-1')::bigint
  WHERE NOT (SELECT follows FROM it)
 """
-STATED = ("role", "timeline", "lsn", "streaming", "epoch")
-"""What its columns are in a sample."""
+STATE_FIELDS = ("role", "timeline", "lsn", "streaming", "epoch")
+"""The Sample fields that the columns of STATE map to."""
 INSERT = "INSERT INTO chaos_ledger (value) VALUES (%s) RETURNING current_setting('cluster_name')"
 
 
 class Line:
-    """A connection that is kept while it works, and opened anew when it does not."""
+    """A connection that is reused while it works, and reopened after it is closed."""
 
     def __init__(self, keywords: dict[str, Any]) -> None:
         self._keywords = keywords
@@ -73,14 +77,14 @@ class Line:
         return self._conn.cursor()
 
     def close(self) -> None:
-        """Close the socket: what is under way is not cancelled, and its answer is not read."""
+        """Close the socket. A running statement is not cancelled, and its response is not read."""
         if self._conn is not None:
             self._conn.close()
             self._conn = None
 
 
 def settle(conn: connection, deadline: float) -> None:
-    """Wait for what is under way. Raises psycopg2.Error, and TimeoutError at the deadline."""
+    """Wait for the pending operation to finish. Raises psycopg2.Error, or TimeoutError at the deadline."""
     while (state := conn.poll()) != POLL_OK:
         poller = select.poll()
         poller.register(conn.fileno(), select.POLLIN if state == POLL_READ else select.POLLOUT)
@@ -95,18 +99,18 @@ def run(cur: cursor, deadline: float, statement: str, *values: object) -> None:
 
 
 def explain(error: BaseException) -> str:
-    """Return one line about what went wrong, SQLSTATE first where there is one."""
+    """Describe an error in one line, starting with its SQLSTATE if it has one."""
     if isinstance(error, TimeoutError):
         return DEADLINE
     return f"{getattr(error, 'pgcode', None) or 'connection'}: {' '.join(str(error).split())}"[:300]
 
 
 def outcome_of(sqlstate: str | None, *, commit_sent: bool) -> Literal["fail", "unknown"]:
-    """Return what an error means.
+    """Return whether a write that raised an error certainly failed, or has an unknown outcome.
 
-    Before COMMIT was sent nothing can have been applied. After it, only the classes with which the server
-    says that it rolled back (23 constraint, 40 rollback) are certain: a terminated wait for a standby
-    (57P01) or a lost connection (no SQLSTATE) may well have been applied. 40003 is "completion unknown".
+    Before COMMIT is sent, nothing can have been applied. After that, only SQLSTATE classes 23 (constraint violation)
+    and 40 (transaction rollback) prove a rollback, except 40003 (statement completion unknown). After a terminated wait
+    for a standby (57P01) or a lost connection (no SQLSTATE), the write may have been applied.
     """
     if not commit_sent:
         return "fail"
@@ -115,13 +119,13 @@ def outcome_of(sqlstate: str | None, *, commit_sent: bool) -> Literal["fail", "u
 
 
 def sample(line: Line, member: str) -> dict[str, Any]:
-    """Ask the server what it is, once."""
+    """Query the server's state once and return it as a sample event."""
     at = time.monotonic()
     event: dict[str, Any] = {"kind": "sample", "member": member, "at": at, "role": "silent", "where": "node"}
     try:
         cur = line.open(at + TIMEOUT_S)
         run(cur, at + TIMEOUT_S, STATE)
-        event |= zip(STATED, cur.fetchall()[0], strict=True)
+        event |= zip(STATE_FIELDS, cur.fetchall()[0], strict=True)
     except (psycopg2.Error, TimeoutError) as error:
         line.close()
         event["error"] = explain(error)
@@ -148,52 +152,52 @@ def write(line: Line, value: str) -> dict[str, Any]:
     return {"outcome": "ok", "server": server}
 
 
-def watch(line: Line, member: str, moments: list[float]) -> None:
-    """Sample at every moment."""
-    for moment in moments:
-        time.sleep(max(0.0, moment - time.monotonic()))
-        tell(sample(line, member))
+def watch(line: Line, member: str, schedule: list[float]) -> None:
+    """Print a sample at each of the scheduled times."""
+    for due in schedule:
+        time.sleep(max(0.0, due - time.monotonic()))
+        emit(sample(line, member))
 
 
-def try_to_write(line: Line, name: str, run_name: str, moments: list[float]) -> None:
-    """Write at every moment, on a connection that is open before."""
-    for moment in moments:
+def try_to_write(line: Line, name: str, run_name: str, schedule: list[float]) -> None:
+    """Try a write at each of the scheduled times, on a connection that is opened in advance."""
+    for due in schedule:
         with contextlib.suppress(psycopg2.Error, TimeoutError):
             line.open(time.monotonic() + TIMEOUT_S / 2)
-        value = f"{run_name}-{name}-{moment:.3f}"
-        time.sleep(max(0.0, moment - time.monotonic()))
+        value = f"{run_name}-{name}-{due:.3f}"
+        time.sleep(max(0.0, due - time.monotonic()))
         sent = time.monotonic()
-        # Printed first: if this process or its node ends now, the row may exist and would be unexpected.
-        tell({"kind": "begun", "workload": name, "value": value, "sent": sent})
+        # Print this first: if the process or its node dies now, the row may exist and would be reported as unexpected.
+        emit({"kind": "begun", "workload": name, "value": value, "sent": sent})
         ended = write(line, value)
-        # It tells what was acknowledged and when. No gap is measured with it, so it is never late: its container is
-        # not preferred as the runner's own threads are.
+        # These writes only show what was acknowledged and when; write downtime is not measured with them. So `intended`
+        # equals `sent`, and they never count as late although this container has no real-time priority.
         times = {"intended": sent, "sent": sent, "completed": time.monotonic()}
-        tell({"kind": "operation", "workload": name, "value": value, **times, **ended})
+        emit({"kind": "operation", "workload": name, "value": value, **times, **ended})
 
 
 def password_of(user: str, secrets: Path) -> str:
-    """Return what the folder says that the pod mounts."""
+    """Return a role's password from the mounted Secret."""
     return (secrets / f"{user}-password").read_text().rstrip("\r\n")
 
 
-def tell(event: dict[str, Any]) -> None:
-    """Print a line in one piece; end when it cannot be read any more."""
+def emit(event: dict[str, Any]) -> None:
+    """Print an event in a single write. Exit if stdout is closed."""
     try:
         os.write(1, json.dumps(event).encode() + b"\n")
     except OSError:
         os._exit(0)
 
 
-def end_with_input() -> None:
-    """End when the runner closes standard input, or is gone."""
+def exit_on_stdin_close() -> None:
+    """Exit when the runner closes stdin or dies."""
     while os.read(0, 4096):
         pass
     os._exit(0)
 
 
 def main() -> None:
-    """Read the arguments, print the clock, and look until the time is over."""
+    """Parse the arguments, print the clock, then sample and write until the time is up."""
     parser = argparse.ArgumentParser()
     parser.add_argument("--member", required=True)
     parser.add_argument("--run", required=True)
@@ -204,25 +208,25 @@ def main() -> None:
     parser.add_argument("--user", default="todo")
     parser.add_argument("--database", default="todo")
     parser.add_argument(
-        "--password-follows", action="store_true", help="the user's, in the next line of the input"
+        "--password-follows", action="store_true", help="read the password of --user from stdin"
     )
-    given = parser.parse_args()
-    follows = sys.stdin.readline().rstrip("\n") if given.password_follows else ""
-    server = {"host": "127.0.0.1", "port": given.port, "application_name": "kube-flask-chaos"}
-    monitor = {"user": "monitor", "dbname": "postgres", "password": password_of("monitor", given.secrets)}
-    writer = {"user": given.user, "dbname": given.database}
-    writer["password"] = follows or password_of(given.user, given.secrets)
-    tell({"kind": "clock", "monotonic": time.monotonic(), "boot": BOOT.read_text()})
-    threading.Thread(target=end_with_input, daemon=True).start()
+    args = parser.parse_args()
+    stdin_password = sys.stdin.readline().rstrip("\n") if args.password_follows else ""
+    server = {"host": "127.0.0.1", "port": args.port, "application_name": "kube-flask-chaos"}
+    monitor = {"user": "monitor", "dbname": "postgres", "password": password_of("monitor", args.secrets)}
+    writer = {"user": args.user, "dbname": args.database}
+    writer["password"] = stdin_password or password_of(args.user, args.secrets)
+    emit({"kind": "clock", "monotonic": time.monotonic(), "boot": BOOT.read_text()})
+    threading.Thread(target=exit_on_stdin_close, daemon=True).start()
     began = time.monotonic()
-    moments = [began + number * given.every for number in range(math.ceil(given.seconds / given.every))]
-    looker = Line(server | monitor)
-    jobs = [threading.Thread(target=watch, args=(looker, given.member, moments), daemon=True)]
-    # One writer for each attempt that can be blocked, and time for each to open its connection again.
-    writers = math.ceil(2 * TIMEOUT_S / given.every)
+    schedule = [began + number * args.every for number in range(math.ceil(args.seconds / args.every))]
+    sampler = Line(server | monitor)
+    jobs = [threading.Thread(target=watch, args=(sampler, args.member, schedule), daemon=True)]
+    # Use enough writers that each has time for a blocked attempt and a reconnect before its next turn.
+    writers = math.ceil(2 * TIMEOUT_S / args.every)
     for first in range(writers):
-        line, name = Line(server | writer), f"node-probe@{given.member}"
-        turns = (line, name, given.run, moments[first::writers])
+        line, name = Line(server | writer), f"node-probe@{args.member}"
+        turns = (line, name, args.run, schedule[first::writers])
         jobs.append(threading.Thread(target=try_to_write, args=turns, daemon=True))
     for job in jobs:
         job.start()

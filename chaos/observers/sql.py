@@ -1,6 +1,6 @@
-"""What each server says of itself, and what every pgpool pod believes of them, asked over SQL five times a second.
+"""Observers that poll over SQL, five times a second: each instance's state, and each pgpool's view of the instances.
 
-Each is asked by a thread of its own, so that a silent one holds up no other.
+Each server is polled in its own thread, so that an unresponsive one does not delay the others.
 """
 
 from __future__ import annotations
@@ -21,36 +21,39 @@ from chaos.observers import recorder
 EVERY_S = 0.2
 REFRESH_S = 1.0
 QUESTION = "SHOW POOL_HEALTH_CHECK_STATS"
-"""Status and role of each backend out of shared memory (0.4 ms). SHOW POOL_NODES says the same, but asks every
-server each time (15 ms, three new sessions), and hangs as long as a frozen one does."""
+"""Reads each backend's status and role from pgpool's shared memory (0.4 ms).
+
+SHOW POOL_NODES has the same information, but queries every server each time (15 ms, three new sessions) and hangs while
+any of them is frozen.
+"""
 _HOST, _STATUS, _ROLE = 1, 3, 4
 
 
 class Unanswered(Exception):
-    """No rows came; a few words say why."""
+    """A query failed or timed out. The message gives a short reason."""
 
 
 class Line(recorder.Line):
-    """A connection to one server that is opened anew when it broke; used by one thread at a time."""
+    """A connection to one server that is reopened after an error. Use it from one thread at a time."""
 
     def __init__(self, endpoint: Endpoint, login: Login, within_s: float = 1.0) -> None:
-        """`within_s` is for each question, connecting included."""
+        """`within_s` is the timeout of each query, including the time to connect."""
         super().__init__(parameters([endpoint], login))
         self._within_s = within_s
 
-    def ask(self, question: str, *values: object) -> list[tuple[Any, ...]]:
-        """Return the rows. Raises Unanswered, after which the next question opens a new connection."""
+    def ask(self, statement: str, *values: object) -> list[tuple[Any, ...]]:
+        """Run a query and return its rows. After an error or a timeout it raises, and the next query reconnects."""
         deadline = time.monotonic() + self._within_s
         try:
             cursor = self.open(deadline)
-            recorder.run(cursor, deadline, question, *values)
+            recorder.run(cursor, deadline, statement, *values)
             return cursor.fetchall()
         except TimeoutError:
             self.close()
             raise Unanswered(f"no answer in {self._within_s:g} s") from None
         except psycopg2.Error as error:
             self.close()
-            # The first line is libpq's reason, the rest its advice.
+            # The first line of libpq's message is the reason; the rest is advice.
             raise Unanswered(next(iter(str(error).strip().splitlines()), type(error).__name__)) from error
 
     def __enter__(self) -> Line:
@@ -61,25 +64,25 @@ class Line(recorder.Line):
 
 
 def sample(member: str, line: Line) -> Sample:
-    """Ask one server what it is."""
+    """Query one server's state."""
     at = time.monotonic()
     try:
         [row] = line.ask(recorder.STATE)
     except Unanswered as error:
         return Sample(member, at, time.monotonic() - at, "silent", error=str(error))
-    state = dict(zip(recorder.STATED, row, strict=True))
+    state = dict(zip(recorder.STATE_FIELDS, row, strict=True))
     return Sample(member, at, time.monotonic() - at, **state)
 
 
 def view_of(pod: str, at: float, rows: Iterable[tuple[Any, ...]]) -> PoolView:
-    """Return the view in pgpool's answer; a backend is called by the first label of its host's name."""
+    """Build a PoolView from pgpool's rows. A backend is named after the first label of its host name."""
     backends = {str(row[_HOST]).split(".", 1)[0]: row for row in rows}
     status = {member: str(row[_STATUS]) for member, row in backends.items()}
     return PoolView(pod, at, status, {member: str(row[_ROLE]) for member, row in backends.items()})
 
 
 def look(pod: str, line: Line) -> PoolView:
-    """Ask one pgpool pod."""
+    """Query one pooler pod's view of the instances."""
     at = time.monotonic()
     try:
         return view_of(pod, at, line.ask(QUESTION))
@@ -88,20 +91,23 @@ def look(pod: str, line: Line) -> PoolView:
 
 
 @dataclass(frozen=True)
-class Looks:
-    """An observer that asks all servers of a kind, also those that come later; one that is gone is asked no more."""
+class SqlPoller:
+    """An observer that polls a changing set of servers: new servers are added, and removed ones are dropped."""
 
     name: str
-    ask: Callable[[str, Line], Sample | PoolView]
+    query: Callable[[str, Line], Sample | PoolView]
     connections: Callable[[], Mapping[str, Line]]
-    """Returns a new connection to each there is, by its name; asked once a second."""
+    """Returns a new connection for each current server, by name. Called once a second."""
     every_s: float = EVERY_S
     keeps_sessions: bool = True
-    """Else every question has a connection of its own: a server that waits for open sessions before it stops would be
-    away for longer because of the observer."""
+    """If False, every query uses a new connection.
+
+    A server that waits for open sessions before it shuts down would otherwise be down for longer because of the
+    observer.
+    """
 
     def observe(self, history: History, stop: threading.Event) -> None:
-        """Look until `stop`."""
+        """Poll until `stop` is set."""
         watched: dict[str, tuple[threading.Event, threading.Thread]] = {}
         while not stop.is_set():
             lines = self.connections()
@@ -121,20 +127,20 @@ class Looks:
         with line:
             while not end.is_set():
                 began = time.monotonic()
-                history.append(self.ask(name, line))
+                history.append(self.query(name, line))
                 if not self.keeps_sessions:
                     line.close()
                 end.wait(max(0.0, began + self.every_s - time.monotonic()))
 
 
-def pool_views(connections: Callable[[], Mapping[str, Line]]) -> Looks:
-    """Return what watches all pgpool pods there are."""
-    return Looks("pools", look, connections)
+def pool_views(connections: Callable[[], Mapping[str, Line]]) -> SqlPoller:
+    """Return an observer that polls all pooler pods."""
+    return SqlPoller("pools", look, connections)
 
 
 def node_samples(
     members: Mapping[str, Endpoint], login: Login, every_s: float = EVERY_S, *, keeps_sessions: bool = True
-) -> Looks:
-    """Return what watches the servers."""
+) -> SqlPoller:
+    """Return an observer that polls the PostgreSQL instances."""
     lines = {member: Line(endpoint, login) for member, endpoint in members.items()}
-    return Looks("node samples", sample, lambda: lines, every_s, keeps_sessions)
+    return SqlPoller("node samples", sample, lambda: lines, every_s, keeps_sessions)

@@ -1,6 +1,6 @@
-"""Observers at work, each on a thread of its own, so that one that hangs or breaks stops no other.
+"""Runs each observer in its own thread, so that one that hangs or fails does not stop the others.
 
-Two of them are of any target: its health, and the machine the runner is on.
+Also defines the two observers that work with every target: the target's health, and the load of the runner's machine.
 """
 
 from __future__ import annotations
@@ -19,14 +19,14 @@ from chaos.history import History
 from chaos.targets.target import Observer, Target, TargetError
 
 SOURCE = "chaos"
-"""Of the decisions that the instrument itself writes down."""
+"""The `source` of Decision events that the chaos suite itself records."""
 HEALTH_S = 1.0
-"""Between two looks: recovery takes seconds to minutes."""
+"""Interval between health checks. Recovery takes seconds to minutes, so this is precise enough."""
 
 
 @dataclass(frozen=True, eq=False)
 class Running:
-    """One observer under way."""
+    """A running observer, with its stop event and its thread."""
 
     observer: Observer
     stop: threading.Event
@@ -34,7 +34,7 @@ class Running:
 
 
 class Watch:
-    """Starts and ends observers of one history. `troubles` tells which of them broke."""
+    """Starts and stops the observers of one history. `troubles` has a message for each observer that failed."""
 
     def __init__(self, history: History) -> None:
         self._history = history
@@ -42,7 +42,7 @@ class Watch:
         self.troubles: list[str] = []
 
     def start(self, observer: Observer) -> Running:
-        """Let an observer look until `end`, or the end of the watch."""
+        """Run an observer until `end` is called or the `with` block exits."""
         stop = threading.Event()
         name = f"observer {observer.name}"
         thread = threading.Thread(target=self._guard, args=(observer, stop), name=name, daemon=True)
@@ -52,27 +52,27 @@ class Watch:
         return running
 
     def end(self, *runnings: Running, within: float = DEADLINES.api_call) -> None:
-        """Tell observers to stop and wait for what they still have to collect."""
+        """Stop the observers, and wait for them to record their last events."""
         for running in runnings:
             running.stop.set()
         by = time.monotonic() + within
         for running in runnings:
             running.thread.join(max(0.0, by - time.monotonic()))
             if running.thread.is_alive():
-                self._broke(running.observer, f"did not stop within {within:g} s")
+                self._record_failure(running.observer, f"did not stop within {within:g} s")
             if running in self._running:
                 self._running.remove(running)
 
     def _guard(self, observer: Observer, stop: threading.Event) -> None:
         try:
             observer.observe(self._history, stop)
-        except Exception as error:  # noqa: BLE001  the run goes on, and is called invalid when it ends
-            self._broke(observer, f"{type(error).__name__}: {error}")
+        except Exception as error:  # noqa: BLE001  the run continues, and is reported as invalid at its end
+            self._record_failure(observer, f"{type(error).__name__}: {error}")
 
-    def _broke(self, observer: Observer, why: str) -> None:
+    def _record_failure(self, observer: Observer, why: str) -> None:
         trouble = f"observer {observer.name} broke: {' '.join(why.split())}"
         self.troubles.append(trouble)
-        with suppress(OSError, ValueError):  # one that did not stop in time may outlive the history
+        with suppress(OSError, ValueError):  # an observer that did not stop in time may outlive the history
             self._history.append(Decision(SOURCE, time.monotonic(), trouble))
 
     def __enter__(self) -> Watch:
@@ -83,7 +83,7 @@ class Watch:
 
 
 class HealthLooks:
-    """An observer that also tells the newest look: when it was begun, and what was wrong."""
+    """Polls the target's health. `newest` holds the latest check's start time and the problems that it found."""
 
     name = "health"
 
@@ -91,14 +91,14 @@ class HealthLooks:
         self._target = target
         self.newest: tuple[float, tuple[str, ...]] | None = None
         self.last_from: float | None = None
-        """The first healthy look that begins from then on is the last: what comes later is not this run's."""
+        """Stop after the first healthy check that starts at or after this time. Later problems are not this run's."""
 
     def observe(self, history: History, stop: threading.Event) -> None:
-        """Look until `stop` is set, or until it has been healthy when it had to be."""
+        """Poll until `stop` is set, or until a check at or after `last_from` finds the target healthy."""
         while not stop.is_set():
             began = time.monotonic()
             troubles = tuple(troubles_of(self._target))
-            # Stamped with its end: only then was everything seen.
+            # Record the time at which the check finished, because only then is its result complete.
             history.append(Health(time.monotonic(), troubles))
             self.newest = began, troubles
             if not troubles and self.last_from is not None and began >= self.last_from:
@@ -107,35 +107,36 @@ class HealthLooks:
 
 
 def troubles_of(target: Target) -> list[str]:
-    """Return why a target is not healthy; one that cannot even tell is not."""
+    """Return the reasons why a target is unhealthy. A failed health check counts as one."""
     try:
         return target.troubles()
     except TargetError as error:
         return [str(error)]
 
 
-# -- the machine the runner is on: a busy or stolen core stretches every figure --------------------
+# -- the runner's machine: busy or stolen CPU time inflates every measurement ----------------------
 
 MACHINE_S = 1.0
-"""Between two looks."""
+"""Interval between samples of the machine's load."""
 STAT = Path("/proc/stat")
 KMSG = Path("/dev/kmsg")
 RESTORED = b"virtual machine fork"
-"""Linux says so since 5.18 (drivers/char/random.c), where the hypervisor tells it (vmgenid)."""
-LONGEST = 8192
-"""Of a record of /dev/kmsg."""
+"""Linux 5.18 and later log this when the hypervisor reports a restored VM (vmgenid; drivers/char/random.c)."""
+MAX_RECORD_BYTES = 8192
+"""The maximum size of a /dev/kmsg record."""
 
 
 def ticks(text: str) -> list[int]:
-    """Return the clock ticks of all cores since boot, by what they did, from the first line of /proc/stat (proc(5)).
+    """Return the CPU ticks of all cores since boot, by category, from the first line of /proc/stat (proc(5)).
 
-    user nice system idle iowait irq softirq steal; what guests used follows and is contained in user and nice.
+    The categories are user, nice, system, idle, iowait, irq, softirq and steal. The guest columns that follow are
+    already included in user and nice.
     """
     return [int(number) for number in text.split("\n", 1)[0].split()[1:9]]
 
 
-def share(before: Sequence[int], after: Sequence[int], at: float) -> Machine:
-    """Return how busy all cores were between two looks, and how much the host took away."""
+def cpu_load(before: Sequence[int], after: Sequence[int], at: float) -> Machine:
+    """Return the busy and stolen fractions of CPU time between two samples."""
     spent = [new - old for old, new in zip(before, after, strict=True)]
     total, idle, steal = sum(spent), spent[3] + spent[4], spent[7]
     whole = max(1, total)
@@ -143,7 +144,7 @@ def share(before: Sequence[int], after: Sequence[int], at: float) -> Machine:
 
 
 class KernelLog:
-    """What the kernel says from now on; nothing where we may not read it."""
+    """Reads new kernel log records. Without permission to read the log, it finds nothing."""
 
     def __init__(self, path: Path = KMSG) -> None:
         self._file: int | None = None
@@ -151,38 +152,38 @@ class KernelLog:
             self._file = os.open(path, os.O_RDONLY | os.O_NONBLOCK)
             os.lseek(self._file, 0, os.SEEK_END)
 
-    def says(self, what: bytes) -> bool:
-        """Whether it was in a record since the last question."""
+    def contains(self, what: bytes) -> bool:
+        """Return whether a record since the previous call contains `what`."""
         found = False
         while self._file is not None:
             try:
-                record = os.read(self._file, LONGEST)
+                record = os.read(self._file, MAX_RECORD_BYTES)
             except BrokenPipeError:
-                continue  # some were overwritten before we came
+                continue  # some records were overwritten before they were read
             except OSError:
-                break  # there are no more
+                break  # no more records
             if not record:
                 break
             found |= what in record
         return found
 
     def close(self) -> None:
-        """Ask no more."""
+        """Close the kernel log."""
         if self._file is not None:
             os.close(self._file)
 
 
 class MachineLoad:
-    """Looks at the machine again and again."""
+    """Samples the machine's CPU load, and detects when the VM was restored from a snapshot."""
 
     name = "machine"
 
     def observe(self, history: History, stop: threading.Event) -> None:
-        """Look until `stop` is set."""
+        """Sample until `stop` is set."""
         before = ticks(STAT.read_text())
         with closing(KernelLog()) as kernel:
             while not stop.wait(MACHINE_S):
                 after = ticks(STAT.read_text())
-                look = share(before, after, time.monotonic())
-                history.append(replace(look, restored=kernel.says(RESTORED)))
+                load = cpu_load(before, after, time.monotonic())
+                history.append(replace(load, restored=kernel.contains(RESTORED)))
                 before = after

@@ -1,4 +1,4 @@
-"""Helpers of the tests: one attempt alone, a generator for as long as a test needs, and clients without a database."""
+"""Test helpers: run a single attempt, run a generator until a condition holds, and a fake workload."""
 
 import asyncio
 import time
@@ -23,12 +23,12 @@ def eventually(check: Callable[[], bool], within: float = PATIENCE_S) -> None:
 
 
 def drive(step: Coroutine[Any, Any, T]) -> T:
-    """Run one step to its end."""
+    """Run a coroutine to completion."""
     return asyncio.run(step)
 
 
 def attempt(workload: Workload, number: int = 0, run: str = "r") -> Attempt:
-    """One operation of a workload, outside any schedule."""
+    """Run one operation of a workload, without a schedule."""
     task = workload.task(run, number)
     assert task is not None
     result = drive(task.start())
@@ -39,7 +39,7 @@ def attempt(workload: Workload, number: int = 0, run: str = "r") -> Attempt:
 def recorded(
     path: Path, run: str, workloads: list[Workload], until: Callable[[Generator], bool]
 ) -> list[Operation | Read]:
-    """What a generator wrote until the condition held."""
+    """Run a generator until the condition holds, and return the operations that it recorded."""
     with History(path) as history, Generator(workloads, history, run) as generator:
         eventually(lambda: until(generator))
     return [event for event in read(path) if isinstance(event, Operation | Read)]
@@ -54,8 +54,8 @@ def acknowledged(name: str, number: int) -> Callable[[Generator], bool]:
 
 
 @dataclass
-class Made:
-    """A workload without a database: every attempt waits `takes_s`, or blocks the loop."""
+class FakeWorkload:
+    """A workload without a database. Every attempt takes `takes_s`, and every tenth blocks the loop for `blocks_s`."""
 
     name: str = "made"
     rate: float = 100
@@ -64,7 +64,7 @@ class Made:
     timeout_s: float = 2.0
     opens_s: float = 0.0
     skips: bool = False
-    told: list[str] = field(default_factory=list)
+    finished: list[str] = field(default_factory=list)
     opened_at: float = 0.0
     closed: bool = False
 
@@ -79,7 +79,7 @@ class Made:
         return Attempt("ok", server="here")
 
     def done(self, task: Task, attempt: Attempt) -> None:
-        self.told.append(task.value)
+        self.finished.append(task.value)
 
     async def prepare(self) -> None:
         if not self.opened_at:

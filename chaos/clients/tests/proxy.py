@@ -1,4 +1,4 @@
-"""A pooler that lies: it stands before a server and changes what that answers."""
+"""A TCP proxy that rewrites a server's responses, to simulate a misbehaving pooler."""
 
 import socket
 import threading
@@ -12,21 +12,23 @@ ROLLED_BACK = b"C\x00\x00\x00\x0dROLLBACK\x00"
 
 
 @contextmanager
-def lying(before: Endpoint, says: bytes, claims: bytes) -> Iterator[Endpoint]:
-    """One connection's worth of a proxy in which one answer is another."""
+def rewriting_proxy(upstream: Endpoint, original: bytes, replacement: bytes) -> Iterator[Endpoint]:
+    """Proxy one connection, replacing `original` with `replacement` in the server's responses."""
     with closing(socket.create_server(("127.0.0.1", 0))) as server:
-        threading.Thread(target=_serve, args=(server, before, says, claims), daemon=True).start()
+        threading.Thread(target=_serve, args=(server, upstream, original, replacement), daemon=True).start()
         yield Endpoint("127.0.0.1", server.getsockname()[1])
 
 
-def _serve(server: socket.socket, before: Endpoint, says: bytes, claims: bytes) -> None:
-    with server.accept()[0] as client, socket.create_connection((before.host, before.port)) as backend:
-        threading.Thread(target=_pass_on, args=(client, backend), daemon=True).start()
-        _pass_on(backend, client, says, claims)
+def _serve(server: socket.socket, upstream: Endpoint, original: bytes, replacement: bytes) -> None:
+    with server.accept()[0] as client, socket.create_connection((upstream.host, upstream.port)) as backend:
+        threading.Thread(target=_forward, args=(client, backend), daemon=True).start()
+        _forward(backend, client, original, replacement)
 
 
-def _pass_on(source: socket.socket, sink: socket.socket, says: bytes = b"", claims: bytes = b"") -> None:
+def _forward(
+    source: socket.socket, sink: socket.socket, original: bytes = b"", replacement: bytes = b""
+) -> None:
     with suppress(OSError):
         while data := source.recv(65536):
-            sink.sendall(data.replace(says, claims) if says else data)
+            sink.sendall(data.replace(original, replacement) if original else data)
         sink.shutdown(socket.SHUT_WR)

@@ -13,11 +13,11 @@ import pytest
 
 from chaos.checkers.gaps import LATE_S, quantile
 from chaos.clients import generator
-from chaos.clients.generator import DEADLINE, Generator, LocalLoad, in_thread, ready
+from chaos.clients.generator import DEADLINE, Generator, LocalLoad, in_thread, wait_for_fd
 from chaos.clients.ledger import Ledger, LedgerReads, Probe
 from chaos.clients.tests.driving import (
     PATIENCE_S,
-    Made,
+    FakeWorkload,
     acknowledged,
     drive,
     eventually,
@@ -32,7 +32,7 @@ from chaos.targets.target import TargetError
 PROMISED_S = 0.01
 
 
-class Broken(Made):
+class Broken(FakeWorkload):
     async def attempt(self, number: int) -> Attempt:
         raise ZeroDivisionError("broken")
 
@@ -41,14 +41,14 @@ def late(done: Sequence[Operation | Read]) -> float:
     return quantile((op.sent - op.intended for op in done), 0.99)
 
 
-def test_blocked_attempts_stretch_nothing(tmp_path: Path) -> None:
-    done = recorded(tmp_path / "h", "r", [Made(takes_s=0.3)], acknowledged("made", 10))
+def test_blocked_attempts_do_not_delay_the_schedule(tmp_path: Path) -> None:
+    done = recorded(tmp_path / "h", "r", [FakeWorkload(takes_s=0.3)], acknowledged("made", 10))
     intended = sorted(op.intended for op in done)
-    assert len(done) > 30  # a schedule that waited would have begun 10
+    assert len(done) > 30  # a closed-loop schedule would have started only 10
     assert intended == pytest.approx([intended[0] + n / 100 for n in range(len(done))])
 
 
-class Silent(Made):
+class Silent(FakeWorkload):
     newest = 0
 
     async def attempt(self, number: int) -> Attempt:
@@ -57,61 +57,63 @@ class Silent(Made):
         return Attempt("fail", DEADLINE)
 
 
-def test_a_server_that_answers_nobody_is_asked_less(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(generator, "SILENT_S", 0.2)
+def test_the_rate_drops_while_every_attempt_times_out(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(generator, "SLOW_DOWN_AFTER_S", 0.2)
     silent = Silent(takes_s=0.05)
     done = recorded(tmp_path / "h", "r", [silent], lambda _: silent.newest >= 100)
     later = [op.value for op in done if op.intended > done[0].sent + 0.2]
-    assert later[0] == "r-100", "one a second, of a hundred"
+    assert later[0] == "r-100", "expected one attempt a second instead of 100"
 
 
 def test_latency_counts_from_the_intended_start(tmp_path: Path) -> None:
-    done = recorded(tmp_path / "h", "r", [Made(takes_s=0.1)], acknowledged("made", 1))
+    done = recorded(tmp_path / "h", "r", [FakeWorkload(takes_s=0.1)], acknowledged("made", 1))
     assert all(op.latency >= 0.1 and op.intended <= op.sent for op in done)
 
 
-def test_a_generator_that_is_held_up_is_late_and_says_so(tmp_path: Path) -> None:
-    done = recorded(tmp_path / "h", "r", [Made(blocks_s=0.08)], acknowledged("made", 10))
+def test_a_blocked_generator_records_its_lateness(tmp_path: Path) -> None:
+    done = recorded(tmp_path / "h", "r", [FakeWorkload(blocks_s=0.08)], acknowledged("made", 10))
     assert late(done) > LATE_S
 
 
-def test_every_value_is_tried_once_and_what_is_under_way_is_waited_for(tmp_path: Path) -> None:
-    made = Made(takes_s=0.1)
+def test_every_value_is_tried_once_and_attempts_in_flight_are_awaited(tmp_path: Path) -> None:
+    made = FakeWorkload(takes_s=0.1)
     done = recorded(tmp_path / "h", "r", [made], acknowledged("made", 5))
     expected = Counter(f"r-{number}" for number in range(len(done)))
-    assert Counter(op.value for op in done) == Counter(made.told) == expected
+    assert Counter(op.value for op in done) == Counter(made.finished) == expected
 
 
 def test_the_schedule_begins_when_the_sessions_are_open(tmp_path: Path) -> None:
-    made = Made(opens_s=0.1)
+    made = FakeWorkload(opens_s=0.1)
     done = recorded(tmp_path / "h", "r", [made], acknowledged("made", 1))
     assert min(op.intended for op in done) >= made.opened_at
 
 
-def test_nobody_waits_long_for_sessions_that_cannot_be_opened(tmp_path: Path) -> None:
-    stuck = Made(opens_s=60, timeout_s=0.1)
+def test_the_schedule_starts_even_if_sessions_cannot_be_opened(tmp_path: Path) -> None:
+    stuck = FakeWorkload(opens_s=60, timeout_s=0.1)
     assert recorded(tmp_path / "h", "r", [stuck], acknowledged("made", 1))
     assert stuck.closed
 
 
 def test_a_workload_may_have_nothing_to_do(tmp_path: Path) -> None:
-    done = recorded(tmp_path / "h", "r", [Made(skips=True)], acknowledged("made", 3))
+    done = recorded(tmp_path / "h", "r", [FakeWorkload(skips=True)], acknowledged("made", 3))
     assert {op.value for op in done} == {f"r-{2 * number}" for number in range(len(done))}
 
 
-def test_an_error_of_the_instrument_is_no_outcome(tmp_path: Path) -> None:
+def test_an_exception_in_a_workload_is_raised_and_not_recorded(tmp_path: Path) -> None:
     with pytest.raises(ZeroDivisionError):
         recorded(tmp_path / "h", "r", [Broken()], acknowledged("made", 1))
 
 
-def test_workloads_must_have_names_of_their_own(tmp_path: Path) -> None:
-    with History(tmp_path / "h") as history, pytest.raises(ValueError, match="name them apart"):
-        Generator([Made(), Made()], history, "r")
+def test_workload_names_must_be_unique(tmp_path: Path) -> None:
+    with History(tmp_path / "h") as history, pytest.raises(ValueError, match="must be unique"):
+        Generator([FakeWorkload(), FakeWorkload()], history, "r")
 
 
 def test_all_workloads_together_lose_nothing_on_a_healthy_server(postgres: Postgres, tmp_path: Path) -> None:
     ends, login = [postgres.endpoint], postgres.login
-    # How soon a busy machine answers is no part of it.
+    # Long timeouts, because this test is not about latency on a busy machine.
     fresh, opened = Ledger("fresh", 20, ends, login, 20), Ledger("opened", 20, ends, login, 20, sessions=5)
     reads = LedgerReads("reads", 20, ends, login, fresh, fresh=True, timeout_s=20)
     probe = Probe("here", postgres.endpoint, login)
@@ -124,17 +126,14 @@ def test_all_workloads_together_lose_nothing_on_a_healthy_server(postgres: Postg
 
 
 def _before(done: Sequence[Operation | Read], read: Read) -> set[str]:
-    """What had been acknowledged when the read began."""
+    """Return the values whose writes had completed when the read started."""
     return {op.value for op in done if isinstance(op, Operation) and op.completed < read.sent}
 
 
-def test_more_operations_than_any_experiment_has_leave_the_clients_half_a_core(
-    postgres: Postgres, tmp_path: Path
-) -> None:
-    """Experiments start up to 56 operations a second. A thousand take all of a slow core, and nothing is on time then.
+def test_200_operations_a_second_use_less_than_half_a_core(postgres: Postgres, tmp_path: Path) -> None:
+    """Experiments start up to 56 operations a second. At 1,000, a slow core is saturated and every operation is late.
 
-    How late one begins says how busy the machine is, and is judged in each history. What the clients need does not
-    depend on their neighbours.
+    Lateness depends on the machine's load and is checked in each history. The clients' CPU time does not depend on it.
     """
     rate = 200
     ledger = Ledger("opened", rate, [postgres.endpoint], postgres.login, sessions=64)
@@ -160,32 +159,32 @@ def never() -> float:
     return time.monotonic() + 20
 
 
-async def came(fd: int, deadline: float) -> bool:
+async def is_readable(fd: int, deadline: float) -> bool:
     try:
-        await ready(fd, "read", deadline)
+        await wait_for_fd(fd, "read", deadline)
     except TimeoutError:
         return False
     return True
 
 
-def test_who_waits_hears_whether_it_came_or_was_too_late() -> None:
-    ear, mouth = os.pipe()
-    assert drive(came(ear, soon())) is False
-    os.write(mouth, b"x")
-    assert drive(came(ear, never())) is True
-    os.close(ear)
-    os.close(mouth)
+def test_waiting_for_a_descriptor_returns_on_data_or_times_out() -> None:
+    read_end, write_end = os.pipe()
+    assert drive(is_readable(read_end, soon())) is False
+    os.write(write_end, b"x")
+    assert drive(is_readable(read_end, never())) is True
+    os.close(read_end)
+    os.close(write_end)
 
 
-def test_what_had_come_when_the_loop_was_late_came_in_time() -> None:
-    ear, mouth = os.pipe()
-    os.write(mouth, b"x")
-    assert drive(came(ear, time.monotonic() - 1)) is True
-    os.close(ear)
-    os.close(mouth)
+def test_data_that_arrived_while_the_loop_was_delayed_is_on_time() -> None:
+    read_end, write_end = os.pipe()
+    os.write(write_end, b"x")
+    assert drive(is_readable(read_end, time.monotonic() - 1)) is True
+    os.close(read_end)
+    os.close(write_end)
 
 
-def test_a_blocking_call_blocks_nobody_and_is_given_up_in_time() -> None:
+def test_a_blocking_call_is_abandoned_at_the_deadline() -> None:
     given_up, ended = threading.Event(), threading.Event()
 
     def slow() -> Attempt:
@@ -194,11 +193,11 @@ def test_a_blocking_call_blocks_nobody_and_is_given_up_in_time() -> None:
         return Attempt("ok")
 
     assert drive(in_thread(slow, soon(), LATE)) == LATE
-    assert not ended.is_set(), "it was waited for"
+    assert not ended.is_set(), "in_thread waited for the call"
     given_up.set()
 
 
-def test_a_blocking_call_that_ends_is_heard() -> None:
+def test_a_blocking_call_returns_its_result() -> None:
     assert drive(in_thread(lambda: Attempt("ok"), never(), LATE)) == Attempt("ok")
 
 
@@ -214,7 +213,7 @@ def clients_of(load: LocalLoad) -> int:
 
 
 def test_what_both_processes_write_is_in_the_history(tmp_path: Path) -> None:
-    with History(tmp_path / "h") as history, LocalLoad([Made()], history, "r") as load:
+    with History(tmp_path / "h") as history, LocalLoad([FakeWorkload()], history, "r") as load:
         while load.counts()["made"] < 50:
             history.append(Decision("runner", time.monotonic(), "x" * 500))
     events = read(tmp_path / "h")
@@ -222,17 +221,17 @@ def test_what_both_processes_write_is_in_the_history(tmp_path: Path) -> None:
     assert [op.value for op in operations(tmp_path / "h")][:50] == [f"r-{n}" for n in range(50)]
 
 
-def test_every_attempt_that_was_counted_is_written_when_it_ends(tmp_path: Path) -> None:
+def test_attempts_in_flight_are_recorded_before_the_clients_stop(tmp_path: Path) -> None:
     with History(tmp_path / "h") as history:
-        with LocalLoad([Made(takes_s=0.3)], history, "r") as load:
+        with LocalLoad([FakeWorkload(takes_s=0.3)], history, "r") as load:
             eventually(lambda: load.counts()["made"] > 3)
         written = operations(tmp_path / "h")
     assert all(op.outcome == "ok" for op in written)
     assert len(written) > 30
 
 
-def test_a_runner_that_keeps_pythons_lock_makes_nobody_late(tmp_path: Path) -> None:
-    with History(tmp_path / "h") as history, LocalLoad([Made()], history, "r") as load:
+def test_a_runner_that_holds_the_gil_does_not_delay_the_clients(tmp_path: Path) -> None:
+    with History(tmp_path / "h") as history, LocalLoad([FakeWorkload()], history, "r") as load:
         before, switch = load.counts()["made"], sys.getswitchinterval()
         sys.setswitchinterval(10)
         ends = time.monotonic() + 1
@@ -250,24 +249,24 @@ def killed(load: LocalLoad) -> None:
     eventually(lambda: not load._process.is_alive())
 
 
-def test_clients_that_were_killed_are_no_quiet_ones(tmp_path: Path) -> None:
+def test_a_killed_client_process_is_an_error(tmp_path: Path) -> None:
     with History(tmp_path / "h") as history:
-        load = LocalLoad([Made()], history, "r").__enter__()
+        load = LocalLoad([FakeWorkload()], history, "r").__enter__()
         killed(load)
-        with pytest.raises(TargetError, match="it was not told to"):
+        with pytest.raises(TargetError, match="exited unexpectedly"):
             load.counts()
-        with pytest.raises(TargetError, match="it was not told to"):
+        with pytest.raises(TargetError, match="exited unexpectedly"):
             load.__exit__(None, None, None)
 
 
-def test_what_ended_the_clients_is_told(tmp_path: Path) -> None:
-    with History(tmp_path / "h") as history, pytest.raises(TargetError, match="ended: ValueError: two work"):
-        LocalLoad([Made(), Made()], history, "r").__enter__()
+def test_an_exception_in_the_client_process_is_reported(tmp_path: Path) -> None:
+    with History(tmp_path / "h") as history, pytest.raises(TargetError, match="failed: ValueError: workload"):
+        LocalLoad([FakeWorkload(), FakeWorkload()], history, "r").__enter__()
 
 
 def test_an_error_of_the_runner_is_not_hidden_by_its_clients(tmp_path: Path) -> None:
     with History(tmp_path / "h") as history:
-        load = LocalLoad([Made()], history, "r").__enter__()
+        load = LocalLoad([FakeWorkload()], history, "r").__enter__()
         killed(load)
         load.__exit__(KeyError, KeyError(), None)
 
@@ -276,17 +275,17 @@ ORPHANED = """
 import os, sys
 from pathlib import Path
 from chaos.clients.generator import LocalLoad
-from chaos.clients.tests.driving import Made
+from chaos.clients.tests.driving import FakeWorkload
 from chaos.history import History
 
 if __name__ == "__main__":
-    with History(Path(sys.argv[1])) as history, LocalLoad([Made()], history, "r") as load:
+    with History(Path(sys.argv[1])) as history, LocalLoad([FakeWorkload()], history, "r") as load:
         print(load._process.pid, flush=True)
         os.kill(os.getpid(), 9)
 """
 
 
-def test_clients_whose_runner_is_gone_end_by_themselves(tmp_path: Path) -> None:
+def test_the_client_process_exits_when_the_runner_dies(tmp_path: Path) -> None:
     (tmp_path / "runner.py").write_text(ORPHANED)
     environment = os.environ | {"PYTHONPATH": str(Path(__file__).parents[3])}
     ran = subprocess.run(

@@ -11,7 +11,7 @@ from chaos.clients.generator import DEADLINE
 from chaos.clients.ledger import Ledger, LedgerReads, Probe, forget, prepare, rows
 from chaos.clients.postgres import Endpoint, alive, parameters
 from chaos.clients.tests.driving import attempt, drive, eventually
-from chaos.clients.tests.proxy import COMMITTED, ROLLED_BACK, lying
+from chaos.clients.tests.proxy import COMMITTED, ROLLED_BACK, rewriting_proxy
 from chaos.conftest import Postgres, free_port
 from chaos.events import Attempt
 
@@ -26,7 +26,7 @@ def fresh(postgres: Postgres, user: str = "todo", timeout_s: float = 5.0) -> Led
 
 
 def opened(postgres: Postgres, user: str = "todo", timeout_s: float = 5.0) -> Ledger:
-    """Two sessions, both open."""
+    """Return a ledger workload with two open sessions."""
     ledger = Ledger("opened", 10, [postgres.endpoint], postgres.as_user(user), timeout_s, sessions=2)
     drive(ledger.prepare())
     return ledger
@@ -55,12 +55,14 @@ def test_an_acknowledged_value_is_stored_and_names_its_server(postgres: Postgres
 
 
 @BOTH
-def test_a_commit_that_nobody_confirms_is_unknown_and_may_be_there(postgres: Postgres, make: Make) -> None:
+def test_a_commit_that_no_standby_acknowledges_is_unknown_and_may_be_stored(
+    postgres: Postgres, make: Make
+) -> None:
     ledger = make(postgres, "waits", timeout_s=0.3)
     run = f"waits{ledger.name}"
     assert attempt(ledger, run=run) == Attempt("unknown", DEADLINE)
     ledger.close()
-    # A server that is told to stop waiting has committed all the same.
+    # Terminating the backend stops its wait, but the transaction is already committed locally.
     terminate(postgres, "waits")
     assert len(postgres.stored(run)) == 1
 
@@ -78,7 +80,7 @@ def test_a_cancelled_wait_is_acknowledged_with_the_servers_warning(postgres: Pos
 
 
 @BOTH
-def test_an_insert_that_is_held_up_surely_was_not_applied(postgres: Postgres, make: Make) -> None:
+def test_an_insert_that_times_out_before_commit_is_a_failure(postgres: Postgres, make: Make) -> None:
     ledger = make(postgres, timeout_s=0.3)
     holder = psycopg2.connect(host="127.0.0.1", port=postgres.endpoint.port, user="todo", dbname="postgres")
     with holder, holder.cursor() as cursor:
@@ -90,7 +92,7 @@ def test_an_insert_that_is_held_up_surely_was_not_applied(postgres: Postgres, ma
 
 
 @BOTH
-def test_a_read_only_server_is_a_sure_failure_with_its_sqlstate(postgres: Postgres, make: Make) -> None:
+def test_a_write_to_a_read_only_server_fails_with_its_sqlstate(postgres: Postgres, make: Make) -> None:
     ledger = make(postgres, "reader")
     refused = [attempt(ledger, number) for number in range(4)]
     ledger.close()
@@ -98,12 +100,12 @@ def test_a_read_only_server_is_a_sure_failure_with_its_sqlstate(postgres: Postgr
 
 
 def test_a_commit_that_is_answered_with_a_rollback_is_no_acknowledgement(postgres: Postgres) -> None:
-    with lying(postgres.endpoint, COMMITTED, ROLLED_BACK) as pooler:
+    with rewriting_proxy(postgres.endpoint, COMMITTED, ROLLED_BACK) as pooler:
         ended = attempt(Ledger("pooled", 1, [pooler], postgres.login, timeout_s=5))
     assert ended == Attempt("fail", "COMMIT answered ROLLBACK")
 
 
-def test_whoever_cannot_connect_has_written_nothing(postgres: Postgres) -> None:
+def test_a_failed_connection_is_a_failed_write(postgres: Postgres) -> None:
     nowhere = Ledger("nowhere", 1, [Endpoint("127.0.0.1", free_port())], postgres.login)
     assert attempt(nowhere).outcome == "fail"
     assert attempt(fresh(postgres, "absent")).outcome == "fail"
@@ -115,7 +117,7 @@ def test_of_several_endpoints_the_writable_one_is_found(postgres: Postgres) -> N
     assert {attempt(several, number, "several").outcome for number in range(5)} == {"ok"}
 
 
-def test_nothing_stays_open(postgres: Postgres) -> None:
+def test_close_leaves_no_connection_open(postgres: Postgres) -> None:
     for make in (fresh, opened):
         for user in ("reader", "waits"):
             ledger = make(postgres, user, timeout_s=0.3)
@@ -136,7 +138,7 @@ def test_sessions_are_used_in_turn_and_keep_their_names(postgres: Postgres) -> N
     assert names == ["opened-0", "opened-1", "opened-0", "opened-1"]
 
 
-def test_a_refused_session_is_used_again(postgres: Postgres) -> None:
+def test_a_session_is_reused_after_a_rejected_write(postgres: Postgres) -> None:
     ledger = opened(postgres, "reader")
     before = postgres.query("SELECT pid FROM pg_stat_activity WHERE usename = 'reader' ORDER BY pid")
     for number in range(4):
@@ -146,19 +148,19 @@ def test_a_refused_session_is_used_again(postgres: Postgres) -> None:
     assert before == after
 
 
-def test_sessions_that_the_server_closed_cost_no_attempt(postgres: Postgres) -> None:
+def test_sessions_that_the_server_closed_cause_no_failed_attempt(postgres: Postgres) -> None:
     postgres.query("CREATE ROLE leaves LOGIN SUPERUSER; ALTER ROLE leaves SET synchronous_commit = local")
     ledger = opened(postgres, "leaves")
     terminate(postgres, "leaves")
-    eventually(lambda: not any(alive(rests.conn) for rests in ledger._sessions._idle if rests.conn))
+    eventually(lambda: not any(alive(idle.conn) for idle in ledger._sessions._idle if idle.conn))
     assert attempt(ledger, run="left") == Attempt("ok", server="here")
-    # The one it opened by itself, and the one that was missing.
+    # Expect two sessions: the one that the attempt opened, and the one that prepare() adds.
     drive(ledger.prepare())
     assert backends(postgres, "leaves") == 2
     ledger.close()
 
 
-def test_a_server_that_comes_back_gets_its_sessions(postgres: Postgres) -> None:
+def test_sessions_are_opened_once_the_server_accepts_logins(postgres: Postgres) -> None:
     postgres.query("CREATE ROLE late SUPERUSER")
     ledger = Ledger("late", 10, [postgres.endpoint], postgres.as_user("late"), sessions=3)
     assert attempt(ledger).outcome == "fail"
@@ -166,7 +168,7 @@ def test_a_server_that_comes_back_gets_its_sessions(postgres: Postgres) -> None:
     async def comes_back() -> None:
         opening = asyncio.create_task(ledger.prepare())
         await asyncio.sleep(0.05)
-        await ledger.prepare()  # returns at once: one that opens is enough
+        await ledger.prepare()  # returns immediately, because the first call is still connecting
         assert not opening.done()
         postgres.query("ALTER ROLE late LOGIN; ALTER ROLE late SET synchronous_commit = local")
         await opening
@@ -183,7 +185,7 @@ def test_by_default_there_are_more_sessions_than_can_be_blocked(postgres: Postgr
     ledger.close()
 
 
-def test_a_probe_names_who_acknowledged_and_not_its_door(postgres: Postgres) -> None:
+def test_a_probe_records_the_server_that_acknowledged_and_not_its_endpoint(postgres: Postgres) -> None:
     probe = Probe("postgres-1", postgres.endpoint, postgres.login)
     assert (probe.name, attempt(probe, run="probed").server) == ("probe@postgres-1", "here")
     probe.close()
@@ -201,7 +203,7 @@ def test_there_is_nothing_to_read_before_the_first_write(postgres: Postgres) -> 
     assert reads(postgres, ledger(postgres)).task("r", 0) is None
 
 
-def test_the_newest_acknowledged_value_is_looked_for(postgres: Postgres) -> None:
+def test_the_reader_reads_the_newest_acknowledged_value(postgres: Postgres) -> None:
     writes = ledger(postgres)
     for number in range(3):
         attempt(writes, number, "newest")
@@ -211,14 +213,14 @@ def test_the_newest_acknowledged_value_is_looked_for(postgres: Postgres) -> None
     assert drive(task.start()) == Attempt("ok", server="here", found=True)
 
 
-def test_what_is_gone_is_not_found(postgres: Postgres) -> None:
+def test_a_deleted_value_is_not_found(postgres: Postgres) -> None:
     writes = ledger(postgres)
     attempt(writes, run="vanished")
     postgres.query("DELETE FROM chaos_ledger WHERE value = 'vanished-ledger-0'")
     assert attempt(reads(postgres, writes)) == Attempt("ok", server="here", found=False)
 
 
-def test_a_fresh_read_is_one_of_the_session_that_wrote(postgres: Postgres) -> None:
+def test_a_fresh_read_is_attributed_to_the_writing_session(postgres: Postgres) -> None:
     writes = ledger(postgres)
     attempt(writes, run="mine")
     task = reads(postgres, writes, fresh=True).task("mine", 0)
@@ -226,24 +228,24 @@ def test_a_fresh_read_is_one_of_the_session_that_wrote(postgres: Postgres) -> No
     assert (task.session, task.fresh) == ("ledger", True)
 
 
-def test_every_other_read_looks_for_what_nobody_has_acknowledged_yet(postgres: Postgres) -> None:
+def test_every_second_read_is_for_an_unacknowledged_write(postgres: Postgres) -> None:
     writes = ledger(postgres)
     attempt(writes, 0, "early")
     under_way = writes.task("early", 1)
-    looks = [reads(postgres, writes).task("early", number) for number in range(2)]
-    assert [look and look.value for look in looks] == ["early-ledger-0", under_way.value]
+    tasks = [reads(postgres, writes).task("early", number) for number in range(2)]
+    assert [task and task.value for task in tasks] == ["early-ledger-0", under_way.value]
 
 
-def test_what_may_have_been_written_is_looked_for_later_too(postgres: Postgres) -> None:
+def test_a_write_with_an_unknown_outcome_is_read_later(postgres: Postgres) -> None:
     writes = ledger(postgres, "waits")
     attempt(writes, 0, "maybe")
-    look = reads(postgres, writes).task("maybe", 1)
-    assert look is not None
-    assert look.value == "maybe-ledger-0"
+    task = reads(postgres, writes).task("maybe", 1)
+    assert task is not None
+    assert task.value == "maybe-ledger-0"
     postgres.query("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'waits'")
 
 
-def test_a_read_that_fails_says_why(postgres: Postgres) -> None:
+def test_a_failed_read_records_the_error(postgres: Postgres) -> None:
     writes = ledger(postgres)
     attempt(writes, run="why")
     absent = LedgerReads("reads", 1, [postgres.endpoint], postgres.as_user("absent"), writes)
@@ -259,48 +261,48 @@ def test_a_value_written_twice_is_seen_twice(postgres: Postgres) -> None:
     assert postgres.stored("twice") == ["twice-1", "twice-1"]
 
 
-def test_a_run_whose_name_begins_another_sees_its_own_values_only(postgres: Postgres) -> None:
+def test_a_run_does_not_match_runs_whose_names_start_with_its_name(postgres: Postgres) -> None:
     insert(postgres, "a-1", "ab-1", "a_1")
     assert postgres.stored("a") == ["a-1"]
 
 
-def test_many_rows_come_in_pieces(postgres: Postgres, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_rows_are_returned_in_chunks(postgres: Postgres, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(stored, "CHUNK", 2)
     insert(postgres, *(f"many-{n}" for n in range(5)))
     assert [len(chunk) for chunk in rows([postgres.endpoint], postgres.login, "many")] == [2, 2, 1]
 
 
-def test_a_run_is_forgotten_and_no_other(postgres: Postgres) -> None:
+def test_deleting_a_runs_rows_keeps_other_runs(postgres: Postgres) -> None:
     insert(postgres, "gone-1", "gone2-1")
     forget([postgres.endpoint], postgres.login, "gone")
     assert (postgres.stored("gone"), postgres.stored("gone2")) == ([], ["gone2-1"])
 
 
-def test_todos_are_read_and_forgotten_by_their_titles(postgres: Postgres) -> None:
+def test_todos_are_read_and_deleted_by_title(postgres: Postgres) -> None:
     postgres.query("CREATE TABLE todos (title text); INSERT INTO todos VALUES ('t-1'), ('milk')")
     assert list(rows([postgres.endpoint], postgres.login, "t", "todos")) == [["t-1"]]
     forget([postgres.endpoint], postgres.login, "t", "todos")
     assert postgres.query("SELECT title FROM todos") == [("milk",)]
 
 
-def test_nobodys_todos_are_removed_as_a_whole(postgres: Postgres) -> None:
+def test_deleting_all_todos_is_refused(postgres: Postgres) -> None:
     with pytest.raises(ValueError, match="name the run"):
         forget([postgres.endpoint], postgres.login, of="todos")
 
 
-def test_the_ledger_is_made_once_and_removed_once(postgres: Postgres) -> None:
+def test_creating_and_dropping_the_ledger_are_idempotent(postgres: Postgres) -> None:
     for step in (forget, forget, prepare, prepare):
         step([postgres.endpoint], postgres.login)
     assert postgres.stored("any") == []
 
 
-def test_a_ledger_that_is_there_is_not_waited_for(postgres: Postgres) -> None:
+def test_preparing_an_existing_ledger_does_not_wait_for_open_inserts(postgres: Postgres) -> None:
     with closing(psycopg2.connect(**parameters([postgres.endpoint], postgres.login))) as writer:
         writer.cursor().execute("INSERT INTO chaos_ledger VALUES ('under-way')")
         prepare([postgres.endpoint], postgres.login)
 
 
-def test_looking_for_one_value_uses_the_index(postgres: Postgres) -> None:
+def test_reading_one_value_uses_the_index(postgres: Postgres) -> None:
     insert(postgres, *(f"index-{n}" for n in range(2000)))
     postgres.query("ANALYZE chaos_ledger")
     plan = postgres.query("EXPLAIN SELECT FROM chaos_ledger WHERE value = 'index-7'")

@@ -53,9 +53,9 @@ def test_each_session_that_the_server_closed_is_reported_once(postgres: Postgres
     assert {attempt.outcome for attempt in attempts[-SESSIONS:]} == {"ok"}
 
 
-def test_its_own_timeout_is_not_an_ended_session(client: Make) -> None:
+def test_a_client_timeout_is_not_reported_as_a_closed_session(client: Make) -> None:
     assert write(client("waits", timeout_s=0.1), 100).error == DEADLINE
 
 
-def test_an_error_that_leaves_the_session_open_is_not_an_ended_session(client: Make) -> None:
+def test_an_sql_error_is_not_reported_as_a_closed_session(client: Make) -> None:
     assert write(client("reader"), 200).error.startswith("25006")

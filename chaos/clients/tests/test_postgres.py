@@ -13,14 +13,14 @@ from chaos.conftest import Postgres, free_port
 from chaos.observers.recorder import outcome_of
 
 
-def test_who_let_it_in_is_asked_first_from_then_on(postgres: Postgres) -> None:
+def test_the_server_that_accepted_the_connection_is_tried_first(postgres: Postgres) -> None:
     dead = [Endpoint("127.0.0.1", free_port()) for _ in range(2)]
     servers = Servers([*dead, postgres.endpoint], postgres.as_user("todo"))
     drive(servers.connect(time.monotonic() + 5)).close()
     assert servers._order == (postgres.endpoint, *dead)
 
 
-def test_who_kept_it_waiting_is_asked_last(postgres: Postgres) -> None:
+def test_a_server_that_timed_out_is_tried_last(postgres: Postgres) -> None:
     refuses = Endpoint("127.0.0.1", free_port())
     with socket.create_server(("127.0.0.1", 0)) as silent:
         hangs = Endpoint("127.0.0.1", silent.getsockname()[1])
@@ -39,8 +39,8 @@ def test_who_kept_it_waiting_is_asked_last(postgres: Postgres) -> None:
         assert servers._order == (postgres.endpoint, refuses, hangs)
 
 
-def turn_away(listener: socket.socket) -> None:
-    """As pg_hba.conf's `reject` does: read the startup packet, answer with an ErrorResponse of 28000, hang up."""
+def reject_login(listener: socket.socket) -> None:
+    """Act like `reject` in pg_hba.conf: read the startup packet, send an ErrorResponse with 28000, and close."""
     caller, _ = listener.accept()
     with caller:
         caller.recv(1024)
@@ -48,9 +48,9 @@ def turn_away(listener: socket.socket) -> None:
         caller.sendall(b"E" + struct.pack("!i", len(fields) + 4) + fields)
 
 
-def test_who_turned_it_away_is_asked_last(postgres: Postgres) -> None:
+def test_a_server_that_rejected_the_login_is_tried_last(postgres: Postgres) -> None:
     with socket.create_server(("127.0.0.1", 0)) as closed:
-        threading.Thread(target=turn_away, args=(closed,), daemon=True).start()
+        threading.Thread(target=reject_login, args=(closed,), daemon=True).start()
         login = replace(postgres.as_user("todo"), options={"sslmode": "disable"})
         servers = Servers([Endpoint(*closed.getsockname()), postgres.endpoint], login)
         with pytest.raises(psycopg2.OperationalError, match="rejects connection"):
@@ -64,7 +64,7 @@ def test_who_turned_it_away_is_asked_last(postgres: Postgres) -> None:
         (None, False, "fail"),  # connection lost before COMMIT was sent
         ("25006", False, "fail"),  # a standby
         ("57P01", False, "fail"),  # terminated while inserting
-        (None, True, "unknown"),  # connection lost while COMMIT was under way
+        (None, True, "unknown"),  # connection lost while COMMIT was in flight
         ("57P01", True, "unknown"),  # terminated while waiting for a standby: committed locally
         ("08006", True, "unknown"),  # pgpool lost its backend
         ("XX000", True, "unknown"),
@@ -73,7 +73,7 @@ def test_who_turned_it_away_is_asked_last(postgres: Postgres) -> None:
         ("40003", True, "unknown"),  # "statement completion unknown"
     ],
 )
-def test_only_what_surely_was_not_applied_is_a_failure(
+def test_a_write_is_a_failure_only_if_it_was_certainly_not_applied(
     sqlstate: str | None, commit_sent: bool, outcome: str
 ) -> None:
     assert outcome_of(sqlstate, commit_sent=commit_sent) == outcome
@@ -82,9 +82,9 @@ def test_only_what_surely_was_not_applied_is_a_failure(
 LOGIN = Login("todo", "hush", "db", "todo-rw", {"sslmode": "require"})
 
 
-def test_nothing_is_ever_resolved_not_even_for_a_certificate() -> None:
-    asked = parameters([Endpoint("192.0.2.1", 5432, "db.example.com"), Endpoint("192.0.2.2", 5433)], LOGIN)
-    assert (asked["host"], asked["hostaddr"], asked["port"]) == (
+def test_hostaddr_avoids_dns_even_with_a_certificate_name() -> None:
+    keywords = parameters([Endpoint("192.0.2.1", 5432, "db.example.com"), Endpoint("192.0.2.2", 5433)], LOGIN)
+    assert (keywords["host"], keywords["hostaddr"], keywords["port"]) == (
         "db.example.com,192.0.2.2",
         "192.0.2.1,192.0.2.2",
         "5432,5433",
@@ -92,16 +92,16 @@ def test_nothing_is_ever_resolved_not_even_for_a_certificate() -> None:
 
 
 @pytest.mark.parametrize(("number", "attributes"), [(1, "any"), (2, "read-write")])
-def test_only_of_several_the_writable_one_is_looked_for(number: int, attributes: str) -> None:
+def test_read_write_is_required_only_with_several_endpoints(number: int, attributes: str) -> None:
     assert parameters([Endpoint("192.0.2.1", 5432)] * number, LOGIN)["target_session_attrs"] == attributes
 
 
-def test_a_name_is_refused_because_it_would_have_to_be_resolved() -> None:
+def test_a_host_name_is_refused_as_an_address() -> None:
     with pytest.raises(ValueError, match="localhost"):
         Endpoint("localhost", 5432)
 
 
-def test_a_socket_folder_needs_no_resolving() -> None:
+def test_a_socket_directory_has_no_hostaddr() -> None:
     assert parameters([Endpoint("/run/postgresql", 5432)], LOGIN)["hostaddr"] == ""
 
 
@@ -109,5 +109,5 @@ def test_options_such_as_sslmode_are_passed_on() -> None:
     assert parameters([Endpoint("192.0.2.1", 5432)], LOGIN)["sslmode"] == "require"
 
 
-def test_the_password_is_in_no_message() -> None:
+def test_the_repr_of_a_login_hides_the_password() -> None:
     assert "hush" not in repr(LOGIN)

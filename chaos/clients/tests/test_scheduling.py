@@ -12,7 +12,7 @@ import pytest
 
 from chaos.clients.generator import Generator, Task
 from chaos.clients.scheduling import likewise, prefer_this_process, prefer_thread
-from chaos.clients.tests.driving import Made, acknowledged, eventually, recorded
+from chaos.clients.tests.driving import FakeWorkload, acknowledged, eventually, recorded
 from chaos.events import Attempt
 from chaos.history import History
 
@@ -22,10 +22,10 @@ def policy(native_id: int) -> int:
 
 
 @pytest.fixture(autouse=True)
-def _needs_the_right_to_it() -> None:
+def _needs_real_time_priority() -> None:
     with ThreadPoolExecutor(1) as thread:
         if not thread.submit(prefer_thread).result():
-            pytest.skip("this kernel prefers nobody here")
+            pytest.skip("real-time priority is not permitted here")
 
 
 @contextmanager
@@ -47,23 +47,23 @@ def policy_of_a_child() -> int:
     return found
 
 
-def test_a_preferred_thread_prefers_no_child_for_it_may_be_the_system_under_test() -> None:
+def test_a_child_process_does_not_inherit_real_time_priority() -> None:
     with ThreadPoolExecutor(1) as thread:
         assert thread.submit(policy_of_a_child).result() == os.SCHED_OTHER
 
 
-def test_while_clients_write_all_threads_are_preferred_also_later_ones(tmp_path: Path) -> None:
+def test_old_and_new_threads_have_real_time_priority_while_the_clients_run(tmp_path: Path) -> None:
     with another_thread() as other, History(tmp_path / "h") as history:
-        with Generator([Made()], history, "r"), another_thread() as later:
+        with Generator([FakeWorkload()], history, "r"), another_thread() as later:
             eventually(lambda: {policy(0), policy(other), policy(later)} == {os.SCHED_RR})
         assert {policy(0), policy(other)} == {os.SCHED_OTHER}
 
 
-class Starting(Made):
-    """Starts a thread for every attempt, as HTTP clients do, and remembers how preferred it is from the start."""
+class Starting(FakeWorkload):
+    """Starts a thread per attempt, as the HTTP workloads do, and records that thread's initial scheduling policy."""
 
     async def attempt(self, number: int) -> Attempt:
-        thread = threading.Thread(target=lambda: self.told.append(str(policy(0))))
+        thread = threading.Thread(target=lambda: self.finished.append(str(policy(0))))
         thread.start()
         thread.join()
         await asyncio.sleep(0)
@@ -73,13 +73,13 @@ class Starting(Made):
         pass
 
 
-def test_a_thread_that_an_attempt_starts_is_preferred_at_once(tmp_path: Path) -> None:
+def test_a_thread_started_by_an_attempt_inherits_real_time_priority(tmp_path: Path) -> None:
     starting = Starting()
     recorded(tmp_path / "h", "r", [starting], acknowledged("made", 3))
-    assert set(starting.told) == {str(os.SCHED_RR)}
+    assert set(starting.finished) == {str(os.SCHED_RR)}
 
 
-def test_a_thread_is_preferred_when_the_one_that_started_it_is() -> None:
+def test_a_worker_thread_gets_the_priority_of_its_creator() -> None:
     def both() -> tuple[int, int]:
         with ThreadPoolExecutor(1, initializer=likewise()) as before:
             usual = before.submit(policy, 0).result()
@@ -91,7 +91,7 @@ def test_a_thread_is_preferred_when_the_one_that_started_it_is() -> None:
         assert thread.submit(both).result() == (os.SCHED_OTHER, os.SCHED_RR)
 
 
-def test_pythons_lock_changes_hands_often() -> None:
+def test_the_gil_switch_interval_is_shortened() -> None:
     before = sys.getswitchinterval()
     try:
         prefer_this_process()

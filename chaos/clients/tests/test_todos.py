@@ -12,11 +12,11 @@ from chaos.conftest import free_port
 from chaos.events import Attempt
 
 REQUESTS: list[tuple[str, str, str | None]] = []
-"""Of every request: method, Connection header, and the cookie it brought."""
+"""The method, Connection header and cookie of every request."""
 
 
 class Handler(BaseHTTPRequestHandler):
-    """Answers with the status that the run's name gives, 0 = cut off, 1 = never; an id is a status, too."""
+    """Responds with the status in the run's name (POST) or the todo's id (GET). 0 closes the connection; 1 hangs."""
 
     def do_POST(self) -> None:
         body = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
@@ -67,19 +67,19 @@ def todos(port: int) -> Iterator[Todos]:
         (429, "fail"),
         (500, "unknown"),
         (503, "unknown"),
-        (0, "unknown"),  # cut off without an answer
-        (1, "unknown"),  # no answer in time
+        (0, "unknown"),  # connection closed without a response
+        (1, "unknown"),  # no response in time
     ],
 )
-def test_only_a_refusal_is_a_failure(todos: Todos, status: int, outcome: str) -> None:
+def test_only_a_4xx_response_is_a_certain_failure(todos: Todos, status: int, outcome: str) -> None:
     assert attempt(todos, run=str(status)).outcome == outcome
     assert len(REQUESTS) == 1  # nothing is retried
 
 
-def test_whoever_is_refused_the_connection_has_stored_nothing() -> None:
-    nobody = Todos("todos", 5, "127.0.0.1", free_port())
-    assert attempt(nobody, run="201").outcome == "fail"
-    nobody.close()
+def test_a_refused_connection_is_a_failed_write() -> None:
+    unreachable = Todos("todos", 5, "127.0.0.1", free_port())
+    assert attempt(unreachable, run="201").outcome == "fail"
+    unreachable.close()
 
 
 def test_every_request_has_a_connection_of_its_own(todos: Todos) -> None:
@@ -110,13 +110,13 @@ def test_browsers_take_turns(todos: Todos) -> None:
     ("status", "expected"),
     [(404, Attempt("ok", found=False)), (500, Attempt("fail", "HTTP 500"))],
 )
-def test_only_a_404_says_that_a_todo_is_not_there(todos: Todos, status: int, expected: Attempt) -> None:
+def test_only_a_404_means_that_a_todo_is_missing(todos: Todos, status: int, expected: Attempt) -> None:
     attempt(todos, run="201")
     assert todos.newest is not None
     object.__setattr__(todos.newest, "todo_id", status)
     assert attempt(TodoReads("reads", 5, todos)) == expected
 
 
-def test_another_title_under_the_same_id_is_not_the_todo(todos: Todos) -> None:
+def test_a_todo_with_another_title_counts_as_not_found(todos: Todos) -> None:
     attempt(todos, number=7, run="201")
     assert attempt(TodoReads("reads", 5, todos)) == Attempt("ok", found=False)

@@ -1,4 +1,4 @@
-"""Nodes for tests: this machine's own shell, alone in a network namespace where packets are dropped."""
+"""Stand-ins for nodes: a local shell, which runs in its own network namespace for tests that drop packets."""
 
 import os
 import shutil
@@ -16,7 +16,7 @@ as_root = pytest.mark.skipif(
 
 
 class LocalShell:
-    """Commands on this machine, as a node would run them; `entered` comes before each."""
+    """Runs node commands on this machine, each prefixed with `entered`."""
 
     def __init__(self, *entered: str) -> None:
         self._entered = entered
@@ -36,7 +36,7 @@ def sh(script: str, *args: str, shell: LocalShell | None = None) -> list[str]:
 
 @pytest.fixture
 def network() -> Iterator[LocalShell]:
-    """A shell in a network namespace of its own, with nothing but loopback."""
+    """A shell in its own network namespace, which has only a loopback interface."""
     ready = "ip link set lo up && echo up && exec sleep 60"
     with subprocess.Popen(
         ["unshare", "--net", "sh", "-c", ready], stdout=subprocess.PIPE, text=True

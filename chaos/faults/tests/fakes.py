@@ -1,4 +1,4 @@
-"""A cluster that only remembers what was done to it: for what faults do when half of it does not answer."""
+"""A fake cluster that records what is done to it, for testing faults when nodes or the API server are down."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def pod(name: str, node: str, owner: str = "StatefulSet", phase: str = "Running"
 
 @dataclass
 class FakeCluster:
-    """Shell, engine and API server in one; `printed` is what scripts print, the next one first."""
+    """Fakes the node shells, docker and the API server. `printed` is the queue of outputs that scripts return."""
 
     node_states: dict[str, str]
     pods_there: list[PodInfo] = field(default_factory=list)
@@ -59,23 +59,23 @@ class FakeCluster:
         self.did.append(f"unpause {node}")
         self.node_states[node] = "running"
 
-    def _ask(self) -> None:
+    def _require_api(self) -> None:
         if not self.answers:
             raise KubeError("Cannot do it: the API server did not answer")
 
     def pod(self, name: str) -> PodInfo:
-        self._ask()
+        self._require_api()
         return next(pod for pod in self.pods_there if pod.name == name)
 
     def pods(self, component: str | None = None) -> list[PodInfo]:
-        self._ask()
+        self._require_api()
         return [pod for pod in self.pods_there if component in (None, pod.component)]
 
     def pods_on(self, node: str) -> list[PodInfo]:
         return [pod for pod in self.pods() if pod.node == node]
 
     def node_infos(self) -> list[NodeInfo]:
-        self._ask()
+        self._require_api()
         return [
             NodeInfo(name, f"172.18.0.{n}", f"10.{n}.0.0/24", True, time.time(), name not in self.cordoned)
             for n, name in enumerate(self.node_states)
@@ -85,20 +85,20 @@ class FakeCluster:
         return {info.name: info.address for info in self.node_infos()}
 
     def cordon(self, node: str, on: bool) -> None:
-        self._ask()
+        self._require_api()
         (self.cordoned.add if on else self.cordoned.discard)(node)
 
     def annotations(self, kind: str, name: str) -> dict[str, str]:
-        self._ask()
+        self._require_api()
         return self.marks.get(name, {})
 
     def annotate(self, kind: str, name: str, annotations: Mapping[str, str | None]) -> None:
-        self._ask()
+        self._require_api()
         kept = {**self.marks.get(name, {}), **annotations}
         self.marks[name] = {key: value for key, value in kept.items() if value is not None}
 
     def evict(self, name: str, dry_run: bool = False, namespace: str | None = None) -> int:
-        self._ask()
+        self._require_api()
         answer = self.evictions.pop(0) if self.evictions else 201
         self.did.append(f"evict {name}: {answer}")
         if answer == 201:
@@ -106,5 +106,5 @@ class FakeCluster:
         return answer
 
     def delete_pod(self, name: str, grace_s: int | None = None) -> None:
-        self._ask()
+        self._require_api()
         self.did.append(f"delete {name} {grace_s}")

@@ -1,4 +1,4 @@
-"""Shells on nodes, with real ones of this machine, and addresses of kind's nodes."""
+"""Node shells, tested with local shells, and the addresses of kind's nodes."""
 
 from __future__ import annotations
 
@@ -12,13 +12,13 @@ from pathlib import Path
 import pytest
 
 from chaos.faults import kind_nodes
-from chaos.faults.control import NODE, FaultError, moment, script
+from chaos.faults.control import NODE, FaultError, injection_time, script
 from chaos.faults.kind_nodes import DockerNodes, Shell, free_below
 
 
 @pytest.fixture
 def nodes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[DockerNodes]:
-    """Nodes with a shell of this machine; `warned` has one after a warning, `none` has none."""
+    """Nodes backed by local shells. For the node `warned`, docker prints a warning first; `none` does not exist."""
     docker = tmp_path / "docker"
     docker.write_text(
         '#!/bin/sh\n[ "$3" != none ] || { echo "there is no none" >&2; exit 1; }\n'
@@ -36,27 +36,27 @@ def pid(nodes: DockerNodes) -> int:
 
 def test_output_errors_and_the_exit_code_are_those_of_the_command() -> None:
     shell = Shell(["sh"])
-    said = [
+    results = [
         shell.run(["sh", "-c", script], 5)
         for script in ("echo 'a  b'; printf c", "echo out; echo wrong >&2; exit 3", "cat")
     ]
     shell.close()
-    assert said == [("a  b\nc", "", 0), ("out\n", "wrong", 3), ("", "", 0)]
+    assert results == [("a  b\nc", "", 0), ("out\n", "wrong", 3), ("", "", 0)]
 
 
-def test_arguments_arrive_as_they_are(nodes: DockerNodes) -> None:
+def test_arguments_are_passed_unchanged(nodes: DockerNodes) -> None:
     assert nodes.run("a", ["printf", "%s|", "it's", "a b", "$HOME"], 5) == "it's|a b|$HOME|"
 
 
-def test_what_docker_says_of_its_own_is_not_the_commands_output(nodes: DockerNodes) -> None:
+def test_dockers_warnings_are_not_part_of_the_output(nodes: DockerNodes) -> None:
     assert [nodes.run("warned", ["printf", r"\na"], 5) for _ in range(2)] == ["\na"] * 2
 
 
-def test_a_shell_is_used_again(nodes: DockerNodes) -> None:
+def test_a_shell_is_reused(nodes: DockerNodes) -> None:
     assert pid(nodes) == pid(nodes)
 
 
-def test_one_that_died_while_it_waited_is_replaced(nodes: DockerNodes) -> None:
+def test_a_shell_that_died_while_idle_is_replaced(nodes: DockerNodes) -> None:
     old = pid(nodes)
     os.kill(old, signal.SIGKILL)
     assert pid(nodes) != old
@@ -67,35 +67,35 @@ def test_one_that_died_while_it_waited_is_replaced(nodes: DockerNodes) -> None:
     [
         ("a", "echo it  broke >&2; exit 1", "` on a failed: it broke"),
         ("a", "exit 7", "` on a failed: exit code 7"),
-        ("a", "kill -KILL $PPID", "` on a could not be run: the shell there ended"),
+        ("a", "kill -KILL $PPID", "` on a could not be run: the shell exited"),
         ("none", "true", "` on none could not be run: there is no none"),
     ],
 )
-def test_why_a_command_failed(nodes: DockerNodes, node: str, script: str, why: str) -> None:
+def test_a_failed_command_reports_the_reason(nodes: DockerNodes, node: str, script: str, why: str) -> None:
     with pytest.raises(FaultError) as caught:
         nodes.run(node, ["sh", "-c", script], 5)
     assert str(caught.value) == f"`sh -c {' '.join(script.split())}{why}"
 
 
-def test_a_command_that_does_not_end_is_left(nodes: DockerNodes) -> None:
+def test_a_command_that_hangs_times_out(nodes: DockerNodes) -> None:
     began = time.monotonic()
-    with pytest.raises(FaultError, match=r"`sleep 30` on a did not end within 0.2 s\."):
+    with pytest.raises(FaultError, match=r"`sleep 30` on a did not finish within 0.2 s\."):
         nodes.run("a", ["sleep", "30"], 0.2)
     assert time.monotonic() - began < 5
 
 
-def test_much_output_is_read_whole(nodes: DockerNodes) -> None:
+def test_large_output_is_read_completely(nodes: DockerNodes) -> None:
     assert len(nodes.run("a", ["head", "-c", "300000", "/dev/zero"], 20)) == 300000
 
 
-def test_what_goes_on_by_itself_is_not_waited_for(nodes: DockerNodes) -> None:
+def test_background_processes_are_not_awaited(nodes: DockerNodes) -> None:
     began = time.monotonic()
     nodes.run("a", ["sh", "-c", "sleep 30 > /dev/null 2>&1 < /dev/null &"], 5)
     assert time.monotonic() - began < 5
 
 
-def test_the_moment_by_another_machines_clock_is_when_it_was_asked() -> None:
-    assert moment(["at 12.5"], before=time.monotonic()) == pytest.approx(time.monotonic(), abs=0.1)
+def test_the_injection_time_falls_back_to_the_send_time_for_a_foreign_clock() -> None:
+    assert injection_time(["at 12.5"], before=time.monotonic()) == pytest.approx(time.monotonic(), abs=0.1)
 
 
 @pytest.mark.parametrize(
@@ -106,7 +106,7 @@ def test_the_moment_by_another_machines_clock_is_when_it_was_asked() -> None:
         ("172.18.0.5", ["172.18.0.6"], 3),
     ],
 )
-def test_addresses_that_docker_would_give_away_first(
+def test_free_addresses_below_a_nodes_address_are_counted(
     address: str, used: list[str], count: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     subnets = [{"Subnet": "fc00:f853::/64"}, {"Subnet": "172.18.0.0/16", "Gateway": "172.18.0.1"}]

@@ -62,7 +62,7 @@ def test_the_data_moves_onto_the_loop_device_and_back(node: Node) -> None:
 
 @pytest.mark.parametrize("action", ["freeze", "shut_down", "throttle"])
 def test_a_fault_refuses_a_volume_that_is_not_on_our_loop_device(plain: Node, action: str) -> None:
-    # In case the guard fails, the volume is still not the machine's file system.
+    # Mount a tmpfs, so that a broken guard cannot hit this machine's own file system.
     subprocess.run(["mount", "-t", "tmpfs", "tmpfs", plain.volume], check=True)
     try:
         (plain.root / "disks").mkdir()

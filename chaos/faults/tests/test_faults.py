@@ -1,4 +1,4 @@
-"""What the faults do when they were never injected, when their node is gone, or the API server does not answer."""
+"""Faults against a fake cluster, including a heal without an injection, a dead node and a stopped API server."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ def test_a_heal_without_an_injection_leaves_everything_as_it_is(kind: str, clust
 
 
 @pytest.mark.parametrize("kind", ["node-cut", "node-deaf", "node-mute", "node-paused"])
-def test_who_cannot_be_seen_from_outside(kind: str, cluster: FakeCluster) -> None:
+def test_isolating_faults_list_the_instances_on_their_node(kind: str, cluster: FakeCluster) -> None:
     assert KINDS[kind].build(cluster.control(), "w1").isolates == ("postgres-0",)
 
 
@@ -62,19 +62,19 @@ def test_who_cannot_be_seen_from_outside(kind: str, cluster: FakeCluster) -> Non
         ("postmaster-paused", "postgres-0", ["postgres-0", "180 kube", "STOP 7:900"], ["CONT 7:900", "kube"]),
     ],
 )
-def test_a_node_is_told_to_heal_itself_before_it_is_broken(
+def test_the_undo_timer_is_armed_before_the_fault_is_injected(
     kind: str, on: str, broken: list[str], healed: list[str], cluster: FakeCluster
 ) -> None:
     cluster.printed = [f"{AGENT}\n{POSTMASTER}", "", "at 1.0\nsent 7"] if kind != "node-cut" else []
     fault = KINDS[kind].build(dataclasses.replace(cluster.control(), lease_s=180), on)
     fault.inject()
     fault.heal()
-    said = [line.removeprefix("w1: ") for line in cluster.did]
-    assert len(said) == len([*broken, *healed])
-    assert all(line.startswith(begin) for line, begin in zip(said, [*broken, *healed], strict=True))
+    commands = [line.removeprefix("w1: ") for line in cluster.did]
+    assert len(commands) == len([*broken, *healed])
+    assert all(line.startswith(begin) for line, begin in zip(commands, [*broken, *healed], strict=True))
 
 
-def test_a_paused_process_is_told_to_go_on_by_its_ticket(cluster: FakeCluster) -> None:
+def test_a_paused_process_is_resumed_by_pid_and_start_time(cluster: FakeCluster) -> None:
     cluster.printed = [f"{AGENT}\n{POSTMASTER}", "at 1.0\nsent 7"]
     fault = KINDS["postmaster-paused"].build(cluster.control(), "postgres-0")
     fault.inject()
@@ -82,13 +82,13 @@ def test_a_paused_process_is_told_to_go_on_by_its_ticket(cluster: FakeCluster) -
     assert cluster.did == ["w1: postgres-0", "w1: STOP 7:900", "w1: CONT 7:900"]
 
 
-def test_a_process_that_ended_before_the_signal_came_is_looked_for_again(cluster: FakeCluster) -> None:
+def test_the_signal_is_retried_if_the_process_exited_first(cluster: FakeCluster) -> None:
     cluster.printed = [POSTMASTER, "at 1.0", POSTMASTER.replace("7 5", "8 5"), "at 2.0\nsent 8"]
     KINDS["postmaster-killed"].build(cluster.control(), "postgres-0").inject()
     assert cluster.did[-1] == "w1: KILL 8:900"
 
 
-def test_a_node_that_is_gone_has_nothing_to_go_on(cluster: FakeCluster) -> None:
+def test_no_process_is_resumed_on_a_dead_node(cluster: FakeCluster) -> None:
     cluster.printed = [AGENT, "sent 5"]
     fault = KINDS["agent-paused"].build(cluster.control(), "postgres-0")
     fault.inject()
@@ -126,7 +126,7 @@ def test_both_directions_of_a_link_are_cut(cluster: FakeCluster) -> None:
     assert (second[:8], "-s 10.1.0.0/24 -j DROP" in second) == ("w2: *raw", True)
 
 
-def test_replication_is_cut_and_the_agents_and_others_are_spared(cluster: FakeCluster) -> None:
+def test_replication_cut_drops_only_postgres_traffic_between_the_instances(cluster: FakeCluster) -> None:
     cluster.pods_there = [
         dataclasses.replace(pod, ip=f"10.9.0.{n}") for n, pod in enumerate(cluster.pods_there)
     ]
@@ -161,7 +161,7 @@ def test_a_pod_on_a_dead_node_is_only_deleted(cluster: FakeCluster) -> None:
     assert cluster.did == ["delete postgres-0 0"]
 
 
-def test_a_refused_eviction_is_asked_again_and_noted(
+def test_a_refused_eviction_is_retried_and_recorded(
     cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(nodes, "wait_until", partial(wait_until, every_s=0))
@@ -177,7 +177,7 @@ def test_a_refused_eviction_is_asked_again_and_noted(
     ]
 
 
-def test_a_drain_ends_when_it_is_healed(cluster: FakeCluster) -> None:
+def test_a_heal_stops_a_running_drain(cluster: FakeCluster) -> None:
     cluster.evictions = [429] * 10_000
     fault = KINDS["node-drained"].build(cluster.control(), "w1")
     draining = threading.Thread(target=fault.inject)
@@ -188,7 +188,7 @@ def test_a_drain_ends_when_it_is_healed(cluster: FakeCluster) -> None:
     assert not draining.is_alive()
 
 
-def test_a_node_that_somebody_else_cordoned_stays_cordoned(cluster: FakeCluster) -> None:
+def test_a_node_that_was_already_cordoned_stays_cordoned(cluster: FakeCluster) -> None:
     cluster.cordoned = {"w1"}
     fault = KINDS["node-drained"].build(cluster.control(), "w1")
     fault.inject()
@@ -196,7 +196,7 @@ def test_a_node_that_somebody_else_cordoned_stays_cordoned(cluster: FakeCluster)
     assert (cluster.cordoned, heal_all(cluster.control())) == ({"w1"}, [])
 
 
-def test_a_drain_leaves_daemons_static_and_finished_pods() -> None:
+def test_a_drain_skips_daemonset_static_and_finished_pods() -> None:
     pods = [
         pod("a", "w", "DaemonSet"),
         pod("b", "w", "Node"),
@@ -206,20 +206,20 @@ def test_a_drain_leaves_daemons_static_and_finished_pods() -> None:
     assert [left.name for left in to_evict(pods)] == ["d"]
 
 
-def test_everything_is_put_right_from_nothing_but_the_cluster(cluster: FakeCluster) -> None:
+def test_heal_all_needs_only_the_clusters_state(cluster: FakeCluster) -> None:
     cluster.node_states = {"x-control-plane": "running", "w1": "paused", "w2": "exited"}
     cluster.cordoned, cluster.marks = {"w2"}, {"w2": {CORDONED: "yes"}}
     cluster.printed = [
         "chain iptables raw KF-CHAOS-1\nprocess postgres\nprocess postgres\nprocess ha\nhog 9\nmanifest kube-apiserver"
     ]
     done = heal_all(cluster.control())
-    assert done[:2] == ["w1 was paused and goes on.", "w2 was down and is started."]
+    assert done[:2] == ["w1 was paused and has been resumed.", "w2 was down and has been started."]
     assert done[-1] == "w2 was uncordoned."
     assert sorted(line.replace("x-control-plane", "w1").replace("w2", "w1") for line in done[2:-1]) == [
-        "On w1, busy loops were ended.",
-        "On w1, packets were dropped; 1 chain is removed.",
-        "On w1, postgres (2 processes), ha hung and may go on.",
-        "On w1, the manifest of kube-apiserver was put back.",
+        "On w1, 1 iptables chain was removed.",
+        "On w1, busy loops were stopped.",
+        "On w1, stopped processes were resumed: postgres (2 processes), ha.",
+        "On w1, the manifest of kube-apiserver was restored.",
     ]
     assert heal_all(cluster.control()) == []
 
@@ -227,7 +227,7 @@ def test_everything_is_put_right_from_nothing_but_the_cluster(cluster: FakeClust
 def test_without_an_api_server_the_rest_is_healed_first(
     cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("chaos.faults.nodes.ANSWERS_S", 0)
+    monkeypatch.setattr("chaos.faults.nodes.API_START_S", 0)
     cluster.answers = False
     cluster.pause("w1")
     with pytest.raises(FaultError, match="did not answer"):
@@ -238,7 +238,7 @@ def test_without_an_api_server_the_rest_is_healed_first(
 def test_the_api_server_is_healed_only_when_it_answers(
     cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("chaos.faults.nodes.ANSWERS_S", 0)
+    monkeypatch.setattr("chaos.faults.nodes.API_START_S", 0)
     fault = KINDS["api-server-stopped"].build(cluster.control(), "cluster")
     cluster.answers = False
     fault.inject()
@@ -251,40 +251,40 @@ def test_the_api_server_is_healed_only_when_it_answers(
     assert cluster.did == [f"{folder} kube-apiserver", folder]
 
 
-def test_an_api_server_that_is_silent_is_said_in_one_sentence(cluster: FakeCluster) -> None:
+def test_an_unresponsive_api_server_raises_a_target_error(cluster: FakeCluster) -> None:
     cluster.answers = False
     with pytest.raises(TargetError, match="did not answer"):
         KINDS["node-cut"].build(cluster.control(), "w1")
 
 
-def test_two_things_at_once_need_each_other() -> None:
+def test_calls_really_run_concurrently() -> None:
     meeting = threading.Barrier(2, timeout=5)
     assert sorted(at_once([meeting.wait, meeting.wait])) == [0, 1]
 
 
-NOBODY = "kf-no-process"
+NO_SUCH_PROCESS = "kf-no-process"
 
 
-def test_a_manifest_goes_away_and_comes_back(tmp_path: Path) -> None:
+def test_a_manifest_is_moved_away_and_restored(tmp_path: Path) -> None:
     folder = tmp_path / "manifests"
     folder.mkdir()
-    (folder / f"{NOBODY}.yaml").write_text("a: 1")
-    assert sh(MANIFEST_ASIDE, str(folder), NOBODY)[0].startswith("at ")
+    (folder / f"{NO_SUCH_PROCESS}.yaml").write_text("a: 1")
+    assert sh(MANIFEST_ASIDE, str(folder), NO_SUCH_PROCESS)[0].startswith("at ")
     assert not list(folder.iterdir())
-    assert sh(MANIFEST_BACK, str(folder)) == [f"manifest {NOBODY}"]
-    assert (folder / f"{NOBODY}.yaml").read_text() == "a: 1"
+    assert sh(MANIFEST_BACK, str(folder)) == [f"manifest {NO_SUCH_PROCESS}"]
+    assert (folder / f"{NO_SUCH_PROCESS}.yaml").read_text() == "a: 1"
     assert sh(MANIFEST_BACK, str(folder)) == []
 
 
-def test_a_manifest_that_was_put_back_by_hand_is_kept(tmp_path: Path) -> None:
+def test_a_manually_restored_manifest_is_not_overwritten(tmp_path: Path) -> None:
     folder = tmp_path / "manifests"
     folder.mkdir()
-    (tmp_path / f"{NOBODY}.kube-flask-chaos").write_text("old")
-    (folder / f"{NOBODY}.yaml").write_text("new")
+    (tmp_path / f"{NO_SUCH_PROCESS}.kube-flask-chaos").write_text("old")
+    (folder / f"{NO_SUCH_PROCESS}.yaml").write_text("new")
     sh(MANIFEST_BACK, str(folder))
-    assert (folder / f"{NOBODY}.yaml").read_text() == "new"
-    assert not (tmp_path / f"{NOBODY}.kube-flask-chaos").exists()
+    assert (folder / f"{NO_SUCH_PROCESS}.yaml").read_text() == "new"
+    assert not (tmp_path / f"{NO_SUCH_PROCESS}.kube-flask-chaos").exists()
 
 
-def test_a_node_without_manifests_has_none_to_put_back(tmp_path: Path) -> None:
+def test_restoring_manifests_does_nothing_without_the_directory(tmp_path: Path) -> None:
     assert sh(MANIFEST_BACK, str(tmp_path / "nothing")) == []

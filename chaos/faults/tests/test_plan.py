@@ -35,14 +35,14 @@ def test_rounds_of_a_seed_differ() -> None:
     assert len({random_plan(1, number) for number in range(50)}) > 45
 
 
-def test_a_plan_of_a_seed_is_the_same_for_ever() -> None:
+def test_the_plan_of_a_known_seed_never_changes() -> None:
     assert random_plan(7, kinds=("pod-lost", "node-cut"), at_once=1) == (
         FaultStep(kind="pod-lost", on="primary"),
     )
 
 
 @given(SEEDS, st.integers(1, 3))
-def test_never_more_at_once_than_asked_for(seed: int, at_once: int) -> None:
+def test_a_plan_has_at_most_the_requested_number_of_faults(seed: int, at_once: int) -> None:
     assert 1 <= len(random_plan(seed, at_once=at_once)) <= at_once
 
 
@@ -57,19 +57,19 @@ def test_holds_and_offsets_are_bounded(seed: int) -> None:
 
 
 @given(SEEDS)
-def test_faults_are_in_order_and_the_first_is_at_once(seed: int) -> None:
+def test_faults_are_in_order_and_the_first_starts_at_zero(seed: int) -> None:
     times = [step.after_s for step in random_plan(seed)]
     assert (times[0], times) == (0.0, sorted(times))
 
 
 @given(SEEDS)
-def test_faults_of_a_batch_go_together(seed: int) -> None:
+def test_the_faults_of_a_plan_do_not_conflict(seed: int) -> None:
     steps = random_plan(seed)
     assert not any(clash((a.kind, a.on), (b.kind, b.on)) for i, a in enumerate(steps) for b in steps[:i])
 
 
 @given(SEEDS)
-def test_only_chosen_kinds_and_roles_that_fit(seed: int) -> None:
+def test_a_plan_uses_only_the_chosen_kinds_and_matching_roles(seed: int) -> None:
     steps = random_plan(seed, kinds=("node-cut", "link-cut"))
     assert all(
         step.kind in ("node-cut", "link-cut") and step.on in ROLES[KINDS[step.kind].aims_at] for step in steps
@@ -77,7 +77,7 @@ def test_only_chosen_kinds_and_roles_that_fit(seed: int) -> None:
 
 
 @given(SEEDS)
-def test_whoever_is_aimed_at_is_found_before_the_api_server_stops(seed: int) -> None:
+def test_the_api_server_is_stopped_last(seed: int) -> None:
     kinds = [
         step.kind for step in random_plan(seed, kinds=("api-server-stopped", "agent-paused", "dns-stopped"))
     ]
@@ -85,7 +85,7 @@ def test_whoever_is_aimed_at_is_found_before_the_api_server_stops(seed: int) -> 
 
 
 @given(SEEDS)
-def test_every_kind_comes_as_often_as_the_others_one_at_a_time(seed: int) -> None:
+def test_single_fault_plans_use_every_kind_equally_often(seed: int) -> None:
     plans = [single_plan(seed, number) for number in range(1, 2 * len(KINDS) + 1)]
     assert {len(plan) for plan in plans} == {1}
     assert Counter(plan[0].kind for plan in plans) == dict.fromkeys(KINDS, 2)
@@ -110,7 +110,7 @@ def test_an_unknown_kind_is_refused() -> None:
         (("api-server-stopped", "cluster"), ("postgres-paused", "primary"), False),
     ],
 )
-def test_what_goes_together(one: tuple[str, str], other: tuple[str, str], clashing: bool) -> None:
+def test_which_faults_conflict(one: tuple[str, str], other: tuple[str, str], clashing: bool) -> None:
     assert (clash(one, other), clash(other, one)) == (clashing, clashing)
 
 
@@ -118,7 +118,7 @@ def test_the_ends_of_a_link() -> None:
     assert ends("primary<>standbys") == {"primary", "standby", "other-standby"}
 
 
-def test_every_kind_has_a_summary_and_an_aim_with_roles() -> None:
+def test_every_kind_has_a_summary_and_a_target_with_roles() -> None:
     assert all(kind.name == name and kind.summary and kind.aims_at in ROLES for name, kind in KINDS.items())
 
 
@@ -136,12 +136,12 @@ def sample(at: float, member: str) -> Sample:
 
 
 @given(SEEDS, st.floats(0, 1e6))
-def test_a_history_gives_its_plan_back(seed: int, began: float) -> None:
+def test_a_plan_can_be_recovered_from_its_history(seed: int, began: float) -> None:
     plan = random_plan(seed)
     assert plan_of(history(plan, began)) == plan
 
 
-def test_names_become_what_they_were() -> None:
+def test_instance_names_are_replaced_by_their_roles_at_injection_time() -> None:
     events: list[Event] = [
         RUN,
         sample(0.5, "postgres-0"),
@@ -157,12 +157,12 @@ def test_names_become_what_they_were() -> None:
     assert replayed == ["primary", "primary<>other-standby", "worker2", "pgpool-a", "cluster"]
 
 
-def test_names_stay_when_nobody_knows_the_roles() -> None:
+def test_instance_names_are_kept_when_the_roles_are_unknown() -> None:
     mark = FaultMark("postmaster-killed", "inject", 2.0, "postgres-1")
     assert plan_of([RUN, mark])[0].on == "postgres-1"
 
 
-def test_a_fault_that_was_never_healed_is_held_for_nothing() -> None:
+def test_a_fault_that_was_never_healed_has_no_hold_time() -> None:
     assert plan_of([RUN, FaultMark("node-cut", "inject", 9.0, "w")]) == (FaultStep(kind="node-cut", on="w"),)
 
 

@@ -1,4 +1,4 @@
-"""The processes of a pod: which one is meant, and the scripts that find them and send signals."""
+"""Selecting the processes of a pod, and the scripts that list them and send signals."""
 
 from __future__ import annotations
 
@@ -12,11 +12,11 @@ from pathlib import Path
 import pytest
 
 from chaos.faults import pods as process
-from chaos.faults.control import moment
-from chaos.faults.pods import PROCESSES, SIGNAL, Process, containers, parse
+from chaos.faults.control import injection_time
+from chaos.faults.pods import PROCESSES, SIGNAL, Process, init_processes, parse
 from chaos.faults.tests.conftest import as_root, sh
 
-# pid, container, comm and parent; the command line. As seen on kind, with the fields in between left out.
+# A line of the PROCESSES script as seen on kind, with placeholder values in the unused stat fields.
 STAT = "{pid} {container} {comm}) S {parent} 1 1 0 -1 0 0 0 0 0 0 0 0 0 20 0 1 0 {start} 0 0|{command}"
 NODE = (
     (100, "ha", 50, "/opt/kube-flask/bin/python3 /opt/kube-flask/bin/ha node"),
@@ -51,34 +51,34 @@ def pids(found: list[Process]) -> list[int]:
     return [process.pid for process in found]
 
 
-def test_a_line_of_a_node() -> None:
+def test_a_line_of_the_process_list_is_parsed() -> None:
     line = "120 100 repmgrd) T 100 100 100 0 -1 4 5 0 0 0 2 4 0 0 20 0 1 0 1300997 15 24|repmgrd -f x "
     assert parse([line, ""]) == [Process(120, 100, 100, 1300997, "repmgrd", "repmgrd -f x")]
 
 
-def test_a_ticket_tells_a_process_from_its_successor() -> None:
-    assert seen(NODE)[0].ticket == "100:1000"
+def test_a_process_is_identified_by_pid_and_start_time() -> None:
+    assert seen(NODE)[0].pid_and_start == "100:1000"
 
 
-def test_the_postmaster_has_no_postgres_above_it() -> None:
-    assert pids(process.eldest(seen(NODE), "postgres")) == [110]
+def test_the_postmaster_is_the_postgres_process_without_a_postgres_parent() -> None:
+    assert pids(process.top_level(seen(NODE), "postgres")) == [110]
 
 
-def test_all_of_postgres_begins_with_the_postmaster() -> None:
-    found = pids(process.family(seen(NODE), "postgres"))
+def test_the_postmaster_comes_first_among_all_postgres_processes() -> None:
+    found = pids(process.all_named(seen(NODE), "postgres"))
     assert (found[0], sorted(found)) == (110, [110, 111, 112, 113, 114, 115, 116])
 
 
-def test_the_oldest_clients_backend() -> None:
+def test_the_oldest_client_backend_is_chosen() -> None:
     assert pids(process.backend(seen(NODE))) == [115]
 
 
-def test_without_clients_a_connection_of_the_platform_but_no_walsender() -> None:
+def test_without_clients_an_internal_backend_is_chosen_but_never_a_walsender() -> None:
     assert pids(process.backend(seen(NODE, drop=(115, 116)))) == [113]
     assert process.backend(seen(NODE, drop=(113, 114, 115, 116))) == []
 
 
-def test_a_backend_of_a_cluster_without_a_name() -> None:
+def test_a_backend_is_recognised_without_a_cluster_name() -> None:
     [found] = parse(
         [
             STAT.format(
@@ -94,27 +94,27 @@ def test_the_agent_is_its_containers_first_process() -> None:
     assert pids(process.agent(seen(POOL))) == [200]
 
 
-def test_repmgrd() -> None:
-    assert pids(process.family(seen(NODE), "repmgrd")) == [120]
+def test_repmgrd_is_found() -> None:
+    assert pids(process.all_named(seen(NODE), "repmgrd")) == [120]
 
 
 def test_pgpool_and_its_children() -> None:
-    assert pids(process.eldest(seen(POOL), "pgpool")) == [210]
-    assert pids(process.family(seen(POOL), "pgpool")) == [210, 211, 212]
+    assert pids(process.top_level(seen(POOL), "pgpool")) == [210]
+    assert pids(process.all_named(seen(POOL), "pgpool")) == [210, 211, 212]
 
 
-def test_a_pods_sandbox_is_none_of_its_containers() -> None:
+def test_the_sandbox_is_not_counted_as_a_container() -> None:
     sandbox = Process(90, 50, 90, 1, "catatonit", "/usr/bin/catatonit -P")
-    assert pids(process.containers([sandbox, *seen(NODE)])) == [100]
+    assert pids(process.init_processes([sandbox, *seen(NODE)])) == [100]
 
 
-def test_nothing_is_found_among_nobody() -> None:
+def test_an_empty_process_list_matches_nothing() -> None:
     chosen = (
-        partial(process.eldest, comm="postgres"),
-        partial(process.family, comm="postgres"),
+        partial(process.top_level, comm="postgres"),
+        partial(process.all_named, comm="postgres"),
         process.backend,
         process.agent,
-        partial(process.family, comm="pgpool"),
+        partial(process.all_named, comm="pgpool"),
     )
     assert [choose([]) for choose in chosen] == [[]] * 5
 
@@ -126,28 +126,28 @@ def sleeper() -> Iterator[subprocess.Popen[bytes]]:
         process.kill()
 
 
-def ticket(process: subprocess.Popen[bytes]) -> str:
+def pid_and_start(process: subprocess.Popen[bytes]) -> str:
     stat = Path(f"/proc/{process.pid}/stat").read_text()
     return f"{process.pid}:{stat.rpartition(') ')[2].split()[19]}"
 
 
-def test_a_process_is_stopped_and_goes_on(sleeper: subprocess.Popen[bytes]) -> None:
-    lines = sh(SIGNAL, "STOP", ticket(sleeper))
+def test_a_process_is_stopped_and_resumed(sleeper: subprocess.Popen[bytes]) -> None:
+    lines = sh(SIGNAL, "STOP", pid_and_start(sleeper))
     assert lines[1:] == [f"sent {sleeper.pid}"]
     assert os.WIFSTOPPED(os.waitpid(sleeper.pid, os.WUNTRACED)[1])
-    sh(SIGNAL, "CONT", ticket(sleeper))
+    sh(SIGNAL, "CONT", pid_and_start(sleeper))
     assert os.WIFCONTINUED(os.waitpid(sleeper.pid, os.WCONTINUED)[1])
 
 
-def test_a_later_process_of_the_same_number_is_spared(sleeper: subprocess.Popen[bytes]) -> None:
+def test_a_process_that_reuses_the_pid_gets_no_signal(sleeper: subprocess.Popen[bytes]) -> None:
     assert len(sh(SIGNAL, "KILL", f"{sleeper.pid}:1", "4194305:1")) == 1
     assert sleeper.poll() is None
 
 
-def test_the_moment_of_a_fault_is_when_the_node_did_it(sleeper: subprocess.Popen[bytes]) -> None:
+def test_the_injection_time_is_when_the_node_sent_the_signal(sleeper: subprocess.Popen[bytes]) -> None:
     before = time.monotonic()
-    lines = sh(f"sleep 0.2; {SIGNAL}", "KILL", ticket(sleeper))
-    assert before + 0.15 < moment(lines, before) <= time.monotonic()
+    lines = sh(f"sleep 0.2; {SIGNAL}", "KILL", pid_and_start(sleeper))
+    assert before + 0.15 < injection_time(lines, before) <= time.monotonic()
 
 
 @as_root
@@ -160,8 +160,8 @@ def test_the_processes_of_a_pod_are_found_by_its_host_name() -> None:
         found = parse(sh(PROCESSES, "kf-pod"))
         holder.kill()
     assert [process.comm for process in found] == ["sh", "sleep"]
-    assert [process.pid for process in containers(found)] == [found[1].parent]
+    assert [process.pid for process in init_processes(found)] == [found[1].parent]
 
 
-def test_a_pod_that_is_not_here_has_no_processes() -> None:
+def test_a_pod_on_another_node_has_no_processes() -> None:
     assert parse(sh(PROCESSES, "kf-no-such-pod")) == []

@@ -15,10 +15,10 @@ LOG = [f"2099-01-01T00:00:0{second}Z 2099-01-01 00:00:00,0 INFO ha.vote won {sec
 
 
 class Cluster:
-    """A pod that says one thing more at every look, fails to answer once, and is looked at last when all ends."""
+    """A fake cluster whose pod logs one more line per poll. The second poll fails, and the fourth sets `stop`."""
 
     def __init__(self, stop: threading.Event) -> None:
-        self._stop, self._looks = stop, 0
+        self._stop, self._polls = stop, 0
 
     def pods(self) -> list[PodInfo]:
         here = ("ip", True, False, "container", "uid")
@@ -29,23 +29,23 @@ class Cluster:
 
     def log(self, pod: str, last_s: float, most: int) -> list[str]:
         assert pod == "postgres-0"
-        self._looks += 1
-        if self._looks == 2:
+        self._polls += 1
+        if self._polls == 2:
             raise KubeError("silent")
-        if self._looks == 4:
+        if self._polls == 4:
             self._stop.set()
-        return LOG[max(0, self._looks - 3) : self._looks]
+        return LOG[max(0, self._polls - 3) : self._polls]
 
 
-def test_every_decision_is_written_down_once_and_the_last_ones_too(
+def test_every_decision_is_recorded_once_including_those_after_the_stop(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(kubernetes, "LOGS_S", 0.001)
     stop, path = threading.Event(), tmp_path / "history.jsonl"
     with History(path) as history:
         Decisions(cast(Kube, Cluster(stop))).observe(history, stop)
-    told = [(event.source, event.text) for event in read(path) if isinstance(event, Decision)]
-    assert told == [("postgres-0", f"ha.vote: won {second}") for second in range(5)]
+    recorded = [(event.source, event.text) for event in read(path) if isinstance(event, Decision)]
+    assert recorded == [("postgres-0", f"ha.vote: won {second}") for second in range(5)]
 
 
 @pytest.mark.parametrize(
@@ -82,47 +82,47 @@ def test_every_decision_is_written_down_once_and_the_last_ones_too(
         ("", None),
     ],
 )
-def test_decisions_are_told_from_chatter(line: str, decision: str | None) -> None:
+def test_only_decision_lines_are_recognised(line: str, decision: str | None) -> None:
     assert decision_in(line) == decision
 
 
-def test_a_line_is_a_stamp_and_a_text() -> None:
+def test_a_log_line_splits_into_timestamp_and_text() -> None:
     found = STAMPED.match("2026-11-24T03:26:39.5Z a b")
     assert found
     assert found.groups() == ("2026-11-24T03:26:39.5Z", "a b")
 
 
-def test_a_fraction_without_its_last_zeros_sorts_by_time() -> None:
+def test_timestamps_without_trailing_zeros_sort_chronologically() -> None:
     assert order_of("2026-11-24T03:26:39.5Z") < order_of("2026-11-24T03:26:39.500000001Z")
     assert order_of("2026-11-24T03:26:39Z") < order_of("2026-11-24T03:26:39.1Z")
 
 
-def test_the_nodes_own_complaints_have_no_stamp() -> None:
+def test_the_kubelets_own_errors_have_no_timestamp() -> None:
     assert not STAMPED.match("unable to retrieve container logs for containerd://c1")
 
 
 class Guarded:
-    """Two of three pods are ready, and every eviction is allowed; `left` are ready after the first look."""
+    """Two of three pods are Ready, and every eviction is allowed. After the first poll, those in `left` are Ready."""
 
     def __init__(self, left: tuple[str, ...], stop: threading.Event) -> None:
-        self._looks, self._stop = iter([("a", "b"), left, ()]), stop
+        self._polls, self._stop = iter([("a", "b"), left, ()]), stop
 
     def budget(self, name: str) -> Budget:
         return Budget(name, 0, current=2, desired=2, allowed=0, expected=3)
 
     def pods(self, component: str) -> list[PodInfo]:
-        return [PodInfo(n, "worker", "ip", True, False, "c", "u", component) for n in next(self._looks)]
+        return [PodInfo(n, "worker", "ip", True, False, "c", "u", component) for n in next(self._polls)]
 
     def evict(self, pod: str, *, dry_run: bool) -> int:
         self._stop.set()
         return ALLOWED
 
 
-@pytest.mark.parametrize(("left", "told"), [(("a", "b"), ["a"]), (("b",), [])])
-def test_a_pod_that_was_given_up_meanwhile_breaks_no_quorum(
-    tmp_path: Path, left: tuple[str, ...], told: list[str]
+@pytest.mark.parametrize(("left", "recorded"), [(("a", "b"), ["a"]), (("b",), [])])
+def test_an_allowed_eviction_is_not_recorded_if_the_pod_is_no_longer_ready(
+    tmp_path: Path, left: tuple[str, ...], recorded: list[str]
 ) -> None:
     stop, path = threading.Event(), tmp_path / "history.jsonl"
     with History(path) as history:
         Budgets(cast(Kube, Guarded(left, stop)), SimpleQueue()).observe(history, stop)
-    assert [event.pod for event in read(path) if isinstance(event, Eviction)] == told
+    assert [event.pod for event in read(path) if isinstance(event, Eviction)] == recorded

@@ -20,7 +20,7 @@ from chaos.observers.on_node import OnNode, collect, in_container
 
 @dataclass(frozen=True)
 class Here:
-    """A process of this machine instead of a container."""
+    """Runs the recorder as a local process instead of in a container."""
 
     port: int
     folder: Path
@@ -53,7 +53,7 @@ def recorded(
         eventually(lambda: until(read(path)))
         stop.set()
         thread.join(on_node.END_S / 2)
-        assert not thread.is_alive(), "it was told to end"
+        assert not thread.is_alive(), "the recorder did not stop"
     return read(path)
 
 
@@ -62,14 +62,14 @@ def test_a_recorder_samples_and_writes(here: Here) -> None:
     samples = [event for event in events if isinstance(event, Sample)]
     writes = [event for event in events if isinstance(event, Operation)]
     assert {(one.member, one.role, one.where) for one in samples} == {("postgres-1", "primary", "node")}
-    # The last ones were under way when it was ended.
+    # The last writes were in flight when the recorder was stopped.
     assert {(one.workload, one.outcome, one.server) for one in writes[:15]} == {
         ("node-probe@postgres-1", "ok", "here")
     }
     assert len({one.value for one in writes}) == len(writes)
 
 
-def test_it_writes_as_somebody_else_who_is_told_to_it(postgres: Postgres, here: Here) -> None:
+def test_the_recorder_writes_with_a_given_login(postgres: Postgres, here: Here) -> None:
     other = client.Login("monitor", "unused", "todo", "")
     postgres.query("ALTER ROLE monitor SET synchronous_commit = local")
     events = recorded(here, lambda events: sum(isinstance(event, Operation) for event in events) > 9, other)
@@ -79,7 +79,7 @@ def test_it_writes_as_somebody_else_who_is_told_to_it(postgres: Postgres, here: 
     assert "unused" not in " ".join(command)
 
 
-def test_its_writes_do_not_wait_for_each_other(postgres: Postgres, here: Here) -> None:
+def test_blocked_writes_do_not_delay_later_writes(postgres: Postgres, here: Here) -> None:
     postgres.query("ALTER ROLE todo IN DATABASE todo SET synchronous_commit = on")
     try:
         events = recorded(here, lambda events: sum(isinstance(event, Operation) for event in events) > 3)
@@ -94,14 +94,14 @@ def test_its_writes_do_not_wait_for_each_other(postgres: Postgres, here: Here) -
     assert writes[1].sent < writes[0].completed
 
 
-def test_a_recorder_that_ends_by_itself_is_noted(here: Here) -> None:
+def test_an_early_exit_of_the_recorder_is_recorded(here: Here) -> None:
     short = Here(here.port, here.folder, seconds=0.2)
     events = recorded(short, lambda events: any(isinstance(event, Decision) for event in events))
     assert isinstance(events[-1], Decision)
     assert events[-1].source == "recorder on postgres-1"
 
 
-def test_a_recorder_that_cannot_be_sent_is_an_error(tmp_path: Path) -> None:
+def test_a_recorder_that_cannot_start_is_an_error(tmp_path: Path) -> None:
     class Nowhere(Here):
         def __call__(self, argv: Sequence[str]) -> list[str]:
             return ["sh", "-c", "echo no such container >&2; exit 1"]
@@ -112,19 +112,19 @@ def test_a_recorder_that_cannot_be_sent_is_an_error(tmp_path: Path) -> None:
         OnNode("m", "r", lambda: Nowhere(0, tmp_path)).observe(history, stop)
 
 
-def test_it_begins_again_in_another_container(here: Here, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(on_node, "AGAIN_S", 0.0)
+def test_the_recorder_restarts_after_it_exits(here: Here, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(on_node, "RESTART_DELAY_S", 0.0)
     short = Here(here.port, here.folder, seconds=0.2)
     events = recorded(short, lambda events: sum(isinstance(event, Decision) for event in events) > 1)
     before, after, *_ = (n for n, event in enumerate(events) if isinstance(event, Decision))
     assert any(isinstance(event, Sample) for event in events[before:after])
 
 
-def test_a_server_that_is_not_there_is_silent_and_nothing_is_written(here: Here) -> None:
-    nobody = Here(1, here.folder)
-    events = recorded(nobody, lambda events: len(events) > 10)
+def test_an_unreachable_server_is_sampled_as_silent_and_writes_fail(here: Here) -> None:
+    unreachable = Here(1, here.folder)
+    events = recorded(unreachable, lambda events: len(events) > 10)
     assert {one.role for one in events if isinstance(one, Sample)} == {"silent"}
-    # An attempt that was under way when the recorder ended is unknown, whatever it met.
+    # An attempt in flight when the recorder exits always has an unknown outcome.
     assert {one.outcome for one in events if isinstance(one, Operation)} - {"unknown"} == {"fail"}
 
 
@@ -139,13 +139,13 @@ WRITE = (
 )
 
 
-def test_of_the_same_kernel_the_clock_is_ours() -> None:
+def test_times_from_the_same_kernel_are_not_shifted() -> None:
     [sample] = collect([CLOCK, LINE], boot="b1", now=lambda: 5000.0)
     assert isinstance(sample, Sample)
     assert sample.at == 101.0
 
 
-def test_of_another_machine_all_times_are_shifted() -> None:
+def test_times_from_another_machine_are_shifted() -> None:
     sample, write = collect([CLOCK, LINE, WRITE], boot="b2", now=lambda: 5000.0)
     assert isinstance(sample, Sample)
     assert isinstance(write, Operation)
@@ -153,7 +153,7 @@ def test_of_another_machine_all_times_are_shifted() -> None:
     assert (write.intended, write.sent, write.completed) == (5001.0, 5002.0, 5003.0)
 
 
-def test_what_was_begun_and_never_ended_is_unknown_and_known_of() -> None:
+def test_an_unfinished_write_is_reported_as_unknown() -> None:
     begun = {"kind": "begun", "workload": "w", "sent": 102.0}
     lines = [CLOCK, *(json.dumps(begun | {"value": value}) + "\n" for value in "vx"), WRITE, WRITE[:-1]]
     ended, other = collect(lines, boot="b1")
@@ -165,27 +165,27 @@ def test_what_was_begun_and_never_ended_is_unknown_and_known_of() -> None:
     ]
 
 
-def test_a_torn_last_line_is_left_out() -> None:
+def test_an_incomplete_last_line_is_ignored() -> None:
     assert len(list(collect([CLOCK, LINE, LINE[:-1]], boot="b1"))) == 1
 
 
 @pytest.mark.parametrize("line", ["Traceback\n", "[]\n", '{"kind": "health", "at": 1, "troubles": []}\n'])
-def test_what_no_recorder_says_is_an_error(line: str) -> None:
+def test_invalid_recorder_output_is_an_error(line: str) -> None:
     with pytest.raises(ValueError, match="recorder"):
         list(collect([CLOCK, line], boot="b1"))
 
 
-def test_without_a_clock_nothing_is_believed() -> None:
+def test_output_without_a_clock_line_is_an_error() -> None:
     with pytest.raises(ValueError, match="clock"):
         list(collect([LINE], boot="b1"))
 
 
-def test_the_password_of_nobody_is_on_a_command_line() -> None:
+def test_the_container_command_has_no_password() -> None:
     command = in_container("node", "container", ["python3"])
     assert not any("password" in part for part in command)
 
 
-def test_the_script_needs_nothing_of_chaos() -> None:
+def test_the_recorder_does_not_import_chaos() -> None:
     source = Path(recorder.__file__).read_text()
     check = subprocess.run(
         [sys.executable, "-I", "-", "--help"], input=source, text=True, capture_output=True

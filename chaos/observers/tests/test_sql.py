@@ -33,31 +33,31 @@ def seen(path: Path, member: str) -> list[Sample]:
     return [event for event in read(path) if isinstance(event, Sample) and event.member == member]
 
 
-def looked_at(
+def sampled(
     members: Mapping[str, Endpoint], postgres: Postgres, path: Path, number: int = 5
 ) -> dict[str, list[Sample]]:
-    """Samples of all members, as soon as the one called `here` has so many."""
+    """Return the samples of all instances, once the instance `here` has `number` of them."""
     with observing(node_samples(members, postgres.login, every_s=0.02), path):
         eventually(lambda: len(seen(path, "here")) >= number)
     return {member: seen(path, member) for member in members}
 
 
-def test_a_primary_tells_its_timeline_and_how_far_it_has_written(postgres: Postgres, tmp_path: Path) -> None:
+def test_a_primarys_sample_has_its_timeline_and_lsn(postgres: Postgres, tmp_path: Path) -> None:
     [(before,)] = postgres.query("SELECT pg_wal_lsn_diff(pg_current_wal_lsn(), '0/0')")
-    samples = looked_at({"here": postgres.endpoint}, postgres, tmp_path / "h")["here"]
+    samples = sampled({"here": postgres.endpoint}, postgres, tmp_path / "h")["here"]
     assert {(one.role, one.timeline, one.streaming, one.where) for one in samples} == {
         ("primary", 1, 0, "outside")
     }
     assert samples[-1].lsn >= samples[0].lsn >= int(str(before))
 
 
-@pytest.mark.parametrize(("told", "epoch"), [("7", 7), ("-1", None)])
-def test_the_epoch_is_what_the_server_is_set_to(
-    postgres: Postgres, tmp_path: Path, told: str, epoch: int | None
+@pytest.mark.parametrize(("setting", "epoch"), [("7", 7), ("-1", None)])
+def test_the_epoch_comes_from_the_servers_setting(
+    postgres: Postgres, tmp_path: Path, setting: str, epoch: int | None
 ) -> None:
-    postgres.query(f"ALTER ROLE todo SET kube_flask.epoch = '{told}'")
+    postgres.query(f"ALTER ROLE todo SET kube_flask.epoch = '{setting}'")
     try:
-        samples = looked_at({"here": postgres.endpoint}, postgres, tmp_path / "h")["here"]
+        samples = sampled({"here": postgres.endpoint}, postgres, tmp_path / "h")["here"]
     finally:
         postgres.query("ALTER ROLE todo RESET kube_flask.epoch")
     assert {one.epoch for one in samples} == {epoch}
@@ -65,12 +65,12 @@ def test_the_epoch_is_what_the_server_is_set_to(
 
 def test_one_connection_serves_all_samples(postgres: Postgres, tmp_path: Path) -> None:
     [(before,)] = postgres.query("SELECT sessions FROM pg_stat_database WHERE datname = 'postgres'")
-    samples = looked_at({"here": postgres.endpoint}, postgres, tmp_path / "h", 30)["here"]
+    samples = sampled({"here": postgres.endpoint}, postgres, tmp_path / "h", 30)["here"]
     [(after,)] = postgres.query("SELECT sessions FROM pg_stat_database WHERE datname = 'postgres'")
     assert int(str(after)) - int(str(before)) < len(samples) / 2
 
 
-def test_a_silent_member_is_reported_and_holds_up_nobody(postgres: Postgres, tmp_path: Path) -> None:
+def test_an_unresponsive_instance_is_reported_and_delays_no_other(postgres: Postgres, tmp_path: Path) -> None:
     with closing(socket.socket()) as silent:
         silent.bind(("127.0.0.1", 0))
         silent.listen()
@@ -79,13 +79,13 @@ def test_a_silent_member_is_reported_and_holds_up_nobody(postgres: Postgres, tmp
             eventually(lambda: len(seen(tmp_path / "h", "silent")) >= 2)
     first, second = seen(tmp_path / "h", "silent")[:2]
     assert (first.role, first.error) == ("silent", "no answer in 1 s")
-    assert second.at - first.at >= 1  # it is not asked again before it was given up
+    assert second.at - first.at >= 1  # the next query starts only after the timeout
     assert len(seen(tmp_path / "h", "here")) > 20
 
 
-def test_a_member_that_refuses_is_silent_and_says_so(postgres: Postgres, tmp_path: Path) -> None:
+def test_a_refused_connection_is_sampled_as_silent_with_the_error(postgres: Postgres, tmp_path: Path) -> None:
     members = {"here": postgres.endpoint, "gone": Endpoint("127.0.0.1", free_port())}
-    found = looked_at(members, postgres, tmp_path / "h")["gone"]
+    found = sampled(members, postgres, tmp_path / "h")["gone"]
     assert {one.role for one in found} == {"silent"}
     assert "refused" in found[0].error
 
@@ -100,7 +100,7 @@ def test_a_broken_connection_is_replaced(postgres: Postgres, tmp_path: Path) -> 
         eventually(lambda: seen(path, "here")[-1].role == "primary")
 
 
-def test_observing_ends_soon_after_it_is_told(postgres: Postgres, tmp_path: Path) -> None:
+def test_the_observer_stops_promptly(postgres: Postgres, tmp_path: Path) -> None:
     with observing(node_samples({"here": postgres.endpoint}, postgres.login), tmp_path / "h"):
         began = time.monotonic()
     assert time.monotonic() - began == pytest.approx(0, abs=1.0)
@@ -123,29 +123,29 @@ def line(port: int) -> Line:
     return Line(Endpoint("127.0.0.1", port), Login("monitor", "", "postgres", "test"), within_s=0.2)
 
 
-def test_a_view_names_the_members() -> None:
+def test_a_pool_view_uses_instance_names() -> None:
     view = view_of("pgpool-a", 7.0, ROWS)
     assert (view.pod, view.at, view.error) == ("pgpool-a", 7.0, "")
     assert view.status == {"postgres-0": "down", "postgres-1": "up"}
     assert view.primary == "postgres-1"
 
 
-def test_a_pool_that_hangs_is_waited_for_no_longer_than_said(silent: int) -> None:
+def test_a_query_to_a_hung_pooler_times_out(silent: int) -> None:
     assert look("pgpool-a", line(silent)).error == "no answer in 0.2 s"
 
 
-def test_a_pool_that_is_not_there_is_an_error_in_the_view() -> None:
+def test_an_unreachable_pooler_gives_a_view_with_an_error() -> None:
     view = look("pgpool-a", line(1))
     assert "refused" in view.error
     assert (view.status, view.primary) == ({}, None)
 
 
-def test_a_broken_line_is_opened_anew() -> None:
-    with socket.create_server(("127.0.0.1", 0)) as server, line(server.getsockname()[1]) as asked:
+def test_the_connection_is_reopened_after_a_timeout() -> None:
+    with socket.create_server(("127.0.0.1", 0)) as server, line(server.getsockname()[1]) as conn:
         callers = []
         for _ in range(2):
             with pytest.raises(Unanswered):
-                asked.ask("SELECT 1")
+                conn.ask("SELECT 1")
             callers.append(server.accept()[0])
         for caller in callers:
             caller.close()
