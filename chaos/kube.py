@@ -12,10 +12,12 @@ from pathlib import Path
 from typing import Any
 
 import httpx2
+import msgspec
 from lightkube import Client, KubeConfig
+from lightkube.core.decoders import decode_list
 from lightkube.core.exceptions import ApiError, ConfigError
 from lightkube.models.core_v1 import NodeStatus, PodStatus
-from lightkube.models.meta_v1 import DeleteOptions, ObjectMeta
+from lightkube.models.meta_v1 import DeleteOptions, ObjectMeta, Status
 from lightkube.models.policy_v1 import PodDisruptionBudgetStatus
 from lightkube.resources.apps_v1 import Deployment, StatefulSet
 from lightkube.resources.coordination_v1 import Lease
@@ -42,6 +44,39 @@ TIMEOUT_S = 5.0
 MISSING, REFUSED = 404, 429
 ALLOWED = 201
 KINDS: dict[str, Any] = {"deployment": Deployment, "node": Node, "statefulset": StatefulSet}
+MODELS: tuple[Any, ...] = (
+    ConfigMap,
+    Deployment,
+    EndpointSlice,
+    Lease,
+    Node,
+    PersistentVolume,
+    PersistentVolumeClaim,
+    Pod,
+    PodDisruptionBudget,
+    PodEviction,
+    Secret,
+    Service,
+    StatefulSet,
+    Status,
+)
+"""Every model that a response of the API server is decoded into."""
+
+
+def _build_type_info() -> None:
+    """Make msgspec build its type information for all models now, before any thread uses them.
+
+    lightkube decodes responses with msgspec, which builds that information on a model's first use and caches it before
+    it is complete. A second thread that decodes the same model, or one with a common part such as ObjectMeta, then
+    reads a null pointer, and the process dies of a segmentation fault.
+    """
+    for model in MODELS:
+        msgspec.json.Decoder(model)
+        # lightkube defines a further model for each list, also on first use.
+        decode_list(b'{"items": []}', model)
+
+
+_build_type_info()
 
 
 class Kube:

@@ -1,6 +1,6 @@
-"""`kube-flask chaos report`: one HTML file and one JSON of stored histories, and the committed pages.
+"""`kube-flask chaos report`: write the HTML and JSON report, and with --publish the committed result pages.
 
-docs/reference/results.md and README's headline rows are written from results/results.jsonl and nothing else that was measured.
+The figures in docs/reference/results.md and in the README's headline table come from results/results.jsonl only.
 """
 
 from __future__ import annotations
