@@ -14,7 +14,7 @@ from rich.table import Table
 from chaos.checkers.verdict import Verdict
 from chaos.experiment import Experiment, FaultStep
 from chaos.progress import Progress, RunError
-from chaos.report.results import Result, Series, add, lines, of_verdict, verdict_path
+from chaos.report.results import Result, Series, add, lines, of_verdict, unique, verdict_path
 from chaos.run import run_experiment
 from chaos.targets.target import Target
 
@@ -35,6 +35,9 @@ class Campaign:
     series: Series
     build: Path
     lines: Path
+    """The results file that each run is appended to."""
+    published: Path | None = None
+    """The committed results file. Its runs count towards the series too, but it is never written here."""
 
     @property
     def folder(self) -> Path:
@@ -45,7 +48,8 @@ class Campaign:
 
     def finished(self) -> list[Result]:
         """Return the valid runs, those of other machines too. Raises ReportError for a broken file."""
-        return [run for run in lines(self.lines) if run.series == self.series and run.valid]
+        runs = unique([*(lines(self.published) if self.published else ()), *lines(self.lines)])
+        return [run for run in runs if run.series == self.series and run.valid]
 
     def save(self, path: Path, verdict: Verdict) -> None:
         """Write a verdict beside its history and the run's line; from then on the run counts."""

@@ -300,6 +300,12 @@ def _replay(session: CommandContext, args: argparse.Namespace) -> int:
     return _campaign(session, args, load(BASE).with_faults(steps, "replay"), None)
 
 
+def _campaign_of(settings: Settings, target: Target, experiment: Experiment) -> Campaign:
+    """Return the campaign that records an experiment's runs below build/."""
+    series = series_of(described(target, experiment))
+    return Campaign(series, settings.build, settings.results, settings.published)
+
+
 def _campaign(
     session: CommandContext, args: argparse.Namespace, experiment: Experiment, repeats: int | None
 ) -> int:
@@ -314,10 +320,7 @@ def _campaign(
         with _target(session, args) as target:
             check(target, experiment)
             experiment = served(target, experiment, session.progress)
-            build = session.settings.build
-            # What was measured on somebody's own database is nothing to commit here.
-            results = build / "results.jsonl" if args.dsn else session.settings.results
-            campaign = Campaign(series_of(described(target, experiment)), build, results)
+            campaign = _campaign_of(session.settings, target, experiment)
             once = partial(run_experiment, target, experiment, progress=session.progress)
             with _disks(target, experiment, session.progress):
                 for path, verdict in campaign.repeat(once, repeats):
@@ -347,7 +350,6 @@ def _soak(session: CommandContext, args: argparse.Namespace) -> int:
 
     name, ended = SINGLE if args.single else SOAK, list[Round]()
     base = _as_role(load(BASE).slowed(args.share).with_faults((), name), args)
-    settings = session.settings
     try:
         with _target(session, args) as target:
             until = time.monotonic() + 60 * args.minutes
@@ -357,7 +359,7 @@ def _soak(session: CommandContext, args: argparse.Namespace) -> int:
             known, plan = target.fault_kinds(), single_plan if args.single else random_plan
             kinds = [kind for kind in KINDS if kind in known]
             faults = ((number, plan(args.seed, number, kinds=kinds)) for number in numbers)
-            campaign = Campaign(series_of(described(target, base)), settings.build, settings.results)
+            campaign = _campaign_of(session.settings, target, base)
             for one in rounds(target, base, faults, campaign, args.seed, session.progress):
                 ended.append(one)
                 if one.verdict:

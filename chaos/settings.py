@@ -33,7 +33,12 @@ class Settings:
 
     @property
     def results(self) -> Path:
-        """A line of figures for each run on this platform; committed."""
+        """The results of the runs on this machine, one line each. Not tracked by git."""
+        return self.build / "results.jsonl"
+
+    @property
+    def published(self) -> Path:
+        """The committed results, which only `chaos report --publish` writes."""
         return self.cluster.root / "results" / "results.jsonl"
 
     @property

@@ -85,6 +85,11 @@ class Result:
     """Of its history, as far as that is on this machine."""
 
     @property
+    def has_history(self) -> bool:
+        """Whether the run's history is known. A line of a results file does not name one."""
+        return self.path != Path()
+
+    @property
     def failed(self) -> bool:
         """Whether it is valid and something was found."""
         return self.valid and bool(self.findings)
@@ -184,11 +189,26 @@ def _result(
 def add(results: Iterable[Result], file: Path) -> None:
     """Append the lines of runs that have none yet. Raises ReportError for a broken file."""
     there = {result.run for result in lines(file)}
-    new = [_line(result) for result in results if result.run not in there]
+    new = [_line(result) for result in unique(results) if result.run not in there]
     if new:
         file.parent.mkdir(parents=True, exist_ok=True)
         with file.open("a") as written:
             written.writelines(new)
+
+
+def unique(results: Iterable[Result]) -> list[Result]:
+    """Return each run once, at its first position. Of two results of the same run, the later one is used."""
+    return list({result.run: result for result in results}.values())
+
+
+def is_results_file(path: Path) -> bool:
+    """Return whether a path is a results file (one line per run) rather than a history or a folder."""
+    try:
+        with path.open() as file:
+            first = json.loads(file.readline())
+    except (OSError, ValueError):
+        return False
+    return isinstance(first, dict) and "verdict" in first
 
 
 def lines(file: Path) -> list[Result]:
@@ -204,7 +224,9 @@ def lines(file: Path) -> list[Result]:
             found.append(_result(series, raw, raw["verdict"] != "invalid", findings))
         except (ValueError, KeyError, TypeError, AttributeError) as error:
             why = f"{type(error).__name__}: {error}"
-            raise ReportError(f"{file}, line {number} is no result ({why}); get it back from git.") from error
+            raise ReportError(
+                f"{file}, line {number} is no result ({why}); remove it, or get the file back from git."
+            ) from error
     return found
 
 

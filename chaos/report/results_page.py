@@ -9,6 +9,7 @@ import argparse
 import os
 import sys
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path
 
@@ -26,12 +27,14 @@ from chaos.report.results import (
     Result,
     add,
     histories,
+    is_results_file,
     lines,
     met,
     number,
     result_of,
     seconds,
     summarise,
+    unique,
 )
 
 BUILD, LINES = Path("build", "chaos"), Path("results", "results.jsonl")
@@ -187,16 +190,15 @@ def report(root: Path, args: argparse.Namespace) -> int:
         print("--previous has no effect any more: the report lists older series itself.", file=sys.stderr)
     here = root / BUILD
     experiments = {name: load(name) for name in names()}
-    results: list[Result] = []
-    # The pages are made of lines: on another machine there may be no history at all.
-    if args.histories or not args.publish or any(here.rglob("*.verdict.json")):
-        results = [result_of(path, args.again) for path in histories(args.histories or [here])]
+    results = _load(args, here)
     measured = summarise(results, experiments)
     out = args.out or here / "report"
     if results:
         write(measured, experiments, out)
     if args.publish:
-        publish(results, experiments, root)
+        # A run whose history was deleted still has its line in the local results file.
+        recorded = [] if args.histories else lines(here / LINES.name)
+        publish([*recorded, *results], experiments, root)
     if not results:
         return 0
     runs = sum(each.n for each in measured)
@@ -206,10 +208,23 @@ def report(root: Path, args: argparse.Namespace) -> int:
     return 1 if failed else 0
 
 
+def _load(args: argparse.Namespace, default: Path) -> list[Result]:
+    """Return the runs in the histories and results files that were named, or else in the default folder."""
+    # --publish needs no history: it can write the pages from the results files alone.
+    if not args.histories and args.publish and not any(default.rglob("*.verdict.json")):
+        return []
+    paths = args.histories or [default]
+    files = [path for path in paths if is_results_file(path)]
+    others = [path for path in paths if path not in files]
+    judged = [result_of(path, args.again) for path in histories(others)] if others else []
+    known = {result.run for result in judged}
+    return [*unique(run for file in files for run in lines(file) if run.run not in known), *judged]
+
+
 def write(measured: Sequence[Measured], experiments: Mapping[str, Experiment], folder: Path) -> None:
     """Write report.html and report.json. Raises ReportError when a history cannot be drawn."""
     drawn = {
-        each.series: list(pictures(chosen(each), f"timeline-{number}"))
+        each.series: list(pictures(chosen(_with_histories(each)), f"timeline-{number}"))
         for number, each in enumerate(html.newest(measured))
     }
     run = {each.series.experiment for each in measured}
@@ -234,9 +249,14 @@ def publish(results: Sequence[Result], experiments: Mapping[str, Experiment], ro
     _replace(readme, between_markers(readme.read_text(), headline(shown, known())))
     for each in html.newest(summarise(results, experiments)):
         pictured = (each.series.experiment, each.series.cluster) == (PICTURED, OWN)
-        if pictured and (run := typical(each)):
+        if pictured and (run := typical(_with_histories(each))):
             [picture] = pictures([("typical", run)], "failover", most=1, alone=True)
             _replace(root / "docs" / "images" / "failover.svg", picture.svg)
+
+
+def _with_histories(measured: Measured) -> Measured:
+    """Return the series with only those runs that can be drawn."""
+    return replace(measured, runs=tuple(run for run in measured.runs if run.has_history))
 
 
 def _replace(path: Path, text: str) -> None:

@@ -60,6 +60,17 @@ def test_a_series_goes_on_on_another_machine(campaign: Campaign, tmp_path: Path)
     assert other.finished() == []
 
 
+def test_published_runs_count_once_and_their_file_is_not_written(campaign, tmp_path):
+    list(campaign.repeat(ending_in(GOOD), 1))
+    published = tmp_path / "published.jsonl"
+    published.write_text(before := campaign.lines.read_text())
+    here = replace(campaign, published=published)
+    assert len(here.finished()) == 1
+    fresh_clone = replace(here, lines=tmp_path / "other.jsonl")
+    assert len(list(fresh_clone.repeat(ending_in(GOOD), 2))) == 1
+    assert published.read_text() == before
+
+
 def test_without_a_number_it_is_run_once_more(campaign: Campaign) -> None:
     list(campaign.repeat(ending_in(GOOD), None))
     assert len(list(campaign.repeat(ending_in(GOOD), None))) == 1

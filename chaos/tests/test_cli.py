@@ -6,6 +6,7 @@ import pytest
 
 from chaos import cli
 from chaos.settings import Settings
+from chaos.targets.dsn import DsnTarget
 from cluster.settings import Settings as ClusterSettings
 
 YAML = """
@@ -45,9 +46,9 @@ def test_a_campaign_resumes_and_its_histories_can_be_judged_again(
     assert "1 of 1 finished runs passed" in said
     [history] = settings.build.glob("quick/pg-*/*.jsonl")
     assert json.loads(history.with_suffix(".verdict.json").read_text())["passed"]
-    [line] = (settings.build / "results.jsonl").read_text().splitlines()
+    [line] = settings.results.read_text().splitlines()
     assert json.loads(line)["command"] == "echo boo"
-    assert not settings.results.exists()
+    assert not settings.published.exists()
 
     assert cli.main(["run", quick, f"--dsn={dsn}", "--inject=echo boo", "--repeats=1"]) == 0
     assert "PASSED" not in capsys.readouterr().out
@@ -55,6 +56,14 @@ def test_a_campaign_resumes_and_its_histories_can_be_judged_again(
     assert "PASSED   quick" in capsys.readouterr().out
     assert cli.main(["judge", "--json", str(history)]) == 0
     assert json.loads(capsys.readouterr().out)["passed"]
+
+
+def test_a_run_on_the_platform_is_recorded_below_build_only(settings, quick, dsn, monkeypatch):
+    monkeypatch.setattr(cli, "_target", lambda *_: DsnTarget(dsn, inject="true"))
+    assert cli.main(["run", quick, "--repeats=1"]) == 0
+    assert settings.results.is_relative_to(settings.build)
+    assert len(settings.results.read_text().splitlines()) == 1
+    assert {path.name for path in settings.cluster.root.iterdir()} == {"build", "cache", "quick.yaml"}
 
 
 def test_a_run_without_its_fault_in_force_says_nothing(

@@ -9,8 +9,9 @@ from chaos.cli import _parser, main
 from chaos.events import Run
 from chaos.history import History
 from chaos.report import results_page
-from chaos.report.results import lines
+from chaos.report.results import add, lines
 from chaos.report.results_page import report
+from chaos.report.tests.results import LOST, result
 from chaos.report.tests.simulator import failover
 
 README = "# x\n<!-- promises:begin -->\n<!-- promises:end -->\n"
@@ -23,7 +24,8 @@ def told(*arguments: str) -> argparse.Namespace:
 @pytest.fixture
 def root(tmp_path: Path) -> Path:
     """A repository with one history that nobody judged yet."""
-    (tmp_path / "docs").mkdir()
+    for folder in ("reference", "images"):
+        (tmp_path / "docs" / folder).mkdir(parents=True)
     (tmp_path / "README.md").write_text(README)
     return tmp_path
 
@@ -56,6 +58,24 @@ def test_a_history_becomes_a_page_a_json_and_what_is_committed(root: Path, histo
     (root / "docs/reference/results.md").unlink()
     assert report(root, told("--publish")) == 0
     assert (root / "docs/reference/results.md").read_text() == before
+
+
+def test_only_publish_adds_the_recorded_runs_to_the_committed_results(root):
+    recorded = root / "build/chaos/results.jsonl"
+    add([result(number=1), result(number=2, cluster="dsn")], recorded)
+    assert report(root, told(str(recorded))) == 0
+    assert not (root / results_page.LINES).exists()
+    for _ in range(2):
+        assert report(root, told("--publish")) == 0
+        assert [run.run for run in lines(root / results_page.LINES)] == ["chaos-1"]
+
+
+def test_a_results_file_at_the_old_location_loads_as_an_argument(root):
+    old = root / "docs/results.jsonl"
+    add([result(number=1), result(number=2, findings=(LOST,))], old)
+    assert report(root, told(str(old), "--publish")) == 1
+    assert "1 of 2" in (root / "build/chaos/report/report.html").read_text()
+    assert lines(root / results_page.LINES) == lines(old)
 
 
 def test_bad_input_is_one_sentence(root: Path, capsys: pytest.CaptureFixture[str]) -> None:
