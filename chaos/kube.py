@@ -199,6 +199,10 @@ class Kube:
         """Return the values of a ConfigMap."""
         return dict(self._get(ConfigMap, name).data or {})
 
+    def config_map_labels(self, name: str) -> dict[str, str]:
+        """Return the labels of a ConfigMap."""
+        return dict(self._get(ConfigMap, name).metadata.labels or {})
+
     def images(self, kind: str, name: str) -> list[str]:
         """Return the images of the containers of a `deployment` or `statefulset`."""
         template = self._get(KINDS[kind], name).spec.template

@@ -157,6 +157,8 @@ class KindTarget(KubernetesTarget):
     def __init__(self, settings: Settings, role: Role = TODO) -> None:
         self._settings, self._role = settings, role
         self._access: Access | None = None
+        self._deployed_labels: Mapping[str, str] = {}
+        """Labels of the ConfigMap `ha` in the cluster. Read once on entering, as a fault may stop the API server."""
 
     @property
     def access(self) -> Access:
@@ -174,6 +176,7 @@ class KindTarget(KubernetesTarget):
             kube = control.kube
             with explained("The platform cannot be reached: {}. Run `kube-flask up`."):
                 secrets, nodes, workloads = kube.secret(TODO.secret), kube.nodes(), counted(kube)
+                self._deployed_labels = kube.config_map_labels("ha")
             # The control plane carries no pod of ours, so no fault of a node breaks what is measured through it.
             entrance = min(nodes, key=lambda name: "control-plane" not in name)
             host = nodes[entrance]
@@ -200,7 +203,7 @@ class KindTarget(KubernetesTarget):
         platform.forget(access.clients, MARK, DEADLINES.served)
 
     def facts(self) -> TargetFacts:
-        return facts_of(applied(folder(self._settings)))
+        return facts_of(applied(folder(self._settings)), self._deployed_labels)
 
     def fault_kinds(self) -> Mapping[str, str]:
         return {**super().fault_kinds(), **GROWTH, **LOGIN_FAULTS}

@@ -24,6 +24,7 @@ from chaos.targets.health import APPLICATION, WORKLOADS, Server
 from chaos.targets.target import Fault, Observer, Recorder, Target, TargetError, TargetFacts
 from synth.settings import RELEASE
 
+VERSION_LABEL = "app.kubernetes.io/version"
 LABELS = {"app.kubernetes.io/part-of": MANAGER}
 """Every object with them was made by a run, and is removed after it."""
 
@@ -138,16 +139,18 @@ def password_of(role: Role, kube: Kube) -> str:
     return values[role.key]
 
 
-def facts_of(config_map: Mapping[str, str]) -> TargetFacts:
-    """Return what runs, by the agents' settings.
+def facts_of(config_map: Mapping[str, str], labels: Mapping[str, str]) -> TargetFacts:
+    """Describe the deployed platform, given the data and the labels of the agents' ConfigMap.
 
-    The release's number is raised with every change of what agents, pgpool or application do.
+    The release is that of the version label, because the cluster may run another release than this checkout. Without
+    the label it is the checkout's.
     """
     settings = json.loads(config_map["ha.json"])
     # The first labels of their hosts' names.
     members = tuple(str(host).split(".", 1)[0] for host in settings["members"])
     profile = settings["timing"]["profile"]
-    return TargetFacts(members, settings["sync_standbys"], RELEASE, profile, len(members))
+    release = labels.get(VERSION_LABEL) or RELEASE
+    return TargetFacts(members, settings["sync_standbys"], release, profile, len(members))
 
 
 # -- what a fault hits -----------------------------------------------------------------------------

@@ -119,6 +119,9 @@ class Printed(Programs, Kube):
         config = {"members": members, "sync_standbys": 1, "timing": {"profile": "default"}}
         return {"ha.json": json.dumps(config)}
 
+    def config_map_labels(self, name: str) -> dict[str, str]:
+        return {}
+
     def secret(self, name: str) -> dict[str, str]:
         return {"password": f"PASSWORD-IN-{name.upper()}"}
 

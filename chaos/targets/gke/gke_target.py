@@ -153,7 +153,7 @@ class GkeTarget(KubernetesTarget):
     @cached_property
     def _facts(self) -> TargetFacts:
         with explained(f"The platform cannot be reached: {{}}. {self._settings.again('up')}"):
-            return facts_of(self._kube.config_map("ha"))
+            return facts_of(self._kube.config_map("ha"), self._kube.config_map_labels("ha"))
 
     def workload_kinds(self) -> Mapping[str, str]:
         """Return all but PgBouncer's: the clients' pod is told no address of it."""

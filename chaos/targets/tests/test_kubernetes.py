@@ -5,10 +5,13 @@ from pathlib import Path
 
 import pytest
 
+from chaos.mutants.table import find
 from chaos.targets.health import Server
 from chaos.targets.kind import applied
-from chaos.targets.kubernetes import Snapshot, Together, aim, facts_of
+from chaos.targets.kubernetes import VERSION_LABEL, Snapshot, Together, aim, facts_of
 from chaos.targets.target import TargetError
+from cluster.manifests import documents
+from synth.settings import RELEASE
 
 MANIFEST = """
 apiVersion: v1
@@ -20,8 +23,19 @@ data: {ha.json: '{"members": ["postgres-0.x", "postgres-1.x"], "sync_standbys": 
 
 def test_the_settings_are_those_that_were_applied(tmp_path: Path) -> None:
     (tmp_path / "1.yaml").write_text(MANIFEST)
-    facts = facts_of(applied(tmp_path))
+    facts = facts_of(applied(tmp_path), {})
     assert (facts.members, facts.sync_standbys, facts.profile) == (("postgres-0", "postgres-1"), 1, "fast")
+
+
+@pytest.mark.parametrize(("labels", "release"), [({VERSION_LABEL: "0.9.1"}, "0.9.1"), ({}, RELEASE)])
+def test_the_release_is_the_deployed_one_or_else_that_of_the_checkout(labels, release, tmp_path):
+    (tmp_path / "1.yaml").write_text(MANIFEST)
+    assert facts_of(applied(tmp_path), labels).version == release
+
+
+def test_the_config_map_in_the_manifests_has_the_version_label():
+    config_map = find(documents(Path(__file__).parents[3] / "dist"), "ConfigMap", "ha")
+    assert config_map["metadata"]["labels"][VERSION_LABEL] == RELEASE
 
 
 def test_without_manifests_nobody_knows_what_runs(tmp_path: Path) -> None:

@@ -51,6 +51,9 @@ class Cluster(Printed):
         self.lines.append(command.line)
         return Here().run(command, timeout_s)
 
+    def config_map_labels(self, name: str) -> dict[str, str]:
+        return {"app.kubernetes.io/version": "0.9.1"}
+
     def budget(self, name: str) -> Budget:
         return Budget(name, time.monotonic(), current=1, desired=0, allowed=1, expected=1)
 
@@ -91,7 +94,7 @@ def test_a_run_is_judged_by_what_the_clients_in_the_cluster_saw(target: Target, 
     ours = [event.at for event in events if isinstance(event, FaultMark)]
     theirs = [event.completed for event in events if isinstance(event, Operation)]
     assert min(theirs) - max(ours) > MOVED / 2
-    assert verdict.run.target == "gke"
+    assert (verdict.run.target, verdict.run.version) == ("gke", "0.9.1")
     assert not verdict.findings
     lines = "\n".join(cast(Cluster, target._tool).lines)
     places = [
