@@ -4,20 +4,18 @@ from __future__ import annotations
 
 import argparse
 import json
-import math
 import sys
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext, suppress
+from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
 from dataclasses import dataclass
 from functools import partial
 from itertools import count, islice, takewhile
 from pathlib import Path
-from typing import Any, TypeVar, get_args
 
-import yaml
 from rich.console import Console
 
+from chaos.arguments import DISRUPTIVE, EPILOG, RESTORE, add_commands, check_target_options
 from chaos.campaign import BASE, SINGLE, SOAK, Campaign, Round, rounds, table
 from chaos.checkers.judge import judge
 from chaos.checkers.verdict import Verdict
@@ -27,13 +25,10 @@ from chaos.experiment import (
     NEED_LOOP_DEVICES,
     Experiment,
     ExperimentError,
-    LoadKind,
     PgbenchLoad,
     load,
-    names,
 )
 from chaos.history import stream
-from chaos.mutants.table import MUTANTS
 from chaos.progress import (
     FOUND,
     INVALID,
@@ -53,18 +48,8 @@ from chaos.targets.target import HasDisks, Target, TargetError
 from kube_flask.typed import typed
 
 INTERRUPTED = 130
-EPILOG = "exit codes: 0 passed, 1 findings, 2 unusable input, 3 the run says nothing, 130 interrupted"
-BREAKING = ("run", "saturated", "soak", "replay", "heal")
-"""Only one of them may be at work on a machine."""
-OPTIONS = Path(__file__).with_name("cli.yaml")
-RESTORE = "restore"
-"""An experiment with a second cluster (chaos/restore_experiment.py)."""
 PGBENCH_CLIENTS = {"fast": (8, 64), "": (64,)}
 """How many clients, by timing profile: `fast` has the shortest timeouts."""
-OF_GKE = ("project", "region", "name", "kubectl", "yes", "dry_run")
-OF_PLATFORM = ("user", "database", "secret")
-
-T = TypeVar("T")
 
 
 @dataclass(frozen=True)
@@ -91,12 +76,12 @@ def main(arguments: Sequence[str] | None = None, program: str = "python -m chaos
     try:
         settings, console = from_environment(), Console(highlight=False)
         with ExitStack() as stack:
-            if args.command in BREAKING:
+            if args.command in DISRUPTIVE:
                 prefer_this_process()
                 stack.enter_context(alone(settings))
             stack.enter_context(interrupted_by_signals())
             progress = stack.enter_context(Progress(console))
-            return HERE[args.command](CommandContext(settings, console, progress), args)
+            return COMMANDS[args.command](CommandContext(settings, console, progress), args)
     except (ExperimentError, ReportError, SettingsError, TargetError) as error:
         return _failed(error, UNUSABLE)
     except RunError as error:
@@ -109,7 +94,7 @@ def _interrupted(args: argparse.Namespace) -> str:
     """Return what is true of an interrupted command: a user's own fault is healed only by a command of theirs."""
     if args.command == "mutants":
         return "Interrupted; the original platform is back."
-    is_healed = args.command in BREAKING and (args.heal or not args.dsn)
+    is_healed = args.command in DISRUPTIVE and (args.heal or not args.dsn)
     healed = "; what was broken is healed" if is_healed else ""
     return f"Interrupted{healed}. A run without a verdict does not count."
 
@@ -119,55 +104,14 @@ def _failed(why: object, code: int) -> int:
     return code
 
 
-# -- the arguments --------------------------------------------------------------------------------
-
-
-def _fitting_type(convert: Callable[[str], T], fits: Callable[[T], bool], right: str) -> Callable[[str], T]:
-    """Return a type for argparse that says what would be right."""
-
-    def convert_(text: str) -> T:
-        with suppress(ValueError):
-            if fits(value := convert(text)):
-                return value
-        raise argparse.ArgumentTypeError(f"{text!r} must be {right}")
-
-    return convert_
-
-
-TYPES: Mapping[str, Callable[[str], Any]] = {
-    "count": _fitting_type(int, lambda number: number >= 1, "a whole number from 1"),
-    "name": _fitting_type(str, lambda text: bool(text.strip()), "a name"),
-    "share": _fitting_type(float, lambda number: 0 < number <= 1, "a number above 0, at most 1"),
-    "above 0": _fitting_type(float, lambda number: 0 < number < math.inf, "a number above 0"),
-    "int": int,
-    "path": Path,
-}
-
-
 def _parser(program: str) -> argparse.ArgumentParser:
-    """Return the command line as cli.yaml has it."""
-    top = argparse.ArgumentParser(
+    parser = argparse.ArgumentParser(
         prog=program,
-        description="Breaks a database on purpose and judges what its clients saw.",
+        description="Chaos testing for PostgreSQL: inject faults, record what clients see, and check the record.",
         epilog=EPILOG,
     )
-    commands = top.add_subparsers(dest="command", required=True, metavar="COMMAND")
-    text = OPTIONS.read_text().replace("EXPERIMENTS", ", ".join(sorted([*names(), RESTORE])))
-    text = text.replace("LOADS", f"[{', '.join(get_args(LoadKind))}]")
-    options = yaml.safe_load(text.replace("MUTANTS", ", ".join(MUTANTS)))
-    for name in HERE:
-        about = options[name].pop("about")
-        command = commands.add_parser(name, help=about, description=about, epilog=EPILOG)
-        _add(command, options[name])
-        if name in BREAKING:
-            _add(command.add_argument_group("target"), options["target"])
-    return top
-
-
-def _add(to: argparse._ActionsContainer, options: Mapping[str, Mapping[str, Any]]) -> None:
-    for name, spec in options.items():
-        keywords: dict[str, Any] = {**spec, "type": TYPES[spec["type"]]} if "type" in spec else {**spec}
-        to.add_argument(name, **keywords)
+    add_commands(parser)
+    return parser
 
 
 # -- the target, imported late: who judges a database by its DSN needs no client of Kubernetes ----
@@ -176,7 +120,7 @@ def _add(to: argparse._ActionsContainer, options: Mapping[str, Mapping[str, Any]
 def _target(session: CommandContext, args: argparse.Namespace) -> Target:
     """Return the target, not entered yet. Raises SettingsError and TargetError."""
     settings, say = session.settings, session.progress.note
-    _check(args)
+    check_target_options(args)
     if args.dsn:
         from chaos.targets.dsn import DsnTarget
 
@@ -190,30 +134,6 @@ def _target(session: CommandContext, args: argparse.Namespace) -> Target:
     from chaos.targets.kind import KindTarget
 
     return KindTarget(settings.cluster, role_of(args.user, args.database, args.secret))
-
-
-def _check(args: argparse.Namespace) -> None:
-    """Raise SettingsError for options that do not go together."""
-    given = {name for name, value in vars(args).items() if value}
-
-    def first(*names: str) -> str:
-        return next((f"--{name.replace('_', '-')}" for name in names if name in given), "")
-
-    of_gke, of_platform = first(*OF_GKE), first(*OF_PLATFORM)
-    if of_gke and args.on != "gke":
-        raise SettingsError(f"{of_gke} belongs to --on gke; add that, or leave it out.")
-    if not args.dsn and given & {"inject", "heal"}:
-        raise SettingsError("--inject and --heal belong to --dsn; on kind the experiment names its faults.")
-    if not args.dsn and given & {"ready", "no_sessions"}:
-        raise SettingsError("--ready and --no-sessions belong to --dsn; leave them out.")
-    if args.dsn and of_platform:
-        raise SettingsError(
-            f"{of_platform} is for kind and gke; the address of --dsn names user and database."
-        )
-    if args.dsn and args.on:
-        raise SettingsError("--on and --dsn exclude each other; give one of them.")
-    if args.heal and not args.inject and args.command != "heal":
-        raise SettingsError("--heal without --inject has nothing to put right; give --inject CMD too.")
 
 
 def _as_role(experiment: Experiment, args: argparse.Namespace) -> Experiment:
@@ -435,7 +355,7 @@ def _mutants(session: CommandContext, args: argparse.Namespace) -> int:
     return try_mutants(session.settings, session.console, session.progress, args)
 
 
-HERE: Mapping[str, Callable[[CommandContext, argparse.Namespace], int]] = {
+COMMANDS: Mapping[str, Callable[[CommandContext, argparse.Namespace], int]] = {
     "run": _run,
     "saturated": _saturated,
     "soak": _soak,

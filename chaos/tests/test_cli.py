@@ -81,7 +81,7 @@ def test_a_run_without_its_fault_in_force_says_nothing(
     [
         (["run", "pod-lots"], "There is no experiment pod-lots; did you mean pod-lost?"),
         (["run", "quiet", "--dsn=nonsense"], "The DSN cannot be read; it must look like postgresql://"),
-        (["run", "quiet", "--inject=true"], "--inject and --heal belong to --dsn; on kind the experiment"),
+        (["run", "quiet", "--inject=true"], "--inject and --heal need --dsn; on kind the experiment"),
         (["run", "quiet", "--dsn=postgresql://a@127.0.0.1:1/x"], "Cannot prepare 127.0.0.1:1: connection to"),
         (["run", "quiet", "--on=kind", "--dsn=postgresql://a@127.0.0.1/x"], "--on and --dsn exclude each"),
         (
@@ -99,7 +99,7 @@ def test_a_run_without_its_fault_in_force_says_nothing(
         ),
         (
             ["run", "quiet", "--dsn=host=127.0.0.1 user=a", "--user=shop"],
-            "--user is for kind and gke; the address of --dsn names user and database.",
+            "--user is for kind and gke; with --dsn, put the user and database in the DSN.",
         ),
         (["run", "restore", "--dsn=host=127.0.0.1 user=a"], "`run restore` needs --on kind, where there is"),
         (["run", "restore", "--load=ddl"], "`run restore` has no load; leave out --load."),
@@ -157,6 +157,15 @@ def test_a_wrong_command_line_is_unusable_input(arguments: list[str], capsys: Ou
     with pytest.raises(SystemExit, match="2"):
         cli.main(arguments)
     assert "usage: python -m chaos" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("command", cli.COMMANDS)
+def test_every_command_has_help(command, capsys):
+    with pytest.raises(SystemExit, match="0"):
+        cli.main([command, "--help"])
+    output = capsys.readouterr().out
+    assert "exit codes:" in output
+    assert ("--dsn" in output) == (command in cli.DISRUPTIVE)
 
 
 def test_pgbench_is_for_kind_only(settings: Settings, dsn: str, capsys: Out) -> None:

@@ -163,7 +163,7 @@ def test_only_the_name_of_the_cluster_agrees() -> None:
 @pytest.mark.parametrize(
     ("words", "sentence"),
     [
-        (["pod-lost", "--yes"], "--yes belongs to --on gke; add that, or leave it out."),
+        (["pod-lost", "--yes"], "--yes needs --on gke; add that, or leave it out."),
         (["pod-lost", "--on=gke"], "--project is ''; write the project's id"),
         (["{long}", *ON], "held 150 s, on gke it may be 120 s"),
         (["node-paused", *ON, "--dry-run"], "gke has no fault node-paused"),
