@@ -27,6 +27,7 @@ from chaos.progress import unbroken
 from chaos.targets.health import STATUS
 from chaos.targets.target import TargetError, insist
 from cluster import manifests
+from cluster.kubectl import Kubectl, KubectlError
 from cluster.settings import Settings
 from cluster.shell import Shell, StepFailed
 
@@ -54,9 +55,10 @@ class Platform:
 
     def __init__(self, settings: Settings, log: Path, say: Callable[[str], None]) -> None:
         self._settings = settings
-        self._shell = Shell(log, say)
         self._say = say
-        self._kubectl = (*settings.kubectl, "--namespace", settings.namespace)
+        self._kubectl = Kubectl(
+            settings.kubectl, namespace=settings.namespace, log=Shell(log).note, log_output=True
+        )
         with _told_as(DeployError):
             self._original = manifests.documents(manifests.folder(settings))
 
@@ -74,9 +76,9 @@ class Platform:
 
     def restore(self) -> list[str]:
         """Put back whatever any mutant of any run left changed; return what that was. Raises RestoreError."""
+        with _told_as(RestoreError, advice="kube-flask status"):
+            items: list[Document] = self._kubectl.get(MARKED)["items"]
         with _told_as(RestoreError):
-            answer = self._do("get", MARKED, "--output=json", advice="kube-flask status")
-            items: list[Document] = json.loads(answer)["items"]
             marked = [item for item in items if MARK in item["metadata"].get("annotations", {})]
             if not marked:
                 return []
@@ -100,8 +102,8 @@ class Platform:
             away = self._settings.nodes[2:] if mutant.one_worker else ()
             try:
                 for node in away:
-                    self._do("annotate", "--overwrite", "node", node, f"{MARK}={mutant.name}")
-                    self._do("cordon", node)
+                    self._kubectl.run("annotate", "--overwrite", "node", node, f"{MARK}={mutant.name}")
+                    self._kubectl.run("cordon", node)
                 self._replace(rolled(documents), documents, wanted)
             finally:
                 self._free(away)
@@ -112,19 +114,18 @@ class Platform:
         add = f"INSERT INTO kube_flask.lineages (lineage) VALUES ('{lineage}')"
         for name in self._names()[0]:
             psql = ["psql", "--username=postgres", "--dbname=repmgr", f"--command={add}"]
-            command = [*self._kubectl, "exec", name, "--container=postgres", "--", *psql]
-            if self._shell.ask(command, timeout_s=20) is not None:
+            if (
+                self._kubectl.try_run("exec", name, "--container=postgres", "--", *psql, timeout_s=20)
+                is not None
+            ):
                 return
         # The original is put back all the same.
         self._say("backups go on where the mutant wrote: a restore across that time may fail")
 
-    def _do(self, *words: str, advice: str = "", timeout_s: float = 60, text: str | None = None) -> str:
-        return self._shell.need([*self._kubectl, *words], advice=advice, timeout_s=timeout_s, text=text)
-
     def _apply(self, documents: Sequence[Document]) -> None:
         # As cluster/deploy.py does it: the same owner of all fields, so that what is no longer named goes away.
         text = yaml.safe_dump_all(documents)
-        self._do("apply", "--server-side", "--force-conflicts", "--filename=-", text=text, advice=HEAL)
+        self._kubectl.run("apply", "--server-side", "--force-conflicts", "--filename=-", stdin=text)
 
     def _replace(
         self, workloads: Sequence[str], documents: Sequence[Document], wanted: Sequence[Document]
@@ -133,17 +134,17 @@ class Platform:
         if NODES in workloads:
             # Of a rolling update Kubernetes 1.37 deletes every old pod that is not ready, at once: with the primary
             # also the standbys that look for the next one (stateful_set_control.go, podManagementPolicy Parallel).
-            self._do("patch", NODES, "--type=merge", f"--patch={json.dumps(BY_HAND)}")
+            self._kubectl.run("patch", NODES, "--type=merge", f"--patch={json.dumps(BY_HAND)}")
             self._apply(patched(documents, {"StatefulSet/postgres": BY_HAND}))
             # The standbys at once, and the primary when they stream again: one failover instead of up to three.
             primaries, others = self._names()
             for names in filter(None, (others, primaries)):
-                self._do("delete", "pod", *names, timeout_s=ROLLOUT_S, advice=HEAL)
+                self._kubectl.run("delete", "pod", *names, timeout_s=ROLLOUT_S)
                 self._until(lambda status: told_wrong(status, set(), {}))
         self._apply(documents)
         for workload in workloads:
             within = f"--timeout={ROLLOUT_S}s"
-            self._do("rollout", "status", workload, within, timeout_s=ROLLOUT_S + 10, advice=HEAL)
+            self._kubectl.run("rollout", "status", workload, within, timeout_s=ROLLOUT_S + 10)
         if workloads:
             components = {name.split("/")[1] for name in workloads}
             failpoints = ha_settings(wanted).get("failpoints", {})
@@ -157,11 +158,10 @@ class Platform:
 
     def _until(self, wrong: Callable[[Mapping[str, Any]], str]) -> dict[str, Any]:
         """Wait until nothing is wrong with what `ha status --json` tells, and return that. Raises StepFailed."""
-        command = [*self._kubectl, "exec", NODES, "--", "sh", "-c", STATUS]
 
         def told() -> dict[str, Any]:
-            answer = self._shell.ask(command, timeout_s=20)
-            status: dict[str, Any] = json.loads(answer) if answer else {}
+            output = self._kubectl.try_run("exec", NODES, "--", "sh", "-c", STATUS, timeout_s=20) or ""
+            status: dict[str, Any] = json.loads(output.strip() or "{}")
             if why := wrong(status):
                 raise StepFailed(f"not in force within {IN_FORCE_S:g} s: {why}", HEAL)
             return status
@@ -170,8 +170,8 @@ class Platform:
 
     def _free(self, nodes: Sequence[str]) -> None:
         for node in nodes:
-            self._do("uncordon", node, advice=HEAL)
-            self._do("annotate", "node", node, f"{MARK}-", advice=HEAL)
+            self._kubectl.run("uncordon", node)
+            self._kubectl.run("annotate", "node", node, f"{MARK}-")
 
 
 def spoils_archive(marked: Sequence[Document]) -> bool:
@@ -193,8 +193,11 @@ def told_wrong(status: Mapping[str, Any], components: set[str], expected: Mappin
 
 
 @contextmanager
-def _told_as(kind: type[DeployError] | type[RestoreError]) -> Iterator[None]:
+def _told_as(kind: type[DeployError] | type[RestoreError], advice: str = HEAL) -> Iterator[None]:
+    """Turn a failed command into an error of this kind. `advice` is the next step after a kubectl error."""
     try:
         yield
+    except KubectlError as error:
+        raise kind(f"kubectl {error.arguments[0]} failed: {error.reason}; then: {advice}") from error
     except StepFailed as error:
         raise kind(f"{error}; then: {error.advice}" if error.advice else str(error)) from error

@@ -14,6 +14,7 @@ from chaos.kube import Kube, KubeError
 from chaos.observers.sql import Line, Unanswered
 from chaos.targets.health import STATUS
 from chaos.targets.target import TargetError, insist
+from cluster.kubectl import Kubectl, KubectlError
 from cluster.settings import Settings
 from cluster.shell import Shell, StepFailed
 
@@ -30,18 +31,17 @@ STATUS_EVERY_S = 2.0
 
 
 class Members:
-    """kubectl for the members of the platform. Raises StepFailed."""
+    """Changes the number of PostgreSQL instances with kubectl. Methods raise KubectlError or StepFailed."""
 
     def __init__(self, settings: Settings, kube: Kube, pgpool: Callable[[], Line]) -> None:
-        self._settings, self._kube, self._pgpool = settings, kube, pgpool
-        self._shell = Shell(settings.logs / "growth.log")
-
-    def _do(self, *words: str, text: str | None = None) -> str:
-        command = [*self._settings.kubectl, f"--namespace={self._settings.namespace}", *words]
-        return self._shell.need(command, timeout_s=DEADLINES.drained, text=text)
-
-    def _get(self, *words: str) -> Any:
-        return json.loads(self._do("get", *words, "--show-managed-fields", "--output=json"))
+        self._kube, self._pgpool = kube, pgpool
+        self._kubectl = Kubectl(
+            settings.kubectl,
+            namespace=settings.namespace,
+            timeout_s=DEADLINES.drained,
+            log=Shell(settings.logs / "growth.log").note,
+            log_output=True,
+        )
 
     @contextmanager
     def placed(
@@ -56,7 +56,7 @@ class Members:
         def keep_placing() -> None:
             while not over.wait(POLL_S):
                 # The scheduler may have been quicker, or the pod is gone.
-                with suppress(StepFailed, KubeError):
+                with suppress(KubectlError, KubeError):
                     for name in {pod.name for pod in self._kube.pods("postgres") if not pod.node} - set(but):
                         self._place(name, beside)
 
@@ -69,12 +69,12 @@ class Members:
             thread.join()
 
     def _place(self, pod: str, beside: Sequence[str]) -> None:
-        claim = self._get("pvc", f"data-{pod}")
+        claim = self._kubectl.get("pvc", f"data-{pod}")
         node = claim["metadata"].get("annotations", {}).get(SELECTED)
         if node is None and pod in NEWCOMERS:
-            neighbour = self._get("pvc", f"data-{beside[NEWCOMERS.index(pod)]}")
+            neighbour = self._kubectl.get("pvc", f"data-{beside[NEWCOMERS.index(pod)]}")
             node = neighbour["metadata"]["annotations"][SELECTED]
-            self._do("annotate", "pvc", f"data-{pod}", f"{SELECTED}={node}")
+            self._kubectl.run("annotate", "pvc", f"data-{pod}", f"{SELECTED}={node}")
         elif claim["status"]["phase"] == "Bound":
             binding = {
                 "apiVersion": "v1",
@@ -82,11 +82,11 @@ class Members:
                 "metadata": {"name": pod},
                 "target": {"name": node},
             }
-            self._do("create", "--filename=-", text=json.dumps(binding))
+            self._kubectl.run("create", "--filename=-", stdin=json.dumps(binding))
 
     def want(self, number: int) -> None:
         """Change the number alone, whatever else the live objects say; those of a mutant differ from the manifests."""
-        told = json.loads(self._get("configmap/ha")["data"]["ha.json"])
+        told = json.loads(self._kubectl.get("configmap/ha")["data"]["ha.json"])
         told["members"] = [told["members"][0].replace("-0.", f"-{i}.", 1) for i in range(number)]
         told["sync_standbys"] = number // 2
         self._patch("configmap/ha", {"data": {"ha.json": json.dumps(told, indent=2) + "\n"}})
@@ -94,9 +94,12 @@ class Members:
 
     def _patch(self, name: str, patch: Any) -> None:
         """It owns no field afterwards: the next apply would have a conflict with it."""
-        self._do("patch", name, "--type=merge", f"--field-manager={MANAGER}", f"--patch={json.dumps(patch)}")
-        owners = [one for one in self._get(name)["metadata"]["managedFields"] if one["manager"] != MANAGER]
-        self._do(
+        self._kubectl.run(
+            "patch", name, "--type=merge", f"--field-manager={MANAGER}", f"--patch={json.dumps(patch)}"
+        )
+        fields = self._kubectl.get(name, "--show-managed-fields")["metadata"]["managedFields"]
+        owners = [one for one in fields if one["manager"] != MANAGER]
+        self._kubectl.run(
             "patch", name, "--type=merge", f"--patch={json.dumps({'metadata': {'managedFields': owners}})}"
         )
 
@@ -104,13 +107,15 @@ class Members:
         """Wait until something holds of `ha status --json`, and return that."""
 
         def look() -> Any:
-            said = self._do("exec", "statefulset/postgres", "--container=postgres", "--", "sh", "-c", STATUS)
-            status = json.loads(said or "{}")
+            output = self._kubectl.run(
+                "exec", "statefulset/postgres", "--container=postgres", "--", "sh", "-c", STATUS
+            )
+            status = json.loads(output.strip() or "{}")
             if not status or not holds(status):
                 raise StepFailed(f"not within {DEADLINES.healthy:g} s: {'; '.join(status.get('why', ()))}")
             return status
 
-        return insist(look, StepFailed, DEADLINES.healthy, every_s=STATUS_EVERY_S)
+        return insist(look, (KubectlError, StepFailed), DEADLINES.healthy, every_s=STATUS_EVERY_S)
 
     def wait_for(self, number: int) -> Any:
         """Wait until there are so many members, and all is well."""
@@ -131,7 +136,7 @@ class Members:
 
     def remove_volumes(self) -> None:
         """Delete what the fourth and fifth member have left, once their pods have ended."""
-        self._do("delete", "pvc", "--ignore-not-found", *(f"data-{name}" for name in NEWCOMERS))
+        self._kubectl.run("delete", "pvc", "--ignore-not-found", *(f"data-{name}" for name in NEWCOMERS))
 
 
 class Growth:

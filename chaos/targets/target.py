@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import threading
-import time
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
@@ -11,6 +10,7 @@ from typing import TYPE_CHECKING, Protocol, TypeVar, runtime_checkable
 
 from chaos.events import Present
 from chaos.history import History
+from cluster.waiting import WaitTimeout, attempts, wait_for
 
 if TYPE_CHECKING:
     from chaos.experiment import LoadKind, PgbenchLoad
@@ -35,26 +35,25 @@ class Unrestorable(TargetError):
 def wait_until(
     look: Callable[[], T], within_s: float, stop: threading.Event | None = None, every_s: float = POLL_S
 ) -> T:
-    """Look again and again until something is seen or `stop` is set; return what was seen last."""
-    stop = stop or threading.Event()
-    deadline = time.monotonic() + within_s
-    while not (seen := look()):
-        if time.monotonic() > deadline or stop.wait(every_s):
+    """Poll until the result is true, the time is up or `stop` is set. Return the last result, even a false one."""
+    for _ in attempts(within_s, every_s, stop):
+        if result := look():
             break
-    return seen
+    return result
 
 
-def insist(call: Callable[[], T], on: type[Exception], within_s: float, every_s: float = POLL_S) -> T:
-    """Call again and again while it raises this error; the last one is raised when the time is over."""
-    # By hand, since tenacity is not in the clients' pod.
-    deadline = time.monotonic() + within_s
-    while True:
-        try:
-            return call()
-        except on:
-            if time.monotonic() > deadline:
-                raise
-        time.sleep(every_s)
+def insist(
+    call: Callable[[], T],
+    on: type[Exception] | tuple[type[Exception], ...],
+    within_s: float,
+    every_s: float = POLL_S,
+) -> T:
+    """Retry `call` while it raises `on`, and return its result. When the time is up, raise its last error."""
+    try:
+        return wait_for(call, timeout_s=within_s, interval_s=every_s, until=lambda _: True, retry_on=on)
+    except WaitTimeout as timeout:
+        error = timeout.error or timeout
+    raise error
 
 
 @dataclass(frozen=True)

@@ -2,17 +2,21 @@
 
 from __future__ import annotations
 
+import json
+
 import pytest
 
-from chaos.mutants.deploy import BY_HAND, spoils_archive, told_wrong
+from chaos.mutants.deploy import BY_HAND, Platform, RestoreError, spoils_archive, told_wrong
 from chaos.mutants.table import (
+    MARK,
     MUTANTS,
     Document,
     changed,
     find,
     patched,
 )
-from chaos.mutants.tests.platform import ORIGINAL
+from chaos.mutants.tests.platform import ORIGINAL, ROOT
+from cluster.settings import Settings
 
 STATUS = {
     "healthy": True,
@@ -51,6 +55,28 @@ def test_an_agent_that_was_told_something_else_is_named(
 )
 def test_what_is_not_healthy_is_wrong_whatever_runs(status: dict[str, object], says: str) -> None:
     assert told_wrong(status, set(), {}) == says
+
+
+def platform_with(script, tmp_path, monkeypatch):
+    """Return a Platform whose kubectl is this shell script."""
+    monkeypatch.setattr(Settings, "kubectl", ("sh", "-c", script, "kubectl"))
+    monkeypatch.setattr("cluster.manifests.folder", lambda settings: ROOT / "dist")
+    return Platform(Settings(root=tmp_path, cache=tmp_path), tmp_path / "log", print)
+
+
+def test_restore_uncordons_a_node_that_a_mutant_marked(tmp_path, monkeypatch):
+    node = {"kind": "Node", "metadata": {"name": "worker2", "annotations": {MARK: "anti-affinity-off"}}}
+    script = f"echo '{json.dumps({'items': [node]})}'"
+    assert platform_with(script, tmp_path, monkeypatch).restore() == ["Node worker2"]
+    log = (tmp_path / "log").read_text()
+    assert "--namespace=kube-flask uncordon worker2" in log
+    assert "--namespace=kube-flask apply --server-side" in log
+
+
+def test_restore_reports_the_error_of_kubectl(tmp_path, monkeypatch):
+    platform = platform_with("echo refused >&2; exit 1", tmp_path, monkeypatch)
+    with pytest.raises(RestoreError, match="kubectl get failed: refused; then: kube-flask status"):
+        platform.restore()
 
 
 def of(mutant: str) -> list[Document]:

@@ -264,7 +264,8 @@ def clients_node(nodes: Sequence[NodeInfo], pods: Sequence[PodInfo]) -> str:
 def packed(root: Path) -> str:
     """Return the command that writes the instrument's own source as a tar archive."""
     words = ("tar", "--create", f"--directory={root}", "--exclude=tests", "--exclude=__pycache__", "chaos")
-    return shlex.join(words)
+    # The only module outside chaos/ that the clients import.
+    return shlex.join((*words, "cluster/waiting.py"))
 
 
 def open_gke(args: argparse.Namespace, say: Callable[[str], None]) -> GkeTarget:

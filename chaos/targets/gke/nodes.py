@@ -21,6 +21,7 @@ from chaos.kube import COMPONENT
 from chaos.targets.target import wait_until
 from cluster.gke.settings import GkeSettings
 from cluster.gke.tool import PROGRAMS, named
+from cluster.kubectl import EXEC_EXIT_NOTICE, Kubectl
 
 JOB = "kube-flask-chaos"
 """The Job whose pod carries the clients."""
@@ -30,8 +31,6 @@ RUNNER = "kube-flask.dev/chaos-runner"
 """Label with the run that made them."""
 # All namespaces of the node's first process: commands are run by the node's own programs, as if on its console.
 NSENTER = ("nsenter", "--target=1", "--mount", "--uts", "--ipc", "--net", "--pid", "--")
-RAN = "command terminated with exit code"
-"""What kubectl says when the command in the pod failed, and not the way there."""
 TAIL = 400
 VARIABLE = re.compile(r"'(\$[A-Z][A-Z0-9_]*)'")
 
@@ -81,7 +80,7 @@ def gcloud(settings: GkeSettings, *words: str) -> Command:
 
 def kubectl(settings: GkeSettings, *words: str, stdin: str = "") -> Command:
     """Return a kubectl command in the platform's namespace."""
-    return Command((*settings.kubectl, f"--namespace={settings.namespace}", *words), stdin)
+    return Command(tuple(Kubectl(settings.kubectl, namespace=settings.namespace).command(*words)), stdin)
 
 
 def into_pod(settings: GkeSettings, pod: str, *argv: str, stdin: str | None = None) -> Command:
@@ -171,7 +170,7 @@ class GkeNodes:
             return self._run(node, argv, timeout_s)
         except FaultError as error:
             # What has run there must not run twice.
-            if RAN in str(error) or not known:
+            if EXEC_EXIT_NOTICE in str(error) or not known:
                 raise
         self._pods.clear()
         return self._run(node, argv, timeout_s)

@@ -221,3 +221,7 @@ def test_the_package_runs_where_nothing_but_two_libraries_is(tmp_path: Path) -> 
     )
     assert done.returncode == 0, done.stderr
     assert not list(tmp_path.glob("chaos/**/tests"))
+    # -S hides the installed project, so every module must come from the archive.
+    subprocess.run(
+        [sys.executable, "-ES", "-c", "import chaos.targets.clients_in_pod"], cwd=tmp_path, check=True
+    )

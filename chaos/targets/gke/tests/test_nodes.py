@@ -19,9 +19,10 @@ from chaos.targets.client_plan import Plan
 from chaos.targets.gke import nodes as gke_nodes
 from chaos.targets.gke.clients import RemoteLoad
 from chaos.targets.gke.dry_run import Printed
-from chaos.targets.gke.nodes import CALL_S, KINDS, RAN, Command, GkeNodes, Programs
+from chaos.targets.gke.nodes import CALL_S, KINDS, Command, GkeNodes, Programs
 from chaos.targets.target import TargetError
 from cluster.gke.tests.examples import SETTINGS
+from cluster.kubectl import EXEC_EXIT_NOTICE
 
 
 class Scripted:
@@ -102,10 +103,10 @@ def test_a_replaced_pod_is_looked_for_and_what_ran_is_not_run_again() -> None:
     )
     nodes = GkeNodes(tool, SETTINGS)
     assert [nodes.run("n", ["true"]), nodes.run("n", ["true"])] == ["said", "said again"]
-    failed = Scripted(get=[pods("old")], old=["said", FaultError(f"{RAN} 1")])
+    failed = Scripted(get=[pods("old")], old=["said", FaultError(f"{EXEC_EXIT_NOTICE} 1")])
     nodes = GkeNodes(failed, SETTINGS)
     nodes.run("n", ["true"])
-    with pytest.raises(FaultError, match=RAN):
+    with pytest.raises(FaultError, match=EXEC_EXIT_NOTICE):
         nodes.run("n", ["false"])
     assert failed.calls.count("old") == 2
 
