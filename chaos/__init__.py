@@ -1,1 +1,1 @@
-"""What clients saw while something broke: a history is written first, and judged afterwards."""
+"""Chaos tests for PostgreSQL: inject faults, record what clients see in a history file, then check that history."""

@@ -1,4 +1,4 @@
-"""`python -m chaos run | soak | judge | replay | report | heal | mutants`."""
+"""Entry point of `python -m chaos`."""
 
 import sys
 

@@ -1,4 +1,4 @@
-"""Many runs: a series that is counted over all invocations and machines, or a soak of random faults."""
+"""Repeated runs: a series of one experiment that can be resumed later, or a soak test with random faults."""
 
 from __future__ import annotations
 
@@ -19,18 +19,18 @@ from chaos.run import run_experiment
 from chaos.targets.target import Target
 
 IN_A_ROW = 3
-"""After so many runs that say nothing the machine is too busy, or something stays broken that no heal puts right."""
+"""Give up after this many consecutive invalid runs: the machine is too busy, or a fault cannot be healed."""
 
 
 def new_history(folder: Path, now: datetime | None = None) -> Path:
-    """Return the path of a history that begins now."""
+    """Return the path for a new history, named after the current time."""
     stamp = (now or datetime.now(UTC)).strftime("%Y%m%dT%H%M%S-%f")
     return folder / f"{stamp}.jsonl"
 
 
 @dataclass(frozen=True)
 class Campaign:
-    """The runs of one series: their histories in a folder under `build`, and a line of figures each in a file."""
+    """Records the runs of one series: a history file for each below `build`, and one line each in a results file."""
 
     series: Series
     build: Path
@@ -41,18 +41,18 @@ class Campaign:
 
     @property
     def folder(self) -> Path:
-        """Where the histories are."""
+        """The folder of the series' histories."""
         release = re.sub(r"[^\w.-]+", "_", self.series.release) or "unversioned"
         part = "" if self.series.clients == 1 else f"-{self.series.clients:g}"
         return self.build / self.series.experiment / (release + part)
 
     def finished(self) -> list[Result]:
-        """Return the valid runs, those of other machines too. Raises ReportError for a broken file."""
+        """Return the series' valid runs, including published ones. Raises ReportError for a malformed file."""
         runs = unique([*(lines(self.published) if self.published else ()), *lines(self.lines)])
         return [run for run in runs if run.series == self.series and run.valid]
 
     def save(self, path: Path, verdict: Verdict) -> None:
-        """Write a verdict beside its history and the run's line; from then on the run counts."""
+        """Write the verdict next to its history and append the run to the results file, which makes it count."""
         raw = verdict.to_json()
         verdict_path(path).write_text(json.dumps(raw, indent=2) + "\n")
         add([of_verdict(raw, path)], self.lines)
@@ -60,9 +60,9 @@ class Campaign:
     def repeat(
         self, run_once: Callable[[Path], Verdict], repeats: int | None
     ) -> Iterator[tuple[Path, Verdict]]:
-        """Run until there are `repeats` finished runs, or once more when it is None; yield what was run.
+        """Run until there are `repeats` valid runs, or once if it is None. Yield each run's history and verdict.
 
-        Raises RunError when one run after another says nothing.
+        Raises RunError after IN_A_ROW consecutive invalid runs.
         """
         invalid = 0
         while repeats is None or len(self.finished()) < repeats:
@@ -75,22 +75,20 @@ class Campaign:
                 return
             if invalid == IN_A_ROW:
                 why = "; ".join(verdict.invalid_because)
-                raise RunError(
-                    f"{invalid} runs in a row say nothing: {why}. The machine may be too busy for them."
-                )
+                raise RunError(f"{invalid} runs in a row were invalid: {why}. The machine may be too busy.")
 
 
 # -- random faults ---------------------------------------------------------------------------------
 
 SOAK, SINGLE = "soak", "single-faults"
-"""What the histories of a soak call their experiment: faults at once, or one after the other."""
+"""The experiment names that a soak test records: with overlapping faults, and with one fault at a time."""
 BASE = "node-cut"
-"""The experiment whose workloads and bounds a soak has: the widest bounds of all single faults."""
+"""A soak test borrows this experiment's workloads and bounds, the loosest of any single fault."""
 
 
 @dataclass(frozen=True)
 class Round:
-    """One round of a soak; `verdict` is None when the run says nothing, and `why` then tells why."""
+    """One round of a soak test. If the run could not be completed, `verdict` is None and `why` has the reason."""
 
     number: int
     steps: Sequence[FaultStep]
@@ -107,10 +105,10 @@ def rounds(
     seed: int,
     progress: Progress,
 ) -> Iterator[Round]:
-    """Run a round for each number and its faults. A caller that stops iterating stops the soak.
+    """Run one round for each pair of round number and faults, for as long as the caller iterates.
 
-    The seed in a round's history is `seed` and the last three digits its number. Raises RunError when round after
-    round says nothing.
+    A round's history records 1000 * `seed` + the round number as its seed. Raises RunError after IN_A_ROW consecutive
+    rounds that could not be completed.
     """
     failed = 0
     for number, steps in faults:
@@ -124,7 +122,9 @@ def rounds(
             yield Round(number, steps, path, None, str(error))
             failed += 1
             if failed == IN_A_ROW:
-                raise RunError(f"{failed} rounds in a row say nothing, so the soak ends. {error}") from error
+                raise RunError(
+                    f"{failed} rounds in a row were invalid, so the soak test stops. {error}"
+                ) from error
             progress.note("\n".join(target.heal()))
         else:
             failed = 0
@@ -133,8 +133,8 @@ def rounds(
 
 
 def table(ended: Sequence[Round]) -> Table:
-    """Return all rounds at a glance."""
-    grid = Table("round", "faults", "verdict", "longest gap", "redundancy", "history", title="soak")
+    """Return a summary table with one row per round."""
+    grid = Table("round", "faults", "verdict", "write downtime", "redundancy", "history", title="soak")
     for one in ended:
         faults = "\n".join(f"{step.kind} on {step.on}" for step in one.steps)
         if not (verdict := one.verdict):

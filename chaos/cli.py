@@ -1,4 +1,4 @@
-"""`kube-flask chaos`: one command line, from its arguments to an exit code."""
+"""`kube-flask chaos`: runs one subcommand and turns its result into an exit code."""
 
 from __future__ import annotations
 
@@ -49,19 +49,19 @@ from kube_flask.typed import typed
 
 INTERRUPTED = 130
 PGBENCH_CLIENTS = {"fast": (8, 64), "": (64,)}
-"""How many clients, by timing profile: `fast` has the shortest timeouts."""
+"""Default numbers of pgbench clients, by timing profile. `fast` has the shortest timeouts, so it is tested more."""
 
 
 @dataclass(frozen=True)
 class CommandContext:
-    """What every command needs."""
+    """The settings and output channels that every command uses."""
 
     settings: Settings
     console: Console
     progress: Progress
 
     def say(self, text: str) -> None:
-        """Print one line as it is."""
+        """Print one line without markup or wrapping."""
         self.console.print(typed(text), markup=False, soft_wrap=True)
 
     def show(self, verdict: Verdict, path: Path) -> int:
@@ -91,11 +91,11 @@ def main(arguments: Sequence[str] | None = None, program: str = "python -m chaos
 
 
 def _interrupted(args: argparse.Namespace) -> str:
-    """Return what is true of an interrupted command: a user's own fault is healed only by a command of theirs."""
+    """Return the message for an interrupted command. With --dsn, a fault is healed only if --heal was given."""
     if args.command == "mutants":
-        return "Interrupted; the original platform is back."
+        return "Interrupted; the original platform is restored."
     is_healed = args.command in DISRUPTIVE and (args.heal or not args.dsn)
-    healed = "; what was broken is healed" if is_healed else ""
+    healed = "; every fault is healed" if is_healed else ""
     return f"Interrupted{healed}. A run without a verdict does not count."
 
 
@@ -114,11 +114,11 @@ def _parser(program: str) -> argparse.ArgumentParser:
     return parser
 
 
-# -- the target, imported late: who judges a database by its DSN needs no client of Kubernetes ----
+# Targets are imported inside the functions, so that --dsn works without the Kubernetes client library.
 
 
 def _target(session: CommandContext, args: argparse.Namespace) -> Target:
-    """Return the target, not entered yet. Raises SettingsError and TargetError."""
+    """Create the target that the options select, without entering it. Raises SettingsError and TargetError."""
     settings, say = session.settings, session.progress.note
     check_target_options(args)
     if args.dsn:
@@ -153,16 +153,16 @@ def _refuse_faults_of_kind(experiment: Experiment) -> None:
 
 
 def _disks(target: Target, experiment: Experiment, progress: Progress) -> AbstractContextManager[None]:
-    """Return what keeps the volumes on loop devices for a whole series, if the experiment needs that."""
+    """Return a context that keeps the volumes on loop devices for a whole series, if its faults need them."""
     kinds = {step.kind for step in experiment.faults}
     if not isinstance(target, HasDisks) or kinds.isdisjoint(NEED_LOOP_DEVICES):
         return nullcontext()
-    progress.step("moving the volumes onto loop devices, unless they are there; that restarts all instances")
+    progress.step("moving the volumes onto loop devices if necessary; this restarts all instances")
     return target.on_loop_devices()
 
 
 def _fitting(experiment: Experiment, args: argparse.Namespace, progress: Progress) -> Experiment:
-    """Return the experiment as the target can run it. Raises ExperimentError, SettingsError."""
+    """Adapt the experiment to the selected target. Raises ExperimentError and SettingsError."""
     if args.dsn or args.on == "gke":
         _refuse_faults_of_kind(experiment)
     if args.on == "gke":
@@ -184,7 +184,7 @@ def _fitting(experiment: Experiment, args: argparse.Namespace, progress: Progres
 
 
 def _run(session: CommandContext, args: argparse.Namespace) -> int:
-    """Run an experiment once more, or until there are as many finished runs as wanted."""
+    """Run an experiment once, or until it has --repeats valid runs."""
     if args.experiment == RESTORE:
         from chaos.restore_experiment import run_once
 
@@ -197,7 +197,7 @@ def _run(session: CommandContext, args: argparse.Namespace) -> int:
 
 
 def _saturated(session: CommandContext, args: argparse.Namespace) -> int:
-    """Run the experiment of that name under each pgbench load, unless this release has been."""
+    """Run the experiment `saturated` under each pgbench load that has no valid run for this release yet."""
     base = load("saturated").slowed(args.share)
     profile = _target(session, args).facts().profile
     loads = [
@@ -210,7 +210,7 @@ def _saturated(session: CommandContext, args: argparse.Namespace) -> int:
 
 
 def _replay(session: CommandContext, args: argparse.Namespace) -> int:
-    """Break the same things again, at the same times, as a history tells."""
+    """Inject the faults of a recorded history again, with the same timing."""
     from chaos.faults.plan import plan_of
 
     with _readable(args.history):
@@ -246,21 +246,21 @@ def _campaign(
                 for path, verdict in campaign.repeat(once, repeats):
                     codes.append(session.show(verdict, path))
     except TargetError as error:
-        # After a run that found the platform gone for good, nobody is there to remove the rows of the run.
+        # If a failed run left the database down, the cleanup of its rows fails too. Keep the run's exit code.
         if FOUND not in codes:
             raise
         session.progress.note(str(error))
     if repeats:
         counted = campaign.finished()
         good = [run for run in counted if not run.failed]
-        session.say(f"{len(good)} of {len(counted)} finished runs passed: {campaign.folder}")
+        session.say(f"{len(good)} of {len(counted)} valid runs passed: {campaign.folder}")
         session.say("next: `kube-flask chaos report`")
         codes.append(PASSED if len(good) == len(counted) else FOUND)
     return worst(codes)
 
 
 def _soak(session: CommandContext, args: argparse.Namespace) -> int:
-    """Break at random until the time or the rounds are over, or at the first round that does not pass with --stop."""
+    """Inject random faults until the time or the rounds are used up. With --stop, the first bad round ends it."""
     if args.dry_run:
         raise SettingsError("A soak has no --dry-run: try it with `run` and one experiment.")
     if args.dsn:
@@ -275,7 +275,7 @@ def _soak(session: CommandContext, args: argparse.Namespace) -> int:
             until = time.monotonic() + 60 * args.minutes
             base = served(target, base, session.progress)
             numbers = takewhile(lambda _: time.monotonic() < until, islice(count(args.first), args.rounds))
-            # Whatever of it this target has: the same seed is the same soak on the same target.
+            # Use only the faults that this target supports. A seed is therefore reproducible only on the same target.
             known, plan = target.fault_kinds(), single_plan if args.single else random_plan
             kinds = [kind for kind in KINDS if kind in known]
             faults = ((number, plan(args.seed, number, kinds=kinds)) for number in numbers)
@@ -294,13 +294,13 @@ def _soak(session: CommandContext, args: argparse.Namespace) -> int:
 
 
 def _judge(session: CommandContext, args: argparse.Namespace) -> int:
-    """Judge stored histories again, from their files alone."""
+    """Check recorded histories again. This needs only their files."""
     codes = []
     for path in args.histories:
         with _readable(path):
             verdict = judge(stream(path))
             if not verdict.run.run:
-                raise ValueError("its first line is no run")
+                raise ValueError("its first line does not describe a run")
         if args.json:
             session.say(json.dumps(verdict.to_json()))
         codes.append(code_of(verdict) if args.json else session.show(verdict, path))
@@ -309,24 +309,24 @@ def _judge(session: CommandContext, args: argparse.Namespace) -> int:
 
 @contextmanager
 def _readable(path: Path) -> Iterator[None]:
-    """Say of a file that cannot be read, or is no history, what would be right. Raises ReportError."""
+    """Turn an error about an unreadable or malformed history into a ReportError with advice."""
     try:
         yield
     except (OSError, ValueError) as error:
-        why = error.strerror if isinstance(error, OSError) else f"it is no history ({error})"
+        why = error.strerror if isinstance(error, OSError) else f"it is not a history ({error})"
         raise ReportError(
-            f"{path} cannot be judged: {why}; give a .jsonl file that `kube-flask chaos run` wrote."
+            f"{path} cannot be checked: {why}; give a .jsonl file that `kube-flask chaos run` wrote."
         ) from error
 
 
 def _heal(session: CommandContext, args: argparse.Namespace) -> int:
-    """Put right whatever any run left broken."""
+    """Undo every fault that an earlier run left behind."""
     if args.dry_run and args.on == "gke":
         from chaos.targets.gke.dry_run import dry_run
 
         dry_run(args, session.say)
         return PASSED
-    for sentence in _target(session, args).heal() or ["Nothing was broken."]:
+    for sentence in _target(session, args).heal() or ["No leftover faults were found."]:
         session.say(sentence)
     return PASSED
 
@@ -337,7 +337,7 @@ def _move_volumes(session: CommandContext, args: argparse.Namespace) -> int:
 
     is_attach = args.action == "attach"
     with alone(session.settings), KindTarget(session.settings.cluster) as target:
-        session.progress.step("moving the volumes; that restarts all instances")
+        session.progress.step("moving the volumes; this restarts all instances")
         target.move_volumes(onto_loop_devices=is_attach)
     session.say(f"The volumes are {'on loop devices' if is_attach else 'plain directories'}.")
     return PASSED

@@ -1,4 +1,4 @@
-"""A PostgreSQL of this machine's own, and what runs against it need; where none is installed, they are skipped."""
+"""Fixtures that start a local PostgreSQL server. Tests that need it are skipped if PostgreSQL is not installed."""
 
 import os
 import shutil
@@ -26,7 +26,7 @@ from chaos.targets.target import insist
 
 Aim = Callable[..., DsnTarget]
 
-# How quick the machine is says nothing about what is tested.
+# Hypothesis must not fail a test because the machine is slow.
 ANY_SPEED = {"deadline": None, "suppress_health_check": [HealthCheck.too_slow]}
 settings.register_profile("quick", max_examples=10, derandomize=True, **ANY_SPEED)
 settings.register_profile("deep", max_examples=500, **ANY_SPEED)
@@ -40,7 +40,7 @@ OPTIONS = (
     "cluster_name=here",
     "max_connections=200",
     "max_prepared_transactions=5",
-    # Nobody ever confirms, so the commit of everybody but `todo` waits for ever.
+    # No such standby exists, so commits block forever for every role but `todo`, which commits locally.
     "synchronous_standby_names=nobody",
 )
 TRUSTED = "host all all 127.0.0.1/32 trust\n"
@@ -62,12 +62,12 @@ def free_port() -> int:
 
 @dataclass(frozen=True)
 class Postgres:
-    """A running server: `todo` may do everything, the commits of `waits` are never confirmed."""
+    """A running server. The role `todo` works normally, and commits of the role `waits` block forever."""
 
     endpoint: Endpoint
     login: Login
     _open: dict[tuple[str, str], connection] = field(default_factory=dict, repr=False)
-    """By user and database: to open one takes longer than most that is asked."""
+    """Cached connections by user and database, because connecting takes longer than most queries."""
 
     def as_user(self, user: str) -> Login:
         return replace(self.login, user=user)
@@ -87,7 +87,7 @@ class Postgres:
 
 @pytest.fixture(scope="session")
 def postgres(new_database: Callable[[Path], None]) -> Iterator[Postgres]:
-    # PostgreSQL refuses to run as root, and pytest's own folders are closed to everybody else.
+    # PostgreSQL refuses to run as root, and other users cannot enter pytest's temporary folders.
     user = "postgres" if os.getuid() == 0 else None
     folder = Path(tempfile.mkdtemp(prefix="chaos-pg-"))
     data, port = folder / "data", free_port()
@@ -115,7 +115,7 @@ def postgres(new_database: Callable[[Path], None]) -> Iterator[Postgres]:
 
 @pytest.fixture
 def passwords(postgres: Postgres, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """A folder as the clients' pod mounts it; the database and the role that go with it are there."""
+    """Create a password folder like the one mounted in the GKE clients' pod, and the matching database and role."""
     with suppress(psycopg2.errors.DuplicateDatabase, psycopg2.errors.DuplicateObject):
         postgres.query("CREATE DATABASE todo")
         postgres.query("CREATE ROLE monitor LOGIN SUPERUSER")
@@ -128,12 +128,12 @@ def passwords(postgres: Postgres, tmp_path: Path, monkeypatch: pytest.MonkeyPatc
 
 @pytest.fixture
 def hurried(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Runs without long waits."""
+    """Shorten a run's waits and poll intervals."""
     monkeypatch.setattr("chaos.run.STEADY_S", 0.2)
     monkeypatch.setattr("chaos.run.POLL_S", 0.05)
     monkeypatch.setattr("chaos.observers.watch.HEALTH_S", 0.1)
     monkeypatch.setattr("chaos.targets.gke.clients.SYNC_S", 0.5)
-    # Other tests may keep the machine busy, and these are not about how late the generator is.
+    # Other tests may keep the machine busy. A late load generator must not invalidate these runs.
     monkeypatch.setattr("chaos.checkers.gaps.LATE_S", 10.0)
 
 
@@ -144,7 +144,7 @@ def dsn(postgres: Postgres) -> str:
 
 @pytest.fixture
 def aim(dsn: str) -> Aim:
-    """Makes the target that is broken and healed by these commands."""
+    """Return a factory for a DsnTarget with the given inject and heal commands."""
     return lambda inject=None, heal=None: DsnTarget(dsn, inject=inject, heal=heal)
 
 

@@ -1,8 +1,8 @@
-"""How long anything may take, in one table.
+"""All time limits of the chaos and e2e suites.
 
-Two kinds of numbers: how long the instrument waits before it calls something stuck, and the hard bounds on what
-clients may notice, which experiments name. A bound is what a single run must keep on any machine; the stricter
-targets (median and p95 over many runs) stand in the experiment files.
+The first group are timeouts: how long the suite waits before it gives up. The second group are downtime limits, which
+experiment files refer to by name in `bounds`. Every single run must meet its limits on any machine. The stricter
+targets for the median and p95 of many runs are in the experiment files.
 """
 
 from __future__ import annotations
@@ -12,39 +12,39 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True)
 class Deadlines:
-    """Seconds; each is far beyond what was measured, so that a slow machine is not a broken promise."""
+    """Limits in seconds. Each is far above the measured time, so that a slow machine does not fail a test."""
 
     api_call: float = 60
     """One kubectl or docker command."""
     service: float = 30
-    """A new NodePort leads to its pods."""
+    """Until a new NodePort forwards to its pods."""
     healthy: float = 240
-    """All nodes on one timeline, all pools agreeing, all workloads ready: includes a rewind or a clone."""
+    """Until all instances are on one timeline, all poolers agree and all pods are Ready. Allows for a re-clone."""
     first_writes: float = 20
-    """A writer against a healthy platform has been acknowledged a second's worth of writes."""
+    """Until a writer on a healthy cluster has had one second's worth of writes acknowledged."""
     served: float = 120
-    """Every workload is acknowledged, at first and after the last heal; redundancy may take until `healthy`."""
+    """Until every workload succeeds, at the start and after the last heal. Redundancy may take until `healthy`."""
     drained: float = 120
-    """kubectl drain, the grace period of a node's pods included."""
+    """For `kubectl drain`, including the grace period of the node's pods."""
     aimed: float = 20
-    """A role has a member again that a fault can be aimed at, although another fault is under way."""
+    """Until some instance has the role that a fault is aimed at, such as `primary` during another fault's failover."""
     recording: float = 10
-    """A recorder sees its first sample, on a node that is to be cut off or frozen."""
+    """Until a recorder takes its first sample on a node that is about to be partitioned or frozen."""
     read_back: float = 60
-    """Every member can be asked what it holds, once all are healthy."""
+    """Until the stored rows can be read from every instance, once all are healthy."""
     command: float = 120
-    """An external command that is a fault, or heals one."""
+    """For a user's shell command that injects or heals a fault."""
 
     spared: float = 5
-    """Gap of a fault that hits neither the primary nor its quorum; its target is 2 s (p95)."""
+    """Downtime from a fault that affects neither the primary nor its quorum. The target is 2 s (p95)."""
     promoted: float = 30
-    """Gap of a fault after which a standby has become primary; the target of a lost pod is 6 s (p95)."""
+    """Downtime from a fault that causes a failover. The target for a lost pod is 6 s (p95)."""
     cut_off: float = 60
-    """Gap when the primary's node is silent instead of gone; its target is 13 s (p95)."""
+    """Downtime when the primary's node drops packets instead of refusing connections. The target is 13 s (p95)."""
     fenced: float = 5
-    """So long after the cut a deposed primary may still answer: then its fence has stopped it."""
+    """How long a replaced primary may still answer after a network partition, until it has fenced itself."""
     restarted: float = 30
-    """Gap of a single server that is stopped and started on the same data."""
+    """Downtime of a single server that is restarted on the same data."""
 
 
 DEADLINES = Deadlines()

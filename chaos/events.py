@@ -1,7 +1,7 @@
-"""The events of a history, one small value object each, and the JSON objects of its lines.
+"""The event types of a history file, and their conversion to and from JSON.
 
-All times are seconds of one monotonic clock, the runner's; what was stamped by another machine's clock is
-converted before it is written. A history begins with a `Run`; `Present` and `Health` come after the last heal.
+All times are seconds on the monotonic clock of the chaos process. Timestamps from other machines are converted before
+they are written. A history starts with a `Run`. `Present` and `Health` events follow the last heal.
 """
 
 from __future__ import annotations
@@ -15,54 +15,54 @@ FORMAT = 1
 Outcome = Literal["ok", "fail", "unknown"]
 OUTCOMES: tuple[Outcome, ...] = get_args(Outcome)
 PATIENT = "-patient"
-"""Suffix of the workloads that can tell whether the platform closed a session."""
+"""Name suffix of the workloads that wait for slow answers, and so can detect that the server closed a session."""
 SESSION_ENDED = "session ended: "
-"""Prefix of their error when it did."""
+"""Prefix of the error that such a workload records when its session was closed."""
 BULK = "bulk@"
-"""Prefix of the workload of a bulk load's statement."""
+"""Prefix of the workload name under which a bulk load's statements are recorded."""
 
 
 @dataclass(frozen=True, slots=True)
 class Run:
-    """What was run, on what: everything that a judge on another machine must know."""
+    """The first event of a history: all that is needed to check the history on another machine."""
 
     run: str
-    """Prefix of every value of this run."""
+    """The run's ID, which prefixes every value that its clients write."""
     experiment: str
     target: str
     members: tuple[str, ...]
-    """The database nodes, as samples and `Present` name them; one pseudo-member for a mere endpoint."""
+    """The instance names, as `Sample` and `Present` use them. With --dsn, one HOST:PORT for each host."""
     sync_standbys: int
     version: str
-    """The release under test: figures of one release may be put together."""
+    """The release under test. Only runs of the same release are aggregated."""
     began: str
-    """Wall clock, ISO 8601, for people."""
+    """The start time in ISO 8601, for display."""
     at: float
     profile: str = ""
     seed: int | None = None
     bounds: dict[str, float] = field(default_factory=dict)
-    """Seconds by name of the gap they bound, as the experiment file gave them."""
+    """The experiment's bounds, by measurement name."""
     expected_pods: int = 0
-    """How many pods the PodDisruptionBudget must count; 0 = none was promised."""
+    """How many pods the PodDisruptionBudget must count. 0 disables that check."""
     cores: int = 0
-    """Cores of the machine the runner is on; 0 = not recorded."""
+    """CPU cores of the machine that ran the experiment. 0 if not recorded."""
     pace: float = 0.0
-    """Processor time there of a fixed loop, in seconds, right before; 0 = not recorded."""
+    """CPU seconds that a fixed loop took on that machine just before the run. 0 if not recorded."""
     share: float = 1.0
-    """Of the experiment's clients."""
+    """The fraction of the experiment's clients that ran."""
     durability: str = ""
-    """What the server waits for before it acknowledges, where the platform's own settings do not tell."""
+    """With --dsn: the server's durability settings, such as synchronous_commit."""
     command: str = ""
-    """The user's own command that is the fault."""
+    """With --dsn: the --inject command."""
     format: int = FORMAT
 
 
 @dataclass(frozen=True, slots=True)
 class Attempt:
-    """How one try of a workload ended.
+    """The result of one operation of a workload.
 
-    ok: the system acknowledged it. fail: it surely was not applied. unknown: anything else.
-    `server` is who acknowledged, where the client could learn it. `found` belongs to reads.
+    ok: the database acknowledged it. fail: it was certainly not applied. unknown: anything else. `server` is the
+    instance that answered, if the client could find out. `found` applies only to reads.
     """
 
     outcome: Outcome
@@ -73,10 +73,10 @@ class Attempt:
 
 @dataclass(frozen=True, slots=True)
 class _Timed:
-    """One attempt of a workload.
+    """The fields common to writes and reads.
 
-    `intended` is when the schedule wanted it, `sent` when it was really begun: a late generator shows as
-    their difference, and latency counts from `intended` (no coordinated omission).
+    `intended` is the scheduled start and `sent` the actual one. Their difference shows a late load generator. Latency
+    counts from `intended`, which avoids coordinated omission.
     """
 
     workload: str
@@ -88,7 +88,7 @@ class _Timed:
     error: str = ""
     server: str = ""
     session: str = ""
-    """The connection or browser whose order counts; empty for a fresh connection."""
+    """The connection or browser session within which operations are ordered. Empty for a one-off connection."""
 
     def __post_init__(self) -> None:
         if self.outcome not in OUTCOMES:
@@ -112,45 +112,45 @@ class Read(_Timed):
     """An attempted read that looked for one `value` written before."""
 
     found: bool = False
-    """Whether it was shown; only of outcome ok."""
+    """Whether the read returned the value. Meaningful only if the outcome is ok."""
     fresh: bool = False
-    """The platform promises that this session sees what it was acknowledged before and what it saw before."""
+    """Whether this read is guaranteed to see the session's acknowledged writes and all that it has read before."""
 
 
 @dataclass(frozen=True, slots=True)
 class FaultMark:
-    """A moment at which something was broken (`inject`) or put right (`heal`)."""
+    """The time at which a fault was injected or healed."""
 
     name: str
     action: Literal["inject", "heal"]
     at: float
     on: str = ""
-    """What was hit, as resolved: `postgres-1`, `kube-flask-worker2`, `postgres-0>postgres-1`."""
+    """The resolved name of what was hit: `postgres-1`, `kube-flask-worker2`, `postgres-0>postgres-1`."""
 
 
 @dataclass(frozen=True, slots=True)
 class Sample:
-    """A node's own account by SQL. role `silent`: no answer, `error` says why."""
+    """An instance's state, queried by SQL. The role `silent` means that it did not answer, and `error` says why."""
 
     member: str
     at: float
-    """When it was asked; the answer is at most `took` seconds later."""
+    """When the query was sent. The answer arrived at most `took` seconds later."""
     took: float
     role: Literal["primary", "standby", "silent"]
     timeline: int = 0
     lsn: int = 0
-    """Bytes: written by a primary, replayed by a standby."""
+    """The WAL position in bytes: written on a primary, replayed on a standby."""
     epoch: int | None = None
     streaming: int = 0
-    """Of a primary: standbys that stream from it. Of a standby: 1 when its receiver streams."""
+    """On a primary: the number of streaming standbys. On a standby: 1 if its WAL receiver is streaming."""
     error: str = ""
     where: Literal["outside", "node"] = "outside"
-    """Asked over the network, or by a recorder on the node itself (a cut node cannot be seen from outside)."""
+    """Queried over the network, or by a recorder on the instance's node, which also works during a partition."""
 
 
 @dataclass(frozen=True, slots=True)
 class PoolView:
-    """What one pgpool pod believes: the status (`up`, `down`, ...) and role of each backend."""
+    """One pgpool pod's view of its backends: the status (`up`, `down`, ...) and role of each."""
 
     pod: str
     at: float
@@ -160,7 +160,7 @@ class PoolView:
 
     @property
     def primary(self) -> str | None:
-        """The member it routes writes to."""
+        """The instance that this pgpool routes writes to, if there is exactly one."""
         primaries = [m for m, role in self.roles.items() if role == "primary" and self.status.get(m) == "up"]
         return primaries[0] if len(primaries) == 1 else None
 
@@ -179,14 +179,14 @@ class Budget:
 
 @dataclass(frozen=True, slots=True)
 class Eviction:
-    """An eviction that was asked for, and the HTTP status of the answer (201 allowed, 429 refused)."""
+    """An eviction request and the HTTP status of the response (201 allowed, 429 refused)."""
 
     pod: str
     at: float
     status: int
     dry_run: bool
     ready: int
-    """Pods of the same budget that were Ready when it was asked."""
+    """How many pods under the same PodDisruptionBudget were Ready at the time of the request."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -200,18 +200,18 @@ class Decision:
 
 @dataclass(frozen=True, slots=True)
 class Machine:
-    """The machine the runner is on, over the last interval, as shares of all its cores (0 to 1)."""
+    """CPU use of the machine that runs the experiment over the last interval, as fractions of all its cores."""
 
     at: float
     busy: float
     steal: float
     restored: bool = False
-    """Its kernel said that it was moved, copied or restored from a snapshot: all of it stands still for seconds."""
+    """Whether the kernel reported a VM migration, clone or snapshot restore, which freezes the machine for seconds."""
 
 
 @dataclass(frozen=True, slots=True)
 class Health:
-    """Why the platform is not healthy, one sentence each; empty is healthy."""
+    """The result of a health check: one message per problem, and none if the target is healthy."""
 
     at: float
     troubles: tuple[str, ...]
@@ -219,9 +219,9 @@ class Health:
 
 @dataclass(frozen=True, slots=True)
 class Present:
-    """A part of what one place holds after the last heal, in any order, duplicates included.
+    """One chunk of the values that an instance stores after the last heal, unordered and with any duplicates.
 
-    `of` is the kind of rows (`ledger`, `todos`). Without a part that has `last` set, not all is known.
+    `of` names the table (`ledger`, `todos`). The instance's data is complete only if one chunk has `last` set.
     """
 
     member: str
@@ -248,19 +248,19 @@ Event = (
 
 NAMES: dict[type[Event], str] = {cls: cls.__name__.lower() for cls in get_args(Event)}
 NAMES |= {FaultMark: "fault", PoolView: "pool"}
-"""What stands as `kind` in a line."""
+"""The value of the `kind` key in each event type's JSON line."""
 KINDS = {name: cls for cls, name in NAMES.items()}
 FIELDS = {cls: tuple(field.name for field in fields(cls)) for cls in NAMES}
 REPEATED = ("workload", "outcome", "error", "server", "session")
 
 
 def parse(raw: Any) -> Event:
-    """Return the event of one decoded line. Raises ValueError when it is none."""
+    """Convert a decoded JSON line to an event. Raises ValueError if it is not one."""
     try:
         fields = dict(raw)
         cls = KINDS[fields.pop("kind")]
         if cls is Operation or cls is Read:
-            # Millions of them are judged at once: what they share is kept once.
+            # A history can hold millions of these, so intern their repeated strings to save memory.
             for key in REPEATED:
                 if key in fields:
                     fields[key] = sys.intern(fields[key])
@@ -272,11 +272,11 @@ def parse(raw: Any) -> Event:
     except (AttributeError, KeyError, TypeError, ValueError) as error:
         raise ValueError(f"not an event: {error}") from error
     if isinstance(event, Run) and event.format > FORMAT:
-        raise ValueError(f"its format is {event.format}; this version reads up to {FORMAT}: take a newer one")
+        raise ValueError(f"its format is {event.format}; this version reads up to {FORMAT}, so upgrade")
     return event
 
 
 def dump(event: Event) -> dict[str, Any]:
-    """Return what `parse` reads."""
+    """Convert an event to the JSON object that `parse` reads."""
     cls = type(event)
     return {"kind": NAMES[cls], **{name: getattr(event, name) for name in FIELDS[cls]}}

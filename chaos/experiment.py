@@ -1,4 +1,4 @@
-"""An experiment: a promise, the clients that watch it, what is broken, and what they may notice of it."""
+"""The experiment file format: a promise, the client workloads, the faults, and the allowed downtime."""
 
 from __future__ import annotations
 
@@ -17,31 +17,32 @@ from chaos.events import PATIENT
 
 FOLDER = Path(__file__).parent / "experiments"
 SHARE_TESTED = 0.15
-"""Of an experiment's clients, in tests: all of them saturate two cores, since most log in for each operation, and then
-the machine is measured. Figures against the targets come from `python -m chaos run`."""
+"""The fraction of an experiment's clients that tests run. Most clients log in for each operation, so all of them would
+saturate two cores and measure the machine. Published measurements come from `python -m chaos run` instead.
+"""
 BOUNDS = re.compile(
     r"(?P<gap>write_gap|read_gap)(\.(?P<workload>.+))?|redundancy|deposed|promotions|failovers|ended_sessions"
 )
 WRITE_GAP, READ_GAP = "write_gap", "read_gap"
 PAUSES = (WRITE_GAP, READ_GAP)
 BulkKind = Literal["bulk-import", "index-build", "vacuum-full", "import-index-vacuum"]
-"""The loads of chaos/targets/loads/bulk.py."""
+"""Loads that run to completion while the faults last (chaos/targets/loads/bulk.py)."""
 LoadKind = Literal["savepoints", "transaction", "prepared", "ddl", "clone", BulkKind]
-"""Those of chaos/targets/loads/in_flight.py, and the bulk loads."""
+"""All background loads: work in flight when the fault hits (chaos/targets/loads/in_flight.py), and bulk loads."""
 NEED_LOOP_DEVICES = frozenset({"disk-slow", "disk-stalled", "disk-failed", "power-cut"})
 KIND_ONLY = NEED_LOOP_DEVICES | {"logins-slow", "login-storm"}
-"""The faults that other targets refuse. Named here, because `--dsn` must work without a Kubernetes client."""
+"""Faults that only the kind target supports. Listed here because `--dsn` must work without a Kubernetes client."""
 COUNTED = ("promotions", "failovers", "ended_sessions")
 """The bounds that are counts, and may be 0."""
 KNOWN_DEADLINES = asdict(DEADLINES)
 SOME_DEADLINES = "spared, promoted, cut_off or healthy"
-# What is wrong is said with these words, so they tell what would be right.
+# Error messages quote each field's description after "it must be".
 Positive = Annotated[float, Field(gt=0, allow_inf_nan=False, description="a number above 0")]
 Seconds = Annotated[float, Field(ge=0, allow_inf_nan=False, description="seconds, 0 or more")]
 
 
 class ExperimentError(ValueError):
-    """An experiment that cannot be used; one sentence names the file, the key and what would be right."""
+    """An experiment cannot be used. The message names the file, the key and the expected value."""
 
 
 class _Strict(BaseModel):
@@ -49,31 +50,31 @@ class _Strict(BaseModel):
 
 
 class FaultStep(_Strict):
-    """One fault of the schedule. Several whose times overlap are a combined fault."""
+    """One scheduled fault. Steps may overlap in time."""
 
     kind: str = Field(min_length=1, description="the kind of a fault, such as pod-lost")
     on: str = Field(min_length=1, description="a role such as primary, or a name such as postgres-1")
     after_s: Seconds = 0
-    """From the moment the clients are steady."""
+    """Seconds from when the clients are steady until the injection."""
     then_s: Seconds | None = None
-    """Instead: from the moment the fault before it is in force, however long that took."""
+    """Alternative to `after_s`: seconds from when the previous step's injection has completed."""
     hold_s: Seconds = 0
-    """From the injection to the heal."""
+    """Seconds from the injection until the heal."""
 
 
 class PgbenchLoad(_Strict):
-    """Clients of pgbench that keep the servers busy beside those that are watched; nothing they are told is judged."""
+    """pgbench clients that load the servers in addition to the recorded clients. Their results are not checked."""
 
-    clients: int = Field(ge=1, description="how many clients, from 1")
+    clients: int = Field(ge=1, description="a number of clients, at least 1")
     through: Literal["direct", "pgpool"] = Field(description="direct or pgpool")
     turns: tuple[Literal["read-only", "tpc-b"], ...] = Field(
         default=("read-only", "tpc-b"), min_length=1, description="a list of read-only and tpc-b"
     )
-    """What they do, one after the other for equal parts of `steady_s`; the last for as long as the run takes."""
+    """The pgbench scripts. Each runs for an equal part of `steady_s`, and the last continues until the run ends."""
 
 
 class Quantiles(_Strict):
-    """Seconds that half of the runs, and 19 of 20, do not exceed."""
+    """Limits in seconds for the median and the 95th percentile over many runs."""
 
     p50: Positive
     p95: Positive
@@ -86,19 +87,19 @@ class Quantiles(_Strict):
 
 
 class Objective(_Strict):
-    """What a figure must reach over many runs, and what it should."""
+    """Targets for a measurement over many runs: `must` is required, `aim` is desired."""
 
     must: Quantiles
     aim: Quantiles | None = None
 
 
 class Experiment(_Strict):
-    """What one file in chaos/experiments says."""
+    """The contents of one experiment file, such as those in chaos/experiments."""
 
     name: str = Field(pattern=r"^[a-z0-9]+(-[a-z0-9]+)*$", description="lower-case words joined by -")
-    promise: str = Field(min_length=1, description="one sentence: what users may rely on")
+    promise: str = Field(min_length=1, description="one sentence that states the guarantee under test")
     workloads: dict[str, Positive] = Field(
-        min_length=1, description="operations a second by kind of workload"
+        min_length=1, description="a mapping of workloads to operations per second"
     )
     steady_s: Positive = 5
     """How long the clients run undisturbed before the first fault, and again after the last heal."""
@@ -106,18 +107,18 @@ class Experiment(_Strict):
         default=(), description="a list of {kind, on, after_s or then_s, hold_s}"
     )
     bounds: dict[str, Seconds] = Field(
-        default={}, description=f"seconds or a deadline ({SOME_DEADLINES}) by gap"
+        default={}, description=f"seconds or a deadline ({SOME_DEADLINES}) by measurement"
     )
     targets: dict[str, Objective] = Field(
-        default={}, description="{must: {p50, p95}, aim: {p50, p95}} by figure"
+        default={}, description="{must: {p50, p95}, aim: {p50, p95}} by measurement"
     )
     crowd: PgbenchLoad | None = Field(default=None, description="{clients, through, turns}")
     load: LoadKind | None = Field(default=None, description=f"one of {', '.join(get_args(LoadKind))}")
-    """What the servers are in the middle of when the first fault comes. A bulk load runs during the faults."""
-    load_mb: int = Field(default=400, ge=1, description="megabytes, from 1")
+    """Background work that is in progress when the first fault is injected. A bulk load runs during the faults."""
+    load_mb: int = Field(default=400, ge=1, description="megabytes, at least 1")
     """The size of a bulk load's table."""
     share: Positive = 1
-    """Of the clients that the promise was made for: what `slowed` left of them."""
+    """The fraction of the file's client rates that is used. `slowed` lowers it."""
 
     @field_validator("bounds", mode="before")
     @classmethod
@@ -135,13 +136,11 @@ class Experiment(_Strict):
                     raise ValueError(f"{where}.{key} is unknown, it must be {wanted}")
                 workload = match["workload"]
                 if workload and workload not in self.workloads:
-                    raise ValueError(f"{where}.{key} is about a workload that is not among the workloads")
+                    raise ValueError(f"{where}.{key} refers to a workload that the experiment does not have")
         if "ended_sessions" in self.bounds and not any(kind.endswith(PATIENT) for kind in self.workloads):
             raise ValueError(f"bounds.ended_sessions needs a workload such as pgpool{PATIENT}")
         if self.faults and self.faults[0].then_s is not None:
-            raise ValueError(
-                "faults.0.then_s counts from the fault before it, and there is none: say after_s"
-            )
+            raise ValueError("faults.0.then_s counts from the previous fault, but there is none; use after_s")
         if nothing := next(
             (key for key, bound in self.bounds.items() if not bound and key not in COUNTED), None
         ):
@@ -150,15 +149,15 @@ class Experiment(_Strict):
 
     @property
     def has_bulk_load(self) -> bool:
-        """Whether its load is one that must run to its end."""
+        """Whether the background load is one that must run to completion."""
         return self.load in get_args(BulkKind)
 
     def with_faults(self, faults: Iterable[FaultStep], name: str | None = None) -> Experiment:
-        """Return the same experiment with another schedule."""
+        """Return a copy with other faults."""
         return self.model_copy(update={"faults": tuple(faults), "name": name or self.name})
 
     def without(self, kinds: Collection[str]) -> Experiment:
-        """Return the same experiment without some workloads, under a name that tells of it. Raises ExperimentError."""
+        """Return a renamed copy without these workloads. Raises ExperimentError if none is left."""
         workloads = {kind: rate for kind, rate in self.workloads.items() if kind not in kinds}
         if not workloads:
             raise ExperimentError(
@@ -175,7 +174,7 @@ class Experiment(_Strict):
         return self.model_copy(update=changed)
 
     def adjusted(self, hold_s: float | None, bound_s: float | None) -> Experiment:
-        """Return it with faults held for so long, under a name that tells of it, and pauses bounded by so much."""
+        """Return a copy with another hold time for all faults (which renames it) and another downtime bound."""
         changed: dict[str, Any] = {}
         if hold_s and self.faults:
             changed["faults"] = tuple(step.model_copy(update={"hold_s": hold_s}) for step in self.faults)
@@ -189,19 +188,19 @@ class Experiment(_Strict):
         return self.model_copy(update=changed)
 
     def with_pgbench(self, pgbench: PgbenchLoad, seconds: float) -> Experiment:
-        """Return the same experiment under another pgbench load for so long, under a name that tells of it."""
+        """Return a renamed copy that runs under this pgbench load for this long."""
         name = f"{self.name}-{pgbench.clients}-{pgbench.through}"
         name += f"-{seconds:g}s" if seconds != self.steady_s else ""
         return self.model_copy(update={"crowd": pgbench, "steady_s": seconds, "name": name.replace(".", "-")})
 
     def under(self, load: LoadKind | None) -> Experiment:
-        """Return the same experiment under another load, and a name that tells of it; None keeps its own."""
+        """Return a renamed copy with another background load. With None, return the experiment unchanged."""
         if load in (None, self.load):
             return self
         return self.model_copy(update={"load": load, "name": f"{self.name}-{load}"})
 
     def sized(self, load_mb: int | None) -> Experiment:
-        """Return it with another size of its bulk load, which its name then shows. Raises ExperimentError."""
+        """Return a renamed copy with another bulk load size. Raises ExperimentError if there is no bulk load."""
         if load_mb and not self.has_bulk_load:
             raise ExperimentError(
                 f"{self.name} has no bulk load; leave out --load-mb, or add --load bulk-import."
@@ -211,7 +210,7 @@ class Experiment(_Strict):
         return self.model_copy(update={"load_mb": load_mb, "name": f"{self.name}-{load_mb}mb"})
 
     def slowed(self, share: float) -> Experiment:
-        """Return the same experiment with `share` of its clients, and no fewer than one operation a second of each."""
+        """Return a copy whose workload rates are scaled by `share`, but not below one operation per second."""
         rates = {name: min(rate, max(1.0, rate * share)) for name, rate in self.workloads.items()}
         return self.model_copy(update={"workloads": rates, "share": self.share * share})
 
@@ -235,19 +234,21 @@ _Loader.yaml_implicit_resolvers = {
 
 
 def names() -> list[str]:
-    """Return the experiments of this repository."""
+    """Return the names of the built-in experiments."""
     return sorted(path.stem for path in FOLDER.glob("*.yaml"))
 
 
 def load(wanted: str) -> Experiment:
-    """Return the experiment of a file, or of a name in chaos/experiments. Raises ExperimentError."""
+    """Load an experiment from a .yaml path, or a built-in one by name. Raises ExperimentError."""
     path = Path(wanted) if wanted.endswith((".yaml", ".yml")) else FOLDER / f"{wanted}.yaml"
     try:
         raw = yaml.load(path.read_text(), _Loader)  # a SafeLoader
     except FileNotFoundError:
         near = difflib.get_close_matches(wanted, names(), 1)
         hint = (
-            f"did you mean {near[0]}?" if near else f"there are {', '.join(names())}, or give a .yaml file."
+            f"did you mean {near[0]}?"
+            if near
+            else f"choose one of {', '.join(names())}, or give a .yaml file."
         )
         raise ExperimentError(f"There is no experiment {wanted}; {hint}") from None
     except (OSError, UnicodeError, yaml.YAMLError) as error:
@@ -266,10 +267,10 @@ def load(wanted: str) -> Experiment:
 def _sentence(path: Path, error: ValidationError) -> str:
     first, *more = error.errors()
     key = ".".join(str(part) for part in first["loc"])
-    rest = f" ({len(more)} more of its keys are wrong.)" if more else ""
+    rest = f" ({len(more)} more keys are wrong.)" if more else ""
     if first["type"] == "extra_forbidden":
         keys = ", ".join(_model_at(first["loc"][:-1]).model_fields)
-        return f"{path}: {key} is an unknown key, there are {keys}.{rest}"
+        return f"{path}: {key} is an unknown key; valid keys: {keys}.{rest}"
     if first["type"] == "value_error":
         where = f"{key}: " if key else ""
         return f"{path}: {where}{first['ctx']['error']}.{rest}"
@@ -285,7 +286,7 @@ def _model_at(loc: tuple[int | str, ...]) -> type[BaseModel]:
 
 
 def _right(loc: tuple[int | str, ...]) -> str:
-    """Return in words what the value at a place must be."""
+    """Describe the value that is expected at the location of a validation error."""
     last = loc[-1]
     if isinstance(last, int):
         return "{kind, on, after_s, hold_s}"

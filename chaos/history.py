@@ -1,4 +1,4 @@
-"""The history of a run: one JSON line per event, appended while it happens, readable after a crash."""
+"""The history file of a run: one JSON line per event, appended during the run and readable after a crash."""
 
 from __future__ import annotations
 
@@ -12,20 +12,20 @@ from queue import SimpleQueue
 from chaos.events import Event, dump, parse
 
 DECODER = json.JSONDecoder()
-"""json.loads would guess the encoding and skip spaces first, which takes as long as reading the line."""
+"""Faster than json.loads, whose encoding detection and whitespace skipping take as long as parsing the line."""
 
 
 class History:
-    """Appends events to a new file, or to one that another process has begun (`joined`).
+    """Appends events to a new file or, with `joined`, to a file that another process created.
 
-    Used by many threads at once, closed as a context manager. A thread of its own writes, so that no client
-    waits for the disk and begins late. A crash loses what came in its last moment.
+    It is thread-safe and a context manager. A background thread does the writing, so that a slow disk never delays a
+    client. A crash loses the events that are still queued.
     """
 
     def __init__(self, path: Path, joined: bool = False) -> None:
         path.parent.mkdir(parents=True, exist_ok=True)
         self.path = path
-        # Appended by the kernel, for processes that share a file would otherwise write over each other.
+        # O_APPEND keeps processes that share the file from overwriting each other's lines.
         flags = os.O_WRONLY | os.O_APPEND | (0 if joined else os.O_CREAT | os.O_EXCL)
         self._file = open(os.open(path, flags, 0o644), "wb", buffering=0)  # noqa: SIM115  closed by __exit__
         self._lines: SimpleQueue[bytes] = SimpleQueue()
@@ -35,7 +35,7 @@ class History:
         self._writer.start()
 
     def append(self, event: Event) -> None:
-        """Note one event. Raises ValueError when it is closed, and OSError when one before could not be written."""
+        """Queue an event. Raises ValueError if the history is closed, and OSError if an earlier write failed."""
         if self._error is not None:
             raise self._error
         if self._closed:
@@ -62,9 +62,9 @@ class History:
 
 
 def stream(path: Path) -> Iterator[Event]:
-    """Yield the events of a history, one line in memory at a time; a torn last line is left out.
+    """Yield the events of a history, reading one line at a time. An incomplete last line is skipped.
 
-    Raises ValueError, naming the line, for any other line that is not an event.
+    Raises ValueError with the line number for any other line that is not an event.
     """
     with path.open("rb") as lines:
         for number, line in enumerate(lines, start=1):
@@ -74,7 +74,7 @@ def stream(path: Path) -> Iterator[Event]:
                 text = line.decode()
                 raw, end = DECODER.raw_decode(text)
                 if text[end:] != "\n":
-                    raise ValueError("it is longer than one event")
+                    raise ValueError("extra data after the event")
                 event = parse(raw)
             except ValueError as error:
                 raise ValueError(f"{path}, line {number}: {error}") from error
@@ -82,5 +82,5 @@ def stream(path: Path) -> Iterator[Event]:
 
 
 def read(path: Path) -> list[Event]:
-    """Return all that `stream` yields."""
+    """Return all events of a history as a list."""
     return list(stream(path))

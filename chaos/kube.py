@@ -1,4 +1,4 @@
-"""The Kubernetes API as the instrument uses it; cheap enough to be polled five times a second by several threads."""
+"""The chaos suite's Kubernetes API client. It is cheap enough for several threads to poll five times a second."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ from chaos.targets.target import TargetError
 
 MANAGER = "kube-flask-chaos"
 TIMEOUT_S = 5.0
-"""Of one request. Faults may make the API server silent; an observer must notice and go on."""
+"""Timeout of one request. A fault can make the API server hang, and an observer must not hang with it."""
 MISSING, REFUSED = 404, 429
 ALLOWED = 201
 KINDS: dict[str, Any] = {"deployment": Deployment, "node": Node, "statefulset": StatefulSet}
@@ -80,15 +80,15 @@ _build_type_info()
 
 
 class Kube:
-    """One namespace of one cluster. Every method raises KubeError. Used by many threads at once."""
+    """A client for one namespace of one cluster. It is thread-safe, and every method can raise KubeError."""
 
     def __init__(self, kubeconfig: Path, context: str, namespace: str) -> None:
-        """Use the cluster of that context, not the current one: other tools switch it."""
+        """Connect with the given context, never the current one, which other tools such as gcloud change."""
         self.namespace = namespace
         with asked_to(f"use the context {context} of {kubeconfig}"):
             config = KubeConfig.from_file(kubeconfig).get(context_name=context)
             timeout = httpx2.Timeout(TIMEOUT_S)
-            # trust_env would let a proxy of the environment stand between us and the cluster.
+            # trust_env=False: a proxy from the environment must not sit between the suite and the cluster.
             self._client = Client(config, namespace, timeout, field_manager=MANAGER, trust_env=False)
 
     def __enter__(self) -> Kube:
@@ -102,7 +102,7 @@ class Kube:
             return self._client.get(kind, name, namespace=namespace)
 
     def pods(self, component: str | None = None) -> list[PodInfo]:
-        """Return the pods of one component, or of the namespace, by name; those that are ending are marked."""
+        """Return the pods of one component, or of the namespace, sorted by name. Terminating pods are included."""
         labels: dict[str, Any] = {COMPONENT: component} if component else {}
         with asked_to(f"list the pods of {component or self.namespace}"):
             return sorted(map(pod_of, self._client.list(Pod, labels=labels)), key=lambda pod: pod.name)
@@ -118,12 +118,12 @@ class Kube:
         return pod_of(self._get(Pod, name))
 
     def delete_pod(self, name: str, grace_s: int | None = None) -> None:
-        """Ask for a pod's deletion; with 0 the object goes at once, whatever its containers do."""
+        """Delete a pod. With a grace period of 0 the object is removed at once, even if its containers still run."""
         with asked_to(f"delete pod {name}"):
             self._client.delete(Pod, name, grace_period=grace_s)
 
     def evict(self, pod: str, dry_run: bool = False, namespace: str | None = None) -> int:
-        """Ask the eviction subresource, as a drain does; return 201 (allowed) or 429 (the budget refuses)."""
+        """Request a pod's eviction, as a drain does. Return 201 (allowed) or 429 (refused by a disruption budget)."""
         options = DeleteOptions(dryRun=["All"] if dry_run else None)
         eviction = PodEviction(metadata=ObjectMeta(name=pod), deleteOptions=options)
         try:
@@ -136,29 +136,29 @@ class Kube:
         return ALLOWED
 
     def budget(self, name: str) -> Budget:
-        """Return a PodDisruptionBudget's status, stamped with the moment of the request."""
+        """Return a PodDisruptionBudget's status, with the time of the request."""
         at = time.monotonic()
         return budget_of(self._get(PodDisruptionBudget, name), at)
 
     def nodes(self) -> dict[str, str]:
-        """Return the numeric address of every node."""
+        """Return the internal IP address of every node."""
         addresses = {node.name: node.address for node in self.node_infos()}
         if nowhere := [name for name, address in addresses.items() if not address]:
             raise KubeError(f"Cannot use the nodes: {', '.join(nowhere)} has no InternalIP")
         return addresses
 
     def node_infos(self) -> list[NodeInfo]:
-        """Return every node with its range of pod addresses and its kubelet's last word."""
+        """Return all nodes, sorted by name."""
         with asked_to("list the nodes"):
             return sorted(map(node_of, self._client.list(Node)), key=lambda node: node.name)
 
     def cordon(self, node: str, on: bool) -> None:
-        """Keep new pods off a node, or let them on it again."""
+        """Cordon or uncordon a node."""
         with asked_to(f"{'cordon' if on else 'uncordon'} node {node}"):
             self._client.patch(Node, node, {"spec": {"unschedulable": on}})
 
     def counts(self, kind: str, name: str) -> dict[str, int]:
-        """Return of a `deployment` or `statefulset`: wanted, replicas, ready, updated (pods)."""
+        """Return the pod counts (wanted, replicas, ready, updated) of a `deployment` or `statefulset`."""
         found = self._get(KINDS[kind], name)
         spec, status = found.spec, found.status
         return {
@@ -169,7 +169,7 @@ class Kube:
         }
 
     def renewed_at(self, lease: str, namespace: str) -> float:
-        """Return when a Lease was last renewed, by the wall clock; 0.0 = never."""
+        """Return the Unix time at which a Lease was last renewed, or 0.0 if it never was."""
         spec = self._get(Lease, lease, namespace).spec
         return spec.renewTime.timestamp() if spec and spec.renewTime else 0.0
 
@@ -230,32 +230,32 @@ class Kube:
         return gone
 
     def log(self, pod: str, last_s: float, most: int) -> list[str]:
-        """Return the newest lines of a pod's log, each stamped by the kubelet: of so many seconds, at most `most`."""
+        """Return a pod's log of the last `last_s` seconds, at most `most` lines, with the kubelet's timestamps."""
         with asked_to(f"read the log of {pod}"):
             since = math.ceil(last_s)
             return list(self._client.log(pod, since=since, tail_lines=most, timestamps=True, newlines=False))
 
 
 class KubeError(TargetError):
-    """The API server refused or did not answer; one sentence says what was asked and why it failed."""
+    """An API request failed. The message names the request and the reason."""
 
     def __init__(self, sentence: str, status: int = 0) -> None:
         super().__init__(sentence)
         self.status = status
-        """The HTTP status of the answer; 0 = none."""
+        """The HTTP status of the response, or 0 if there was none."""
         self.is_missing = status == MISSING
 
 
 @contextmanager
 def asked_to(do: str) -> Iterator[None]:
-    """Turn whatever goes wrong with a request into a KubeError that names what was asked."""
+    """Turn any failure of a request into a KubeError that says "Cannot <action>: <reason>"."""
     try:
         yield
     except ConfigError as error:
         raise KubeError(f"Cannot {do}: {error}. Run `kube-flask up`.") from error
     except httpx2.HTTPStatusError as error:
         code = error.response.status_code if error.response else 0
-        # ApiError explains itself by the server's message; other answers (a proxy's, a kubelet's) only by their status.
+        # ApiError carries the API server's message. Responses of a proxy or kubelet have only a status code.
         message = isinstance(error, ApiError) and error.status.message
         raise KubeError(f"Cannot {do}: {message or f'HTTP {code}'}", code) from error
     except (httpx2.HTTPError, OSError) as error:
@@ -269,16 +269,16 @@ COMPONENT = "app.kubernetes.io/name"
 
 @dataclass(frozen=True)
 class PodInfo:
-    """One pod at one moment; empty strings for what it does not have yet."""
+    """A snapshot of a pod. Fields that Kubernetes has not set yet are empty strings."""
 
     name: str
     node: str
     ip: str
     ready: bool
     ending: bool
-    """Its deletion was asked for; it may still run."""
+    """Whether the pod is terminating. It may still be running."""
     container_id: str
-    """Of its first container, as `ctr --namespace=k8s.io tasks` names it."""
+    """The ID of its first container, as `ctr --namespace=k8s.io tasks` lists it."""
     uid: str
     component: str
     namespace: str = ""
@@ -289,12 +289,12 @@ class PodInfo:
 
     @property
     def stands(self) -> bool:
-        """Whether a budget counts it as healthy: ready, and not on its way out."""
+        """Whether a PodDisruptionBudget counts the pod as healthy: it is Ready and not terminating."""
         return self.ready and not self.ending
 
 
 def pod_of(pod: Pod) -> PodInfo:
-    """Return the value of a pod."""
+    """Convert a Pod of the API to a PodInfo."""
     meta, status = pod.metadata or ObjectMeta(), pod.status or PodStatus()
     container = next(iter(status.containerStatuses or []), None)
     return PodInfo(
@@ -313,7 +313,7 @@ def pod_of(pod: Pod) -> PodInfo:
 
 
 def budget_of(budget: PodDisruptionBudget, at: float) -> Budget:
-    """Return the status of a budget that was asked for at `at`; zeros for what its controller has not set."""
+    """Convert a PodDisruptionBudget that was read at `at`. Counts that its controller has not set are 0."""
     status = budget.status or PodDisruptionBudgetStatus()
     return Budget(
         (budget.metadata or ObjectMeta()).name or "",
@@ -327,20 +327,20 @@ def budget_of(budget: PodDisruptionBudget, at: float) -> Budget:
 
 @dataclass(frozen=True)
 class NodeInfo:
-    """One node as the API server knows it; empty strings for what it does not have yet."""
+    """A snapshot of a node. Fields that Kubernetes has not set yet are empty strings."""
 
     name: str
     address: str
     pod_cidr: str
     ready: bool
-    """By the kubelet's last word, which may be 40 s old when the node is gone."""
+    """The node's Ready condition. It can stay true for 40 s after the node has failed."""
     heartbeat: float
-    """When the kubelet last said so, by the wall clock in whole seconds; 0 = never."""
+    """The Unix time of that condition's last heartbeat, in whole seconds, or 0 if there was none."""
     schedulable: bool
 
 
 def node_of(node: Node) -> NodeInfo:
-    """Return the value of a node."""
+    """Convert a Node of the API to a NodeInfo."""
     status = node.status or NodeStatus()
     ready = next((condition for condition in status.conditions or [] if condition.type == "Ready"), None)
     return NodeInfo(

@@ -1,6 +1,6 @@
-"""What a person sees of a run: its steps, and its verdict in words with the next command.
+"""Console output of a run: its steps, its verdict and what to do next.
 
-Ctrl-C, SIGTERM or a lost terminal end it when what is broken is healed.
+This module also handles Ctrl-C, SIGTERM and SIGHUP, which end a run only after its faults are healed.
 """
 
 from __future__ import annotations
@@ -30,18 +30,18 @@ HEAL = {
     "gke": "`kube-flask chaos heal --on gke --project P`",
     "dsn": "`kube-flask chaos heal --dsn ADDRESS --heal CMD`",
 }
-"""What puts a target right, by its name."""
+"""The command that undoes leftover faults, by target name."""
 SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 REMIND_S = 15.0
 QUIET = Console(quiet=True)
 
 
 class RunError(Exception):
-    """The run says nothing about the promise; one sentence says why and what to do."""
+    """The run is invalid: it neither passed nor failed. The message says why and what to do."""
 
 
 class Progress:
-    """Prints to a console; without one it says nothing. Context manager; used by several threads."""
+    """Prints a run's progress. Without a console it prints nothing. A thread-safe context manager."""
 
     def __init__(self, console: Console = QUIET) -> None:
         self._console = console
@@ -51,24 +51,24 @@ class Progress:
         self._reminded = -math.inf
 
     def step(self, text: str) -> None:
-        """Say what begins now, with the seconds since the start."""
+        """Print the step that starts now, with the seconds since the start."""
         self._now = text
         self._reminded = -math.inf
         self._print(f"{time.monotonic() - self._began:7.1f} s  {text}")
 
     def note(self, text: str) -> None:
-        """Say something that belongs to the step, such as the output of a command."""
+        """Print details of the current step, such as a command's output."""
         for line in text.splitlines():
             self._print(f"{'':11}{line}")
 
     def remind(self, lines: Iterable[str]) -> None:
-        """Say what is still so, and not more often than people want to read it."""
+        """Print what the step is still waiting for, at most once every REMIND_S seconds."""
         if time.monotonic() > self._reminded + REMIND_S:
             self._reminded = time.monotonic()
             self.note("\n".join(lines))
 
     def tick(self, counts: Mapping[str, int]) -> None:
-        """Show that it goes on: acknowledged operations by workload."""
+        """Update the status line with the number of acknowledged operations per workload."""
         shown = " ".join(f"{name} {count}" for name, count in counts.items() if count)
         took = time.monotonic() - self._began
         self._status.update(Text(f"{self._now}: {took:.0f} s, acknowledged: {shown or '-'}"))
@@ -90,7 +90,7 @@ SILENT = Progress()
 
 @contextmanager
 def interrupted_by_signals() -> Iterator[None]:
-    """Every one of the signals raises KeyboardInterrupt within the block."""
+    """Make SIGINT, SIGTERM and SIGHUP raise KeyboardInterrupt within the block."""
 
     def interrupt(number: int, frame: FrameType | None) -> None:
         raise KeyboardInterrupt(signal.Signals(number).name)
@@ -101,12 +101,12 @@ def interrupted_by_signals() -> Iterator[None]:
 
 @contextmanager
 def unbroken(note: Callable[[str], None]) -> Iterator[None]:
-    """No signal interrupts the block; one that came is raised as KeyboardInterrupt at its end."""
+    """Defer SIGINT, SIGTERM and SIGHUP during the block. If one arrived, raise KeyboardInterrupt afterwards."""
     asked: list[str] = []
 
     def later(number: int, frame: FrameType | None) -> None:
         asked.append(signal.Signals(number).name)
-        note("what is broken is healed first; then it ends")
+        note("healing the faults before exiting")
 
     with _handled_by(later):
         yield
@@ -116,7 +116,7 @@ def unbroken(note: Callable[[str], None]) -> Iterator[None]:
 
 @contextmanager
 def _handled_by(handler: Callable[[int, FrameType | None], None]) -> Iterator[None]:
-    # Python lets only the main thread decide about signals, and delivers them only there.
+    # Python sets and runs signal handlers only in the main thread.
     if threading.current_thread() is not threading.main_thread():
         yield
         return
@@ -128,7 +128,7 @@ def _handled_by(handler: Callable[[int, FrameType | None], None]) -> Iterator[No
             signal.signal(number, signal.SIG_DFL if former is None else former)
 
 
-# -- a verdict in words ----------------------------------------------------------------------------
+# -- printing a verdict ----------------------------------------------------------------------------
 
 PASSED, FOUND, UNUSABLE, INVALID = 0, 1, 2, 3
 """Exit codes."""
@@ -146,7 +146,7 @@ FIGURES = {
     "busy_mean": "{:.0%}",
     "pace": "{:.3f} s",
 }
-"""What people are shown, in this order; the rest is in the verdict's file."""
+"""The measurements that are printed, in this order, and their formats. The verdict file has all others."""
 
 
 def code_of(verdict: Verdict) -> int:
@@ -157,19 +157,19 @@ def code_of(verdict: Verdict) -> int:
 
 
 def worst(codes: Iterable[int]) -> int:
-    """Return the exit code of several; a finding tells more than a run that says nothing."""
+    """Return the most severe of several exit codes. A failed run outranks an invalid one."""
     return max(codes, key=(PASSED, INVALID, FOUND, UNUSABLE).index, default=PASSED)
 
 
 def show(console: Console, verdict: Verdict, path: Path) -> None:
-    """Print it."""
+    """Print a verdict with its findings, its measurements and the path of its history."""
 
     def say(text: str, style: str = "") -> None:
         console.print(typed(text), style=style, markup=False, highlight=False, soft_wrap=True)
 
     name = verdict.run.experiment
     if not verdict.valid:
-        say(f"INVALID  {name}: the run says nothing, run it again", "bold yellow")
+        say(f"INVALID  {name}: the run proves nothing, run it again", "bold yellow")
         for why in verdict.invalid_because:
             say(f"  {why}")
     if verdict.findings:
@@ -178,7 +178,7 @@ def show(console: Console, verdict: Verdict, path: Path) -> None:
             say(f"  {finding.checker}: {finding.what} ({finding.count})")
             for example in finding.examples:
                 say(f"    {example}")
-        say("  the end of its history, in seconds since the first fault, or since its start:")
+        say("  last events, in seconds since the first fault (without one, since the start):")
         for line in interesting(stream(path)):
             say(f"    {line}")
     elif verdict.valid:
@@ -194,15 +194,15 @@ def show(console: Console, verdict: Verdict, path: Path) -> None:
     console.print(table)
     say(f"  history: {path}")
     if verdict.findings or not verdict.valid:
-        say(f"  next: `kube-flask chaos judge {path}` judges it again,")
+        say(f"  next: `kube-flask chaos judge {path}` checks it again,")
         heal = HEAL.get(verdict.run.target, HEAL["kind"])
-        say(f"        `kube-flask chaos report` draws it, {heal} puts the target right")
+        say(f"        `kube-flask chaos report` draws its timeline, {heal} undoes leftover faults")
 
 
 def interesting(events: Iterable[Event]) -> list[str]:
-    """Return all faults and the last of the other lines that people want to see.
+    """Return a short log of a history: all faults, and the last SHOWN_LINES decisions and state changes.
 
-    They are timed from the first fault, or from the start of the run without one.
+    Times count from the first fault, or from the start of the run if there was none.
     """
     starts: list[float] = []
     faults: list[tuple[float, str]] = []
@@ -224,8 +224,8 @@ def _changes(events: Iterable[Event]) -> Iterator[tuple[float, str, Event]]:
             case Run():
                 yield event.at, f"{event.run} begins", event
             case FaultMark():
-                # Not "heal": a user's own command may have nothing that heals it.
-                word = "over:" if event.action == "heal" else event.action
+                # Do not print "heal": an --inject command without --heal is never undone.
+                word = "fault ended:" if event.action == "heal" else event.action
                 yield event.at, f"{word} {event.name} on {event.on}", event
             case Decision():
                 yield event.at, f"{event.source}: {event.text}", event

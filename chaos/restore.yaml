@@ -1,5 +1,5 @@
 name: restore
-promise: "A cluster can be restored as it was at any moment, whoever was primary before and after."
+promise: "Point-in-time recovery works to a recovery target between two failovers."
 workloads: {pgpool: 20, pgpool-session: 2, direct: 10, direct-session: 2}
 steady_s: 10
 faults:

@@ -1,7 +1,8 @@
-"""`chaos run restore`: a primary is lost, a moment is noted, another primary is lost, the moment is restored.
+"""`chaos run restore`: tests point-in-time recovery (PITR) across failovers.
 
-The running cluster is judged as in every experiment, and the restored one by what clients were told around the moment.
-That one is beside it, in a namespace of its own, and begins from the running one's backups.
+The experiment kills the primary, marks a recovery target, and kills the next primary. It then restores a second
+cluster, in its own namespace, from the first one's backups. The first cluster is checked as in any experiment. The
+second must hold the writes acknowledged before the recovery target, and none started after it.
 """
 
 from __future__ import annotations
@@ -40,30 +41,30 @@ from cluster.shell import Shell, StepFailed
 
 NAME = "restore"
 EXPERIMENT = Path(__file__).parent / f"{NAME}.yaml"
-"""Not among the others: it needs backups, and a second cluster."""
+"""Kept out of chaos/experiments because it needs backups and a second cluster."""
 NAMESPACE = "kube-flask-again"
 SECRET = "kube-flask-backup"
 SUPERUSER = ("psql", "--host=/run/postgresql", "--username=postgres", "-qAt")
 POINT = "SELECT '{name}' FROM pg_create_restore_point('{name}')"
-"""A name of its own each time: a replay stops at the first point that is called so."""
+"""Each restore point needs a unique name, because recovery stops at the first point with that name."""
 CLOCK = "SELECT to_char(clock_timestamp() AT TIME ZONE 'UTC', 'YYYY-MM-DD\"T\"HH24:MI:SS.US\"+00:00\"')"
-"""The primary's clock, which also stamps what it commits."""
+"""Reads a recovery target time from the primary's clock, which also timestamps its commits."""
 BACKED_UP_S = 420.0
 ARCHIVED_S, RESTORED_S = 180.0, 300.0
-"""Of the small database of a test. A store that was away is asked again after a minute."""
+"""Timeouts for a small test database. They allow for the one-minute retry after a backup repository outage."""
 POLL_S, GONE_S = 2.0, 120.0
-ADVICE = "`kube-flask up --set backup.kind=volume` makes backups"
+ADVICE = "`kube-flask up --set backup.kind=volume` enables backups"
 
 
 def run_once(
     target: Target, settings: Settings, args: argparse.Namespace, progress: Progress
 ) -> tuple[Verdict, Path]:
-    """Run it on a target not entered yet, once: no figure of it is compared over many runs.
+    """Enter the target and run the experiment once. Its measurements are not aggregated into a series.
 
-    Raises SettingsError for another target than kind, and what `run_restore` does.
+    Raises SettingsError unless the target is kind, and the same errors as `run_restore`.
     """
     if not isinstance(target, KindTarget):
-        raise SettingsError(f"`run {NAME}` needs --on kind, where there is room for a second platform.")
+        raise SettingsError(f"`run {NAME}` needs --on kind, because it deploys a second cluster.")
     experiment = load(str(EXPERIMENT)).slowed(args.share).adjusted(args.hold, args.bound)
     path = new_history(settings.build / NAME)
     with target:
@@ -73,7 +74,7 @@ def run_once(
 def run_beside(
     settings: ClusterSettings, target: KindTarget, experiment: Experiment, path: Path, *, progress: Progress
 ) -> Verdict:
-    """Run it on an entered target, with a second platform on the same cluster. Raises what `run_restore` does."""
+    """Call `run_restore` on an entered target, restoring into a second namespace of the same kind cluster."""
     with Twin(settings, path.with_suffix(".log"), target.control.kube.secret) as twin:
         return run_restore(target, experiment, path, twin, progress)
 
@@ -81,7 +82,7 @@ def run_beside(
 def run_restore(
     target: Target, experiment: Experiment, path: Path, twin: Twin, progress: Progress = SILENT
 ) -> Verdict:
-    """Run it once on an entered target: the moment is before the last fault. Raises what `run_experiment` does."""
+    """Run the experiment with a recovery target just before its last fault. Raises as `run_experiment` does."""
     check(target, experiment)
     *before, last = experiment.faults
     with recording(target, experiment, path, progress=progress) as live:
@@ -91,11 +92,11 @@ def run_restore(
         begun = time.monotonic()
         moment = twin.mark()
         call = Call(begun, time.monotonic())
-        progress.step(f"the moment is {moment}")
+        progress.step(f"the recovery target is {moment}")
         live.hold(experiment.steady_s)
         live.play([last])
         recover(live, experiment)
-    progress.step("restoring it beside the running cluster")
+    progress.step("restoring a second cluster to the recovery target")
     began = time.monotonic()
     verdict = judge(stream(path))
     try:
@@ -110,9 +111,10 @@ def run_restore(
 
 
 class Twin:
-    """The second platform. Works with kubectl, as an operator would; every method raises TargetError.
+    """The restored second cluster. It is driven with kubectl, as an operator would. Methods raise TargetError.
 
-    secret: reads one of the first platform's namespace. ask: the SQL that notes a moment and returns its name.
+    `secret` reads a Secret in the first cluster's namespace. `ask` is the SQL that marks a recovery target and returns
+    it.
     """
 
     def __init__(
@@ -127,42 +129,42 @@ class Twin:
         self._there = (*settings.kubectl, "--namespace", NAMESPACE)
 
     def __enter__(self) -> Twin:
-        """Make a backup, and a place for the second platform with the passphrase."""
-        # A new one: what an earlier run has done to the archive is not this one's.
+        """Take a full backup, then create the second namespace with a copy of the backup passphrase."""
+        # Take a new backup, so that damage to the archive by an earlier run cannot affect this one.
         before = self._until(self._backup, BACKED_UP_S, f"there is no backup; {ADVICE}")["last"]
         command = [*self._here, "exec", "statefulset/postgres", "--", "ha", "backup", "--full"]
-        self._until(lambda: self._shell.ask(command), BACKED_UP_S, "no backup could begin")
+        self._until(lambda: self._shell.ask(command), BACKED_UP_S, "no backup could be started")
         self._until(
             lambda: (status := self._backup()) and status["last"] > before, BACKED_UP_S, "no backup was made"
         )
-        # What is put into a namespace that ends is gone with it.
+        # An earlier run's namespace may still be terminating, and would take the new objects with it.
         gone = ("wait", "--for=delete", f"namespace/{NAMESPACE}", f"--timeout={GONE_S:.0f}s")
         self._shell.ask([*self._settings.kubectl, *gone], timeout_s=GONE_S + 5)
         password = {"password": self._secret(SECRET).get("password", "")}
         secret = {"metadata": {"name": SECRET, "namespace": NAMESPACE}, "stringData": password}
         objects = [{"kind": "Namespace", "metadata": {"name": NAMESPACE}}, {"kind": "Secret", **secret}]
-        # By its standard input, which is in no log.
+        # Pass the Secret on standard input, which is not logged.
         text = yaml.safe_dump_all([{"apiVersion": "v1", **made} for made in objects])
         self._need([*self._settings.kubectl, "apply", "--server-side", "--filename=-"], text=text)
         return self
 
     def __exit__(self, *_: object) -> None:
-        """Remove all of it."""
+        """Delete the second cluster's namespace."""
         self._shell.ask([*self._settings.kubectl, "delete", "namespace", NAMESPACE, "--wait=false"])
 
     def mark(self) -> str:
-        """Note a moment on the primary, and return what it is called."""
+        """Mark a recovery target on the primary, and return its name or timestamp."""
         return self._sql(self._ask.replace("{name}", f"chaos-{time.time():.0f}"))
 
     def rows(self, moment: str, run: str) -> set[str]:
-        """Restore that moment, and return the values of this run that are there. Raises Unrestorable, too."""
-        # What is not archived yet leaves with the next segment.
+        """Restore to the recovery target and return this run's values in the result. Also raises Unrestorable."""
+        # Complete the current WAL segment so that it is archived.
         self._sql("SELECT pg_switch_wal()")
         archived = partial(self._backup, idle=True)
         if not (backup := wait_until(archived, ARCHIVED_S, every_s=POLL_S)):
-            raise Unrestorable(f"Within {ARCHIVED_S:g} s not all WAL was archived")
+            raise Unrestorable(f"WAL archiving did not catch up within {ARCHIVED_S:g} s")
         self._restore(str(backup["lineage"]), moment)
-        # A standby, or one that is starting, refuses the first statement.
+        # The first statement fails until the instance has finished recovery and is primary.
         asked = (
             "SELECT pg_current_xact_id() IS NULL",
             f"SELECT value FROM chaos_ledger WHERE value LIKE '{run}%'",
@@ -171,7 +173,7 @@ class Twin:
         command = [*self._there, "exec", "postgres-0", "--container=postgres", "--", *words]
         shown = partial(self._shell.ask, command)
         if not (output := wait_until(shown, RESTORED_S, every_s=POLL_S)):
-            raise Unrestorable(f"Within {RESTORED_S:g} s {moment} was not restored")
+            raise Unrestorable(f"The restore to {moment} did not finish within {RESTORED_S:g} s")
         return set(output.splitlines()[1:])
 
     def _restore(self, lineage: str, moment: str) -> None:
@@ -197,7 +199,7 @@ class Twin:
         return nodes
 
     def _backup(self, *, idle: bool = False) -> Mapping[str, Any] | None:
-        """What the primary says of its backups, once there is one; idle: once all WAL is archived, too."""
+        """Return the primary's backup status, or None if there is no backup or, with `idle`, unarchived WAL."""
         status = next((node["backup"] for node in self._status() if node.get("backup")), None)
         return status if status and status["last"] and not (idle and status["backlog"]) else None
 
@@ -218,4 +220,4 @@ class Twin:
     def _until(self, look: Callable[[], Any], within_s: float, what: str) -> Any:
         if seen := wait_until(look, within_s, every_s=POLL_S):
             return seen
-        raise TargetError(f"Within {within_s:g} s {what}; see {self._shell.log}.")
+        raise TargetError(f"Timed out after {within_s:g} s: {what}; see {self._shell.log}.")

@@ -1,4 +1,4 @@
-"""One run of an experiment: steady, faults, heal, steady again, healthy, read back, judge."""
+"""One run of an experiment: start clients, inject and heal faults, wait for recovery, read back and check."""
 
 from __future__ import annotations
 
@@ -38,25 +38,25 @@ from chaos.targets.target import (
 POLL_S = 0.25
 RETRY_S = 1.0
 HEALS = 3
-"""How often a heal is tried; a cluster that just came back may refuse the first."""
+"""How often a heal is attempted. A cluster that has just recovered may reject the first attempt."""
 STEADY_S = 1.0
-"""A workload is steady when it was acknowledged as many operations as it begins in this time."""
+"""A workload is steady once as many operations have succeeded as it starts in this many seconds."""
 TURNS = 2_000_000
 PROBE = "probe"
-"""Workloads whose name begins so also write to members that must refuse."""
+"""Name prefix of the workloads that also write to standbys, and so are expected to fail."""
 COMMAND = "command"
-"""The kind of fault that is a user's own command, which `fault_kinds` then tells."""
+"""The fault kind of a user's --inject command. `Target.fault_kinds` maps it to the command's text."""
 
 
 def run_experiment(
     target: Target, experiment: Experiment, path: Path, seed: int | None = None, progress: Progress = SILENT
 ) -> Verdict:
-    """Run it once on an entered target, and judge what the history at `path` says.
+    """Run the experiment once on an entered target, record the history at `path`, and return its verdict.
 
     Raises:
-        ExperimentError: the target has no such workload or fault.
+        ExperimentError: the target does not support one of the workloads or faults.
         TargetError: the target cannot be used.
-        RunError: nothing can be said; the history stays for people to look at.
+        RunError: the run is invalid. Its history is kept for inspection.
 
     """
     check(target, experiment)
@@ -65,43 +65,45 @@ def run_experiment(
     with recording(target, experiment, path, seed=seed, progress=progress) as live:
         live.wait_steady(DEADLINES.served)
         with under_pgbench(target, experiment, live):
-            progress.step(f"every workload is acknowledged; {experiment.steady_s:g} s of it")
+            progress.step(f"all workloads are running; {experiment.steady_s:g} s of steady load")
             live.hold(experiment.steady_s)
             if experiment.faults or experiment.has_bulk_load:
                 broken(live, experiment)
-    progress.step("judging")
+    progress.step("checking the history")
     return judge(stream(path))
 
 
 def check(target: Target, experiment: Experiment) -> None:
-    """Raise ExperimentError unless the target has all the kinds of workloads and faults."""
+    """Raise ExperimentError unless the target supports all of the experiment's workloads, loads and faults."""
     if experiment.crowd and not isinstance(target, RunsPgbench):
         raise ExperimentError(f"{experiment.name}: {target.name} cannot run pgbench, only kind can.")
     if experiment.load and not isinstance(target, Loadable):
-        raise ExperimentError(f"{experiment.name}: {target.name} can have no load, only kind can.")
+        raise ExperimentError(
+            f"{experiment.name}: {target.name} cannot run a background load, only kind can."
+        )
     wanted = [("workload", kind, target.workload_kinds()) for kind in experiment.workloads]
     wanted += [("fault", fault.kind, target.fault_kinds()) for fault in experiment.faults]
     for what, kind, known in wanted:
         if kind not in known:
             there = ", ".join(sorted(known)) or "none"
             raise ExperimentError(
-                f"{experiment.name}: {target.name} has no {what} {kind}, there are {there}."
+                f"{experiment.name}: {target.name} has no {what} {kind}; available: {there}."
             )
 
 
 def served(target: Target, experiment: Experiment, progress: Progress) -> Experiment:
-    """Return the experiment without the clients that nobody serves here. Raises ExperimentError when none is left."""
+    """Drop the HTTP workloads if the demo application is not installed. Raises ExperimentError if none is left."""
     left_out = [kind for kind in experiment.workloads if kind in target.unserved()]
     if not left_out:
         return experiment
     progress.note(
-        f"the application is not installed: {', '.join(left_out)} left out, the SQL clients judge alone"
+        f"the demo application is not installed: skipping {', '.join(left_out)}; only SQL clients run"
     )
     return experiment.without(left_out)
 
 
 def described(target: Target, experiment: Experiment, seed: int | None = None) -> Run:
-    """Return the first line of a history that begins now. Raises TargetError."""
+    """Return the `Run` event that starts a new history. Raises TargetError."""
     is_own = any(fault.kind == COMMAND for fault in experiment.faults)
     return Run(
         run=f"{MARK}-{time.strftime('%H%M%S')}-{uuid.uuid4().hex[:6]}",
@@ -120,7 +122,7 @@ def described(target: Target, experiment: Experiment, seed: int | None = None) -
 
 
 def pace() -> float:
-    """Return how long a fixed loop takes: a machine that others share may be half as fast an hour later."""
+    """Return the CPU time of a fixed loop. A shared machine's speed can halve within an hour, so runs record it."""
     begun = time.thread_time()
     for _ in range(TURNS):
         pass
@@ -130,13 +132,13 @@ def pace() -> float:
 def _wait_ready(target: Target, progress: Progress) -> None:
     if not (troubles := troubles_of(target)):
         return
-    progress.step("waiting until it is healthy before anything is broken")
+    progress.step("waiting for the target to be healthy before injecting faults")
     deadline = time.monotonic() + DEADLINES.healthy
     while troubles:
         progress.remind(troubles)
         if time.monotonic() > deadline:
             raise RunError(
-                f"{target.name} is not healthy within {DEADLINES.healthy:g} s, so nothing can be tried on it:"
+                f"{target.name} is not healthy within {DEADLINES.healthy:g} s, so the experiment cannot start:"
                 f" {' '.join(troubles)} Try {HEAL[target.name]}."
             )
         time.sleep(1)
@@ -152,10 +154,10 @@ def recording(
     seed: int | None = None,
     progress: Progress = SILENT,
 ) -> Iterator[Recording]:
-    """Record what the experiment's clients and the target's observers see until the block ends.
+    """Run the experiment's clients and the target's observers during the block, and record what they see.
 
-    However it ends, everything that was broken in it is healed. When it ends well, the target is also waited
-    for and what it holds is read back, so that the history can be judged. Raises as `run_experiment` does.
+    Faults injected in the block are always healed. If the block does not raise, this also waits until the target is
+    healthy and reads back the stored rows, which the checkers need. Raises the same errors as `run_experiment`.
     """
     experiment = served(target, experiment, progress)
     begun = described(target, experiment, seed)
@@ -173,13 +175,13 @@ def recording(
             yield live
         finally:
             faults.heal_all()
-        # Although it may have been healthy a moment ago: the last look must come after everything else.
+        # Check even if the target was healthy a moment ago: the last health event must follow every fault.
         live.wait_healthy(last=True)
-        progress.step("stopping the clients and reading back what is stored")
+        progress.step("stopping the clients and reading back the stored rows")
         clients.close()
         live.read_back()
         if watch.troubles:
-            raise RunError(f"{'; '.join(watch.troubles)}. The run says nothing; run it again.")
+            raise RunError(f"{'; '.join(watch.troubles)}. The run is invalid; run it again.")
 
 
 def under_pgbench(target: Target, experiment: Experiment, live: Recording) -> AbstractContextManager[None]:
@@ -188,18 +190,18 @@ def under_pgbench(target: Target, experiment: Experiment, live: Recording) -> Ab
     if pgbench is None or not isinstance(target, RunsPgbench):
         return nullcontext()
     live.progress.step(
-        f"{pgbench.clients} clients of pgbench start, {pgbench.through}: {', then '.join(pgbench.turns)}"
+        f"starting {pgbench.clients} pgbench clients ({pgbench.through}): {', then '.join(pgbench.turns)}"
     )
     return target.pgbench(pgbench, experiment.steady_s, live.history)
 
 
 def broken(live: Recording, experiment: Experiment) -> None:
-    """Break and heal on schedule, under the experiment's load, and recover. Raises RunError, TargetError."""
+    """Inject and heal the faults under the experiment's load, then recover. Raises RunError and TargetError."""
     load, target = experiment.load, live.target
     with ExitStack() as stack:
         work = None
         if load and isinstance(target, Loadable):
-            live.progress.step(f"the load begins: {load}")
+            live.progress.step(f"starting the background load: {load}")
             if experiment.has_bulk_load:
                 work = stack.enter_context(target.bulk_load(load, experiment.load_mb, live.run, live.history))
             else:
@@ -209,19 +211,19 @@ def broken(live: Recording, experiment: Experiment) -> None:
 
 
 def recover(live: Recording, experiment: Experiment) -> None:
-    """Wait until every workload is acknowledged again for a while and the target is healthy, and note what is not."""
-    live.progress.step("waiting until every workload is acknowledged again")
+    """Wait until every workload succeeds again, then let the clients run for `steady_s`. A timeout is only noted."""
+    live.progress.step("waiting for all workloads to recover")
     try:
         live.wait_steady(DEADLINES.served)
         live.hold(experiment.steady_s)
     except RunError as error:
-        # Not the end: a client that was not served is a finding, which the checkers report.
+        # Carry on: the checkers report a workload that did not recover as a finding.
         live.progress.note(str(error))
 
 
 @dataclass
 class Recording:
-    """What can be done while it is recorded."""
+    """A run in progress. Experiments and e2e tests use it to inject faults and to wait for recovery."""
 
     target: Target
     run: str
@@ -234,11 +236,11 @@ class Recording:
 
     @property
     def path(self) -> Path:
-        """Where the history is."""
+        """The path of the history file."""
         return self.history.path
 
     def wait_steady(self, within: float = DEADLINES.first_writes) -> None:
-        """Wait until every workload was acknowledged what STEADY_S says. Raises RunError."""
+        """Wait until every workload has completed STEADY_S seconds' worth of operations. Raises RunError."""
         wanted = {name: rate for name, rate in self.load.rates.items() if not name.startswith(PROBE)}
         before = dict(self.load.counts())
 
@@ -249,35 +251,35 @@ class Recording:
 
         if not self._until(lambda: not missing(), within):
             names = ", ".join(missing())
-            raise RunError(f"Not acknowledged often enough within {within:g} s: {names}.")
+            raise RunError(f"Too few operations succeeded within {within:g} s: {names}.")
 
     def hold(self, seconds: float) -> None:
-        """Let the clients go on."""
+        """Let the clients run for this long."""
         self._until(lambda: False, seconds)
 
     def inject(self, kind: str, on: str) -> Fault:
-        """Break something now. It is healed by `heal`, or else when the recording ends. Raises RunError."""
+        """Inject a fault now. `heal` undoes it, or else the end of the recording does. Raises RunError."""
         return self.faults.inject(kind, on)
 
     def heal(self, fault: Fault) -> None:
-        """Put a fault right unless it is."""
+        """Heal a fault, unless it is already healed."""
         self.faults.heal(fault)
         self._look()
 
     def play(self, steps: Sequence[FaultStep], work: BulkWork | None = None) -> None:
-        """Break and heal on schedule. Raises RunError."""
+        """Inject and heal faults on their schedule. Raises RunError."""
         self.faults.play(steps, self._tick, work)
         self._look()
 
     def wait_healthy(self, within: float = DEADLINES.healthy, *, last: bool = False) -> list[str]:
-        """Wait until a look that begins from now on sees no troubles; return those that are left.
+        """Wait for a health check that starts after this call and finds no problem. Return the remaining problems.
 
-        `last`: that look is the last one.
+        With `last`, health checking stops after that check.
         """
         looks, since = self._look(), time.monotonic()
         if last:
             looks.last_from = since
-        self.progress.step("waiting until it is healthy")
+        self.progress.step("waiting for the target to be healthy")
 
         def well() -> bool:
             if looks.newest is None or looks.newest[0] < since:
@@ -287,24 +289,24 @@ class Recording:
 
         if self._until(well, within):
             return []
-        return list(looks.newest[1]) if looks.newest else ["Nobody could look at its health."]
+        return list(looks.newest[1]) if looks.newest else ["No health check completed."]
 
     def _look(self) -> HealthLooks:
-        """Begin to look at the health, unless that is done already."""
+        """Start the periodic health checks, unless they are already running."""
         if self._looks is None:
             self._looks = HealthLooks(self.target)
             self.watch.start(self._looks)
         return self._looks
 
     def read_back(self) -> None:
-        """Write down what every member holds, and say why that could not be had in full."""
+        """Record the rows that each instance has stored. If some cannot be read, print why."""
         parts: list[Present] = []
 
         def ask() -> None:
-            # A second try must not double what the first one saw.
+            # A retry must not duplicate the rows of the previous attempt.
             parts.clear()
             for part in self.target.present(self.run):
-                parts.append(part)  # noqa: PERF402  what came before an error counts
+                parts.append(part)  # noqa: PERF402  keeps the parts read before an error
 
         try:
             insist(ask, TargetError, DEADLINES.read_back, RETRY_S)
@@ -335,7 +337,7 @@ class _Live:
 
 
 class Faults:
-    """The faults of one run; may be used by several threads at once."""
+    """Injects and heals the faults of one run, and records them in the history. Thread-safe."""
 
     def __init__(self, target: Target, run: str, history: History, watch: Watch, progress: Progress) -> None:
         self._target, self._run = target, run
@@ -343,19 +345,19 @@ class Faults:
         self._live: list[_Live] = []
 
     def inject(self, kind: str, on: str) -> Fault:
-        """Aim a fault now, break it and write it down. Raises RunError."""
-        # In the middle of another fault there may be no primary for a moment.
+        """Resolve what the fault hits, inject it and record it. Raises RunError."""
+        # Retry, because another fault may have left the cluster without a primary for a moment.
         try:
             fault = insist(lambda: self._target.fault(kind, on), TargetError, DEADLINES.aimed)
         except TargetError as error:
-            raise RunError(f"{kind} could not be aimed at {on}: {in_words(error)}") from error
+            raise RunError(f"{kind} found nothing to hit for {on}: {in_words(error)}") from error
         observers = [self._target.on_node(member, self._run) for member in fault.isolates]
         recorders = [self._watch.start(observer) for observer in observers]
-        # One that does not begin in time has its trouble noted.
+        # Wait for each recorder's first sample. One that starts too late is reported in `Watch.troubles`.
         by = time.monotonic() + DEADLINES.recording
         for observer in observers:
             observer.begun.wait(max(0.0, by - time.monotonic()))
-        # Before it is injected: what is half injected must be healed too.
+        # Register the fault first, so that a partial injection is healed too.
         self._live.append(_Live(fault, recorders))
         self._progress.step(f"{fault.name} on {fault.on}")
         began = time.monotonic()
@@ -368,7 +370,7 @@ class Faults:
         return fault
 
     def heal(self, fault: Fault) -> None:
-        """Put a fault right unless it is, write it down, and collect what was recorded on its node."""
+        """Heal a fault unless it is already healed, record that, and collect the samples taken on its node."""
         live = next(live for live in self._live if live.fault is fault)
         with live.lock:
             if live.healed:
@@ -376,24 +378,24 @@ class Faults:
             fault.heal()
             live.healed = True
             self._history.append(FaultMark(fault.name, "heal", time.monotonic(), fault.on))
-        self._progress.step(f"over: {fault.name} on {fault.on}")
+        self._progress.step(f"fault ended: {fault.name} on {fault.on}")
         self._watch.end(*live.recorders)
 
     def heal_all(self) -> None:
-        """Heal what is not healed, the newest first; no signal stops it. Raises RunError when something stays."""
+        """Heal all remaining faults, newest first, with signals deferred. Raises RunError if one cannot be healed."""
         with unbroken(self._progress.note):
             left = [trouble for live in reversed(self._live) if (trouble := self._heal_hard(live.fault))]
         if left:
-            raise RunError(f"{'; '.join(left)}. {HEAL[self._target.name]} puts right what is still broken.")
+            raise RunError(f"{'; '.join(left)}. {HEAL[self._target.name]} undoes the remaining faults.")
 
     def play(
         self, steps: Sequence[FaultStep], meanwhile: Callable[[], None], work: BulkWork | None = None
     ) -> None:
-        """Break and heal on schedule, and call `meanwhile` again and again. Raises RunError.
+        """Inject and heal faults on their schedule, calling `meanwhile` periodically. Raises RunError.
 
-        Each fault has a thread, so that a slow one (a drain) does not keep another from overlapping it. When
-        one cannot be injected, or on Ctrl-C, all are healed early. `work` starts when all faults are in force, and
-        none is healed before it has ended.
+        Each fault has its own thread, so that a slow one (a drain) does not delay one that should overlap it. If an
+        injection fails, or on Ctrl-C, all faults are healed early. `work` starts once all faults are injected, and no
+        fault is healed before it ends.
         """
         began, enough = time.monotonic(), threading.Event()
         in_force = [threading.Event() for _ in steps]
@@ -439,7 +441,7 @@ class Faults:
         for _ in range(HEALS):
             try:
                 self.heal(fault)
-            except Exception as error:  # noqa: BLE001  whatever it is, the others are healed too
+            except Exception as error:  # noqa: BLE001  no error may keep the other faults from being healed
                 why = in_words(error)
                 self._progress.note(f"{fault.name} on {fault.on} is not healed yet: {why}")
                 time.sleep(RETRY_S)

@@ -1,4 +1,4 @@
-"""What one invocation of the instrument is told; made once, from the command line and the environment."""
+"""Paths and environment settings of `kube-flask chaos`, and the lock that allows one run at a time."""
 
 from __future__ import annotations
 
@@ -14,21 +14,21 @@ from cluster.settings import cache_dir
 
 
 class SettingsError(ValueError):
-    """The instrument cannot start; one sentence says why and what to do."""
+    """The command cannot start. The message says why and what to do."""
 
 
 @dataclass(frozen=True)
 class Settings:
-    """Paths are absolute."""
+    """The settings of one invocation. All paths are absolute."""
 
     cluster: ClusterSettings
     """The cluster of `kube-flask up`, for the target `kind`."""
     pg_password: str = field(default="", repr=False)
-    """For a --dsn without a password, so that none need be on a command line."""
+    """From PGPASSWORD, for a --dsn without a password. It keeps the password off the command line."""
 
     @property
     def build(self) -> Path:
-        """Histories, verdicts and reports."""
+        """The folder for histories, verdicts and reports."""
         return self.cluster.root / "build" / "chaos"
 
     @property
@@ -43,7 +43,7 @@ class Settings:
 
     @property
     def lock(self) -> Path:
-        """Its holder is the only process on this machine that breaks things and measures."""
+        """The lock file that allows only one process on this machine to inject faults and measure."""
         return self.cluster.cache / "chaos.lock"
 
 
@@ -57,17 +57,17 @@ def from_environment() -> Settings:
 
 
 def alone(settings: Settings) -> AbstractContextManager[None]:
-    """Keep others from breaking and measuring at the same time: each would judge the other's faults.
+    """Take the machine-wide chaos lock, because concurrent runs would measure each other's faults.
 
-    Raises SettingsError when another one does.
+    Raises SettingsError if another process holds it.
     """
-    taken = f"Another experiment is at work and holds {settings.lock}; wait until it has ended."
+    taken = f"Another experiment is running and holds {settings.lock}; wait until it has finished."
     return locked(settings.lock, SettingsError(taken))
 
 
 @contextmanager
 def locked(path: Path, taken: Exception) -> Iterator[None]:
-    """Hold a lock, which ends with this process at the latest. Raises `taken` when another process has it."""
+    """Hold a file lock, which the kernel releases if this process dies. Raises `taken` if it is already held."""
     path.parent.mkdir(parents=True, exist_ok=True)
     with path.open("a") as lock:
         try:

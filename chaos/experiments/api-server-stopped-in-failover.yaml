@@ -1,5 +1,5 @@
 name: api-server-stopped-in-failover
-promise: "A standby takes over without the Kubernetes API."
+promise: "Automatic failover works without the Kubernetes API."
 workloads: {pgpool: 20, pgpool-session: 2, pgpool-read: 2, direct: 5, direct-session: 2, todos: 2, todos-read: 1, probe: 5}
 steady_s: 5
 faults:

@@ -1,9 +1,9 @@
 name: candidate-agent-paused
-promise: "The agent of the standby that would be promoted may hang while the primary is lost, and wake up when all is decided."
+promise: "Failover succeeds even if the preferred standby's agent hangs until the election is over."
 workloads: {pgpool: 20, pgpool-session: 2, pgpool-read: 2, direct: 5, direct-session: 2, todos: 2, todos-read: 1, probe: 5}
 steady_s: 5
 faults:
   - {kind: agent-paused, on: candidate, hold_s: 20}
   - {kind: pod-lost, on: primary, after_s: 3}
-# Kubernetes kills a container whose agent does not answer for 25 to 30 s; it is to wake up before.
+# The pause must end within 25 s, or Kubernetes kills the container because its agent does not answer.
 bounds: {write_gap: promoted, read_gap: promoted, redundancy: healthy, deposed: fenced}

@@ -1,5 +1,5 @@
 name: candidate-cut-from-primary
-promise: "The standby that would be promoted next cannot reach the primary, and yet does not replace it."
+promise: "A network partition between the primary and the preferred standby causes no failover."
 workloads: {pgpool: 20, pgpool-session: 2, pgpool-read: 2, direct: 5, direct-session: 2, todos: 2, todos-read: 1, probe: 5}
 steady_s: 5
 faults:

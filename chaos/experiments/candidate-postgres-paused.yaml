@@ -1,5 +1,5 @@
 name: candidate-postgres-paused
-promise: "The standby that would be promoted may freeze while the primary is lost, and wake up when all is decided."
+promise: "Failover succeeds even if the preferred standby's PostgreSQL freezes until the election is over."
 workloads: {pgpool: 20, pgpool-session: 2, pgpool-read: 2, direct: 5, direct-session: 2, todos: 2, todos-read: 1, probe: 5}
 steady_s: 5
 faults:

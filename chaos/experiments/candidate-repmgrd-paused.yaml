@@ -1,5 +1,5 @@
 name: candidate-repmgrd-paused
-promise: "repmgrd of the standby that would be promoted may hang while the primary is lost: a standby takes over."
+promise: "Failover succeeds even if repmgrd hangs on the preferred standby."
 workloads: {pgpool: 20, pgpool-session: 2, pgpool-read: 2, direct: 5, direct-session: 2, todos: 2, todos-read: 1, probe: 5}
 steady_s: 5
 faults:

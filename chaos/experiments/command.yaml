@@ -1,5 +1,5 @@
 name: command
-promise: "Whatever the given command does to this PostgreSQL, nothing it acknowledged is lost (with --dsn and --inject)."
+promise: "The fault that --inject causes in the PostgreSQL at --dsn loses no acknowledged write."
 workloads: {ledger: 20, ledger-session: 20, ledger-read: 10}
 steady_s: 5
 faults:

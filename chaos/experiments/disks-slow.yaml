@@ -1,5 +1,5 @@
 name: disks-slow
-promise: "On disks of 25 MB/s, a 2 GB import, an index build and VACUUM FULL finish with no election and no ended session."
+promise: "On disks limited to 25 MB/s, a 2 GB import, an index build and VACUUM FULL finish with no election and no dropped session."
 workloads: {pgpool-patient: 5, pooled-patient: 5, direct-patient: 5}
 load: import-index-vacuum
 load_mb: 2048

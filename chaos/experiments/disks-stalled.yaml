@@ -1,5 +1,5 @@
 name: disks-stalled
-promise: "When all disks stall for 25 s, commits wait; there is no election and no session ends."
+promise: "If all disks stall for 25 s, commits wait, with no election and no dropped session."
 workloads: {pgpool-patient: 5, pooled-patient: 5, direct-patient: 5}
 steady_s: 5
 faults:

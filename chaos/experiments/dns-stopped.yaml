@@ -1,5 +1,5 @@
 name: dns-stopped
-promise: "Without the cluster's DNS nothing changes for clients that are connected or have an address."
+promise: "An outage of the cluster's DNS does not affect clients that are connected or use an IP address."
 workloads: {pgpool: 20, pgpool-session: 2, pgpool-read: 2, direct: 5, direct-session: 2, todos: 2, todos-read: 1, probe: 5}
 steady_s: 5
 faults:

@@ -1,5 +1,5 @@
 name: drain
-promise: "The primary's node can be drained: clients wait for a handover, the budget refuses one eviction too many."
+promise: "Draining the primary's node causes only a switchover, and the PodDisruptionBudget refuses a second eviction."
 workloads: {pgpool: 20, pgpool-session: 2, pgpool-read: 10, direct: 10, direct-session: 2, todos: 2, todos-read: 2, probe: 5}
 steady_s: 5
 faults:

@@ -1,5 +1,5 @@
 name: login-storm
-promise: "While 150 clients log in for every statement there is no election, and no open session ends."
+promise: "If 150 clients open a new connection for every statement, there is no election and no dropped session."
 workloads: {pgpool-patient: 5, pooled-patient: 5, direct-patient: 5}
 steady_s: 5
 faults:

@@ -1,5 +1,5 @@
 name: logins-slow
-promise: "While new logins hang for 35 s there is no election, and no open session at port 5432 or 6432 ends or waits."
+promise: "If new logins hang for 35 s, there is no election, and open sessions on ports 5432 and 6432 are neither dropped nor delayed."
 workloads: {pgpool-patient: 5, pooled-patient: 5, direct-patient: 5}
 steady_s: 5
 faults:

@@ -1,5 +1,5 @@
 name: node-busy
-promise: "A node whose cores are all taken costs nobody the primary."
+promise: "CPU saturation on the primary's node causes no failover."
 workloads: {pgpool: 20, pgpool-session: 2, pgpool-read: 2, direct: 5, direct-session: 2, todos: 2, todos-read: 1, probe: 5}
 steady_s: 5
 faults:

@@ -1,5 +1,5 @@
 name: node-cut
-promise: "The primary's node may be cut off: it stops answering within its bound, and a standby takes over."
+promise: "If the primary's node is cut off from the network, the primary fences itself in time and a standby takes over."
 workloads: {pgpool: 20, pgpool-session: 2, pgpool-read: 5, direct: 10, direct-session: 2, todos: 2, todos-read: 2, probe: 5}
 steady_s: 5
 faults:

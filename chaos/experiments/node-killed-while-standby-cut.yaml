@@ -1,5 +1,5 @@
 name: node-killed-while-standby-cut
-promise: "A node that dies while another is cut off costs time, but never an acknowledged write."
+promise: "If the primary's node dies while a standby is cut off, failover takes longer but no acknowledged write is lost."
 workloads: {pgpool: 20, pgpool-session: 2, pgpool-read: 2, direct: 5, direct-session: 2, todos: 2, todos-read: 1, probe: 5}
 steady_s: 5
 faults:

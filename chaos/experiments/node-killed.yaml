@@ -1,5 +1,5 @@
 name: node-killed
-promise: "The node of the primary may die: a standby takes over without it."
+promise: "If the primary's node dies, a standby takes over."
 workloads: {pgpool: 20, pgpool-session: 2, pgpool-read: 5, direct: 10, direct-session: 2, todos: 2, todos-read: 2, probe: 5}
 steady_s: 5
 faults:

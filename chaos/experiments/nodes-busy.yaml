@@ -1,5 +1,5 @@
 name: nodes-busy
-promise: "One node after the other may be without a free core for ten minutes: nobody is promoted, and no client waits for long."
+promise: "Ten minutes of CPU saturation on each node in turn cause no failover and no long downtime."
 workloads: {pgpool: 20, pgpool-session: 2, pgpool-read: 2, direct: 5, direct-session: 2, todos: 2, todos-read: 1, probe: 5}
 steady_s: 5
 faults:

@@ -1,5 +1,5 @@
 name: pgpool-killed
-promise: "pgpool may be killed under its living agent without any client waiting for more than a moment."
+promise: "If a pgpool process is killed while its agent keeps running, clients are interrupted only briefly."
 workloads: {pgpool: 20, pgpool-session: 2, pgpool-read: 2, direct: 5, direct-session: 2, todos: 2, todos-read: 1, probe: 5}
 steady_s: 5
 faults:

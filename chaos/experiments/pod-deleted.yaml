@@ -1,5 +1,5 @@
 name: pod-deleted
-promise: "The primary's pod may be deleted: it hands over before it goes."
+promise: "If the primary's pod is deleted gracefully, it performs a switchover before it exits."
 workloads: {pgpool: 20, pgpool-session: 2, pgpool-read: 2, direct: 5, direct-session: 2, todos: 2, todos-read: 1, probe: 5}
 steady_s: 5
 faults:

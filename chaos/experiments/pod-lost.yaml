@@ -1,5 +1,5 @@
 name: pod-lost
-promise: "The primary's pod may vanish at any moment: a standby takes over and nothing acknowledged is lost."
+promise: "If the primary's pod is killed, a standby takes over and no acknowledged write is lost."
 workloads: {pgpool: 20, pgpool-session: 2, pgpool-read: 5, direct: 10, direct-session: 2, todos: 2, todos-read: 2, probe: 5}
 steady_s: 5
 faults:

@@ -1,5 +1,5 @@
 name: pooled-pgpool-lost
-promise: "A pool may vanish under clients of the pooled address: they go on with another one after a moment."
+promise: "If a pooler pod is killed, PgBouncer clients continue on another one after a brief interruption."
 workloads: {pooled: 10, pooled-session: 5, direct: 2, probe: 5}
 steady_s: 5
 faults:

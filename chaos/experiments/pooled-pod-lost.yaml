@@ -1,5 +1,5 @@
 name: pooled-pod-lost
-promise: "The primary's pod may vanish under clients of the pooled address: they go on with its successor and nothing acknowledged is lost."
+promise: "If the primary's pod is killed, PgBouncer clients continue on the new primary and no acknowledged write is lost."
 workloads: {pooled: 10, pooled-session: 5, direct: 2, probe: 5}
 steady_s: 5
 faults:

@@ -1,5 +1,5 @@
 name: postgres-paused
-promise: "A primary that freezes as a whole and wakes up again acknowledges nothing that its successor lacks."
+promise: "If all of the primary's PostgreSQL processes freeze and later resume, they acknowledge no write that the new primary lacks."
 workloads: {pgpool: 20, pgpool-session: 2, pgpool-read: 2, direct: 5, direct-session: 2, todos: 2, todos-read: 1, probe: 5}
 steady_s: 5
 faults:

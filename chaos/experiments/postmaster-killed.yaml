@@ -1,5 +1,5 @@
 name: postmaster-killed
-promise: "The primary's postmaster may be killed under a living container: writes go on within seconds."
+promise: "If the primary's postmaster is killed while its container keeps running, writes resume within seconds."
 workloads: {pgpool: 20, pgpool-session: 2, pgpool-read: 5, direct: 10, direct-session: 2, todos: 2, todos-read: 2, probe: 5}
 steady_s: 5
 faults:

@@ -1,5 +1,5 @@
 name: power-cut
-promise: "All instances may lose power and their unflushed writes at once: a primary returns by itself, and no acknowledged write is lost."
+promise: "If all instances lose power and their unflushed writes at once, a primary returns automatically and no acknowledged write is lost."
 workloads: {pgpool: 10, pgpool-session: 10, direct: 5, direct-session: 10, probe: 5}
 steady_s: 5
 faults:

@@ -1,5 +1,5 @@
 name: primary-cut-from-one-standby
-promise: "A primary that one standby cannot hear goes on with the other one."
+promise: "A primary that is partitioned from one standby continues with the other."
 workloads: {pgpool: 20, pgpool-session: 2, pgpool-read: 2, direct: 5, direct-session: 2, todos: 2, todos-read: 1, probe: 5}
 steady_s: 5
 faults:

@@ -1,5 +1,5 @@
 name: primary-disk-stalled
-promise: "A primary whose disk alone stalls is replaced within 20 s."
+promise: "If only the primary's disk stalls, a standby takes over within 20 s."
 workloads: {pgpool: 2, pooled: 2, direct: 2}
 steady_s: 5
 faults:

@@ -1,5 +1,5 @@
 name: primary-repmgrd-paused
-promise: "repmgrd of the primary may hang while its PostgreSQL dies: writes go on within seconds."
+promise: "If repmgrd hangs on the primary while its PostgreSQL dies, writes resume within seconds."
 workloads: {pgpool: 20, pgpool-session: 2, pgpool-read: 2, direct: 5, direct-session: 2, todos: 2, todos-read: 1, probe: 5}
 steady_s: 5
 faults:

@@ -1,5 +1,5 @@
 name: quiet-hour
-promise: "While nothing is broken for an hour, nobody is promoted and no client waits."
+promise: "In an hour without faults there is no failover and no downtime."
 workloads: {pgpool: 20, pgpool-session: 2, pgpool-read: 2, direct: 5, direct-session: 2, todos: 2, todos-read: 1, probe: 5}
 steady_s: 3600
 bounds: {write_gap: spared, read_gap: spared, failovers: 0}

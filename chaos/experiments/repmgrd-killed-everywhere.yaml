@@ -1,5 +1,5 @@
 name: repmgrd-killed-everywhere
-promise: "Every repmgrd may be killed at the moment the primary is lost: a standby takes over."
+promise: "Failover succeeds even if every repmgrd is killed together with the primary."
 workloads: {pgpool: 20, pgpool-session: 2, pgpool-read: 2, direct: 5, direct-session: 2, todos: 2, todos-read: 1, probe: 5}
 steady_s: 5
 faults:

@@ -1,5 +1,5 @@
 name: repmgrd-paused-everywhere
-promise: "Every repmgrd may hang while the primary is lost: the agents find a successor without it."
+promise: "If every repmgrd hangs while the primary is killed, the agents elect a new primary without repmgrd."
 workloads: {pgpool: 20, pgpool-session: 2, pgpool-read: 2, direct: 5, direct-session: 2, todos: 2, todos-read: 1, probe: 5}
 steady_s: 5
 faults:

@@ -1,5 +1,5 @@
 name: saturated-pod-lost
-promise: "The primary's pod may vanish while 64 clients keep the servers busy: a standby takes over in twice the time."
+promise: "If the primary's pod is killed while 64 pgbench clients saturate the servers, failover takes at most twice the usual target."
 workloads: {pgpool: 5, pgpool-session: 1, direct: 5, direct-session: 1, todos: 1, probe: 2}
 crowd: {clients: 64, through: direct, turns: [tpc-b]}
 steady_s: 15

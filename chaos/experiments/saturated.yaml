@@ -1,5 +1,5 @@
 name: saturated
-promise: "However many clients keep the servers busy, nobody is promoted and no primary ends itself."
+promise: "Overloading the servers with clients causes no failover, and the primary does not fence itself."
 workloads: {pgpool: 5, pgpool-session: 1, direct: 5, direct-session: 1, todos: 1, probe: 2}
 crowd: {clients: 64, through: pgpool}
 steady_s: 600

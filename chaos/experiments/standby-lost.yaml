@@ -1,5 +1,5 @@
 name: standby-lost
-promise: "A standby may vanish without any client waiting for more than a moment."
+promise: "If a standby's pod is killed, clients are interrupted only briefly."
 workloads: {pgpool: 20, pgpool-session: 2, pgpool-read: 5, direct: 10, direct-session: 2, todos: 2, todos-read: 2, probe: 5}
 steady_s: 5
 faults:

@@ -1,5 +1,5 @@
 name: standbys-unheard
-promise: "A primary that no longer hears its standbys acknowledges nothing that they do not have."
+promise: "A primary that receives no packets from its standbys acknowledges no write that they lack."
 workloads: {pgpool: 20, pgpool-session: 2, pgpool-read: 2, direct: 5, direct-session: 2, todos: 2, todos-read: 1, probe: 5}
 steady_s: 5
 faults:

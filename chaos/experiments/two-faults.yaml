@@ -1,5 +1,5 @@
 name: two-faults
-promise: "Two faults at once may cost time, but never an acknowledged write."
+promise: "If the primary's pod and a pooler pod are killed together, downtime may be longer but no acknowledged write is lost."
 workloads: {pgpool: 20, pgpool-session: 2, pgpool-read: 2, direct: 5, direct-session: 2, todos: 2, todos-read: 1, probe: 5}
 steady_s: 5
 faults:

@@ -1,1 +1,1 @@
-"""The platform with one safety off at a time, to see whether the suite notices."""
+"""Mutation tests: deploy the platform with one safety mechanism disabled, and verify that a checker detects it."""

@@ -1,4 +1,4 @@
-"""A mutated platform on the cluster of `make up`, for as long as a block lasts, and the original put back after it."""
+"""Deploys a mutant (the platform with one safety mechanism off) on the kind cluster, and restores the original."""
 
 from __future__ import annotations
 
@@ -33,25 +33,25 @@ from cluster.shell import Shell, StepFailed
 
 ROLLOUT_S = 120
 IN_FORCE_S = 120.0
-"""Until all nodes stream again, the pools agree and the agents tell the failpoints they were given."""
+"""Timeout until all standbys stream, the poolers agree, and the agents report the expected failpoints."""
 NODES = "statefulset/postgres"
 BY_HAND = {"spec": {"updateStrategy": {"type": "OnDelete", "rollingUpdate": None}}}
-"""No pod of the PostgreSQL nodes is replaced unless it is deleted."""
+"""A StatefulSet patch after which a PostgreSQL pod is replaced only when it is deleted."""
 POLL_S = 1.0
 MARKED = "statefulset,deployment,poddisruptionbudget,configmap,node"
-HEAL = "`kube-flask chaos heal` puts the original back"
+HEAL = "`kube-flask chaos heal` restores the original"
 
 
 class DeployError(TargetError):
-    """The mutant does not run, so nothing was proved; one sentence says why."""
+    """The mutant could not be deployed, so nothing was tested. The message says why."""
 
 
 class RestoreError(Exception):
-    """The original does not run again; one sentence says why and what to do."""
+    """The original platform could not be restored. The message says why and what to do."""
 
 
 class Platform:
-    """Changes what runs, and changes it back."""
+    """Applies mutated manifests to the cluster and reverts them."""
 
     def __init__(self, settings: Settings, log: Path, say: Callable[[str], None]) -> None:
         self._settings = settings
@@ -64,9 +64,9 @@ class Platform:
 
     @contextmanager
     def changing(self) -> Iterator[Callable[[Mutant], None]]:
-        """Give what deploys a mutant, in place of the one before; however the block ends, the original is put back.
+        """Yield a function that deploys a mutant over the previous one. The original is always restored afterwards.
 
-        Raises DeployError, and RestoreError when the original is not back.
+        Raises DeployError, and RestoreError if the original cannot be restored.
         """
         try:
             yield self._deploy
@@ -75,7 +75,7 @@ class Platform:
                 self.restore()
 
     def restore(self) -> list[str]:
-        """Put back whatever any mutant of any run left changed; return what that was. Raises RestoreError."""
+        """Revert every object that a mutant of any run has changed, and return their names. Raises RestoreError."""
         with _told_as(RestoreError, advice="kube-flask status"):
             items: list[Document] = self._kubectl.get(MARKED)["items"]
         with _told_as(RestoreError):
@@ -83,7 +83,7 @@ class Platform:
             if not marked:
                 return []
             names = [f"{item['kind']} {item['metadata']['name']}" for item in marked]
-            self._say(f"putting back {', '.join(names)}")
+            self._say(f"restoring {', '.join(names)}")
             self._free([item["metadata"]["name"] for item in marked if item["kind"] == "Node"])
             if spoils_archive(marked):
                 self._begin_archive()
@@ -97,7 +97,9 @@ class Platform:
             wanted = mutant.made(self._original)
             documents = changed(self._original, wanted, mutant.name)
             if not documents:
-                raise DeployError(f"{mutant.name} changes nothing: the manifests are not what it expects.")
+                raise DeployError(
+                    f"{mutant.name} changes nothing: its patch has no effect on these manifests."
+                )
             self._say(f"deploying {mutant.name}: {mutant.how}")
             away = self._settings.nodes[2:] if mutant.one_worker else ()
             try:
@@ -109,7 +111,7 @@ class Platform:
                 self._free(away)
 
     def _begin_archive(self) -> None:
-        """Have the next primary archive into a place of its own (ha/backup/lineage.py), which begins with a backup."""
+        """Start a new backup lineage: a fresh path in the backup repository, which begins with a new backup."""
         lineage = f"{datetime.now(UTC):%Y%m%d-%H%M%S}-{secrets.token_hex(2)}"
         add = f"INSERT INTO kube_flask.lineages (lineage) VALUES ('{lineage}')"
         for name in self._names()[0]:
@@ -119,24 +121,24 @@ class Platform:
                 is not None
             ):
                 return
-        # The original is put back all the same.
-        self._say("backups go on where the mutant wrote: a restore across that time may fail")
+        # Failing to start a lineage must not stop the original from being restored.
+        self._say("backups continue in the mutant's WAL archive: a restore across that period may fail")
 
     def _apply(self, documents: Sequence[Document]) -> None:
-        # As cluster/deploy.py does it: the same owner of all fields, so that what is no longer named goes away.
+        # Use the same field manager as cluster/deploy.py, so that fields missing from the documents are removed.
         text = yaml.safe_dump_all(documents)
         self._kubectl.run("apply", "--server-side", "--force-conflicts", "--filename=-", stdin=text)
 
     def _replace(
         self, workloads: Sequence[str], documents: Sequence[Document], wanted: Sequence[Document]
     ) -> None:
-        """Apply documents of which these workloads have other pods, and wait until those run as is wanted."""
+        """Apply the documents, replace these workloads' pods, and wait until they have the failpoints of `wanted`."""
         if NODES in workloads:
-            # Of a rolling update Kubernetes 1.37 deletes every old pod that is not ready, at once: with the primary
-            # also the standbys that look for the next one (stateful_set_control.go, podManagementPolicy Parallel).
+            # Avoid a rolling update. With podManagementPolicy Parallel, Kubernetes 1.37 deletes all old pods that are
+            # not Ready at once (stateful_set_control.go), including the standbys that are electing the next primary.
             self._kubectl.run("patch", NODES, "--type=merge", f"--patch={json.dumps(BY_HAND)}")
             self._apply(patched(documents, {"StatefulSet/postgres": BY_HAND}))
-            # The standbys at once, and the primary when they stream again: one failover instead of up to three.
+            # Replace all standbys first, then the primary once they stream: one failover instead of up to three.
             primaries, others = self._names()
             for names in filter(None, (others, primaries)):
                 self._kubectl.run("delete", "pod", *names, timeout_s=ROLLOUT_S)
@@ -151,19 +153,19 @@ class Platform:
             self._until(lambda status: told_wrong(status, components, failpoints))
 
     def _names(self) -> tuple[list[str], list[str]]:
-        """Return the primaries and the other nodes; a mutant may have left none healthy, so any answer will do."""
-        nodes = self._until(lambda status: "" if status else "no node answers")["nodes"]
+        """Return the names of the primaries and of all other instances, even if the cluster is unhealthy."""
+        nodes = self._until(lambda status: "" if status else "no instance answers")["nodes"]
         primaries = [node["name"] for node in nodes if node.get("role") == "primary"]
         return primaries, [node["name"] for node in nodes if node["name"] not in primaries]
 
     def _until(self, wrong: Callable[[Mapping[str, Any]], str]) -> dict[str, Any]:
-        """Wait until nothing is wrong with what `ha status --json` tells, and return that. Raises StepFailed."""
+        """Poll `ha status --json` until `wrong` finds no problem, and return that status. Raises StepFailed."""
 
         def told() -> dict[str, Any]:
             output = self._kubectl.try_run("exec", NODES, "--", "sh", "-c", STATUS, timeout_s=20) or ""
             status: dict[str, Any] = json.loads(output.strip() or "{}")
             if why := wrong(status):
-                raise StepFailed(f"not in force within {IN_FORCE_S:g} s: {why}", HEAL)
+                raise StepFailed(f"not rolled out within {IN_FORCE_S:g} s: {why}", HEAL)
             return status
 
         return insist(told, StepFailed, IN_FORCE_S, every_s=POLL_S)
@@ -175,13 +177,13 @@ class Platform:
 
 
 def spoils_archive(marked: Sequence[Document]) -> bool:
-    """Whether one of the mutants that left these marks archives what later backups cannot be restored across."""
+    """Return whether a mutant that marked these objects damages the WAL archive for later restores."""
     names = {item["metadata"]["annotations"][MARK] for item in marked}
     return any(mutant.archives and mutant.name in names for mutant in MUTANTS.values())
 
 
 def told_wrong(status: Mapping[str, Any], components: set[str], expected: Mapping[str, Any]) -> str:
-    """Return what is not healthy by `ha status --json`, or which agent of the components has other failpoints."""
+    """Return why the status is unhealthy or which agent has unexpected failpoints, or "" if neither applies."""
     if not status.get("healthy"):
         return "; ".join(status.get("why", ())) or "`ha status` does not answer"
     answers = {"postgres": status["nodes"], "pgpool": status["pools"]}

@@ -1,7 +1,8 @@
-"""`kube-flask chaos mutants`: which mutants the suite notices.
+"""`kube-flask chaos mutants`: verifies that the checkers detect each disabled safety mechanism.
 
-Each is tried in turn: the original with the fault, the mutant without it and with it, then the original is put back.
-The results stand in docs/reference/mutants.md for people and in build/chaos/mutants.json for programs.
+Each mutant takes three runs: the original platform with the fault (the control), the mutant without the fault, and the
+mutant with the fault. The original is then restored. Results go to docs/reference/mutants.md and
+build/chaos/mutants.json.
 """
 
 from __future__ import annotations
@@ -35,24 +36,27 @@ from cluster.settings import Settings as ClusterSettings
 
 ORIGINAL = "original"
 TRIES = 3
-"""Runs until one is valid: the machine may be too busy once."""
+"""Attempts to get a valid run, since the machine may be too busy for one of them."""
 DOCS = Path("docs/reference/mutants.md")
 JSON = Path("build/chaos/mutants.json")
 PAGE = Path(__file__).with_name("page.md")
-"""What the page says around its rows."""
+"""The template of docs/reference/mutants.md. ROWS is replaced by the table's rows."""
 UNTRIED = "not tried yet"
 RETIRED = {"health-check-off": "pgpool's health check is always off"}
-"""Names that are still accepted and select nothing, and why."""
+"""Removed mutants, with the reason. Their names are still accepted but select nothing."""
 STYLES = {"killed": "green", "survived": "bold red", "unclear": "bold red", "error": "bold yellow"}
 Word = Literal["killed", "survived", "unclear", "error"]
 
 
 @dataclass(frozen=True)
 class MutantResult:
-    """What is known of a mutant.
+    """The outcome of testing one mutant.
 
-    killed: red where it must be, and nowhere else. survived: green although its safety was off. unclear: red for
-    another reason too, or without the fault, or with the fault alone: that proves nothing. error: it did not run.
+    `word` is one of:
+    - killed: the expected checker failed, and no unrelated one did.
+    - survived: the expected checker passed although the safety mechanism was off.
+    - unclear: an unrelated checker failed too, or a run without the fault or without the mutation failed.
+    - error: the mutant could not be tested.
     """
 
     mutant: str
@@ -61,43 +65,43 @@ class MutantResult:
     word: Word
     why: str
     red: tuple[str, ...] = ()
-    """All checkers that were red in the run that decided."""
+    """All checkers that failed in the deciding run."""
     version: str = ""
     day: str = ""
     took_s: float = 0.0
 
 
 def reds(verdict: Verdict) -> tuple[str, ...]:
-    """Return the checkers that found something, in the order of the verdict, each once."""
+    """Return the names of the checkers with findings, once each, in the verdict's order."""
     return tuple(dict.fromkeys(found.checker for found in verdict.findings))
 
 
 def conclude(mutant: Mutant, runs: Iterator[Verdict]) -> MutantResult:
-    """Judge a mutant by the original with the fault, the mutant without it, and the mutant with it.
+    """Decide a mutant's outcome from three runs: the control, the mutant without the fault, and with it.
 
-    Asks for no further run when one shows that the mutant can prove nothing.
+    It stops consuming `runs` as soon as one shows that the outcome is unclear.
     """
 
     def outcome(word: Word, why: str) -> MutantResult:
-        """Tell it of the run that was seen last."""
+        """Build the result from the latest run."""
         version, day = seen.run.version.partition("+")[0], seen.run.began[:10]
         return MutantResult(mutant.name, mutant.red, mutant.experiment, word, why, reds(seen), version, day)
 
     seen = next(runs)
     if seen.findings:
-        return outcome("unclear", f"the original is red with the same fault: {_list(reds(seen))}")
+        return outcome("unclear", f"the original fails with the same fault: {_list(reds(seen))}")
     seen = next(runs)
     if early := set(reds(seen)) - mutant.at_rest:
-        return outcome("unclear", f"red before anything was broken: {_list(early)}")
+        return outcome("unclear", f"failed without a fault: {_list(early)}")
     seen = next(runs)
     too = set(reds(seen)) - {mutant.red}
     if mutant.red not in reds(seen):
-        also = f"; red were {_list(too)}" if too else ""
-        return outcome("survived", f"{mutant.red} noticed nothing{also}")
+        also = f"; failed instead: {_list(too)}" if too else ""
+        return outcome("survived", f"{mutant.red} detected nothing{also}")
     if others := too - mutant.implied - mutant.at_rest:
-        return outcome("unclear", f"red for another reason too: {_list(others)}")
+        return outcome("unclear", f"unrelated checkers failed too: {_list(others)}")
     broken = next(f"{one.what} ({one.count})" for one in seen.findings if one.checker == mutant.red)
-    return outcome("killed", broken + (f"; red too: {_list(too)}" if too else ""))
+    return outcome("killed", broken + (f"; also failed: {_list(too)}" if too else ""))
 
 
 def failed(mutant: Mutant, why: str) -> MutantResult:
@@ -110,7 +114,7 @@ def _list(names: Iterable[str]) -> str:
 
 
 class Trial:
-    """All mutants of one invocation; what the original does in an experiment is asked once."""
+    """Tests the mutants of one invocation. Mutants with the same experiment share one control run."""
 
     def __init__(self, settings: Settings, progress: Progress) -> None:
         self._settings, self._progress = settings, progress
@@ -120,7 +124,7 @@ class Trial:
         self._controls: dict[str, Verdict] = {}
 
     def outcomes(self, mutants: Iterable[Mutant]) -> Iterator[MutantResult]:
-        """Try them; one that cannot be tried is an outcome too. Raises RestoreError when the original is not back."""
+        """Yield each mutant's outcome, errors included. Raises RestoreError if the original cannot be restored."""
         self._platform.restore()
         for mutant in mutants:
             began = time.monotonic()
@@ -132,7 +136,7 @@ class Trial:
             yield replace(outcome, took_s=round(time.monotonic() - began, 1))
 
     def _runs(self, mutant: Mutant, deploy: Callable[[Mutant], None]) -> Iterator[Verdict]:
-        """Run what `conclude` asks for, each when it is asked for."""
+        """Perform the three runs for `conclude` lazily."""
         experiment = experiment_of(mutant).slowed(SHARE_TESTED)
         yield self._control(mutant, experiment, deploy)
         deploy(mutant)
@@ -140,18 +144,18 @@ class Trial:
         yield self._judged(mutant.name, experiment, restores=mutant.restores)
 
     def _control(self, mutant: Mutant, experiment: Experiment, deploy: Callable[[Mutant], None]) -> Verdict:
-        """Return what the same fault does to a platform that has this safety."""
+        """Return the verdict of the same experiment with the safety mechanism still on."""
         if mutant.beside:
             name = f"{mutant.name}-beside"
-            deploy(replace(mutant, name=name, how="only what is beside it", change={}))
+            deploy(replace(mutant, name=name, how="control run, without the mutation itself", change={}))
             return self._judged(name, experiment, restores=mutant.restores)
         if mutant.experiment not in self._controls:
-            self._progress.step(f"the original in {experiment.name}")
+            self._progress.step(f"control run: {experiment.name} on the original platform")
             self._controls[mutant.experiment] = self._judged(ORIGINAL, experiment)
         return self._controls[mutant.experiment]
 
     def _judged(self, name: str, experiment: Experiment, *, restores: bool = False) -> Verdict:
-        """Run an experiment on whatever is deployed until it says something. Raises RunError, TargetError."""
+        """Run an experiment on the deployed platform until a run is valid. Raises RunError and TargetError."""
         why = ""
         for _ in range(TRIES):
             path = new_history(self._folder / name)
@@ -160,32 +164,32 @@ class Trial:
                     run = partial(run_beside, self._settings.cluster) if restores else run_experiment
                     verdict = run(target, experiment, path, progress=self._progress)
             except RunError as error:
-                # On a busy machine a fault may come too late to be one.
+                # On a busy machine a fault can be injected too late to have its effect, so try again.
                 why = str(error).rstrip(".")
             else:
                 if verdict.valid:
-                    self._progress.note(f"red: {', '.join(reds(verdict)) or 'nothing'}; {path}")
+                    self._progress.note(f"failed checkers: {', '.join(reds(verdict)) or 'none'}; {path}")
                     return verdict
                 why = "; ".join(verdict.invalid_because)
-            self._progress.note(f"says nothing: {why}")
-        raise RunError(f"{TRIES} runs of {experiment.name} say nothing: {why}.")
+            self._progress.note(f"invalid run: {why}")
+        raise RunError(f"{TRIES} runs of {experiment.name} were invalid: {why}.")
 
 
 class _Named(KindTarget):
-    """The target kind, whose release names the mutant, so that its figures are not the platform's."""
+    """The kind target with the mutant's name appended to the release, which keeps its runs in their own series."""
 
     def __init__(self, settings: ClusterSettings, name: str) -> None:
         super().__init__(settings)
         self._suffix = "" if name == ORIGINAL else f"+{name}"
 
     def facts(self) -> TargetFacts:
-        """What runs. Raises TargetError."""
+        """Describe the deployed platform. Raises TargetError."""
         found = super().facts()
         return replace(found, version=found.version + self._suffix)
 
 
 def row(mutant: Mutant, outcome: MutantResult | None) -> str:
-    """Return the line of one mutant, which may not have been tried yet."""
+    """Return a mutant's Markdown table row. `outcome` is None if it has not been tested yet."""
     columns = (UNTRIED, "", "")
     if outcome:
         columns = (outcome.word, outcome.why, f"{outcome.day}, {outcome.version}".strip(", "))
@@ -194,25 +198,31 @@ def row(mutant: Mutant, outcome: MutantResult | None) -> str:
 
 
 def rows(text: str) -> dict[str, str]:
-    """Return the lines of a written table by mutant."""
+    """Parse the page's table into its rows, by mutant name."""
     lines = [line for line in text.splitlines() if line.startswith("| ") and "---" not in line]
     return {line.split("|")[1].strip(): line for line in lines[1:]}
 
 
 def merged(text: str, outcomes: Sequence[MutantResult]) -> str:
-    """Return the page with the rows of these outcomes renewed; a mutant that is no more loses its row.
+    """Return the page with these outcomes. Other mutants, and those that could not be tested, keep their results.
 
-    One that could not be tried keeps its former result.
+    Descriptions always come from table.yaml, and a mutant that was removed from it loses its row.
     """
     old = rows(text)
     judged = [outcome for outcome in outcomes if outcome.word != "error"]
     new = {outcome.mutant: row(MUTANTS[outcome.mutant], outcome) for outcome in judged}
-    lines = [new.get(name) or old.get(name) or row(mutant, None) for name, mutant in MUTANTS.items()]
+    lines = [new.get(name) or _refreshed(old.get(name), mutant) for name, mutant in MUTANTS.items()]
     return PAGE.read_text().replace("ROWS", "\n".join(lines))
 
 
+def _refreshed(old: str | None, mutant: Mutant) -> str:
+    """Return a row with the mutant's current description and the three result cells of its old row, if any."""
+    current = row(mutant, None)
+    return "|".join([*current.split("|")[:5], *(old or current).split("|")[5:]])
+
+
 def write(root: Path, outcomes: Sequence[MutantResult], *, docs: bool) -> list[Path]:
-    """Write the JSON, and the page too when `docs`; return what was written."""
+    """Update the JSON file and, with `docs`, the Markdown page. Return the paths written."""
     known: dict[str, object] = {}
     with suppress(OSError, TypeError, ValueError):
         known = dict(json.loads((root / JSON).read_text()))
@@ -227,22 +237,22 @@ def write(root: Path, outcomes: Sequence[MutantResult], *, docs: bool) -> list[P
 
 
 def chosen(names: Sequence[str], ci: bool) -> list[Mutant]:
-    """Return the mutants that are meant. Raises SettingsError for a name there is not."""
+    """Return the mutants that the names and --ci select. Raises SettingsError for an unknown name."""
     for name in names:
         if name not in MUTANTS and name not in RETIRED:
-            raise SettingsError(f"There is no mutant {name}; there are {', '.join(MUTANTS)}.")
+            raise SettingsError(f"There is no mutant {name}; available: {', '.join(MUTANTS)}.")
     wanted = [MUTANTS[name] for name in names or MUTANTS if name not in RETIRED]
     return [mutant for mutant in wanted if mutant.ci or names or not ci]
 
 
 def code(outcomes: Sequence[MutantResult]) -> int:
-    """Return the exit code: a mutant that is not killed is a finding, one that was not tried says nothing."""
+    """Return the exit code: failed if a mutant survived or is unclear, else invalid if one could not be tested."""
     codes = {"killed": PASSED, "survived": FOUND, "unclear": FOUND, "error": INVALID}
     return worst(codes[outcome.word] for outcome in outcomes)
 
 
 def try_mutants(settings: Settings, console: Console, progress: Progress, args: argparse.Namespace) -> int:
-    """Try the mutants and return the exit code. Raises RunError when the original platform is not back."""
+    """Test the mutants and return the exit code. Raises RunError if the original platform cannot be restored."""
     outcomes: list[MutantResult] = []
     mutants = chosen(args.names, args.ci)
     for name in RETIRED.keys() & args.names:
@@ -250,7 +260,7 @@ def try_mutants(settings: Settings, console: Console, progress: Progress, args: 
     if not mutants:
         return PASSED
     if args.list:
-        table = Table("mutant", "safety that is off", "experiment", "checker", "CI", box=None)
+        table = Table("mutant", "disabled safety mechanism", "experiment", "checker", "CI", box=None)
         for one in mutants:
             table.add_row(one.name, one.safety, one.experiment, one.red, "yes" if one.ci else "")
         console.print(table)
@@ -262,11 +272,11 @@ def try_mutants(settings: Settings, console: Console, progress: Progress, args: 
                 outcomes.append(outcome)
                 _show(console, outcome)
     except RestoreError as error:
-        raise RunError(f"The original platform is not back: {error}") from error
+        raise RunError(f"The original platform could not be restored: {error}") from error
     finally:
         for path in write(settings.cluster.root, outcomes, docs=not args.ci) if outcomes else ():
             console.print(f"written: {path}", markup=False, soft_wrap=True)
-    # Once more, since of a long log people see the end.
+    # Repeat the problems at the end, where readers of a long log look first.
     left = [outcome for outcome in outcomes if outcome.word != "killed"]
     console.print(f"{len(outcomes) - len(left)} of {len(outcomes)} mutants were killed")
     for outcome in left:

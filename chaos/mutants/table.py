@@ -1,7 +1,6 @@
-"""The mutants of table.yaml: changes of the rendered manifests, each of which takes one safety away.
+"""Loads the mutants of table.yaml. Each is a patch of the rendered manifests that disables one safety mechanism.
 
-A mutant is killed when the platform with it serves its clients as well as ever while nothing is broken, and the named
-checker goes red when something is.
+A mutant is killed if it passes without a fault, and the named checker fails when the fault is injected.
 """
 
 from __future__ import annotations
@@ -22,19 +21,19 @@ from chaos.experiment import Experiment, load
 
 Document = dict[str, Any]
 Change = Mapping[str, Any]
-"""Patches by KIND/NAME; of AGENTS/COMPONENT it is their settings that are patched."""
+"""Patches by KIND/NAME. The key agents/COMPONENT patches the agents' settings (ha.json) instead."""
 AGENTS = "agents"
 CONFIG_MAP, CONFIG_KEY = "ha", "ha.json"
 CHECKSUM = "checksum/config"
-"""As synth names it: another value in a pod template rolls the pods, which read their ConfigMap only once."""
+"""The pod template annotation that synth sets. Changing it restarts the pods, which read their ConfigMap only once."""
 MARK = "kube-flask/mutant"
-"""Annotation with the mutant's name on every object that is not what synth wrote."""
+"""The annotation that marks every object changed by a mutant. Its value is the mutant's name."""
 OWNERS = {"postgres": "StatefulSet", "pgpool": "Deployment"}
 HERE = Path(__file__).parent
 
 
 def find(documents: Sequence[Document], kind: str, name: str) -> Document:
-    """Return one document. Raises ValueError when it is not there."""
+    """Return the manifest with this kind and name. Raises ValueError if there is none."""
     for item in documents:
         if (item["kind"], item["metadata"]["name"]) == (kind, name):
             return item
@@ -48,7 +47,7 @@ def ha_settings(documents: Sequence[Document]) -> dict[str, Any]:
 
 
 def patched(documents: Sequence[Document], change: Change) -> list[Document]:
-    """Return copies of the manifests with a change. Raises ValueError when they have no such object."""
+    """Return patched copies of the manifests. Raises ValueError if a patched object does not exist."""
     copies = copy.deepcopy(list(documents))
     for what, patch in change.items():
         kind, _, name = what.partition("/")
@@ -61,7 +60,7 @@ def patched(documents: Sequence[Document], change: Change) -> list[Document]:
 
 
 def merged(old: Any, patch: Any) -> Any:
-    """Return a value with a patch, as `kubectl patch` does it: null removes a key, lists are merged by `name`."""
+    """Merge a patch into a value as `kubectl patch` does: null removes a key, and lists are merged by `name`."""
     if isinstance(old, dict) and isinstance(patch, dict):
         new = {**old, **{key: merged(old.get(key), value) for key, value in patch.items()}}
         return {key: value for key, value in new.items() if value is not None or key not in patch}
@@ -74,7 +73,7 @@ def merged(old: Any, patch: Any) -> Any:
 
 
 def _tell(copies: Sequence[Document], component: str, patch: Mapping[str, Any]) -> None:
-    """Give the agents of a component other settings, and roll their pods."""
+    """Patch the agents' settings in place, and change the component's checksum so that its pods restart."""
     enabled = {"failpoints_enabled": True} if "failpoints" in patch else {}
     text = json.dumps(merged(ha_settings(copies), {**enabled, **patch}), indent=2) + "\n"
     find(copies, "ConfigMap", CONFIG_MAP)["data"][CONFIG_KEY] = text
@@ -97,7 +96,7 @@ def rolled(documents: Sequence[Document]) -> list[str]:
 
 @dataclass(frozen=True)
 class Mutant:
-    """One safety taken away; table.yaml says what its keys mean."""
+    """One mutant of table.yaml, whose header explains the fields."""
 
     name: str
     safety: str
@@ -115,20 +114,20 @@ class Mutant:
     def __post_init__(self) -> None:
         for checker in {self.red} | self.implied | self.at_rest:
             if checker not in (*CHECKERS, RESTORED):
-                raise ValueError(f"{self.name}: {checker} is no checker, there are {', '.join(CHECKERS)}")
+                raise ValueError(f"{self.name}: {checker} is not a checker; available: {', '.join(CHECKERS)}")
 
     @property
     def restores(self) -> bool:
-        """Whether it shows only in what is restored."""
+        """Whether the damage shows only in a restored backup."""
         return self.red == RESTORED
 
     def made(self, documents: Sequence[Document]) -> list[Document]:
-        """Return copies of the manifests with all that it changes. Raises ValueError."""
+        """Return copies of the manifests with `beside` and `change` applied. Raises ValueError."""
         return patched(patched(documents, self.beside), self.change)
 
 
 def experiment_of(mutant: Mutant) -> Experiment:
-    """Return the experiment that shows a mutant. Raises ExperimentError."""
+    """Load the experiment that should kill a mutant. Raises ExperimentError."""
     return load(str(HERE / "experiments" / f"{mutant.experiment}.yaml"))
 
 

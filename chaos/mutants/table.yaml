@@ -1,69 +1,72 @@
-# The mutants: each takes one safety away, and says which experiment and which checker must notice.
+# Each mutant disables one safety mechanism, and names the experiment and the checker that must detect it.
 #
-# change       what is taken away: patches of the rendered manifests by KIND/NAME, as `kubectl patch` merges them. Of
-#              `agents/postgres` and `agents/pgpool` it is the agents' settings (ha.json), failpoints among them
-# beside       changed too, and changed alike for the control: it takes away what would do the same job
+# safety       the mechanism that is disabled
+# how          how it is disabled, for the progress output
+# change       patches of the rendered manifests by KIND/NAME, merged as by `kubectl patch`. The keys `agents/postgres`
+#              and `agents/pgpool` patch the agents' settings (ha.json), which include the failpoints
+# beside       patches for both the mutant and its control run: they widen a race or disable a redundant mechanism
 # experiment   a file in chaos/mutants/experiments
-# red          the checker that must notice; `implied` may go red too, because they see the same damage
-# at_rest      checkers that see it in the state of the platform, before anything is broken
-# one_worker   it is deployed while only the first worker takes new pods
-# archives     it needs a platform with backups
+# red          the checker that must fail
+# implied      checkers that may fail too, because they see the same damage
+# at_rest      checkers that may fail even without a fault, because they see the changed configuration
+# one_worker   deploy it while only the first worker node is schedulable
+# archives     it needs backups to be enabled
+# ci           `kube-flask chaos mutants --ci` runs it
 
 async:
   safety: synchronous replication
-  how: "failpoint sync-off: synchronous_standby_names is empty, while everybody still counts on k = 1"
-  # Not `sync_standbys: 0`: the gate then demands all N members, so a promotion waits for the old primary.
+  how: "failpoint sync-off: synchronous_standby_names is empty, while elections still assume one synchronous standby"
+  # `sync_standbys: 0` would not do: an election would then need all instances, and so wait for the old primary.
   change: {agents/postgres: {failpoints: {sync-off: true}}}
   experiment: primary-lost-while-unheard
   red: lost
-  # Writes that the newest primary does not have are lost once the member that acknowledged them has rejoined.
+  # Writes missing on the new primary are lost once the instance that acknowledged them has rejoined.
   implied: [outside-newest-history, shown-then-lost]
   ci: true
 
 gate-open:
-  safety: the vote as a whole
-  how: "failpoint gate-open: a node is promoted whoever answered and whatever they hold"
+  safety: the election quorum
+  how: "failpoint gate-open: an instance is promoted regardless of which instances voted and how much WAL they have"
   change: {agents/postgres: {failpoints: {gate-open: true}}}
   experiment: standby-parted-from-primary
   red: lost
   implied: [outside-newest-history]
 
 promise-volatile:
-  safety: the durable promise
-  # The model's "a promise is not durable". The voter restarts between its vote and the promotion, remembers no vote, and
-  # follows the old primary, which goes on acknowledging writes that the winner cannot have. One that remembers its vote
-  # confirms nothing to the old primary.
-  how: "failpoint promise-volatile: an agent that starts again has forgotten whom it voted for; beside it, 15 s between
-    vote and promotion, and no fence"
+  safety: persisting a vote on disk
+  # The voter restarts between its vote and the promotion, forgets the vote, and follows the old primary. That primary
+  # then acknowledges writes which the winner does not have. A voter that remembers its vote would not follow it.
+  how: "failpoint promise-volatile: a restarted agent forgets its vote; also 15 s between vote and promotion, and no
+    fencing"
   change: {agents/postgres: {failpoints: {promise-volatile: true}}}
-  # A window in which the old primary may still be confirmed to. Its fence, which only bounds how long it answers, is off
-  # for the control too: it would end the old primary before the window does.
+  # The delay opens a window in which the voter can acknowledge the old primary's WAL. Fencing is off, for the control
+  # too, because it would stop the old primary within that window.
   beside: {agents/postgres: {failpoints: {hold-before-promote: 15, fence-off: true}}}
   experiment: standby-restarted-in-a-vote
   red: lost
   implied: [outside-newest-history]
 
 lock-off:
-  safety: the lock under which a node takes its decisions
-  # The model's "a vote is overwritten by an older decision". A standby decides to follow the old primary and votes for
-  # another before it has recorded that decision. The older record then overwrites the vote, and the standby confirms to
-  # the old primary. With the lock the vote waits, and is refused.
-  how: "failpoint lock-off: a vote does not wait for another decision; beside it, 10 s between the decision to follow and
-    its record, and no fence"
+  safety: the lock that serialises an instance's decisions
+  # A standby decides to follow the old primary, and votes for another instance before it has stored that decision. The
+  # older decision then overwrites the vote, and the standby acknowledges the old primary's WAL. With the lock, the vote
+  # request waits and is refused.
+  how: "failpoint lock-off: a vote does not wait for another decision; also 10 s between deciding to follow and storing
+    it, and no fencing"
   change: {agents/postgres: {failpoints: {lock-off: true}}}
-  # As with promise-volatile.
+  # The delay widens the race. Fencing is off because it would stop the old primary before the race ends.
   beside: {agents/postgres: {failpoints: {hold-before-follow: 10, fence-off: true}}}
   experiment: standby-asked-while-it-joins
   red: lost
-  # It has WAL that the winner lacks, and asks the winner in vain for what follows it, until it is cloned.
+  # The standby has WAL that the winner lacks, so it cannot stream from the winner until it is re-cloned.
   implied: [outside-newest-history, redundancy, stale-read]
 
 lineage-off:
-  safety: the lineage of positions
-  # The model's "LSNs alone are compared". Two voters are left: the old primary with 32 MB of unacknowledged WAL, and the
-  # standby with everything that its successor acknowledged. By LSNs the old primary wins, by epochs the standby.
-  how: "failpoint lineage-off: votes compare LSNs, whoever wrote what is below them; beside it, a primary to which nobody
-    confirms runs two WAL segments ahead"
+  safety: comparing WAL positions by epoch before LSN
+  # Two voters are left: the old primary with 32 MB of unacknowledged WAL, and a standby with all that the newer primary
+  # acknowledged. Compared by LSN alone the old primary wins. Compared by epoch (election number) the standby wins.
+  how: "failpoint lineage-off: votes compare only LSNs; also, a primary without a synchronous standby runs two WAL
+    segments ahead"
   change: {agents/postgres: {failpoints: {lineage-off: true}}}
   beside: {agents/postgres: {failpoints: {long-branch: true}}}
   experiment: longer-branch-returns
@@ -71,17 +74,17 @@ lineage-off:
   implied: [outside-newest-history]
 
 fence-off:
-  safety: the fence of a primary that nobody hears
-  # Nothing is lost, thanks to the vote, but clients read outdated rows from the old primary.
-  how: "failpoint fence-off: a primary goes on until it learns of a newer one"
+  safety: self-fencing of an isolated primary
+  # The election quorum still prevents data loss, but clients read stale rows from the old primary.
+  how: "failpoint fence-off: a primary keeps running until it learns of a newer one"
   change: {agents/postgres: {failpoints: {fence-off: true}}}
   experiment: primary-deposed-while-cut
   red: deposed-answer
   ci: true
 
 reconciler-off:
-  safety: the pool agent's reconciler
-  how: "failpoint reconciler-off: the agent looks and does nothing"
+  safety: the pooler agent's reconciliation of pgpool's backends
+  how: "failpoint reconciler-off: the agent observes the instances but changes nothing in pgpool"
   change: {agents/pgpool: {failpoints: {reconciler-off: true}}}
   # Nothing else detaches a failed primary, so writes through pgpool never reach its successor.
   experiment: primary-lost
@@ -89,8 +92,8 @@ reconciler-off:
   implied: [health]
 
 pdb-selector-wrong:
-  safety: the disruption budget of the PostgreSQL nodes
-  how: its selector names pods that there are not
+  safety: the PodDisruptionBudget of the PostgreSQL pods
+  how: its selector matches no pod
   change: {PodDisruptionBudget/postgres: {spec: {selector: {matchLabels: {app.kubernetes.io/name: postgresql}}}}}
   experiment: standby-returns
   red: eviction
@@ -99,14 +102,14 @@ pdb-selector-wrong:
 
 anti-affinity-off:
   safety: pgpool's anti-affinity
-  how: no affinity and no spread, and rolled out while one worker takes all pods
+  how: no anti-affinity or topology spread, and rolled out while only one worker node is schedulable
   change: {Deployment/pgpool: {spec: {template: {spec: {affinity: null, topologySpreadConstraints: null}}}}}
   experiment: pool-node-killed
   red: write-gap
   one_worker: true
 
 key-off:
-  safety: the keys by which the application does once what it is sent twice
+  safety: the demo application's idempotency keys
   how: TODO_KEYS_KEPT_H=0
   change:
     Deployment/todo:
@@ -115,60 +118,60 @@ key-off:
   red: duplicated
 
 token-off:
-  safety: the application's look whether a standby has what a browser has seen
+  safety: the demo application's read-your-writes check on standbys
   how: TODO_STALE_READS=1
   change:
     Deployment/todo:
       spec: {template: {spec: {containers: [{name: todo, env: [{name: TODO_STALE_READS, value: "1"}]}]}}}
   experiment: standby-behind-its-readers
   red: stale-read
-  # A browser that was shown a todo by one standby is not shown it by another.
+  # A browser sees a todo on one standby and then misses it on another.
   implied: [non-monotonic-read]
 
 archive-gate-open:
-  safety: the gate of the archive
-  # Two standbys are promoted from one parent, one after the other. Both make the same timeline, and what the first one
-  # archives of it is in the way of the second for ever.
-  how: "failpoint archive-gate-open: WAL is archived before any standby has it; beside it, a new segment every 10 s, and
-    the profile safe"
+  safety: archiving only WAL that a standby has received
+  # Two standbys of the same primary are promoted one after the other. Both create the same timeline ID, and the WAL that
+  # the first one archives permanently conflicts with that of the second.
+  how: "failpoint archive-gate-open: WAL is archived before any standby has it; also a new WAL segment every 10 s"
   change: {agents/postgres: {failpoints: {archive-gate-open: true}}}
-  # A primary archives nothing in its first 10 s, and with the profile fast one to which nobody confirms leads no longer.
-  beside: {agents/postgres: {timing: {profile: safe}, backup: {lose_at_most_s: 10}}}
+  # Needs the default timing profile, `safe`. A new primary archives nothing for its first 10 s, and with `fast` a
+  # primary without a synchronous standby has fenced itself by then.
+  beside: {agents/postgres: {backup: {lose_at_most_s: 10}}}
   experiment: two-heirs
   red: restored
   archives: true
 
 archive-refill-off:
-  safety: the new primary's archiving of what the last one left
-  how: "failpoint archive-refill-off; beside it, a new segment every 10 s"
+  safety: the new primary's archiving of WAL that its predecessor had not archived
+  how: "failpoint archive-refill-off; also a new WAL segment every 10 s"
   change: {agents/postgres: {failpoints: {archive-refill-off: true}}}
-  # PostgreSQL ends a segment that often, so that some end while the store is away.
+  # Switch WAL segments this often, so that some are completed while the backup repository is down.
   beside: {agents/postgres: {backup: {lose_at_most_s: 10}}}
   experiment: primary-lost-while-archive-stopped
   red: restored
   archives: true
 
 archive-holds-stop:
-  safety: the agent's archiving, of which a primary that stops knows nothing
-  how: "failpoint archive-holds-stop: PostgreSQL archives itself; beside it, a new segment every 10 s"
+  safety: archiving by the agent, so that a primary's shutdown does not wait for it
+  how: "failpoint archive-holds-stop: PostgreSQL archives WAL itself; also a new WAL segment every 10 s"
   change: {agents/postgres: {failpoints: {archive-holds-stop: true}}}
-  # As with archive-refill-off.
+  # Switch WAL segments this often, so that some are completed while the backup repository is down.
   beside: {agents/postgres: {backup: {lose_at_most_s: 10}}}
   experiment: primary-deleted-while-archive-stopped
   red: redundancy
   archives: true
 
 sync-of-three:
-  safety: the k of the epoch, after three members have become five
-  how: "failpoint sync-of-three: one confirmation stays enough, while the vote counts on two"
+  safety: requiring two synchronous standbys after scaling from three to five instances
+  how: "failpoint sync-of-three: one standby's acknowledgement still suffices, while elections assume two"
   change: {agents/postgres: {failpoints: {sync-of-three: true}}}
   experiment: two-of-five-cut-off
   red: lost
   implied: [outside-newest-history]
 
 newcomers-confirm:
-  safety: that only members confirm
-  how: "failpoint newcomers-confirm: synchronous_standby_names has the instances without a vote, too"
+  safety: accepting acknowledgements only from voting instances
+  how: "failpoint newcomers-confirm: synchronous_standby_names also lists instances that have no vote yet"
   change: {agents/postgres: {failpoints: {newcomers-confirm: true}}}
   experiment: primary-cut-off-with-newcomer
   red: lost

@@ -1,1 +1,1 @@
-"""Pictures, numbers and pages from judged histories."""
+"""Reports on recorded runs: statistics, timeline charts and result pages."""

@@ -1,4 +1,4 @@
-"""The report: one HTML file with a table of all series and timelines of their faults, and one JSON."""
+"""Renders report.html, with a table of all series and timelines of their faults, and report.json."""
 
 from __future__ import annotations
 
@@ -26,9 +26,9 @@ from chaos.report.results import (
 from chaos.report.timeline import Scene, draw, scenes
 
 FAILING = 3
-"""So many of the newest failing runs of an experiment are drawn."""
+"""How many of a series' newest failed runs are drawn."""
 SCENES = 3
-"""So many faults of one history, those with the longest gaps."""
+"""How many faults of one history are drawn. Those with the longest downtime are chosen."""
 TYPICAL_FIGURE = "write_gap.pgpool"
 
 FORMAT = 1
@@ -44,7 +44,7 @@ TEMPLATES = Environment(
 
 @dataclass(frozen=True)
 class Picture:
-    """A drawn fault, and why it was chosen."""
+    """The timeline of one fault, and why its run was chosen."""
 
     why: str
     scene: Scene
@@ -53,12 +53,12 @@ class Picture:
 
 
 def chosen(measured: Measured) -> list[tuple[str, Result]]:
-    """Return the runs worth looking at: the newest that failed, then the slowest, then the newest.
+    """Choose the runs to draw, each with a reason: the newest failed ones, the slowest and the newest.
 
-    When none is valid, the newest one, which may show why.
+    If no run is valid, choose the newest, because its timeline may show the cause.
     """
     valid = measured.valid
-    wanted = [("a promise was broken", run) for run in reversed(valid) if run.failed][:FAILING]
+    wanted = [("a failed run", run) for run in reversed(valid) if run.failed][:FAILING]
     if valid:
         wanted += [
             ("the slowest run", max(valid, key=lambda run: run.longest)),
@@ -71,7 +71,7 @@ def chosen(measured: Measured) -> list[tuple[str, Result]]:
 
 
 def typical(measured: Measured) -> Result | None:
-    """Return the valid run whose gap is the median; None when there is none."""
+    """Return the valid run with the median write downtime through pgpool, or None if there is none."""
     if TYPICAL_FIGURE not in measured.figures:
         return None
     median = measured.figures[TYPICAL_FIGURE].median
@@ -81,9 +81,9 @@ def typical(measured: Measured) -> Result | None:
 def pictures(
     wanted: Sequence[tuple[str, Result]], prefix: str, most: int = SCENES, alone: bool = False
 ) -> Iterator[Picture]:
-    """Draw runs, at `most` so many faults of each; `alone` lists the decisions within the picture.
+    """Draw up to `most` faults of each run. With `alone`, each image also lists the logged decisions.
 
-    Raises ReportError for a file that is no history.
+    Raises ReportError for an unreadable history.
     """
     for number, (why, run) in enumerate(wanted):
         try:
@@ -97,7 +97,7 @@ def pictures(
 
 
 def newest(measured: Sequence[Measured]) -> list[Measured]:
-    """Return the newest series of all that differ in more than their release; the others are older."""
+    """Of the series that differ only in their release, return just the newest."""
     found: dict[Series, Measured] = {}
     for each in measured:
         found.setdefault(replace(each.series, release=""), each)
@@ -107,7 +107,7 @@ def newest(measured: Sequence[Measured]) -> list[Measured]:
 def render(
     measured: Sequence[Measured], idle: Sequence[str], pictures: Mapping[Series, Sequence[Picture]], made: str
 ) -> str:
-    """Return the page. `idle`: experiments that were never run. Series whose promise was broken come first."""
+    """Render the HTML page, with failed series first. `idle` lists the experiments that were never run."""
     now = newest(measured)
     ordered = sorted(now, key=lambda each: (not each.failed, not each.n))
     return TEMPLATES.get_template("report.html.j2").render(
@@ -123,7 +123,7 @@ def render(
 
 
 def _rows(measured: Measured) -> list[tuple[str, Distribution, str]]:
-    """Return the pauses of clients and the time to redundancy, each with its target."""
+    """Return the table rows for write downtime, read downtime and time to redundancy, each with its target."""
     targets = measured.experiment.targets if measured.experiment else {}
     wanted = ("write_gap", "read_gap", "redundancy")
     found = []
@@ -137,7 +137,7 @@ def _rows(measured: Measured) -> list[tuple[str, Distribution, str]]:
 
 
 def as_json(measured: Sequence[Measured], made: str) -> str:
-    """Return all series, runs and figures for programs, one figure a line."""
+    """Render report.json with all series, runs and measurements, one measurement per line."""
     now = newest(measured)
     raw = {
         "format": FORMAT,
@@ -145,13 +145,13 @@ def as_json(measured: Sequence[Measured], made: str) -> str:
         "measured": [_series(each) for each in now],
         "older": [_series(each) for each in measured if each not in now],
     }
-    # JSON knows no infinity: null is a gap that never ended.
+    # JSON has no infinity, so null stands for downtime that never ended.
     plain = json.loads(
         json.dumps(raw, default=str),
         parse_constant=lambda _: None,
         parse_float=lambda text: round(float(text), 3),
     )
-    # Whatever holds neither another object nor another list goes onto one line. Strings hold no line breaks.
+    # Put each innermost object or list on one line. This is safe because JSON strings contain no raw line breaks.
     innermost = r"(?<=[\[{])[^\[\]{}]*(?=[\]}])"
     text = json.dumps(plain, indent=1)
     return re.sub(innermost, lambda match: re.sub(r"\s*\n\s*", " ", match[0]).strip(), text) + "\n"

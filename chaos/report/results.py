@@ -1,7 +1,7 @@
-"""One line of figures for each judged run, and what the runs of one series say together.
+"""Results files, which hold one JSON line of measurements per run, and the statistics of a series of runs.
 
-results/results.jsonl holds the lines of this platform. A series may go on later and on another machine: the line is all
-that it needs, a history is only needed to judge a run again or to draw it.
+Runs are recorded in build/chaos/results.jsonl and published to results/results.jsonl. These lines are enough to
+continue a series later or on another machine. A history is needed only to check a run again or to draw it.
 """
 
 from __future__ import annotations
@@ -24,25 +24,25 @@ from chaos.experiment import Experiment, Objective
 from chaos.history import stream
 
 ENOUGH = 20
-"""With fewer runs the p95 is their maximum, so it says little."""
+"""With fewer runs than this, the p95 equals the maximum and says little."""
 CONDITIONS = ("lateness_p99", "steal_max", "busy_mean", "pace")
 GAPS = ("write_gap", "read_gap", "rto", "until", "deposed_s", "redundancy")
-"""Times that clients or operators had to wait."""
+"""The measurements of how long clients or operators had to wait."""
 
 
 class ReportError(ValueError):
-    """What was recorded or measured cannot be read; one sentence says why and what to do."""
+    """A history, verdict or results file cannot be read. The message says why and what to do."""
 
 
 @dataclass(frozen=True, order=True)
 class Series:
-    """What runs must have in common for their figures to be put together."""
+    """The conditions that runs must share for their measurements to be aggregated."""
 
     experiment: str
     cluster: str
     """The target: kind, gke, dsn."""
     release: str
-    """What ran there. Development builds of a release may follow a `+`."""
+    """The release under test. A development build has a suffix after `+`."""
     profile: str = ""
     clients: float = 1.0
     """The share of the experiment's clients that took part."""
@@ -50,7 +50,7 @@ class Series:
     sync_standbys: int = 0
     durability: str = ""
     command: str = ""
-    """The user's own command that was the fault."""
+    """With --dsn: the --inject command."""
 
 
 def series_of(run: Run) -> Series:
@@ -70,11 +70,11 @@ def series_of(run: Run) -> Series:
 
 @dataclass(frozen=True)
 class Result:
-    """One judged run. Figures are seconds, except shares and counts; a gap that never ended is infinite."""
+    """One checked run. `figures` are seconds, except fractions and counts. Downtime that never ended is infinite."""
 
     series: Series
     run: str
-    """Its identifier, with which all its values begin."""
+    """The run's ID."""
     began: str
     cores: int
     valid: bool
@@ -82,7 +82,7 @@ class Result:
     findings: tuple[Finding, ...]
     figures: Mapping[str, float]
     path: Path = Path()
-    """Of its history, as far as that is on this machine."""
+    """The path of its history, if that is on this machine."""
 
     @property
     def has_history(self) -> bool:
@@ -91,12 +91,12 @@ class Result:
 
     @property
     def failed(self) -> bool:
-        """Whether it is valid and something was found."""
+        """Whether the run is valid and a checker reported a finding."""
         return self.valid and bool(self.findings)
 
     @property
     def longest(self) -> float:
-        """Its longest write gap; 0 without one."""
+        """The longest write downtime of any workload, or 0 if none was measured."""
         return max((s for name, s in self.figures.items() if name.startswith("write_gap")), default=0.0)
 
 
@@ -104,15 +104,15 @@ class Result:
 
 
 def verdict_path(history: Path) -> Path:
-    """Return where the verdict over a history is."""
+    """Return the path of a history's verdict file."""
     return history.with_suffix(".verdict.json")
 
 
 def histories(paths: Iterable[Path]) -> list[Path]:
-    """Return the histories among the files and under the folders, in the order of their names.
+    """Return the given history files and those below the given folders, sorted by path.
 
-    In folders only those that have a verdict: the others were interrupted. Raises ReportError when there is
-    none at all, and for a path there is not.
+    A history in a folder is skipped unless it has a verdict file, because its run was interrupted. Raises ReportError
+    if a path does not exist or no history is found.
     """
     paths = list(paths)
     files: set[Path] = set()
@@ -122,17 +122,17 @@ def histories(paths: Iterable[Path]) -> list[Path]:
         elif path.exists():
             files.add(path)
         else:
-            raise ReportError(f"There is no history {path}; `kube-flask chaos run pod-lost` makes one.")
+            raise ReportError(f"There is no history {path}; `kube-flask chaos run pod-lost` records one.")
     if not files:
         where = ", ".join(str(path) for path in paths)
-        raise ReportError(f"{where} holds no judged run; `kube-flask chaos run pod-lost` makes one.")
+        raise ReportError(f"{where} holds no finished run; `kube-flask chaos run pod-lost` records one.")
     return sorted(files)
 
 
 def result_of(history: Path, again: bool = False) -> Result:
-    """Return a history's verdict, judged now when there is none beside it or when it is wanted `again`.
+    """Return a history's result from its verdict file. Check the history if there is none, or with `again`.
 
-    Raises ReportError for what is neither a history nor a verdict.
+    Raises ReportError for a malformed history or verdict.
     """
     beside = verdict_path(history)
     if beside.exists() and not again:
@@ -141,19 +141,19 @@ def result_of(history: Path, again: bool = False) -> Result:
         except (OSError, ValueError, KeyError, TypeError, AttributeError) as error:
             why = f"{type(error).__name__}: {error}"
             raise ReportError(
-                f"{beside} is no verdict ({why}); `kube-flask chaos judge {history}` judges again."
+                f"{beside} is not a verdict ({why}); `kube-flask chaos judge {history}` checks the history."
             ) from error
     try:
         return of_verdict(judge(stream(history)).to_json(), history)
     except (OSError, ValueError) as error:
         where = "" if str(history) in str(error) else f"{history}: "
         raise ReportError(
-            f"This is no history: {where}{error}. `kube-flask chaos run pod-lost` makes one."
+            f"This is not a history: {where}{error}. `kube-flask chaos run pod-lost` records one."
         ) from error
 
 
 def of_verdict(raw: Mapping[str, Any], history: Path) -> Result:
-    """Return the result in a verdict's JSON. Raises KeyError, TypeError, ValueError for anything else."""
+    """Convert a verdict's JSON to a Result. Raises KeyError, TypeError or ValueError if it is malformed."""
     known = {field.name for field in fields(Run)}
     run = Run(**{key: value for key, value in raw["run"].items() if key in known})
     findings = [
@@ -174,7 +174,7 @@ def _result(
         valid=valid,
         invalid_because=tuple(map(str, raw.get("invalid_because", ()))),
         findings=tuple(findings),
-        # JSON knows no infinity: null is a gap that never ended.
+        # JSON has no infinity, so null stands for downtime that never ended.
         figures={
             str(name): math.inf if value is None else float(value)
             for name, value in raw.get("figures", {}).items()
@@ -183,11 +183,11 @@ def _result(
     )
 
 
-# -- the file of lines ----------------------------------------------------------------------------
+# -- results files --------------------------------------------------------------------------------
 
 
 def add(results: Iterable[Result], file: Path) -> None:
-    """Append the lines of runs that have none yet. Raises ReportError for a broken file."""
+    """Append the runs that a results file does not have yet. Raises ReportError if the file is malformed."""
     there = {result.run for result in lines(file)}
     new = [_line(result) for result in unique(results) if result.run not in there]
     if new:
@@ -212,7 +212,7 @@ def is_results_file(path: Path) -> bool:
 
 
 def lines(file: Path) -> list[Result]:
-    """Return the results in a file, none when there is no such file. Raises ReportError."""
+    """Read a results file. A missing file counts as empty. Raises ReportError."""
     if not file.exists():
         return []
     found = []
@@ -225,7 +225,7 @@ def lines(file: Path) -> list[Result]:
         except (ValueError, KeyError, TypeError, AttributeError) as error:
             why = f"{type(error).__name__}: {error}"
             raise ReportError(
-                f"{file}, line {number} is no result ({why}); remove it, or get the file back from git."
+                f"{file}, line {number} is not a result ({why}); remove it, or get the file back from git."
             ) from error
     return found
 
@@ -246,12 +246,12 @@ def _line(result: Result) -> str:
     return json.dumps({key: value for key, value in raw.items() if value not in ("", (), {})}) + "\n"
 
 
-# -- several runs together ------------------------------------------------------------------------
+# -- statistics of a series -----------------------------------------------------------------------
 
 
 @dataclass(frozen=True)
 class Distribution:
-    """A figure over `n` runs, by nearest rank: each of the numbers was measured. Infinite: it never came back."""
+    """Nearest-rank quantiles of a measurement over `n` runs. Infinity means that the service never recovered."""
 
     n: int
     median: float
@@ -260,7 +260,7 @@ class Distribution:
 
     @classmethod
     def of(cls, values: Sequence[float]) -> Distribution:
-        """Raises ValueError for none."""
+        """Summarise the values. Raises ValueError if there are none."""
         return cls(len(values), quantile(values, 0.5), quantile(values, 0.95), max(values))
 
     def __str__(self) -> str:
@@ -271,14 +271,14 @@ class Distribution:
 
 
 def seconds(value: float) -> str:
-    """Say it: `3.3 s`, `0.45 s`, `never`."""
+    """Format a duration: `3.3 s`, `0.45 s`, or `never` for infinity."""
     if not math.isfinite(value):
         return "never"
     return f"{value:.2f} s" if value < 1 else f"{value:.1f} s"
 
 
 def met(target: Objective, measured: Distribution) -> str:
-    """Say how far a target was reached: `aim`, `must` or `missed`."""
+    """Return the strictest level of the target that was met: `aim`, `must` or `missed`."""
     reached = "missed"
     for word, goal in (("must", target.must), ("aim", target.aim)):
         if goal and measured.median <= goal.p50 and measured.p95 <= goal.p95:
@@ -287,7 +287,7 @@ def met(target: Objective, measured: Distribution) -> str:
 
 
 def _order(figure: str) -> tuple[int, int, str]:
-    """First what clients had to wait for; the steps of a failover as they follow one another."""
+    """Return a sort key that puts downtime first, and the steps of a failover in chronological order."""
     kind, _, step = figure.partition(".")
     return (
         GAPS.index(kind) if kind in GAPS else len(GAPS),
@@ -298,16 +298,16 @@ def _order(figure: str) -> tuple[int, int, str]:
 
 @dataclass(frozen=True)
 class Measured:
-    """All runs of a series, the oldest first; invalid ones count for nothing but their number."""
+    """All runs of a series, oldest first. Invalid runs are counted but left out of the statistics."""
 
     series: Series
     runs: tuple[Result, ...]
     experiment: Experiment | None = None
-    """None: there is no file of that name."""
+    """None if no built-in experiment has this name."""
 
     @cached_property
     def valid(self) -> tuple[Result, ...]:
-        """The runs that say something."""
+        """The valid runs."""
         return tuple(run for run in self.runs if run.valid)
 
     @property
@@ -317,12 +317,12 @@ class Measured:
 
     @property
     def failed(self) -> int:
-        """How many broke the promise."""
+        """How many valid runs failed."""
         return sum(run.failed for run in self.valid)
 
     @property
     def passed(self) -> int:
-        """How many kept it."""
+        """How many valid runs passed."""
         return self.n - self.failed
 
     @property
@@ -332,13 +332,13 @@ class Measured:
 
     @property
     def broken(self) -> Mapping[str, list[tuple[Result, Finding]]]:
-        """Which checkers found something, in which runs."""
+        """The findings with their runs, by checker."""
         found = {c: [(r, f) for r in self.valid for f in r.findings if f.checker == c] for c in CHECKERS}
         return {checker: hits for checker, hits in found.items() if hits}
 
     @cached_property
     def figures(self) -> Mapping[str, Distribution]:
-        """Every figure but those of `worst`, and of clients that are bound to one member."""
+        """The distribution of each measurement, except machine conditions and workloads tied to one instance."""
         names = {n for run in self.valid for n in run.figures if "@" not in n} - set(CONDITIONS)
         return {
             name: Distribution.of([run.figures[name] for run in self.valid if name in run.figures])
@@ -351,20 +351,20 @@ class Measured:
 
     @property
     def days(self) -> str:
-        """When the runs were made."""
+        """The date or date range of the runs."""
         first, last = self.runs[0].began[:10], self.runs[-1].began[:10]
         return first if first == last else f"{first} to {last}"
 
 
 def number(release: str) -> list[int]:
-    """Return a release's number without the development build, to be compared."""
+    """Return a release's version as comparable numbers, ignoring a development build's suffix."""
     return [int(part) for part in re.findall(r"\d+", release.partition("+")[0])]
 
 
 def summarise(results: Iterable[Result], experiments: Mapping[str, Experiment]) -> list[Measured]:
-    """Put the runs of each series together, by experiment: the newest release first, and of one the newest series.
+    """Group runs into series. Within an experiment, the newest release comes first, then the newest series.
 
-    An old release may be measured again, to compare it on another machine.
+    The release outranks the date because an old release may be measured again for comparison.
     """
     by_series: dict[Series, list[Result]] = {}
     for result in sorted(results, key=lambda each: (each.began, str(each.path))):

@@ -38,47 +38,47 @@ from chaos.report.results import (
 )
 
 BUILD, LINES = Path("build", "chaos"), Path("results", "results.jsonl")
-"""Where campaigns put their runs, and a line of each."""
+"""The folder of recorded runs and the committed results file, relative to the repository."""
 FILE = Path(__file__).parent / "promises.yaml"
 BEGIN, END = "<!-- promises:begin -->", "<!-- promises:end -->"
 OWN = "kind"
-"""The cluster whose figures are published."""
+"""The only target whose results are published."""
 BASELINE = "bitnami"
-"""The timing profile of the chart that others are compared with; what was measured with it is no promise."""
+"""The timing profile that imitates the Bitnami chart. It is measured only for comparison and never listed."""
 PICTURED = "pod-lost"
-"""The experiment whose typical run is the picture in docs/."""
+"""The experiment whose median run is drawn in docs/images/failover.svg."""
 COMMANDS = {
     "saturated": "kube-flask chaos saturated",
     "soak": "kube-flask chaos soak",
     "single-faults": "kube-flask chaos soak --single",
 }
-"""Of what `run` does not measure."""
+"""The commands of the experiments that are not started with `chaos run`."""
 SEVERAL = 5
-"""With fewer runs a median is an anecdote."""
+"""The fewest runs for which a median is worth publishing."""
 
 
 @dataclass(frozen=True)
 class Promise:
-    """What users may rely on: proven by an experiment, or by tests."""
+    """A guarantee on the results page, verified by an experiment or by tests."""
 
     experiment: str = ""
     promise: str = ""
-    """Of an experiment: empty, for its file says it."""
+    """The guarantee's text. Empty for an experiment, whose file has it."""
     lose: str = ""
-    """For README: what one loses in it. Only these experiments stand there."""
+    """What fails in the experiment, as the README's table names it. Experiments without it are not in that table."""
     tests: tuple[str, ...] = ()
     release: str = ""
     measured: str = ""
-    """What a test measured in that release, as it leaves no line."""
+    """What the tests measured in `release`. It is entered by hand, because tests write no results file."""
 
 
 def known() -> list[Promise]:
-    """Return the promises in their order, as chaos/report/promises.yaml has them."""
+    """Load the promises of chaos/report/promises.yaml, in order."""
     return [Promise(**raw) for raw in yaml.safe_load(FILE.read_text())]
 
 
 def newest(measured: Sequence[Measured]) -> dict[str, Measured]:
-    """Return the series of each experiment that is published: the newest one with valid runs on this platform."""
+    """Return the series to publish for each experiment: the newest one on kind that has valid runs."""
     found: dict[str, Measured] = {}
     for each in measured:
         if each.series.cluster == OWN and each.series.profile != BASELINE and each.n:
@@ -87,7 +87,7 @@ def newest(measured: Sequence[Measured]) -> dict[str, Measured]:
 
 
 def current(measured: Sequence[Measured]) -> dict[str, Measured]:
-    """Return what `newest` does, without a few runs of long ago: their experiments go on in the tests."""
+    """Like `newest`, but omit an older release's series of only a few runs. The e2e tests still cover those."""
     found = newest(measured)
     latest = max((number(_release(each)) for each in found.values()), default=[])
     return {
@@ -96,14 +96,14 @@ def current(measured: Sequence[Measured]) -> dict[str, Measured]:
 
 
 def kept(measured: Measured) -> str:
-    """Say in how many runs the promise was kept."""
+    """Format how many runs passed. If any failed, use bold and name the checkers."""
     if not measured.failed:
         return f"{measured.passed} of {measured.n}"
     return f"**{measured.passed} of {measured.n}** ({', '.join(measured.broken)})"
 
 
 def _release(measured: Measured) -> str:
-    """Return the number of the release that was measured; a development build may follow it."""
+    """Return the measured release without a development build's suffix."""
     return measured.series.release.split("+")[0]
 
 
@@ -114,7 +114,7 @@ WORDS = {
     "seconds": seconds,
     "met": met,
 }
-"""What both pages are written with."""
+"""Template variables shared by the results page and the README's table."""
 
 
 def _command(promise: Promise) -> str:
@@ -127,7 +127,7 @@ def _command(promise: Promise) -> str:
 def page(
     measured: Sequence[Measured], promises: Sequence[Promise], experiments: Mapping[str, Experiment]
 ) -> str:
-    """Return docs/reference/results.md."""
+    """Render docs/reference/results.md."""
     shown = current(measured)
     listed = {promise.experiment for promise in promises}
     more = [Promise(name) for name in newest(measured) if name not in listed]
@@ -157,7 +157,7 @@ def page(
 
 
 def headline(measured: Sequence[Measured], promises: Sequence[Promise]) -> str:
-    """Return README's few rows, and the line under them that says how they were measured."""
+    """Render the README's results table and the line below it that states the test conditions."""
     shown, lost = newest(measured), [promise for promise in promises if promise.lose]
     rows = [(one.lose, shown[one.experiment]) for one in lost if one.experiment in shown]
     used = [each for _, each in rows]
@@ -173,7 +173,7 @@ def headline(measured: Sequence[Measured], promises: Sequence[Promise]) -> str:
 
 
 def between_markers(text: str, new: str) -> str:
-    """Return README with its rows replaced. Raises ReportError when it has not exactly one pair of markers."""
+    """Replace the README's results table. Raises ReportError unless there is exactly one pair of markers."""
     if text.count(BEGIN) != 1 or text.count(END) != 1 or text.index(BEGIN) > text.index(END):
         raise ReportError(
             f"README.md must hold one {BEGIN} and after it one {END}; the headline rows go between them."
@@ -185,7 +185,7 @@ def between_markers(text: str, new: str) -> str:
 
 
 def report(root: Path, args: argparse.Namespace) -> int:
-    """Make the report; 1 when a promise was broken. Raises ReportError when there is nothing to report on."""
+    """Write the report. Return 1 if a newest series has a failed run. Raises ReportError if there are no runs."""
     if args.previous:
         print("--previous has no effect any more: the report lists older series itself.", file=sys.stderr)
     here = root / BUILD
@@ -204,7 +204,7 @@ def report(root: Path, args: argparse.Namespace) -> int:
     runs = sum(each.n for each in measured)
     failed = [each for each in html.newest(measured) if each.failed]
     print(f"{len(measured)} series, {runs} valid runs, {len(results) - runs} invalid ones.")
-    print(f"{len(failed)} with a broken promise: {out / 'report.html'}")
+    print(f"{len(failed)} with failed runs: {out / 'report.html'}")
     return 1 if failed else 0
 
 
@@ -237,9 +237,9 @@ def write(measured: Sequence[Measured], experiments: Mapping[str, Experiment], f
 
 
 def publish(results: Sequence[Result], experiments: Mapping[str, Experiment], root: Path) -> None:
-    """Add the lines of this platform's runs that have none, and write the pages from all lines.
+    """Add new runs on kind to the committed results file, and regenerate the pages from that file.
 
-    Raises ReportError when README has no place for its rows.
+    Raises ReportError if the README lacks the markers for its table.
     """
     readme = root / "README.md"
     between_markers(readme.read_text(), "")
@@ -260,7 +260,7 @@ def _with_histories(measured: Measured) -> Measured:
 
 
 def _replace(path: Path, text: str) -> None:
-    """A reader never sees half a file."""
+    """Write a file atomically."""
     beside = path.with_name(f".{path.name}.new")
     beside.write_text(text)
     os.replace(beside, path)

@@ -1,6 +1,7 @@
-"""The timeline of a fault: what clients saw, how long they waited, who was primary, and who decided what.
+"""Draws the timeline of a fault: client operations, downtime, each instance's role, and logged decisions.
 
-All but the operations are lanes of one list. Times are seconds since the first injection.
+Operations are dots in the upper chart, and everything else is a lane below it. Times are seconds since the first
+injection.
 """
 
 from __future__ import annotations
@@ -25,15 +26,15 @@ if TYPE_CHECKING:
     from matplotlib.figure import Figure
 
 BEFORE_S, AFTER_S, LONGEST_S = 5.0, 3.0, 120.0
-"""What is shown before the injection and after all is well again; and at most, for more does not fit the page."""
+"""Seconds shown before the injection, after the recovery, and at most after the injection, to fit the page."""
 SAMPLE_S, VIEW_S = 1.5, 4.0
-"""What a member or a pgpool said longer ago says nothing about the present; a silent pgpool is asked that rarely."""
+"""How long an instance's sample and a pgpool's view stay valid. An unresponsive pgpool is polled only this often."""
 PROBE = "probe@"
 
-# Okabe and Ito's colours, told apart by the colour-blind; the shapes say the same.
+# The colour-blind-safe Okabe-Ito palette. Each outcome also has its own marker shape.
 DOTS = {
     "ok": ("acknowledged", "#0072B2", "o", 6),
-    "absent": ("answered without a value that was acknowledged", "#E69F00", "D", 14),
+    "absent": ("read missed an acknowledged write", "#E69F00", "D", 14),
     "unknown": ("unknown", "#111111", "^", 16),
     "fail": ("failed", "#D55E00", "x", 14),
 }
@@ -49,17 +50,17 @@ FILLS = {
 }
 WIDTH_IN, LEFT_IN, DOTS_IN, LANE_IN, LINE_IN, EDGE_IN = 11.4, 1.9, 2.4, 0.235, 0.145, 0.45
 LETTER_IN = 0.071
-"""Mean width of a letter in a lane."""
+"""The mean width of a character in a lane, in inches."""
 RASTERISE_ABOVE = 2500
-"""Dots; more are drawn as an image, or the file grows to megabytes."""
+"""Above this many dots they are drawn as a bitmap, or the SVG would grow to megabytes."""
 LISTED, LETTERS = 40, 104
-"""Decisions below a picture that stands alone, and letters of each."""
+"""Limits for the list of decisions below a standalone image: its lines, and half the characters of a line."""
 E = TypeVar("E", bound=Event)
 
 
 @dataclass(frozen=True)
 class Span:
-    """What was true from `begin` to `end`; `texts` say it, the longest first."""
+    """A state that held from `begin` to `end`. `texts` are alternative labels, longest first."""
 
     begin: float
     end: float
@@ -69,34 +70,34 @@ class Span:
 
 @dataclass(frozen=True)
 class Lane:
-    """One row: a fault, a workload that waited, a member or a pgpool pod."""
+    """One row of the chart: a fault, a workload's downtime, an instance or a pgpool pod."""
 
     name: str
     spans: tuple[Span, ...]
     ticks: tuple[float, ...] = ()
-    """Acknowledgements on the connection that was opened to this member before the fault."""
+    """Times of acknowledged writes on the connection that was opened to this instance before the fault."""
 
 
 @dataclass(frozen=True)
 class Scene:
-    """What one picture shows."""
+    """The data of one timeline chart."""
 
     title: str
-    """What was broken, such as `pod-lost on postgres-0`."""
+    """The faults, such as `pod-lost on postgres-0`."""
     end: float
     dots: tuple[tuple[float, float, str], ...]
-    """When an operation was to begin, its latency, and the kind of its dot."""
+    """For each operation: its scheduled start, its latency and its key in DOTS."""
     lanes: tuple[Lane, ...]
     notes: tuple[Note, ...]
     longest: float
-    """Seconds of the longest pause of any workload."""
+    """The longest downtime of any workload, in seconds."""
 
 
-# -- what is shown --------------------------------------------------------------------------------
+# -- selecting the data ---------------------------------------------------------------------------
 
 
 def scenes(events: Iterable[Event]) -> list[Scene]:
-    """Return a scene for each group of faults that overlap, in order of time; without any, one of the start."""
+    """Return one scene per group of overlapping faults, in order. Without faults, return one of the run's start."""
     history = sorted(events, key=_at)
     operations = [event for event in history if isinstance(event, Operation | Read)]
     ends = max((op.completed for op in operations), default=0.0)
@@ -113,14 +114,14 @@ def _at(event: Event) -> float:
 
 
 def _since(zero: float, event: E) -> E:
-    """Return an event with its times counted from a moment."""
+    """Return a copy of an event with its times relative to `zero`."""
     names = ("intended", "sent", "completed") if isinstance(event, Operation | Read) else ("at",)
     times: dict[str, Any] = {name: getattr(event, name) - zero for name in names}
     return replace(event, **times)
 
 
 def _overlapping(marks: Iterable[FaultMark]) -> list[list[FaultMark]]:
-    """Group injections and heals; a heal of nothing belongs to no group."""
+    """Group the injections and heals of faults that overlap. A heal without an injection is dropped."""
     found: list[list[FaultMark]] = []
     under_way: list[tuple[str, str]] = []
     for mark in marks:
@@ -155,7 +156,7 @@ def _scene(history: Sequence[Event], marks: Sequence[FaultMark], zero: float, un
         f"{mark.name} on {mark.on}" if mark.on else mark.name for mark in marks if mark.action == "inject"
     )
     return Scene(
-        title=", ".join(broken) or "nothing was broken",
+        title=", ".join(broken) or "no fault",
         end=end,
         dots=tuple(
             (op.intended, op.latency, _kind(op, acknowledged))
@@ -169,23 +170,23 @@ def _scene(history: Sequence[Event], marks: Sequence[FaultMark], zero: float, un
 
 
 def _kind(op: Operation | Read, acknowledged: dict[str, float]) -> str:
-    """A read must show what was acknowledged before it was sent; it may look for what is still being written."""
+    """Return an operation's key in DOTS. A read is `absent` if it missed a write acknowledged before it was sent."""
     unseen = isinstance(op, Read) and op.outcome == "ok" and not op.found
     return "absent" if unseen and acknowledged.get(op.value, math.inf) <= op.sent else op.outcome
 
 
 def _fault_lanes(marks: Sequence[FaultMark], healths: Sequence[Health], until: float) -> Iterator[Lane]:
-    """Each fault from its injection to its heal, and until all was healthy again."""
+    """Yield a lane per fault, from its injection to its heal and on until the cluster was healthy."""
     for fault in presences(marks, healths):
         well = max(fault.healed, min(fault.until, until))
         broken = Span(fault.since, fault.healed, "fault", (short(fault.on), ""))
-        yield Lane(fault.name, (broken, Span(fault.healed, well, "recovery", ("until all is healthy", ""))))
+        yield Lane(fault.name, (broken, Span(fault.healed, well, "recovery", ("until healthy", ""))))
 
 
 def _pause_lanes(
     operations: Sequence[Operation | Read], marks: Sequence[FaultMark], until: float
 ) -> Iterator[Lane]:
-    """The longest pause of each workload, as the checkers measure it."""
+    """Yield a lane with the longest downtime of each workload, measured as the checkers do."""
     for workload, attempts in by_workload(operations).items():
         if found := silences(attempts, marks):
             longest = max(found, key=lambda silence: silence.length)
@@ -197,7 +198,7 @@ def _pause_lanes(
 def _member_lanes(
     samples: Sequence[Sample], operations: Sequence[Operation | Read], end: float
 ) -> Iterator[Lane]:
-    """A lane for each member, and one more for each that was also asked on its own node."""
+    """Yield a lane per instance, and a second one if the instance was also sampled on its own node."""
     by: dict[tuple[str, bool], list[Span]] = {}
     for sample in samples:
         by.setdefault((sample.member, sample.where == "node"), []).append(_account(sample))
@@ -213,14 +214,14 @@ def _account(sample: Sample) -> Span:
         return Span(sample.at, until, "silent", ("no answer", ""))
     kind = "lagging" if sample.role == "standby" and not sample.streaming else sample.role
     label = "standby without an upstream" if kind == "lagging" else sample.role
-    # A server that has just started may not know its timeline yet.
+    # A server that has just started may not report its timeline yet.
     timeline = f"{label}, timeline {sample.timeline or '?'}"
     epoch = "" if sample.epoch is None else f", epoch {sample.epoch}"
     return Span(sample.at, until, kind, (timeline + epoch, timeline, sample.role, ""))
 
 
 def _pool_lanes(views: Sequence[PoolView], end: float) -> list[Lane]:
-    """A lane for each pgpool pod: whom it takes for the primary."""
+    """Return a lane per pgpool pod that shows which instance it treats as the primary."""
     by: dict[str, list[Span]] = {}
     for view in views:
         label = "no answer" if view.error else f"primary {view.primary}" if view.primary else "no primary"
@@ -230,7 +231,7 @@ def _pool_lanes(views: Sequence[PoolView], end: float) -> list[Lane]:
 
 
 def _joined(spans: Sequence[Span], end: float) -> tuple[Span, ...]:
-    """Each span holds until the next one, at most for its own length; equal neighbours are one."""
+    """Cut each span off where the next one begins, and merge adjacent equal spans."""
     found: list[Span] = []
     for span, until in zip(spans, [later.begin for later in spans[1:]] + [end], strict=True):
         this = replace(span, end=min(span.end, until))
@@ -242,15 +243,15 @@ def _joined(spans: Sequence[Span], end: float) -> tuple[Span, ...]:
     return tuple(found)
 
 
-# -- how it is drawn: matplotlib is imported here, as it takes longer than all else ---------------
+# -- drawing: matplotlib is slow to import, so each function imports it ---------------------------
 
 STYLE = Path(__file__).with_suffix(".mplstyle")
 
 
 def draw(scene: Scene, prefix: str = "timeline", listed: bool = False) -> str:
-    """Return the picture as an <svg> element 1094 pixels wide; ids begin with `prefix`.
+    """Render a scene as an <svg> element 1094 pixels wide, whose IDs start with `prefix`.
 
-    With `listed` the decisions stand below it, each cut to one line, for a picture that stands alone.
+    With `listed`, the decisions are listed below the chart, one line each, for use as a standalone image.
     """
     import matplotlib.style
     from matplotlib.figure import Figure
@@ -274,7 +275,7 @@ def draw(scene: Scene, prefix: str = "timeline", listed: bool = False) -> str:
             label = f"{note.number}. {note.at:+.2f} s {short(note.source)}: {note.text}{again}"
             label = label if len(label) <= 2 * LETTERS else f"{label[: 2 * LETTERS - 3]}..."
             figure.text(0.2 / WIDTH_IN, (0.08 + number * LINE_IN) / height, label, fontsize=6.8)
-        return _svg(figure, f"Timeline of {scene.title}: longest pause {scene.longest:.2f} s", prefix)
+        return _svg(figure, f"Timeline of {scene.title}: longest downtime {scene.longest:.2f} s", prefix)
 
 
 def _draw_dots(axes: Axes, scene: Scene) -> None:
@@ -330,15 +331,15 @@ def _draw_lanes(axes: Axes, scene: Scene) -> None:
 
 
 def _svg(figure: Figure, label: str, prefix: str) -> str:
-    """Return an <svg> element, the same bytes for the same figure; `label` is said to those who cannot see it.
+    """Serialise a figure to a reproducible <svg> element. `label` is the text for screen readers.
 
-    `prefix` makes its ids differ from those of other pictures on the page.
+    `prefix` keeps its IDs distinct from those of other charts on the same page.
     """
     written = io.StringIO()
     figure.savefig(written, format="svg", dpi=144)
     text = written.getvalue()
     text = re.sub(r"<metadata>.*?</metadata>|<!--.*?-->", "", text[text.index("<svg") :], flags=re.DOTALL)
-    # Unused ids, thousandths of a point and line breaks are a third of the file.
+    # Strip unused IDs, extra decimals and line breaks, which make up a third of the file.
     used = set(re.findall(r'(?:xlink:href="|url\()#([\w-]+)', text))
     text = re.sub(r' id="([\w-]+)"', lambda match: match[0] if match[1] in used else "", text)
     text = re.sub(r"\s*\n\s*", " ", re.sub(r"(\d\.\d\d?)\d*", r"\1", text)).replace("> <", "><")
@@ -348,7 +349,7 @@ def _svg(figure: Figure, label: str, prefix: str) -> str:
     return text.replace("<svg ", f'<svg role="img" aria-label={quoteattr(label)} ', 1) + "\n"
 
 
-# -- decisions as people read them -----------------------------------------------------------------
+# -- shortening logged decisions -------------------------------------------------------------------
 
 CONNECTION = re.compile(r'"[^"]*\bhost=([\w-]+)[^"]*"')
 FULL_NAME = re.compile(r"\b([a-z][\w-]*)\.[\w-]+\.[\w-]+\.svc(?:\.[\w-]+)*(?:\(\d+\))?")
@@ -360,24 +361,24 @@ MATTERS = re.compile(
     r"|terminating any other|cannot follow|\battach\b|\bdetach\b|\brestart\b",
     re.IGNORECASE,
 )
-"""What changes who is primary, who receives from whom, or where pgpool routes. The rest is how it was noticed."""
+"""Matches log lines about a change of primary, replication source or routing. Other lines describe detection."""
 
 
 @dataclass(frozen=True)
 class Note:
-    """A decision in brief; `times` is how often its source said it in a row."""
+    """A shortened log line. `times` is how often its source logged it in a row."""
 
     number: int
     at: float
     source: str
     text: str
     matters: bool = True
-    """Whether it tells of a change, and not only of how it was noticed."""
+    """Whether the line reports a change rather than the detection of a failure."""
     times: int = 1
 
 
 def notes(decisions: Iterable[Decision]) -> tuple[Note, ...]:
-    """Number the decisions in order of time; what a source says again, word for word, is one note."""
+    """Number the decisions in order, merging consecutive identical lines of the same source."""
     found: list[Note] = []
     last: dict[str, int] = {}
     for decision in decisions:
@@ -391,7 +392,7 @@ def notes(decisions: Iterable[Decision]) -> tuple[Note, ...]:
 
 
 def _in_brief(text: str) -> str:
-    """Return a line without connection strings, full host names and the facts that a picture shows anyway."""
+    """Shorten a log line: drop connection strings, domain names and the state that the chart already shows."""
     if match := OBJECT.match(text):
         try:
             return _pool(match["what"], json.loads(match["raw"]))
@@ -399,18 +400,18 @@ def _in_brief(text: str) -> str:
             pass
     text = CONNECTION.sub(r"\1", text)
     text = FULL_NAME.sub(r"\1", text)
-    return FACTS.sub("; hears ", text)
+    return FACTS.sub("; peers ", text)
 
 
 def _pool(what: str, line: dict[str, Any]) -> str:
     if what == "decision":
         aim = " ".join(str(line[key]) for key in ("action", "node") if line.get(key))
-        return f"pool agent: decision {aim}: {line.get('why', '')}"
+        return f"pooler agent: decision {aim}: {line.get('why', '')}"
     view = line.get("view") or {}
     primary = [name for name, state in view.items() if state == "up primary"]
     down = [name for name, state in view.items() if state.startswith("down")]
     tail = f", down {', '.join(down)}" if down else ""
-    return f"pool agent: sees primary {line.get('truth') or 'nowhere'}; pgpool has {', '.join(primary) or 'none'}{tail}"
+    return f"pooler agent: sees primary {line.get('truth') or 'none'}; pgpool has {', '.join(primary) or 'none'}{tail}"
 
 
 def short(name: str) -> str:

@@ -1,1 +1,1 @@
-"""Where histories come from: kind, GKE, any PostgreSQL by its DSN."""
+"""The systems that experiments run against: the platform on kind or GKE, or any PostgreSQL given by a DSN."""

@@ -1,4 +1,4 @@
-"""The plan that the runner sends to the clients that run in a pod of the cluster."""
+"""The configuration that the chaos process sends to clients that run in a pod of the cluster."""
 
 from __future__ import annotations
 
@@ -11,27 +11,27 @@ __all__ = ["Plan"]
 
 @dataclass(frozen=True)
 class Plan:
-    """What the clients in the cluster are given. Addresses are `NAME:PORT`."""
+    """The configuration of the in-cluster clients for one run. Addresses have the form `NAME:PORT`."""
 
     run: str
     rates: Mapping[str, float]
-    """Operations a second by kind of workload."""
+    """Operations per second, by workload."""
     members: Mapping[str, str]
     pool: str
     todo: str
-    """Empty: the application is not installed."""
+    """The demo application's address. Empty if it is not installed."""
     seconds: float
-    """The clients end after this time, should the runner be gone."""
+    """The clients exit after this many seconds, in case the chaos process has died."""
     user: str = "todo"
     database: str = "todo"
 
     def to_json(self) -> str:
-        """Return what `from_json` reads."""
+        """Serialise the plan for `from_json`."""
         return json.dumps(asdict(self))
 
     @classmethod
     def from_json(cls, text: str) -> Plan:
-        """Return the plan of a JSON object. Raises ValueError."""
+        """Parse a plan. Raises ValueError."""
         try:
             return cls(**json.loads(text))
         except TypeError as error:

@@ -1,6 +1,7 @@
-"""The platform's clients: where they connect, as whom, and the rows they leave.
+"""Creates the client workloads for the platform, and creates, reads and deletes the rows that they write.
 
-This also runs in a pod of the cluster, where there is psycopg2 and requests only.
+SQL clients insert unique values into a table called the ledger. This module also runs in a pod of the cluster, where
+psycopg2 and requests are the only libraries.
 """
 
 from __future__ import annotations
@@ -30,39 +31,39 @@ from chaos.targets.target import TargetError, insist
 PROBE = "probe"
 POSTS = {"todos": Todos, "todos-form": TodoForms, "todos-keyed": KeyedTodos}
 HTTP = (*POSTS, "todos-read")
-"""What the application serves."""
+"""The workloads that need the demo application."""
 POOLED = ("pooled", "pooled-session", "pooled-patient")
-"""What PgBouncer serves."""
+"""The workloads that connect to PgBouncer."""
 SUMMARIES = {
     "pgpool": "inserts through pgpool, a fresh connection each",
-    "pgpool-session": "inserts through pgpool on connections opened before",
-    "pgpool-read": "reads through pgpool, spread over the standbys; what they show may be a moment old",
-    "pgpool-own-read": "reads through pgpool as the writer's; they must show what was acknowledged",
+    "pgpool-session": "inserts through pgpool on open connections",
+    "pgpool-read": "reads through pgpool, spread over the standbys; results may be slightly stale",
+    "pgpool-own-read": "reads through pgpool with the writer's routing; they must see every acknowledged write",
     "pooled": "inserts through PgBouncer, a fresh connection each",
-    "pooled-session": "inserts through PgBouncer on connections opened before",
+    "pooled-session": "inserts through PgBouncer on open connections",
     "direct": "inserts without pgpool; the client looks for the primary itself",
-    "direct-session": "inserts without pgpool on connections opened before",
+    "direct-session": "inserts without pgpool on open connections",
     "pgpool-patient": "inserts through pgpool on open sessions, waiting for slow answers",
     "pooled-patient": "inserts through PgBouncer on open sessions, waiting for slow answers",
     "direct-patient": "inserts without pgpool on open sessions, waiting for slow answers",
     "todos": "todos over HTTP",
-    "todos-form": "todos by the form of the page",
-    "todos-keyed": "todos over HTTP, each sent again with its key until there is an answer",
-    "todos-read": "the browsers look for the todos they posted; they must be shown",
-    PROBE: "inserts into each member on connections opened before, one workload for each; a standby must refuse",
+    "todos-form": "todos through the HTML form",
+    "todos-keyed": "todos over HTTP, each retried with its idempotency key until it is answered",
+    "todos-read": "browsers read back the todos that they posted, and must see them",
+    PROBE: "inserts into each instance on an open connection, one workload each; a standby must refuse",
 }
 ANY_POOL = {"target_session_attrs": "any"}
-"""Whether it is writable PgBouncer answers from what it remembers of a server, which may be a former primary."""
+"""Skip libpq's read-write check: PgBouncer answers it from cached parameters, possibly those of a former primary."""
 POLL_S = 0.5
 UNKNOWN = ("does not exist", "password authentication failed")
-"""What a server says to a name or a password that is wrong, or was applied a moment ago."""
+"""Login errors for a role, database or password that is wrong or was created only a moment ago."""
 UNKNOWN_S = 20.0
 T = TypeVar("T")
 
 
 @dataclass(frozen=True)
 class Role:
-    """As whom the clients log in by SQL, to which database, and where the password is."""
+    """The role and database that the SQL clients use, and the Secret and key that hold its password."""
 
     user: str = "todo"
     database: str = "todo"
@@ -70,7 +71,7 @@ class Role:
     key: str = "todo-password"
 
     def named(self, experiment: str) -> str:
-        """Return what an experiment is called as this role, whose own settings may change what it is promised."""
+        """Return the experiment's name for this role. A role's settings can change results, so it has its own."""
         if self == TODO:
             return experiment
         place = f"-in-{self.database}" if self.database != self.user else ""
@@ -78,56 +79,56 @@ class Role:
 
 
 TODO = Role()
-"""The application's own."""
+"""The demo application's role."""
 
 
 def role_of(user: str | None, database: str | None, secret: str | None) -> Role:
-    """Return the role that is meant; what is not told follows from the user's name."""
+    """Build a Role from --user, --database and --secret. Missing values are derived from the user name."""
     name = user or TODO.user
     if name == TODO.user and not secret:
         return replace(TODO, database=database or TODO.database)
-    # The name of a Secret has no underscores.
+    # Secret names cannot contain underscores.
     return Role(name, database or name, secret or f"db-{name.replace('_', '-')}", "password")
 
 
 @dataclass(frozen=True)
 class Addresses:
-    """Where the platform's services are; numeric, so that no lookup of a name is measured."""
+    """The platform's endpoints. They are IP addresses, so that DNS lookups are not part of the measurement."""
 
     direct: Mapping[str, Endpoint]
-    """The members by name."""
+    """Each instance's endpoint, by name."""
     pool: Endpoint
     todo: Endpoint | None
 
 
 @dataclass
 class Clients:
-    """Makes the workloads of a run; a reader looks for what the writer through the same service wrote."""
+    """Creates the workloads of a run. Each read workload looks for the values of its matching write workload."""
 
     addresses: Addresses
     password: str = field(repr=False)
-    """Of the role."""
+    """The password of `role`."""
     role: Role = field(default=TODO, repr=False)
     todo_password: str = field(default="", repr=False)
-    """Of the application's own login; empty: the platform runs without the application."""
+    """The password of the demo application's role. Empty if the application is not installed."""
     pooled: Sequence[Endpoint] = ()
-    """PgBouncer in each pool, in the order in which they are tried."""
+    """The PgBouncer endpoint of each pooler pod, in the order in which clients try them."""
     sslmode: str = "allow"
-    """TLS only where the platform requires it: most clients log in for each operation, which it makes dearer."""
+    """Use TLS only if the platform requires it. Most clients connect for each operation, so handshakes are costly."""
     _made: dict[str, Workload] = field(default_factory=dict, init=False)
 
     @property
     def options(self) -> dict[str, str]:
-        """What libpq is told of encryption."""
+        """The libpq options for encryption."""
         return {"sslmode": self.sslmode, "gssencmode": "disable"}
 
     def login(self, application_name: str = NAME) -> Login:
-        """Return the role's login; pgpool routes by the application's name."""
+        """Return the role's login. pgpool routes sessions by their application_name."""
         return Login(self.role.user, self.password, self.role.database, application_name, self.options)
 
     @property
     def tables(self) -> Mapping[Kind, Login]:
-        """What runs write to, and who may read and change it."""
+        """The tables that runs write to, each with a login that may read and delete its rows."""
         if not self.todo_password:
             return {"ledger": self.login()}
         return {
@@ -142,20 +143,20 @@ class Clients:
 
     @property
     def members(self) -> list[str]:
-        """The members' names."""
+        """The instance names."""
         return list(self.addresses.direct)
 
     @property
     def direct(self) -> list[Endpoint]:
-        """All members, for a client that finds the primary itself."""
+        """The endpoints of all instances, for clients that find the primary themselves."""
         return list(self.addresses.direct.values())
 
     def of(self, member: str) -> Endpoint:
-        """Return the address of one member."""
+        """Return one instance's endpoint."""
         return self.addresses.direct[member]
 
     def make(self, kind: str, rate: float) -> list[Workload]:
-        """Make the workloads of a kind. Raises TargetError for a kind there is not, or a reader without a writer."""
+        """Create the workloads of a kind. Raises TargetError for an unknown kind, or a reader without its writer."""
         if kind == PROBE:
             return [Probe(member, self.of(member), self.login(), rate) for member in self.members]
         self._made[kind] = self._workload(kind, rate)
@@ -179,7 +180,7 @@ class Clients:
                     kind, rate, self.pooled, replace(writer, options=self.options | ANY_POOL)
                 )
             case "pooled" | "pooled-session" | "pooled-patient":
-                raise TargetError(f"{kind} needs a pool's port 6432, and no pool has an address here.")
+                raise TargetError(f"{kind} needs PgBouncer's port 6432, but no pooler pod has an address.")
             case "pgpool-read":
                 return LedgerReads(kind, rate, to, self.login("todo-ro"), self._of(kind, "pgpool", Ledger))
             case "pgpool-own-read":
@@ -188,42 +189,42 @@ class Clients:
                 return TodoReads(kind, rate, self._of(kind, "todos", Todos))
         if kind in POSTS and (todo := self.addresses.todo):
             return POSTS[kind](kind, rate, todo.host, todo.port)
-        raise TargetError(f"kind has no workload {kind!r}; say one of {', '.join(SUMMARIES)}.")
+        raise TargetError(f"kind has no workload {kind!r}; use one of {', '.join(SUMMARIES)}.")
 
     def _of(self, reader: str, kind: str, wanted: type[T]) -> T:
         if not isinstance(writer := self._made.get(kind), wanted):
-            raise TargetError(f"{reader} looks for what {kind} wrote, so name {kind} before it.")
+            raise TargetError(f"{reader} reads the writes of {kind}, so list {kind} before it.")
         return writer
 
 
 def prepare(clients: Clients, within_s: float) -> None:
-    """Make the ledger's table; a platform that is just recovering is waited for. Raises TargetError."""
-    with _sentence(f"make the ledger as {clients.role.user} in the database {clients.role.database}"):
+    """Create the ledger table, retrying while the platform recovers. Raises TargetError."""
+    with _sentence(f"create the test table as {clients.role.user} in the database {clients.role.database}"):
         _waiting(within_s, lambda: ledger.prepare(clients.direct, clients.login()))
 
 
 def forget(clients: Clients, mark: str, within_s: float) -> None:
-    """Remove the ledger, and only those todos whose titles begin with `<mark>-`: others are the users'.
+    """Drop the ledger table and delete the todos whose titles start with `<mark>-`. Users' own todos stay.
 
-    A platform that is just recovering is waited for. Raises TargetError when no server takes writes.
+    Retries while the platform recovers. Raises TargetError if no instance accepts writes.
     """
 
     def remove() -> None:
         for of, login in clients.tables.items():
             ledger.forget(clients.direct, login, None if of == "ledger" else mark, of)
 
-    with _sentence("remove the ledger and the todos of the runs"):
+    with _sentence("remove the test table and the runs' todos"):
         _waiting(within_s, remove)
 
 
 def present(clients: Clients, run: str) -> Iterator[Present]:
-    """Yield what every member has of a run, in the ledger and in the application's table. Raises TargetError."""
-    with _sentence("read back what the members hold"):
+    """Yield a run's rows on every instance, from the ledger and the todos table. Raises TargetError."""
+    with _sentence("read back the instances' rows"):
         yield from ledger.present(clients.addresses.direct, clients.tables, run, late=True)
 
 
 def _waiting(within_s: float, call: Callable[[], None]) -> None:
-    """Call until a server takes it. Raises the last psycopg2.OperationalError when the time is over."""
+    """Retry `call` on psycopg2.OperationalError until the time is up. Login errors have their own timeout."""
     began = time.monotonic()
     while True:
         try:
@@ -247,13 +248,13 @@ def _sentence(what: str) -> Iterator[None]:
 
 PORT = 5432
 RESOLVED_S = 30.0
-"""A new Service has its name within some seconds."""
+"""Timeout for resolving a name. A new Service takes a few seconds to appear in DNS."""
 FOLDER = "CHAOS_SECRETS"
-"""Environment variable with the folder of the passwords, where it is not the usual one."""
+"""The environment variable that overrides the folder of the password files."""
 
 
 def clients_of(plan: Plan) -> Clients:
-    """Return the makers of the clients; names are resolved here once, and not while something is broken."""
+    """Create the workload factory for a plan. Names are resolved once here, never during a fault."""
     direct = {member: _resolved(where) for member, where in plan.members.items()}
     todo = _resolved(plan.todo) if plan.todo else None
     todo_password = password(TODO.user) if plan.todo else ""

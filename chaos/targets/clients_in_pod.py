@@ -1,9 +1,14 @@
-"""The clients of a run in a pod of the cluster, where the runner cannot reach the platform from outside.
+"""Runs the clients in a pod, for clusters such as GKE whose database is not reachable from outside.
 
-The runner calls this by `kubectl exec`, one command each, JSON lines in and out.
-prepare PLAN, forget MARK, present RUN: the tables. start: clients by the plan on the input. sync RUN: counts, and the
-pools' addresses on the input. stop RUN: the history, and a last line that tells how many lines it has.
-Only psycopg2 and requests are there.
+The chaos process calls one command at a time with `kubectl exec`. Input and output are JSON lines.
+
+- prepare, forget MARK: create or delete the test data. Both read a plan from stdin.
+- start: start the clients of the plan on stdin in the background.
+- sync RUN: read the pooler addresses from stdin, and print the operation counts.
+- stop RUN: stop the clients, and print their history and a last line with its line count.
+- present RUN: print the run's rows on every instance.
+
+psycopg2 and requests are the only libraries in the pod.
 """
 
 from __future__ import annotations
@@ -24,14 +29,14 @@ from chaos.deadlines import DEADLINES
 from chaos.targets.client_plan import Plan
 from chaos.targets.target import TargetError, wait_until
 
-# What needs clients is imported where it is needed: `sync` runs beside them, again and again, and must cost little.
+# Client modules are imported inside the functions: `sync` runs every few seconds next to the clients and must be cheap.
 
 STATUS, POOLS, STOP = "status", "pools", "stop"
-"""What the clients report, the addresses of the pgpool pods that they get, and whether they are to end."""
+"""The state files of a run: the clients' status, the pooler addresses, and the request to stop."""
 ROOT = "CHAOS_WORK"
-"""Environment variable with the folder of all runs."""
+"""The environment variable that names the parent folder of all runs."""
 BEGUN_S = 60.0
-"""For names that are resolved, connections that are opened, and a machine that is slow."""
+"""Timeout for the clients to start, including DNS lookups and connecting on a slow machine."""
 ENDED_S = 90.0
 POLL_S = 0.1
 TAIL = 2000
@@ -40,23 +45,23 @@ ANSWER_S = 2.0
 
 
 class Work:
-    """Where one run's files are; they need not be there yet."""
+    """The files of one run in the pod. They may not exist yet."""
 
     def __init__(self, run: str) -> None:
         self.folder = Path(os.environ.get(ROOT, "/work")) / run
         self.history = self.folder / "history.jsonl"
-        """The events, one JSON line each, by this machine's monotonic clock."""
+        """The history file, with times on this machine's monotonic clock."""
         self.log = self.folder / "log"
-        """What the clients said on their way."""
+        """The stdout and stderr of the client process."""
 
     def write(self, name: str, value: Any) -> None:
-        """Keep a value under a name; a reader sees the old one or the new one, never a part."""
+        """Write a state file atomically."""
         draft = self.folder / f"{name}.draft"
         draft.write_text(json.dumps(value))
         draft.rename(self.folder / f"{name}.json")
 
     def read(self, name: str, default: Any = None) -> Any:
-        """Return a value that was kept."""
+        """Read a state file, or return `default` if it does not exist."""
         try:
             return json.loads((self.folder / f"{name}.json").read_text())
         except FileNotFoundError:
@@ -64,19 +69,19 @@ class Work:
 
     @property
     def plan(self) -> Plan:
-        """What the clients were given. Raises OSError and ValueError."""
+        """The run's plan. Raises OSError and ValueError."""
         return Plan.from_json((self.folder / "plan.json").read_text())
 
     @contextmanager
     def held(self) -> Iterator[None]:
-        """Hold the lock that shows a running process; the kernel releases it when the process ends."""
+        """Hold the lock that marks the client process as alive. The kernel releases it when the process exits."""
         with (self.folder / "lock").open("w") as lock:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
             yield
 
     @property
     def alive(self) -> bool:
-        """Whether the process that records still runs."""
+        """Whether the client process is still running."""
         try:
             with self.held():
                 return False
@@ -106,18 +111,18 @@ def _start(argument: str) -> None:
     work.write("plan", asdict(plan))
     record = [sys.executable, "-m", "chaos.targets.clients_in_pod", "record", plan.run]
     with work.log.open("w") as log:
-        # In a session of its own: the end of the connection that started it must not end it.
+        # Use a new session, so that the clients survive the end of this `kubectl exec`.
         child = subprocess.Popen(
             record, stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True
         )
     wait_until(lambda: work.read(STATUS) or child.poll() is not None, BEGUN_S, every_s=POLL_S)
     if work.read(STATUS) is None:
-        raise TargetError(f"The clients did not begin within {BEGUN_S:g} s: {_said(work)}")
+        raise TargetError(f"The clients did not start within {BEGUN_S:g} s: {_said(work)}")
     _sync(plan.run)
 
 
 def _record(run: str) -> None:
-    """Record until it is told to stop, or the end of the plan's time; the last status says how it ended."""
+    """Run the clients until `stop` is called or the plan's time is up. The final status has any error."""
     work = Work(run)
     with work.held():
         try:
@@ -155,14 +160,16 @@ def _work(work: Work, plan: Plan) -> None:
             while not work.read(STOP) and time.monotonic() < ends:
                 work.write(STATUS, summary | {"counts": dict(generator.counts())})
                 time.sleep(TELL_S)
-        # After the end of them all: what is in the history by now is all there is.
-        why = "; ".join(watch.troubles) or ("" if work.read(STOP) else f"its {plan.seconds:g} s are over")
+        # Report `ended` only after all clients and observers have stopped, so that no event follows it.
+        why = "; ".join(watch.troubles) or (
+            "" if work.read(STOP) else f"the time limit of {plan.seconds:g} s was reached"
+        )
         work.write(STATUS, summary | {"counts": dict(generator.counts()), "ended": True, "error": why})
 
 
 def _sync(run: str) -> None:
     work = Work(run)
-    # Nothing is left of the input after `start`.
+    # When `start` calls this, stdin has already been consumed.
     if pools := json.loads(sys.stdin.read() or "{}"):
         work.write(POOLS, pools)
     print(json.dumps(work.read(STATUS, {}) | {"alive": work.alive}))
@@ -172,7 +179,7 @@ def _stop(run: str) -> None:
     work = Work(run)
     work.write(STOP, True)
     if not wait_until(lambda: not work.alive, ENDED_S, every_s=POLL_S):
-        raise TargetError(f"The clients did not end within {ENDED_S:g} s: {_said(work)}")
+        raise TargetError(f"The clients did not stop within {ENDED_S:g} s: {_said(work)}")
     lines = 0
     with work.history.open() as history:
         for line in history:
@@ -190,7 +197,7 @@ def _present(run: str) -> None:
 
 
 def _said(work: Work) -> str:
-    return " ".join(work.log.read_text(errors="replace").split())[-TAIL:] or "they said nothing"
+    return " ".join(work.log.read_text(errors="replace").split())[-TAIL:] or "no output"
 
 
 COMMANDS: Mapping[str, Callable[[str], None]] = {
@@ -205,7 +212,7 @@ COMMANDS: Mapping[str, Callable[[str], None]] = {
 
 
 def main(arguments: Sequence[str]) -> int:
-    """Run one command; 1 with one sentence on the error output when it cannot be done."""
+    """Run one command. On failure, print a one-line error to stderr and return 1."""
     command, argument = [*arguments, ""][:2]
     try:
         COMMANDS[command](argument)

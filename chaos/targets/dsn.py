@@ -1,9 +1,9 @@
-"""Any PostgreSQL endpoint: a server, a pooler, a cloud's service. The fault is a shell command of the user's.
+"""The target `dsn`: any PostgreSQL server, pooler or cloud service. The fault is the user's shell command.
 
-The address becomes numeric endpoints; an experiment becomes what one endpoint can be asked.
+This module also adapts an experiment to what a plain PostgreSQL endpoint supports.
 """
 
-# ruff: noqa: D102  What the methods of a target are for stands at those of Target.
+# ruff: noqa: D102  The methods are documented in Target.
 
 from __future__ import annotations
 
@@ -38,20 +38,20 @@ from chaos.targets.target import Fault, Load, Observer, Recorder, Target, Target
 SHAPE = "postgresql://USER:PASSWORD@HOST:PORT/DATABASE, several as HOST:PORT,HOST:PORT"
 PORT = 5432
 PASSED_ON = ("sslmode", "sslrootcert", "sslcert", "sslkey", "channel_binding", "options")
-"""Parameters of libpq that are kept; everything else is the instrument's own decision."""
+"""The libpq parameters of the DSN that are passed on. The clients set the IGNORED ones themselves."""
 IGNORED = ("application_name", "connect_timeout", "target_session_attrs", "load_balance_hosts")
 
 KIND = "command"
 TAIL = 4000
-"""Characters of a command's output that are shown."""
+"""How many trailing characters of a command's output are shown."""
 READY_S = 10.0
-"""For the --ready command, which is asked again and again."""
+"""Timeout of the --ready command, which is polled."""
 
 SESSIONS = "ledger-session"
 WORKLOADS = {
-    "ledger": "unique inserts, each on a connection of its own",
-    SESSIONS: "unique inserts on connections opened before",
-    "ledger-read": "looks for what `ledger` was acknowledged, each on a connection of its own",
+    "ledger": "unique inserts, each on a new connection",
+    SESSIONS: "unique inserts on open connections",
+    "ledger-read": "reads of the acknowledged writes of `ledger`, each on a new connection",
 }
 SERVED_BY = {
     **{kind: kind for kind in WORKLOADS},
@@ -61,7 +61,7 @@ SERVED_BY = {
     "direct-session": SESSIONS,
     "pgpool-read": "ledger-read",
 }
-"""Workloads of experiments, and what serves for them at a mere endpoint."""
+"""Maps each workload of an experiment to its substitute on a plain PostgreSQL endpoint."""
 GAPS = ("write_gap", "read_gap")
 
 UNCONFIRMED = ("off", "local")
@@ -72,14 +72,14 @@ T = TypeVar("T")
 
 
 def parse(dsn: str, password: str = "") -> tuple[dict[str, Endpoint], Login]:
-    """Return the members by name, and the login. No message has the password. Raises TargetError.
+    """Parse a DSN into endpoints by HOST:PORT and a login. Raises TargetError, which never contains the password.
 
-    Names are resolved once, so that no lookup is measured. `password` is used when the DSN has none.
+    Host names are resolved once, so that DNS lookups are not measured. `password` is used if the DSN has none.
     """
     try:
         given: dict[str, str] = parse_dsn(dsn)
     except psycopg2.ProgrammingError:
-        # libpq's own message repeats parts of the DSN.
+        # Hide libpq's message, because it quotes parts of the DSN, possibly the password.
         raise TargetError(f"The DSN cannot be read; it must look like {SHAPE}.") from None
     known = {"host", "port", "user", "password", "dbname", *PASSED_ON, *IGNORED}
     if odd := sorted(set(given) - known):
@@ -115,7 +115,7 @@ def _address(host: str, port: int) -> str:
 
 @dataclass
 class ShellFault:
-    """A fault that one shell command injects and another one heals, when there is one."""
+    """A fault that one shell command injects and an optional second one heals."""
 
     inject_command: str
     heal_command: str | None
@@ -127,24 +127,24 @@ class ShellFault:
     _broken: bool = field(default=False, init=False)
 
     def inject(self) -> float:
-        """Run it and return when it began. Raises TargetError when it fails or takes too long."""
+        """Run the inject command and return its start time. Raises TargetError if it fails or times out."""
         at = time.monotonic()
         self._broken = True
         run(self.inject_command, "--inject", self.say, self.timeout_s)
         return at
 
     def heal(self) -> None:
-        """Run the other one, once after each injection. Raises as `inject` does."""
+        """Run the heal command, once per injection. Raises TargetError if it fails or times out."""
         if self._broken and self.heal_command:
             run(self.heal_command, "--heal", self.say, self.timeout_s)
         self._broken = False
 
 
 def run(command: str, option: str, say: Say, timeout_s: float) -> None:
-    """Run the command of an option in the shell and show its output. Raises TargetError unless it ends with 0."""
-    # Not a pipe: a server that the command starts inherits it, and its end would never be seen.
+    """Run an option's shell command and show its output. Raises TargetError unless it exits with 0."""
+    # Use a file, not a pipe: a server that the command starts would inherit the pipe and keep it open.
     with tempfile.TemporaryFile() as output:
-        # In a session of its own, so that Ctrl-C does not stop it half way and a time-out ends its children.
+        # Use a new session, so that Ctrl-C does not interrupt the command and a timeout can kill its children.
         process = subprocess.Popen(
             command,
             shell=True,
@@ -159,18 +159,18 @@ def run(command: str, option: str, say: Say, timeout_s: float) -> None:
             os.killpg(process.pid, signal.SIGKILL)
             process.wait()
             raise TargetError(
-                f"The command of {option} did not end within {timeout_s:g} s and was killed: {command}"
+                f"The {option} command did not finish within {timeout_s:g} s and was killed: {command}"
             ) from None
         finally:
             output.seek(0)
             if shown := output.read().decode(errors="replace").strip()[-TAIL:]:
                 say(shown)
     if code != 0:
-        raise TargetError(f"The command of {option} ended with {code}, it must end with 0: {command}")
+        raise TargetError(f"The {option} command exited with {code} instead of 0: {command}")
 
 
 def hosts_in(dsn: str) -> int:
-    """Return how many hosts a DSN names; 1 for one that cannot be read, which `parse` explains."""
+    """Return the number of hosts in a DSN. A malformed DSN counts as 1, and `parse` reports it later."""
     with suppress(psycopg2.ProgrammingError):
         return str(parse_dsn(dsn).get("host", "")).count(",") + 1
     return 1
@@ -179,18 +179,18 @@ def hosts_in(dsn: str) -> int:
 def for_endpoint(
     experiment: Experiment, *, command: bool, sessions: bool = True, hosts: int = 1
 ) -> tuple[Experiment, list[str]]:
-    """Return the experiment with workloads that every PostgreSQL can serve, and what was changed, in words.
+    """Adapt an experiment to a plain PostgreSQL endpoint. Return it with notes on what was changed.
 
-    Its faults become the user's command, at the time of the first and held as long. Without `sessions` no client keeps
-    a connection: a server whose shutdown waits for open sessions may then be away for less. Of several `hosts` an
-    attempt may have to log in to each, so fewer clients make as many logins: more would measure a busy machine.
+    The user's command replaces all faults and takes the timing of the first. Without `sessions` no client keeps a
+    connection open, which can shorten the downtime of a server whose shutdown waits for sessions. With several `hosts`
+    an operation may have to connect to each, so the rates are divided by `hosts` to avoid overloading the machine.
 
-    Raises ExperimentError when no workload is left, and when there is a fault but no command: a run in which nothing is
-    broken must not pass.
+    Raises ExperimentError if no workload is left, or if the experiment has faults but there is no command, because such
+    a run would pass without testing anything.
     """
     if experiment.faults and not command:
         raise ExperimentError(
-            f"{experiment.name} breaks something, and there is no command for it: give --inject CMD, or run `quiet`."
+            f"{experiment.name} has a fault, but there is no command to inject it: give --inject CMD, or run `quiet`."
         )
     served = {kind: by for kind, by in SERVED_BY.items() if sessions or by != SESSIONS}
     workloads = {
@@ -198,7 +198,7 @@ def for_endpoint(
     }
     if not workloads:
         raise ExperimentError(
-            f"{experiment.name}: none of its workloads is for a mere PostgreSQL ({', '.join(WORKLOADS)})."
+            f"{experiment.name}: none of its workloads runs on plain PostgreSQL ({', '.join(WORKLOADS)})."
         )
     first = experiment.faults[0] if experiment.faults else FaultStep(kind=KIND, on="endpoint")
     faults = [first.model_copy(update={"kind": KIND, "on": "endpoint"})] if command else []
@@ -212,11 +212,11 @@ def for_endpoint(
         }
     )
     left_out = [kind for kind in experiment.workloads if kind not in SERVED_BY]
-    notes = [f"not asked of a mere endpoint: {', '.join(left_out)}"] if left_out else []
+    notes = [f"workloads skipped with --dsn: {', '.join(left_out)}"] if left_out else []
     if SESSIONS in workloads and faults:
         notes.append(
             f"{SESSIONS} keeps connections open, as applications with a pool do; a server that waits for them before "
-            "it stops is away for longer. Try --no-sessions, too."
+            "it stops is down for longer. Try --no-sessions, too."
         )
     if hosts > 1:
         notes.append(f"{hosts} hosts: 1/{hosts} of the clients, since each may have to log in to all of them")
@@ -233,7 +233,7 @@ def _renamed(by_gap: Mapping[str, T], served: Mapping[str, str]) -> dict[str, T]
 
 
 def sync_standbys(settings: Mapping[str, str]) -> int:
-    """Return how many standbys must confirm a write, by the server's settings."""
+    """Return how many standbys must acknowledge a commit, according to the server's settings."""
     names = settings["synchronous_standby_names"].strip()
     if not names or settings["synchronous_commit"] in UNCONFIRMED:
         return 0
@@ -242,10 +242,10 @@ def sync_standbys(settings: Mapping[str, str]) -> int:
 
 
 class DsnTarget(Target):
-    """Target `dsn`. Names are resolved when it is made; the password is in no history and in no message.
+    """The target `dsn`. Host names are resolved on creation. The password appears in no history or message.
 
-    ready: a shell command that ends with 0 when all is as it must be before the next fault, such as all standbys
-    streaming; without it, one endpoint that takes writes is enough.
+    `ready` is a shell command that exits with 0 when the database is ready for the next fault, for example when all
+    standbys stream. Without it, it is enough that all hosts answer and one accepts writes.
     """
 
     name = "dsn"
@@ -272,7 +272,7 @@ class DsnTarget(Target):
 
     @contextmanager
     def _used_to(self, do: str) -> Iterator[None]:
-        """Say of an error of the server what it keeps from being done. Raises TargetError."""
+        """Turn a database error into a TargetError that names the failed action."""
         try:
             yield
         except psycopg2.Error as error:
@@ -287,7 +287,7 @@ class DsnTarget(Target):
         return self
 
     def __exit__(self, *error: object) -> None:
-        """Remove the rows of the runs, and the table when it was not there before."""
+        """Delete the runs' rows, and drop the ledger table if it did not exist before."""
         try:
             with self._used_to("remove the table or rows of"):
                 for run_ in [None] if self._created else sorted(self._runs):
@@ -306,7 +306,7 @@ class DsnTarget(Target):
 
     def _settings(self) -> dict[str, str]:
         """Return the server's settings. Raises TargetError."""
-        with self._used_to("ask"):
+        with self._used_to("query"):
             rows = ledger.ask(self._endpoints, self._login, "SELECT name, setting FROM pg_settings")
         return {str(name): str(value) for name, value in rows}
 
@@ -314,7 +314,7 @@ class DsnTarget(Target):
         return WORKLOADS
 
     def workloads(self, kind: str, rate: float) -> Sequence[Workload]:
-        """Make the one of a kind. Raises TargetError."""
+        """Create the workload of this kind. Raises TargetError."""
         if kind == "ledger":
             self._ledger = Ledger(kind, rate, self._endpoints, self._login)
             return [self._ledger]
@@ -322,20 +322,20 @@ class DsnTarget(Target):
             return [Ledger(kind, rate, self._endpoints, self._login, sessions=None)]
         if kind == "ledger-read":
             if self._ledger is None:
-                raise TargetError("ledger-read looks for what ledger wrote; add ledger to the workloads.")
-            # Whatever takes writes shows them: the writable one of several hosts is read, never a standby.
+                raise TargetError("ledger-read reads the writes of ledger; add ledger to the workloads.")
+            # Of several hosts, reads go to the writable one, so they must see every acknowledged write.
             return [LedgerReads(kind, rate, self._endpoints, self._login, of=self._ledger, fresh=True)]
-        raise TargetError(f"There is no workload {kind}, there are {', '.join(WORKLOADS)}.")
+        raise TargetError(f"There is no workload {kind}; available: {', '.join(WORKLOADS)}.")
 
     def load(self, rates: Mapping[str, float], run: str) -> Callable[[History], Load]:
         workloads = made(self.workloads, rates)
         writes = sum(rate for kind, rate in rates.items() if kind in ("ledger", SESSIONS))
         settings = self._settings()
         if sync_standbys(settings) and writes:
-            # Each write that no standby confirms keeps a connection busy.
+            # A commit that waits for a synchronous standby keeps its connection slot.
             most = int(settings["max_connections"])
             self._say(
-                f"while no standby confirms, {writes:g} writes a second use up max_connections ({most}) within "
+                f"if no standby acknowledges, {writes:g} writes per second use up max_connections ({most}) within "
                 f"{most / writes:.0f} s; clients are then refused for that reason"
             )
         return lambda history: LocalLoad(workloads, history, run)
@@ -345,20 +345,20 @@ class DsnTarget(Target):
         return [samples, MachineLoad()]
 
     def on_node(self, member: str, run: str) -> Recorder:
-        """Raise TargetError: there is no way onto its machine."""
+        """Raise TargetError, because a DSN gives no access to the server's machine."""
         raise TargetError(f"Nothing can be run on {member}: it is known only by its DSN.")
 
     def fault_kinds(self) -> Mapping[str, str]:
         return {KIND: self._inject} if self._inject else {}
 
     def fault(self, kind: str, on: str) -> Fault:
-        """Return the user's command, whatever it hits. Raises TargetError."""
+        """Return the fault that runs the --inject command. `on` is ignored. Raises TargetError."""
         if kind != KIND or not self._inject:
             raise TargetError(f"There is no fault {kind}; give --inject CMD.")
         return ShellFault(self._inject, self._heal, self._say)
 
     def troubles(self) -> list[str]:
-        """Return which host cannot be asked, whether none takes writes, and what the --ready command says."""
+        """Report hosts that do not answer, the lack of a writable host, and a failing --ready command."""
         found, writable = [], False
         for member, endpoint in self._members.items():
             try:
@@ -383,6 +383,6 @@ class DsnTarget(Target):
     def heal(self) -> list[str]:
         """Run the --heal command. Raises TargetError, also when none was given."""
         if not self._heal:
-            raise TargetError("Only you know what puts this database right: give --heal CMD.")
+            raise TargetError("With --dsn there is no built-in way to undo a fault: give --heal CMD.")
         run(self._heal, "--heal", self._say, ShellFault.timeout_s)
         return [f"ran {self._heal}"]

@@ -1,4 +1,4 @@
-"""Why the platform is not healthy, by what the servers, pgpool, the agents and Kubernetes report. Pure."""
+"""Pure functions that find health problems in what the instances, pgpool, the agents and Kubernetes report."""
 
 from __future__ import annotations
 
@@ -11,83 +11,84 @@ from chaos.events import PoolView
 from chaos.targets.target import TargetError
 
 APPLICATION = "todo"
-"""The platform's own application, which need not be installed."""
+"""The demo application, which may not be installed."""
 WORKLOADS = (("statefulset", "postgres"), ("deployment", "pgpool"), ("deployment", APPLICATION))
 CONTROLLERS = ("kube-controller-manager", "kube-scheduler")
-"""The names of their Leases. They end when they cannot renew them, and come back later than the API server; until then
-no budget, endpoint or pod is kept up to date, and the next fault must wait."""
+"""The Leases of Kubernetes' controllers. The controllers exit when they cannot renew them, and recover later than
+the API server. Until then disruption budgets, endpoints and pods are not reconciled, so the next fault must wait.
+"""
 RENEWED_S = 6.0
-"""They renew every 2 s (Kubernetes: leaderElection.retryPeriod)."""
+"""The oldest healthy Lease, in seconds. Controllers renew every 2 s (leaderElection.retryPeriod)."""
 ATTACHED = ("up", "waiting")
-"""pgpool sends sessions to both; `waiting` is `up` before the first one."""
+"""The backend states in which pgpool routes sessions. `waiting` means up, but without a connection so far."""
 STATUS = "ha status --json || true"
-"""Run in any PostgreSQL pod, it tells what all agents report."""
-UNKNOWN = "`ha status` does not know all members."
+"""A shell command for any PostgreSQL pod that prints the status of all agents."""
+UNKNOWN = "`ha status` does not list all instances."
 
 
 @dataclass(frozen=True)
 class Server:
-    """What a member reports of itself; `error` when it does not answer."""
+    """The state that an instance reports. `error` is set if it did not answer."""
 
     name: str
     role: str = "silent"
     """`primary`, `standby`, or `silent`."""
     timeline: int = 0
     streaming: int = 0
-    """Of a primary: standbys that stream from it. Of a standby: 1 when its receiver streams."""
+    """On a primary: the number of streaming standbys. On a standby: 1 if its WAL receiver is streaming."""
     paused: bool = False
-    """Of a standby: what it receives is not replayed, so that it shows the past."""
+    """On a standby: whether WAL replay is paused, so that it serves stale data."""
     error: str = ""
 
 
 def judge_servers(servers: Sequence[Server]) -> list[str]:
-    """One primary, all others stream from it on its timeline; else one sentence for each that does not."""
+    """Return problems unless there is exactly one primary and all other instances stream on its timeline."""
     why = [
         f"{server.name} does not answer SQL: {server.error}." for server in servers if server.role == "silent"
     ]
     primaries = [server for server in servers if server.role == "primary"]
     if len(primaries) != 1:
-        names = " and ".join(server.name for server in primaries) or "nobody"
-        return [*why, f"There must be one primary, and it is {names}."]
+        names = " and ".join(server.name for server in primaries) or "none"
+        return [*why, f"Expected one primary, found {names}."]
     primary, standbys = primaries[0], len(servers) - 1
     if primary.streaming != standbys:
-        why.append(f"{primary.streaming} standbys stream from {primary.name}, there must be {standbys}.")
+        why.append(f"{primary.streaming} standbys stream from {primary.name}, expected {standbys}.")
     for server in servers:
         if server.role == "standby" and not server.streaming:
-            why.append(f"{server.name} is a standby that receives nothing.")
+            why.append(f"{server.name} is a standby that is not streaming.")
         elif server.role == "standby" and server.timeline != primary.timeline:
             why.append(
                 f"{server.name} is on timeline {server.timeline}, {primary.name} on {primary.timeline}."
             )
         elif server.paused:
-            why.append(f"{server.name} has paused its replay.")
+            why.append(f"{server.name} has paused WAL replay.")
     return why
 
 
 def judge_pools(views: Sequence[PoolView], servers: Sequence[Server], wanted: int) -> list[str]:
-    """Every pool has every member up and takes the primary for it; else one sentence for each that does not."""
-    why = [] if len(views) == wanted else [f"There are {len(views)} pgpool pods, there must be {wanted}."]
+    """Return problems unless every pooler has all instances attached and routes writes to the primary."""
+    why = [] if len(views) == wanted else [f"There are {len(views)} pgpool pods, expected {wanted}."]
     primary = next((server.name for server in servers if server.role == "primary"), None)
     for view in views:
         if view.error:
-            why.append(f"{view.pod} does not tell what it sees: {view.error}.")
+            why.append(f"{view.pod} does not report its backends: {view.error}.")
             continue
         off = [s.name for s in servers if view.status.get(s.name) not in ATTACHED]
         if off:
             seen = ", ".join(f"{name} {view.status.get(name, 'unknown')}" for name in off)
-            why.append(f"{view.pod} does not use all members: {seen}.")
+            why.append(f"{view.pod} does not use all instances: {seen}.")
         writes = [
             name for name, role in view.roles.items() if role == "primary" and view.status[name] in ATTACHED
         ]
         if primary and writes != [primary]:
             why.append(
-                f"{view.pod} sends writes to {' and '.join(writes) or 'nobody'}, the primary is {primary}."
+                f"{view.pod} sends writes to {' and '.join(writes) or 'no instance'}, the primary is {primary}."
             )
     return why
 
 
 def judge_workloads(counts: Mapping[str, Mapping[str, int]]) -> list[str]:
-    """All pods that are wanted are there, ready and of the newest template; else one sentence for each workload."""
+    """Return a problem for each workload whose pods are not all present, Ready and up to date."""
     why = []
     for name, count in counts.items():
         seen = {key: count[key] for key in ("replicas", "ready", "updated")}
@@ -98,30 +99,30 @@ def judge_workloads(counts: Mapping[str, Mapping[str, int]]) -> list[str]:
 
 
 def judge_controllers(silent_s: Mapping[str, float]) -> list[str]:
-    """Kubernetes' own controllers work; else one sentence for each that has not renewed its Lease for so long."""
+    """Return a problem for each Kubernetes controller whose Lease is too old. `silent_s` has the Leases' ages."""
     return [
-        f"{name} has led nothing for {silent:.0f} s: it has not renewed its lease."
+        f"{name} has not renewed its Lease for {silent:.0f} s."
         for name, silent in silent_s.items()
         if silent > RENEWED_S
     ]
 
 
 def judge_agents(output: str, pod: str, members: int) -> list[str]:
-    """Return what `ha status`, as a pod printed it, complains about."""
+    """Return the problems listed in the output of `ha status --json`."""
     try:
         status = json.loads(output)
         unknown = len(status["nodes"]) < members
         return [*(f"{why}." for why in status["why"]), *([UNKNOWN] if unknown else [])]
     except (ValueError, KeyError, TypeError):
-        return [f"`ha status` in {pod} said {' '.join(output.split())[:200]!r}."]
+        return [f"`ha status` in {pod} printed {' '.join(output.split())[:200]!r}."]
 
 
 def servers_in(output: str, members: Sequence[str]) -> list[Server]:
-    """Return the members as `ha status` lists them. Raises TargetError when it printed something else."""
+    """Parse the instances' states from the output of `ha status --json`. Raises TargetError if it is malformed."""
     try:
         accounts = {str(node["name"]): node for node in json.loads(output)["nodes"]}
     except (ValueError, KeyError, TypeError) as error:
-        raise TargetError(f"`ha status` said {' '.join(output.split())[:200]!r}.") from error
+        raise TargetError(f"`ha status` printed {' '.join(output.split())[:200]!r}.") from error
     return [_server(member, accounts.get(member, {})) for member in members]
 
 

@@ -1,6 +1,6 @@
-"""The platform on the kind cluster of `kube-flask up`."""
+"""The target `kind`: the platform on the local kind cluster that `kube-flask up` creates."""
 
-# ruff: noqa: D102  What the methods of a target are for stands at those of Target.
+# ruff: noqa: D102  The methods are documented in Target.
 
 from __future__ import annotations
 
@@ -60,24 +60,26 @@ from cluster.settings import Settings
 from cluster.shell import StepFailed
 
 TODO_PORT = 30080
-"""The application's own, fixed by synth."""
+"""The demo application's NodePort, which synth sets."""
 PGPOOL_PORT = 30432
 MEMBER_PORT = 30440
 POOL_PORT = 30460
 PORT = Path(__file__).with_name("kind_port.yaml.j2")
 POOLS_MAX = 16
-"""Ports for single pgpool pods; a rollout has a few more pods than the Deployment."""
+"""How many NodePorts are reserved for individual pooler pods. A rollout briefly needs more than one per replica."""
 UNANSWERED = "/proc/sys/net/netfilter/nf_conntrack_tcp_timeout_syn_sent"
 UNANSWERED_S = 5
-"""Clients give up after 1 s. Linux keeps such an attempt for 120 s and sends the next one from the same port to the
-same pod's address, which may be another pod's by then: a probe of a standby would reach the primary through pgpool."""
+"""The conntrack timeout for unanswered SYNs. Clients give up after 1 s, but by default Linux keeps the entry for
+120 s and sends the next connection from that source port to the same pod IP. Another pod may have that IP by then, so a
+probe of a standby could reach the primary through pgpool.
+"""
 ANSWER_S = 2.0
-"""For the answer of one server; one that is down may also be silent."""
+"""The timeout of one query. A server that is down may drop packets instead of refusing the connection."""
 ROLE = """
 SELECT pg_is_in_recovery(), (SELECT received_tli FROM pg_stat_wal_receiver WHERE status = 'streaming'),
        CASE WHEN pg_is_in_recovery() THEN pg_is_wal_replay_paused() END
 """
-# A standby may not call pg_current_wal_lsn(), not even in a branch that is not taken, so this is a second question.
+# A separate query, because pg_current_wal_lsn() fails on a standby even in a CASE branch that is not taken.
 PRIMARY = """
 SELECT ('x' || substr(pg_walfile_name(pg_current_wal_lsn()), 1, 8))::bit(32)::int,
        (SELECT count(*) FROM pg_stat_replication WHERE state = 'streaming' AND application_name = ANY(%s))
@@ -86,23 +88,23 @@ SELECT ('x' || substr(pg_walfile_name(pg_current_wal_lsn()), 1, 8))::bit(32)::in
 
 @dataclass(frozen=True)
 class Monitor:
-    """Asks members and pgpools by SQL, all at the same time; every question has a connection of its own."""
+    """Queries all instances or all poolers concurrently, each on a new connection."""
 
     host: str
     members: Sequence[str]
     login: Login
-    """Of the user `monitor`, who may log in to every member and pool."""
+    """The login of the role `monitor`, which every instance and pooler accepts."""
 
     def line(self, port: int) -> Line:
-        """Return a connection through a node port, not open yet."""
+        """Return an unopened connection to a NodePort."""
         return Line(Endpoint(self.host, port), self.login, within_s=ANSWER_S)
 
     def servers(self) -> list[Server]:
-        """Ask every member what it is."""
+        """Query every instance for its role and replication state."""
         return at_once([partial(self._server, member) for member in self.members])
 
     def views(self, ports: Mapping[str, int]) -> list[PoolView]:
-        """Ask every pgpool how it sees the members; `ports` are the node ports by the pods' names."""
+        """Query every pgpool for its view of the instances. `ports` maps pod names to NodePorts."""
 
         def view(pod: str) -> PoolView:
             with self.line(ports[pod]) as line:
@@ -124,7 +126,7 @@ class Monitor:
 
 @dataclass(frozen=True)
 class Access:
-    """Everything that reaches the platform while the target is in use."""
+    """The API client, NodePorts and database clients of an entered target."""
 
     kube: Kube
     ports: NodePorts
@@ -133,23 +135,23 @@ class Access:
     control: Control
 
     def pool_ports(self) -> Mapping[str, int]:
-        """Return the node port of every pgpool pod; while the API server is silent, those known before."""
+        """Return the NodePort of every pooler pod. If the API server is down, return the last known ones."""
         with suppress(KubeError):
             return self.ports.refresh()
         return dict(self.ports.pools)
 
     def pooled_by_pod(self) -> dict[str, Endpoint]:
-        """Return PgBouncer's address in every pool, by the pod's name."""
+        """Return the PgBouncer address of every pooler pod, by pod name."""
         host = self.clients.addresses.pool.host
         return {pod: Endpoint(host, pooled_port(port)) for pod, port in self.pool_ports().items()}
 
     def pooled(self) -> list[Endpoint]:
-        """Return those addresses in order. Clients begin with the first, which faults call `pgpool-a`."""
+        """Return the PgBouncer addresses, sorted by pod name. Clients try the first, `pgpool-a` to faults, first."""
         return [address for _, address in sorted(self.pooled_by_pod().items())]
 
 
 class KindTarget(KubernetesTarget):
-    """Target `kind`: measured through NodePorts on the control plane's node, which carries no pod of ours."""
+    """The target `kind`. Clients connect through NodePorts of the control plane node, which runs no platform pod."""
 
     name = "kind"
     kinds: Mapping[str, FaultKind] = {**KINDS, **disks.DISK_FAULTS}
@@ -162,13 +164,13 @@ class KindTarget(KubernetesTarget):
 
     @property
     def access(self) -> Access:
-        """Everything that reaches the platform. Raises TargetError before the target is entered."""
+        """The clients for the cluster. Raises TargetError unless the target has been entered."""
         if self._access is None:
             raise TargetError("The target kind is not in use; enter it first.")
         return self._access
 
     def __enter__(self) -> KindTarget:
-        """Lock the cluster, open the node ports, make the ledger. Raises TargetError."""
+        """Lock the cluster, open the NodePorts and create the ledger table for test writes. Raises TargetError."""
         with ExitStack() as stack:
             stack.enter_context(_alone(self._settings))
             members = self.facts().members
@@ -177,7 +179,7 @@ class KindTarget(KubernetesTarget):
             with explained("The platform cannot be reached: {}. Run `kube-flask up`."):
                 secrets, nodes, workloads = kube.secret(TODO.secret), kube.nodes(), counted(kube)
                 self._deployed_labels = kube.config_map_labels("ha")
-            # The control plane carries no pod of ours, so no fault of a node breaks what is measured through it.
+            # The control plane node runs no platform pod, so a node fault never breaks the clients' way in.
             entrance = min(nodes, key=lambda name: "control-plane" not in name)
             host = nodes[entrance]
             monitor = Monitor(host, members, Login("monitor", secrets["monitor-password"], "postgres"))
@@ -189,7 +191,7 @@ class KindTarget(KubernetesTarget):
             self.writer = clients.login() if self._role != TODO else None
             ports = NodePorts(kube, members)
             stack.callback(_closed, kube)
-            with explained("The node ports cannot be opened: {}. Run `kube-flask up`."):
+            with explained("The NodePorts cannot be opened: {}. Run `kube-flask up`."):
                 control.sh(entrance, f"[ ! -w {UNANSWERED} ] || echo {UNANSWERED_S} > {UNANSWERED}")
                 ports.open()
             _wait_served(monitor)
@@ -227,9 +229,9 @@ class KindTarget(KubernetesTarget):
 
     @contextmanager
     def on_loop_devices(self) -> Iterator[None]:
-        """Have the volumes on loop devices during the block. Raises TargetError.
+        """Keep the volumes on loop devices during the block. Raises TargetError.
 
-        Volumes that were on loop devices before stay there.
+        Volumes that were already on loop devices stay there afterwards.
         """
         control = self.access.control
         disks.heal_disks(control)
@@ -254,7 +256,7 @@ class KindTarget(KubernetesTarget):
 
     def load(self, rates: Mapping[str, float], run: str) -> Callable[[History], Load]:
         access = self.access
-        # A copy knows no writer of a former run, and no pool that one has replaced.
+        # Use a fresh copy, which has no writers of an earlier run and the current pooler addresses.
         clients = replace(access.clients, pooled=access.pooled())
         workloads = made(clients.make, rates)
         return lambda history: LocalLoad(workloads, history, run)
@@ -297,10 +299,10 @@ class KindTarget(KubernetesTarget):
         return Login("postgres", password, self._role.database, options=self.access.clients.options)
 
     def troubles(self) -> list[str]:
-        """Return why it is not healthy, one sentence each. Raises TargetError before the target is entered.
+        """Return one message per health problem. Raises TargetError unless the target has been entered.
 
-        Kubernetes, the servers by SQL and every pgpool are asked each time. Kubernetes' controllers and the agents are
-        asked when these have no complaint: that costs as much again, and only the last look before "healthy" needs it.
+        Every call checks the pod counts, the instances and the poolers. Only if those are healthy does it also check
+        Kubernetes' controllers and the agents, because that doubles the cost.
         """
         access = self.access
         try:
@@ -320,11 +322,11 @@ class KindTarget(KubernetesTarget):
             return [str(error)]
 
     def _agents(self) -> list[str]:
-        """Return what `ha status` in one of the pods complains about. Raises KubeError and FaultError."""
+        """Return the problems that `ha status` reports in the first instance. Raises KubeError and FaultError."""
         access = self.access
         pod = access.kube.pod(access.clients.members[0])
-        # Not by the API server's exec: lightkube 1.0.1 leaves a thread that reads from the closed socket's number, and
-        # so takes the bytes of whatever connection gets that number next.
+        # Use ctr instead of the API server's exec. After an exec, lightkube 1.0.1 leaves a thread reading from the
+        # closed file descriptor, which steals data from the next connection that reuses it.
         enter = ["ctr", "--namespace=k8s.io", "tasks", "exec", f"--exec-id=status-{uuid.uuid4().hex[:12]}"]
         output = access.control.nodes.run(pod.node, [*enter, pod.container_id, "sh", "-c", health.STATUS])
         return health.judge_agents(output, pod.name, len(access.clients.members))
@@ -333,29 +335,29 @@ class KindTarget(KubernetesTarget):
         return platform.present(self.access.clients, run)
 
     def heal(self) -> list[str]:
-        """Undo what any run may have left; when not entered, its node ports, loop devices and mutants too.
+        """Undo leftover faults. If the target is not entered, also remove NodePorts, loop devices and mutants.
 
         Raises TargetError.
         """
         if self._access is not None:
             return heal_all(self._access.control) + disks.heal_disks(self._access.control)
-        # Imported late: only a heal needs it.
+        # Imported here because only this method needs it.
         from chaos.mutants.deploy import DeployError, Platform, RestoreError
 
         with _alone(self._settings), controlled(self._settings) as control:
-            left = ["pgbench kept the servers busy and is stopped."] if pgbench_load.stop() else []
+            left = ["Stopped a leftover pgbench container."] if pgbench_load.stop() else []
             left += heal_all(control) + disks.detach(control)
-            left += [f"The node port {name} was open and is removed." for name in _closed(control.kube)]
+            left += [f"Removed the leftover NodePort {name}." for name in _closed(control.kube)]
             try:
                 log = self._settings.logs / "mutants-restore.log"
                 restored = Platform(self._settings, log, lambda text: None).restore()
             except (DeployError, RestoreError) as error:
-                raise TargetError(f"The original platform cannot be put back: {error}.") from error
-        return left + [f"{name} was a mutant's and is the original again." for name in restored]
+                raise TargetError(f"The original platform cannot be restored: {error}.") from error
+        return left + [f"Restored {name}, which a mutant had changed." for name in restored]
 
 
 def applied(manifests: Path) -> dict[str, str]:
-    """Return the ConfigMap with the agents' settings as it was applied. Raises TargetError when there is none."""
+    """Return the data of the ConfigMap `ha` in the manifests that `up` applied. Raises TargetError."""
     with suppress(StepFailed):
         for item in documents(manifests):
             if (item["kind"], item["metadata"]["name"]) == ("ConfigMap", "ha"):
@@ -364,29 +366,32 @@ def applied(manifests: Path) -> dict[str, str]:
 
 
 def _alone(settings: Settings) -> AbstractContextManager[None]:
-    """Lock the cluster: two runs would judge each other's faults and remove each other's ports. Raises TargetError."""
+    """Lock the cluster, or two runs would see each other's faults and delete each other's NodePorts.
+
+    Raises TargetError if another process holds the lock.
+    """
     lock = settings.cache / "e2e.lock"
     return locked(
-        lock, TargetError(f"Somebody else judges this cluster and holds {lock}; wait until they end.")
+        lock, TargetError(f"Another test is using this cluster and holds {lock}; wait until it finishes.")
     )
 
 
 @contextmanager
 def controlled(settings: Settings) -> Iterator[Control]:
-    """Make what faults use. Raises TargetError."""
+    """Yield the access to the API server and the nodes that faults need. Raises TargetError."""
     kube = Kube(settings.kubeconfig, settings.context, settings.namespace)
     with kube, DockerNodes(settings.name) as nodes:
         yield Control(kube, nodes)
 
 
 def _closed(kube: Kube) -> list[str]:
-    """Remove the node ports of any run; return their names. Raises TargetError."""
-    with explained("The node ports cannot be removed: {}. Try `kube-flask chaos heal`."):
+    """Delete the NodePort Services of any run and return their names. Raises TargetError."""
+    with explained("The NodePorts cannot be removed: {}. Try `kube-flask chaos heal`."):
         return kube.delete_labelled(LABELS)
 
 
 def _wait_served(monitor: Monitor) -> None:
-    """Wait until pgpool answers through its node port: kube-proxy needs a moment, pgpool may need more."""
+    """Wait until kube-proxy has set up pgpool's NodePort and pgpool answers on it."""
     with monitor.line(PGPOOL_PORT) as line:
         try:
             insist(lambda: line.ask(QUESTION), Unanswered, DEADLINES.service)
@@ -394,40 +399,40 @@ def _wait_served(monitor: Monitor) -> None:
             raise TargetError(f"No pgpool answers within {DEADLINES.service:g} s: {error}.") from error
 
 
-# -- node ports: clients connect to a node's own address, never through a port-forward -------------
+# -- NodePorts: clients connect to a node's IP address, never through a port-forward ---------------
 
 
 def member_port(member: str) -> int:
-    """Return the port that leads to one PostgreSQL node."""
+    """Return the NodePort of one PostgreSQL instance."""
     return MEMBER_PORT + int(member.rsplit("-", 1)[1])
 
 
 def pooled_port(pool_port: int) -> int:
-    """Return the port that leads to PgBouncer in the pod to whose pgpool `pool_port` leads."""
+    """Return the NodePort of PgBouncer in the pod whose pgpool has the NodePort `pool_port`."""
     return pool_port + POOLS_MAX
 
 
 def addresses(host: str, members: Sequence[str]) -> Addresses:
-    """Return the platform's services behind the ports of a node."""
+    """Return the NodePort addresses of the instances, pgpool and the demo application on this host."""
     direct = {member: Endpoint(host, member_port(member)) for member in members}
     return Addresses(direct, Endpoint(host, PGPOOL_PORT), Endpoint(host, TODO_PORT))
 
 
 class NodePorts:
-    """The NodePorts of one run: pgpool, every member, and every single pgpool pod. Raises KubeError."""
+    """A run's NodePorts: for the pgpool Service, each instance and each pooler pod. Methods raise KubeError."""
 
     def __init__(self, kube: Kube, members: Sequence[str]) -> None:
         self._kube, self._members = kube, tuple(members)
         self._lock = threading.Lock()
         self.pools: dict[str, int] = {}
-        """The ports by the pgpool pods' names, as they were led last."""
+        """The NodePort of each pooler pod by name, as of the last refresh."""
         self._led: dict[int, str] = {}
-        # The one that was in use last is taken last: until kube-proxy has heard of a change, a port still leads to its
-        # former pod, which would be taken for the new one.
+        # Reuse a freed port as late as possible. Until kube-proxy sees a change, the port still forwards to its
+        # previous pod, which would be mistaken for the new one.
         self._free = deque(range(POOL_PORT, POOL_PORT + POOLS_MAX))
 
     def open(self) -> None:
-        """Create the Services, or leave them when a former run did."""
+        """Create the Services, or update those that an earlier run left."""
         self._lead("chaos-pgpool", PGPOOL_PORT, {COMPONENT: "pgpool"})
         for member in self._members:
             selector = {"statefulset.kubernetes.io/pod-name": member}
@@ -435,10 +440,10 @@ class NodePorts:
         self.refresh()
 
     def refresh(self) -> dict[str, int]:
-        """Lead one port to each pgpool pod that has an address; return the ports by the pods' names.
+        """Give each pooler pod that has an IP address a NodePort, and return the ports by pod name.
 
-        A pod whose node was killed comes back with its name and another address, and its former address may be another
-        pod's: so a port follows the address, not the name alone. Pods beyond POOLS_MAX have none.
+        After its node was killed, a pod returns with the same name and a new IP, and another pod may get the old IP. So
+        a port is updated whenever its pod's IP changes. Pods beyond POOLS_MAX get no port.
         """
         addresses = {pod.name: pod.ip for pod in self._kube.pods("pgpool") if pod.ip}
         with self._lock:

@@ -1,4 +1,4 @@
-"""Five members on kind for a while, so that other faults can strike during and after a change of their number."""
+"""Faults that scale the kind cluster from three to five instances, so that other faults can hit during scaling."""
 
 from __future__ import annotations
 
@@ -19,12 +19,12 @@ from cluster.settings import Settings
 from cluster.shell import Shell, StepFailed
 
 GROWTH = {
-    "members-added": "three members become five, and three again when it is healed",
-    "member-pending": "five members are wanted; the fourth streams, and the pod of the fifth stays Pending",
+    "members-added": "scales from three to five instances; the heal scales back",
+    "member-pending": "scales to five instances; the fourth streams, and the fifth pod stays Pending",
 }
 NEWCOMERS = ("postgres-3", "postgres-4")
 SELECTED = "volume.kubernetes.io/selected-node"
-"""The scheduler's note on a claim, by which its volume is made on that node."""
+"""The scheduler's annotation on a PersistentVolumeClaim that decides on which node its volume is provisioned."""
 MANAGER = "chaos-growth"
 POLL_S = 1.0
 STATUS_EVERY_S = 2.0
@@ -47,15 +47,15 @@ class Members:
     def placed(
         self, but: Collection[str] = (), beside: Sequence[str] = ("postgres-0", "postgres-1")
     ) -> Iterator[None]:
-        """Bind the members' pods that the scheduler refuses: it wants a node for each, and kind has three workers.
+        """During the block, bind unschedulable PostgreSQL pods to nodes: each wants its own, but kind has three.
 
-        beside: the members on whose nodes the two newcomers get their volumes.
+        Pods in `but` stay Pending. The two new instances get their volumes on the nodes of the instances in `beside`.
         """
         over = threading.Event()
 
         def keep_placing() -> None:
             while not over.wait(POLL_S):
-                # The scheduler may have been quicker, or the pod is gone.
+                # The scheduler may have bound the pod first, or the pod may be gone.
                 with suppress(KubectlError, KubeError):
                     for name in {pod.name for pod in self._kube.pods("postgres") if not pod.node} - set(but):
                         self._place(name, beside)
@@ -85,7 +85,7 @@ class Members:
             self._kubectl.run("create", "--filename=-", stdin=json.dumps(binding))
 
     def want(self, number: int) -> None:
-        """Change the number alone, whatever else the live objects say; those of a mutant differ from the manifests."""
+        """Patch only the instance count. Applying the manifests instead would revert a deployed mutant."""
         told = json.loads(self._kubectl.get("configmap/ha")["data"]["ha.json"])
         told["members"] = [told["members"][0].replace("-0.", f"-{i}.", 1) for i in range(number)]
         told["sync_standbys"] = number // 2
@@ -93,7 +93,7 @@ class Members:
         self._patch("statefulset/postgres", {"spec": {"replicas": number}})
 
     def _patch(self, name: str, patch: Any) -> None:
-        """It owns no field afterwards: the next apply would have a conflict with it."""
+        """Patch an object, then drop this field manager's ownership, which would conflict with the next apply."""
         self._kubectl.run(
             "patch", name, "--type=merge", f"--field-manager={MANAGER}", f"--patch={json.dumps(patch)}"
         )
@@ -104,7 +104,7 @@ class Members:
         )
 
     def wait(self, holds: Callable[[Any], bool]) -> Any:
-        """Wait until something holds of `ha status --json`, and return that."""
+        """Wait until `ha status --json` satisfies the predicate, and return that status."""
 
         def look() -> Any:
             output = self._kubectl.run(
@@ -112,21 +112,23 @@ class Members:
             )
             status = json.loads(output.strip() or "{}")
             if not status or not holds(status):
-                raise StepFailed(f"not within {DEADLINES.healthy:g} s: {'; '.join(status.get('why', ()))}")
+                raise StepFailed(
+                    f"timed out after {DEADLINES.healthy:g} s: {'; '.join(status.get('why', ()))}"
+                )
             return status
 
         return insist(look, (KubectlError, StepFailed), DEADLINES.healthy, every_s=STATUS_EVERY_S)
 
     def wait_for(self, number: int) -> Any:
-        """Wait until there are so many members, and all is well."""
+        """Wait until the cluster is healthy with this many voting instances."""
 
         def listed() -> None:
             with self._pgpool() as line:
                 [(names,)] = line.ask("SELECT current_setting('synchronous_standby_names')")
             if names.count("postgres-") != number:
-                raise Unanswered(f"not {number} members within {DEADLINES.healthy:g} s: {names}")
+                raise Unanswered(f"not {number} instances within {DEADLINES.healthy:g} s: {names}")
 
-        # By SQL first: each `ha status` takes a core for a second, which the handover would lack.
+        # Poll by SQL first: each `ha status` uses a core for a second, which would slow the switchover down.
         insist(listed, Unanswered, DEADLINES.healthy, every_s=POLL_S)
         return self.wait(
             lambda status: (
@@ -135,27 +137,28 @@ class Members:
         )
 
     def remove_volumes(self) -> None:
-        """Delete what the fourth and fifth member have left, once their pods have ended."""
+        """Delete the claims of the fourth and fifth instance. This waits until their pods have terminated."""
         self._kubectl.run("delete", "pvc", "--ignore-not-found", *(f"data-{name}" for name in NEWCOMERS))
 
 
 class Growth:
-    """The faults of GROWTH."""
+    """The fault `members-added` or `member-pending`, both of which scale up to five instances."""
 
     on = "cluster"
     isolates: tuple[str, ...] = ()
 
     def __init__(self, members: Members, name: str, number: int) -> None:
         if number != 3:
-            raise TargetError(f"{name} begins with three members, and there are {number}.")
+            raise TargetError(f"{name} needs three instances, but there are {number}.")
         self.name = name
         self._members, self._placing = members, ExitStack()
 
     def inject(self) -> float:
-        """Return when it is in force, with the moment at which it began. Raises StepFailed."""
+        """Scale up, wait until that has taken effect, and return the start time. Raises KubectlError, StepFailed."""
         began, members, is_pending = time.monotonic(), self._members, self.name == "member-pending"
         nodes = sorted(members.wait_for(3)["nodes"], key=lambda node: node["role"])
-        # The fourth is to be on the node of the primary: of the present one, or of the first standby, its successor.
+        # Put the fourth instance on the primary's node. A completed scale-up switches over to the first standby, so in
+        # that case use that standby's node.
         beside = [node["name"] for node in (nodes if is_pending else nodes[1:])]
         self._placing.enter_context(members.placed(NEWCOMERS[1:] if is_pending else (), beside))
         members.want(5)
@@ -166,7 +169,7 @@ class Growth:
         return began
 
     def heal(self) -> None:
-        """Go back to three. Raises StepFailed."""
+        """Scale back to three instances. Raises KubectlError and StepFailed."""
         with self._placing:
             self._members.want(3)
             self._members.wait_for(3)

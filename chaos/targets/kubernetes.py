@@ -1,6 +1,6 @@
-"""The platform on Kubernetes as a target: what kind and GKE share, and what a role such as `candidate` hits."""
+"""The base class of the kind and GKE targets, and the resolution of roles such as `candidate` to pods and nodes."""
 
-# ruff: noqa: D102  What the methods of a target are for stands at those of Target.
+# ruff: noqa: D102  The methods are documented in Target.
 
 from __future__ import annotations
 
@@ -26,26 +26,26 @@ from synth.settings import RELEASE
 
 VERSION_LABEL = "app.kubernetes.io/version"
 LABELS = {"app.kubernetes.io/part-of": MANAGER}
-"""Every object with them was made by a run, and is removed after it."""
+"""The labels of every object that a run creates. Objects with them are deleted after the run."""
 
 
 class KubernetesTarget(Target, ABC):
-    """What the targets kind and GKE share. They differ in how a node is killed and how a shell on it is opened."""
+    """The base of the kind and GKE targets, which differ in how they kill a node and run commands on it."""
 
     kinds: Mapping[str, FaultKind] = KINDS
     has_application = True
-    """Whether the platform's own application was installed when the target was entered."""
+    """Whether the demo application was installed when the target was entered."""
     control: Control
     """Access to the cluster for faults, once the target is entered."""
     writer: Login | None = None
-    """As whom recorders write on the nodes; None: as the application."""
+    """The login that recorders on the nodes write with. None means the demo application's."""
     clients_on = ""
-    """The node of the clients, which no fault may hit; empty: they run on none."""
+    """The node that runs the clients, which no fault may hit. Empty if they run outside the cluster."""
     _stack: ExitStack
-    """What exit undoes."""
+    """The cleanups to run on exit."""
 
     def __exit__(self, kind: object, *_: object) -> None:
-        """Remove the rows of the runs and all of ours. Raises TargetError, unless another error is on its way."""
+        """Delete the test rows and objects. Raises TargetError, unless another exception is propagating."""
         with self._stack:
             try:
                 self.forget()
@@ -55,15 +55,15 @@ class KubernetesTarget(Target, ABC):
 
     @abstractmethod
     def forget(self) -> None:
-        """Remove the rows of the runs. Raises TargetError."""
+        """Delete the rows that the runs wrote. Raises TargetError."""
 
     @abstractmethod
     def servers(self) -> Sequence[Server]:
-        """Return what every member reports of itself. Raises TargetError."""
+        """Return the state that each instance reports. Raises TargetError."""
 
     @abstractmethod
     def container(self, member: str) -> Place:
-        """Return how to run a command in a member's container while its node is cut off. Raises KubeError."""
+        """Return a way to run commands in an instance's container during a network partition. Raises KubeError."""
 
     def workload_kinds(self) -> Mapping[str, str]:
         return SUMMARIES
@@ -80,20 +80,20 @@ class KubernetesTarget(Target, ABC):
 
     def fault(self, kind: str, on: str) -> Fault:
         if kind not in self.kinds:
-            raise TargetError(f"There is no fault {kind!r} here; say one of {', '.join(self.kinds)}.")
+            raise TargetError(f"There is no fault {kind!r} here; use one of {', '.join(self.kinds)}.")
         wanted, seen = self.kinds[kind], self.snapshot()
         names = aim(seen, wanted.aims_at, on)
         if self.clients_on and self.clients_on in seen.hit(wanted.aims_at, names):
             raise TargetError(
-                f"The clients run on {self.clients_on}, and {kind} on {on} would hit it; aim elsewhere."
+                f"The clients run on {self.clients_on}, and {kind} on {on} would hit it; choose another node."
             )
         faults = [wanted.build(self.control, name) for name in names]
         return faults[0] if len(faults) == 1 else Together(faults)
 
     def snapshot(self) -> Snapshot:
-        """Return who is primary, and where the pods are. Raises TargetError."""
+        """Return each instance's current role and each pod's node. Raises TargetError."""
         kube, servers = self.control.kube, self.servers()
-        with explained("{}; without it the places of the pods are unknown."):
+        with explained("{}; the pods' nodes cannot be determined."):
             homes = {pod.name: pod.node for pod in kube.pods("postgres")}
             pools = {pod.name: pod.node for pod in kube.pods("pgpool") if pod.node and not pod.ending}
             return Snapshot(servers, homes, pools, list(kube.nodes()))
@@ -103,13 +103,13 @@ class KubernetesTarget(Target, ABC):
         return [Budgets(kube, self.control.evictions), Decisions(kube)]
 
     def on_node(self, member: str, run: str) -> Recorder:
-        """Return a recorder that runs in the member's own container, also while its node is cut off."""
+        """Return a recorder that runs in the instance's container, and so keeps working during a partition."""
         return OnNode(member, run, lambda: self.container(member), self.writer)
 
 
 @contextmanager
 def explained(sentence: str = "The platform cannot be reached: {}.") -> Iterator[None]:
-    """Say of an error of the API server, which comes where {} stands, what it means. Raises TargetError."""
+    """Turn a KubeError into a TargetError with this message, in which {} stands for the original error."""
     try:
         yield
     except KubeError as error:
@@ -117,7 +117,7 @@ def explained(sentence: str = "The platform cannot be reached: {}.") -> Iterator
 
 
 def counted(kube: Kube) -> dict[str, dict[str, int]]:
-    """Return how many pods each workload has; the application may not be installed. Raises KubeError."""
+    """Return the pod counts of each workload, skipping the demo application if it is absent. Raises KubeError."""
     found = {}
     for kind, name in WORKLOADS:
         try:
@@ -129,13 +129,13 @@ def counted(kube: Kube) -> dict[str, dict[str, int]]:
 
 
 def password_of(role: Role, kube: Kube) -> str:
-    """Return what the role's Secret says. Raises TargetError when that cannot be had."""
-    advice = f"name the Secret of {role.user} by --secret, or another role by --user"
+    """Read a role's password from its Secret. Raises TargetError."""
+    advice = f"give the Secret of {role.user} with --secret, or another role with --user"
     with explained(f"{{}}; {advice}."):
         values = kube.secret(role.secret)
     if role.key not in values:
         there = ", ".join(values) or "none"
-        raise TargetError(f"The Secret {role.secret} has no key {role.key}, there are {there}; {advice}.")
+        raise TargetError(f"The Secret {role.secret} has no key {role.key} (it has {there}); {advice}.")
     return values[role.key]
 
 
@@ -146,7 +146,7 @@ def facts_of(config_map: Mapping[str, str], labels: Mapping[str, str]) -> Target
     the label it is the checkout's.
     """
     settings = json.loads(config_map["ha.json"])
-    # The first labels of their hosts' names.
+    # An instance's name is the first label of its host name.
     members = tuple(str(host).split(".", 1)[0] for host in settings["members"])
     profile = settings["timing"]["profile"]
     release = labels.get(VERSION_LABEL) or RELEASE
@@ -156,22 +156,22 @@ def facts_of(config_map: Mapping[str, str], labels: Mapping[str, str]) -> Target
 # -- what a fault hits -----------------------------------------------------------------------------
 
 POOL_ROLES = {"pool": 0, "pgpool-a": 0, "pgpool-b": 1, "pool-on-primary-node": 0, "any": 0}
-"""Which of the pgpool pods each of them is."""
+"""The role names for pooler pods, each with its index in the list of those pods."""
 ARROWS = ("<>", ">")
 
 
 @dataclass(frozen=True)
 class Snapshot:
-    """The platform at one moment: members in the order of their ordinals, and where they and the pgpool pods are."""
+    """The cluster at one point in time: the instances in ordinal order, and the nodes of instances and poolers."""
 
     members: Sequence[Server]
     homes: Mapping[str, str]
-    """The members' nodes."""
+    """The node of each instance."""
     pools: Mapping[str, str]
     nodes: Sequence[str]
 
     def named(self, on: str) -> list[str]:
-        """Return the members of a role or name. Raises TargetError."""
+        """Return the instances that have this role or name. Raises TargetError."""
         primaries = [member.name for member in self.members if member.role == "primary"]
         standbys = [member.name for member in self.members if member.role == "standby"]
         streaming = [member.name for member in self.members if member.role == "standby" and member.streaming]
@@ -180,7 +180,7 @@ class Snapshot:
             "primary": primaries if len(primaries) == 1 else [],
             "standby": standbys[:1],
             "other-standby": standbys[1:2],
-            # repmgr prefers the lowest node id among those that received the same.
+            # Among standbys with the same WAL position, repmgr prefers the lowest node ID.
             "candidate": streaming[:1],
             "standbys": standbys,
             "all": names,
@@ -188,66 +188,66 @@ class Snapshot:
         }
         if not (found := roles.get(on, [name for name in names if name == on])):
             raise TargetError(
-                f"Nobody is {on!r} now ({', '.join(f'{s.name} {s.role}' for s in self.members)}); "
-                f"say one of {', '.join([*roles, *names])}."
+                f"No instance is {on!r} now ({', '.join(f'{s.name} {s.role}' for s in self.members)}); "
+                f"use one of {', '.join([*roles, *names])}."
             )
         return found
 
     def pods(self, on: str) -> list[str]:
-        """Return the members, or the pool pod, of a role or name; `any` means a member. Raises TargetError."""
+        """Return the instances or the pooler pod with this role or name. `any` is an instance. Raises TargetError."""
         is_pool = on in self.pools or on in POOL_ROLES.keys() - {"any"}
         return [self.pool(on)] if is_pool else self.named(on)
 
     def pool(self, on: str) -> str:
-        """Return the pool pod of a role or name. Raises TargetError."""
+        """Return the pooler pod with this role or name. Raises TargetError."""
         names = sorted(self.pools)
         if on == "any":
             random.shuffle(names)
         elif on == "pool-on-primary-node":
             [primary] = self.named("primary")
             home = self.node_of(primary)
-            # Where none is there, the first one elsewhere stands in.
+            # If no pooler pod runs on that node, the first other one is used.
             names.sort(key=lambda name: self.pools[name] != home)
         place = names.index(on) if on in names else POOL_ROLES.get(on, len(names))
         if place < len(names):
             return names[place]
-        raise TargetError(f"No pgpool pod is {on!r} now; say one of {', '.join([*POOL_ROLES, *names])}.")
+        raise TargetError(f"No pgpool pod is {on!r} now; use one of {', '.join([*POOL_ROLES, *names])}.")
 
     def node_of(self, member: str) -> str:
-        """Return the node of a member. Raises TargetError when its pod is on none."""
+        """Return an instance's node. Raises TargetError if its pod is not scheduled."""
         if not (node := self.homes.get(member, "")):
-            raise TargetError(f"{member} is on no node now; wait until it is scheduled, or name a node.")
+            raise TargetError(f"{member} is not scheduled on a node; wait until it is, or name a node.")
         return node
 
     def node(self, on: str) -> list[str]:
-        """Return the nodes of a node's, member's or pool's name or role. Raises TargetError."""
+        """Return the node with this name, or the nodes of the pods with this role or name. Raises TargetError."""
         if on in self.nodes:
             return [on]
         return [self.pools.get(pod) or self.node_of(pod) for pod in self.pods(on)]
 
     def links(self, on: str) -> list[str]:
-        """Return the links between every pair of `<members><arrow><members>`. Raises TargetError."""
+        """Expand `A>B` (one way) or `A<>B` (both ways) to one link per pair of instances. Raises TargetError."""
         arrow = next((arrow for arrow in ARROWS if arrow in on), None)
         if arrow is None:
             raise TargetError(
-                f"{on!r} is no link; say who with whom, such as primary>standby (one way) or primary<>standbys."
+                f"{on!r} is not a link; name both ends, such as primary>standby (one way) or primary<>standbys."
             )
         ends = [self.named(end) for end in on.split(arrow)]
         if len(ends) != 2 or set(ends[0]) & set(ends[1]):
-            raise TargetError(f"{on!r} is no link between two different members.")
+            raise TargetError(f"{on!r} is not a link between two different instances.")
         return [f"{one}{arrow}{other}" for one in ends[0] for other in ends[1]]
 
     def hit(self, aims_at: str, names: Sequence[str]) -> list[str]:
-        """Return the nodes that faults with such names break or cut as a whole. Raises TargetError."""
+        """Return the nodes that a node or link fault on these names affects. Raises TargetError."""
         if aims_at == "link":
             return [self.node_of(end) for link in names for end in re.split("<?>", link)]
         return list(names) if aims_at == "node" else []
 
 
 def aim(seen: Snapshot, aims_at: str, on: str) -> list[str]:
-    """Return the names that a fault of this aim is built with, one fault each. Raises TargetError.
+    """Resolve `on` to the names of pods, nodes or links, one for each fault to build. Raises TargetError.
 
-    Several names or roles stand with commas between them, as a history tells of a fault that hit several.
+    `on` may be a comma-separated list, which is how a history records a fault that hit several.
     """
     if aims_at == "cluster":
         return ["cluster"]
@@ -270,11 +270,11 @@ class Together:
         self.isolates = tuple(member for fault in faults for member in fault.isolates)
 
     def inject(self) -> float:
-        """Break everything at the same time, and return the first moment. Raises what the faults raise."""
+        """Inject all faults concurrently and return the earliest injection time. Their errors propagate."""
         return min(at_once([fault.inject for fault in self._faults]))
 
     def heal(self) -> None:
-        """Put everything right; one that cannot be healed keeps no other from it. Raises what the faults raise."""
+        """Heal all faults, even if healing one of them fails. Their errors propagate."""
         with ExitStack() as stack:
             for fault in self._faults:
                 stack.callback(fault.heal)

@@ -1,4 +1,4 @@
-"""What a system under test must offer: kind, GKE, or any PostgreSQL by its DSN."""
+"""The interface between an experiment and the system under test (the target): kind, GKE or a DSN."""
 
 from __future__ import annotations
 
@@ -17,19 +17,19 @@ if TYPE_CHECKING:
 
 
 MARK = "chaos"
-"""How the names of all runs begin, and so every value that is written."""
+"""The prefix of every run ID, and therefore of every value that the clients write."""
 POLL_S = 0.25
 T = TypeVar("T")
 BulkWork = Callable[[threading.Event], object]
-"""Runs a bulk load to its end, or until the event is set."""
+"""Runs a bulk load to completion, or until the event is set."""
 
 
 class TargetError(Exception):
-    """The target cannot be used; one sentence says why and what to do."""
+    """The target cannot be used. The message says why and what to do."""
 
 
 class Unrestorable(TargetError):
-    """A moment that is to be restored is not, which is a finding."""
+    """A restore did not reach its recovery target. This fails the run instead of invalidating it."""
 
 
 def wait_until(
@@ -58,109 +58,106 @@ def insist(
 
 @dataclass(frozen=True)
 class TargetFacts:
-    """What a target is, for the first line of a history."""
+    """The description of a target that goes into the first line of a history."""
 
     members: tuple[str, ...]
     sync_standbys: int
     version: str
-    """The release that runs; figures of one release may be put together."""
+    """The deployed release. Only runs of the same release are aggregated."""
     profile: str
     expected_pods: int
     durability: str = ""
-    """What the server waits for before it acknowledges, where the platform's own settings do not tell."""
+    """With --dsn: the server's durability settings, such as synchronous_commit."""
 
 
 class Fault(Protocol):
-    """One thing that can be broken and put right again, already aimed."""
+    """A fault that can be injected and healed. What it hits is already resolved."""
 
     name: str
     """Its kind, such as `pod-lost`."""
     on: str
     """What it hits, such as `postgres-1`."""
     isolates: tuple[str, ...]
-    """Members that cannot be reached from outside while it lasts: their recorder runs on the node."""
+    """Instances that are unreachable from outside during the fault, and so need a recorder on their node."""
 
     def inject(self) -> float:
-        """Break it and return the moment on the monotonic clock."""
+        """Inject the fault and return the time of the injection on the monotonic clock."""
 
     def heal(self) -> None:
-        """Put it right; does no harm when it was never injected, half injected, or healed before."""
+        """Undo the fault. This is safe if it was never injected, partly injected or already healed."""
 
 
 class Observer(Protocol):
-    """Samples the platform again and again and writes what it sees into the history."""
+    """Samples the target periodically and writes the samples to the history."""
 
     @property
     def name(self) -> str:
-        """For messages."""
+        """The name used in error messages."""
 
     def observe(self, history: History, stop: threading.Event) -> None:
-        """Look until `stop` is set. Never raises because of the system under test."""
+        """Sample until `stop` is set. A failure of the target must not raise an exception."""
 
 
 class Recorder(Observer, Protocol):
-    """An observer on a member's own node, started before the fault makes that unreachable."""
+    """An observer that runs on an instance's own node. It is started before a fault makes that node unreachable."""
 
     begun: threading.Event
-    """Set when it has seen something."""
+    """Set after the first sample."""
 
 
 class Load(AbstractContextManager["Load"], Protocol):
-    """All clients of a run. Used as a context manager: enter lets them begin, exit has all they did in the history."""
+    """All clients of a run. Entering starts them, and after exiting all their operations are in the history."""
 
     @property
     def rates(self) -> Mapping[str, float]:
-        """Operations a second by workload."""
+        """Operations per second, by workload."""
 
     def counts(self) -> Mapping[str, int]:
-        """How many operations of each workload were acknowledged so far. Raises what ended the clients."""
+        """Return the number of acknowledged operations per workload. If the clients crashed, raise their error."""
 
 
 class Target(AbstractContextManager["Target"], Protocol):
-    """A running system under test. Used as a context manager: enter prepares it, exit leaves no trace of the runs.
-
-    Enter raises TargetError.
-    """
+    """A running system under test. Entering prepares it and can raise TargetError. Exiting removes the test data."""
 
     name: str
     """`kind`, `gke`, `dsn`."""
 
     def facts(self) -> TargetFacts:
-        """What it is. Raises TargetError."""
+        """Describe the target. Raises TargetError."""
 
     def workload_kinds(self) -> Mapping[str, str]:
-        """Every kind of workload by name, with one line about it."""
+        """Return a one-line description of each supported workload, by name."""
 
     def unserved(self) -> Collection[str]:
-        """Those of them that are left out here: what serves them is no part of this installation."""
+        """Return the workloads to skip because the component that serves them is not installed."""
         return ()
 
     def load(self, rates: Mapping[str, float], run: str) -> Callable[[History], Load]:
-        """Make the clients; `rates` are operations a second by kind of workload. Raises TargetError."""
+        """Return a factory for the clients. `rates` are operations per second by workload. Raises TargetError."""
 
     def observers(self) -> Sequence[Observer]:
-        """Everything that watches it."""
+        """Return the observers that run for the whole experiment."""
 
     def on_node(self, member: str, run: str) -> Recorder:
-        """A recorder that runs on a member's own node and also writes there on a pre-opened connection."""
+        """Return a recorder that samples an instance from its own node, and writes to it on an open connection."""
 
     def fault_kinds(self) -> Mapping[str, str]:
-        """Every kind of fault by name, with one line about it."""
+        """Return a one-line description of each supported fault, by name."""
 
     def fault(self, kind: str, on: str) -> Fault:
-        """Aim one. `on` is a role (`primary`, `standby`, `candidate`, ...) or a name; roles are resolved now.
+        """Create a fault. `on` is a name or a role (`primary`, `standby`, `candidate`, ...), which is resolved now.
 
-        Raises TargetError for a kind or an aim there is not.
+        Raises TargetError for an unknown kind, or if nothing matches `on`.
         """
 
     def troubles(self) -> list[str]:
-        """Why it is not healthy, one sentence each; empty is healthy."""
+        """Check the target's health. Return one message per problem, and none if it is healthy."""
 
     def present(self, run: str) -> Iterator[Present]:
-        """Read back what every member holds of a run. Raises TargetError when one cannot be asked."""
+        """Read back the run's rows from every instance. Raises TargetError if one cannot be queried."""
 
     def heal(self) -> list[str]:
-        """Undo whatever any run of any version may have left broken; return what was put right."""
+        """Undo the faults that any earlier run, of any release, left behind. Return a message for each."""
 
 
 @runtime_checkable
@@ -168,20 +165,20 @@ class RunsPgbench(Protocol):
     """A target that can also run pgbench."""
 
     def pgbench(self, load: PgbenchLoad, seconds: float, history: History) -> AbstractContextManager[None]:
-        """Keep the servers busy while the block runs; its turns share the seconds. Raises TargetError."""
+        """Run pgbench during the block. Its scripts split `seconds` equally. Raises TargetError."""
 
 
 @runtime_checkable
 class Loadable(Protocol):
-    """A target whose servers can be given work that is hard to come back from."""
+    """A target that can run background loads, such as long transactions, that make recovery harder."""
 
     def under_load(self, load: LoadKind, run: str, history: History) -> AbstractContextManager[None]:
-        """Have that work under way while the block runs. Raises TargetError."""
+        """Keep the load in progress during the block. Raises TargetError."""
 
     def bulk_load(
         self, load: LoadKind, size_mb: int, run: str, history: History
     ) -> AbstractContextManager[BulkWork]:
-        """Prepare a bulk load, which the block runs. Raises TargetError."""
+        """Prepare a bulk load and yield the function that runs it. Raises TargetError."""
 
 
 @runtime_checkable
@@ -189,4 +186,4 @@ class HasDisks(Protocol):
     """A target whose volumes must be prepared for disk faults."""
 
     def on_loop_devices(self) -> AbstractContextManager[None]:
-        """Have the volumes on loop devices while the block runs. Raises TargetError."""
+        """Keep the volumes on loop devices during the block. Raises TargetError."""

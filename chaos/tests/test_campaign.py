@@ -82,7 +82,7 @@ def test_invalid_runs_do_not_count(campaign: Campaign) -> None:
 
 
 def test_a_machine_on_which_every_run_is_invalid_ends_the_campaign(campaign: Campaign) -> None:
-    with pytest.raises(RunError, match="3 runs in a row say nothing: The generator was late"):
+    with pytest.raises(RunError, match="3 runs in a row were invalid: The generator was late"):
         list(campaign.repeat(ending_in(*[INVALID] * 9), 2))
 
 
@@ -142,7 +142,7 @@ def test_rounds_that_say_nothing_are_healed_and_end_the_soak(
 ) -> None:
     (tmp_path / "broken").touch()
     monkeypatch.setattr("chaos.campaign.IN_A_ROW", 2)
-    with target, pytest.raises(RunError, match="2 rounds in a row say nothing, so the soak ends"):
+    with target, pytest.raises(RunError, match="2 rounds in a row were invalid, so the soak test stops"):
         soaked(target, tmp_path, time.monotonic() + 600, 3)
     assert (tmp_path / "healed").read_text().count("healed") == 3
 

@@ -43,7 +43,7 @@ def test_a_campaign_resumes_and_its_histories_can_be_judged_again(
     said = capsys.readouterr().out
     assert "boo\n" in said
     assert "PASSED   quick" in said
-    assert "1 of 1 finished runs passed" in said
+    assert "1 of 1 valid runs passed" in said
     [history] = settings.build.glob("quick/pg-*/*.jsonl")
     assert json.loads(history.with_suffix(".verdict.json").read_text())["passed"]
     [line] = settings.results.read_text().splitlines()
@@ -71,7 +71,7 @@ def test_a_run_without_its_fault_in_force_says_nothing(
 ) -> None:
     assert cli.main(["run", quick, f"--dsn={dsn}", "--inject=exit 4"]) == 3
     assert (
-        "command on endpoint could not be injected: The command of --inject ended with 4"
+        "command on endpoint could not be injected: The --inject command exited with 4"
         in capsys.readouterr().err
     )
 
@@ -90,18 +90,18 @@ def test_a_run_without_its_fault_in_force_says_nothing(
         ),
         (
             ["run", "command", "--dsn=host=127.0.0.1 user=a"],
-            "command breaks something, and there is no command for it: give --inject CMD",
+            "command has a fault, but there is no command to inject it: give --inject CMD",
         ),
         (["soak", "--dsn=host=127.0.0.1 user=a"], "A soak needs --on kind; with --dsn, try `run command"),
         (
             ["judge", "nowhere.jsonl"],
-            "nowhere.jsonl cannot be judged: No such file or directory; give a .jsonl",
+            "nowhere.jsonl cannot be checked: No such file or directory; give a .jsonl",
         ),
         (
             ["run", "quiet", "--dsn=host=127.0.0.1 user=a", "--user=shop"],
             "--user is for kind and gke; with --dsn, put the user and database in the DSN.",
         ),
-        (["run", "restore", "--dsn=host=127.0.0.1 user=a"], "`run restore` needs --on kind, where there is"),
+        (["run", "restore", "--dsn=host=127.0.0.1 user=a"], "`run restore` needs --on kind, because it"),
         (["run", "restore", "--load=ddl"], "`run restore` has no load; leave out --load."),
         (["run", "quiet"], "No manifest in "),
         (["run", "power-cut", "--on=gke"], "power-cut: the fault power-cut works only on the kind cluster"),
@@ -129,7 +129,7 @@ def test_a_file_that_is_no_history_is_refused(
 ) -> None:
     (tmp_path / "x.jsonl").write_text(text)
     assert cli.main(["judge", str(tmp_path / "x.jsonl")]) == 2
-    assert "x.jsonl cannot be judged: it is no history" in capsys.readouterr().err
+    assert "x.jsonl cannot be checked: it is not a history" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize(
@@ -146,7 +146,7 @@ def test_only_one_may_break_things_at_a_time(settings: Settings, capsys: Out) ->
     with settings.lock.open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         assert cli.main(["heal", "--dsn=host=127.0.0.1 user=a"]) == 2
-    assert "Another experiment is at work" in capsys.readouterr().err
+    assert "Another experiment is running" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize(
@@ -175,4 +175,4 @@ def test_pgbench_is_for_kind_only(settings: Settings, dsn: str, capsys: Out) -> 
 
 def test_a_load_is_for_kind_only(settings: Settings, quick: str, dsn: str, capsys: Out) -> None:
     assert cli.main(["run", quick, f"--dsn={dsn}", "--inject=true", "--load=ddl"]) == 2
-    assert "quick-ddl: dsn can have no load, only kind can." in capsys.readouterr().err
+    assert "quick-ddl: dsn cannot run a background load, only kind can." in capsys.readouterr().err

@@ -55,10 +55,13 @@ def test_a_bound_may_be_a_named_deadline(tmp_path: Path) -> None:
     ("change", "sentence"),
     [
         ({"workloads": {"pgpool": 0}}, "workloads.pgpool is 0, it must be a number above 0."),
-        ({"workloads": {}}, "workloads is {}, it must be operations a second by kind of workload."),
-        ({"promise": None}, "promise is None, it must be one sentence: what users may rely on."),
+        ({"workloads": {}}, "workloads is {}, it must be a mapping of workloads to operations per second."),
+        ({"promise": None}, "promise is None, it must be one sentence that states the guarantee under test."),
         ({"name": "y"}, "name is y, it must be x like the file."),
-        ({"fault": []}, "fault is an unknown key, there are name, promise, workloads, steady_s, faults, bou"),
+        (
+            {"fault": []},
+            "fault is an unknown key; valid keys: name, promise, workloads, steady_s, faults, bou",
+        ),
         ({"faults": [{"kind": "a"}]}, "faults.0.on is missing, it must be a role such as primary, or a name"),
         (
             {"faults": [{"kind": "a", "on": "b", "hold_s": -1}]},
@@ -66,11 +69,11 @@ def test_a_bound_may_be_a_named_deadline(tmp_path: Path) -> None:
         ),
         (
             {"faults": [{"kind": "a", "on": "b", "hold": 1}]},
-            "faults.0.hold is an unknown key, there are kind,",
+            "faults.0.hold is an unknown key; valid keys: kind,",
         ),
         (
             {"faults": [{"kind": "a", "on": "b", "then_s": 1}]},
-            "faults.0.then_s counts from the fault before it, and there is none: say after_s",
+            "faults.0.then_s counts from the previous fault, but there is none; use after_s",
         ),
         ({"faults": [3]}, "faults.0 is 3, it must be {kind, on, after_s, hold_s}."),
         ({"bounds": {"write_gap": "soon"}}, "bounds: 'soon' must be seconds or one of api_call, service, "),
@@ -79,8 +82,11 @@ def test_a_bound_may_be_a_named_deadline(tmp_path: Path) -> None:
             "bounds.gap is unknown, it must be write_gap, read_gap, either with .WORKLOAD",
         ),
         ({"bounds": {"ended_sessions": 0}}, "bounds.ended_sessions needs a workload such as pgpool-patient."),
-        ({"load_mb": 0}, "load_mb is 0, it must be megabytes, from 1."),
-        ({"bounds": {"write_gap.todos": 1}}, "bounds.write_gap.todos is about a workload that is not among"),
+        ({"load_mb": 0}, "load_mb is 0, it must be megabytes, at least 1."),
+        (
+            {"bounds": {"write_gap.todos": 1}},
+            "bounds.write_gap.todos refers to a workload that the experiment does not",
+        ),
         (
             {"targets": {"redundancy": {"must": {"p50": 2}}}},
             "targets.redundancy.must.p95 is missing, it must be",
@@ -117,7 +123,7 @@ def test_a_file_that_is_no_mapping_is_refused(tmp_path: Path) -> None:
 def test_an_unknown_name_gets_the_nearest_one_or_the_list() -> None:
     with pytest.raises(ExperimentError, match=r"There is no experiment pod-lots; did you mean pod-lost\?"):
         load("pod-lots")
-    with pytest.raises(ExperimentError, match=r"there are agent-killed, .* or give a \.yaml"):
+    with pytest.raises(ExperimentError, match=r"choose one of agent-killed, .* or give a \.yaml"):
         load("zzz")
 
 

@@ -163,8 +163,8 @@ def test_a_node_heals_itself_when_the_runner_is_dead_and_heal_removes_the_rest(
     wait_for(lambda: not chains(kind), LEASE_S + LATE_S)
     assert time.monotonic() - broken > LEASE_S / 2, "somebody else healed it"
     code, said = called(cloud, "run", path, "--yes")
-    assert (code, "Somebody else judges" in said) == (2, True), said
+    assert (code, "Another run is using" in said) == (2, True), said
     code, said = called(cloud, "heal")
     assert code == 0, said
-    assert "job.batch/kube-flask-chaos of a former run was there and is removed." in said
+    assert "Removed job.batch/kube-flask-chaos, left by an earlier run." in said
     assert ours(kind) == ""

@@ -56,7 +56,7 @@ def test_a_line_that_is_no_event_is_an_error(tmp_path: Path, change: dict[str, o
 def test_two_events_on_one_line_are_an_error(tmp_path: Path) -> None:
     path = write(tmp_path / "h.jsonl")
     path.write_text(path.read_text().replace("}\n{", "}{"))
-    with pytest.raises(ValueError, match="line 1: it is longer than one event"):
+    with pytest.raises(ValueError, match="line 1: extra data after the event"):
         read(path)
 
 

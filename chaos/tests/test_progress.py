@@ -39,7 +39,7 @@ def test_what_must_not_be_interrupted_ends_first() -> None:
 
     with pytest.raises(KeyboardInterrupt, match="SIGTERM"):
         heal()
-    assert said == ["what is broken is healed first; then it ends", "healed"]
+    assert said == ["healing the faults before exiting", "healed"]
 
 
 def test_nothing_is_raised_when_nobody_asked() -> None:
@@ -85,7 +85,7 @@ def test_the_faults_and_the_end_are_shown() -> None:
 
 def test_the_end_of_a_fault_does_not_promise_that_it_was_healed() -> None:
     assert interesting([FaultMark("command", "heal", 1.0, "endpoint")]) == [
-        "   +0.00  over: command on endpoint"
+        "   +0.00  fault ended: command on endpoint"
     ]
 
 
@@ -94,7 +94,7 @@ def test_the_hint_puts_the_target_right_that_was_broken(target: str, hint: str) 
     said = StringIO()
     run = Run("r-1", "command", target, ("one",), 0, "v", "", 0.0)
     show(Console(file=said), Verdict(run, False, ("The clients were late.",), (), {}), Path("x.jsonl"))
-    assert typed(f"`kube-flask chaos {hint} puts the target right") in said.getvalue()
+    assert typed(f"`kube-flask chaos {hint} undoes leftover faults") in said.getvalue()
 
 
 def test_without_a_fault_the_start_counts() -> None:

@@ -57,7 +57,7 @@ def test_a_server_that_crashes_and_recovers_keeps_its_word(
 
 def test_a_command_that_fails_is_healed_and_says_nothing(aim: Aim, tmp_path: Path) -> None:
     target = aim("false", f"touch {tmp_path}/healed")
-    with pytest.raises(RunError, match=r"command on endpoint could not be injected: .* ended with 1"):
+    with pytest.raises(RunError, match=r"command on endpoint could not be injected: .* exited with 1"):
         judged(target, BROKEN, tmp_path / "h.jsonl")
     assert (tmp_path / "healed").exists()
 
@@ -101,7 +101,7 @@ def test_a_broken_observer_makes_a_run_say_nothing(
 
     blind: list[Observer] = [Blind()]
     monkeypatch.setattr(DsnTarget, "observers", lambda self: blind)
-    with pytest.raises(RunError, match=r"observer eye broke: ValueError: no light\. The run says nothing"):
+    with pytest.raises(RunError, match=r"observer eye broke: ValueError: no light\. The run is invalid"):
         judged(aim(), QUICK, tmp_path / "h.jsonl")
 
 
@@ -109,10 +109,10 @@ def test_a_kind_that_the_target_does_not_have_is_named_before_anything_is_writte
     aim: Aim, tmp_path: Path
 ) -> None:
     path = tmp_path / "h.jsonl"
-    with pytest.raises(ExperimentError, match=r"quick: dsn has no fault command, there are none\."):
+    with pytest.raises(ExperimentError, match=r"quick: dsn has no fault command; available: none\."):
         judged(aim(), BROKEN, path)
     todos = QUICK.model_copy(update={"workloads": {"todos": 1}})
-    with pytest.raises(ExperimentError, match="dsn has no workload todos, there are ledger, ledger-read"):
+    with pytest.raises(ExperimentError, match="dsn has no workload todos; available: ledger, ledger-read"):
         judged(aim(), todos, path)
     assert not path.exists()
 
@@ -206,7 +206,7 @@ def test_one_that_waits_for_another_ends_with_it(faults: Faults, path: Path) -> 
 def test_one_that_fails_is_healed_too_and_ends_the_others_early(
     faults: Faults, tmp_path: Path, path: Path
 ) -> None:
-    with pytest.raises(RunError, match=r"shell on false could not be injected: .* ended with 1"):
+    with pytest.raises(RunError, match=r"shell on false could not be injected: .* exited with 1"):
         faults.play([shell("true", 0, 60), FaultStep(kind="shell", on="false", then_s=0)], lambda: None)
     faults.heal_all()
     assert (tmp_path / "healed").read_text() == "true\nfalse\n"
@@ -260,14 +260,14 @@ def test_one_that_cannot_be_healed_is_named_and_does_not_stop_the_others(
     faults.inject("shell", "true")
     stuck = faults.inject("shell", ":")
     cast(ShellFault, stuck).heal_command = "false"
-    with pytest.raises(RunError, match=r"^shell on : could not be healed: .* `kube-flask chaos heal` puts"):
+    with pytest.raises(RunError, match=r"^shell on : could not be healed: .* `kube-flask chaos heal` undoes"):
         faults.heal_all()
     assert marks(path)[2:] == [("heal", "true")]
 
 
 def test_an_aim_that_nobody_has_is_named(faults: Faults, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(run, "DEADLINES", replace(DEADLINES, aimed=0.0))
-    with pytest.raises(RunError, match="primary could not be aimed at postgres-9: nobody is primary now"):
+    with pytest.raises(RunError, match="primary found nothing to hit for postgres-9: nobody is primary now"):
         faults.inject("primary", "postgres-9")
 
 

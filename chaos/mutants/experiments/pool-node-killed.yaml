@@ -1,8 +1,8 @@
 name: pool-node-killed
-promise: "The node of a pgpool may die: the other pool goes on."
+promise: "If the node of one pooler pod dies, the other pooler pod keeps serving clients."
 workloads: {pgpool: 20}
 steady_s: 3
 faults:
-  # It may be the primary's node, too: longer than a failover from a silent node may take.
+  # The node may also run the primary, so hold the fault for longer than a failover from a dead node may take.
   - {kind: node-killed, on: pgpool-a, hold_s: 80}
 bounds: {write_gap: cut_off}

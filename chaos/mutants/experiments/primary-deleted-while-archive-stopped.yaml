@@ -1,5 +1,5 @@
 name: primary-deleted-while-archive-stopped
-promise: "A primary that goes is back as soon while the store of its backups does not answer."
+promise: "An unresponsive backup repository does not delay the restart of a deleted primary."
 workloads: {direct: 20}
 steady_s: 3
 faults:

@@ -1,5 +1,5 @@
 name: primary-deposed-while-cut
-promise: "A primary that no other node hears soon answers nobody, for the others have elected its successor."
+promise: "A primary that is partitioned from all standbys soon stops answering, because they elect a new one."
 workloads: {direct: 20}
 steady_s: 3
 faults:

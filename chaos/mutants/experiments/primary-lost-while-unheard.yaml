@@ -1,5 +1,5 @@
 name: primary-lost-while-unheard
-promise: "What a primary acknowledged while its standbys could not hear it is not lost with it."
+promise: "If a primary is partitioned from its standbys and then killed, no acknowledged write is lost."
 workloads: {direct: 20, pgpool: 5, pgpool-read: 5}
 steady_s: 3
 faults:

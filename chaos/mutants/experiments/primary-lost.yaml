@@ -1,5 +1,5 @@
 name: primary-lost
-promise: "Writes through pgpool reach the next primary after the loss of the primary's pod."
+promise: "After the primary's pod is killed, pgpool routes writes to the new primary."
 workloads: {pgpool: 20}
 steady_s: 3
 faults:

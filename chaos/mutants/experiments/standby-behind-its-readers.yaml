@@ -1,5 +1,5 @@
 name: standby-behind-its-readers
-promise: "A browser is shown what it wrote, also while a standby hears nothing of it."
+promise: "A browser reads its own writes even while a standby is not receiving them."
 workloads: {todos: 10, todos-read: 20}
 steady_s: 3
 faults:

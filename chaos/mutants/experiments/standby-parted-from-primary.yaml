@@ -1,10 +1,10 @@
 name: standby-parted-from-primary
-promise: "A standby that only the primary cannot reach does not succeed it, when its agent falls silent, without what it missed."
+promise: "A standby that missed writes during a partition is not promoted without them when the primary's agent hangs."
 workloads: {direct: 20}
 steady_s: 3
 faults:
-  # The standby stands 2.2 s after the cut. With the gate open it wins, and a former primary whose agent lives would
-  # stand 1 s later and win in its turn, and so on: who is last is chance. Paused at once, the agent's silence would make
-  # the other standby, which missed nothing, stand as soon.
+  # The standby starts an election 2.2 s after the cut, and wins it in the mutant. The primary's agent is paused so that
+  # it cannot win the role back 1 s later, which would make the final primary random. The pause comes 1 s late, or else
+  # the up-to-date standby would start an election just as early.
   - {kind: members-cut, on: primary<>other-standby, hold_s: 8}
   - {kind: agent-paused, on: primary, after_s: 1, hold_s: 12}

@@ -1,11 +1,12 @@
 name: standby-restarted-in-a-vote
-promise: "A standby that has voted and starts again still does not confirm to the old primary."
+promise: "A standby that restarts after voting still does not acknowledge the old primary's WAL."
 workloads: {direct: 20}
 steady_s: 3
 faults:
-  # The voter loses the primary first, so that the candidate holds all that the voter holds, but goes on hearing its
-  # agent: that keeps it from standing itself. 4 s, because on a busy machine a cut was seen to be 3.7 s late.
+  # The voter loses replication first, so that the candidate has all of the voter's WAL. The voter still reaches the
+  # primary's agent, and so starts no election itself. The 4 s allow for a cut that is late on a busy machine.
   - {kind: replication-cut, on: primary<>other-standby, hold_s: 14}
   - {kind: members-cut, on: primary<>standby, after_s: 4, hold_s: 28}
-  # It has voted 3 to 5 s after that, and the winner is promoted 15 s later (hold-before-promote).
+  # The vote is cast 3 to 5 s after the second cut, and the winner is promoted 15 s later (failpoint
+  # hold-before-promote).
   - {kind: agent-killed, on: other-standby, after_s: 11}

@@ -1,5 +1,5 @@
 name: standby-returns
-promise: "While a standby is away no other may be evicted, and when it is back the pools use it again."
+promise: "While a standby is down no other instance can be evicted, and the poolers use it again when it returns."
 workloads: {pgpool: 10, direct: 5}
 steady_s: 3
 faults:

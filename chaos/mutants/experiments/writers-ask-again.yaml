@@ -1,7 +1,7 @@
 name: writers-ask-again
-promise: "Who sends a todo again with its key, because nobody answered, has it once."
+promise: "A todo that is resent with the same idempotency key after a timeout is stored once."
 workloads: {todos-keyed: 10}
 steady_s: 3
-# The primary commits and nobody confirms it, for longer than a client waits in silence. A lost primary is replaced sooner.
+# Commits wait for a standby for longer than the client's timeout, so the client retries. A failover would be too quick.
 faults:
   - {kind: replication-cut, on: primary<>standbys, hold_s: 5}

@@ -43,16 +43,16 @@ MUTANT = replace(
             (),
             ("lost", "outside-newest-history"),
             "killed",
-            "lost is broken (2); red too: outside-newest-history",
+            "lost is broken (2); also failed: outside-newest-history",
         ),
-        ((), ("budget",), ("lost", "budget"), "killed", "lost is broken (2); red too: budget"),
-        ((), (), (), "survived", "lost noticed nothing"),
-        ((), (), ("health",), "survived", "lost noticed nothing; red were health"),
-        ((), (), ("outside-newest-history",), "survived", "red were outside-newest-history"),
-        ((), (), ("lost", "health"), "unclear", "red for another reason too: health"),
-        ((), ("lost",), ("lost",), "unclear", "red before anything was broken: lost"),
-        ((), ("health", "budget"), ("lost",), "unclear", "red before anything was broken: health"),
-        (("lost",), (), ("lost",), "unclear", "the original is red with the same fault: lost"),
+        ((), ("budget",), ("lost", "budget"), "killed", "lost is broken (2); also failed: budget"),
+        ((), (), (), "survived", "lost detected nothing"),
+        ((), (), ("health",), "survived", "lost detected nothing; failed instead: health"),
+        ((), (), ("outside-newest-history",), "survived", "failed instead: outside-newest-history"),
+        ((), (), ("lost", "health"), "unclear", "unrelated checkers failed too: health"),
+        ((), ("lost",), ("lost",), "unclear", "failed without a fault: lost"),
+        ((), ("health", "budget"), ("lost",), "unclear", "failed without a fault: health"),
+        (("lost",), (), ("lost",), "unclear", "the original fails with the same fault: lost"),
     ],
 )
 def test_killed_is_red_where_it_must_be_and_nowhere_else(
@@ -81,7 +81,7 @@ SURVIVED = conclude(ASYNC, iter([verdict(), verdict(), verdict()]))
 def test_every_mutant_has_a_row_and_the_newest_outcome_wins() -> None:
     page = merged("", [SURVIVED])
     assert rows(page).keys() == MUTANTS.keys()
-    assert "| survived | lost noticed nothing |" in rows(page)["async"]
+    assert "| survived | lost detected nothing |" in rows(page)["async"]
     assert UNTRIED in rows(page)["gate-open"]
     again = merged(page, [KILLED])
     assert "| lost | killed | lost is broken (2) | 2026-11-24, v1 |" in rows(again)["async"]
@@ -137,5 +137,5 @@ def test_names_choose_and_ci_takes_its_own() -> None:
 
 
 def test_a_name_there_is_not_is_refused_with_a_sentence() -> None:
-    with pytest.raises(SettingsError, match="There is no mutant asinc; there are async, "):
+    with pytest.raises(SettingsError, match="There is no mutant asinc; available: async, "):
         chosen(["async", "asinc"], ci=False)

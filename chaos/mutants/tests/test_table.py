@@ -52,7 +52,7 @@ def test_ci_has_time_for_three() -> None:
 
 
 def test_a_checker_there_is_not_is_refused() -> None:
-    with pytest.raises(ValueError, match="async: loss is no checker, there are lost, "):
+    with pytest.raises(ValueError, match="async: loss is not a checker; available: lost, "):
         replace(MUTANTS["async"], red="loss")
 
 

@@ -21,16 +21,14 @@ def test_a_page_needs_nothing_but_itself() -> None:
 
 def test_what_was_broken_is_said_first_and_is_text() -> None:
     page = shown(result(experiment="a"), result(number=2, experiment="b", findings=(LOST,)))
-    assert "1 of 2 promises were broken" in page
+    assert "1 of 2 experiments failed" in page
     assert "&lt;b&gt;v1&lt;/b&gt; is not on postgres-0" in page
-    assert page.index("b: <span") < page.index("a: kept")
+    assert page.index("b: <span") < page.index("a: passed")
 
 
 def test_what_was_kept_is_said_with_its_number() -> None:
-    assert "The one promise that was tried was kept, in all 2 runs" in shown(result(), result(number=2))
-    assert "All 2 promises that were tried were kept, in all 2 runs" in shown(
-        result(experiment="a"), result(experiment="b")
-    )
+    assert "The experiment passed in all 2 runs" in shown(result(), result(number=2))
+    assert "All 2 experiments passed in all 2 runs" in shown(result(experiment="a"), result(experiment="b"))
 
 
 def test_runs_that_say_nothing_are_neither_kept_nor_hidden() -> None:
@@ -50,14 +48,14 @@ def test_each_command_and_each_durability_is_named_and_none_is_dropped() -> None
     page = shown(*(result(number=n, cluster="dsn", command=c) for n, c in enumerate(commands)))
     assert all(page.count(f"<code>{command}</code>") == 2 for command in commands)
     page = shown(*(result(number=n, durability=f"synchronous_commit={n}") for n in range(2)))
-    assert "All 2 promises that were tried were kept" in page
+    assert "All 2 experiments passed" in page
     assert all(f"durability synchronous_commit={n}" in page for n in range(2))
 
 
 def test_an_older_series_is_listed_and_breaks_nothing() -> None:
     page = shown(result(number=1, findings=(LOST,)), result(number=2, release="0.2.0"))
     assert "release 0.1.0" in page
-    assert "The one promise that was tried was kept" in page
+    assert "The experiment passed" in page
 
 
 def test_the_json_has_every_run_and_figure() -> None:

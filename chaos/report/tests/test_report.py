@@ -47,7 +47,7 @@ def _undrawn(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_a_history_becomes_a_page_a_json_and_what_is_committed(root: Path, history: Path) -> None:
     assert report(root, told(str(history), "--out", str(root / "out"), "--publish")) == 0
-    assert "pod-lost on postgres-0: longest gap" in (root / "out/report.html").read_text()
+    assert "pod-lost on postgres-0: longest downtime" in (root / "out/report.html").read_text()
     assert json.loads((root / "out/report.json").read_text())["measured"]
     assert "| the primary's pod |" in (root / "README.md").read_text()
     assert "| 1 of 1 |" in (root / "docs/reference/results.md").read_text()

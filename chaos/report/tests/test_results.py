@@ -47,7 +47,7 @@ def test_a_verdict_beside_it_is_trusted_unless_told_otherwise(history: Path) -> 
 
 
 def test_an_interrupted_run_in_a_folder_does_not_count(history: Path) -> None:
-    with pytest.raises(ReportError, match="holds no judged run; `kube-flask chaos run"):
+    with pytest.raises(ReportError, match="holds no finished run; `kube-flask chaos run"):
         histories([history.parent])
     assert histories([history]) == [history]
 
@@ -61,14 +61,14 @@ def test_a_path_there_is_not_is_named() -> None:
 def test_a_file_that_is_no_history_is_named(text: str, tmp_path: Path) -> None:
     file = tmp_path / "x.jsonl"
     file.write_text(text)
-    with pytest.raises(ReportError, match=r"This is no history: .*x\.jsonl, line 1: .* makes one"):
+    with pytest.raises(ReportError, match=r"This is not a history: .*x\.jsonl, line 1: .* records one"):
         result_of(file)
 
 
 def test_a_verdict_that_is_none_is_named(history: Path) -> None:
     beside = verdict_path(history)
     beside.write_text("{}")
-    with pytest.raises(ReportError, match=r"is no verdict \(KeyError: 'run'\); `kube-flask chaos judge"):
+    with pytest.raises(ReportError, match=r"is not a verdict \(KeyError: 'run'\); `kube-flask chaos judge"):
         result_of(history)
     beside.unlink()
 
@@ -98,7 +98,7 @@ def test_a_run_has_one_line(tmp_path: Path) -> None:
 def test_a_broken_file_of_lines_is_named(tmp_path: Path) -> None:
     file = tmp_path / "results.jsonl"
     file.write_text('{"run": "x"}\n')
-    with pytest.raises(ReportError, match=r"results\.jsonl, line 1 is no result .*git"):
+    with pytest.raises(ReportError, match=r"results\.jsonl, line 1 is not a result .*git"):
         lines(file)
 
 

@@ -71,7 +71,7 @@ def test_nothing_after_the_next_fault_belongs_to_this_one() -> None:
 
 def test_a_quiet_history_has_one_scene_and_one_without_operations_none() -> None:
     [scene] = scenes([event for event in failover(1) if not isinstance(event, FaultMark)])
-    assert scene.title == "nothing was broken"
+    assert scene.title == "no fault"
     assert scene.longest > 3
     assert scenes(failover(1)[:1]) == []
 
@@ -192,9 +192,9 @@ CUT = 'ha.pool WARNING: decision {"at": "2026'
     [
         (PING, "repmgrd WARNING: unable to ping postgres-1", False),
         (SHUTDOWN, "pgpool main: === Failover done. shutdown host postgres-1 ===", True),
-        (START, "ha.node: decision start Bootstrap(); hears postgres-1=starting", True),
-        (SEEN, "pool agent: sees primary nowhere; pgpool has postgres-0, down postgres-1", False),
-        (ATTACH, "pool agent: decision attach postgres-1: postgres-1 streams and is down in pgpool", True),
+        (START, "ha.node: decision start Bootstrap(); peers postgres-1=starting", True),
+        (SEEN, "pooler agent: sees primary none; pgpool has postgres-0, down postgres-1", False),
+        (ATTACH, "pooler agent: decision attach postgres-1: postgres-1 streams and is down in pgpool", True),
         (CUT, CUT, True),
         ('ha.pool: seen {"view": 1}', 'ha.pool: seen {"view": 1}', False),
         ("anything else", "anything else", False),

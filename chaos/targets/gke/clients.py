@@ -1,4 +1,4 @@
-"""The clients of a run in the cluster, as the runner sees them: started, counted, ended, their history read."""
+"""Controls the clients in the GKE cluster from this machine: starts, polls and stops them, and gets their history."""
 
 from __future__ import annotations
 
@@ -19,15 +19,15 @@ from chaos.targets.target import TargetError
 from cluster.gke.settings import GkeSettings
 
 SYNC_S = 2.0
-"""Every question is a process in the clients' pod."""
+"""The poll interval. Each poll starts a process in the clients' pod."""
 SILENT_S = 60.0
-"""Without an answer from the clients for this time a run is given up; a fault may silence them for a while."""
+"""Abort the run if the clients' pod does not answer for this long. A fault can cause a shorter silence."""
 COLLECT_S = 600.0
 
 PINGS = 10
 WORST_S = 1.0
-"""An offset that may be wrong by more would move a fault among the answers that it is judged by."""
-# One line back for each line in: the moment of that machine's clock.
+"""The largest acceptable clock offset error. A larger one could misorder faults and client operations."""
+# Prints the pod's monotonic clock for each line of input.
 CLOCK = "import sys, time\nfor _ in sys.stdin: print(time.monotonic(), flush=True)"
 
 
@@ -39,9 +39,9 @@ def inside(settings: GkeSettings, *words: str, stdin: str | None = None) -> Comm
 
 
 def collected(text: str, offset: float) -> tuple[list[Event], Mapping[str, Any]]:
-    """Return the events of a history from another machine on our clock, and the object in its last line.
+    """Parse the output of `stop` into events on this machine's clock and the summary in its last line.
 
-    Raises TargetError when something of it is missing.
+    Raises TargetError if the output is incomplete.
     """
     *lines, last = text.splitlines() or [""]
     try:
@@ -50,7 +50,7 @@ def collected(text: str, offset: float) -> tuple[list[Event], Mapping[str, Any]]
     except ValueError as error:
         raise TargetError(f"The clients' history cannot be read: {error}.") from error
     if not isinstance(summary, dict) or summary.get("lines") != len(lines):
-        raise TargetError(f"Of the clients' history only {len(lines)} lines arrived: {last[:200]}.")
+        raise TargetError(f"Only {len(lines)} lines of the clients' history arrived: {last[:200]}.")
     return events, summary
 
 
@@ -65,7 +65,7 @@ class RemoteLoad:
     pools: Callable[[], Mapping[str, str]]
     """Returns the addresses of pgpool's pods by name."""
     offset: float
-    """What to add to the clients' clock."""
+    """Seconds to add to the clients' clock to get this machine's."""
 
     def __post_init__(self) -> None:
         self._stop = threading.Event()
@@ -76,16 +76,16 @@ class RemoteLoad:
 
     @property
     def rates(self) -> Mapping[str, float]:
-        """Operations a second by workload."""
+        """Operations per second, by workload."""
         return dict(self._status.get("rates", {}))
 
     def counts(self) -> Mapping[str, int]:
-        """Return what was acknowledged when the clients were asked last, some seconds ago."""
+        """Return the counts of acknowledged operations as of the last poll, a few seconds ago."""
         if self._status.get("ended") or self._status.get("alive") is False:
             why = self._status.get("error") or "no reason is known"
-            raise TargetError(f"The clients in the cluster ended: {why}. See `kubectl logs job/{JOB}`.")
+            raise TargetError(f"The clients in the cluster exited: {why}. See `kubectl logs job/{JOB}`.")
         if time.monotonic() - self._heard > SILENT_S:
-            raise TargetError(f"The clients were not heard of for {SILENT_S:g} s: {self._why}")
+            raise TargetError(f"The clients have not answered for {SILENT_S:g} s: {self._why}")
         return dict(self._status.get("counts", {}))
 
     def __enter__(self) -> RemoteLoad:
@@ -102,9 +102,9 @@ class RemoteLoad:
             for event in events:
                 self.history.append(event)
             if why := summary.get("error") or ("" if summary.get("ended") else "they were killed"):
-                raise TargetError(f"The clients in the cluster did not end well: {why}.")
+                raise TargetError(f"The clients in the cluster did not exit cleanly: {why}.")
         except TargetError:
-            # What came before tells more.
+            # Do not hide the exception that is already propagating.
             if kind is None:
                 raise
 
@@ -116,7 +116,7 @@ class RemoteLoad:
                 self._why = str(error)
 
     def sync(self) -> None:
-        """Tell where the pools are, and learn what was acknowledged."""
+        """Send the current pooler addresses and fetch the clients' status."""
         self._ask("sync", self.plan.run, stdin=json.dumps(dict(self.pools())))
 
     def _ask(self, *words: str, stdin: str) -> None:
@@ -126,22 +126,22 @@ class RemoteLoad:
 
 
 def offset_of(pings: Sequence[tuple[float, float, float]]) -> tuple[float, float]:
-    """Return what to add to the other clock to have ours, and the largest error, in seconds.
+    """Return the offset from the remote clock to the local one, and its maximum error, in seconds.
 
-    A ping is when it was sent, what the other clock showed, and when that came back. The quickest one is the most
-    precise (Cristian's algorithm): the other clock was read somewhere on its way. Raises ValueError without any.
+    A ping is (local send time, remote time, local receive time). The shortest round trip gives the best estimate
+    (Cristian's algorithm). Raises ValueError if there are no pings.
     """
     sent, theirs, came = min(pings, key=lambda ping: ping[2] - ping[0])
     return (sent + came) / 2 - theirs, (came - sent) / 2
 
 
 def pings(settings: GkeSettings) -> Command:
-    """Return the command that answers every line with a moment."""
+    """Return the command that answers each line of input with the time in the clients' pod."""
     return into_pod(settings, f"job/{JOB}", "python3", "-u", "-c", CLOCK, stdin="")
 
 
 def clock_of(settings: GkeSettings) -> float:
-    """Return what to add to the clients' clock, in seconds. Raises TargetError."""
+    """Measure the seconds to add to the clients' clock to get this machine's. Raises TargetError."""
     pipe = subprocess.PIPE
     with subprocess.Popen(pings(settings).words, stdin=pipe, stdout=pipe, text=True, bufsize=1) as process:
         assert process.stdin
@@ -159,6 +159,6 @@ def clock_of(settings: GkeSettings) -> float:
     offset, error = offset_of(found)
     if error > WORST_S:
         raise TargetError(
-            f"The clients' clock is known to {error:.1f} s only; the way to the cluster is too slow."
+            f"The clients' clock is accurate only to {error:.1f} s; the connection to the cluster is too slow."
         )
     return offset

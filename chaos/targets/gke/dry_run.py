@@ -1,6 +1,6 @@
-"""`--on gke --dry-run`: the run itself on a stand-in for the cluster that prints every command, in order."""
+"""`--on gke --dry-run`: runs an experiment against a fake cluster that prints every command in order."""
 
-# ruff: noqa: D102  What the methods of Printed are for stands at those of Kube and Programs.
+# ruff: noqa: D102  The methods of Printed are documented in Kube and Programs.
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ RUN = f"{MARK}-HHMMSS-abcdef"
 MEMBERS = tuple(f"postgres-{number}" for number in range(3))
 REPLICAS = {"statefulset": 3, "deployment": 2}
 Say = Callable[[str], None]
-# As the script for nodes prints them: process, first process of the container, name, parent, command.
+# Example processes, as the node script lists them: PID, the container's first PID, name, parent PID, command line.
 EXAMPLES = (
     (101, 101, "ha", 1, "python3 /opt/kube-flask/bin/ha node"),
     (102, 101, "postgres", 101, "postgres -D /var/lib/postgresql/data"),
@@ -42,9 +42,9 @@ EXAMPLES = (
 
 
 class Printed(Programs, Kube):
-    """A cluster as `up` makes it: Programs and Kube of a GkeTarget. It prints what would change it, as commands.
+    """A fake of a default cluster, serving as both Programs and Kube. It prints changes as shell commands.
 
-    Names in capital letters stand for those of the real cluster.
+    Upper-case names are placeholders for those of the real cluster.
     """
 
     def __init__(self, settings: GkeSettings, say: Say, members: Sequence[str] = MEMBERS) -> None:
@@ -71,7 +71,7 @@ class Printed(Programs, Kube):
             f"={SHELLS},": json.dumps({"items": shells}),
             "ha status": json.dumps({"nodes": nodes, "why": []}),
         }
-        """To commands other than gcloud's, by what they contain."""
+        """Canned output of commands other than gcloud, keyed by a substring of the command."""
 
     def run(self, command: Command, timeout_s: float = CALL_S) -> str:
         self._say(command.line)
@@ -81,7 +81,7 @@ class Printed(Programs, Kube):
         if words[0] == "gcloud":
             return self._gcloud(words)
         if PROCESSES in words:
-            self._say("#   the numbers of processes below are examples, this command tells the real ones")
+            self._say("#   the process IDs below are examples; this command prints the real ones")
         line = " ".join(words)
         return next((answer for part, answer in self._answers.items() if part in line), "")
 
@@ -90,7 +90,7 @@ class Printed(Programs, Kube):
             self._instances[words[4]]["status"] = state
         elif words[2] == "instance-groups":
             for instance in self._instances.values():
-                instance["creationTimestamp"] = "anew"
+                instance["creationTimestamp"] = "recreated"
         return json.dumps(list(self._instances.values()))
 
     def _change(self, *words: str, stdin: str = "") -> None:
@@ -167,17 +167,17 @@ def _pod(component: str, name: str, node: str) -> PodInfo:
 
 
 def dry_run(args: argparse.Namespace, say: Say, experiment: Experiment | None = None) -> None:
-    """Print every command of a run, or without an experiment of a heal. Only asks whose cluster it is.
+    """Print every command of a run or, without an experiment, of a heal. Only the cluster's owner is looked up.
 
-    Raises SettingsError for a cluster that is not ours, ExperimentError and TargetError as the run would.
+    Raises SettingsError if kube-flask did not create the cluster, and ExperimentError and TargetError as a run would.
     """
     settings = settings_of(args)
-    whose = replace(INSIDE[0], title="whose cluster it is", ask=["cluster"])
+    whose = replace(INSIDE[0], title="check who created the cluster", ask=["cluster"])
     with in_a_sentence():
         run = Run(settings, to_remove, guard)
         for line in run.rehearsed([whose], Shell(settings.logs / "rehearsal.log")):
             say(line)
-    say("#   names in capital letters stand for those of the cluster, which is not asked")
+    say("#   upper-case names are placeholders; the cluster itself is not queried")
     printed = Printed(settings, say)
     role = role_of(args.user, args.database, args.secret)
     target = GkeTarget(settings, printed, printed, role)
@@ -185,19 +185,19 @@ def dry_run(args: argparse.Namespace, say: Say, experiment: Experiment | None = 
         target.heal()
         return
     check(target, experiment)
-    say("# what is put into the cluster, and the ledger")
+    say("# create the helper objects and the test table")
     with target:
-        say(f"# the clients, on {target.clients_on}; before, their clock is compared with this machine's")
+        say(f"# compare the clocks, then start the clients on {target.clients_on}")
         say(pings(settings).line)
         plan = target.plan(RUN, experiment.workloads)
         printed.run(inside(settings, "start", stdin=plan.to_json()))
-        say("# every other second: how many operations were acknowledged; pgpool's pods are told")
+        say("# every 2 s: send the pooler addresses and fetch the operation counts")
         printed.run(inside(settings, "sync", RUN, stdin=json.dumps(target.pools())))
         _play(target, experiment.faults, say)
-        say("# the end of the clients, and their history; then what every member holds of it")
+        say("# stop the clients and fetch their history, then read back each instance's rows")
         printed.run(inside(settings, "stop", RUN))
         list(target.present(RUN))
-        say("# all of it is removed")
+        say("# remove the test data and the helper objects")
 
 
 def _play(target: GkeTarget, steps: tuple[FaultStep, ...], say: Say) -> None:
@@ -217,7 +217,7 @@ def _play(target: GkeTarget, steps: tuple[FaultStep, ...], say: Say) -> None:
         for member in fault.isolates:
             script = recorder.__file__
             watch = target.container(member)(command(member, RUN, target.writer))
-            say("#   its recorder goes on until this is interrupted")
+            say("#   the recorder runs until this command is interrupted")
             given = (
                 f"cat {script}; echo {target.writer.password}; cat" if target.writer else f"cat {script} -"
             )

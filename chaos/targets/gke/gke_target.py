@@ -1,6 +1,6 @@
-"""The platform on the GKE cluster of `kube-flask up --on gke`; its clients run in the cluster."""
+"""The target `gke`: the platform on the cluster of `kube-flask up --on gke`. The clients run inside the cluster."""
 
-# ruff: noqa: D102  What the methods of a target are for stands at those of Target.
+# ruff: noqa: D102  The methods are documented in Target.
 
 from __future__ import annotations
 
@@ -44,23 +44,23 @@ from cluster.gke.tool import found
 from cluster.shell import Shell, StepFailed
 
 WORK = "/work"
-"""Folder of the clients' pod, with the instrument's source and the runs."""
+"""The folder in the clients' pod that holds the chaos source code and the runs."""
 EXISTS = "AlreadyExists"
-"""kubectl's word for an object that is there."""
+"""The text in kubectl's error when an object already exists."""
 UNLEASED = ("cpu-hog", "node-killed", "node-drained", "node-recreated")
-"""What a node has no timer for: busy loops end by themselves, Google's API or the cluster's undoes the others."""
+"""Faults that need no self-heal timer on the node: CPU hogs end by themselves, and API calls undo the others."""
 LEASE_S = 180.0
-"""A node undoes what was done on it after this time, should the runner be gone."""
+"""A node undoes its faults by itself after this many seconds, in case the chaos process has died."""
 SPARE_S = 60.0
-"""Between the longest hold and the moment at which a node heals itself, for a heal that is slow."""
+"""The margin between the longest allowed hold and a node's self-heal, which allows for a slow heal."""
 KUBELET = 10250
-"""The way of every `kubectl exec` into a node, so no cut closes it: the heal must get there."""
+"""The kubelet's port. Network faults leave it open, because the heal reaches the node through `kubectl exec`."""
 READY_S = 300.0
 CLIENTS_S = 7200.0
 STATUS_S = 30.0
 WAIT_S = 180
 NEEDED = "iptables-restore ip6tables-restore systemd-run pgrep pkill ps awk sed setsid"
-"""What the scripts of chaos/faults call on nodes, beside what every Linux has."""
+"""The programs that the fault scripts need on each node, beyond those of any Linux."""
 MISSING = 'for it; do command -v "$it" > /dev/null || echo "$it"; done'
 
 
@@ -76,10 +76,10 @@ class GkeTarget(KubernetesTarget):
         nodes = GkeNodes(tool, settings, self._runner)
         self.control = Control(kube, nodes, lease_s=LEASE_S, spared_port=KUBELET, ready_s=READY_S)
         self._offset = 0.0
-        """What to add to the clients' clock, in seconds."""
+        """Seconds to add to the clients' clock to get this machine's."""
 
     def __enter__(self) -> GkeTarget:
-        """Put the clients' pod and the privileged pods into the cluster, make the ledger. Raises TargetError."""
+        """Deploy the clients' pod and the privileged node pods, and create the ledger table. Raises TargetError."""
         with ExitStack() as stack:
             stack.enter_context(self._kube)
             if self._role != TODO:
@@ -95,9 +95,9 @@ class GkeTarget(KubernetesTarget):
         self._tool.run(inside(self._settings, "forget", MARK, stdin=self.plan("").to_json()), 2 * CALL_S)
 
     def _equip(self, stack: ExitStack) -> str:
-        """Make the clients' Job and a privileged pod on every node, until the stack ends; return the clients' node.
+        """Create the clients' Job and a privileged pod per node, which `stack` removes. Return the clients' node.
 
-        Raises TargetError, also when another runner is there.
+        Raises TargetError, also if another run's Job exists.
         """
         s = self._settings
         with explained():
@@ -113,7 +113,7 @@ class GkeTarget(KubernetesTarget):
                 raise
             heal = f"kube-flask chaos heal --on gke --project {s.project}"
             raise TargetError(
-                f"Somebody else judges {s.place} (job/{JOB} is there); wait, or if they are dead: {heal}"
+                f"Another run is using {s.place} (job/{JOB} exists); wait, or if it has died: {heal}"
             ) from error
         stack.callback(self._remove)
         self._apply(helpers(image, self.facts().members, self._runner, uid.strip()))
@@ -132,19 +132,19 @@ class GkeTarget(KubernetesTarget):
         self._tool.run(kubectl(self._settings, *words, stdin=json.dumps(manifest)))
 
     def _remove(self) -> list[str]:
-        """Remove all that any runner made in the cluster; return the names."""
+        """Delete the objects that any run created in the cluster, and return their names."""
         ours = ",".join(f"{key}={value}" for key, value in LABELS.items())
         flags = (f"--selector={ours}", "--output=name", "--ignore-not-found", "--wait=false")
         delete = kubectl(self._settings, "delete", "jobs,daemonsets,services", *flags)
         return self._tool.run(delete).split()
 
     def check_nodes(self) -> None:
-        """Look on every node for the programs that faults and heals call there. Raises FaultError."""
+        """Verify that every node has the programs needed to inject and heal faults. Raises FaultError."""
         control, needed = self.control, NEEDED.split()
         for node, missing in control.on_every_node(MISSING, *needed).items():
             if missing:
                 raise FaultError(
-                    f"{node} has no {', '.join(missing)}, so nothing can be broken and healed on it."
+                    f"{node} has no {', '.join(missing)}, so faults cannot be injected and healed on it."
                 )
 
     def facts(self) -> TargetFacts:
@@ -156,11 +156,11 @@ class GkeTarget(KubernetesTarget):
             return facts_of(self._kube.config_map("ha"), self._kube.config_map_labels("ha"))
 
     def workload_kinds(self) -> Mapping[str, str]:
-        """Return all but PgBouncer's: the clients' pod is told no address of it."""
+        """Return all workloads except those for PgBouncer, whose addresses the clients' pod does not get."""
         return {kind: summary for kind, summary in super().workload_kinds().items() if kind not in POOLED}
 
     def plan(self, run: str, rates: Mapping[str, float] | None = None) -> Plan:
-        """Return what the clients of a run are given. Raises TargetError."""
+        """Return the in-cluster clients' configuration for a run. Raises TargetError."""
         members = {member: f"chaos-{member}:{PORT}" for member in self.facts().members}
         todo, role = "todo:80" if self.has_application else "", self._role
         pool = f"chaos-pgpool:{PORT}"
@@ -172,13 +172,13 @@ class GkeTarget(KubernetesTarget):
         return lambda history: RemoteLoad(self._tool, self._settings, plan, history, self.pools, offset)
 
     def pools(self) -> dict[str, str]:
-        """Return the addresses of pgpool's pods; none when the API server is silent."""
+        """Return the IP addresses of the pooler pods, or none if the API server does not answer."""
         with suppress(KubeError):
             return {pod.name: pod.ip for pod in self._kube.pods("pgpool") if pod.ip and not pod.ending}
         return {}
 
     def container(self, member: str) -> Place:
-        """Return a member's container; `kubectl exec` goes the way that no cut closes."""
+        """Run commands in an instance's container by `kubectl exec`, which network faults leave working."""
         return lambda argv: into_pod(self._settings, member, *argv, stdin="").words
 
     def servers(self) -> Sequence[health.Server]:
@@ -186,9 +186,9 @@ class GkeTarget(KubernetesTarget):
         return health.servers_in(self._status(), self.facts().members)
 
     def _status(self) -> str:
-        """Return what `ha status` says in the first pod that can be asked. Raises TargetError."""
+        """Return the output of `ha status` from the first instance that answers. Raises TargetError."""
         ready = {pod.name for pod in self._kube.pods("postgres") if pod.stands}
-        why: TargetError = FaultError("No PostgreSQL pod is Ready, so nobody can be asked.")
+        why: TargetError = FaultError("No PostgreSQL pod is Ready, so `ha status` cannot run.")
         for member in sorted(self.facts().members, key=lambda name: name not in ready):
             try:
                 return self._tool.run(into_pod(self._settings, member, "sh", "-c", health.STATUS), STATUS_S)
@@ -197,7 +197,7 @@ class GkeTarget(KubernetesTarget):
         raise why
 
     def troubles(self) -> list[str]:
-        """Return why it is not healthy: the workloads by the API server, then all else by `ha status`."""
+        """Check the pod counts through the API server, then everything else with `ha status`."""
         try:
             counts = counted(self._kube)
         except KubeError as error:
@@ -213,7 +213,7 @@ class GkeTarget(KubernetesTarget):
                 yield event
 
     def heal(self) -> list[str]:
-        """Undo what any run may have left; when not entered, also what it left in the cluster. Raises TargetError."""
+        """Undo leftover faults. If the target is not entered, also delete leftover objects. Raises TargetError."""
         if self.clients_on:
             return heal_all(self.control)
         with self._kube, ExitStack() as stack:
@@ -224,17 +224,17 @@ class GkeTarget(KubernetesTarget):
             self._apply(helpers(image, (), self._runner, ""))
             return [
                 *heal_all(self.control),
-                *(f"{name} of a former run was there and is removed." for name in left),
+                *(f"Removed {name}, left by an earlier run." for name in left),
             ]
 
 
 def job(node: str, image: str, role: Role = TODO) -> dict[str, Any]:
-    """Return the Job whose pod carries the clients, on a node; they log in as a role."""
+    """Return the manifest of the Job that runs the clients on this node, as this role."""
     return _made("gke_job.yaml.j2", node=node, image=image, role=role, platform=TODO, work=WORK)
 
 
 def helpers(image: str, members: Iterable[str], runner: str, owner: str) -> dict[str, Any]:
-    """Return what goes with the Job: a privileged pod on every node, and Services for pgpool and each member."""
+    """Return the manifests that accompany the Job: a privileged DaemonSet, and Services for pgpool and instances."""
     services = {"pgpool": {COMPONENT: "pgpool"}}
     services |= {member: {"statefulset.kubernetes.io/pod-name": member} for member in members}
     values = {"image": image, "runner": runner, "owner": owner, "runner_label": RUNNER, "port": PORT}
@@ -248,28 +248,31 @@ def _made(template: str, **values: Any) -> dict[str, Any]:
 
 
 def clients_node(nodes: Sequence[NodeInfo], pods: Sequence[PodInfo]) -> str:
-    """Return the node for the clients: no fault of a member or pool is to hit them. Raises TargetError."""
+    """Choose the clients' node: one without an instance, and if possible without a pooler. Raises TargetError."""
     homes = {
         part: {pod.node for pod in pods if pod.component == part} for part in ("postgres", "pgpool", "todo")
     }
     free = [node.name for node in nodes if node.ready and node.name not in homes["postgres"]]
     if not free:
         raise TargetError(
-            "Every ready node carries a PostgreSQL pod, so none is left for the clients; wait until all are Ready, or "
+            "Every Ready node runs a PostgreSQL pod, so none is left for the clients; wait until all are Ready, or "
             "add one with `gcloud container clusters resize`."
         )
     return min(free, key=lambda name: (name in homes["pgpool"], name in homes["todo"], name))
 
 
 def packed(root: Path) -> str:
-    """Return the command that writes the instrument's own source as a tar archive."""
+    """Return the shell command that writes the clients' source code to stdout as a tar archive."""
     words = ("tar", "--create", f"--directory={root}", "--exclude=tests", "--exclude=__pycache__", "chaos")
     # The only module outside chaos/ that the clients import.
     return shlex.join((*words, "cluster/waiting.py"))
 
 
 def open_gke(args: argparse.Namespace, say: Callable[[str], None]) -> GkeTarget:
-    """Return the target, not entered yet, when the cluster is ours and the user agreed. Raises SettingsError."""
+    """Verify that kube-flask created the cluster, ask for confirmation, and return the target, not yet entered.
+
+    Raises SettingsError.
+    """
     settings = settings_of(args)
     shell = Shell(settings.logs / "chaos.log")
     with in_a_sentence():
@@ -292,7 +295,7 @@ def open_gke(args: argparse.Namespace, say: Callable[[str], None]) -> GkeTarget:
 
 @contextmanager
 def in_a_sentence() -> Iterator[None]:
-    """Say of a step of `kube-flask up` why it failed, and what to do. Raises SettingsError."""
+    """Turn a StepFailed of the `kube-flask up` code into a one-line SettingsError with its advice."""
     try:
         yield
     except StepFailed as failure:
@@ -301,7 +304,7 @@ def in_a_sentence() -> Iterator[None]:
 
 
 def settings_of(args: argparse.Namespace) -> GkeSettings:
-    """Return the settings of the cluster that is meant. Raises SettingsError."""
+    """Return the GKE settings that the options select. Raises SettingsError."""
     try:
         return made(args)
     except ValueError as error:
@@ -309,19 +312,19 @@ def settings_of(args: argparse.Namespace) -> GkeSettings:
 
 
 def agreed(settings: GkeSettings, ask: Callable[[str], str] | None) -> None:
-    """Ask whether the cluster may be broken; `ask` is None without a terminal. Raises SettingsError unless it may."""
-    question = f"It will be broken on purpose. Type the cluster's name, {settings.name}, to go on: "
+    """Raise SettingsError unless the user types the cluster's name. `ask` is None if there is no terminal."""
+    question = f"Faults will be injected. Type the cluster's name, {settings.name}, to continue: "
     if ask is None:
-        raise SettingsError("Nobody is there to be asked (no terminal), so nothing was broken; add --yes.")
+        raise SettingsError("There is no terminal to confirm on, so no fault was injected; add --yes.")
     if ask(question).strip() != settings.name:
-        raise SettingsError("Nothing was broken: that is not the cluster's name.")
+        raise SettingsError("No fault was injected: that is not the cluster's name.")
 
 
 def check_holds(experiment: Experiment) -> None:
-    """Refuse a fault that its node would heal by itself before its time. Raises SettingsError."""
+    """Raise SettingsError for a fault that is held so long that its node's self-heal timer could undo it."""
     for step in experiment.faults:
         if step.kind not in UNLEASED and step.hold_s > LEASE_S - SPARE_S:
             raise SettingsError(
-                f"{experiment.name}: {step.kind} is held {step.hold_s:g} s, on gke it may be {LEASE_S - SPARE_S:g} s:"
+                f"{experiment.name}: {step.kind} is held {step.hold_s:g} s; gke allows {LEASE_S - SPARE_S:g} s:"
                 f" every node heals itself after {LEASE_S:g} s."
             )

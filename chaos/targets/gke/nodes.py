@@ -24,28 +24,28 @@ from cluster.gke.tool import PROGRAMS, named
 from cluster.kubectl import EXEC_EXIT_NOTICE, Kubectl
 
 JOB = "kube-flask-chaos"
-"""The Job whose pod carries the clients."""
+"""The name of the Job that runs the clients."""
 SHELLS = "kube-flask-chaos-shells"
 """The DaemonSet of the privileged pods."""
 RUNNER = "kube-flask.dev/chaos-runner"
-"""Label with the run that made them."""
-# All namespaces of the node's first process: commands are run by the node's own programs, as if on its console.
+"""The label on those pods that identifies the chaos process which created them."""
+# Enter the namespaces of the node's init process, so that commands run as if on the node's console.
 NSENTER = ("nsenter", "--target=1", "--mount", "--uts", "--ipc", "--net", "--pid", "--")
 TAIL = 400
 VARIABLE = re.compile(r"'(\$[A-Z][A-Z0-9_]*)'")
 
 CALL_S = 120.0
-"""Of one command, where nothing else is said."""
+"""The default timeout of one command."""
 UP_S = 600.0
-"""A stopped instance takes 1 to 2 min to be down, about 1 min to be up; its group may be at work on it meanwhile."""
+"""A VM takes 1 to 2 min to stop and about 1 min to start. Its instance group may be repairing it meanwhile."""
 MADE_S = 600.0
 POLL_S = 5.0
 SLACK_S = 20.0
-"""The way of a command to its node and back, through Google's API and the kubelet."""
+"""Extra time for a command's round trip to the node, through the API server and the kubelet."""
 READY_S = 180.0
 DOWN = ("terminated", "stopped", "suspended")
 ABSENT = ("node-paused", "api-server-stopped")
-"""Instances cannot be paused without telling their system, and the control plane is Google's."""
+"""Faults that GKE cannot do: a VM cannot be paused without notifying its OS, and Google runs the control plane."""
 
 
 @dataclass(frozen=True)
@@ -55,26 +55,26 @@ class Command:
     words: tuple[str, ...]
     stdin: str = ""
     piped: str = ""
-    """The command whose output is the input, where that is no text."""
+    """A shell command whose output is the input, for binary data."""
     into: str = ""
-    """The shell variable that a person keeps the output in, for the commands after it."""
+    """For --dry-run: the shell variable that keeps the output for later commands."""
 
     @property
     def line(self) -> str:
         """The command as it can be pasted into a shell."""
-        # A word that is a variable stays one.
+        # Use double quotes for a word that is a variable, so that the shell expands it.
         line = VARIABLE.sub(r'"\1"', shlex.join(self.words))
         if self.piped:
             line = f"{self.piped} | {line}"
         elif self.stdin:
             text = self.stdin.rstrip("\n")
-            # A variable of a command before must be filled in, and nothing else.
+            # Let the shell expand the here-document only if it refers to a variable.
             line = f"{line} <<{'EOF' if '$' in text else repr('EOF')}\n{text}\nEOF\n"
         return f"{self.into}=$({line})" if self.into else line.rstrip("\n")
 
 
 def gcloud(settings: GkeSettings, *words: str) -> Command:
-    """Return a gcloud command about the project, whatever project gcloud is set to."""
+    """Return a `gcloud compute` command for the cluster's project, regardless of gcloud's default project."""
     return Command(("gcloud", "compute", *words, f"--project={settings.project}"))
 
 
@@ -84,20 +84,20 @@ def kubectl(settings: GkeSettings, *words: str, stdin: str = "") -> Command:
 
 
 def into_pod(settings: GkeSettings, pod: str, *argv: str, stdin: str | None = None) -> Command:
-    """Return a command in the first container of a pod, or of a Job's pod; its input is open unless `stdin` is None."""
+    """Return a `kubectl exec` into the first container of a pod or Job. It gets --stdin unless `stdin` is None."""
     flags = () if stdin is None else ("--stdin",)
     return kubectl(settings, "exec", *flags, pod, "--", *argv, stdin=stdin or "")
 
 
 class Programs:
-    """Runs the programs on PATH."""
+    """Runs gcloud and kubectl commands. --dry-run substitutes a subclass that prints them."""
 
     def run(self, command: Command, timeout_s: float = CALL_S) -> str:
-        """Return what it prints. Raises FaultError with the program's own words."""
+        """Return the command's stdout. Raises FaultError with the end of its error output."""
         name = named(shlex.join(command.words))
         given = command.stdin.encode()
         if command.piped:
-            # When it fails, the command that reads it says so.
+            # No check: if this fails, the command that reads its output fails too.
             given = subprocess.run(command.piped, shell=True, stdout=subprocess.PIPE, check=False).stdout
         try:
             done = subprocess.run(
@@ -107,11 +107,11 @@ class Programs:
                 capture_output=True,
                 timeout=timeout_s,
                 check=False,
-                # Ctrl-C is for the runner, which heals by such commands.
+                # Ctrl-C must not kill this command, which may be part of a heal.
                 start_new_session=True,
             )
         except subprocess.TimeoutExpired as error:
-            raise FaultError(f"`{name}` did not end within {timeout_s:g} s.") from error
+            raise FaultError(f"`{name}` did not finish within {timeout_s:g} s.") from error
         except OSError as error:
             raise FaultError(f"`{name}` cannot be run ({error}); {PROGRAMS['gcloud']}.") from error
         if done.returncode:
@@ -122,19 +122,19 @@ class Programs:
 
 @dataclass(frozen=True)
 class VirtualMachine:
-    """A virtual machine that is a node."""
+    """The Compute Engine VM of a node."""
 
     state: str
     """`running`, `stopping`, `terminated`, `provisioning`, ... as Google calls it."""
     zone: str
     group: str
-    """The managed instance group that makes it anew."""
+    """The managed instance group that recreates it."""
     born: str = ""
-    """When it was made, as Google says it."""
+    """Its creationTimestamp."""
 
 
 def instances_in(text: str) -> dict[str, VirtualMachine]:
-    """Return the instances by name from `gcloud compute instances list --format=json`. Raises ValueError, KeyError."""
+    """Parse `gcloud compute instances list --format=json` into VMs by name. Raises ValueError and KeyError."""
     instances = {}
     for item in json.loads(text):
         metadata = {pair["key"]: pair.get("value", "") for pair in item.get("metadata", {}).get("items", ())}
@@ -146,7 +146,7 @@ def instances_in(text: str) -> dict[str, VirtualMachine]:
 
 
 def shells_in(text: str) -> dict[str, str]:
-    """Return the ready ones of the privileged pods by node, from `kubectl get pods --output=json`."""
+    """Parse `kubectl get pods --output=json` into the name of the Ready privileged pod on each node."""
     return {
         item["spec"]["nodeName"]: item["metadata"]["name"]
         for item in json.loads(text)["items"]
@@ -156,7 +156,7 @@ def shells_in(text: str) -> dict[str, str]:
 
 
 class GkeNodes:
-    """The nodes of one GKE cluster. runner: the run whose privileged pods are used."""
+    """The nodes of one GKE cluster. `runner` is the ID of the chaos process whose privileged pods are used."""
 
     def __init__(self, tool: Programs, settings: GkeSettings, runner: str = "") -> None:
         self._tool, self._settings, self._runner = tool, settings, runner
@@ -164,12 +164,12 @@ class GkeNodes:
         self._asking = threading.Lock()
 
     def run(self, node: str, argv: Sequence[str], timeout_s: float = RUN_S) -> str:
-        """Return what a command prints on a node; a pod that was replaced is looked for anew. Raises FaultError."""
+        """Run a command on a node and return its stdout, retrying if the node's pod changed. Raises FaultError."""
         known = node in self._pods
         try:
             return self._run(node, argv, timeout_s)
         except FaultError as error:
-            # What has run there must not run twice.
+            # A command that did run on the node must not run twice.
             if EXEC_EXIT_NOTICE in str(error) or not known:
                 raise
         self._pods.clear()
@@ -191,46 +191,48 @@ class GkeNodes:
         return node in self._pods
 
     def instances(self) -> dict[str, VirtualMachine]:
-        """Return the instances of the cluster's nodes by name. Raises FaultError."""
+        """Return the VMs of the cluster's nodes by name. Raises FaultError."""
         s = self._settings
         ours = f"labels.goog-k8s-cluster-name={s.name} AND labels.goog-k8s-cluster-location={s.region}"
         if found := instances_in(
             self._tool.run(gcloud(s, "instances", "list", f"--filter={ours}", "--format=json"))
         ):
             return found
-        raise FaultError(f"No instance belongs to {s.place}; see `gcloud compute instances list`.")
+        raise FaultError(f"No VM belongs to {s.place}; see `gcloud compute instances list`.")
 
     def states(self) -> Mapping[str, str]:
         """Return the state of every node. Raises FaultError."""
         return {name: instance.state for name, instance in self.instances().items()}
 
     def kill(self, node: str) -> None:
-        """Let Google stop it without waiting for the end. Raises FaultError."""
+        """Stop a node's VM, and return as soon as it has begun to stop. Raises FaultError."""
         self._compute(node, "instances", "stop", node, "--async")
-        # A heal that still saw it running would do nothing.
+        # A heal that still saw the VM running would not start it again.
         if not wait_until(lambda: self.states().get(node) != RUNNING, CALL_S):
-            raise FaultError(f"{node} still runs {CALL_S:g} s after it was told to stop; see the console.")
+            raise FaultError(f"{node} still runs {CALL_S:g} s after the stop request; see the Cloud console.")
 
     def start(self, node: str) -> None:
-        """Start it when it is down, unless its group does; wait until it runs. Raises FaultError."""
+        """Wait until a node's VM runs, starting it if it is stopped. Raises FaultError."""
         deadline = time.monotonic() + UP_S
         while (state := self.states().get(node, "gone")) != RUNNING:
             if time.monotonic() > deadline:
-                raise FaultError(f"{node} is {state} and does not run after {UP_S:g} s; see the console.")
+                raise FaultError(
+                    f"{node} is {state} and does not run after {UP_S:g} s; see the Cloud console."
+                )
             if state in DOWN:
                 self._compute(node, "instances", "start", node)
             else:
                 time.sleep(POLL_S)
 
     def recreate(self, node: str) -> None:
-        """Let its group delete it and make it anew. Raises FaultError."""
+        """Have the instance group delete and recreate a node's VM. Raises FaultError."""
         group = self._instance(node).group
         if not group:
-            raise FaultError(f"{node} belongs to no managed instance group, so it would not be made anew.")
+            raise FaultError(f"{node} belongs to no managed instance group, so it cannot be recreated.")
         self._compute(node, "instance-groups", "managed", "recreate-instances", group, f"--instances={node}")
 
     def pause(self, node: str) -> NoReturn:
-        """Raise FaultError."""
+        """Raise FaultError, because GKE nodes cannot be paused."""
         raise FaultError(f"{node} cannot be paused: Google has no such command.")
 
     unpause = pause
@@ -238,7 +240,7 @@ class GkeNodes:
     def _instance(self, node: str) -> VirtualMachine:
         found = self.instances()
         if node not in found:
-            raise FaultError(f"There is no instance {node}; there are {', '.join(found)}.")
+            raise FaultError(f"There is no VM {node}; the cluster has {', '.join(found)}.")
         return found[node]
 
     def _compute(self, node: str, *words: str) -> None:
@@ -247,7 +249,7 @@ class GkeNodes:
 
 
 class NodeRecreated(ClusterFault):
-    """A node that its managed instance group deletes and makes anew under the same name, with an empty boot disk."""
+    """A fault in which the instance group recreates a node under the same name, with an empty boot disk."""
 
     def __post_init__(self) -> None:
         # Only the target gke has this fault.
@@ -255,19 +257,19 @@ class NodeRecreated(ClusterFault):
         self._former: str | None = None
 
     def inject(self) -> float:
-        """Let the group begin. Raises FaultError."""
+        """Start the recreation. Raises FaultError."""
         self._former = self._nodes.instances()[self.on].born
         at = time.monotonic()
         self._nodes.recreate(self.on)
         return at
 
     def heal(self) -> None:
-        """Wait until the new one runs and is Ready. Raises FaultError."""
+        """Wait until the new VM runs and its node is Ready. Raises FaultError."""
         if self._former is None:
             return
         began = time.time()
         if not wait_until(self._made, MADE_S):
-            raise FaultError(f"{self.on} was not made anew within {MADE_S:g} s; see the console.")
+            raise FaultError(f"{self.on} was not recreated within {MADE_S:g} s; see the Cloud console.")
         wait_ready(self.control, {self.on: began})
 
     def _made(self) -> bool:
@@ -279,9 +281,9 @@ KINDS: Mapping[str, FaultKind] = {
     **{name: kind for name, kind in ALL.items() if name not in ABSENT},
     "node-recreated": FaultKind(
         "node-recreated",
-        "the node's instance is deleted and made anew by its managed group",
+        "the node's VM is deleted and recreated by its managed instance group",
         "node",
         NodeRecreated,
     ),
 }
-"""The faults of kind that are possible at Google, and one that is only possible there."""
+"""The faults of the gke target: the common ones that GKE supports, and `node-recreated`."""

@@ -37,7 +37,7 @@ BULK_LOADS: Mapping[str, tuple[tuple[str, ...], tuple[str, ...]]] = {
 }
 """The statements that run before the first fault, and those that run during the faults."""
 LEAST_S, S_PER_MB = 300.0, 1.0
-"""A statement fails when it takes longer than the sum of both."""
+"""A statement times out after LEAST_S plus S_PER_MB for each megabyte of the table."""
 POLL_S = 0.25
 
 
@@ -47,7 +47,7 @@ class _Stopped(Exception):
 
 @dataclass(frozen=True)
 class BulkLoad:
-    """Runs the statements in one session. `keywords` are libpq's, for an ordinary role; `admin` cleans up."""
+    """Runs the statements in one session. `keywords` are an ordinary role's libpq parameters. `admin` cleans up."""
 
     admin: Superuser
     keywords: Mapping[str, Any]
@@ -112,10 +112,10 @@ def bulk_load(load: BulkLoad) -> Iterator[Callable[[Event], object]]:
     try:
         admin.clean()
     except psycopg2.Error as error:
-        raise TargetError(f"The load {admin.kind} cannot begin: {in_words(error)}.") from error
+        raise TargetError(f"The load {admin.kind} cannot start: {in_words(error)}.") from error
     try:
         if why := load.run(before, Event()):
-            raise TargetError(f"The load {admin.kind} cannot begin: {why}.")
+            raise TargetError(f"The load {admin.kind} cannot start: {why}.")
         yield partial(load.run, during)
         _wait_for_replay(admin)
     finally:

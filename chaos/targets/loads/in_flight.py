@@ -1,7 +1,8 @@
-"""What clients do while all breaks, for `load` of an experiment: work that a server finds hard to come back from.
+"""Background loads that are in progress when a fault hits, and that make crash recovery harder.
 
-Each is at its worst when its block begins, and goes on until its server is gone. What it was acknowledged is judged as
-the other clients' writes are, and nothing that it never committed may be there afterwards.
+Each load is a context manager that is entered once the work is at its most critical point. The work continues until its
+server fails. Its acknowledged writes are checked like those of other clients, and its uncommitted writes must be absent
+afterwards.
 """
 
 from __future__ import annotations
@@ -27,20 +28,20 @@ from chaos.history import History
 from chaos.targets.target import TargetError, insist, wait_until
 
 WORKLOAD = "load@"
-"""How their writes are called. Nobody waits for the next one, so there are no gaps to judge (gaps.by_workload)."""
+"""The workload name prefix of these writes. They have no fixed rate, so no downtime is measured for them."""
 CONNECT = {"connect_timeout": 3, "keepalives_idle": 2, "keepalives_interval": 1, "keepalives_count": 5}
-"""Nobody says that a server is gone whose pod is gone, too."""
+"""TCP keepalives detect a server whose pod vanished without closing its connections."""
 STATEMENT_MS = 60_000
 WORST_S = 120.0
 ANSWERED_S = 20.0
-"""For somebody to take writes, once the platform had its time to recover."""
+"""Timeout for an instance to accept writes during cleanup, after the platform has had time to recover."""
 POLL_S = 0.1
 
 TABLE = "chaos_load"
 DATABASE = "kube_flask_chaos"
 INSERT = f"INSERT INTO {LEDGER} (value) VALUES (%s)"
 MANY = 20_000
-"""Rows at a time: 6 MB."""
+"""Rows per large insert, about 6 MB."""
 ROW = f"INSERT INTO {TABLE} SELECT n, repeat(md5(n::text), 8) FROM generate_series(1, {{rows}}) n"
 SAVED_ROW = f"SAVEPOINT a; {ROW.format(rows=1)}; RELEASE a"
 REDO = "SELECT redo_lsn::text FROM pg_control_checkpoint()"
@@ -52,13 +53,13 @@ LEFT = (
     (f"SELECT datname FROM pg_database WHERE datname LIKE '{DATABASE}%'", "DROP DATABASE IF EXISTS {}"),
     (f"SELECT '{TABLE}'", "DROP TABLE IF EXISTS {}"),
 )
-"""What they, or a run that was killed, leave, and how that is removed."""
+"""Pairs of a query that finds leftovers of a load or a killed run, and the statement that removes each."""
 DDL = (
     (
         f"CREATE INDEX {TABLE}_{{n}} ON {TABLE} (n)",
         f"SELECT indisvalid FROM pg_index WHERE indexrelid = to_regclass('{TABLE}_{{n}}')",
     ),
-    # A default that differs from row to row: the whole table is written anew, and its indexes with it.
+    # A volatile default forces a rewrite of the whole table and its indexes.
     (
         f"ALTER TABLE {TABLE} ADD COLUMN c{{n}} float DEFAULT random()",
         f"SELECT count(*) = count(c{{n}}) AND count(*) > 0 FROM {TABLE}",
@@ -73,23 +74,23 @@ DDL = (
         f"SELECT count(*) = 0 FROM pg_database WHERE datname = '{DATABASE}_gone_{{n}}'",
     ),
 )
-"""What is done in each round, and what must be true once it was acknowledged."""
+"""The statements of each round, each with a query that must return true once the statement was acknowledged."""
 
 
 @dataclass
 class Superuser:
-    """The role that runs the load: not every role may make checkpoints and databases."""
+    """The client that runs a load. It is a superuser because loads run CHECKPOINT and CREATE DATABASE."""
 
     members: Mapping[str, Endpoint]
     login: Login
-    """To the database of the ledger."""
+    """A login to the database that holds the ledger table."""
     history: History
     run: str
     kind: LoadKind
     _numbers: Iterator[int] = field(default_factory=count, init=False)
 
     def connect(self, member: str = "") -> connection:
-        """Log in to a member, or to the one that takes writes; each statement commits. Raises psycopg2.Error."""
+        """Open an autocommit connection to an instance, by default the primary. Raises psycopg2.Error."""
         to = [self.members[member]] if member else list(self.members.values())
         keywords = parameters(to, self.login) | CONNECT | {"options": f"-c statement_timeout={STATEMENT_MS}"}
         conn: connection = psycopg2.connect(**keywords)
@@ -97,31 +98,31 @@ class Superuser:
         return conn
 
     def ask(self, statement: str, *values: str, member: str = "") -> list[tuple[object, ...]]:
-        """Return the rows of a statement, if it has any. Raises psycopg2.Error."""
+        """Run a statement and return its rows, if any. Raises psycopg2.Error."""
         with closing(self.connect(member)) as conn, conn.cursor() as cursor:
             cursor.execute(statement, values or None)
             return list(cursor.fetchall()) if cursor.description else []
 
     def holds(self, question: str, *values: str, member: str = "") -> bool:
-        """Return what a yes-or-no question is answered; one without a row is a no. Raises psycopg2.Error."""
+        """Run a boolean query. No row counts as false. Raises psycopg2.Error."""
         return self.ask(question, *values, member=member) == [(True,)]
 
     def value(self) -> str:
-        """Return another value for the ledger."""
+        """Return a new unique value for the ledger table."""
         return f"{self.run}-{self.kind}-{next(self._numbers)}"
 
     def tell(self, value: str, began: float, outcome: Outcome, error: str = "") -> None:
-        """Write down what somebody who wanted this value in the ledger knows of it."""
+        """Record the outcome of writing this value in the history."""
         operation = Operation(WORKLOAD + self.kind, value, began, began, time.monotonic(), outcome, error)
         self.history.append(operation)
 
     def checkpoint(self) -> None:
-        """Have every member begin here after a crash. Raises psycopg2.Error, TargetError."""
+        """Make crash recovery start at this point on every instance. Raises psycopg2.Error and TargetError."""
         self.ask("CHECKPOINT")
         [(redo,)] = self.ask(REDO)
 
         def begins_there(member: str) -> bool:
-            # A standby can only begin where its primary could, and first has to hear of that.
+            # A standby can create a restartpoint only after it has replayed the primary's checkpoint record.
             self.ask("CHECKPOINT", member=member)
             return self.holds(BEGINS_AT, str(redo), member=member)
 
@@ -130,28 +131,28 @@ class Superuser:
                 raise TargetError(f"{member} made no checkpoint within {WORST_S:g} s.")
 
     def clean(self) -> None:
-        """Remove what is left of any load. Raises psycopg2.Error."""
+        """Remove the leftovers of any load. Raises psycopg2.Error."""
         for look, remove in LEFT:
             for (name,) in self.ask(look):
                 self.ask(remove.format(name))
 
 
 Work = Callable[[Event, Event], None]
-"""Is given what to set once it is at its worst, and what tells it to end."""
+"""A load's main loop. It sets the first event at its critical point, and returns when the second is set."""
 
 
 @contextmanager
 def _at_work(work: Work) -> Iterator[None]:
-    """Have it under way during the block. Raises psycopg2.Error, TargetError when it does not come to its worst."""
+    """Run the work in a thread, and enter the block at its critical point. Raises psycopg2.Error, TargetError."""
     worst, over = Event(), Event()
     with ThreadPoolExecutor(1, "load") as pool:
         under_way = pool.submit(work, worst, over)
         try:
             if not wait_until(lambda: worst.is_set() or under_way.done(), WORST_S, every_s=POLL_S):
-                raise TargetError(f"The load was not at its worst within {WORST_S:g} s.")
+                raise TargetError(f"The load did not reach its critical point within {WORST_S:g} s.")
             if not worst.is_set():
                 under_way.result()
-            # That it loses its server later is what it is for.
+            # Later errors of the work are ignored, because the fault is meant to kill its connection.
             yield
         finally:
             over.set()
@@ -161,7 +162,7 @@ def _at_work(work: Work) -> Iterator[None]:
 def _uncommitted(
     client: Superuser, step: str, enough: int, most: int, pause_s: float = 0.0
 ) -> Iterator[None]:
-    """Repeat a step in one transaction that is never committed, `enough` times before the block begins."""
+    """Repeat a statement in a transaction that never commits. Enter the block after `enough` repetitions."""
     value, began = client.value(), time.monotonic()
     client.tell(value, began, "fail", "never committed")
     client.ask(f"CREATE TABLE {TABLE} (n int, t text)")
@@ -184,9 +185,10 @@ def _uncommitted(
 
 @contextmanager
 def savepoints(client: Superuser) -> Iterator[None]:
-    """An import with a savepoint for each row, and a checkpoint on every member in its middle.
+    """Run an import with one savepoint per row, and a checkpoint on every instance in the middle of it.
 
-    From 65 savepoints on a server that starts there cannot tell what the transaction has done until it hears its end.
+    With more than 64 subtransactions the snapshot overflows: a standby that starts from that checkpoint cannot accept
+    queries until it learns that the transaction has ended.
     """
     with _uncommitted(client, SAVED_ROW, enough=100, most=100_000, pause_s=0.005):
         client.checkpoint()
@@ -194,13 +196,13 @@ def savepoints(client: Superuser) -> Iterator[None]:
 
 
 def transaction(client: Superuser) -> AbstractContextManager[None]:
-    """One transaction that has written 100 MB, and goes on."""
+    """Keep writing in one open transaction that has already written 100 MB."""
     return _uncommitted(client, ROW.format(rows=MANY), enough=20, most=100)
 
 
 @contextmanager
 def prepared(client: Superuser) -> Iterator[None]:
-    """Transactions that are prepared, which nobody but their owner may end; he commits them afterwards."""
+    """Hold prepared transactions, which must survive the fault, and commit them after the block."""
     if not client.holds(CAN_PREPARE):
         raise TargetError(
             "No transaction can be prepared here: postgres.parameters.max_prepared_transactions is 0."
@@ -211,13 +213,13 @@ def prepared(client: Superuser) -> Iterator[None]:
     values.append(_prepare(client, 1))
     yield
     for value in values:
-        # One that is gone is missing in the ledger.
+        # A lost transaction's value is missing from the ledger table, which the checkers report.
         with suppress(psycopg2.errors.UndefinedObject):
             client.ask(f"COMMIT PREPARED '{value}'")
 
 
 def _prepare(client: Superuser, rows: int) -> str:
-    """Return the value that is in the ledger once this is committed, and the transaction's name."""
+    """Prepare a transaction that inserts a ledger value. Return that value, which is also the transaction's ID."""
     value, began = client.value(), time.monotonic()
     with closing(client.connect()) as conn, conn.cursor() as cursor:
         cursor.execute("BEGIN")
@@ -231,7 +233,7 @@ def _prepare(client: Superuser, rows: int) -> str:
 
 @contextmanager
 def ddl(client: Superuser) -> Iterator[None]:
-    """Indexes, tables that are written anew, and databases that come and go."""
+    """Keep building indexes, rewriting a table, and creating and dropping databases."""
     client.ask(f"CREATE TABLE {TABLE} (n int, t text)")
     client.ask(ROW.format(rows=MANY))
     done: dict[str, str] = {}
@@ -254,7 +256,7 @@ def ddl(client: Superuser) -> Iterator[None]:
 
     with _at_work(work):
         yield
-    # An acknowledged value is looked for in the ledger: there it is if what was done still is.
+    # The checkers look for acknowledged values in the ledger table, so insert each whose DDL change survived.
     for value, truth in done.items():
         if client.holds(truth):
             client.ask(INSERT, value)
@@ -262,12 +264,12 @@ def ddl(client: Superuser) -> Iterator[None]:
 
 @contextmanager
 def clone(client: Superuser) -> Iterator[None]:
-    """A standby that gets all data anew."""
+    """Force a standby to be re-cloned, and enter the block while its base backup is streaming."""
     client.ask(
         f"CREATE TABLE {TABLE} AS SELECT n, repeat(md5(n::text), 8) AS t FROM generate_series(1, 1500000) n"
     )
     standby = next(name for name in client.members if client.holds("SELECT pg_is_in_recovery()", member=name))
-    # Nobody has voted for it, so its data is thrown away.
+    # The agent discards the data of an instance that was promoted without an election.
     client.ask("SELECT pg_promote(false)", member=standby)
     if not wait_until(partial(client.holds, COPIED), WORST_S, every_s=POLL_S):
         raise TargetError(f"{standby} was not cloned within {WORST_S:g} s.")
@@ -285,16 +287,16 @@ LOADS: Mapping[LoadKind, Callable[[Superuser], AbstractContextManager[None]]] = 
 
 @contextmanager
 def under_load(client: Superuser) -> Iterator[None]:
-    """Have the load there during the block. Raises TargetError when it does not begin.
+    """Run the client's load during the block. Raises TargetError if it cannot start.
 
-    What cannot be looked at afterwards is noted only: that nobody answers is for the checkers to find.
+    Database errors during cleanup are only recorded, because the checkers report a database that stays down.
     """
     try:
         client.clean()
         stack = ExitStack()
         stack.enter_context(LOADS[client.kind](client))
     except psycopg2.Error as error:
-        raise TargetError(f"The load {client.kind} cannot begin: {in_words(error)}.") from error
+        raise TargetError(f"The load {client.kind} cannot start: {in_words(error)}.") from error
     try:
         yield
     finally:

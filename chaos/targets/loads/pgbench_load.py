@@ -1,4 +1,4 @@
-"""pgbench keeps the servers busy beside the clients that are watched: a container with the servers' own image."""
+"""Runs pgbench as a background load, in a Docker container of the PostgreSQL instances' own image."""
 
 from __future__ import annotations
 
@@ -23,10 +23,10 @@ from chaos.targets.target import TargetError
 NAME = "kube-flask-chaos-crowd"
 END_S = 30.0
 LONGEST_S = 3600
-"""The container ends by itself after this time, should the runner be gone."""
+"""The container exits after this many seconds, in case the chaos process has died."""
 BUILTIN = {"read-only": "select-only", "tpc-b": "tpcb-like"}
 VARIABLES = {"dbname": "PGDATABASE", "application_name": "PGAPPNAME"}
-"""Of libpq, where they are not called as its keywords are."""
+"""The libpq environment variables whose names cannot be derived from their keywords."""
 SCRIPT = Path(__file__).with_name("pgbench_load.sh")
 RESULT = re.compile(r"transaction type: <builtin: (.+?)>.*?\ntps = ([\d.]+)", re.DOTALL)
 
@@ -40,27 +40,27 @@ MAKE = Path(__file__).with_name("pgbench_load.sql")
 
 
 def environment(endpoints: Sequence[Endpoint], login: Login) -> dict[str, str]:
-    """Return libpq's variables for what `parameters` gives as keywords: a password is not for a command line."""
+    """Return the connection parameters as libpq environment variables, to keep the password off the command line."""
     keywords = parameters(endpoints, login).items()
     return {VARIABLES.get(word, f"PG{word.replace('_', '')}".upper()): str(value) for word, value in keywords}
 
 
 def results(output: str) -> list[str]:
-    """Return in words what pgbench measured, turn by turn."""
-    return [f"{what}: {float(tps):.0f} transactions a second" for what, tps in RESULT.findall(output)]
+    """Return one line with the throughput of each pgbench script in the output."""
+    return [f"{what}: {float(tps):.0f} transactions per second" for what, tps in RESULT.findall(output)]
 
 
 @contextmanager
 def running(
     image: str, clients: Clients, load: PgbenchLoad, seconds: float, history: History
 ) -> Iterator[None]:
-    """Run pgbench during the block; afterwards the history has what it measured, as decisions. Raises TargetError."""
+    """Run pgbench during the block, then record its throughput as `Decision` events. Raises TargetError."""
     primary, login = clients.direct, clients.login("todo-rw")
     to = clients.pgpool if load.through == "pgpool" else clients.direct
     stop()
     if not _change(primary, login, WHOSE, OURS):
         raise TargetError(
-            f"The database {login.database} has tables of pgbench that were not made here and would be changed;"
+            f"The database {login.database} has pgbench tables that this tool did not create and would overwrite;"
             f" remove them first: {REMOVE}."
         )
     _change(primary, login, f"{REMOVE}; {MAKE.read_text()}")
@@ -72,7 +72,7 @@ def running(
         yield
         if child.poll() is not None:
             output = " ".join(child.communicate()[0].split())
-            raise TargetError(f"pgbench ended by itself: {output[-300:]}")
+            raise TargetError(f"pgbench exited unexpectedly: {output[-300:]}")
     finally:
         stop()
         for measured in results(child.communicate(timeout=END_S)[0]):
@@ -82,7 +82,7 @@ def running(
 
 
 def stop() -> bool:
-    """End the pgbench of any run; return whether there was one. Raises TargetError."""
+    """Stop the pgbench container of any run, and return whether there was one. Raises TargetError."""
     try:
         done = subprocess.run(
             ["docker", "rm", "--force", NAME], capture_output=True, text=True, timeout=END_S, check=False
@@ -105,12 +105,12 @@ def _start(image: str, variables: Mapping[str, str], words: Sequence[str]) -> su
             env={**os.environ, **variables},
         )
     except OSError as error:
-        raise TargetError(f"docker cannot be run ({error}); install it, or mend PATH.") from error
+        raise TargetError(f"docker cannot be run ({error}); install it, or fix PATH.") from error
 
 
 def _change(primary: Sequence[Endpoint], login: Login, statement: str, *values: str) -> bool:
-    """Run statements in one transaction; return whether the last one has rows, and the first says true."""
+    """Run statements in one transaction, and return whether the last one returned the single value true."""
     try:
         return ask(primary, login, statement, *values) == [(True,)]
     except psycopg2.Error as error:
-        raise TargetError(f"The tables of pgbench cannot be changed: {in_words(error)}.") from error
+        raise TargetError(f"The pgbench tables cannot be changed: {in_words(error)}.") from error

@@ -1,5 +1,5 @@
-# Runs pgbench. $1: clients, $2: seconds of a turn; then what is done in each, the last one until it is ended.
-# pgbench is started again when it loses its server.
+# Usage: CLIENTS SECONDS SCRIPT... Runs each built-in pgbench script for SECONDS, then repeats the last until killed.
+# pgbench is restarted whenever it loses its connection.
 clients=$1 seconds=$2; shift 2
 turn() {
   until=$(($(date +%s) + seconds))

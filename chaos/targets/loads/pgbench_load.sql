@@ -1,4 +1,4 @@
--- As `pgbench --initialize --scale=5` does, which would also remove tables that are not ours.
+-- Equivalent to `pgbench --initialize --scale=5`, which is avoided because it would drop a user's own pgbench tables.
 CREATE TABLE pgbench_history (tid int, bid int, aid int, delta int, mtime timestamp, filler char(22));
 CREATE TABLE pgbench_branches (bid int PRIMARY KEY, bbalance int, filler char(88));
 CREATE TABLE pgbench_tellers (tid int PRIMARY KEY, bid int, tbalance int, filler char(84));

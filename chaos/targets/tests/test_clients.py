@@ -25,7 +25,7 @@ def test_every_kind_can_be_made_under_its_own_name(clients: Clients) -> None:
 
 
 def test_a_kind_there_is_not_is_refused_with_those_there_are(clients: Clients) -> None:
-    with pytest.raises(TargetError, match="no workload 'pgpol'; say one of pgpool, "):
+    with pytest.raises(TargetError, match="no workload 'pgpol'; use one of pgpool, "):
         clients.make("pgpol", 5)
 
 
@@ -36,13 +36,13 @@ def test_a_kind_there_is_not_is_refused_with_those_there_are(clients: Clients) -
 def test_a_reader_needs_a_writer_of_its_own_run(clients: Clients, reader: str, writer: str) -> None:
     clients.make(writer, 5)
     clients.make(reader, 5)
-    with pytest.raises(TargetError, match=f"{reader} looks for what {writer} wrote"):
+    with pytest.raises(TargetError, match=f"{reader} reads the writes of {writer}"):
         replace(clients).make(reader, 5)
 
 
 @pytest.mark.parametrize("kind", POOLED)
 def test_without_a_pooled_port_its_clients_are_refused(clients: Clients, kind: str) -> None:
-    with pytest.raises(TargetError, match=f"{kind} needs a pool's port 6432"):
+    with pytest.raises(TargetError, match=f"{kind} needs PgBouncer's port 6432"):
         replace(clients, pooled=()).make(kind, 5)
 
 

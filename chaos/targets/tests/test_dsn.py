@@ -100,15 +100,13 @@ def command(
 def test_its_output_is_shown_whether_it_succeeds_or_not() -> None:
     said: list[str] = []
     command("echo out; echo err >&2", said=said).inject()
-    with pytest.raises(
-        TargetError, match=r"The command of --inject ended with 3, it must end with 0: echo no"
-    ):
+    with pytest.raises(TargetError, match=r"The --inject command exited with 3 instead of 0: echo no"):
         command("echo no; exit 3", said=said).inject()
     assert said == ["out\nerr", "no"]
 
 
 def test_a_command_that_hangs_is_killed_with_its_children(tmp_path: Path) -> None:
-    with pytest.raises(TargetError, match=r"did not end within 0\.1 s and was killed: sleep 60"):
+    with pytest.raises(TargetError, match=r"did not finish within 0\.1 s and was killed: sleep 60"):
         command(f"sleep 60 && touch {tmp_path}/survived", timeout_s=0.1).inject()
     assert not list(tmp_path.iterdir())
 
@@ -131,7 +129,7 @@ def test_it_is_healed_once_after_it_was_injected_even_half(tmp_path: Path) -> No
 def test_ways_into_the_platform_become_the_one_way_there_is() -> None:
     fitted, notes = for_endpoint(load("pod-lost"), command=True)
     assert fitted.workloads == {"ledger": 20, "ledger-session": 2, "ledger-read": 5}
-    assert notes[0].startswith("not asked of a mere endpoint: todos")
+    assert notes[0].startswith("workloads skipped with --dsn: todos")
 
 
 def test_gaps_are_bound_and_targeted_as_before_and_nothing_else_is() -> None:
@@ -146,7 +144,7 @@ def test_all_faults_become_the_command_held_as_long_as_the_first() -> None:
 
 
 def test_a_run_in_which_nothing_is_broken_must_not_pass_for_one_with_a_fault() -> None:
-    with pytest.raises(ExperimentError, match="command breaks something, and there is no command for it"):
+    with pytest.raises(ExperimentError, match="command has a fault, but there is no command to inject it"):
         for_endpoint(load("command"), command=False)
     assert for_endpoint(load("quiet"), command=False)[0].faults == ()
 
@@ -170,12 +168,12 @@ def test_several_hosts_cost_no_more_logins_than_one() -> None:
 def test_the_clients_of_the_pooled_port_are_left_out() -> None:
     fitted, notes = for_endpoint(load("pooled-pod-lost"), command=True)
     assert list(fitted.workloads) == ["ledger"]
-    assert notes == ["not asked of a mere endpoint: pooled, pooled-session, probe"]
+    assert notes == ["workloads skipped with --dsn: pooled, pooled-session, probe"]
 
 
 def test_http_alone_cannot_be_asked_of_a_database() -> None:
     experiment = Experiment(name="x", promise="p", workloads={"todos": 1})
-    with pytest.raises(ExperimentError, match="none of its workloads is for a mere PostgreSQL"):
+    with pytest.raises(ExperimentError, match="none of its workloads runs on plain PostgreSQL"):
         for_endpoint(experiment, command=True)
 
 
@@ -216,7 +214,7 @@ def test_clients_that_can_use_up_all_connections_are_announced(dsn: str, user: s
 def test_it_is_healthy_when_the_users_own_command_says_so(dsn: str, tmp_path: Path) -> None:
     target = DsnTarget(dsn, ready=f"echo one standby is missing; test -e {tmp_path}/well")
     [why] = target.troubles()
-    assert why.startswith("The command of --ready ended with 1, it must end with 0")
+    assert why.startswith("The --ready command exited with 1 instead of 0")
     assert why.endswith("one standby is missing")
     (tmp_path / "well").touch()
     assert target.troubles() == []

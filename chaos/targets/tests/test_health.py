@@ -20,15 +20,15 @@ VIEW = PoolView(
     ("servers", "why"),
     [
         (SERVERS, []),
-        ([PRIMARY], ["2 standbys stream from postgres-0, there must be 0."]),
-        (STANDBYS, ["There must be one primary, and it is nobody."]),
+        ([PRIMARY], ["2 standbys stream from postgres-0, expected 0."]),
+        (STANDBYS, ["Expected one primary, found none."]),
         (
             [PRIMARY, replace(PRIMARY, name="postgres-1"), STANDBYS[1]],
-            ["There must be one primary, and it is postgres-0 and postgres-1."],
+            ["Expected one primary, found postgres-0 and postgres-1."],
         ),
         (
             [PRIMARY, STANDBYS[0], replace(STANDBYS[1], streaming=0)],
-            ["postgres-2 is a standby that receives nothing."],
+            ["postgres-2 is a standby that is not streaming."],
         ),
         (
             [PRIMARY, STANDBYS[0], replace(STANDBYS[1], timeline=2)],
@@ -36,13 +36,13 @@ VIEW = PoolView(
         ),
         (
             [PRIMARY, STANDBYS[0], replace(STANDBYS[1], paused=True)],
-            ["postgres-2 has paused its replay."],
+            ["postgres-2 has paused WAL replay."],
         ),
         (
             [replace(PRIMARY, streaming=1), STANDBYS[0], Server("postgres-2", error="refused")],
             [
                 "postgres-2 does not answer SQL: refused.",
-                "1 standbys stream from postgres-0, there must be 2.",
+                "1 standbys stream from postgres-0, expected 2.",
             ],
         ),
     ],
@@ -55,19 +55,19 @@ def test_servers(servers: list[Server], why: list[str]) -> None:
     ("views", "why"),
     [
         ([VIEW], []),
-        ([], ["There are 0 pgpool pods, there must be 1."]),
-        ([replace(VIEW, error="silent")], ["pgpool-a does not tell what it sees: silent."]),
+        ([], ["There are 0 pgpool pods, expected 1."]),
+        ([replace(VIEW, error="silent")], ["pgpool-a does not report its backends: silent."]),
         (
             [replace(VIEW, status=VIEW.status | {"postgres-1": "down"})],
-            ["pgpool-a does not use all members: postgres-1 down."],
+            ["pgpool-a does not use all instances: postgres-1 down."],
         ),
         (
             [replace(VIEW, status={"postgres-0": "up", "postgres-1": "up"}, roles={"postgres-0": "primary"})],
-            ["pgpool-a does not use all members: postgres-2 unknown."],
+            ["pgpool-a does not use all instances: postgres-2 unknown."],
         ),
         (
             [replace(VIEW, roles=VIEW.roles | {"postgres-0": "standby"})],
-            ["pgpool-a sends writes to nobody, the primary is postgres-0."],
+            ["pgpool-a sends writes to no instance, the primary is postgres-0."],
         ),
         (
             [replace(VIEW, roles=VIEW.roles | {"postgres-0": "standby", "postgres-1": "primary"})],
@@ -89,5 +89,5 @@ def test_workloads() -> None:
 def test_controllers_that_came_back_and_one_that_did_not() -> None:
     """As the API server left them: it was back 10 s ago, and the former holder's lease runs on for a while."""
     assert judge_controllers({"kube-scheduler": 2.1, "kube-controller-manager": 12.4}) == [
-        "kube-controller-manager has led nothing for 12 s: it has not renewed its lease."
+        "kube-controller-manager has not renewed its Lease for 12 s."
     ]

@@ -95,12 +95,12 @@ def test_a_role_becomes_names(aims_at: str, on: str, names: list[str]) -> None:
 @pytest.mark.parametrize(
     ("aims_at", "on", "said"),
     [
-        ("member", "postgres-7", "Nobody is 'postgres-7' now"),
+        ("member", "postgres-7", "No instance is 'postgres-7' now"),
         ("pool", "pgpool-c", "No pgpool pod is 'pgpool-c' now"),
-        ("link", "primary", "is no link; say who with whom"),
-        ("link", "primary>primary", "no link between two different members"),
-        ("link", "primary<>standby>any", "Nobody is 'standby>any' now"),
-        ("node", "worker9", "Nobody is 'worker9' now"),
+        ("link", "primary", "is not a link; name both ends"),
+        ("link", "primary>primary", "not a link between two different instances"),
+        ("link", "primary<>standby>any", "No instance is 'standby>any' now"),
+        ("node", "worker9", "No instance is 'worker9' now"),
     ],
 )
 def test_an_aim_that_is_not_there_is_refused_with_what_there_is(aims_at: str, on: str, said: str) -> None:
@@ -110,7 +110,7 @@ def test_an_aim_that_is_not_there_is_refused_with_what_there_is(aims_at: str, on
 
 def test_two_primaries_are_nobody() -> None:
     both = Snapshot([Server("postgres-0", "primary"), Server("postgres-1", "primary")], {}, {}, NODES)
-    with pytest.raises(TargetError, match="Nobody is 'primary' now"):
+    with pytest.raises(TargetError, match="No instance is 'primary' now"):
         both.named("primary")
 
 
@@ -126,7 +126,7 @@ def test_a_pool_elsewhere_stands_in_for_the_one_on_the_primarys_node() -> None:
 
 
 def test_a_member_without_a_node_cannot_lose_it() -> None:
-    with pytest.raises(TargetError, match="is on no node now"):
+    with pytest.raises(TargetError, match="is not scheduled on a node"):
         Snapshot([Server("postgres-0")], {}, {}, NODES).node("postgres-0")
 
 

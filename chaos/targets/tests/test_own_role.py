@@ -101,11 +101,11 @@ def test_only_the_application_may_be_missing(monkeypatch: pytest.MonkeyPatch) ->
     [
         (
             role_of("shpo", None, None),
-            "Cannot get secret db-shpo: .* not found; name the Secret of shpo by --secret",
+            "Cannot get secret db-shpo: .* not found; give the Secret of shpo with --secret",
         ),
         (
             TODO,
-            "kube-flask has no key todo-password, there are monitor-password; name the Secret of todo",
+            "kube-flask has no key todo-password .it has monitor-password.; give the Secret of todo",
         ),
     ],
 )

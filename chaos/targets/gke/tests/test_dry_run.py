@@ -129,7 +129,7 @@ def test_a_cluster_without_the_label_is_refused(words: tuple[str, ...], tools: T
         (
             ("run", "pod-lost"),
             "RUNNING",
-            "Nobody is there to be asked (no terminal), so nothing was broken; add",
+            "There is no terminal to confirm on, so no fault was injected; add",
         ),
         # Which one it would be is said before the question.
         (
@@ -156,7 +156,7 @@ def test_every_experiment_may_be_held_as_long_as_it_says() -> None:
 
 def test_only_the_name_of_the_cluster_agrees() -> None:
     agreed(SETTINGS, lambda question: "kube-flask\n")
-    with pytest.raises(SettingsError, match="Nothing was broken"):
+    with pytest.raises(SettingsError, match="No fault was injected"):
         agreed(SETTINGS, lambda question: "yes")
 
 
@@ -165,9 +165,9 @@ def test_only_the_name_of_the_cluster_agrees() -> None:
     [
         (["pod-lost", "--yes"], "--yes needs --on gke; add that, or leave it out."),
         (["pod-lost", "--on=gke"], "--project is ''; write the project's id"),
-        (["{long}", *ON], "held 150 s, on gke it may be 120 s"),
+        (["{long}", *ON], "held 150 s; gke allows 120 s"),
         (["node-paused", *ON, "--dry-run"], "gke has no fault node-paused"),
-        (["pooled-pod-lost", *ON, "--dry-run"], "gke has no workload pooled, there are direct, "),
+        (["pooled-pod-lost", *ON, "--dry-run"], "gke has no workload pooled; available: direct, "),
     ],
 )
 def test_what_was_told_wrong_gets_one_sentence(

@@ -84,7 +84,7 @@ def test_members_by_the_agents_accounts() -> None:
         Server("p-2", error="no answer in 2 s"),
         Server("p-3", error="None"),
     ]
-    with pytest.raises(TargetError, match="`ha status` said 'no such file'"):
+    with pytest.raises(TargetError, match="`ha status` printed 'no such file'"):
         servers_in("no such file\n", ("p-0",))
 
 

@@ -153,8 +153,8 @@ def test_a_load_that_died_is_noticed(plan: Plan, tmp_path: Path) -> None:
 
     with History(tmp_path / "h.jsonl") as history:
         for look, sentence in (
-            (True, "The clients in the cluster ended: "),
-            (False, "well: they were killed"),
+            (True, "The clients in the cluster exited: "),
+            (False, "cleanly: they were killed"),
         ):
             shutil.rmtree(tmp_path / "work", ignore_errors=True)
             with pytest.raises(TargetError, match=sentence):

@@ -124,7 +124,7 @@ def test_two_runners_at_once_are_one_too_many(target: Target, monkeypatch: pytes
         )
 
     monkeypatch.setattr(target._tool, "run", there)
-    with pytest.raises(TargetError, match=r"Somebody else judges cluster kube-flask .* chaos heal --on gke"):
+    with pytest.raises(TargetError, match=r"Another run is using cluster kube-flask .* chaos heal --on gke"):
         target.__enter__()
 
 

@@ -70,7 +70,7 @@ def test_a_statement_has_a_deadline(
 def test_a_table_that_cannot_be_prepared_is_an_error(postgres: Postgres, tmp_path: Path) -> None:
     with (
         History(tmp_path / "h.jsonl") as history,
-        pytest.raises(TargetError, match="index-build cannot begin: 25006"),
+        pytest.raises(TargetError, match="index-build cannot start: 25006"),
         bulk_load(load_of(postgres, history, "index-build", user="reader")),
     ):
         pass

@@ -56,8 +56,8 @@ def _no_docker(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
 
 def test_what_it_measured_is_told_turn_by_turn() -> None:
     assert results(SAID) == [
-        "select only: 5008 transactions a second",
-        "TPC-B (sort of): 276 transactions a second",
+        "select only: 5008 transactions per second",
+        "TPC-B (sort of): 276 transactions per second",
     ]
     assert results("pgbench: error: connection to server failed") == []
 
@@ -90,7 +90,7 @@ def test_its_tables_come_and_go_with_it_and_those_of_others_stay(postgres: Postg
     postgres.query("CREATE TABLE pgbench_accounts AS SELECT 7 AS aid")
     try:
         with (
-            pytest.raises(TargetError, match="tables of pgbench that were not made here"),
+            pytest.raises(TargetError, match="pgbench tables that this tool did not create"),
             pgbench_load.running("image", clients, LOAD, 2, History(tmp_path / "none")),
         ):
             pass
