@@ -18,7 +18,7 @@ from chaos.report.results import Result, Series, add, lines, of_verdict, unique,
 from chaos.run import run_experiment
 from chaos.targets.target import Target
 
-IN_A_ROW = 3
+MAX_CONSECUTIVE_INVALID = 3
 """Give up after this many consecutive invalid runs: the machine is too busy, or a fault cannot be healed."""
 
 
@@ -62,7 +62,7 @@ class Campaign:
     ) -> Iterator[tuple[Path, Verdict]]:
         """Run until there are `repeats` valid runs, or once if it is None. Yield each run's history and verdict.
 
-        Raises RunError after IN_A_ROW consecutive invalid runs.
+        Raises RunError after MAX_CONSECUTIVE_INVALID invalid runs in a row.
         """
         invalid = 0
         while repeats is None or len(self.finished()) < repeats:
@@ -73,7 +73,7 @@ class Campaign:
             invalid = 0 if verdict.valid else invalid + 1
             if repeats is None:
                 return
-            if invalid == IN_A_ROW:
+            if invalid == MAX_CONSECUTIVE_INVALID:
                 why = "; ".join(verdict.invalid_because)
                 raise RunError(f"{invalid} runs in a row were invalid: {why}. The machine may be too busy.")
 
@@ -107,8 +107,8 @@ def rounds(
 ) -> Iterator[Round]:
     """Run one round for each pair of round number and faults, for as long as the caller iterates.
 
-    A round's history records 1000 * `seed` + the round number as its seed. Raises RunError after IN_A_ROW consecutive
-    rounds that could not be completed.
+    A round's history records 1000 * `seed` + the round number as its seed. Raises RunError after
+    MAX_CONSECUTIVE_INVALID rounds in a row that could not be completed.
     """
     failed = 0
     for number, steps in faults:
@@ -121,7 +121,7 @@ def rounds(
         except RunError as error:
             yield Round(number, steps, path, None, str(error))
             failed += 1
-            if failed == IN_A_ROW:
+            if failed == MAX_CONSECUTIVE_INVALID:
                 raise RunError(
                     f"{failed} rounds in a row were invalid, so the soak test stops. {error}"
                 ) from error
@@ -144,8 +144,13 @@ def table(ended: Sequence[Round]) -> Table:
             verdict.invalid_because
         )
         gap = max((v for k, v in verdict.figures.items() if k.startswith("write_gap")), default=0.0)
-        well = verdict.figures.get("redundancy", 0.0)
+        redundancy = verdict.figures.get("redundancy", 0.0)
         grid.add_row(
-            str(one.number), faults, checkers or "passed", f"{gap:.1f} s", f"{well:.1f} s", str(one.path)
+            str(one.number),
+            faults,
+            checkers or "passed",
+            f"{gap:.1f} s",
+            f"{redundancy:.1f} s",
+            str(one.path),
         )
     return grid

@@ -36,14 +36,14 @@ from chaos.progress import (
     UNUSABLE,
     Progress,
     RunError,
-    code_of,
+    exit_code_of,
     interrupted_by_signals,
     show,
     worst,
 )
 from chaos.report.results import ReportError, series_of
 from chaos.run import check, described, run_experiment, served
-from chaos.settings import Settings, SettingsError, alone, from_environment
+from chaos.settings import Settings, SettingsError, exclusive_lock, from_environment
 from chaos.targets.target import HasDisks, Target, TargetError
 from kube_flask.typed import typed
 
@@ -67,7 +67,7 @@ class CommandContext:
     def show(self, verdict: Verdict, path: Path) -> int:
         """Print a verdict, and return its exit code."""
         show(self.console, verdict, path)
-        return code_of(verdict)
+        return exit_code_of(verdict)
 
 
 def main(arguments: Sequence[str] | None = None, program: str = "python -m chaos") -> int:
@@ -78,7 +78,7 @@ def main(arguments: Sequence[str] | None = None, program: str = "python -m chaos
         with ExitStack() as stack:
             if args.command in DISRUPTIVE:
                 prefer_this_process()
-                stack.enter_context(alone(settings))
+                stack.enter_context(exclusive_lock(settings))
             stack.enter_context(interrupted_by_signals())
             progress = stack.enter_context(Progress(console))
             return COMMANDS[args.command](CommandContext(settings, console, progress), args)
@@ -117,9 +117,9 @@ def _parser(program: str) -> argparse.ArgumentParser:
 # Targets are imported inside the functions, so that --dsn works without the Kubernetes client library.
 
 
-def _target(session: CommandContext, args: argparse.Namespace) -> Target:
+def _target(context: CommandContext, args: argparse.Namespace) -> Target:
     """Create the target that the options select, without entering it. Raises SettingsError and TargetError."""
-    settings, say = session.settings, session.progress.note
+    settings, say = context.settings, context.progress.note
     check_target_options(args)
     if args.dsn:
         from chaos.targets.dsn import DsnTarget
@@ -136,7 +136,7 @@ def _target(session: CommandContext, args: argparse.Namespace) -> Target:
     return KindTarget(settings.cluster, role_of(args.user, args.database, args.secret))
 
 
-def _as_role(experiment: Experiment, args: argparse.Namespace) -> Experiment:
+def _named_for_role(experiment: Experiment, args: argparse.Namespace) -> Experiment:
     from chaos.targets.clients import role_of
 
     role = role_of(args.user, args.database, args.secret)
@@ -161,7 +161,7 @@ def _disks(target: Target, experiment: Experiment, progress: Progress) -> Abstra
     return target.on_loop_devices()
 
 
-def _fitting(experiment: Experiment, args: argparse.Namespace, progress: Progress) -> Experiment:
+def _adapt_to_target(experiment: Experiment, args: argparse.Namespace, progress: Progress) -> Experiment:
     """Adapt the experiment to the selected target. Raises ExperimentError and SettingsError."""
     if args.dsn or args.on == "gke":
         _refuse_faults_of_kind(experiment)
@@ -170,7 +170,7 @@ def _fitting(experiment: Experiment, args: argparse.Namespace, progress: Progres
 
         check_holds(experiment)
     if not args.dsn:
-        return _as_role(experiment, args)
+        return _named_for_role(experiment, args)
     from chaos.targets.dsn import for_endpoint, hosts_in
 
     fitted, notes = for_endpoint(
@@ -183,33 +183,33 @@ def _fitting(experiment: Experiment, args: argparse.Namespace, progress: Progres
 # -- the commands ---------------------------------------------------------------------------------
 
 
-def _run(session: CommandContext, args: argparse.Namespace) -> int:
+def _run(context: CommandContext, args: argparse.Namespace) -> int:
     """Run an experiment once, or until it has --repeats valid runs."""
     if args.experiment == RESTORE:
         from chaos.restore_experiment import run_once
 
         if args.load or args.load_mb:
             raise SettingsError(f"`run {RESTORE}` has no load; leave out --load{'' if args.load else '-mb'}.")
-        return session.show(*run_once(_target(session, args), session.settings, args, session.progress))
+        return context.show(*run_once(_target(context, args), context.settings, args, context.progress))
     experiment = load(args.experiment).under(args.load).sized(args.load_mb)
     experiment = experiment.slowed(args.share).adjusted(args.hold, args.bound)
-    return _campaign(session, args, experiment, args.repeats)
+    return _campaign(context, args, experiment, args.repeats)
 
 
-def _saturated(session: CommandContext, args: argparse.Namespace) -> int:
+def _saturated(context: CommandContext, args: argparse.Namespace) -> int:
     """Run the experiment `saturated` under each pgbench load that has no valid run for this release yet."""
     base = load("saturated").slowed(args.share)
-    profile = _target(session, args).facts().profile
+    profile = _target(context, args).facts().profile
     loads = [
         PgbenchLoad(clients=clients, through=way)
         for clients in args.clients or PGBENCH_CLIENTS.get(profile, PGBENCH_CLIENTS[""])
         for way in args.through
     ]
     seconds = args.seconds or base.steady_s
-    return worst(_campaign(session, args, base.with_pgbench(pgbench, seconds), 1) for pgbench in loads)
+    return worst(_campaign(context, args, base.with_pgbench(pgbench, seconds), 1) for pgbench in loads)
 
 
-def _replay(session: CommandContext, args: argparse.Namespace) -> int:
+def _replay(context: CommandContext, args: argparse.Namespace) -> int:
     """Inject the faults of a recorded history again, with the same timing."""
     from chaos.faults.plan import plan_of
 
@@ -217,7 +217,7 @@ def _replay(session: CommandContext, args: argparse.Namespace) -> int:
         steps = plan_of(stream(args.history))
     if not steps:
         raise ReportError(f"{args.history} holds no fault, so there is nothing to replay.")
-    return _campaign(session, args, load(BASE).with_faults(steps, "replay"), None)
+    return _campaign(context, args, load(BASE).with_faults(steps, "replay"), None)
 
 
 def _campaign_of(settings: Settings, target: Target, experiment: Experiment) -> Campaign:
@@ -227,39 +227,39 @@ def _campaign_of(settings: Settings, target: Target, experiment: Experiment) -> 
 
 
 def _campaign(
-    session: CommandContext, args: argparse.Namespace, experiment: Experiment, repeats: int | None
+    context: CommandContext, args: argparse.Namespace, experiment: Experiment, repeats: int | None
 ) -> int:
-    experiment = _fitting(experiment, args, session.progress)
+    experiment = _adapt_to_target(experiment, args, context.progress)
     if args.dry_run and args.on == "gke":
         from chaos.targets.gke.dry_run import dry_run
 
-        dry_run(args, session.say, experiment)
+        dry_run(args, context.say, experiment)
         return PASSED
     codes: list[int] = []
     try:
-        with _target(session, args) as target:
+        with _target(context, args) as target:
             check(target, experiment)
-            experiment = served(target, experiment, session.progress)
-            campaign = _campaign_of(session.settings, target, experiment)
-            once = partial(run_experiment, target, experiment, progress=session.progress)
-            with _disks(target, experiment, session.progress):
+            experiment = served(target, experiment, context.progress)
+            campaign = _campaign_of(context.settings, target, experiment)
+            once = partial(run_experiment, target, experiment, progress=context.progress)
+            with _disks(target, experiment, context.progress):
                 for path, verdict in campaign.repeat(once, repeats):
-                    codes.append(session.show(verdict, path))
+                    codes.append(context.show(verdict, path))
     except TargetError as error:
         # If a failed run left the database down, the cleanup of its rows fails too. Keep the run's exit code.
         if FOUND not in codes:
             raise
-        session.progress.note(str(error))
+        context.progress.note(str(error))
     if repeats:
-        counted = campaign.finished()
-        good = [run for run in counted if not run.failed]
-        session.say(f"{len(good)} of {len(counted)} valid runs passed: {campaign.folder}")
-        session.say("next: `kube-flask chaos report`")
-        codes.append(PASSED if len(good) == len(counted) else FOUND)
+        valid_runs = campaign.finished()
+        good = [run for run in valid_runs if not run.failed]
+        context.say(f"{len(good)} of {len(valid_runs)} valid runs passed: {campaign.folder}")
+        context.say("next: `kube-flask chaos report`")
+        codes.append(PASSED if len(good) == len(valid_runs) else FOUND)
     return worst(codes)
 
 
-def _soak(session: CommandContext, args: argparse.Namespace) -> int:
+def _soak(context: CommandContext, args: argparse.Namespace) -> int:
     """Inject random faults until the time or the rounds are used up. With --stop, the first bad round ends it."""
     if args.dry_run:
         raise SettingsError("A soak has no --dry-run: try it with `run` and one experiment.")
@@ -269,31 +269,31 @@ def _soak(session: CommandContext, args: argparse.Namespace) -> int:
     from chaos.faults.plan import random_plan, single_plan
 
     name, ended = SINGLE if args.single else SOAK, list[Round]()
-    base = _as_role(load(BASE).slowed(args.share).with_faults((), name), args)
+    base = _named_for_role(load(BASE).slowed(args.share).with_faults((), name), args)
     try:
-        with _target(session, args) as target:
+        with _target(context, args) as target:
             until = time.monotonic() + 60 * args.minutes
-            base = served(target, base, session.progress)
+            base = served(target, base, context.progress)
             numbers = takewhile(lambda _: time.monotonic() < until, islice(count(args.first), args.rounds))
             # Use only the faults that this target supports. A seed is therefore reproducible only on the same target.
             known, plan = target.fault_kinds(), single_plan if args.single else random_plan
             kinds = [kind for kind in KINDS if kind in known]
             faults = ((number, plan(args.seed, number, kinds=kinds)) for number in numbers)
-            campaign = _campaign_of(session.settings, target, base)
-            for one in rounds(target, base, faults, campaign, args.seed, session.progress):
+            campaign = _campaign_of(context.settings, target, base)
+            for one in rounds(target, base, faults, campaign, args.seed, context.progress):
                 ended.append(one)
                 if one.verdict:
-                    session.show(one.verdict, one.path)
+                    context.show(one.verdict, one.path)
                 else:
-                    session.say(one.why)
+                    context.say(one.why)
                 if args.stop and not (one.verdict and one.verdict.passed):
                     break
     finally:
-        session.console.print(table(ended))
-    return worst(code_of(one.verdict) if one.verdict else INVALID for one in ended)
+        context.console.print(table(ended))
+    return worst(exit_code_of(one.verdict) if one.verdict else INVALID for one in ended)
 
 
-def _judge(session: CommandContext, args: argparse.Namespace) -> int:
+def _judge(context: CommandContext, args: argparse.Namespace) -> int:
     """Check recorded histories again. This needs only their files."""
     codes = []
     for path in args.histories:
@@ -302,8 +302,8 @@ def _judge(session: CommandContext, args: argparse.Namespace) -> int:
             if not verdict.run.run:
                 raise ValueError("its first line does not describe a run")
         if args.json:
-            session.say(json.dumps(verdict.to_json()))
-        codes.append(code_of(verdict) if args.json else session.show(verdict, path))
+            context.say(json.dumps(verdict.to_json()))
+        codes.append(exit_code_of(verdict) if args.json else context.show(verdict, path))
     return worst(codes)
 
 
@@ -319,40 +319,40 @@ def _readable(path: Path) -> Iterator[None]:
         ) from error
 
 
-def _heal(session: CommandContext, args: argparse.Namespace) -> int:
+def _heal(context: CommandContext, args: argparse.Namespace) -> int:
     """Undo every fault that an earlier run left behind."""
     if args.dry_run and args.on == "gke":
         from chaos.targets.gke.dry_run import dry_run
 
-        dry_run(args, session.say)
+        dry_run(args, context.say)
         return PASSED
-    for sentence in _target(session, args).heal() or ["No leftover faults were found."]:
-        session.say(sentence)
+    for sentence in _target(context, args).heal() or ["No leftover faults were found."]:
+        context.say(sentence)
     return PASSED
 
 
-def _move_volumes(session: CommandContext, args: argparse.Namespace) -> int:
+def _move_volumes(context: CommandContext, args: argparse.Namespace) -> int:
     """Move the volumes of the kind cluster onto loop devices, or back."""
     from chaos.targets.kind import KindTarget
 
     is_attach = args.action == "attach"
-    with alone(session.settings), KindTarget(session.settings.cluster) as target:
-        session.progress.step("moving the volumes; this restarts all instances")
+    with exclusive_lock(context.settings), KindTarget(context.settings.cluster) as target:
+        context.progress.step("moving the volumes; this restarts all instances")
         target.move_volumes(onto_loop_devices=is_attach)
-    session.say(f"The volumes are {'on loop devices' if is_attach else 'plain directories'}.")
+    context.say(f"The volumes are {'on loop devices' if is_attach else 'plain directories'}.")
     return PASSED
 
 
-def _report(session: CommandContext, args: argparse.Namespace) -> int:
+def _report(context: CommandContext, args: argparse.Namespace) -> int:
     from chaos.report.results_page import report
 
-    return report(session.settings.cluster.root, args)
+    return report(context.settings.cluster.root, args)
 
 
-def _mutants(session: CommandContext, args: argparse.Namespace) -> int:
+def _mutants(context: CommandContext, args: argparse.Namespace) -> int:
     from chaos.mutants.run import try_mutants
 
-    return try_mutants(session.settings, session.console, session.progress, args)
+    return try_mutants(context.settings, context.console, context.progress, args)
 
 
 COMMANDS: Mapping[str, Callable[[CommandContext, argparse.Namespace], int]] = {

@@ -141,10 +141,10 @@ class Experiment(_Strict):
             raise ValueError(f"bounds.ended_sessions needs a workload such as pgpool{PATIENT}")
         if self.faults and self.faults[0].then_s is not None:
             raise ValueError("faults.0.then_s counts from the previous fault, but there is none; use after_s")
-        if nothing := next(
+        if zero_bound := next(
             (key for key, bound in self.bounds.items() if not bound and key not in COUNTED), None
         ):
-            raise ValueError(f"bounds.{nothing} is 0, it must be a number above 0")
+            raise ValueError(f"bounds.{zero_bound} is 0, it must be a number above 0")
         return self
 
     @property
@@ -258,13 +258,13 @@ def load(wanted: str) -> Experiment:
     try:
         experiment = Experiment.model_validate(raw)
     except ValidationError as error:
-        raise ExperimentError(_sentence(path, error)) from error
+        raise ExperimentError(_error_message(path, error)) from error
     if experiment.name != path.stem:
         raise ExperimentError(f"{path}: name is {experiment.name}, it must be {path.stem} like the file.")
     return experiment
 
 
-def _sentence(path: Path, error: ValidationError) -> str:
+def _error_message(path: Path, error: ValidationError) -> str:
     first, *more = error.errors()
     key = ".".join(str(part) for part in first["loc"])
     rest = f" ({len(more)} more keys are wrong.)" if more else ""
@@ -275,7 +275,7 @@ def _sentence(path: Path, error: ValidationError) -> str:
         where = f"{key}: " if key else ""
         return f"{path}: {where}{first['ctx']['error']}.{rest}"
     is_now = "is missing" if first["type"] == "missing" else f"is {first['input']!r}"
-    return f"{path}: {key} {is_now}, it must be {_right(first['loc'])}.{rest}"
+    return f"{path}: {key} {is_now}, it must be {_expected(first['loc'])}.{rest}"
 
 
 def _model_at(loc: tuple[int | str, ...]) -> type[BaseModel]:
@@ -285,7 +285,7 @@ def _model_at(loc: tuple[int | str, ...]) -> type[BaseModel]:
     return inner.get(str(loc[0]), Experiment) if loc else Experiment
 
 
-def _right(loc: tuple[int | str, ...]) -> str:
+def _expected(loc: tuple[int | str, ...]) -> str:
     """Describe the value that is expected at the location of a validation error."""
     last = loc[-1]
     if isinstance(last, int):

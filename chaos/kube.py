@@ -85,7 +85,7 @@ class Kube:
     def __init__(self, kubeconfig: Path, context: str, namespace: str) -> None:
         """Connect with the given context, never the current one, which other tools such as gcloud change."""
         self.namespace = namespace
-        with asked_to(f"use the context {context} of {kubeconfig}"):
+        with _api_errors(f"use the context {context} of {kubeconfig}"):
             config = KubeConfig.from_file(kubeconfig).get(context_name=context)
             timeout = httpx2.Timeout(TIMEOUT_S)
             # trust_env=False: a proxy from the environment must not sit between the suite and the cluster.
@@ -98,18 +98,18 @@ class Kube:
         self._client.close()
 
     def _get(self, kind: Any, name: str, namespace: str | None = None) -> Any:
-        with asked_to(f"get {kind.__name__.lower()} {name}"):
+        with _api_errors(f"get {kind.__name__.lower()} {name}"):
             return self._client.get(kind, name, namespace=namespace)
 
     def pods(self, component: str | None = None) -> list[PodInfo]:
         """Return the pods of one component, or of the namespace, sorted by name. Terminating pods are included."""
         labels: dict[str, Any] = {COMPONENT: component} if component else {}
-        with asked_to(f"list the pods of {component or self.namespace}"):
+        with _api_errors(f"list the pods of {component or self.namespace}"):
             return sorted(map(pod_of, self._client.list(Pod, labels=labels)), key=lambda pod: pod.name)
 
     def pods_on(self, node: str) -> list[PodInfo]:
         """Return the pods of all namespaces on a node."""
-        with asked_to(f"list the pods on {node}"):
+        with _api_errors(f"list the pods on {node}"):
             pods = self._client.list(Pod, namespace="*", fields={"spec.nodeName": node})
             return sorted(map(pod_of, pods), key=lambda pod: (pod.namespace, pod.name))
 
@@ -119,7 +119,7 @@ class Kube:
 
     def delete_pod(self, name: str, grace_s: int | None = None) -> None:
         """Delete a pod. With a grace period of 0 the object is removed at once, even if its containers still run."""
-        with asked_to(f"delete pod {name}"):
+        with _api_errors(f"delete pod {name}"):
             self._client.delete(Pod, name, grace_period=grace_s)
 
     def evict(self, pod: str, dry_run: bool = False, namespace: str | None = None) -> int:
@@ -127,7 +127,7 @@ class Kube:
         options = DeleteOptions(dryRun=["All"] if dry_run else None)
         eviction = PodEviction(metadata=ObjectMeta(name=pod), deleteOptions=options)
         try:
-            with asked_to(f"evict pod {pod}"):
+            with _api_errors(f"evict pod {pod}"):
                 self._client.create(eviction, pod, namespace=namespace or self.namespace)
         except KubeError as error:
             if error.status == REFUSED:
@@ -143,18 +143,18 @@ class Kube:
     def nodes(self) -> dict[str, str]:
         """Return the internal IP address of every node."""
         addresses = {node.name: node.address for node in self.node_infos()}
-        if nowhere := [name for name, address in addresses.items() if not address]:
-            raise KubeError(f"Cannot use the nodes: {', '.join(nowhere)} has no InternalIP")
+        if missing := [name for name, address in addresses.items() if not address]:
+            raise KubeError(f"Cannot use the nodes: {', '.join(missing)} has no InternalIP")
         return addresses
 
     def node_infos(self) -> list[NodeInfo]:
         """Return all nodes, sorted by name."""
-        with asked_to("list the nodes"):
+        with _api_errors("list the nodes"):
             return sorted(map(node_of, self._client.list(Node)), key=lambda node: node.name)
 
     def cordon(self, node: str, on: bool) -> None:
         """Cordon or uncordon a node."""
-        with asked_to(f"{'cordon' if on else 'uncordon'} node {node}"):
+        with _api_errors(f"{'cordon' if on else 'uncordon'} node {node}"):
             self._client.patch(Node, node, {"spec": {"unschedulable": on}})
 
     def counts(self, kind: str, name: str) -> dict[str, int]:
@@ -176,7 +176,7 @@ class Kube:
     def annotate(self, kind: str, name: str, annotations: Mapping[str, str | None]) -> None:
         """Set annotations of a `node`, `deployment` or `statefulset`; None removes one."""
         patch = {"metadata": {"annotations": dict(annotations)}}
-        with asked_to(f"annotate {kind} {name}"):
+        with _api_errors(f"annotate {kind} {name}"):
             self._client.patch(KINDS[kind], name, patch, patch_type=PatchType.MERGE)
 
     def annotations(self, kind: str, name: str) -> dict[str, str]:
@@ -211,7 +211,7 @@ class Kube:
     def apply(self, *objects: Any) -> None:
         """Create or change objects by server-side apply."""
         for item in objects:
-            with asked_to(f"apply {type(item).__name__.lower()} {item.metadata.name}"):
+            with _api_errors(f"apply {type(item).__name__.lower()} {item.metadata.name}"):
                 self._client.apply(item, force=True)
 
     def delete_labelled(self, labels: Mapping[str, str]) -> list[str]:
@@ -219,7 +219,7 @@ class Kube:
         gone = []
         kinds: tuple[Any, ...] = (Service, EndpointSlice)
         for kind in kinds:
-            with asked_to(f"delete the {kind.__name__}s of {labels}"):
+            with _api_errors(f"delete the {kind.__name__}s of {labels}"):
                 for item in list(self._client.list(kind, labels=dict(labels))):
                     gone.append(str(item.metadata.name))
                     try:
@@ -231,7 +231,7 @@ class Kube:
 
     def log(self, pod: str, last_s: float, most: int) -> list[str]:
         """Return a pod's log of the last `last_s` seconds, at most `most` lines, with the kubelet's timestamps."""
-        with asked_to(f"read the log of {pod}"):
+        with _api_errors(f"read the log of {pod}"):
             since = math.ceil(last_s)
             return list(self._client.log(pod, since=since, tail_lines=most, timestamps=True, newlines=False))
 
@@ -239,28 +239,28 @@ class Kube:
 class KubeError(TargetError):
     """An API request failed. The message names the request and the reason."""
 
-    def __init__(self, sentence: str, status: int = 0) -> None:
-        super().__init__(sentence)
+    def __init__(self, message: str, status: int = 0) -> None:
+        super().__init__(message)
         self.status = status
         """The HTTP status of the response, or 0 if there was none."""
         self.is_missing = status == MISSING
 
 
 @contextmanager
-def asked_to(do: str) -> Iterator[None]:
+def _api_errors(action: str) -> Iterator[None]:
     """Turn any failure of a request into a KubeError that says "Cannot <action>: <reason>"."""
     try:
         yield
     except ConfigError as error:
-        raise KubeError(f"Cannot {do}: {error}. Run `kube-flask up`.") from error
+        raise KubeError(f"Cannot {action}: {error}. Run `kube-flask up`.") from error
     except httpx2.HTTPStatusError as error:
         code = error.response.status_code if error.response else 0
         # ApiError carries the API server's message. Responses of a proxy or kubelet have only a status code.
         message = isinstance(error, ApiError) and error.status.message
-        raise KubeError(f"Cannot {do}: {message or f'HTTP {code}'}", code) from error
+        raise KubeError(f"Cannot {action}: {message or f'HTTP {code}'}", code) from error
     except (httpx2.HTTPError, OSError) as error:
         why = " ".join(f"{type(error).__name__} {error}".split())
-        raise KubeError(f"Cannot {do}: the API server did not answer ({why})") from error
+        raise KubeError(f"Cannot {action}: the API server did not answer ({why})") from error
 
 
 COMPONENT = "app.kubernetes.io/name"

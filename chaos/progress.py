@@ -100,18 +100,18 @@ def interrupted_by_signals() -> Iterator[None]:
 
 
 @contextmanager
-def unbroken(note: Callable[[str], None]) -> Iterator[None]:
+def signals_deferred(note: Callable[[str], None]) -> Iterator[None]:
     """Defer SIGINT, SIGTERM and SIGHUP during the block. If one arrived, raise KeyboardInterrupt afterwards."""
-    asked: list[str] = []
+    received: list[str] = []
 
-    def later(number: int, frame: FrameType | None) -> None:
-        asked.append(signal.Signals(number).name)
+    def defer(number: int, frame: FrameType | None) -> None:
+        received.append(signal.Signals(number).name)
         note("healing the faults before exiting")
 
-    with _handled_by(later):
+    with _handled_by(defer):
         yield
-    if asked:
-        raise KeyboardInterrupt(asked[0])
+    if received:
+        raise KeyboardInterrupt(received[0])
 
 
 @contextmanager
@@ -149,7 +149,7 @@ FIGURES = {
 """The measurements that are printed, in this order, and their formats. The verdict file has all others."""
 
 
-def code_of(verdict: Verdict) -> int:
+def exit_code_of(verdict: Verdict) -> int:
     """Return the exit code of one verdict."""
     if not verdict.valid:
         return INVALID
@@ -179,7 +179,7 @@ def show(console: Console, verdict: Verdict, path: Path) -> None:
             for example in finding.examples:
                 say(f"    {example}")
         say("  last events, in seconds since the first fault (without one, since the start):")
-        for line in interesting(stream(path)):
+        for line in event_log(stream(path)):
             say(f"    {line}")
     elif verdict.valid:
         say(f"PASSED   {name}", "bold green")
@@ -199,7 +199,7 @@ def show(console: Console, verdict: Verdict, path: Path) -> None:
         say(f"        `kube-flask chaos report` draws its timeline, {heal} undoes leftover faults")
 
 
-def interesting(events: Iterable[Event]) -> list[str]:
+def event_log(events: Iterable[Event]) -> list[str]:
     """Return a short log of a history: all faults, and the last SHOWN_LINES decisions and state changes.
 
     Times count from the first fault, or from the start of the run if there was none.

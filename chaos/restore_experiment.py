@@ -34,7 +34,7 @@ from chaos.run import check, recording, recover
 from chaos.settings import Settings, SettingsError
 from chaos.targets.health import STATUS
 from chaos.targets.kind import KindTarget
-from chaos.targets.target import Target, TargetError, Unrestorable, wait_until
+from chaos.targets.target import RestoreFailed, Target, TargetError, wait_until
 from cluster.images.builder import loaded_tags
 from cluster.settings import Settings as ClusterSettings
 from cluster.shell import Shell, StepFailed
@@ -90,9 +90,9 @@ def run_restore(
         live.play(before)
         live.wait_healthy()
         begun = time.monotonic()
-        moment = twin.mark()
+        recovery_target = twin.mark()
         call = Call(begun, time.monotonic())
-        progress.step(f"the recovery target is {moment}")
+        progress.step(f"the recovery target is {recovery_target}")
         live.hold(experiment.steady_s)
         live.play([last])
         recover(live, experiment)
@@ -100,8 +100,8 @@ def run_restore(
     began = time.monotonic()
     verdict = judge(stream(path))
     try:
-        values = twin.rows(moment, live.run)
-    except Unrestorable as error:
+        values = twin.rows(recovery_target, live.run)
+    except RestoreFailed as error:
         return replace(verdict, findings=(*verdict.findings, Finding(RESTORED, str(error), 1, ())))
     took = time.monotonic() - began
     written = [op for op in stream(path) if isinstance(op, Operation) and kind_of(op.workload) == "ledger"]
@@ -113,8 +113,7 @@ def run_restore(
 class Twin:
     """The restored second cluster. It is driven with kubectl, as an operator would. Methods raise TargetError.
 
-    `secret` reads a Secret in the first cluster's namespace. `ask` is the SQL that marks a recovery target and returns
-    it.
+    `secret` reads a Secret in the first cluster's namespace. `mark_sql` marks a recovery target and returns it.
     """
 
     def __init__(
@@ -122,17 +121,17 @@ class Twin:
         settings: ClusterSettings,
         log: Path,
         secret: Callable[[str], Mapping[str, str]],
-        ask: str = POINT,
+        mark_sql: str = POINT,
     ) -> None:
-        self._settings, self._shell, self._secret, self._ask = settings, Shell(log), secret, ask
-        self._here = (*settings.kubectl, "--namespace", settings.namespace)
-        self._there = (*settings.kubectl, "--namespace", NAMESPACE)
+        self._settings, self._shell, self._secret, self._mark_sql = settings, Shell(log), secret, mark_sql
+        self._source = (*settings.kubectl, "--namespace", settings.namespace)
+        self._restored = (*settings.kubectl, "--namespace", NAMESPACE)
 
     def __enter__(self) -> Twin:
         """Take a full backup, then create the second namespace with a copy of the backup passphrase."""
         # Take a new backup, so that damage to the archive by an earlier run cannot affect this one.
         before = self._until(self._backup, BACKED_UP_S, f"there is no backup; {ADVICE}")["last"]
-        command = [*self._here, "exec", "statefulset/postgres", "--", "ha", "backup", "--full"]
+        command = [*self._source, "exec", "statefulset/postgres", "--", "ha", "backup", "--full"]
         self._until(lambda: self._shell.ask(command), BACKED_UP_S, "no backup could be started")
         self._until(
             lambda: (status := self._backup()) and status["last"] > before, BACKED_UP_S, "no backup was made"
@@ -144,7 +143,7 @@ class Twin:
         secret = {"metadata": {"name": SECRET, "namespace": NAMESPACE}, "stringData": password}
         objects = [{"kind": "Namespace", "metadata": {"name": NAMESPACE}}, {"kind": "Secret", **secret}]
         # Pass the Secret on standard input, which is not logged.
-        text = yaml.safe_dump_all([{"apiVersion": "v1", **made} for made in objects])
+        text = yaml.safe_dump_all([{"apiVersion": "v1", **item} for item in objects])
         self._need([*self._settings.kubectl, "apply", "--server-side", "--filename=-"], text=text)
         return self
 
@@ -154,29 +153,29 @@ class Twin:
 
     def mark(self) -> str:
         """Mark a recovery target on the primary, and return its name or timestamp."""
-        return self._sql(self._ask.replace("{name}", f"chaos-{time.time():.0f}"))
+        return self._sql(self._mark_sql.replace("{name}", f"chaos-{time.time():.0f}"))
 
-    def rows(self, moment: str, run: str) -> set[str]:
-        """Restore to the recovery target and return this run's values in the result. Also raises Unrestorable."""
+    def rows(self, recovery_target: str, run: str) -> set[str]:
+        """Restore to the recovery target and return this run's values in the result. Also raises RestoreFailed."""
         # Complete the current WAL segment so that it is archived.
         self._sql("SELECT pg_switch_wal()")
         archived = partial(self._backup, idle=True)
         if not (backup := wait_until(archived, ARCHIVED_S, every_s=POLL_S)):
-            raise Unrestorable(f"WAL archiving did not catch up within {ARCHIVED_S:g} s")
-        self._restore(str(backup["lineage"]), moment)
+            raise RestoreFailed(f"WAL archiving did not catch up within {ARCHIVED_S:g} s")
+        self._restore(str(backup["lineage"]), recovery_target)
         # The first statement fails until the instance has finished recovery and is primary.
-        asked = (
+        statements = (
             "SELECT pg_current_xact_id() IS NULL",
             f"SELECT value FROM chaos_ledger WHERE value LIKE '{run}%'",
         )
-        words = [*SUPERUSER, "--dbname=todo", *(f"--command={statement}" for statement in asked)]
-        command = [*self._there, "exec", "postgres-0", "--container=postgres", "--", *words]
+        words = [*SUPERUSER, "--dbname=todo", *(f"--command={statement}" for statement in statements)]
+        command = [*self._restored, "exec", "postgres-0", "--container=postgres", "--", *words]
         shown = partial(self._shell.ask, command)
         if not (output := wait_until(shown, RESTORED_S, every_s=POLL_S)):
-            raise Unrestorable(f"The restore to {moment} did not finish within {RESTORED_S:g} s")
+            raise RestoreFailed(f"The restore to {recovery_target} did not finish within {RESTORED_S:g} s")
         return set(output.splitlines()[1:])
 
-    def _restore(self, lineage: str, moment: str) -> None:
+    def _restore(self, lineage: str, recovery_target: str) -> None:
         overrides = {
             **{f"images.tag.{image}": tag for image, tag in loaded_tags(self._settings).items()},
             "namespace": NAMESPACE,
@@ -185,16 +184,16 @@ class Twin:
             "todo.enabled": "false",
             "backup.test_every_d": "0",
             "restore.lineage": lineage,
-            "restore.at": moment,
+            "restore.at": recovery_target,
         }
         options = [word for name, value in overrides.items() for word in ("--set", f"{name}={value}")]
         with TemporaryDirectory() as folder:
             synth = [sys.executable, "-m", "synth", "--preset", self._settings.preset, *options]
             self._need(["env", "-C", self._settings.root, *synth, "--out", folder])
-            self._need([*self._there, "apply", "--server-side", f"--filename={folder}"])
+            self._need([*self._restored, "apply", "--server-side", f"--filename={folder}"])
 
     def _status(self) -> list[Mapping[str, Any]]:
-        answer = self._shell.ask([*self._here, "exec", "statefulset/postgres", "--", "sh", "-c", STATUS])
+        answer = self._shell.ask([*self._source, "exec", "statefulset/postgres", "--", "sh", "-c", STATUS])
         nodes: list[Mapping[str, Any]] = json.loads(answer)["nodes"] if answer else []
         return nodes
 
@@ -209,7 +208,7 @@ class Twin:
 
         name = self._until(primary, BACKED_UP_S, "there is no primary")
         words = ["exec", name, "--container=postgres", "--", *SUPERUSER, f"--command={statement}"]
-        return self._need([*self._here, *words])
+        return self._need([*self._source, *words])
 
     def _need(self, command: Sequence[str | Path], text: str | None = None) -> str:
         try:
@@ -217,7 +216,7 @@ class Twin:
         except StepFailed as error:
             raise TargetError(f"{error}; see {self._shell.log}.") from error
 
-    def _until(self, look: Callable[[], Any], within_s: float, what: str) -> Any:
-        if seen := wait_until(look, within_s, every_s=POLL_S):
+    def _until(self, probe: Callable[[], Any], within_s: float, what: str) -> Any:
+        if seen := wait_until(probe, within_s, every_s=POLL_S):
             return seen
         raise TargetError(f"Timed out after {within_s:g} s: {what}; see {self._shell.log}.")

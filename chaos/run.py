@@ -22,7 +22,7 @@ from chaos.events import FaultMark, Present, Run
 from chaos.experiment import Experiment, ExperimentError, FaultStep
 from chaos.history import History, stream
 from chaos.observers.watch import HealthLooks, Running, Watch, troubles_of
-from chaos.progress import HEAL, SILENT, Progress, RunError, unbroken
+from chaos.progress import HEAL, SILENT, Progress, RunError, signals_deferred
 from chaos.targets.target import (
     MARK,
     BulkWork,
@@ -37,11 +37,11 @@ from chaos.targets.target import (
 
 POLL_S = 0.25
 RETRY_S = 1.0
-HEALS = 3
+HEAL_ATTEMPTS = 3
 """How often a heal is attempted. A cluster that has just recovered may reject the first attempt."""
 STEADY_S = 1.0
 """A workload is steady once as many operations have succeeded as it starts in this many seconds."""
-TURNS = 2_000_000
+BENCHMARK_LOOPS = 2_000_000
 PROBE = "probe"
 """Name prefix of the workloads that also write to standbys, and so are expected to fail."""
 COMMAND = "command"
@@ -124,7 +124,7 @@ def described(target: Target, experiment: Experiment, seed: int | None = None) -
 def pace() -> float:
     """Return the CPU time of a fixed loop. A shared machine's speed can halve within an hour, so runs record it."""
     begun = time.thread_time()
-    for _ in range(TURNS):
+    for _ in range(BENCHMARK_LOOPS):
         pass
     return time.thread_time() - begun
 
@@ -232,7 +232,7 @@ class Recording:
     faults: Faults
     watch: Watch
     progress: Progress
-    _looks: HealthLooks | None = field(default=None, init=False)
+    _checks: HealthLooks | None = field(default=None, init=False)
 
     @property
     def path(self) -> Path:
@@ -264,52 +264,52 @@ class Recording:
     def heal(self, fault: Fault) -> None:
         """Heal a fault, unless it is already healed."""
         self.faults.heal(fault)
-        self._look()
+        self._health_checks()
 
     def play(self, steps: Sequence[FaultStep], work: BulkWork | None = None) -> None:
         """Inject and heal faults on their schedule. Raises RunError."""
         self.faults.play(steps, self._tick, work)
-        self._look()
+        self._health_checks()
 
     def wait_healthy(self, within: float = DEADLINES.healthy, *, last: bool = False) -> list[str]:
         """Wait for a health check that starts after this call and finds no problem. Return the remaining problems.
 
         With `last`, health checking stops after that check.
         """
-        looks, since = self._look(), time.monotonic()
+        checks, since = self._health_checks(), time.monotonic()
         if last:
-            looks.last_from = since
+            checks.last_from = since
         self.progress.step("waiting for the target to be healthy")
 
-        def well() -> bool:
-            if looks.newest is None or looks.newest[0] < since:
+        def is_healthy() -> bool:
+            if checks.newest is None or checks.newest[0] < since:
                 return False
-            self.progress.remind(looks.newest[1])
-            return not looks.newest[1]
+            self.progress.remind(checks.newest[1])
+            return not checks.newest[1]
 
-        if self._until(well, within):
+        if self._until(is_healthy, within):
             return []
-        return list(looks.newest[1]) if looks.newest else ["No health check completed."]
+        return list(checks.newest[1]) if checks.newest else ["No health check completed."]
 
-    def _look(self) -> HealthLooks:
+    def _health_checks(self) -> HealthLooks:
         """Start the periodic health checks, unless they are already running."""
-        if self._looks is None:
-            self._looks = HealthLooks(self.target)
-            self.watch.start(self._looks)
-        return self._looks
+        if self._checks is None:
+            self._checks = HealthLooks(self.target)
+            self.watch.start(self._checks)
+        return self._checks
 
     def read_back(self) -> None:
         """Record the rows that each instance has stored. If some cannot be read, print why."""
         parts: list[Present] = []
 
-        def ask() -> None:
+        def read_all() -> None:
             # A retry must not duplicate the rows of the previous attempt.
             parts.clear()
             for part in self.target.present(self.run):
                 parts.append(part)  # noqa: PERF402  keeps the parts read before an error
 
         try:
-            insist(ask, TargetError, DEADLINES.read_back, RETRY_S)
+            insist(read_all, TargetError, DEADLINES.read_back, RETRY_S)
         except TargetError as error:
             self.progress.note(str(error))
         for part in parts:
@@ -329,7 +329,7 @@ class Recording:
 
 
 @dataclass
-class _Live:
+class _InjectedFault:
     fault: Fault
     recorders: list[Running]
     lock: threading.Lock = field(default_factory=threading.Lock)
@@ -342,7 +342,7 @@ class Faults:
     def __init__(self, target: Target, run: str, history: History, watch: Watch, progress: Progress) -> None:
         self._target, self._run = target, run
         self._history, self._watch, self._progress = history, watch, progress
-        self._live: list[_Live] = []
+        self._live: list[_InjectedFault] = []
 
     def inject(self, kind: str, on: str) -> Fault:
         """Resolve what the fault hits, inject it and record it. Raises RunError."""
@@ -358,7 +358,7 @@ class Faults:
         for observer in observers:
             observer.begun.wait(max(0.0, by - time.monotonic()))
         # Register the fault first, so that a partial injection is healed too.
-        self._live.append(_Live(fault, recorders))
+        self._live.append(_InjectedFault(fault, recorders))
         self._progress.step(f"{fault.name} on {fault.on}")
         began = time.monotonic()
         try:
@@ -383,8 +383,10 @@ class Faults:
 
     def heal_all(self) -> None:
         """Heal all remaining faults, newest first, with signals deferred. Raises RunError if one cannot be healed."""
-        with unbroken(self._progress.note):
-            left = [trouble for live in reversed(self._live) if (trouble := self._heal_hard(live.fault))]
+        with signals_deferred(self._progress.note):
+            left = [
+                trouble for live in reversed(self._live) if (trouble := self._heal_with_retries(live.fault))
+            ]
         if left:
             raise RunError(f"{'; '.join(left)}. {HEAL[self._target.name]} undoes the remaining faults.")
 
@@ -397,27 +399,27 @@ class Faults:
         injection fails, or on Ctrl-C, all faults are healed early. `work` starts once all faults are injected, and no
         fault is healed before it ends.
         """
-        began, enough = time.monotonic(), threading.Event()
-        in_force = [threading.Event() for _ in steps]
+        began, abort = time.monotonic(), threading.Event()
+        injected = [threading.Event() for _ in steps]
         worked = threading.Event()
 
         def run_work() -> None:
             if work:
-                for each in in_force:
+                for each in injected:
                     each.wait()
-                if not enough.is_set():
-                    work(enough)
+                if not abort.is_set():
+                    work(abort)
             worked.set()
 
         def one(number: int, step: FaultStep) -> None:
             if step.then_s is not None:
-                in_force[number - 1].wait()
+                injected[number - 1].wait()
             due = began + step.after_s if step.then_s is None else time.monotonic() + step.then_s
-            if enough.wait(max(0.0, due - time.monotonic())):
+            if abort.wait(max(0.0, due - time.monotonic())):
                 return
             fault = self.inject(step.kind, step.on)
-            in_force[number].set()
-            enough.wait(step.hold_s)
+            injected[number].set()
+            abort.wait(step.hold_s)
             worked.wait()
             self.heal(fault)
 
@@ -430,15 +432,15 @@ class Faults:
                         break
                     meanwhile()
             finally:
-                enough.set()
-                for each in (*in_force, worked):
+                abort.set()
+                for each in (*injected, worked):
                     each.set()
         for future in futures:
             future.result()
 
-    def _heal_hard(self, fault: Fault) -> str:
+    def _heal_with_retries(self, fault: Fault) -> str:
         why = ""
-        for _ in range(HEALS):
+        for _ in range(HEAL_ATTEMPTS):
             try:
                 self.heal(fault)
             except Exception as error:  # noqa: BLE001  no error may keep the other faults from being healed

@@ -56,7 +56,7 @@ def from_environment() -> Settings:
     )
 
 
-def alone(settings: Settings) -> AbstractContextManager[None]:
+def exclusive_lock(settings: Settings) -> AbstractContextManager[None]:
     """Take the machine-wide chaos lock, because concurrent runs would measure each other's faults.
 
     Raises SettingsError if another process holds it.

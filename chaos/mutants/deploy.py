@@ -23,7 +23,7 @@ from chaos.mutants.table import (
     patched,
     rolled,
 )
-from chaos.progress import unbroken
+from chaos.progress import signals_deferred
 from chaos.targets.health import STATUS
 from chaos.targets.target import TargetError, insist
 from cluster import manifests
@@ -32,10 +32,10 @@ from cluster.settings import Settings
 from cluster.shell import Shell, StepFailed
 
 ROLLOUT_S = 120
-IN_FORCE_S = 120.0
+SETTLE_S = 120.0
 """Timeout until all standbys stream, the poolers agree, and the agents report the expected failpoints."""
 NODES = "statefulset/postgres"
-BY_HAND = {"spec": {"updateStrategy": {"type": "OnDelete", "rollingUpdate": None}}}
+ON_DELETE_STRATEGY = {"spec": {"updateStrategy": {"type": "OnDelete", "rollingUpdate": None}}}
 """A StatefulSet patch after which a PostgreSQL pod is replaced only when it is deleted."""
 POLL_S = 1.0
 MARKED = "statefulset,deployment,poddisruptionbudget,configmap,node"
@@ -59,7 +59,7 @@ class Platform:
         self._kubectl = Kubectl(
             settings.kubectl, namespace=settings.namespace, log=Shell(log).note, log_output=True
         )
-        with _told_as(DeployError):
+        with _reraised_as(DeployError):
             self._original = manifests.documents(manifests.folder(settings))
 
     @contextmanager
@@ -71,27 +71,27 @@ class Platform:
         try:
             yield self._deploy
         finally:
-            with unbroken(self._say):
+            with signals_deferred(self._say):
                 self.restore()
 
     def restore(self) -> list[str]:
         """Revert every object that a mutant of any run has changed, and return their names. Raises RestoreError."""
-        with _told_as(RestoreError, advice="kube-flask status"):
+        with _reraised_as(RestoreError, advice="kube-flask status"):
             items: list[Document] = self._kubectl.get(MARKED)["items"]
-        with _told_as(RestoreError):
+        with _reraised_as(RestoreError):
             marked = [item for item in items if MARK in item["metadata"].get("annotations", {})]
             if not marked:
                 return []
             names = [f"{item['kind']} {item['metadata']['name']}" for item in marked]
             self._say(f"restoring {', '.join(names)}")
-            self._free([item["metadata"]["name"] for item in marked if item["kind"] == "Node"])
-            if spoils_archive(marked):
-                self._begin_archive()
+            self._uncordon([item["metadata"]["name"] for item in marked if item["kind"] == "Node"])
+            if damages_archive(marked):
+                self._start_backup_lineage()
             self._replace(rolled(marked), self._original, self._original)
             return names
 
     def _deploy(self, mutant: Mutant) -> None:
-        with _told_as(DeployError):
+        with _reraised_as(DeployError):
             if mutant.archives and "backup" not in ha_settings(self._original):
                 raise DeployError("there are no backups: `kube-flask up --set backup.kind=volume`")
             wanted = mutant.made(self._original)
@@ -101,16 +101,16 @@ class Platform:
                     f"{mutant.name} changes nothing: its patch has no effect on these manifests."
                 )
             self._say(f"deploying {mutant.name}: {mutant.how}")
-            away = self._settings.nodes[2:] if mutant.one_worker else ()
+            cordoned = self._settings.nodes[2:] if mutant.one_worker else ()
             try:
-                for node in away:
+                for node in cordoned:
                     self._kubectl.run("annotate", "--overwrite", "node", node, f"{MARK}={mutant.name}")
                     self._kubectl.run("cordon", node)
                 self._replace(rolled(documents), documents, wanted)
             finally:
-                self._free(away)
+                self._uncordon(cordoned)
 
-    def _begin_archive(self) -> None:
+    def _start_backup_lineage(self) -> None:
         """Start a new backup lineage: a fresh path in the backup repository, which begins with a new backup."""
         lineage = f"{datetime.now(UTC):%Y%m%d-%H%M%S}-{secrets.token_hex(2)}"
         add = f"INSERT INTO kube_flask.lineages (lineage) VALUES ('{lineage}')"
@@ -136,13 +136,13 @@ class Platform:
         if NODES in workloads:
             # Avoid a rolling update. With podManagementPolicy Parallel, Kubernetes 1.37 deletes all old pods that are
             # not Ready at once (stateful_set_control.go), including the standbys that are electing the next primary.
-            self._kubectl.run("patch", NODES, "--type=merge", f"--patch={json.dumps(BY_HAND)}")
-            self._apply(patched(documents, {"StatefulSet/postgres": BY_HAND}))
+            self._kubectl.run("patch", NODES, "--type=merge", f"--patch={json.dumps(ON_DELETE_STRATEGY)}")
+            self._apply(patched(documents, {"StatefulSet/postgres": ON_DELETE_STRATEGY}))
             # Replace all standbys first, then the primary once they stream: one failover instead of up to three.
             primaries, others = self._names()
             for names in filter(None, (others, primaries)):
                 self._kubectl.run("delete", "pod", *names, timeout_s=ROLLOUT_S)
-                self._until(lambda status: told_wrong(status, set(), {}))
+                self._until(lambda status: status_problem(status, set(), {}))
         self._apply(documents)
         for workload in workloads:
             within = f"--timeout={ROLLOUT_S}s"
@@ -150,7 +150,7 @@ class Platform:
         if workloads:
             components = {name.split("/")[1] for name in workloads}
             failpoints = ha_settings(wanted).get("failpoints", {})
-            self._until(lambda status: told_wrong(status, components, failpoints))
+            self._until(lambda status: status_problem(status, components, failpoints))
 
     def _names(self) -> tuple[list[str], list[str]]:
         """Return the names of the primaries and of all other instances, even if the cluster is unhealthy."""
@@ -158,31 +158,31 @@ class Platform:
         primaries = [node["name"] for node in nodes if node.get("role") == "primary"]
         return primaries, [node["name"] for node in nodes if node["name"] not in primaries]
 
-    def _until(self, wrong: Callable[[Mapping[str, Any]], str]) -> dict[str, Any]:
+    def _until(self, find_problem: Callable[[Mapping[str, Any]], str]) -> dict[str, Any]:
         """Poll `ha status --json` until `wrong` finds no problem, and return that status. Raises StepFailed."""
 
-        def told() -> dict[str, Any]:
+        def probe() -> dict[str, Any]:
             output = self._kubectl.try_run("exec", NODES, "--", "sh", "-c", STATUS, timeout_s=20) or ""
             status: dict[str, Any] = json.loads(output.strip() or "{}")
-            if why := wrong(status):
-                raise StepFailed(f"not rolled out within {IN_FORCE_S:g} s: {why}", HEAL)
+            if why := find_problem(status):
+                raise StepFailed(f"not rolled out within {SETTLE_S:g} s: {why}", HEAL)
             return status
 
-        return insist(told, StepFailed, IN_FORCE_S, every_s=POLL_S)
+        return insist(probe, StepFailed, SETTLE_S, every_s=POLL_S)
 
-    def _free(self, nodes: Sequence[str]) -> None:
+    def _uncordon(self, nodes: Sequence[str]) -> None:
         for node in nodes:
             self._kubectl.run("uncordon", node)
             self._kubectl.run("annotate", "node", node, f"{MARK}-")
 
 
-def spoils_archive(marked: Sequence[Document]) -> bool:
+def damages_archive(marked: Sequence[Document]) -> bool:
     """Return whether a mutant that marked these objects damages the WAL archive for later restores."""
     names = {item["metadata"]["annotations"][MARK] for item in marked}
     return any(mutant.archives and mutant.name in names for mutant in MUTANTS.values())
 
 
-def told_wrong(status: Mapping[str, Any], components: set[str], expected: Mapping[str, Any]) -> str:
+def status_problem(status: Mapping[str, Any], components: set[str], expected: Mapping[str, Any]) -> str:
     """Return why the status is unhealthy or which agent has unexpected failpoints, or "" if neither applies."""
     if not status.get("healthy"):
         return "; ".join(status.get("why", ())) or "`ha status` does not answer"
@@ -195,7 +195,7 @@ def told_wrong(status: Mapping[str, Any], components: set[str], expected: Mappin
 
 
 @contextmanager
-def _told_as(kind: type[DeployError] | type[RestoreError], advice: str = HEAL) -> Iterator[None]:
+def _reraised_as(kind: type[DeployError] | type[RestoreError], advice: str = HEAL) -> Iterator[None]:
     """Turn a failed command into an error of this kind. `advice` is the next step after a kubectl error."""
     try:
         yield

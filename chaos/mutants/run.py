@@ -29,7 +29,7 @@ from chaos.mutants.table import MUTANTS, Mutant, experiment_of
 from chaos.progress import FOUND, INVALID, PASSED, Progress, RunError, worst
 from chaos.restore_experiment import run_beside
 from chaos.run import run_experiment
-from chaos.settings import Settings, SettingsError, alone
+from chaos.settings import Settings, SettingsError, exclusive_lock
 from chaos.targets.kind import KindTarget
 from chaos.targets.target import TargetError, TargetFacts
 from cluster.settings import Settings as ClusterSettings
@@ -71,7 +71,7 @@ class MutantResult:
     took_s: float = 0.0
 
 
-def reds(verdict: Verdict) -> tuple[str, ...]:
+def failed_checkers(verdict: Verdict) -> tuple[str, ...]:
     """Return the names of the checkers with findings, once each, in the verdict's order."""
     return tuple(dict.fromkeys(found.checker for found in verdict.findings))
 
@@ -84,24 +84,26 @@ def conclude(mutant: Mutant, runs: Iterator[Verdict]) -> MutantResult:
 
     def outcome(word: Word, why: str) -> MutantResult:
         """Build the result from the latest run."""
-        version, day = seen.run.version.partition("+")[0], seen.run.began[:10]
-        return MutantResult(mutant.name, mutant.red, mutant.experiment, word, why, reds(seen), version, day)
+        version, day = latest.run.version.partition("+")[0], latest.run.began[:10]
+        return MutantResult(
+            mutant.name, mutant.red, mutant.experiment, word, why, failed_checkers(latest), version, day
+        )
 
-    seen = next(runs)
-    if seen.findings:
-        return outcome("unclear", f"the original fails with the same fault: {_list(reds(seen))}")
-    seen = next(runs)
-    if early := set(reds(seen)) - mutant.at_rest:
+    latest = next(runs)
+    if latest.findings:
+        return outcome("unclear", f"the original fails with the same fault: {_list(failed_checkers(latest))}")
+    latest = next(runs)
+    if early := set(failed_checkers(latest)) - mutant.at_rest:
         return outcome("unclear", f"failed without a fault: {_list(early)}")
-    seen = next(runs)
-    too = set(reds(seen)) - {mutant.red}
-    if mutant.red not in reds(seen):
-        also = f"; failed instead: {_list(too)}" if too else ""
+    latest = next(runs)
+    also_failed = set(failed_checkers(latest)) - {mutant.red}
+    if mutant.red not in failed_checkers(latest):
+        also = f"; failed instead: {_list(also_failed)}" if also_failed else ""
         return outcome("survived", f"{mutant.red} detected nothing{also}")
-    if others := too - mutant.implied - mutant.at_rest:
+    if others := also_failed - mutant.implied - mutant.at_rest:
         return outcome("unclear", f"unrelated checkers failed too: {_list(others)}")
-    broken = next(f"{one.what} ({one.count})" for one in seen.findings if one.checker == mutant.red)
-    return outcome("killed", broken + (f"; also failed: {_list(too)}" if too else ""))
+    broken = next(f"{one.what} ({one.count})" for one in latest.findings if one.checker == mutant.red)
+    return outcome("killed", broken + (f"; also failed: {_list(also_failed)}" if also_failed else ""))
 
 
 def failed(mutant: Mutant, why: str) -> MutantResult:
@@ -140,27 +142,27 @@ class Trial:
         experiment = experiment_of(mutant).slowed(SHARE_TESTED)
         yield self._control(mutant, experiment, deploy)
         deploy(mutant)
-        yield self._judged(mutant.name, experiment.with_faults((), f"{experiment.name}-at-rest"))
-        yield self._judged(mutant.name, experiment, restores=mutant.restores)
+        yield self._valid_run(mutant.name, experiment.with_faults((), f"{experiment.name}-at-rest"))
+        yield self._valid_run(mutant.name, experiment, restores=mutant.restores)
 
     def _control(self, mutant: Mutant, experiment: Experiment, deploy: Callable[[Mutant], None]) -> Verdict:
         """Return the verdict of the same experiment with the safety mechanism still on."""
         if mutant.beside:
             name = f"{mutant.name}-beside"
             deploy(replace(mutant, name=name, how="control run, without the mutation itself", change={}))
-            return self._judged(name, experiment, restores=mutant.restores)
+            return self._valid_run(name, experiment, restores=mutant.restores)
         if mutant.experiment not in self._controls:
             self._progress.step(f"control run: {experiment.name} on the original platform")
-            self._controls[mutant.experiment] = self._judged(ORIGINAL, experiment)
+            self._controls[mutant.experiment] = self._valid_run(ORIGINAL, experiment)
         return self._controls[mutant.experiment]
 
-    def _judged(self, name: str, experiment: Experiment, *, restores: bool = False) -> Verdict:
+    def _valid_run(self, name: str, experiment: Experiment, *, restores: bool = False) -> Verdict:
         """Run an experiment on the deployed platform until a run is valid. Raises RunError and TargetError."""
         why = ""
         for _ in range(TRIES):
             path = new_history(self._folder / name)
             try:
-                with _Named(self._settings.cluster, name) as target:
+                with _MutantTarget(self._settings.cluster, name) as target:
                     run = partial(run_beside, self._settings.cluster) if restores else run_experiment
                     verdict = run(target, experiment, path, progress=self._progress)
             except RunError as error:
@@ -168,14 +170,16 @@ class Trial:
                 why = str(error).rstrip(".")
             else:
                 if verdict.valid:
-                    self._progress.note(f"failed checkers: {', '.join(reds(verdict)) or 'none'}; {path}")
+                    self._progress.note(
+                        f"failed checkers: {', '.join(failed_checkers(verdict)) or 'none'}; {path}"
+                    )
                     return verdict
                 why = "; ".join(verdict.invalid_because)
             self._progress.note(f"invalid run: {why}")
         raise RunError(f"{TRIES} runs of {experiment.name} were invalid: {why}.")
 
 
-class _Named(KindTarget):
+class _MutantTarget(KindTarget):
     """The kind target with the mutant's name appended to the release, which keeps its runs in their own series."""
 
     def __init__(self, settings: ClusterSettings, name: str) -> None:
@@ -267,7 +271,7 @@ def try_mutants(settings: Settings, console: Console, progress: Progress, args: 
         return PASSED
     prefer_this_process()
     try:
-        with alone(settings):
+        with exclusive_lock(settings):
             for outcome in Trial(settings, progress).outcomes(mutants):
                 outcomes.append(outcome)
                 _show(console, outcome)

@@ -52,7 +52,7 @@ def patched(documents: Sequence[Document], change: Change) -> list[Document]:
     for what, patch in change.items():
         kind, _, name = what.partition("/")
         if kind == AGENTS:
-            _tell(copies, name, patch)
+            _patch_agents(copies, name, patch)
         else:
             item = find(copies, kind, name)
             item.update(merged(item, patch))
@@ -72,7 +72,7 @@ def merged(old: Any, patch: Any) -> Any:
     return patch
 
 
-def _tell(copies: Sequence[Document], component: str, patch: Mapping[str, Any]) -> None:
+def _patch_agents(copies: Sequence[Document], component: str, patch: Mapping[str, Any]) -> None:
     """Patch the agents' settings in place, and change the component's checksum so that its pods restart."""
     enabled = {"failpoints_enabled": True} if "failpoints" in patch else {}
     text = json.dumps(merged(ha_settings(copies), {**enabled, **patch}), indent=2) + "\n"
@@ -132,6 +132,6 @@ def experiment_of(mutant: Mutant) -> Experiment:
 
 
 MUTANTS = {
-    name: Mutant(name=name, **told)
-    for name, told in yaml.safe_load((HERE / "table.yaml").read_text()).items()
+    name: Mutant(name=name, **fields)
+    for name, fields in yaml.safe_load((HERE / "table.yaml").read_text()).items()
 }

@@ -14,7 +14,7 @@ from jinja2 import Environment, FileSystemLoader, StrictUndefined
 from chaos.history import stream
 from chaos.report.results import (
     CONDITIONS,
-    ENOUGH,
+    MIN_RUNS_FOR_P95,
     Distribution,
     Measured,
     ReportError,
@@ -118,7 +118,7 @@ def render(
         pictures=pictures,
         rows=_rows,
         seconds=seconds,
-        enough=ENOUGH,
+        enough=MIN_RUNS_FOR_P95,
     )
 
 

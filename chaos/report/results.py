@@ -23,7 +23,7 @@ from chaos.events import Run
 from chaos.experiment import Experiment, Objective
 from chaos.history import stream
 
-ENOUGH = 20
+MIN_RUNS_FOR_P95 = 20
 """With fewer runs than this, the p95 equals the maximum and says little."""
 CONDITIONS = ("lateness_p99", "steal_max", "busy_mean", "pace")
 GAPS = ("write_gap", "read_gap", "rto", "until", "deposed_s", "redundancy")

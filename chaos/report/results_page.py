@@ -21,7 +21,7 @@ from chaos.experiment import Experiment, load, names
 from chaos.report import html
 from chaos.report.html import TEMPLATES, as_json, chosen, pictures, render, typical
 from chaos.report.results import (
-    ENOUGH,
+    MIN_RUNS_FOR_P95,
     Measured,
     ReportError,
     Result,
@@ -41,7 +41,7 @@ BUILD, LINES = Path("build", "chaos"), Path("results", "results.jsonl")
 """The folder of recorded runs and the committed results file, relative to the repository."""
 FILE = Path(__file__).parent / "promises.yaml"
 BEGIN, END = "<!-- promises:begin -->", "<!-- promises:end -->"
-OWN = "kind"
+PUBLISHED_TARGET = "kind"
 """The only target whose results are published."""
 BASELINE = "bitnami"
 """The timing profile that imitates the Bitnami chart. It is measured only for comparison and never listed."""
@@ -53,7 +53,7 @@ COMMANDS = {
     "single-faults": "kube-flask chaos soak --single",
 }
 """The commands of the experiments that are not started with `chaos run`."""
-SEVERAL = 5
+MIN_RUNS_FOR_MEDIAN = 5
 """The fewest runs for which a median is worth publishing."""
 
 
@@ -81,7 +81,7 @@ def newest(measured: Sequence[Measured]) -> dict[str, Measured]:
     """Return the series to publish for each experiment: the newest one on kind that has valid runs."""
     found: dict[str, Measured] = {}
     for each in measured:
-        if each.series.cluster == OWN and each.series.profile != BASELINE and each.n:
+        if each.series.cluster == PUBLISHED_TARGET and each.series.profile != BASELINE and each.n:
             found.setdefault(each.series.experiment, each)
     return found
 
@@ -91,11 +91,13 @@ def current(measured: Sequence[Measured]) -> dict[str, Measured]:
     found = newest(measured)
     latest = max((number(_release(each)) for each in found.values()), default=[])
     return {
-        name: each for name, each in found.items() if each.n >= SEVERAL or number(_release(each)) == latest
+        name: each
+        for name, each in found.items()
+        if each.n >= MIN_RUNS_FOR_MEDIAN or number(_release(each)) == latest
     }
 
 
-def kept(measured: Measured) -> str:
+def _passed_runs(measured: Measured) -> str:
     """Format how many runs passed. If any failed, use bold and name the checkers."""
     if not measured.failed:
         return f"{measured.passed} of {measured.n}"
@@ -107,7 +109,7 @@ def _release(measured: Measured) -> str:
     return measured.series.release.split("+")[0]
 
 
-WORDS = {
+TEMPLATE_VARIABLES = {
     "sql": "write_gap.pgpool",
     "http": "write_gap.todos",
     "release": _release,
@@ -120,7 +122,7 @@ WORDS = {
 def _command(promise: Promise) -> str:
     if not promise.experiment:
         return f"pytest {' '.join(promise.tests)}"
-    run = f"kube-flask chaos run {promise.experiment} --repeats {ENOUGH}"
+    run = f"kube-flask chaos run {promise.experiment} --repeats {MIN_RUNS_FOR_P95}"
     return COMMANDS.get(promise.experiment, run)
 
 
@@ -134,7 +136,7 @@ def page(
     failovers = [
         each
         for name, each in shown.items()
-        if each.n >= SEVERAL and "until.promoted" in each.figures and name not in COMMANDS
+        if each.n >= MIN_RUNS_FOR_MEDIAN and "until.promoted" in each.figures and name not in COMMANDS
     ]
 
     def words(promise: Promise) -> str:
@@ -147,12 +149,12 @@ def page(
         experiments=experiments,
         failovers=failovers,
         steps=STEPS,
-        own=OWN,
+        own=PUBLISHED_TARGET,
         words=words,
         pictured=PICTURED in shown,
         command=_command,
-        kept=kept,
-        **WORDS,
+        kept=_passed_runs,
+        **TEMPLATE_VARIABLES,
     )
 
 
@@ -163,12 +165,12 @@ def headline(measured: Sequence[Measured], promises: Sequence[Promise]) -> str:
     used = [each for _, each in rows]
     return TEMPLATES.get_template("headline.md.j2").render(
         rows=rows,
-        own=OWN,
+        own=PUBLISHED_TARGET,
         releases=[_release(each) for each in used],
         cores=[run.cores for each in used for run in each.valid],
         shares=[f"{each.series.clients:.0%}" for each in used],
         lost=any("lost" in each.broken for each in used),
-        **WORDS,
+        **TEMPLATE_VARIABLES,
     )
 
 
@@ -228,7 +230,7 @@ def write(measured: Sequence[Measured], experiments: Mapping[str, Experiment], f
         for number, each in enumerate(html.newest(measured))
     }
     run = {each.series.experiment for each in measured}
-    ours = any(each.series.cluster == OWN for each in measured)
+    ours = any(each.series.cluster == PUBLISHED_TARGET for each in measured)
     idle = [name for name in experiments if name not in run and name != "command"] if ours else []
     made = datetime.now(UTC).date().isoformat()
     folder.mkdir(parents=True, exist_ok=True)
@@ -243,12 +245,12 @@ def publish(results: Sequence[Result], experiments: Mapping[str, Experiment], ro
     """
     readme = root / "README.md"
     between_markers(readme.read_text(), "")
-    add((each for each in results if each.series.cluster == OWN), root / LINES)
+    add((each for each in results if each.series.cluster == PUBLISHED_TARGET), root / LINES)
     shown = summarise(lines(root / LINES), experiments)
     _replace(root / "docs" / "reference" / "results.md", page(shown, known(), experiments))
     _replace(readme, between_markers(readme.read_text(), headline(shown, known())))
     for each in html.newest(summarise(results, experiments)):
-        pictured = (each.series.experiment, each.series.cluster) == (PICTURED, OWN)
+        pictured = (each.series.experiment, each.series.cluster) == (PICTURED, PUBLISHED_TARGET)
         if pictured and (run := typical(_with_histories(each))):
             [picture] = pictures([("typical", run)], "failover", most=1, alone=True)
             _replace(root / "docs" / "images" / "failover.svg", picture.svg)

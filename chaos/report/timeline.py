@@ -178,9 +178,9 @@ def _kind(op: Operation | Read, acknowledged: dict[str, float]) -> str:
 def _fault_lanes(marks: Sequence[FaultMark], healths: Sequence[Health], until: float) -> Iterator[Lane]:
     """Yield a lane per fault, from its injection to its heal and on until the cluster was healthy."""
     for fault in presences(marks, healths):
-        well = max(fault.healed, min(fault.until, until))
+        healthy_at = max(fault.healed, min(fault.until, until))
         broken = Span(fault.since, fault.healed, "fault", (short(fault.on), ""))
-        yield Lane(fault.name, (broken, Span(fault.healed, well, "recovery", ("until healthy", ""))))
+        yield Lane(fault.name, (broken, Span(fault.healed, healthy_at, "recovery", ("until healthy", ""))))
 
 
 def _pause_lanes(
@@ -201,14 +201,14 @@ def _member_lanes(
     """Yield a lane per instance, and a second one if the instance was also sampled on its own node."""
     by: dict[tuple[str, bool], list[Span]] = {}
     for sample in samples:
-        by.setdefault((sample.member, sample.where == "node"), []).append(_account(sample))
+        by.setdefault((sample.member, sample.where == "node"), []).append(_sample_span(sample))
     for (member, on_node), spans in sorted(by.items()):
         probes = [op for op in operations if op.workload == PROBE + member and op.outcome == "ok"]
         ticks = () if on_node else tuple(sorted(op.completed for op in probes if op.completed <= end))
         yield Lane(f"{member}, on its node" if on_node else member, _joined(spans, end), ticks)
 
 
-def _account(sample: Sample) -> Span:
+def _sample_span(sample: Sample) -> Span:
     until = sample.at + SAMPLE_S
     if sample.role == "silent":
         return Span(sample.at, until, "silent", ("no answer", ""))
@@ -256,7 +256,7 @@ def draw(scene: Scene, prefix: str = "timeline", listed: bool = False) -> str:
     import matplotlib.style
     from matplotlib.figure import Figure
 
-    changes = [note for note in scene.notes if note.matters or len(scene.notes) <= LISTED]
+    changes = [note for note in scene.notes if note.is_change or len(scene.notes) <= LISTED]
     below = changes[:LISTED] if listed else []
     lanes_in, list_in = LANE_IN * (len(scene.lanes) + 1), LINE_IN * len(below)
     height = 2 * EDGE_IN + DOTS_IN + lanes_in + list_in + EDGE_IN
@@ -320,7 +320,7 @@ def _draw_lanes(axes: Axes, scene: Scene) -> None:
             axes.text((begin + end) / 2, row, next(fitting, ""), ha="center", va="center", fontsize=7.5)
         axes.plot(lane.ticks, [row + 0.28] * len(lane.ticks), "|", ms=3, color="#00405f", mew=0.7)
     for changes, colour in ((False, "#b5b5b5"), (True, "#222222")):
-        at = [note.at for note in scene.notes if note.matters == changes]
+        at = [note.at for note in scene.notes if note.is_change == changes]
         axes.plot(at, [len(scene.lanes)] * len(at), "|", ms=8, color=colour, mew=0.9)
     axes.axvline(0, color="#b00020", linewidth=0.8)
     axes.set_ylim(len(scene.lanes) + 0.5, -0.5)
@@ -355,7 +355,7 @@ CONNECTION = re.compile(r'"[^"]*\bhost=([\w-]+)[^"]*"')
 FULL_NAME = re.compile(r"\b([a-z][\w-]*)\.[\w-]+\.[\w-]+\.svc(?:\.[\w-]+)*(?:\(\d+\))?")
 FACTS = re.compile(r" from LocalData\(.*?\) and (?=[\w-]+=|$)")
 OBJECT = re.compile(r"^ha\.(?:pg)?pool[^{]*?(?P<what>seen|decision) (?P<raw>\{.*\})$")
-MATTERS = re.compile(
+STATE_CHANGE = re.compile(
     r"decision|promot|gate|winner|new primary|failover done|new timeline|streaming WAL|ready to accept"
     r"|shutdown request|deposed|diverged|rewind|clon|stopping|vote|grant|fence|lead|handoff|failpoint|SIGKILL"
     r"|terminating any other|cannot follow|\battach\b|\bdetach\b|\brestart\b",
@@ -372,7 +372,7 @@ class Note:
     at: float
     source: str
     text: str
-    matters: bool = True
+    is_change: bool = True
     """Whether the line reports a change rather than the detection of a failure."""
     times: int = 1
 
@@ -382,16 +382,18 @@ def notes(decisions: Iterable[Decision]) -> tuple[Note, ...]:
     found: list[Note] = []
     last: dict[str, int] = {}
     for decision in decisions:
-        text, index = _in_brief(decision.text), last.get(decision.source)
+        text, index = _shorten(decision.text), last.get(decision.source)
         if index is not None and found[index].text == text:
             found[index] = replace(found[index], times=found[index].times + 1)
             continue
         last[decision.source] = len(found)
-        found.append(Note(len(found) + 1, decision.at, decision.source, text, bool(MATTERS.search(text))))
+        found.append(
+            Note(len(found) + 1, decision.at, decision.source, text, bool(STATE_CHANGE.search(text)))
+        )
     return tuple(found)
 
 
-def _in_brief(text: str) -> str:
+def _shorten(text: str) -> str:
     """Shorten a log line: drop connection strings, domain names and the state that the chart already shows."""
     if match := OBJECT.match(text):
         try:

@@ -55,9 +55,9 @@ SUMMARIES = {
 ANY_POOL = {"target_session_attrs": "any"}
 """Skip libpq's read-write check: PgBouncer answers it from cached parameters, possibly those of a former primary."""
 POLL_S = 0.5
-UNKNOWN = ("does not exist", "password authentication failed")
+LOGIN_ERRORS = ("does not exist", "password authentication failed")
 """Login errors for a role, database or password that is wrong or was created only a moment ago."""
-UNKNOWN_S = 20.0
+LOGIN_ERROR_S = 20.0
 T = TypeVar("T")
 
 
@@ -199,8 +199,10 @@ class Clients:
 
 def prepare(clients: Clients, within_s: float) -> None:
     """Create the ledger table, retrying while the platform recovers. Raises TargetError."""
-    with _sentence(f"create the test table as {clients.role.user} in the database {clients.role.database}"):
-        _waiting(within_s, lambda: ledger.prepare(clients.direct, clients.login()))
+    with _database_errors(
+        f"create the test table as {clients.role.user} in the database {clients.role.database}"
+    ):
+        _retry(within_s, lambda: ledger.prepare(clients.direct, clients.login()))
 
 
 def forget(clients: Clients, mark: str, within_s: float) -> None:
@@ -213,31 +215,31 @@ def forget(clients: Clients, mark: str, within_s: float) -> None:
         for of, login in clients.tables.items():
             ledger.forget(clients.direct, login, None if of == "ledger" else mark, of)
 
-    with _sentence("remove the test table and the runs' todos"):
-        _waiting(within_s, remove)
+    with _database_errors("remove the test table and the runs' todos"):
+        _retry(within_s, remove)
 
 
 def present(clients: Clients, run: str) -> Iterator[Present]:
     """Yield a run's rows on every instance, from the ledger and the todos table. Raises TargetError."""
-    with _sentence("read back the instances' rows"):
+    with _database_errors("read back the instances' rows"):
         yield from ledger.present(clients.addresses.direct, clients.tables, run, late=True)
 
 
-def _waiting(within_s: float, call: Callable[[], None]) -> None:
+def _retry(within_s: float, call: Callable[[], None]) -> None:
     """Retry `call` on psycopg2.OperationalError until the time is up. Login errors have their own timeout."""
     began = time.monotonic()
     while True:
         try:
             return call()
         except psycopg2.OperationalError as error:
-            is_unknown = any(words in str(error) for words in UNKNOWN)
-            if time.monotonic() > began + (UNKNOWN_S if is_unknown else within_s):
+            is_unknown = any(words in str(error) for words in LOGIN_ERRORS)
+            if time.monotonic() > began + (LOGIN_ERROR_S if is_unknown else within_s):
                 raise
         time.sleep(POLL_S)
 
 
 @contextmanager
-def _sentence(what: str) -> Iterator[None]:
+def _database_errors(what: str) -> Iterator[None]:
     try:
         yield
     except psycopg2.Error as error:

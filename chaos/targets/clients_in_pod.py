@@ -35,12 +35,12 @@ STATUS, POOLS, STOP = "status", "pools", "stop"
 """The state files of a run: the clients' status, the pooler addresses, and the request to stop."""
 ROOT = "CHAOS_WORK"
 """The environment variable that names the parent folder of all runs."""
-BEGUN_S = 60.0
+START_S = 60.0
 """Timeout for the clients to start, including DNS lookups and connecting on a slow machine."""
-ENDED_S = 90.0
+STOP_S = 90.0
 POLL_S = 0.1
 TAIL = 2000
-TELL_S = 0.5
+STATUS_INTERVAL_S = 0.5
 ANSWER_S = 2.0
 
 
@@ -115,9 +115,9 @@ def _start(argument: str) -> None:
         child = subprocess.Popen(
             record, stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True
         )
-    wait_until(lambda: work.read(STATUS) or child.poll() is not None, BEGUN_S, every_s=POLL_S)
+    wait_until(lambda: work.read(STATUS) or child.poll() is not None, START_S, every_s=POLL_S)
     if work.read(STATUS) is None:
-        raise TargetError(f"The clients did not start within {BEGUN_S:g} s: {_said(work)}")
+        raise TargetError(f"The clients did not start within {START_S:g} s: {_log_tail(work)}")
     _sync(plan.run)
 
 
@@ -159,7 +159,7 @@ def _work(work: Work, plan: Plan) -> None:
             summary = {"rates": dict(generator.rates), "pid": os.getpid(), "ended": False, "error": ""}
             while not work.read(STOP) and time.monotonic() < ends:
                 work.write(STATUS, summary | {"counts": dict(generator.counts())})
-                time.sleep(TELL_S)
+                time.sleep(STATUS_INTERVAL_S)
         # Report `ended` only after all clients and observers have stopped, so that no event follows it.
         why = "; ".join(watch.troubles) or (
             "" if work.read(STOP) else f"the time limit of {plan.seconds:g} s was reached"
@@ -178,8 +178,8 @@ def _sync(run: str) -> None:
 def _stop(run: str) -> None:
     work = Work(run)
     work.write(STOP, True)
-    if not wait_until(lambda: not work.alive, ENDED_S, every_s=POLL_S):
-        raise TargetError(f"The clients did not stop within {ENDED_S:g} s: {_said(work)}")
+    if not wait_until(lambda: not work.alive, STOP_S, every_s=POLL_S):
+        raise TargetError(f"The clients did not stop within {STOP_S:g} s: {_log_tail(work)}")
     lines = 0
     with work.history.open() as history:
         for line in history:
@@ -196,7 +196,7 @@ def _present(run: str) -> None:
         print(json.dumps(dump(event)))
 
 
-def _said(work: Work) -> str:
+def _log_tail(work: Work) -> str:
     return " ".join(work.log.read_text(errors="replace").split())[-TAIL:] or "no output"
 
 

@@ -37,7 +37,7 @@ from chaos.targets.target import Fault, Load, Observer, Recorder, Target, Target
 
 SHAPE = "postgresql://USER:PASSWORD@HOST:PORT/DATABASE, several as HOST:PORT,HOST:PORT"
 PORT = 5432
-PASSED_ON = ("sslmode", "sslrootcert", "sslcert", "sslkey", "channel_binding", "options")
+FORWARDED_PARAMETERS = ("sslmode", "sslrootcert", "sslcert", "sslkey", "channel_binding", "options")
 """The libpq parameters of the DSN that are passed on. The clients set the IGNORED ones themselves."""
 IGNORED = ("application_name", "connect_timeout", "target_session_attrs", "load_balance_hosts")
 
@@ -81,7 +81,7 @@ def parse(dsn: str, password: str = "") -> tuple[dict[str, Endpoint], Login]:
     except psycopg2.ProgrammingError:
         # Hide libpq's message, because it quotes parts of the DSN, possibly the password.
         raise TargetError(f"The DSN cannot be read; it must look like {SHAPE}.") from None
-    known = {"host", "port", "user", "password", "dbname", *PASSED_ON, *IGNORED}
+    known = {"host", "port", "user", "password", "dbname", *FORWARDED_PARAMETERS, *IGNORED}
     if odd := sorted(set(given) - known):
         raise TargetError(f"The DSN has {', '.join(odd)}, which cannot be used here; leave it out.")
     hosts = [host for host in given.get("host", "").split(",") if host]
@@ -100,7 +100,7 @@ def parse(dsn: str, password: str = "") -> tuple[dict[str, Endpoint], Login]:
             )
         number = int(port or PORT)
         members[f"{host}:{number}"] = Endpoint(_address(host, number), number, host)
-    user, options = given["user"], {key: given[key] for key in PASSED_ON if key in given}
+    user, options = given["user"], {key: given[key] for key in FORWARDED_PARAMETERS if key in given}
     database = given.get("dbname", user)
     return members, Login(user, given.get("password", password), database, options=options)
 
@@ -271,16 +271,16 @@ class DsnTarget(Target):
                 say(f"{end.name} is {end.host} for the whole run")
 
     @contextmanager
-    def _used_to(self, do: str) -> Iterator[None]:
+    def _database_errors(self, action: str) -> Iterator[None]:
         """Turn a database error into a TargetError that names the failed action."""
         try:
             yield
         except psycopg2.Error as error:
             where, why = ", ".join(self._members), ledger.in_words(error)
-            raise TargetError(f"Cannot {do} {where}: {why}. Check the DSN and the server.") from error
+            raise TargetError(f"Cannot {action} {where}: {why}. Check the DSN and the server.") from error
 
     def __enter__(self) -> DsnTarget:
-        with self._used_to("prepare"):
+        with self._database_errors("prepare"):
             there = f"SELECT to_regclass('{ledger.LEDGER}') IS NOT NULL"
             self._created = ledger.ask(self._endpoints, self._login, there) == [(False,)]
             ledger.prepare(self._endpoints, self._login)
@@ -289,7 +289,7 @@ class DsnTarget(Target):
     def __exit__(self, *error: object) -> None:
         """Delete the runs' rows, and drop the ledger table if it did not exist before."""
         try:
-            with self._used_to("remove the table or rows of"):
+            with self._database_errors("remove the table or rows of"):
                 for run_ in [None] if self._created else sorted(self._runs):
                     ledger.forget(self._endpoints, self._login, run_)
         except TargetError as failed:
@@ -306,7 +306,7 @@ class DsnTarget(Target):
 
     def _settings(self) -> dict[str, str]:
         """Return the server's settings. Raises TargetError."""
-        with self._used_to("query"):
+        with self._database_errors("query"):
             rows = ledger.ask(self._endpoints, self._login, "SELECT name, setting FROM pg_settings")
         return {str(name): str(value) for name, value in rows}
 
@@ -367,17 +367,17 @@ class DsnTarget(Target):
                 found.append(f"{member} does not answer: {ledger.in_words(error)}")
         if not found and not writable:
             found.append(f"{', '.join(self._members)}: read-only.")
-        said: list[str] = []
+        output: list[str] = []
         if self._ready and not found:
             try:
-                run(self._ready, "--ready", said.append, READY_S)
+                run(self._ready, "--ready", output.append, READY_S)
             except TargetError as error:
-                found.append(" ".join([str(error), *"".join(said).splitlines()[-1:]]))
+                found.append(" ".join([str(error), *"".join(output).splitlines()[-1:]]))
         return found
 
     def present(self, run: str) -> Iterator[Present]:
         self._runs.add(run)
-        with self._used_to("read back"):
+        with self._database_errors("read back"):
             yield from ledger.present(self._members, {"ledger": self._login}, run)
 
     def heal(self) -> list[str]:

@@ -120,15 +120,15 @@ def judge_agents(output: str, pod: str, members: int) -> list[str]:
 def servers_in(output: str, members: Sequence[str]) -> list[Server]:
     """Parse the instances' states from the output of `ha status --json`. Raises TargetError if it is malformed."""
     try:
-        accounts = {str(node["name"]): node for node in json.loads(output)["nodes"]}
+        statuses = {str(node["name"]): node for node in json.loads(output)["nodes"]}
     except (ValueError, KeyError, TypeError) as error:
         raise TargetError(f"`ha status` printed {' '.join(output.split())[:200]!r}.") from error
-    return [_server(member, accounts.get(member, {})) for member in members]
+    return [_server(member, statuses.get(member, {})) for member in members]
 
 
-def _server(member: str, account: Mapping[str, Any]) -> Server:
-    role = account.get("role")
+def _server(member: str, node_status: Mapping[str, Any]) -> Server:
+    role = node_status.get("role")
     if role not in ("primary", "standby"):
-        return Server(member, error=str(account.get("error", role)))
-    streaming, paused = bool(account.get("streaming")), bool(account.get("paused"))
-    return Server(member, role, account.get("timeline") or 0, int(streaming), paused)
+        return Server(member, error=str(node_status.get("error", role)))
+    streaming, paused = bool(node_status.get("streaming")), bool(node_status.get("paused"))
+    return Server(member, role, node_status.get("timeline") or 0, int(streaming), paused)

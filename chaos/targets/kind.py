@@ -40,7 +40,14 @@ from chaos.targets import health
 from chaos.targets.clients import ANY_POOL, TODO, Addresses, Clients, Role
 from chaos.targets.health import APPLICATION, Server
 from chaos.targets.kind_growth import GROWTH, Growth, Members
-from chaos.targets.kubernetes import LABELS, KubernetesTarget, counted, explained, facts_of, password_of
+from chaos.targets.kubernetes import (
+    LABELS,
+    KubernetesTarget,
+    facts_of,
+    kube_errors_as,
+    password_of,
+    workload_counts,
+)
 from chaos.targets.loads import pgbench_load
 from chaos.targets.loads.bulk import BulkLoad, bulk_load
 from chaos.targets.loads.in_flight import Superuser, under_load
@@ -67,8 +74,8 @@ POOL_PORT = 30460
 PORT = Path(__file__).with_name("kind_port.yaml.j2")
 POOLS_MAX = 16
 """How many NodePorts are reserved for individual pooler pods. A rollout briefly needs more than one per replica."""
-UNANSWERED = "/proc/sys/net/netfilter/nf_conntrack_tcp_timeout_syn_sent"
-UNANSWERED_S = 5
+SYN_TIMEOUT_SYSCTL = "/proc/sys/net/netfilter/nf_conntrack_tcp_timeout_syn_sent"
+SYN_TIMEOUT_S = 5
 """The conntrack timeout for unanswered SYNs. Clients give up after 1 s, but by default Linux keeps the entry for
 120 s and sends the next connection from that source port to the same pod IP. Another pod may have that IP by then, so a
 probe of a standby could reach the primary through pgpool.
@@ -172,29 +179,32 @@ class KindTarget(KubernetesTarget):
     def __enter__(self) -> KindTarget:
         """Lock the cluster, open the NodePorts and create the ledger table for test writes. Raises TargetError."""
         with ExitStack() as stack:
-            stack.enter_context(_alone(self._settings))
+            stack.enter_context(_cluster_lock(self._settings))
             members = self.facts().members
             self.control = control = stack.enter_context(controlled(self._settings))
             kube = control.kube
-            with explained("The platform cannot be reached: {}. Run `kube-flask up`."):
-                secrets, nodes, workloads = kube.secret(TODO.secret), kube.nodes(), counted(kube)
+            with kube_errors_as("The platform cannot be reached: {}. Run `kube-flask up`."):
+                secrets, nodes, workloads = kube.secret(TODO.secret), kube.nodes(), workload_counts(kube)
                 self._deployed_labels = kube.config_map_labels("ha")
             # The control plane node runs no platform pod, so a node fault never breaks the clients' way in.
-            entrance = min(nodes, key=lambda name: "control-plane" not in name)
-            host = nodes[entrance]
+            entry_node = min(nodes, key=lambda name: "control-plane" not in name)
+            host = nodes[entry_node]
             monitor = Monitor(host, members, Login("monitor", secrets["monitor-password"], "postgres"))
             self.has_application = APPLICATION in workloads
             todo = secrets[TODO.key] if self.has_application else ""
             clients = Clients(addresses(host, members), password_of(self._role, kube), self._role, todo)
-            told = json.loads(applied(folder(self._settings))["ha.json"])
-            clients.sslmode = "require" if told.get("tls") == {"mode": "require"} else "disable"
+            agent_settings = json.loads(applied(folder(self._settings))["ha.json"])
+            clients.sslmode = "require" if agent_settings.get("tls") == {"mode": "require"} else "disable"
             self.writer = clients.login() if self._role != TODO else None
             ports = NodePorts(kube, members)
-            stack.callback(_closed, kube)
-            with explained("The NodePorts cannot be opened: {}. Run `kube-flask up`."):
-                control.sh(entrance, f"[ ! -w {UNANSWERED} ] || echo {UNANSWERED_S} > {UNANSWERED}")
+            stack.callback(_delete_node_ports, kube)
+            with kube_errors_as("The NodePorts cannot be opened: {}. Run `kube-flask up`."):
+                control.sh(
+                    entry_node,
+                    f"[ ! -w {SYN_TIMEOUT_SYSCTL} ] || echo {SYN_TIMEOUT_S} > {SYN_TIMEOUT_SYSCTL}",
+                )
                 ports.open()
-            _wait_served(monitor)
+            _wait_for_pgpool(monitor)
             platform.prepare(clients, DEADLINES.served)
             self._access = Access(kube, ports, monitor, clients, control)
             self._stack = stack.pop_all()
@@ -294,7 +304,7 @@ class KindTarget(KubernetesTarget):
         return bulk_load(BulkLoad(admin, parameters(clients.pgpool, clients.login("todo-rw")), size_mb))
 
     def _superuser(self) -> Login:
-        with explained():
+        with kube_errors_as():
             password = self.access.kube.secret(TODO.secret)["postgres-password"]
         return Login("postgres", password, self._role.database, options=self.access.clients.options)
 
@@ -306,7 +316,7 @@ class KindTarget(KubernetesTarget):
         """
         access = self.access
         try:
-            counts = counted(access.kube)
+            counts = workload_counts(access.kube)
             ports = access.ports.refresh()
             servers = access.monitor.servers()
             views = access.monitor.views(ports)
@@ -344,10 +354,10 @@ class KindTarget(KubernetesTarget):
         # Imported here because only this method needs it.
         from chaos.mutants.deploy import DeployError, Platform, RestoreError
 
-        with _alone(self._settings), controlled(self._settings) as control:
+        with _cluster_lock(self._settings), controlled(self._settings) as control:
             left = ["Stopped a leftover pgbench container."] if pgbench_load.stop() else []
             left += heal_all(control) + disks.detach(control)
-            left += [f"Removed the leftover NodePort {name}." for name in _closed(control.kube)]
+            left += [f"Removed the leftover NodePort {name}." for name in _delete_node_ports(control.kube)]
             try:
                 log = self._settings.logs / "mutants-restore.log"
                 restored = Platform(self._settings, log, lambda text: None).restore()
@@ -365,7 +375,7 @@ def applied(manifests: Path) -> dict[str, str]:
     raise TargetError(f"No manifest in {manifests} holds the ConfigMap ha; run `kube-flask up`.")
 
 
-def _alone(settings: Settings) -> AbstractContextManager[None]:
+def _cluster_lock(settings: Settings) -> AbstractContextManager[None]:
     """Lock the cluster, or two runs would see each other's faults and delete each other's NodePorts.
 
     Raises TargetError if another process holds the lock.
@@ -384,13 +394,13 @@ def controlled(settings: Settings) -> Iterator[Control]:
         yield Control(kube, nodes)
 
 
-def _closed(kube: Kube) -> list[str]:
+def _delete_node_ports(kube: Kube) -> list[str]:
     """Delete the NodePort Services of any run and return their names. Raises TargetError."""
-    with explained("The NodePorts cannot be removed: {}. Try `kube-flask chaos heal`."):
+    with kube_errors_as("The NodePorts cannot be removed: {}. Try `kube-flask chaos heal`."):
         return kube.delete_labelled(LABELS)
 
 
-def _wait_served(monitor: Monitor) -> None:
+def _wait_for_pgpool(monitor: Monitor) -> None:
     """Wait until kube-proxy has set up pgpool's NodePort and pgpool answers on it."""
     with monitor.line(PGPOOL_PORT) as line:
         try:
@@ -426,17 +436,17 @@ class NodePorts:
         self._lock = threading.Lock()
         self.pools: dict[str, int] = {}
         """The NodePort of each pooler pod by name, as of the last refresh."""
-        self._led: dict[int, str] = {}
+        self._ip_by_port: dict[int, str] = {}
         # Reuse a freed port as late as possible. Until kube-proxy sees a change, the port still forwards to its
         # previous pod, which would be mistaken for the new one.
         self._free = deque(range(POOL_PORT, POOL_PORT + POOLS_MAX))
 
     def open(self) -> None:
         """Create the Services, or update those that an earlier run left."""
-        self._lead("chaos-pgpool", PGPOOL_PORT, {COMPONENT: "pgpool"})
+        self._apply_service("chaos-pgpool", PGPOOL_PORT, {COMPONENT: "pgpool"})
         for member in self._members:
             selector = {"statefulset.kubernetes.io/pod-name": member}
-            self._lead(f"chaos-{member}", member_port(member), selector)
+            self._apply_service(f"chaos-{member}", member_port(member), selector)
         self.refresh()
 
     def refresh(self) -> dict[str, int]:
@@ -453,11 +463,13 @@ class NodePorts:
                 if name not in self.pools and self._free:
                     self.pools[name] = self._free.popleft()
                 port = self.pools.get(name)
-                if port and self._led.get(port) != ip:
-                    self._lead(f"chaos-pool-{port - POOL_PORT}", port, ip=ip)
-                    self._led[port] = ip
+                if port and self._ip_by_port.get(port) != ip:
+                    self._apply_service(f"chaos-pool-{port - POOL_PORT}", port, ip=ip)
+                    self._ip_by_port[port] = ip
             return dict(self.pools)
 
-    def _lead(self, name: str, port: int, selector: Mapping[str, str] | None = None, ip: str = "") -> None:
+    def _apply_service(
+        self, name: str, port: int, selector: Mapping[str, str] | None = None, ip: str = ""
+    ) -> None:
         values = {"name": name, "port": port, "pooled": pooled_port(port), "selector": selector, "ip": ip}
         self._kube.apply(*load_all_yaml(PORT.read_text(), values | {"labels": LABELS, "manager": MANAGER}))

@@ -86,10 +86,12 @@ class Members:
 
     def want(self, number: int) -> None:
         """Patch only the instance count. Applying the manifests instead would revert a deployed mutant."""
-        told = json.loads(self._kubectl.get("configmap/ha")["data"]["ha.json"])
-        told["members"] = [told["members"][0].replace("-0.", f"-{i}.", 1) for i in range(number)]
-        told["sync_standbys"] = number // 2
-        self._patch("configmap/ha", {"data": {"ha.json": json.dumps(told, indent=2) + "\n"}})
+        agent_settings = json.loads(self._kubectl.get("configmap/ha")["data"]["ha.json"])
+        agent_settings["members"] = [
+            agent_settings["members"][0].replace("-0.", f"-{i}.", 1) for i in range(number)
+        ]
+        agent_settings["sync_standbys"] = number // 2
+        self._patch("configmap/ha", {"data": {"ha.json": json.dumps(agent_settings, indent=2) + "\n"}})
         self._patch("statefulset/postgres", {"spec": {"replicas": number}})
 
     def _patch(self, name: str, patch: Any) -> None:
@@ -106,7 +108,7 @@ class Members:
     def wait(self, holds: Callable[[Any], bool]) -> Any:
         """Wait until `ha status --json` satisfies the predicate, and return that status."""
 
-        def look() -> Any:
+        def probe() -> Any:
             output = self._kubectl.run(
                 "exec", "statefulset/postgres", "--container=postgres", "--", "sh", "-c", STATUS
             )
@@ -117,7 +119,7 @@ class Members:
                 )
             return status
 
-        return insist(look, (KubectlError, StepFailed), DEADLINES.healthy, every_s=STATUS_EVERY_S)
+        return insist(probe, (KubectlError, StepFailed), DEADLINES.healthy, every_s=STATUS_EVERY_S)
 
     def wait_for(self, number: int) -> Any:
         """Wait until the cluster is healthy with this many voting instances."""

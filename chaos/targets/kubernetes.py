@@ -81,22 +81,22 @@ class KubernetesTarget(Target, ABC):
     def fault(self, kind: str, on: str) -> Fault:
         if kind not in self.kinds:
             raise TargetError(f"There is no fault {kind!r} here; use one of {', '.join(self.kinds)}.")
-        wanted, seen = self.kinds[kind], self.snapshot()
-        names = aim(seen, wanted.aims_at, on)
-        if self.clients_on and self.clients_on in seen.hit(wanted.aims_at, names):
+        wanted, snapshot = self.kinds[kind], self.snapshot()
+        names = aim(snapshot, wanted.aims_at, on)
+        if self.clients_on and self.clients_on in snapshot.hit(wanted.aims_at, names):
             raise TargetError(
                 f"The clients run on {self.clients_on}, and {kind} on {on} would hit it; choose another node."
             )
         faults = [wanted.build(self.control, name) for name in names]
-        return faults[0] if len(faults) == 1 else Together(faults)
+        return faults[0] if len(faults) == 1 else CompoundFault(faults)
 
     def snapshot(self) -> Snapshot:
         """Return each instance's current role and each pod's node. Raises TargetError."""
         kube, servers = self.control.kube, self.servers()
-        with explained("{}; the pods' nodes cannot be determined."):
-            homes = {pod.name: pod.node for pod in kube.pods("postgres")}
+        with kube_errors_as("{}; the pods' nodes cannot be determined."):
+            pod_nodes = {pod.name: pod.node for pod in kube.pods("postgres")}
             pools = {pod.name: pod.node for pod in kube.pods("pgpool") if pod.node and not pod.ending}
-            return Snapshot(servers, homes, pools, list(kube.nodes()))
+            return Snapshot(servers, pod_nodes, pools, list(kube.nodes()))
 
     def observers(self) -> Sequence[Observer]:
         kube = self.control.kube
@@ -108,15 +108,15 @@ class KubernetesTarget(Target, ABC):
 
 
 @contextmanager
-def explained(sentence: str = "The platform cannot be reached: {}.") -> Iterator[None]:
+def kube_errors_as(message: str = "The platform cannot be reached: {}.") -> Iterator[None]:
     """Turn a KubeError into a TargetError with this message, in which {} stands for the original error."""
     try:
         yield
     except KubeError as error:
-        raise TargetError(sentence.replace("{}", str(error))) from error
+        raise TargetError(message.replace("{}", str(error))) from error
 
 
-def counted(kube: Kube) -> dict[str, dict[str, int]]:
+def workload_counts(kube: Kube) -> dict[str, dict[str, int]]:
     """Return the pod counts of each workload, skipping the demo application if it is absent. Raises KubeError."""
     found = {}
     for kind, name in WORKLOADS:
@@ -131,7 +131,7 @@ def counted(kube: Kube) -> dict[str, dict[str, int]]:
 def password_of(role: Role, kube: Kube) -> str:
     """Read a role's password from its Secret. Raises TargetError."""
     advice = f"give the Secret of {role.user} with --secret, or another role with --user"
-    with explained(f"{{}}; {advice}."):
+    with kube_errors_as(f"{{}}; {advice}."):
         values = kube.secret(role.secret)
     if role.key not in values:
         there = ", ".join(values) or "none"
@@ -165,7 +165,7 @@ class Snapshot:
     """The cluster at one point in time: the instances in ordinal order, and the nodes of instances and poolers."""
 
     members: Sequence[Server]
-    homes: Mapping[str, str]
+    pod_nodes: Mapping[str, str]
     """The node of each instance."""
     pools: Mapping[str, str]
     nodes: Sequence[str]
@@ -215,7 +215,7 @@ class Snapshot:
 
     def node_of(self, member: str) -> str:
         """Return an instance's node. Raises TargetError if its pod is not scheduled."""
-        if not (node := self.homes.get(member, "")):
+        if not (node := self.pod_nodes.get(member, "")):
             raise TargetError(f"{member} is not scheduled on a node; wait until it is, or name a node.")
         return node
 
@@ -244,7 +244,7 @@ class Snapshot:
         return list(names) if aims_at == "node" else []
 
 
-def aim(seen: Snapshot, aims_at: str, on: str) -> list[str]:
+def aim(snapshot: Snapshot, aims_at: str, on: str) -> list[str]:
     """Resolve `on` to the names of pods, nodes or links, one for each fault to build. Raises TargetError.
 
     `on` may be a comma-separated list, which is how a history records a fault that hit several.
@@ -252,15 +252,15 @@ def aim(seen: Snapshot, aims_at: str, on: str) -> list[str]:
     if aims_at == "cluster":
         return ["cluster"]
     called: Mapping[str, Callable[[str], list[str]]] = {
-        "member": seen.pods,
-        "pool": lambda on: [seen.pool(on)],
-        "node": seen.node,
-        "link": seen.links,
+        "member": snapshot.pods,
+        "pool": lambda on: [snapshot.pool(on)],
+        "node": snapshot.node,
+        "link": snapshot.links,
     }
     return [name for part in on.split(",") for name in called[aims_at](part)]
 
 
-class Together:
+class CompoundFault:
     """The same fault in several places at once."""
 
     def __init__(self, faults: Sequence[Fault]) -> None:

@@ -28,16 +28,16 @@ class TargetError(Exception):
     """The target cannot be used. The message says why and what to do."""
 
 
-class Unrestorable(TargetError):
+class RestoreFailed(TargetError):
     """A restore did not reach its recovery target. This fails the run instead of invalidating it."""
 
 
 def wait_until(
-    look: Callable[[], T], within_s: float, stop: threading.Event | None = None, every_s: float = POLL_S
+    probe: Callable[[], T], within_s: float, stop: threading.Event | None = None, every_s: float = POLL_S
 ) -> T:
     """Poll until the result is true, the time is up or `stop` is set. Return the last result, even a false one."""
     for _ in attempts(within_s, every_s, stop):
-        if result := look():
+        if result := probe():
             break
     return result
 

@@ -45,14 +45,14 @@ def campaign(tmp_path: Path) -> Campaign:
     return Campaign(series_of(RUN), tmp_path, tmp_path / "results.jsonl")
 
 
-def test_only_what_is_missing_is_run(campaign: Campaign) -> None:
+def test_repeat_performs_only_the_missing_runs(campaign: Campaign) -> None:
     assert len(list(campaign.repeat(ending_in(GOOD, BAD), 2))) == 2
     assert len(list(campaign.repeat(ending_in(GOOD), 3))) == 1
     assert not list(campaign.repeat(ending_in(), 3))
     assert [run.failed for run in campaign.finished()] == [False, True, False]
 
 
-def test_a_series_goes_on_on_another_machine(campaign: Campaign, tmp_path: Path) -> None:
+def test_series_continues_from_the_results_file_without_histories(campaign: Campaign, tmp_path: Path) -> None:
     list(campaign.repeat(ending_in(GOOD), 1))
     elsewhere = replace(campaign, build=tmp_path / "elsewhere")
     assert len(list(elsewhere.repeat(ending_in(GOOD), 2))) == 1
@@ -71,7 +71,7 @@ def test_published_runs_count_once_and_their_file_is_not_written(campaign, tmp_p
     assert published.read_text() == before
 
 
-def test_without_a_number_it_is_run_once_more(campaign: Campaign) -> None:
+def test_without_repeats_it_runs_once(campaign: Campaign) -> None:
     list(campaign.repeat(ending_in(GOOD), None))
     assert len(list(campaign.repeat(ending_in(GOOD), None))) == 1
     assert len(campaign.finished()) == 2
@@ -81,12 +81,12 @@ def test_invalid_runs_do_not_count(campaign: Campaign) -> None:
     assert [verdict.valid for _, verdict in campaign.repeat(ending_in(INVALID, GOOD), 1)] == [False, True]
 
 
-def test_a_machine_on_which_every_run_is_invalid_ends_the_campaign(campaign: Campaign) -> None:
+def test_consecutive_invalid_runs_abort_the_campaign(campaign: Campaign) -> None:
     with pytest.raises(RunError, match="3 runs in a row were invalid: The generator was late"):
         list(campaign.repeat(ending_in(*[INVALID] * 9), 2))
 
 
-def test_histories_of_one_experiment_and_release_are_together(tmp_path: Path) -> None:
+def test_histories_are_stored_by_experiment_and_release(tmp_path: Path) -> None:
     series = Series("pod-lost", "kind", "sha256:12 ab")
     campaign = Campaign(series, tmp_path, tmp_path / "results.jsonl")
     at = datetime(2026, 11, 24, 3, 4, 5, 678000, UTC)
@@ -104,7 +104,7 @@ STEP = FaultStep(kind="command", on="endpoint")
 
 @pytest.fixture
 def target(dsn: str, hurried: None, tmp_path: Path) -> DsnTarget:
-    # Fails when there is a file of that name.
+    # The injection fails if the file `broken` exists.
     return DsnTarget(dsn, inject=f"test ! -e {tmp_path}/broken", heal=f"echo healed >>{tmp_path}/healed")
 
 
@@ -117,7 +117,7 @@ def soaked(target: DsnTarget, build: Path, until: float, most: int = 2) -> list[
 
 
 def recorded(_: object, experiment: Experiment, path: Path, seed: int, progress: object) -> Verdict:
-    """A run of a system that keeps its promises: how soon this machine answers clients is no part of the verdict."""
+    """Write a synthetic passing history, so that the verdict does not depend on this machine's speed."""
     run, *events = good(Random(seed), 1)
     with History(path) as history:
         for event in (replace(cast(Run, run), seed=seed, began="2026-01-01T00:00:00+00:00"), *events):
@@ -125,7 +125,7 @@ def recorded(_: object, experiment: Experiment, path: Path, seed: int, progress:
     return judge.judge(stream(path))
 
 
-def test_each_round_has_a_history_and_a_seed_of_its_own(
+def test_each_soak_round_has_its_own_history_and_seed(
     target: DsnTarget, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("chaos.campaign.run_experiment", recorded)
@@ -137,16 +137,16 @@ def test_each_round_has_a_history_and_a_seed_of_its_own(
     assert table(done).row_count == 2
 
 
-def test_rounds_that_say_nothing_are_healed_and_end_the_soak(
+def test_invalid_rounds_are_healed_and_end_the_soak(
     target: DsnTarget, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     (tmp_path / "broken").touch()
-    monkeypatch.setattr("chaos.campaign.IN_A_ROW", 2)
+    monkeypatch.setattr("chaos.campaign.MAX_CONSECUTIVE_INVALID", 2)
     with target, pytest.raises(RunError, match="2 rounds in a row were invalid, so the soak test stops"):
         soaked(target, tmp_path, time.monotonic() + 600, 3)
     assert (tmp_path / "healed").read_text().count("healed") == 3
 
 
-def test_no_round_begins_after_the_end(target: DsnTarget, tmp_path: Path) -> None:
+def test_no_round_starts_after_the_time_limit(target: DsnTarget, tmp_path: Path) -> None:
     with target:
         assert soaked(target, tmp_path, time.monotonic()) == []

@@ -36,14 +36,14 @@ def quick(tmp_path: Path) -> str:
 Out = pytest.CaptureFixture[str]
 
 
-def test_a_campaign_resumes_and_its_histories_can_be_judged_again(
+def test_repeats_resumes_and_histories_can_be_checked_again(
     settings: Settings, quick: str, dsn: str, capsys: Out
 ) -> None:
     assert cli.main(["run", quick, f"--dsn={dsn}", "--inject=echo boo", "--repeats=1"]) == 0
-    said = capsys.readouterr().out
-    assert "boo\n" in said
-    assert "PASSED   quick" in said
-    assert "1 of 1 valid runs passed" in said
+    output = capsys.readouterr().out
+    assert "boo\n" in output
+    assert "PASSED   quick" in output
+    assert "1 of 1 valid runs passed" in output
     [history] = settings.build.glob("quick/pg-*/*.jsonl")
     assert json.loads(history.with_suffix(".verdict.json").read_text())["passed"]
     [line] = settings.results.read_text().splitlines()
@@ -66,7 +66,7 @@ def test_a_run_on_the_platform_is_recorded_below_build_only(settings, quick, dsn
     assert {path.name for path in settings.cluster.root.iterdir()} == {"build", "cache", "quick.yaml"}
 
 
-def test_a_run_without_its_fault_in_force_says_nothing(
+def test_failed_injection_makes_the_run_invalid(
     settings: Settings, quick: str, dsn: str, capsys: Out
 ) -> None:
     assert cli.main(["run", quick, f"--dsn={dsn}", "--inject=exit 4"]) == 3
@@ -77,7 +77,7 @@ def test_a_run_without_its_fault_in_force_says_nothing(
 
 
 @pytest.mark.parametrize(
-    ("arguments", "sentence"),
+    ("arguments", "message"),
     [
         (["run", "pod-lots"], "There is no experiment pod-lots; did you mean pod-lost?"),
         (["run", "quiet", "--dsn=nonsense"], "The DSN cannot be read; it must look like postgresql://"),
@@ -112,19 +112,19 @@ def test_a_run_without_its_fault_in_force_says_nothing(
         (["heal"], "Cannot use the context kind-kube-flask of"),
     ],
 )
-def test_what_cannot_be_used_gets_one_sentence(
-    settings: Settings, arguments: list[str], sentence: str, capsys: Out
+def test_bad_input_exits_with_2_and_a_one_line_error(
+    settings: Settings, arguments: list[str], message: str, capsys: Out
 ) -> None:
     assert cli.main(arguments) == 2
-    told = capsys.readouterr().err
-    assert told.startswith(sentence)
-    assert told.count("\n") == 1
+    stderr = capsys.readouterr().err
+    assert stderr.startswith(message)
+    assert stderr.count("\n") == 1
 
 
 @pytest.mark.parametrize(
     "text", ["", "hello\n", '{"kind": "run"}\n', "[1]\n", '{"kind":"health","at":1,"troubles":[]}\n']
 )
-def test_a_file_that_is_no_history_is_refused(
+def test_judge_rejects_a_file_that_is_not_a_history(
     settings: Settings, tmp_path: Path, text: str, capsys: Out
 ) -> None:
     (tmp_path / "x.jsonl").write_text(text)
@@ -136,12 +136,12 @@ def test_a_file_that_is_no_history_is_refused(
     ("more", "healed"),
     [([], True), (["--dsn=d", "--inject=i"], False), (["--dsn=d", "--inject=i", "--heal=h"], True)],
 )
-def test_an_interrupted_run_calls_healed_only_what_is(more: list[str], healed: bool) -> None:
+def test_interrupt_message_claims_healing_only_if_there_is_a_heal(more: list[str], healed: bool) -> None:
     args = cli._parser("chaos").parse_args(["run", "command", *more])
     assert ("is healed" in cli._interrupted(args)) == healed
 
 
-def test_only_one_may_break_things_at_a_time(settings: Settings, capsys: Out) -> None:
+def test_only_one_disruptive_command_runs_at_a_time(settings: Settings, capsys: Out) -> None:
     settings.lock.parent.mkdir(parents=True)
     with settings.lock.open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
@@ -153,7 +153,7 @@ def test_only_one_may_break_things_at_a_time(settings: Settings, capsys: Out) ->
     "arguments",
     [[], ["breed"], ["run", "quiet", "--repeats=0"], ["soak", "--minutes=-1"], ["run", "quiet", "--user="]],
 )
-def test_a_wrong_command_line_is_unusable_input(arguments: list[str], capsys: Out) -> None:
+def test_invalid_arguments_exit_with_2_and_the_usage(arguments: list[str], capsys: Out) -> None:
     with pytest.raises(SystemExit, match="2"):
         cli.main(arguments)
     assert "usage: python -m chaos" in capsys.readouterr().err

@@ -29,9 +29,9 @@ def written(folder: Path, **change: Any) -> str:
 
 
 def complaint(folder: Path, **change: Any) -> str:
-    with pytest.raises(ExperimentError) as told:
+    with pytest.raises(ExperimentError) as raised:
         load(written(folder, **change))
-    return str(told.value).removeprefix(f"{folder}/")
+    return str(raised.value).removeprefix(f"{folder}/")
 
 
 @EVERY
@@ -40,7 +40,7 @@ def test_every_experiment_loads(experiment: Experiment) -> None:
     assert experiment.bounds
 
 
-def test_on_is_a_key_and_no_boolean(tmp_path: Path) -> None:
+def test_yaml_key_on_is_not_parsed_as_a_boolean(tmp_path: Path) -> None:
     path = tmp_path / "x.yaml"
     path.write_text("{name: x, promise: p, workloads: {pgpool: 1}, faults: [{kind: pod-lost, on: primary}]}")
     assert load(str(path)).faults[0].on == "primary"
@@ -52,7 +52,7 @@ def test_a_bound_may_be_a_named_deadline(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("change", "sentence"),
+    ("change", "message"),
     [
         ({"workloads": {"pgpool": 0}}, "workloads.pgpool is 0, it must be a number above 0."),
         ({"workloads": {}}, "workloads is {}, it must be a mapping of workloads to operations per second."),
@@ -102,25 +102,25 @@ def test_a_bound_may_be_a_named_deadline(tmp_path: Path) -> None:
         ({"targets": {"redundancy": 2}}, "targets.redundancy is 2, it must be {must: {p50, p95}, aim: {p50,"),
     ],
 )
-def test_a_wrong_key_is_named_with_what_would_be_right(
-    tmp_path: Path, change: dict[str, Any], sentence: str
+def test_validation_error_names_the_key_and_the_expected_value(
+    tmp_path: Path, change: dict[str, Any], message: str
 ) -> None:
-    assert complaint(tmp_path, **change).startswith(f"x.yaml: {sentence}")
+    assert complaint(tmp_path, **change).startswith(f"x.yaml: {message}")
 
 
-def test_a_file_that_is_no_yaml_is_named(tmp_path: Path) -> None:
+def test_invalid_yaml_is_reported_with_the_file_name(tmp_path: Path) -> None:
     (tmp_path / "x.yaml").write_text("faults: [")
     with pytest.raises(ExperimentError, match=r"x\.yaml cannot be read as YAML"):
         load(str(tmp_path / "x.yaml"))
 
 
-def test_a_file_that_is_no_mapping_is_refused(tmp_path: Path) -> None:
+def test_yaml_that_is_not_a_mapping_is_rejected(tmp_path: Path) -> None:
     (tmp_path / "x.yaml").write_text("- quiet")
     with pytest.raises(ExperimentError, match=r"x\.yaml must be a mapping with the keys name, promise"):
         load(str(tmp_path / "x.yaml"))
 
 
-def test_an_unknown_name_gets_the_nearest_one_or_the_list() -> None:
+def test_unknown_name_suggests_the_nearest_or_lists_all() -> None:
     with pytest.raises(ExperimentError, match=r"There is no experiment pod-lots; did you mean pod-lost\?"):
         load("pod-lots")
     with pytest.raises(ExperimentError, match=r"choose one of agent-killed, .* or give a \.yaml"):
@@ -128,7 +128,7 @@ def test_an_unknown_name_gets_the_nearest_one_or_the_list() -> None:
 
 
 @EVERY
-def test_every_experiment_uses_kinds_that_there_are(experiment: Experiment) -> None:
+def test_every_experiment_uses_known_workloads_and_faults(experiment: Experiment) -> None:
     assert set(experiment.workloads) <= {*SUMMARIES, *WORKLOADS}
     for step in experiment.faults:
         assert step.kind in {*KINDS, *UNAIMED}
@@ -136,10 +136,10 @@ def test_every_experiment_uses_kinds_that_there_are(experiment: Experiment) -> N
 
 
 @EVERY
-def test_every_experiment_hits_roles_that_there_are_on_a_healthy_platform(experiment: Experiment) -> None:
+def test_every_experiments_roles_resolve_on_a_healthy_cluster(experiment: Experiment) -> None:
     seats = [Server(f"postgres-{n}", "standby" if n else "primary", streaming=n) for n in range(3)]
-    homes = {seat.name: f"w{n}" for n, seat in enumerate(seats)}
-    cast = Snapshot(seats, homes, {"pgpool-a": "w0", "pgpool-b": "w1"}, ["cp", "w0", "w1", "w2"])
+    pod_nodes = {seat.name: f"w{n}" for n, seat in enumerate(seats)}
+    cast = Snapshot(seats, pod_nodes, {"pgpool-a": "w0", "pgpool-b": "w1"}, ["cp", "w0", "w1", "w2"])
     for step in experiment.faults:
         if step.kind not in UNAIMED:
             assert aim(cast, KINDS[step.kind].aims_at, step.on)
@@ -154,20 +154,20 @@ def test_no_fault_of_an_experiment_keeps_another_from_being_healed(experiment: E
 
 
 @pytest.mark.parametrize("name", ["pod-lost", "node-cut", "pgpool-lost"])
-def test_the_pooled_address_has_the_same_faults_and_bounds(name: str) -> None:
+def test_pgbouncer_variant_has_the_same_faults_and_bounds(name: str) -> None:
     plain, pooled = load(name), load(f"pooled-{name}")
     assert pooled.faults == plain.faults
     assert pooled.bounds == {gap: bound for gap, bound in plain.bounds.items() if gap != "read_gap"}
 
 
-def test_a_slower_machine_gets_fewer_clients_and_some_of_each() -> None:
+def test_share_scales_rates_but_keeps_every_workload() -> None:
     full = load("pod-lost")
     slowed = full.slowed(0.25).workloads
     assert set(slowed) == set(full.workloads)
     assert (slowed["pgpool"], slowed["todos-read"]) == (full.workloads["pgpool"] / 4, 1)
 
 
-def test_a_hold_and_a_bound_can_be_told_without_a_file() -> None:
+def test_hold_and_bound_can_be_overridden() -> None:
     command = load("command").adjusted(20, 60)
     assert (command.name, command.faults[0].hold_s) == ("command-held-20s", 20)
     assert command.bounds == {"write_gap": 60, "read_gap": 60}
@@ -176,7 +176,7 @@ def test_a_hold_and_a_bound_can_be_told_without_a_file() -> None:
     assert pod_lost.adjusted(None, 7).bounds == {**pod_lost.bounds, "write_gap": 7, "read_gap": 7}
 
 
-def test_another_size_of_a_bulk_load_stands_in_the_name() -> None:
+def test_overridden_load_size_is_part_of_the_name() -> None:
     slow = load("disks-slow")
     assert slow.sized(None) == slow.sized(2048) == slow
     assert (slow.sized(100).name, slow.sized(100).load_mb) == ("disks-slow-100mb", 100)
@@ -184,7 +184,7 @@ def test_another_size_of_a_bulk_load_stands_in_the_name() -> None:
         load("blackout").sized(100)
 
 
-def test_another_load_stands_in_the_name() -> None:
+def test_overridden_load_is_part_of_the_name() -> None:
     blackout = load("blackout")
     assert blackout.under(None) == blackout.under("savepoints") == blackout
     assert (blackout.under("ddl").name, blackout.under("ddl").load) == ("blackout-ddl", "ddl")

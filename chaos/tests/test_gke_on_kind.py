@@ -1,9 +1,9 @@
-"""The target gke on the kind cluster of `make up`, with a `gcloud` of three answers: really broken, and healed.
+"""Runs the gke target with real faults against the kind cluster of `make up`, using a fake `gcloud`.
 
     .venv/bin/python -m pytest -m full chaos/tests/test_gke_on_kind.py
 
-It takes about 10 min, needs the cluster to itself, and loads pgpool's image into the control plane's node, which
-carries the clients here.
+It takes about 10 min and needs the cluster to itself. It loads pgpool's image into the control plane node, which runs
+the clients here.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from cluster.gke.tests.recorded import ON
 from cluster.settings import Settings, cache_dir
 
 SHARE = 0.25
-"""Of the clients: servers and clients share two cores here."""
+"""The fraction of the clients to run, because servers and clients share two cores here."""
 RUN_S = 900
 LATE_S = 60
 GCLOUD = """#!/bin/sh
@@ -49,7 +49,7 @@ pytestmark = pytest.mark.full
 def kind() -> Settings:
     settings = Settings(root=ROOT, cache=cache_dir(os.environ))
     if not settings.kubeconfig.exists():
-        pytest.skip("no kind cluster stands; `make up` makes one")
+        pytest.skip("there is no kind cluster; `make up` creates one")
     named = (
         "--namespace=kube-flask",
         "get",
@@ -57,7 +57,7 @@ def kind() -> Settings:
         "--output=jsonpath={.spec.template.spec.containers[0].image}",
     )
     image = subprocess.run([*settings.kubectl, *named], capture_output=True, text=True, check=True).stdout
-    # As a cluster that pulls has it: the control plane carries none of our pods, so `make up` loads nothing there.
+    # GKE would pull the image. `make up` does not load it into the control plane node, which runs no platform pod.
     with subprocess.Popen(["docker", "save", image], stdout=subprocess.PIPE) as save:
         enter = ["docker", "exec", "--interactive", settings.nodes[0]]
         into = [*enter, "ctr", "--namespace=k8s.io", "images", "import", "-"]
@@ -67,38 +67,40 @@ def kind() -> Settings:
 
 @pytest.fixture
 def cloud(kind: Settings, tmp_path: Path) -> Environment:
-    """What somebody has who may use the cluster: a gcloud, and nothing of the cluster on this machine yet."""
+    """The environment of a user with access to the cluster: gcloud is on PATH, and nothing is cached yet."""
     instances = [{"name": name, "status": "RUNNING", "zone": "z"} for name in kind.carriers]
     kubeconfig = tmp_path / "kubeconfig"
     kubeconfig.write_text(kind.kubeconfig.read_text().replace(kind.context, SETTINGS.context))
     [(_, clusters)] = listed(**OURS)
-    told = GCLOUD.format(clusters=clusters, kubeconfig=kubeconfig, instances=json.dumps(instances))
+    script = GCLOUD.format(clusters=clusters, kubeconfig=kubeconfig, instances=json.dumps(instances))
     programs = tmp_path / "bin"
     programs.mkdir()
     for name in ("gcloud", "gke-gcloud-auth-plugin"):
-        (programs / name).write_text(told)
+        (programs / name).write_text(script)
         (programs / name).chmod(0o755)
     path = f"{programs}:{os.environ['PATH']}"
     return {**os.environ, "PATH": path, "XDG_CACHE_HOME": str(tmp_path / "cache")}
 
 
-def words(*told: str) -> list[str]:
-    return [sys.executable, "-m", "chaos", *told, *ON]
+def words(*arguments: str) -> list[str]:
+    return [sys.executable, "-m", "chaos", *arguments, *ON]
 
 
-def called(cloud: Environment, *told: str) -> tuple[int, str]:
-    done = subprocess.run(words(*told), cwd=ROOT, env=cloud, capture_output=True, text=True, timeout=RUN_S)
+def called(cloud: Environment, *arguments: str) -> tuple[int, str]:
+    done = subprocess.run(
+        words(*arguments), cwd=ROOT, env=cloud, capture_output=True, text=True, timeout=RUN_S
+    )
     return done.returncode, done.stdout + done.stderr
 
 
 def experiment(folder: Path, name: str, fault: FaultStep) -> str:
-    """Write pod-lost with fewer clients, another fault, and no bound that a slow machine could break."""
+    """Write a variant of pod-lost with fewer clients, another fault, and bounds loose enough for a slow machine."""
     made = load("pod-lost").slowed(SHARE).with_faults([fault], name)
-    kept = Experiment.model_dump(made, mode="json") | {
+    variant = Experiment.model_dump(made, mode="json") | {
         "bounds": {"write_gap": 60, "redundancy": 240},
         "targets": {},
     }
-    (folder / f"{name}.yaml").write_text(yaml.safe_dump(kept))
+    (folder / f"{name}.yaml").write_text(yaml.safe_dump(variant))
     return str(folder / f"{name}.yaml")
 
 
@@ -121,9 +123,9 @@ def ours(kind: Settings) -> str:
     return subprocess.run([*get, label], capture_output=True, text=True, check=True).stdout
 
 
-def wait_for(look: Callable[[], bool], within_s: float) -> None:
+def wait_for(condition: Callable[[], bool], within_s: float) -> None:
     deadline = time.monotonic() + within_s
-    while not look():
+    while not condition():
         assert time.monotonic() < deadline, f"not within {within_s:g} s"
         time.sleep(2)
 
@@ -131,25 +133,25 @@ def wait_for(look: Callable[[], bool], within_s: float) -> None:
 @pytest.mark.parametrize(
     ("kind_of_fault", "on", "hold_s"), [("pod-lost", "primary", 0), ("link-cut", "primary<>candidate", 20)]
 )
-def test_an_experiment_breaks_it_judges_what_clients_saw_and_leaves_nothing(
+def test_experiment_passes_and_leaves_nothing_behind(
     kind_of_fault: str, on: str, hold_s: float, cloud: Environment, kind: Settings, tmp_path: Path
 ) -> None:
     name = f"gke-{kind_of_fault}"
     before = set((ROOT / "build" / "chaos").rglob(f"{name}/*/*.jsonl"))
     path = experiment(tmp_path, name, FaultStep(kind=kind_of_fault, on=on, hold_s=hold_s))
-    code, said = called(cloud, "run", path, "--yes")
-    assert code == 0, said
+    code, output = called(cloud, "run", path, "--yes")
+    assert code == 0, output
     (history,) = set((ROOT / "build" / "chaos").rglob(f"{name}/*/*.jsonl")) - before
     events = read(history)
     injected, healed = (event.at for event in events if isinstance(event, FaultMark))
     acknowledged = [e.completed for e in events if isinstance(e, Operation) and e.outcome == "ok"]
-    # Both clocks are one here: the clients wrote before, while and after it was broken.
+    # Both clocks are the same here, so the writes must span the fault.
     assert min(acknowledged) < injected
     assert any(at > healed for at in acknowledged)
     assert (ours(kind), chains(kind)) == ("", "")
 
 
-def test_a_node_heals_itself_when_the_runner_is_dead_and_heal_removes_the_rest(
+def test_node_heals_itself_after_the_chaos_process_dies_and_heal_removes_the_rest(
     cloud: Environment, kind: Settings, tmp_path: Path
 ) -> None:
     path = experiment(
@@ -161,10 +163,10 @@ def test_a_node_heals_itself_when_the_runner_is_dead_and_heal_removes_the_rest(
         runner.send_signal(signal.SIGKILL)
     assert "job.batch/kube-flask-chaos" in ours(kind)
     wait_for(lambda: not chains(kind), LEASE_S + LATE_S)
-    assert time.monotonic() - broken > LEASE_S / 2, "somebody else healed it"
-    code, said = called(cloud, "run", path, "--yes")
-    assert (code, "Another run is using" in said) == (2, True), said
-    code, said = called(cloud, "heal")
-    assert code == 0, said
-    assert "Removed job.batch/kube-flask-chaos, left by an earlier run." in said
+    assert time.monotonic() - broken > LEASE_S / 2, "the fault was healed before the node's timer expired"
+    code, output = called(cloud, "run", path, "--yes")
+    assert (code, "Another run is using" in output) == (2, True), output
+    code, output = called(cloud, "heal")
+    assert code == 0, output
+    assert "Removed job.batch/kube-flask-chaos, left by an earlier run." in output
     assert ours(kind) == ""

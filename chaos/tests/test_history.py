@@ -23,18 +23,18 @@ def write(path: Path, joined: bool = False) -> Path:
     return path
 
 
-def test_what_was_written_is_read(tmp_path: Path) -> None:
+def test_events_round_trip(tmp_path: Path) -> None:
     assert read(write(tmp_path / "h.jsonl")) == EVENTS
 
 
 @pytest.mark.parametrize("cut", [1, 10, 60])
-def test_a_torn_last_line_is_left_out(tmp_path: Path, cut: int) -> None:
+def test_truncated_last_line_is_skipped(tmp_path: Path, cut: int) -> None:
     path = write(tmp_path / "h.jsonl")
     path.write_bytes(path.read_bytes()[:-cut])
     assert read(path) == EVENTS[:-1]
 
 
-def test_a_torn_line_in_the_middle_is_an_error_with_its_number(tmp_path: Path) -> None:
+def test_truncated_line_elsewhere_is_an_error_with_its_line_number(tmp_path: Path) -> None:
     path = write(tmp_path / "h.jsonl")
     path.write_bytes(b'{"kind": "oper\n' + path.read_bytes())
     with pytest.raises(ValueError, match="line 1"):
@@ -45,7 +45,7 @@ def test_a_torn_line_in_the_middle_is_an_error_with_its_number(tmp_path: Path) -
     "change",
     [{"kind": "song"}, {"outcome": "maybe"}, {"colour": "red"}, {"sent": 0.5}, {"completed": 1.05}],
 )
-def test_a_line_that_is_no_event_is_an_error(tmp_path: Path, change: dict[str, object]) -> None:
+def test_invalid_event_is_an_error(tmp_path: Path, change: dict[str, object]) -> None:
     path = write(tmp_path / "h.jsonl")
     first = json.loads(path.read_text().splitlines()[0]) | change
     path.write_text(json.dumps(first) + "\n")
@@ -60,7 +60,7 @@ def test_two_events_on_one_line_are_an_error(tmp_path: Path) -> None:
         read(path)
 
 
-def test_nobody_who_notes_something_waits_for_a_disk_that_hangs(tmp_path: Path) -> None:
+def test_append_does_not_block_on_a_hung_disk(tmp_path: Path) -> None:
     os.mkfifo(path := tmp_path / "h.jsonl")
     reader = os.open(path, os.O_RDONLY | os.O_NONBLOCK)
     with History(path, joined=True) as history:
@@ -73,19 +73,19 @@ def test_nobody_who_notes_something_waits_for_a_disk_that_hangs(tmp_path: Path) 
             assert sum(1 for _, _ in zip(range(5000), lines, strict=False)) == 5000
 
 
-def test_what_cannot_be_written_is_an_error_and_no_silence() -> None:
+def test_write_error_is_raised() -> None:
     with pytest.raises(OSError, match="No space"):
         write(Path("/dev/full"), joined=True)
 
 
-def test_a_history_that_is_closed_takes_no_more(tmp_path: Path) -> None:
+def test_append_to_a_closed_history_fails(tmp_path: Path) -> None:
     with History(tmp_path / "h.jsonl") as history:
         pass
     with pytest.raises(ValueError, match="is closed"):
         history.append(EVENTS[0])
 
 
-def test_a_stream_reads_no_further_than_it_is_asked(tmp_path: Path) -> None:
+def test_stream_reads_lazily(tmp_path: Path) -> None:
     path = write(tmp_path / "h.jsonl")
     path.write_text(path.read_text() + "no event\n")
     events = stream(path)
@@ -94,7 +94,7 @@ def test_a_stream_reads_no_further_than_it_is_asked(tmp_path: Path) -> None:
         next(events)
 
 
-def test_a_history_is_never_written_over(tmp_path: Path) -> None:
+def test_existing_history_is_never_overwritten(tmp_path: Path) -> None:
     with pytest.raises(FileExistsError):
         write(write(tmp_path / "h.jsonl"))
 

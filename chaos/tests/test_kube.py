@@ -1,4 +1,4 @@
-"""Which cluster the client talks to: two servers of this machine's own, and a kubeconfig that knows both."""
+"""The Kubernetes API client: its choice of context, its conversion of objects, and its error messages."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from chaos.kube import (
     KubeError,
     NodeInfo,
     PodInfo,
-    asked_to,
+    _api_errors,
     budget_of,
     node_of,
     pod_of,
@@ -37,12 +37,12 @@ FOREIGN = "gke_my-shop-1234_us-central1_kube-flask"
 
 
 @contextmanager
-def api(asked: list[str]) -> Iterator[str]:
-    """Serve an API with one pod; note what it is asked."""
+def api(requests: list[str]) -> Iterator[str]:
+    """Serve a fake API with one pod, and append each request's path to the list."""
 
     class Api(BaseHTTPRequestHandler):
         def do_GET(self) -> None:
-            asked.append(self.path)
+            requests.append(self.path)
             body = json.dumps({"metadata": {}, "items": [{"metadata": {"name": "postgres-0"}}]}).encode()
             self.send_response(200)
             self.send_header("Content-Type", "application/json")
@@ -62,11 +62,11 @@ def api(asked: list[str]) -> Iterator[str]:
 
 
 @pytest.fixture
-def asked(tmp_path: Path) -> Iterator[dict[str, list[str]]]:
-    """What either cluster was asked; the current one is the foreign one, as after gcloud has made a cluster."""
-    asked: dict[str, list[str]] = {"kind-kube-flask": [], FOREIGN: []}
+def requests(tmp_path: Path) -> Iterator[dict[str, list[str]]]:
+    """The requests to each of two fake clusters. The current context is a GKE one, as after running gcloud."""
+    requests: dict[str, list[str]] = {"kind-kube-flask": [], FOREIGN: []}
     with ExitStack() as stack:
-        urls = {name: stack.enter_context(api(calls)) for name, calls in asked.items()}
+        urls = {name: stack.enter_context(api(calls)) for name, calls in requests.items()}
         config = {
             "current-context": FOREIGN,
             "clusters": [{"name": name, "cluster": {"server": url}} for name, url in urls.items()],
@@ -74,21 +74,19 @@ def asked(tmp_path: Path) -> Iterator[dict[str, list[str]]]:
             "contexts": [{"name": name, "context": {"cluster": name, "user": "me"}} for name in urls],
         }
         (tmp_path / "kubeconfig").write_text(json.dumps(config))
-        yield asked
+        yield requests
 
 
-def test_chaos_on_kind_never_reaches_the_cluster_of_another_current_context(
-    tmp_path: Path, asked: dict[str, list[str]]
-) -> None:
+def test_kind_target_ignores_the_current_context(tmp_path: Path, requests: dict[str, list[str]]) -> None:
     with controlled(Settings(root=tmp_path, cache=tmp_path)) as control:
         assert [pod.name for pod in control.kube.pods()] == ["postgres-0"]
-    assert asked == {"kind-kube-flask": ["/api/v1/namespaces/kube-flask/pods"], FOREIGN: []}
+    assert requests == {"kind-kube-flask": ["/api/v1/namespaces/kube-flask/pods"], FOREIGN: []}
 
 
-def test_a_kubeconfig_without_the_context_is_refused(tmp_path: Path, asked: dict[str, list[str]]) -> None:
+def test_a_kubeconfig_without_the_context_is_refused(tmp_path: Path, requests: dict[str, list[str]]) -> None:
     with pytest.raises(KubeError, match=r"use the context kind-other of .*: Context 'kind-other' not found"):
         Kube(tmp_path / "kubeconfig", "kind-other", "kube-flask")
-    assert not any(asked.values())
+    assert not any(requests.values())
 
 
 POD: dict[str, Any] = {
@@ -132,7 +130,7 @@ def refusal(code: int) -> ApiError:
     return ApiError(request=REQUEST, response=httpx2.Response(code, json=status, request=REQUEST))
 
 
-def test_a_running_pod() -> None:
+def test_running_pod_is_converted() -> None:
     assert pod_of(convert(POD, Pod)) == PodInfo(
         name="postgres-1",
         node="worker",
@@ -148,12 +146,12 @@ def test_a_running_pod() -> None:
     )
 
 
-def test_an_ending_pod_is_marked() -> None:
+def test_terminating_pod_is_marked() -> None:
     meta = POD["metadata"] | {"deletionTimestamp": "2026-11-24T03:26:38Z"}
     assert pod_of(convert(POD | {"metadata": meta}, Pod)).ending
 
 
-def test_a_pod_that_nobody_placed_yet_is_on_no_node() -> None:
+def test_unscheduled_pod_has_empty_fields() -> None:
     pod = pod_of(convert({"metadata": {"name": "p"}, "spec": {"containers": []}}, Pod))
     assert (pod.node, pod.ip, pod.ready, pod.container_id, pod.owner) == ("", "", False, "", "")
 
@@ -172,13 +170,13 @@ def test_a_pod_that_nobody_placed_yet_is_on_no_node() -> None:
         (None, (0, 0, 0, 0)),
     ],
 )
-def test_a_budget_says_what_its_controller_counted(status: Any, seen: tuple[int, ...]) -> None:
+def test_disruption_budget_status_is_converted(status: Any, seen: tuple[int, ...]) -> None:
     raw = {"metadata": {"name": "postgres"}} | ({"status": status} if status else {})
     budget = convert(raw, PodDisruptionBudget)
     assert budget_of(budget, 7.0) == Budget("postgres", 7.0, *seen)
 
 
-def test_a_nodes_address_is_numeric() -> None:
+def test_node_address_is_the_internal_ip() -> None:
     addresses = [{"type": "Hostname", "address": "worker"}, {"type": "InternalIP", "address": "172.18.0.2"}]
     assert node_of(convert({"status": {"addresses": addresses}}, Node)).address == "172.18.0.2"
 
@@ -191,7 +189,7 @@ def test_a_node_without_an_address_is_refused(monkeypatch: pytest.MonkeyPatch) -
 
 
 @pytest.mark.parametrize(
-    ("error", "sentence", "status"),
+    ("error", "message", "status"),
     [
         (refusal(429), "Cannot evict pod p: 429 because", 429),
         (httpx2.ConnectTimeout("slow"), "Cannot evict pod p: the API server did not answer", 0),
@@ -204,15 +202,15 @@ def test_a_node_without_an_address_is_refused(monkeypatch: pytest.MonkeyPatch) -
         ),
     ],
 )
-def test_an_error_says_what_was_asked_and_why_it_failed(error: Exception, sentence: str, status: int) -> None:
-    with pytest.raises(KubeError) as raised, asked_to("evict pod p"):
+def test_error_names_the_request_and_the_reason(error: Exception, message: str, status: int) -> None:
+    with pytest.raises(KubeError) as raised, _api_errors("evict pod p"):
         raise error
-    assert str(raised.value).startswith(sentence)
+    assert str(raised.value).startswith(message)
     assert raised.value.status == status
 
 
-class Gone:
-    """A client that lists an object of each kind and refuses to delete it."""
+class FailingDelete:
+    """A client that lists one object of each kind, and fails to delete it with the given status code."""
 
     def __init__(self, code: int) -> None:
         self._code = code
@@ -224,11 +222,11 @@ class Gone:
         raise refusal(self._code)
 
 
-def test_only_the_missing_may_be_missing() -> None:
+def test_delete_labelled_ignores_only_not_found_errors() -> None:
     kube = object.__new__(Kube)
-    kube._client = cast(Client, Gone(404))
+    kube._client = cast(Client, FailingDelete(404))
     assert kube.delete_labelled({"a": "b"}) == ["chaos-pgpool", "chaos-pgpool"]
-    kube._client = cast(Client, Gone(403))
+    kube._client = cast(Client, FailingDelete(403))
     with pytest.raises(KubeError, match=r"Cannot delete the Services of .*: 403 because"):
         kube.delete_labelled({"a": "b"})
 
@@ -243,7 +241,7 @@ NODE: dict[str, Any] = {
 }
 
 
-def test_a_cordoned_node() -> None:
+def test_cordoned_node_is_unschedulable() -> None:
     found = node_of(convert(NODE, Node))
     assert found == NodeInfo("worker", "172.18.0.5", "10.244.1.0/24", True, 60.0, schedulable=False)
 

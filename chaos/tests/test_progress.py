@@ -12,38 +12,38 @@ from chaos.progress import (
     INVALID,
     PASSED,
     UNUSABLE,
-    interesting,
+    event_log,
     interrupted_by_signals,
     show,
-    unbroken,
+    signals_deferred,
     worst,
 )
 from kube_flask.typed import typed
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM, signal.SIGHUP])
-def test_every_way_to_end_a_run_is_an_interrupt(number: signal.Signals) -> None:
+def test_termination_signals_raise_keyboard_interrupt(number: signal.Signals) -> None:
     before = signal.getsignal(number)
     with pytest.raises(KeyboardInterrupt, match=number.name), interrupted_by_signals():
         signal.raise_signal(number)
     assert signal.getsignal(number) == before
 
 
-def test_what_must_not_be_interrupted_ends_first() -> None:
-    said: list[str] = []
+def test_deferred_signal_is_raised_after_the_block() -> None:
+    output: list[str] = []
 
     def heal() -> None:
-        with unbroken(said.append):
+        with signals_deferred(output.append):
             signal.raise_signal(signal.SIGTERM)
-            said.append("healed")
+            output.append("healed")
 
     with pytest.raises(KeyboardInterrupt, match="SIGTERM"):
         heal()
-    assert said == ["healing the faults before exiting", "healed"]
+    assert output == ["healing the faults before exiting", "healed"]
 
 
-def test_nothing_is_raised_when_nobody_asked() -> None:
-    with unbroken(print):
+def test_nothing_is_raised_without_a_signal() -> None:
+    with signals_deferred(print):
         pass
 
 
@@ -51,7 +51,7 @@ def sample(at: float, role: str) -> Sample:
     return Sample("postgres-0", at, 0.01, "primary" if role == "primary" else "silent", error="refused")
 
 
-def test_what_changed_is_told_in_the_order_of_time_from_the_first_fault() -> None:
+def test_event_log_lists_changes_in_order_timed_from_the_first_fault() -> None:
     events: list[Event] = [
         sample(9.0, "primary"),
         Operation("ledger", "r-1", 9.5, 9.5, 9.6, "ok"),
@@ -65,7 +65,7 @@ def test_what_changed_is_told_in_the_order_of_time_from_the_first_fault() -> Non
         Health(13.0, ("postgres-0 is not ready.",)),
         Health(14.0, ()),
     ]
-    assert interesting(events) == [
+    assert event_log(events) == [
         "   +0.00  inject pod-lost on postgres-0",
         "   +0.30  postgres-0 is silent refused",
         "   +0.60  eviction of postgres-1 answered 429",
@@ -75,34 +75,34 @@ def test_what_changed_is_told_in_the_order_of_time_from_the_first_fault() -> Non
     ]
 
 
-def test_the_faults_and_the_end_are_shown() -> None:
+def test_event_log_keeps_all_faults_and_the_last_other_events() -> None:
     fault = FaultMark("pod-lost", "inject", 0.0, "postgres-0")
-    lines = interesting([fault, *(Decision("agent", float(at), str(at)) for at in range(100))])
+    lines = event_log([fault, *(Decision("agent", float(at), str(at)) for at in range(100))])
     assert lines[0].endswith("inject pod-lost on postgres-0")
     assert lines[1].endswith("agent: 88")
     assert lines[-1].endswith("agent: 99")
 
 
-def test_the_end_of_a_fault_does_not_promise_that_it_was_healed() -> None:
-    assert interesting([FaultMark("command", "heal", 1.0, "endpoint")]) == [
+def test_end_of_a_fault_is_not_printed_as_healed() -> None:
+    assert event_log([FaultMark("command", "heal", 1.0, "endpoint")]) == [
         "   +0.00  fault ended: command on endpoint"
     ]
 
 
 @pytest.mark.parametrize(("target", "hint"), [("kind", "heal`"), ("dsn", "heal --dsn ADDRESS --heal CMD`")])
-def test_the_hint_puts_the_target_right_that_was_broken(target: str, hint: str) -> None:
-    said = StringIO()
+def test_heal_hint_matches_the_target(target: str, hint: str) -> None:
+    output = StringIO()
     run = Run("r-1", "command", target, ("one",), 0, "v", "", 0.0)
-    show(Console(file=said), Verdict(run, False, ("The clients were late.",), (), {}), Path("x.jsonl"))
-    assert typed(f"`kube-flask chaos {hint} undoes leftover faults") in said.getvalue()
+    show(Console(file=output), Verdict(run, False, ("The clients were late.",), (), {}), Path("x.jsonl"))
+    assert typed(f"`kube-flask chaos {hint} undoes leftover faults") in output.getvalue()
 
 
-def test_without_a_fault_the_start_counts() -> None:
+def test_without_a_fault_times_count_from_the_start() -> None:
     run = Run("r-1", "quiet", "kind", ("postgres-0",), 1, "v", "", 10.0)
-    assert interesting([run, Health(12.5, ())]) == ["   +0.00  r-1 begins", "   +2.50  healthy"]
+    assert event_log([run, Health(12.5, ())]) == ["   +0.00  r-1 begins", "   +2.50  healthy"]
 
 
-def test_a_finding_tells_more_than_a_run_that_says_nothing() -> None:
+def test_failed_run_outranks_an_invalid_one_in_the_exit_code() -> None:
     assert worst([PASSED, FOUND, INVALID]) == FOUND
     assert worst([INVALID, PASSED]) == INVALID
     assert worst([FOUND, UNUSABLE]) == UNUSABLE

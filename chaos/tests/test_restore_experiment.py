@@ -1,4 +1,4 @@
-"""A run with a restore, against this machine's own PostgreSQL, and what the second platform is told."""
+"""The point-in-time recovery experiment against a local PostgreSQL, and the commands for the second cluster."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from chaos.checkers.verdict import RESTORED
 from chaos.conftest import Aim, Postgres
 from chaos.experiment import Experiment, FaultStep, load
 from chaos.restore_experiment import CLOCK, EXPERIMENT, NAME, POINT, Twin, run_restore
-from chaos.targets.target import TargetError, Unrestorable
+from chaos.targets.target import RestoreFailed, TargetError
 from cluster.settings import Settings
 from cluster.shell import Shell
 from synth.settings.load import load as synthesised
@@ -25,8 +25,8 @@ QUICK = Experiment(
 pytestmark = pytest.mark.usefixtures("hurried")
 
 
-class Copied:
-    """The restored cluster: holds what `when` says of the rows at the moment and of those at the end."""
+class FakeRestore:
+    """A fake restored cluster. `when` computes its rows from those at the recovery target and those at the end."""
 
     def __init__(self, postgres: Postgres, when: Callable[[set[str], set[str]], set[str]]) -> None:
         self._postgres, self._when = postgres, when
@@ -39,8 +39,8 @@ class Copied:
         self._then = self._rows()
         return "here"
 
-    def rows(self, moment: str, run: str) -> set[str]:
-        assert moment == "here"
+    def rows(self, recovery_target: str, run: str) -> set[str]:
+        assert recovery_target == "here"
         return {value for value in self._when(self._then, self._rows()) if value.startswith(run)}
 
 
@@ -51,7 +51,7 @@ class Copied:
         pytest.param(lambda then, now: now, ["the restored cluster has later writes"], id="as it is now"),
     ],
 )
-def test_the_restored_cluster_is_judged_by_the_moment(
+def test_restored_rows_are_checked_against_the_recovery_target(
     aim: Aim,
     postgres: Postgres,
     tmp_path: Path,
@@ -59,15 +59,15 @@ def test_the_restored_cluster_is_judged_by_the_moment(
     wrong: list[str],
 ) -> None:
     with aim("true") as target:
-        verdict = run_restore(target, QUICK, tmp_path / "h.jsonl", Copied(postgres, when))
+        verdict = run_restore(target, QUICK, tmp_path / "h.jsonl", FakeRestore(postgres, when))
     assert verdict.valid, verdict.invalid_because
     assert [found.what for found in verdict.findings] == wrong
 
 
-def test_what_is_not_restored_is_a_finding(aim: Aim, tmp_path: Path, postgres: Postgres) -> None:
-    class Gone(Copied):
-        def rows(self, moment: str, run: str) -> set[str]:
-            raise Unrestorable("here was not restored")
+def test_failed_restore_is_a_finding(aim: Aim, tmp_path: Path, postgres: Postgres) -> None:
+    class Gone(FakeRestore):
+        def rows(self, recovery_target: str, run: str) -> set[str]:
+            raise RestoreFailed("here was not restored")
 
     with aim("true") as target:
         verdict = run_restore(target, QUICK, tmp_path / "h.jsonl", Gone(postgres, lambda then, now: now))
@@ -76,7 +76,7 @@ def test_what_is_not_restored_is_a_finding(aim: Aim, tmp_path: Path, postgres: P
     ]
 
 
-def test_its_experiment_loses_a_primary_before_and_after() -> None:
+def test_experiment_kills_a_primary_before_and_after_the_recovery_target() -> None:
     experiment = load(str(EXPERIMENT))
     assert experiment.name == NAME
     assert [step.on for step in experiment.faults] == ["primary", "primary"]
@@ -89,8 +89,8 @@ STATUS = {
 }
 
 
-class Typed(Shell):
-    """Answers as a healthy platform, and keeps what was typed."""
+class RecordingShell(Shell):
+    """A shell that records commands and answers like a healthy cluster."""
 
     status = STATUS
     typed: list[str]
@@ -111,14 +111,16 @@ class Typed(Shell):
 @pytest.fixture
 def settings(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Settings:
     monkeypatch.setattr(restore_experiment, "loaded_tags", lambda _: {"postgres": "abc"})
-    monkeypatch.setattr(restore_experiment, "Shell", Typed)
+    monkeypatch.setattr(restore_experiment, "Shell", RecordingShell)
     return Settings(root=tmp_path, cache=tmp_path)
 
 
-def test_a_moment_of_the_primary_is_restored_elsewhere(settings: Settings, tmp_path: Path) -> None:
+def test_recovery_target_is_marked_on_the_primary_and_restored_elsewhere(
+    settings: Settings, tmp_path: Path
+) -> None:
     with Twin(settings, tmp_path / "log", lambda name: {"password": "hidden"}) as second:
         shell = second._shell
-        assert isinstance(shell, Typed)
+        assert isinstance(shell, RecordingShell)
         assert second.mark() == "here"
         assert "exec postgres-2 " in shell.typed[-1]
         assert second.rows("here", "chaos-") == {"chaos-1", "chaos-2"}
@@ -126,22 +128,26 @@ def test_a_moment_of_the_primary_is_restored_elsewhere(settings: Settings, tmp_p
     assert "hidden" not in (tmp_path / "log").read_text()
     [made] = [line for line in shell.typed if " synth " in line]
     sets = [word for word in made.split() if "=" in word and not word.startswith("JSII")]
-    told = synthesised("kind", sets=sets)
-    assert (told.restore.lineage, told.restore.at, told.backup.namespace) == (LINEAGE, "here", "kube-flask")
+    synthesised_settings = synthesised("kind", sets=sets)
+    assert (
+        synthesised_settings.restore.lineage,
+        synthesised_settings.restore.at,
+        synthesised_settings.backup.namespace,
+    ) == (LINEAGE, "here", "kube-flask")
 
 
-def test_points_have_names_of_their_own(settings: Settings, tmp_path: Path) -> None:
-    for ask, asked in ((POINT, "pg_create_restore_point('chaos-"), (CLOCK, "clock_timestamp()")):
+def test_recovery_target_is_a_named_restore_point_or_a_timestamp(settings: Settings, tmp_path: Path) -> None:
+    for ask, expected in ((POINT, "pg_create_restore_point('chaos-"), (CLOCK, "clock_timestamp()")):
         twin = Twin(settings, tmp_path / "log", lambda name: {}, ask)
         twin.mark()
-        assert asked in twin._shell.typed[-1]
+        assert expected in twin._shell.typed[-1]
 
 
-def test_without_backups_it_says_how_to_have_them(
+def test_without_backups_the_error_says_how_to_enable_them(
     settings: Settings, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(restore_experiment, "BACKED_UP_S", 0)
-    monkeypatch.setattr(Typed, "status", {"nodes": []})
+    monkeypatch.setattr(RecordingShell, "status", {"nodes": []})
     with (
         pytest.raises(TargetError, match=r"kube-flask up --set backup\.kind=volume"),
         Twin(settings, tmp_path / "log", lambda name: {"password": "hidden"}),

@@ -1,4 +1,4 @@
-"""Real runs against this machine's own PostgreSQL; the faults are shell commands."""
+"""Real runs against a local PostgreSQL, with shell commands as faults."""
 
 import threading
 import time
@@ -23,7 +23,7 @@ from chaos.targets.dsn import DsnTarget, ShellFault
 from chaos.targets.target import Fault, Observer, Target, TargetError
 
 WORKLOADS = {"ledger-read": 5.0, "ledger": 5.0}
-"""To open a connection costs more than all else."""
+"""Low rates, because each operation opens a connection, which is expensive."""
 QUICK = Experiment(
     name="quick", promise="Nothing is lost.", workloads=WORKLOADS, steady_s=0.1, bounds={"write_gap": 10}
 )
@@ -36,14 +36,14 @@ def judged(target: DsnTarget, experiment: Experiment, path: Path) -> Verdict:
         return run_experiment(target, experiment, path, seed=7)
 
 
-def test_a_server_that_crashes_and_recovers_keeps_its_word(
+def test_crash_recovery_loses_no_acknowledged_write(
     aim: Aim, psql: str, postgres: Postgres, tmp_path: Path
 ) -> None:
-    # It replays what was written since its last checkpoint: that is to be this run, and not all tests before it.
+    # Checkpoint first, so that crash recovery replays only this run's WAL and not that of earlier tests.
     postgres.query("CHECKPOINT")
-    whom = "SELECT pid FROM pg_stat_activity WHERE backend_type = 'checkpointer'"
+    checkpointer = "SELECT pid FROM pg_stat_activity WHERE backend_type = 'checkpointer'"
     experiment = BROKEN.model_copy(update={"workloads": {**WORKLOADS, "ledger-session": 50.0}})
-    verdict = judged(aim(f'kill -9 $({psql} -c "{whom}")'), experiment, path := tmp_path / "h.jsonl")
+    verdict = judged(aim(f'kill -9 $({psql} -c "{checkpointer}")'), experiment, path := tmp_path / "h.jsonl")
     assert verdict.passed, (verdict.findings, verdict.invalid_because)
     assert verdict.figures["write_gap.ledger-session"] > 0.02
     run, *events = read(path)
@@ -55,14 +55,14 @@ def test_a_server_that_crashes_and_recovers_keeps_its_word(
     assert any(isinstance(e, Health) and not e.troubles for e in events)
 
 
-def test_a_command_that_fails_is_healed_and_says_nothing(aim: Aim, tmp_path: Path) -> None:
+def test_failed_injection_is_healed_and_invalidates_the_run(aim: Aim, tmp_path: Path) -> None:
     target = aim("false", f"touch {tmp_path}/healed")
     with pytest.raises(RunError, match=r"command on endpoint could not be injected: .* exited with 1"):
         judged(target, BROKEN, tmp_path / "h.jsonl")
     assert (tmp_path / "healed").exists()
 
 
-def test_a_run_that_is_told_to_end_heals_first_and_leaves_no_rows(
+def test_sigterm_heals_the_fault_and_skips_the_read_back(
     aim: Aim, postgres: Postgres, tmp_path: Path
 ) -> None:
     def interrupted() -> None:
@@ -80,7 +80,7 @@ def test_a_run_that_is_told_to_end_heals_first_and_leaves_no_rows(
     assert not any(isinstance(e, Present) for e in events)
 
 
-def test_what_the_caller_of_a_recording_leaves_broken_is_healed(aim: Aim, tmp_path: Path) -> None:
+def test_recording_heals_faults_that_the_caller_left(aim: Aim, tmp_path: Path) -> None:
     path = tmp_path / "h.jsonl"
     with aim("true", f"touch {tmp_path}/healed") as target, recording(target, QUICK, path) as live:
         live.wait_steady()
@@ -90,7 +90,7 @@ def test_what_the_caller_of_a_recording_leaves_broken_is_healed(aim: Aim, tmp_pa
     assert any(isinstance(e, Present) and e.last for e in read(path))
 
 
-def test_a_broken_observer_makes_a_run_say_nothing(
+def test_crashed_observer_invalidates_the_run(
     aim: Aim, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     class Blind:
@@ -105,9 +105,7 @@ def test_a_broken_observer_makes_a_run_say_nothing(
         judged(aim(), QUICK, tmp_path / "h.jsonl")
 
 
-def test_a_kind_that_the_target_does_not_have_is_named_before_anything_is_written(
-    aim: Aim, tmp_path: Path
-) -> None:
+def test_unsupported_fault_or_workload_is_rejected_before_recording(aim: Aim, tmp_path: Path) -> None:
     path = tmp_path / "h.jsonl"
     with pytest.raises(ExperimentError, match=r"quick: dsn has no fault command; available: none\."):
         judged(aim(), BROKEN, path)
@@ -118,7 +116,7 @@ def test_a_kind_that_the_target_does_not_have_is_named_before_anything_is_writte
 
 
 class Shell:
-    """A target whose faults are shell commands: `on` is what injects, and each heal adds a line to a file."""
+    """A target whose faults are shell commands: `on` is the inject command, and each heal appends it to a file."""
 
     name = "kind"
 
@@ -132,7 +130,7 @@ class Shell:
 
 
 OPEN: dict[Path, History] = {}
-"""Histories that are being written."""
+"""The open histories, by path."""
 
 
 @pytest.fixture
@@ -149,7 +147,7 @@ def faults(tmp_path: Path, path: Path, monkeypatch: pytest.MonkeyPatch) -> Itera
 
 
 def marks(path: Path) -> list[tuple[str, str]]:
-    OPEN[path].__exit__(None)  # all that was noted is in the file then
+    OPEN[path].__exit__(None)  # flushes all queued events to the file
     return [(mark.action, mark.on) for mark in read(path) if isinstance(mark, FaultMark)]
 
 
@@ -158,16 +156,16 @@ def shell(on: str, after_s: float = 0, hold_s: float = 0) -> FaultStep:
 
 
 def interrupt_at(file: Path) -> Callable[[], None]:
-    """Ctrl-C when a command has written the file: what must come in order waits for that, and for no clock."""
+    """Return a callback that simulates Ctrl-C once the file has content, so that ordering needs no sleeps."""
 
-    def look() -> None:
+    def check() -> None:
         if file.exists() and file.read_text():
             raise KeyboardInterrupt
 
-    return look
+    return check
 
 
-def test_a_schedule_is_broken_and_healed_no_sooner_than_it_says(faults: Faults, path: Path) -> None:
+def test_faults_are_injected_and_healed_no_earlier_than_scheduled(faults: Faults, path: Path) -> None:
     began = time.monotonic()
     faults.play([shell("true", 0.2, 0.3), shell(":", 0, 0.4)], lambda: None)
     assert len(marks(path)) == 4
@@ -177,19 +175,21 @@ def test_a_schedule_is_broken_and_healed_no_sooner_than_it_says(faults: Faults, 
     assert at["heal", ":"] >= at["inject", ":"] + 0.4
 
 
-def test_one_that_is_due_later_does_not_hold_up_the_next(faults: Faults, tmp_path: Path, path: Path) -> None:
+def test_step_scheduled_later_does_not_delay_the_next_step(
+    faults: Faults, tmp_path: Path, path: Path
+) -> None:
     with pytest.raises(KeyboardInterrupt):
         faults.play([shell("true", 60), shell(":")], interrupt_at(tmp_path / "healed"))
     assert marks(path) == [("inject", ":"), ("heal", ":")]
 
 
-def test_a_slow_fault_does_not_keep_another_from_overlapping_it(faults: Faults, tmp_path: Path) -> None:
+def test_slow_injection_does_not_block_an_overlapping_fault(faults: Faults, tmp_path: Path) -> None:
     slow = f"until [ -s {tmp_path}/healed ]; do sleep 0.01; done"
     faults.play([shell(slow), shell("true")], lambda: None)
     assert (tmp_path / "healed").read_text().splitlines() == ["true", slow]
 
 
-def test_one_that_follows_waits_until_the_other_is_in_force(faults: Faults, tmp_path: Path) -> None:
+def test_then_s_waits_for_the_previous_injection(faults: Faults, tmp_path: Path) -> None:
     first, second = f"sleep 0.3; touch {tmp_path}/broken", f"test -e {tmp_path}/broken"
     steps = [shell(first, 0, 60), FaultStep(kind="shell", on=second, then_s=0.1)]
     with pytest.raises(KeyboardInterrupt):
@@ -197,13 +197,13 @@ def test_one_that_follows_waits_until_the_other_is_in_force(faults: Faults, tmp_
     assert (tmp_path / "healed").read_text().splitlines() == [second, first]
 
 
-def test_one_that_waits_for_another_ends_with_it(faults: Faults, path: Path) -> None:
+def test_then_s_step_is_skipped_if_the_previous_injection_fails(faults: Faults, path: Path) -> None:
     with pytest.raises(RunError):
         faults.play([shell("false"), FaultStep(kind="shell", on="true", then_s=60)], lambda: None)
     assert marks(path) == [("inject", "false")]
 
 
-def test_one_that_fails_is_healed_too_and_ends_the_others_early(
+def test_failed_injection_is_healed_and_ends_other_faults_early(
     faults: Faults, tmp_path: Path, path: Path
 ) -> None:
     with pytest.raises(RunError, match=r"shell on false could not be injected: .* exited with 1"):
@@ -246,7 +246,7 @@ def test_an_interrupt_heals_early(faults: Faults, tmp_path: Path) -> None:
     assert (tmp_path / "healed").read_text().splitlines() == [command]
 
 
-def test_the_newest_is_healed_first_and_each_once(faults: Faults, tmp_path: Path) -> None:
+def test_faults_are_healed_newest_first_and_only_once(faults: Faults, tmp_path: Path) -> None:
     first, _second = faults.inject("shell", "true"), faults.inject("shell", ":")
     faults.heal_all()
     faults.heal(first)
@@ -254,7 +254,7 @@ def test_the_newest_is_healed_first_and_each_once(faults: Faults, tmp_path: Path
     assert (tmp_path / "healed").read_text() == ":\ntrue\n"
 
 
-def test_one_that_cannot_be_healed_is_named_and_does_not_stop_the_others(
+def test_failed_heal_is_reported_and_other_faults_are_still_healed(
     faults: Faults, tmp_path: Path, path: Path
 ) -> None:
     faults.inject("shell", "true")
@@ -265,13 +265,13 @@ def test_one_that_cannot_be_healed_is_named_and_does_not_stop_the_others(
     assert marks(path)[2:] == [("heal", "true")]
 
 
-def test_an_aim_that_nobody_has_is_named(faults: Faults, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_fault_with_nothing_to_hit_is_reported(faults: Faults, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(run, "DEADLINES", replace(DEADLINES, aimed=0.0))
     with pytest.raises(RunError, match="primary found nothing to hit for postgres-9: nobody is primary now"):
         faults.inject("primary", "postgres-9")
 
 
-def test_faults_of_several_threads_do_not_disturb_each_other(faults: Faults, path: Path) -> None:
+def test_faults_can_be_injected_from_several_threads(faults: Faults, path: Path) -> None:
     threads = [threading.Thread(target=faults.inject, args=("shell", f": {n}")) for n in range(5)]
     for thread in threads:
         thread.start()

@@ -1,4 +1,4 @@
-"""Real runs against a database that does wrong: what no part of the platform guards, its mutants cannot show."""
+"""Real runs against a database that is made to misbehave. They cover the checkers that no mutant triggers."""
 
 import shlex
 from pathlib import Path
@@ -12,19 +12,19 @@ from chaos.deadlines import DEADLINES
 from chaos.events import Read
 from chaos.experiment import Experiment
 from chaos.history import stream
-from chaos.mutants.run import reds
+from chaos.mutants.run import failed_checkers
 from chaos.run import recording
 
 EXPERIMENT = Experiment(
     name="wrong-database",
     promise="A database that does wrong is found out.",
-    # Many more reads than writes: the newest row is looked for several times before there is another.
+    # Many more reads than writes, so that the newest row is read several times before the next is written.
     workloads={"ledger-read": 20.0, "ledger": 2.0},
     bounds={"write_gap": 30, "read_gap": 30},
 )
 NEWEST = "SELECT * FROM chaos_ledger ORDER BY at DESC LIMIT 3"
 FORGET = "DELETE FROM chaos_ledger"
-# At each look the rows are there or are not, however slow the looks are.
+# Each query sees the rows or not at random, regardless of how slowly the queries come.
 FLICKER = """
 ALTER TABLE chaos_ledger RENAME TO aside;
 CREATE VIEW chaos_ledger AS SELECT * FROM aside WHERE (SELECT random() < 0.5)
@@ -32,7 +32,7 @@ CREATE VIEW chaos_ledger AS SELECT * FROM aside WHERE (SELECT random() < 0.5)
 STEADY = "DROP VIEW chaos_ledger; ALTER TABLE aside RENAME TO chaos_ledger"
 LOCK = "BEGIN; LOCK TABLE chaos_ledger; SELECT pg_sleep(2); COMMIT"
 READS = {"stale-read", "non-monotonic-read"}
-"""Found while it lasts; what else is wrong shows when all is read back."""
+"""The checkers that fail during the fault. The others fail only after the final read-back."""
 
 pytestmark = pytest.mark.usefixtures("hurried")
 
@@ -53,7 +53,7 @@ pytestmark = pytest.mark.usefixtures("hurried")
     ],
     ids=["repeats", "invents", "forgets", "flickers", "waits"],
 )
-def test_a_database_that_does_wrong_is_found_out(
+def test_checkers_detect_a_misbehaving_database(
     does: str, heals: str, must: set[str], may: set[str], aim: Aim, psql: str, tmp_path: Path
 ) -> None:
     target = aim(
@@ -63,12 +63,11 @@ def test_a_database_that_does_wrong_is_found_out(
     experiment, path = EXPERIMENT.model_copy(update={"bounds": gaps}), tmp_path / "h.jsonl"
 
     def found() -> set[str]:
-        return set(reds(judge(stream(path))))
+        return set(failed_checkers(judge(stream(path))))
 
     with target, recording(target, experiment, path, seed=7) as live:
         live.wait_steady(DEADLINES.served)
-        # As long as it takes on this machine, and no longer: until there is something to forget, and until a row was
-        # there and then was not.
+        # Wait for events instead of sleeping: first until a row was read, then until the read checkers have failed.
         eventually(lambda: any(isinstance(e, Read) and e.found for e in stream(path)), DEADLINES.served)
         fault = live.inject("command", "endpoint")
         eventually(lambda: must & READS <= found(), DEADLINES.served)
@@ -76,4 +75,4 @@ def test_a_database_that_does_wrong_is_found_out(
         live.wait_steady(DEADLINES.served)
     verdict = judge(stream(path))
     assert verdict.valid, verdict.invalid_because
-    assert must <= set(reds(verdict)) <= must | may, verdict.findings
+    assert must <= set(failed_checkers(verdict)) <= must | may, verdict.findings

@@ -1,4 +1,4 @@
-"""What the tests of the mutants share: the manifests that synth wrote, and verdicts of made-up runs."""
+"""Shared test data for the mutants: the committed manifests and synthetic verdicts."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ ORIGINAL: list[dict[str, Any]] = documents(ROOT / "dist")
 
 
 def verdict(*red: str, version: str = "v1") -> Verdict:
-    """A valid run in which these checkers found something."""
+    """Return the verdict of a valid run in which these checkers failed."""
     run = Run("r", "e", "kind", ("postgres-0",), 1, version, "2026-11-24T04:00:00+00:00", 0.0)
     found = tuple(Finding(checker, f"{checker} is broken", 2, ("a",)) for checker in red)
     return Verdict(run, True, (), found, {})

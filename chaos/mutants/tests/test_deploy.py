@@ -1,4 +1,4 @@
-"""How a mutant is rolled out, and when it is in force."""
+"""Deploying a mutant, detecting that its rollout is complete, and restoring the original."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import json
 
 import pytest
 
-from chaos.mutants.deploy import BY_HAND, Platform, RestoreError, spoils_archive, told_wrong
+from chaos.mutants.deploy import ON_DELETE_STRATEGY, Platform, RestoreError, damages_archive, status_problem
 from chaos.mutants.table import (
     MARK,
     MUTANTS,
@@ -26,7 +26,7 @@ STATUS = {
 
 
 @pytest.mark.parametrize(
-    ("components", "expected", "says"),
+    ("components", "expected", "message"),
     [
         (
             {"postgres"},
@@ -39,22 +39,24 @@ STATUS = {
         (set(), {"gate-open": True}, ""),
     ],
 )
-def test_an_agent_that_was_told_something_else_is_named(
-    components: set[str], expected: dict[str, bool], says: str
+def test_agent_with_unexpected_failpoints_is_reported(
+    components: set[str], expected: dict[str, bool], message: str
 ) -> None:
-    assert told_wrong(STATUS, components, expected).startswith(says)
-    assert bool(told_wrong(STATUS, components, expected)) == bool(says)
+    assert status_problem(STATUS, components, expected).startswith(message)
+    assert bool(status_problem(STATUS, components, expected)) == bool(message)
 
 
 @pytest.mark.parametrize(
-    ("status", "says"),
+    ("status", "message"),
     [
         ({}, "`ha status` does not answer"),
         ({**STATUS, "healthy": False, "why": ["no primary"]}, "no primary"),
     ],
 )
-def test_what_is_not_healthy_is_wrong_whatever_runs(status: dict[str, object], says: str) -> None:
-    assert told_wrong(status, set(), {}) == says
+def test_unhealthy_status_is_reported_regardless_of_failpoints(
+    status: dict[str, object], message: str
+) -> None:
+    assert status_problem(status, set(), {}) == message
 
 
 def platform_with(script, tmp_path, monkeypatch):
@@ -83,16 +85,18 @@ def of(mutant: str) -> list[Document]:
     return changed(ORIGINAL, MUTANTS[mutant].made(ORIGINAL), mutant)
 
 
-def test_no_node_is_replaced_before_it_is_deleted_by_hand() -> None:
-    nodes = find(patched(of("async"), {"StatefulSet/postgres": BY_HAND}), "StatefulSet", "postgres")
+def test_postgres_pods_are_replaced_only_on_delete() -> None:
+    nodes = find(
+        patched(of("async"), {"StatefulSet/postgres": ON_DELETE_STRATEGY}), "StatefulSet", "postgres"
+    )
     assert nodes["spec"]["updateStrategy"] == {"type": "OnDelete"}
     assert find(ORIGINAL, "StatefulSet", "postgres")["spec"]["updateStrategy"]["type"] == "RollingUpdate"
 
 
-def test_backups_begin_anew_after_a_mutant_of_the_archive() -> None:
-    assert spoils_archive(of("archive-gate-open"))
-    assert not spoils_archive(of("async"))
-    # Only what is beside it ran: the archive is as it should be.
-    assert not spoils_archive(
+def test_archive_mutant_requires_a_new_backup_lineage() -> None:
+    assert damages_archive(of("archive-gate-open"))
+    assert not damages_archive(of("async"))
+    # The control run does not damage the archive.
+    assert not damages_archive(
         changed(ORIGINAL, MUTANTS["archive-gate-open"].made(ORIGINAL), "archive-gate-open-beside")
     )

@@ -1,4 +1,4 @@
-"""When a mutant is killed, what is written about it, and the exit code."""
+"""A mutant's outcome, the files that record it, and the exit code."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ MUTANT = replace(
         (("lost",), (), ("lost",), "unclear", "the original fails with the same fault: lost"),
     ],
 )
-def test_killed_is_red_where_it_must_be_and_nowhere_else(
+def test_mutant_is_killed_only_if_just_the_expected_checkers_fail(
     control: tuple[str, ...], rest: tuple[str, ...], fault: tuple[str, ...], word: Word, why: str
 ) -> None:
     outcome = conclude(MUTANT, iter([verdict(*control), verdict(*rest), verdict(*fault)]))
@@ -63,7 +63,7 @@ def test_killed_is_red_where_it_must_be_and_nowhere_else(
     assert why in outcome.why
 
 
-def test_an_outcome_tells_of_which_version_and_day_it_is() -> None:
+def test_outcome_records_the_release_and_date() -> None:
     mutated = verdict(version="v1+async"), verdict("lost", version="v1+async")
     outcome = conclude(MUTANT, iter([verdict(), *mutated]))
     assert (outcome.version, outcome.day) == ("v1", "2026-11-24")
@@ -87,26 +87,34 @@ def test_every_mutant_has_a_row_and_the_newest_outcome_wins() -> None:
     assert "| lost | killed | lost is broken (2) | 2026-11-24, v1 |" in rows(again)["async"]
 
 
-def test_what_was_not_tried_keeps_what_was_seen_of_it() -> None:
+def test_untested_mutant_keeps_its_previous_result() -> None:
     page = merged("", [KILLED])
     assert merged(page, []) == merged(page, [failed(ASYNC, "no rollout")]) == page
 
 
-def test_a_mutant_that_is_no_more_loses_its_row() -> None:
+def test_row_takes_its_description_from_the_table():
+    page = merged("", [KILLED])
+    assert merged(page.replace(ASYNC.safety, "an older description"), []) == page
+
+
+def test_removed_mutant_loses_its_row() -> None:
     page = merged("", [KILLED]).replace("| async |", "| no-fence |")
     assert rows(merged(page, [])).keys() == MUTANTS.keys()
 
 
-def test_programs_find_all_that_was_ever_seen_and_ci_writes_no_docs(tmp_path: Path) -> None:
+def test_json_accumulates_outcomes_and_ci_writes_no_docs(tmp_path: Path) -> None:
     write(tmp_path, [KILLED], docs=False)
-    (tmp_path / "docs").mkdir()
+    (tmp_path / DOCS).parent.mkdir(parents=True)
     write(tmp_path, [failed(MUTANTS["gate-open"], "no rollout")], docs=False)
     assert not (tmp_path / DOCS).exists()
     known = json.loads((tmp_path / JSON).read_text())
-    assert {name: said["word"] for name, said in known.items()} == {"async": "killed", "gate-open": "error"}
+    assert {name: outcome["word"] for name, outcome in known.items()} == {
+        "async": "killed",
+        "gate-open": "error",
+    }
 
 
-def test_the_committed_table_is_about_the_mutants_there_are() -> None:
+def test_committed_page_matches_the_table_of_mutants() -> None:
     page = (Path(__file__).parents[3] / DOCS).read_text()
     assert page == merged(page, [])
     for name, line in rows(page).items():
@@ -125,17 +133,17 @@ def test_the_committed_table_is_about_the_mutants_there_are() -> None:
         ((), 0),
     ],
 )
-def test_the_exit_code_tells_whether_all_were_killed(words: tuple[Word, ...], expected: int) -> None:
+def test_exit_code_is_0_only_if_all_were_killed(words: tuple[Word, ...], expected: int) -> None:
     assert code([MutantResult("async", "lost", "e", word, "") for word in words]) == expected
 
 
-def test_names_choose_and_ci_takes_its_own() -> None:
+def test_names_override_the_ci_selection() -> None:
     assert [m.name for m in chosen(["gate-open"], ci=True)] == ["gate-open"]
     assert {m.name for m in chosen([], ci=True)} == {m.name for m in MUTANTS.values() if m.ci}
     assert chosen(["health-check-off"], ci=False) == []
     assert len(chosen([], ci=False)) == len(MUTANTS)
 
 
-def test_a_name_there_is_not_is_refused_with_a_sentence() -> None:
+def test_unknown_mutant_name_is_rejected() -> None:
     with pytest.raises(SettingsError, match="There is no mutant asinc; available: async, "):
         chosen(["async", "asinc"], ci=False)

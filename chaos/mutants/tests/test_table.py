@@ -1,4 +1,4 @@
-"""What each mutant changes in the manifests, and that it still takes away a safety of the agents."""
+"""What each mutant changes in the manifests, and that the agents still implement its failpoints."""
 
 from __future__ import annotations
 
@@ -35,23 +35,23 @@ GAPS = {
 
 
 @EVERY
-def test_an_experiment_breaks_something_the_target_can_break(mutant: Mutant) -> None:
+def test_mutants_experiment_uses_supported_faults(mutant: Mutant) -> None:
     experiment = experiment_of(mutant)
     assert experiment.faults
     assert {step.kind for step in experiment.faults} <= {*KINDS, *GROWTH}
 
 
 @EVERY
-def test_a_checker_of_gaps_is_given_a_bound(mutant: Mutant) -> None:
+def test_mutant_detected_by_a_time_limit_has_that_bound(mutant: Mutant) -> None:
     bound = GAPS.get(mutant.red)
     assert bound is None or bound in experiment_of(mutant).bounds
 
 
-def test_ci_has_time_for_three() -> None:
+def test_three_mutants_run_in_ci() -> None:
     assert len([mutant for mutant in MUTANTS.values() if mutant.ci]) == 3
 
 
-def test_a_checker_there_is_not_is_refused() -> None:
+def test_unknown_checker_is_rejected() -> None:
     with pytest.raises(ValueError, match="async: loss is not a checker; available: lost, "):
         replace(MUTANTS["async"], red="loss")
 
@@ -61,7 +61,7 @@ def of(mutant: str) -> list[Document]:
 
 
 @EVERY
-def test_the_original_stays_as_it_is_and_what_differs_is_marked(mutant: Mutant) -> None:
+def test_mutant_marks_changed_objects_and_leaves_the_original_intact(mutant: Mutant) -> None:
     before = copy.deepcopy(ORIGINAL)
     found = changed(ORIGINAL, mutant.made(ORIGINAL), mutant.name)
     assert before == ORIGINAL
@@ -70,7 +70,7 @@ def test_the_original_stays_as_it_is_and_what_differs_is_marked(mutant: Mutant) 
 
 
 @EVERY
-def test_the_agents_accept_what_a_mutant_tells_them(mutant: Mutant) -> None:
+def test_agents_accept_the_mutants_settings(mutant: Mutant) -> None:
     backups = {"agents/postgres": {"backup": asdict(backup_settings("volume"))}}
     platform = patched(ORIGINAL, backups) if mutant.archives else ORIGINAL
     Settings.parse(ha_settings(mutant.made(platform)), Secrets(), "postgres-0")
@@ -94,19 +94,19 @@ def test_only_pods_that_must_change_are_replaced(mutant: str, workloads: list[st
     assert rolled(of(mutant)) == workloads
 
 
-def test_a_failpoint_is_enabled_and_everything_else_is_told_as_before() -> None:
-    told = ha_settings(MUTANTS["gate-open"].made(ORIGINAL))
-    assert (told.pop("failpoints_enabled"), told.pop("failpoints")) == (True, {"gate-open": True})
-    assert told == ha_settings(ORIGINAL)
+def test_failpoint_mutant_changes_no_other_setting() -> None:
+    settings = ha_settings(MUTANTS["gate-open"].made(ORIGINAL))
+    assert (settings.pop("failpoints_enabled"), settings.pop("failpoints")) == (True, {"gate-open": True})
+    assert settings == ha_settings(ORIGINAL)
 
 
 @pytest.mark.parametrize("name", ["promise-volatile", "lock-off", "lineage-off"])
-def test_the_control_has_all_failpoints_but_the_mutants_own(name: str) -> None:
+def test_control_run_has_every_failpoint_except_the_mutation(name: str) -> None:
     mutant = MUTANTS[name]
     assert mutant.beside
     made = mutant.made(ORIGINAL), patched(ORIGINAL, mutant.beside)
-    told, before = (ha_settings(documents)["failpoints"] for documents in made)
-    assert told == {**before, name: True}
+    settings, before = (ha_settings(documents)["failpoints"] for documents in made)
+    assert settings == {**before, name: True}
     assert before
     assert name not in before
 
@@ -118,18 +118,18 @@ def test_a_mutant_that_follows_its_control_rolls_the_pods_again(name: str) -> No
     assert rolled(changed(patched(ORIGINAL, mutant.beside), mutant.made(ORIGINAL), name))
 
 
-def test_the_wrong_budget_chooses_no_pod_there_is() -> None:
+def test_mutated_disruption_budget_selects_no_pod() -> None:
     (budget,) = of("pdb-selector-wrong")
     labels = find(ORIGINAL, "StatefulSet", "postgres")["spec"]["template"]["metadata"]["labels"]
     assert not budget["spec"]["selector"]["matchLabels"].items() <= labels.items()
 
 
-def test_without_anti_affinity_both_pools_may_share_a_node() -> None:
+def test_anti_affinity_mutant_lets_both_poolers_share_a_node() -> None:
     (pools,) = of("anti-affinity-off")
     assert not {"affinity", "topologySpreadConstraints"} & pools["spec"]["template"]["spec"].keys()
 
 
-def test_manifests_that_are_not_the_platforms_are_named() -> None:
+def test_missing_object_in_the_manifests_is_reported() -> None:
     with pytest.raises(
         ValueError, match="the manifests have no PodDisruptionBudget postgres; run `kube-flask up`"
     ):
@@ -142,8 +142,8 @@ FAILPOINTS = sorted(
 
 
 @pytest.mark.parametrize("name", FAILPOINTS)
-def test_the_agents_still_ask_for_the_failpoint(name: str) -> None:
+def test_agents_still_implement_the_failpoint(name: str) -> None:
     files = (path for end in ("py", "j2") for path in (ROOT / "ha").rglob(f"*.{end}"))
     sources = (path for path in files if "tests" not in path.parts)
-    asking = [path for path in sources if path.name != "failpoints.py" and f'"{name}"' in path.read_text()]
-    assert asking, f"no file in ha/ asks for the failpoint {name}, so the mutants that set it change nothing"
+    users = [path for path in sources if path.name != "failpoints.py" and f'"{name}"' in path.read_text()]
+    assert users, f"no file in ha/ checks the failpoint {name}, so the mutants that set it change nothing"

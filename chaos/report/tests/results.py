@@ -1,4 +1,4 @@
-"""Short ways to make judged runs for tests."""
+"""Factories for the results of runs in tests."""
 
 from dataclasses import fields, replace
 from pathlib import Path
@@ -22,7 +22,7 @@ SERIES = Series("pod-lost", "kind", "0.1.0", "fast", 1.0, 3, 1)
 
 
 def result(gap: float = 3.0, number: int = 1, **more: Any) -> Result:
-    """One run; what belongs to its series may be told as well."""
+    """Return one result. Keyword arguments override fields of the result or of its series."""
     of_series = {field.name: more.pop(field.name) for field in fields(Series) if field.name in more}
     figures = {"write_gap.pgpool": gap, "latency_p99.pgpool": 0.2, "steal_max": 0.01, "lateness_p99": 0.004}
     made = Result(

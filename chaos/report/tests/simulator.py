@@ -1,4 +1,4 @@
-"""Made-up histories, for tests of the report only: one failover, or none, with what a run would record."""
+"""Synthetic histories for the report's tests, with one failover or none."""
 
 import random
 from collections.abc import Iterator
@@ -30,7 +30,7 @@ BACK = 11.0
 
 
 def _attempt(rng: random.Random, at: float, gap: float, fault: float) -> tuple[str, float, str]:
-    """Outcome, latency, error of a write that was meant for `at`."""
+    """Return the outcome, latency and error of a write scheduled at `at`."""
     normal = min(0.4, rng.lognormvariate(-3.9, 0.45))
     if not fault - normal <= at < fault + gap:
         return "ok", normal, ""

@@ -12,26 +12,26 @@ def shown(*results: Result) -> str:
     return render(measured(*results), [], {}, "2026-11-24")
 
 
-def test_a_page_needs_nothing_but_itself() -> None:
+def test_page_is_self_contained() -> None:
     page = shown(result())
     assert not re.search(r'(src|href)="(?!#)', page.replace("xlink:href", "href"))
     assert "@import" not in page
     assert "<script" not in page
 
 
-def test_what_was_broken_is_said_first_and_is_text() -> None:
+def test_failed_experiments_come_first_and_findings_are_escaped() -> None:
     page = shown(result(experiment="a"), result(number=2, experiment="b", findings=(LOST,)))
     assert "1 of 2 experiments failed" in page
     assert "&lt;b&gt;v1&lt;/b&gt; is not on postgres-0" in page
     assert page.index("b: <span") < page.index("a: passed")
 
 
-def test_what_was_kept_is_said_with_its_number() -> None:
+def test_summary_counts_passed_experiments_and_runs() -> None:
     assert "The experiment passed in all 2 runs" in shown(result(), result(number=2))
     assert "All 2 experiments passed in all 2 runs" in shown(result(experiment="a"), result(experiment="b"))
 
 
-def test_runs_that_say_nothing_are_neither_kept_nor_hidden() -> None:
+def test_invalid_runs_are_listed_but_do_not_pass() -> None:
     page = shown(result(valid=False, invalid_because=("the generator was late",)))
     assert "Nothing was measured yet: none of 1 runs is valid" in page
     assert "no valid run" in page
@@ -43,7 +43,7 @@ def test_few_runs_are_marked() -> None:
     assert "20 of 20</td>" in shown(*(result(number=n) for n in range(20)))
 
 
-def test_each_command_and_each_durability_is_named_and_none_is_dropped() -> None:
+def test_each_inject_command_and_durability_setting_is_listed() -> None:
     commands = ["pg_ctl stop -m fast", "pg_ctl stop -m immediate"]
     page = shown(*(result(number=n, cluster="dsn", command=c) for n, c in enumerate(commands)))
     assert all(page.count(f"<code>{command}</code>") == 2 for command in commands)
@@ -52,7 +52,7 @@ def test_each_command_and_each_durability_is_named_and_none_is_dropped() -> None
     assert all(f"durability synchronous_commit={n}" in page for n in range(2))
 
 
-def test_an_older_series_is_listed_and_breaks_nothing() -> None:
+def test_failure_in_an_older_release_is_listed_but_not_in_the_summary() -> None:
     page = shown(result(number=1, findings=(LOST,)), result(number=2, release="0.2.0"))
     assert "release 0.1.0" in page
     assert "The experiment passed" in page

@@ -17,13 +17,13 @@ from chaos.report.tests.simulator import failover
 README = "# x\n<!-- promises:begin -->\n<!-- promises:end -->\n"
 
 
-def told(*arguments: str) -> argparse.Namespace:
+def arguments_of(*arguments: str) -> argparse.Namespace:
     return _parser("chaos").parse_args(["report", *arguments])
 
 
 @pytest.fixture
 def root(tmp_path: Path) -> Path:
-    """A repository with one history that nobody judged yet."""
+    """An empty repository with the README markers and the folders that --publish writes to."""
     for folder in ("reference", "images"):
         (tmp_path / "docs" / folder).mkdir(parents=True)
     (tmp_path / "README.md").write_text(README)
@@ -41,69 +41,69 @@ def history(root: Path) -> Path:
 
 @pytest.fixture
 def _undrawn(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Pictures take longer than all else, and one test looks at them."""
+    """Skip the charts, which are slow to draw and covered by one other test."""
     monkeypatch.setattr(results_page, "pictures", lambda *_: [])
 
 
-def test_a_history_becomes_a_page_a_json_and_what_is_committed(root: Path, history: Path) -> None:
-    assert report(root, told(str(history), "--out", str(root / "out"), "--publish")) == 0
+def test_publish_writes_the_report_and_the_committed_pages(root: Path, history: Path) -> None:
+    assert report(root, arguments_of(str(history), "--out", str(root / "out"), "--publish")) == 0
     assert "pod-lost on postgres-0: longest downtime" in (root / "out/report.html").read_text()
     assert json.loads((root / "out/report.json").read_text())["measured"]
     assert "| the primary's pod |" in (root / "README.md").read_text()
     assert "| 1 of 1 |" in (root / "docs/reference/results.md").read_text()
     assert (root / "docs/images/failover.svg").read_text().startswith("<svg")
     assert [run.series.experiment for run in lines(root / results_page.LINES)] == ["pod-lost"]
-    # The pages can be written again where no history is.
+    # The pages can be regenerated without any history.
     before = (root / "docs/reference/results.md").read_text()
     (root / "docs/reference/results.md").unlink()
-    assert report(root, told("--publish")) == 0
+    assert report(root, arguments_of("--publish")) == 0
     assert (root / "docs/reference/results.md").read_text() == before
 
 
 def test_only_publish_adds_the_recorded_runs_to_the_committed_results(root):
     recorded = root / "build/chaos/results.jsonl"
     add([result(number=1), result(number=2, cluster="dsn")], recorded)
-    assert report(root, told(str(recorded))) == 0
+    assert report(root, arguments_of(str(recorded))) == 0
     assert not (root / results_page.LINES).exists()
     for _ in range(2):
-        assert report(root, told("--publish")) == 0
+        assert report(root, arguments_of("--publish")) == 0
         assert [run.run for run in lines(root / results_page.LINES)] == ["chaos-1"]
 
 
 def test_a_results_file_at_the_old_location_loads_as_an_argument(root):
     old = root / "docs/results.jsonl"
     add([result(number=1), result(number=2, findings=(LOST,))], old)
-    assert report(root, told(str(old), "--publish")) == 1
+    assert report(root, arguments_of(str(old), "--publish")) == 1
     assert "1 of 2" in (root / "build/chaos/report/report.html").read_text()
     assert lines(root / results_page.LINES) == lines(old)
 
 
-def test_bad_input_is_one_sentence(root: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_bad_input_gives_a_one_line_error(root: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["report", str(root / "docs")]) == 2
     assert capsys.readouterr().err.count("\n") == 1
 
 
 @pytest.mark.usefixtures("_undrawn")
-def test_a_broken_promise_is_told_by_the_exit_code_and_an_old_option_has_no_effect(
+def test_failed_run_exits_with_1_and_previous_is_ignored(
     root: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     path = root / "two.jsonl"
     with History(path) as written:
         for event in failover(1, lost=3):
             written.append(event)
-    assert report(root, told(str(path), "--out", str(root / "out"), "--previous", "x.json")) == 1
+    assert report(root, arguments_of(str(path), "--out", str(root / "out"), "--previous", "x.json")) == 1
     assert "--previous has no effect any more" in capsys.readouterr().err
 
 
 @pytest.mark.usefixtures("_undrawn")
-def test_what_was_measured_elsewhere_is_reported_but_not_published(root: Path) -> None:
+def test_runs_on_other_targets_are_reported_but_not_published(root: Path) -> None:
     run, *events = failover(1)
     assert isinstance(run, Run)
     path = root / "elsewhere.jsonl"
     with History(path) as written:
         for event in [replace(run, target="dsn", command="reboot"), *events]:
             written.append(event)
-    report(root, told(str(path), "--out", str(root / "out"), "--publish"))
+    report(root, arguments_of(str(path), "--out", str(root / "out"), "--publish"))
     page = (root / "out/report.html").read_text()
     assert "<code>reboot</code>" in page
     assert "Not measured yet" not in page

@@ -37,7 +37,7 @@ def test_a_history_is_judged_when_it_has_no_verdict(history: Path) -> None:
     assert 3.0 < found.figures["write_gap.pgpool"] < found.longest
 
 
-def test_a_verdict_beside_it_is_trusted_unless_told_otherwise(history: Path) -> None:
+def test_stored_verdict_is_used_unless_again_is_given(history: Path) -> None:
     verdict = judge(failover(1)).to_json() | {"figures": {"write_gap.pgpool": None}, "findings": []}
     beside = verdict_path(history)
     beside.write_text(json.dumps(verdict))
@@ -52,20 +52,20 @@ def test_an_interrupted_run_in_a_folder_does_not_count(history: Path) -> None:
     assert histories([history]) == [history]
 
 
-def test_a_path_there_is_not_is_named() -> None:
+def test_missing_path_is_reported() -> None:
     with pytest.raises(ReportError, match="There is no history nowhere"):
         histories([Path("nowhere")])
 
 
 @pytest.mark.parametrize("text", ["hello\n", '{"kind": "nonsense"}\n', "[]\n"])
-def test_a_file_that_is_no_history_is_named(text: str, tmp_path: Path) -> None:
+def test_malformed_history_is_reported(text: str, tmp_path: Path) -> None:
     file = tmp_path / "x.jsonl"
     file.write_text(text)
     with pytest.raises(ReportError, match=r"This is not a history: .*x\.jsonl, line 1: .* records one"):
         result_of(file)
 
 
-def test_a_verdict_that_is_none_is_named(history: Path) -> None:
+def test_malformed_verdict_is_reported(history: Path) -> None:
     beside = verdict_path(history)
     beside.write_text("{}")
     with pytest.raises(ReportError, match=r"is not a verdict \(KeyError: 'run'\); `kube-flask chaos judge"):
@@ -73,7 +73,7 @@ def test_a_verdict_that_is_none_is_named(history: Path) -> None:
     beside.unlink()
 
 
-def test_a_line_tells_what_the_series_needs(tmp_path: Path) -> None:
+def test_results_round_trip_through_a_results_file(tmp_path: Path) -> None:
     runs = [
         result(3.0, 1, command="pg_ctl restart", clients=0.5),
         result(math.inf, 2, findings=(LOST,)),
@@ -88,21 +88,21 @@ def test_a_line_tells_what_the_series_needs(tmp_path: Path) -> None:
     assert "latency_p99.pgpool" not in found[0].figures
 
 
-def test_a_run_has_one_line(tmp_path: Path) -> None:
+def test_a_run_is_added_only_once(tmp_path: Path) -> None:
     file = tmp_path / "results.jsonl"
     add([result(number=1)], file)
     add([result(number=1), result(number=2)], file)
     assert len(lines(file)) == 2
 
 
-def test_a_broken_file_of_lines_is_named(tmp_path: Path) -> None:
+def test_malformed_results_file_is_reported(tmp_path: Path) -> None:
     file = tmp_path / "results.jsonl"
     file.write_text('{"run": "x"}\n')
     with pytest.raises(ReportError, match=r"results\.jsonl, line 1 is not a result .*git"):
         lines(file)
 
 
-def test_there_are_no_lines_without_a_file(tmp_path: Path) -> None:
+def test_missing_results_file_counts_as_empty(tmp_path: Path) -> None:
     assert lines(tmp_path / "results.jsonl") == []
 
 
@@ -111,7 +111,7 @@ def test_there_are_no_lines_without_a_file(tmp_path: Path) -> None:
     [
         ([1.0] * 20, "aim"),
         ([3.0] * 20, "must"),
-        ([1.0] * 18 + [4.5] * 2, "must"),  # its median is good enough for the aim, its p95 is not
+        ([1.0] * 18 + [4.5] * 2, "must"),  # the median meets the aim, but the p95 does not
         ([1.0] * 18 + [9.0] * 2, "missed"),
         ([1.0] * 19 + [9.0], "aim"),  # one of 20 is beyond p95
         ([math.inf] * 20, "missed"),
@@ -122,12 +122,12 @@ def test_a_target_is_met_at_both_quantiles(values: list[float], reached: str) ->
     assert met(target, Distribution.of(values)) == reached
 
 
-@pytest.mark.parametrize(("value", "said"), [(3.26, "3.3 s"), (0.453, "0.45 s"), (math.inf, "never")])
-def test_seconds_are_said_in_two_digits(value: float, said: str) -> None:
-    assert seconds(value) == said
+@pytest.mark.parametrize(("value", "expected"), [(3.26, "3.3 s"), (0.453, "0.45 s"), (math.inf, "never")])
+def test_seconds_are_formatted_with_two_digits(value: float, expected: str) -> None:
+    assert seconds(value) == expected
 
 
-def test_every_valid_run_counts_and_no_other() -> None:
+def test_statistics_include_only_valid_runs() -> None:
     runs = [result(gap, number=n) for n, gap in enumerate([3.0, 2.0, 9.0])]
     late = result(99.0, number=9, findings=(LOST,), valid=False, invalid_because=("the generator was late",))
     [found] = measured(*runs, late)
@@ -135,7 +135,7 @@ def test_every_valid_run_counts_and_no_other() -> None:
     assert str(found.figures["write_gap.pgpool"]) == "3.0 / 9.0 / 9.0 s"
 
 
-def test_a_failed_run_is_in_the_figures_and_named() -> None:
+def test_failed_run_is_included_in_the_statistics_and_listed() -> None:
     [found] = measured(result(number=1), result(math.inf, number=2, findings=(LOST,)))
     assert (found.n, found.failed, found.passed) == (2, 1, 1)
     assert [(run.run, what) for run, what in found.broken["lost"]] == [("chaos-2", LOST)]
@@ -146,12 +146,12 @@ def test_a_failed_run_is_in_the_figures_and_named() -> None:
     "other",
     [{"release": "0.2.0"}, {"profile": "safe"}, {"clients": 0.5}, {"cluster": "dsn"}, {"command": "reboot"}],
 )
-def test_what_was_measured_otherwise_is_a_series_of_its_own(other: dict[str, object]) -> None:
+def test_different_conditions_make_a_separate_series(other: dict[str, object]) -> None:
     found = measured(result(8.0), result(8.0, 2), result(2.0, 3, **other))
     assert sorted(each.n for each in found) == [1, 2]
 
 
-def test_the_worst_conditions_of_all_runs_stand_beside_the_figures() -> None:
+def test_series_reports_the_worst_machine_conditions_of_its_runs() -> None:
     late = {**result().figures, "lateness_p99": 0.03, "pace": 0.2}
     [found] = measured(result(), result(number=2, figures=late))
     assert (found.worst("lateness_p99"), found.worst("steal_max"), found.worst("pace")) == (0.03, 0.01, 0.2)

@@ -7,7 +7,7 @@ from chaos.report.results import Measured, ReportError, Result, lines, summarise
 from chaos.report.results_page import (
     COMMANDS,
     LINES,
-    SEVERAL,
+    MIN_RUNS_FOR_MEDIAN,
     Promise,
     between_markers,
     current,
@@ -29,7 +29,7 @@ def row(*results: Result) -> list[str]:
     return [cell.strip() for cell in table.splitlines()[2].strip("|").split("|")]
 
 
-def test_a_row_says_how_often_it_was_kept_and_how_long_clients_waited() -> None:
+def test_row_shows_passed_runs_and_downtime() -> None:
     runs = (result(gap, number=n) for n, gap in enumerate([2.0, 3.0, 9.0]))
     assert row(*runs) == [
         "A pod may vanish.",
@@ -43,12 +43,12 @@ def test_a_row_says_how_often_it_was_kept_and_how_long_clients_waited() -> None:
     ]
 
 
-def test_a_broken_promise_is_not_hidden() -> None:
+def test_row_highlights_failed_runs() -> None:
     assert row(result(), result(number=2, findings=(LOST,)))[2] == "**1 of 2** (lost)"
 
 
 @pytest.mark.parametrize("other", [{"cluster": "dsn"}, {"profile": "bitnami"}, {"valid": False}])
-def test_other_clusters_the_baseline_and_invalid_runs_are_no_promise(other: dict[str, object]) -> None:
+def test_other_targets_the_baseline_profile_and_invalid_runs_are_not_listed(other: dict[str, object]) -> None:
     text = page(measured(result(**other)), [POD], EXPERIMENTS)
     assert "| A pod may vanish. | `kube-flask chaos run pod-lost --repeats 20` |" in text
 
@@ -61,7 +61,9 @@ def test_the_newest_series_is_published() -> None:
     assert "0.1.0" not in text
 
 
-@pytest.mark.parametrize(("runs", "is_shown"), [(SEVERAL - 1, False), (SEVERAL, True)])
+@pytest.mark.parametrize(
+    ("runs", "is_shown"), [(MIN_RUNS_FOR_MEDIAN - 1, False), (MIN_RUNS_FOR_MEDIAN, True)]
+)
 def test_a_few_runs_of_an_old_release_are_not_shown(runs: int, is_shown: bool) -> None:
     old = [result(number=n, experiment="drain", release="0.1.0") for n in range(runs)]
     assert ("drain" in current(measured(result(release="0.2.0"), *old))) == is_shown
@@ -72,16 +74,16 @@ def test_an_old_release_that_is_measured_again_is_not_published() -> None:
     assert newest(measured(new, again))["pod-lost"].series.release == "0.10.0"
 
 
-def test_what_a_test_measured_stands_in_a_table_of_its_own() -> None:
+def test_results_of_tests_have_their_own_table() -> None:
     promise = Promise(promise="It is served.", tests=("a.py",), release="0.0.9", measured="6 of 6")
     assert "| It is served. | 0.0.9 | 6 of 6 | `pytest a.py` |" in page([], [promise], EXPERIMENTS)
 
 
-def test_an_experiment_that_is_not_listed_is_on_the_page() -> None:
+def test_experiment_missing_from_promises_yaml_is_still_listed() -> None:
     assert "A pod may vanish." in page(measured(result()), [], EXPERIMENTS)
 
 
-def test_the_headline_has_median_and_p95_and_says_how_it_was_measured() -> None:
+def test_readme_table_shows_median_p95_and_conditions() -> None:
     figures = {"write_gap.pgpool": 2.0, "write_gap.todos": 3.0}
     text = headline(measured(*(result(number=n, figures=figures) for n in range(2))), [POD])
     assert "| the primary's pod | 2.0 / 2.0 s | 3.0 / 3.0 s |" in text
@@ -101,7 +103,7 @@ def test_a_readme_without_its_markers_is_refused(readme: str) -> None:
 
 
 @pytest.mark.parametrize("promise", known(), ids=lambda promise: promise.experiment or promise.promise)
-def test_what_is_said_to_prove_a_promise_exists(promise: Promise) -> None:
+def test_every_promise_names_an_existing_experiment_or_test(promise: Promise) -> None:
     assert promise.experiment in {*names(), *COMMANDS, ""}
     assert promise.experiment or promise.tests or promise.command
     assert [test for test in promise.tests if not Path(ROOT / test.partition(" ")[0]).exists()] == []
@@ -112,15 +114,15 @@ def committed() -> list[Measured]:
     return summarise(lines(ROOT / LINES), {name: load(name) for name in names()})
 
 
-def test_the_committed_page_is_what_was_measured(committed: list[Measured]) -> None:
+def test_committed_results_page_is_up_to_date(committed: list[Measured]) -> None:
     experiments = {name: load(name) for name in names()}
     assert (ROOT / "docs/reference/results.md").read_text() == page(committed, known(), experiments), AGAIN
 
 
-def test_the_rows_in_readme_are_what_was_measured(committed: list[Measured]) -> None:
+def test_readme_table_is_up_to_date(committed: list[Measured]) -> None:
     readme = (ROOT / "README.md").read_text()
     assert readme == between_markers(readme, headline(committed, known())), AGAIN
 
 
-def test_only_this_platform_is_published(committed: list[Measured]) -> None:
+def test_only_runs_on_kind_are_published(committed: list[Measured]) -> None:
     assert {each.series.cluster for each in committed} == {"kind"}

@@ -23,7 +23,7 @@ def sample(at: float, role: Any, streaming: int = 1, **more: Any) -> Sample:
 
 
 def only(*events: Event) -> Scene:
-    """The one scene of a fault at 10 among writes."""
+    """Return the scene of a fault at t=10 amid steady writes, with these extra events."""
     written = [write(number / 2) for number in range(10, 40)]
     [scene] = scenes([*written, mark("f", "inject", 10), *events])
     return scene
@@ -37,14 +37,14 @@ def spans(scene: Scene, name: str) -> list[tuple[float, float, str]]:
     return [(round(span.begin, 2), round(span.end, 2), span.kind) for span in lane(scene, name).spans]
 
 
-def test_faults_that_overlap_share_a_picture_and_a_heal_of_nothing_has_none() -> None:
+def test_overlapping_faults_share_a_scene_and_unmatched_heals_are_dropped() -> None:
     marks = [mark("a", "inject", 1), mark("b", "inject", 2), mark("a", "heal", 3), mark("b", "heal", 4)]
     later = [mark("z", "heal", 5), mark("c", "inject", 6), mark("c", "heal", 7)]
     found = scenes([write(at) for at in range(9)] + later + marks)
     assert [scene.title for scene in found] == ["a on x, b on x", "c on x"]
 
 
-def test_a_failover_is_told_in_seconds_since_the_injection() -> None:
+def test_scene_times_count_from_the_injection() -> None:
     [scene] = scenes(failover(1, gap=3.0))
     assert scene.title == "pod-lost on postgres-0"
     paused = {found[1] for each in scene.lanes if (found := re.fullmatch(r"(.+): \d\.\d\d s", each.name))}
@@ -54,7 +54,7 @@ def test_a_failover_is_told_in_seconds_since_the_injection() -> None:
     assert (hit.begin, hit.end, recovered.begin) == (0, BACK + 2, BACK + 2)
 
 
-def test_probes_are_ticks_of_their_member_and_no_operations_of_clients() -> None:
+def test_probe_writes_appear_as_ticks_in_their_instances_lane() -> None:
     [scene] = scenes(failover(1))
     old, new, other = (lane(scene, f"postgres-{number}") for number in range(3))
     assert all(at < 0 for at in old.ticks)
@@ -62,31 +62,31 @@ def test_probes_are_ticks_of_their_member_and_no_operations_of_clients() -> None
     assert not other.ticks
 
 
-def test_nothing_after_the_next_fault_belongs_to_this_one() -> None:
+def test_scene_ends_at_the_next_fault() -> None:
     second = [mark("pgpool-lost", "inject", 5030.0), mark("pgpool-lost", "heal", 5031.0)]
     first, last = scenes([*failover(1), *second])
     assert first.end <= 20
     assert last.title == "pgpool-lost on x"
 
 
-def test_a_quiet_history_has_one_scene_and_one_without_operations_none() -> None:
+def test_history_without_faults_has_one_scene_unless_it_has_no_operations() -> None:
     [scene] = scenes([event for event in failover(1) if not isinstance(event, FaultMark)])
     assert scene.title == "no fault"
     assert scene.longest > 3
     assert scenes(failover(1)[:1]) == []
 
 
-def test_a_fault_is_felt_until_all_is_healthy_again() -> None:
+def test_fault_lane_extends_until_the_cluster_is_healthy() -> None:
     scene = only(mark("f", "heal", 12), Health(13, ("late",)), Health(14, ()))
     assert spans(scene, "f") == [(0, 2, "fault"), (2, 4, "recovery")]
 
 
-def test_a_workload_that_never_returns_has_an_open_pause() -> None:
+def test_workload_that_never_recovers_has_open_ended_downtime() -> None:
     scene = only(write(9.5, workload="w"), write(11, "fail", "w"), write(14, "fail", "w"))
     assert lane(scene, "w: more than 10.00 s").spans[0].kind == "pause"
 
 
-def test_equal_accounts_are_joined_and_an_old_one_says_nothing_about_now() -> None:
+def test_equal_samples_are_merged_and_old_samples_expire() -> None:
     seen = [sample(10, "standby"), sample(11, "standby"), sample(12, "primary", 2), sample(14, "silent")]
     assert spans(only(*seen), "a") == [
         (0, 2, "standby"),
@@ -95,13 +95,13 @@ def test_equal_accounts_are_joined_and_an_old_one_says_nothing_about_now() -> No
     ]
 
 
-def test_a_standby_without_an_upstream_and_a_members_own_word_look_different() -> None:
+def test_non_streaming_standby_and_on_node_samples_are_shown_separately() -> None:
     scene = only(sample(10, "standby", 0), sample(10, "primary", where="node"))
     assert spans(scene, "a")[0][2] == "lagging"
     assert spans(scene, "a, on its node")[0][2] == "primary"
 
 
-def test_a_pool_takes_one_member_for_the_primary_or_none() -> None:
+def test_pgpool_lane_shows_its_primary_or_none() -> None:
     views = [
         PoolView("p", 10, {"a": "up"}, {"a": "primary"}),
         PoolView("p", 11, {"a": "down"}, {"a": "primary"}),
@@ -127,19 +127,19 @@ def svg(scene: Scene) -> str:
     return draw(scene)
 
 
-def test_the_same_history_gives_the_same_bytes_and_two_pictures_share_a_page(svg: str) -> None:
+def test_svg_is_reproducible_and_its_ids_are_prefixed(svg: str) -> None:
     again = draw(scenes(failover(2))[0], "other")
     assert re.sub('(id="|#)timeline-', r"\1other-", svg) == again
     assert not set(re.findall(r'\bid="([^"]+)"', svg)) & set(re.findall(r'\bid="([^"]+)"', again))
 
 
-def test_it_is_small_and_refers_to_nothing_outside(svg: str) -> None:
+def test_svg_is_small_and_self_contained(svg: str) -> None:
     assert len(svg) < 300_000
     assert not re.search(r'(href="|url\()(?!#)', svg)
     assert "20" + "26" not in svg  # no date
 
 
-def test_what_happened_can_be_read_in_it(svg: str) -> None:
+def test_svg_labels_are_text(svg: str) -> None:
     texts = {element.text for element in ElementTree.fromstring(svg).iter("{http://www.w3.org/2000/svg}text")}
     assert {"pod-lost", "postgres-0", "standby, timeline 5, epoch 15"} <= texts
     assert any(text and re.fullmatch(r"pgpool: [0-9.]+ s", text) for text in texts)
@@ -147,7 +147,7 @@ def test_what_happened_can_be_read_in_it(svg: str) -> None:
 
 @pytest.fixture(scope="module")
 def odd(scene: Scene) -> str:
-    """A picture that stands alone, with a name that is none and more dots than any run has."""
+    """A standalone chart with markup in a lane's name and more dots than any real run has."""
     dots = tuple((number / 1000, 0.02, "ok") for number in range(15_000))
     return draw(replace(scene, dots=dots, lanes=(Lane("$\\frac$ <script> $x$", ()),)), listed=True)
 
@@ -161,11 +161,11 @@ def test_names_are_text_and_neither_formulas_nor_tags(odd: str) -> None:
     assert "<script>" not in odd
 
 
-def test_a_picture_that_stands_alone_lists_its_decisions(odd: str) -> None:
+def test_standalone_chart_lists_its_decisions(odd: str) -> None:
     assert "3. +0.40 s postgres-1: stands with epoch 15" in odd
 
 
-# Lines as the pods of kind wrote them.
+# Log lines captured from pods on kind.
 PING = (
     'repmgrd WARNING: unable to ping "host=postgres-1.postgres.kube-flask.svc.cluster.local port=5432 user=repmgr'
     ' passfile=/run/postgresql/pgpass connect_timeout=1 dbname=repmgr"'
@@ -200,9 +200,9 @@ CUT = 'ha.pool WARNING: decision {"at": "2026'
         ("anything else", "anything else", False),
     ],
 )
-def test_a_line_is_shortened_and_weighed(text: str, brief: str, important: bool) -> None:
+def test_log_line_is_shortened_and_classified(text: str, brief: str, important: bool) -> None:
     [note] = notes([Decision("a", 1, text)])
-    assert (note.text, note.matters) == (brief, important)
+    assert (note.text, note.is_change) == (brief, important)
 
 
 @pytest.mark.parametrize(
@@ -214,18 +214,18 @@ def test_a_line_is_shortened_and_weighed(text: str, brief: str, important: bool)
         ("postgres-1<>postgres-0", "postgres-1<>postgres-0"),
     ],
 )
-def test_a_pod_is_called_without_its_hash(name: str, shown: str) -> None:
+def test_pod_name_is_shown_without_its_replicaset_hash(name: str, shown: str) -> None:
     assert short(name) == shown
 
 
-def test_what_is_said_again_by_the_same_source_is_one_note() -> None:
-    said = [
+def test_repeated_lines_of_one_source_are_merged() -> None:
+    decisions = [
         Decision("a", 1, "waits"),
         Decision("b", 2, "votes"),
         Decision("a", 3, "waits"),
         Decision("a", 4, "goes"),
     ]
-    assert [(n.number, n.source, n.text, n.times) for n in notes(said)] == [
+    assert [(n.number, n.source, n.text, n.times) for n in notes(decisions)] == [
         (1, "a", "waits", 2),
         (2, "b", "votes", 1),
         (3, "a", "goes", 1),

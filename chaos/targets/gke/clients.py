@@ -14,7 +14,7 @@ from chaos.events import Event, parse
 from chaos.history import History
 from chaos.observers.on_node import shifted
 from chaos.targets.client_plan import Plan
-from chaos.targets.gke.nodes import JOB, Command, Programs, into_pod
+from chaos.targets.gke.nodes import JOB, Command, CommandRunner, into_pod
 from chaos.targets.target import TargetError
 from cluster.gke.settings import GkeSettings
 
@@ -25,7 +25,7 @@ SILENT_S = 60.0
 COLLECT_S = 600.0
 
 PINGS = 10
-WORST_S = 1.0
+MAX_CLOCK_ERROR_S = 1.0
 """The largest acceptable clock offset error. A larger one could misorder faults and client operations."""
 # Prints the pod's monotonic clock for each line of input.
 CLOCK = "import sys, time\nfor _ in sys.stdin: print(time.monotonic(), flush=True)"
@@ -58,7 +58,7 @@ def collected(text: str, offset: float) -> tuple[list[Event], Mapping[str, Any]]
 class RemoteLoad:
     """The clients of one run in the Job's pod. Every method raises TargetError."""
 
-    tool: Programs
+    tool: CommandRunner
     settings: GkeSettings
     plan: Plan
     history: History
@@ -71,7 +71,7 @@ class RemoteLoad:
         self._stop = threading.Event()
         self._thread = threading.Thread(target=self._follow, name="clients", daemon=True)
         self._status: Mapping[str, Any] = {}
-        self._heard = time.monotonic()
+        self._last_answer_at = time.monotonic()
         self._why = ""
 
     @property
@@ -84,12 +84,12 @@ class RemoteLoad:
         if self._status.get("ended") or self._status.get("alive") is False:
             why = self._status.get("error") or "no reason is known"
             raise TargetError(f"The clients in the cluster exited: {why}. See `kubectl logs job/{JOB}`.")
-        if time.monotonic() - self._heard > SILENT_S:
+        if time.monotonic() - self._last_answer_at > SILENT_S:
             raise TargetError(f"The clients have not answered for {SILENT_S:g} s: {self._why}")
         return dict(self._status.get("counts", {}))
 
     def __enter__(self) -> RemoteLoad:
-        self._ask("start", stdin=self.plan.to_json())
+        self._call("start", stdin=self.plan.to_json())
         self._thread.start()
         return self
 
@@ -117,12 +117,12 @@ class RemoteLoad:
 
     def sync(self) -> None:
         """Send the current pooler addresses and fetch the clients' status."""
-        self._ask("sync", self.plan.run, stdin=json.dumps(dict(self.pools())))
+        self._call("sync", self.plan.run, stdin=json.dumps(dict(self.pools())))
 
-    def _ask(self, *words: str, stdin: str) -> None:
+    def _call(self, *words: str, stdin: str) -> None:
         output = self.tool.run(inside(self.settings, *words, stdin=stdin))
         self._status = {**self._status, **json.loads(output or "{}")}
-        self._heard = time.monotonic()
+        self._last_answer_at = time.monotonic()
 
 
 def offset_of(pings: Sequence[tuple[float, float, float]]) -> tuple[float, float]:
@@ -140,7 +140,7 @@ def pings(settings: GkeSettings) -> Command:
     return into_pod(settings, f"job/{JOB}", "python3", "-u", "-c", CLOCK, stdin="")
 
 
-def clock_of(settings: GkeSettings) -> float:
+def clock_offset(settings: GkeSettings) -> float:
     """Measure the seconds to add to the clients' clock to get this machine's. Raises TargetError."""
     pipe = subprocess.PIPE
     with subprocess.Popen(pings(settings).words, stdin=pipe, stdout=pipe, text=True, bufsize=1) as process:
@@ -157,7 +157,7 @@ def clock_of(settings: GkeSettings) -> float:
                 f"The clock of the clients cannot be read ({why}); see `kubectl get pods`."
             ) from why
     offset, error = offset_of(found)
-    if error > WORST_S:
+    if error > MAX_CLOCK_ERROR_S:
         raise TargetError(
             f"The clients' clock is accurate only to {error:.1f} s; the connection to the cluster is too slow."
         )

@@ -1,6 +1,6 @@
 """`--on gke --dry-run`: runs an experiment against a fake cluster that prints every command in order."""
 
-# ruff: noqa: D102  The methods of Printed are documented in Kube and Programs.
+# ruff: noqa: D102  The methods of DryRunCluster are documented in Kube and CommandRunner.
 
 from __future__ import annotations
 
@@ -19,8 +19,8 @@ from chaos.observers.on_node import command
 from chaos.run import check
 from chaos.targets.clients import role_of
 from chaos.targets.gke.clients import inside, pings
-from chaos.targets.gke.gke_target import GkeTarget, in_a_sentence, settings_of
-from chaos.targets.gke.nodes import CALL_S, SHELLS, Command, Programs, kubectl
+from chaos.targets.gke.gke_target import GkeTarget, as_settings_error, settings_of
+from chaos.targets.gke.nodes import CALL_S, SHELL_DAEMONSET, Command, CommandRunner, kubectl
 from chaos.targets.target import MARK, Fault
 from cluster.gke.plan import guard, to_remove
 from cluster.gke.run import INSIDE, Run
@@ -41,19 +41,19 @@ EXAMPLES = (
 )
 
 
-class Printed(Programs, Kube):
-    """A fake of a default cluster, serving as both Programs and Kube. It prints changes as shell commands.
+class DryRunCluster(CommandRunner, Kube):
+    """A fake of a default cluster, serving as both CommandRunner and Kube. It prints changes as shell commands.
 
     Upper-case names are placeholders for those of the real cluster.
     """
 
     def __init__(self, settings: GkeSettings, say: Say, members: Sequence[str] = MEMBERS) -> None:
         self._settings, self._say, self._members = settings, say, members
-        homes = [f"NODE-OF-{member.upper()}" for member in members]
-        self._instances = {node: _instance(node) for node in (*homes, "NODE-WITHOUT-POSTGRES")}
-        self._pods = [_pod("postgres", member, node) for member, node in zip(members, homes, strict=True)]
+        pod_nodes = [f"NODE-OF-{member.upper()}" for member in members]
+        self._instances = {node: _instance(node) for node in (*pod_nodes, "NODE-WITHOUT-POSTGRES")}
+        self._pods = [_pod("postgres", member, node) for member, node in zip(members, pod_nodes, strict=True)]
         self._pods += [
-            _pod(part, f"{part.upper()}-POD-{n}", homes[n % len(homes)])
+            _pod(part, f"{part.upper()}-POD-{n}", pod_nodes[n % len(pod_nodes)])
             for part in ("pgpool", "todo")
             for n in range(2)
         ]
@@ -68,7 +68,7 @@ class Printed(Programs, Kube):
         self._answers = {
             PROCESSES: "\n".join(f"{a} {b} {c}) S {d} {'0 ' * 17}{a}000 0|{e}" for a, b, c, d, e in EXAMPLES),
             SIGNAL: "sent 102",
-            f"={SHELLS},": json.dumps({"items": shells}),
+            f"={SHELL_DAEMONSET},": json.dumps({"items": shells}),
             "ha status": json.dumps({"nodes": nodes, "why": []}),
         }
         """Canned output of commands other than gcloud, keyed by a substring of the command."""
@@ -173,12 +173,12 @@ def dry_run(args: argparse.Namespace, say: Say, experiment: Experiment | None = 
     """
     settings = settings_of(args)
     whose = replace(INSIDE[0], title="check who created the cluster", ask=["cluster"])
-    with in_a_sentence():
+    with as_settings_error():
         run = Run(settings, to_remove, guard)
         for line in run.rehearsed([whose], Shell(settings.logs / "rehearsal.log")):
             say(line)
     say("#   upper-case names are placeholders; the cluster itself is not queried")
-    printed = Printed(settings, say)
+    printed = DryRunCluster(settings, say)
     role = role_of(args.user, args.database, args.secret)
     target = GkeTarget(settings, printed, printed, role)
     if experiment is None:

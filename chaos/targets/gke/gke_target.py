@@ -32,9 +32,26 @@ from chaos.settings import SettingsError
 from chaos.targets import health
 from chaos.targets.client_plan import Plan
 from chaos.targets.clients import POOLED, PORT, TODO, Role, role_of
-from chaos.targets.gke.clients import RemoteLoad, clock_of, inside
-from chaos.targets.gke.nodes import CALL_S, JOB, KINDS, RUNNER, SHELLS, GkeNodes, Programs, into_pod, kubectl
-from chaos.targets.kubernetes import LABELS, KubernetesTarget, counted, explained, facts_of, password_of
+from chaos.targets.gke.clients import RemoteLoad, clock_offset, inside
+from chaos.targets.gke.nodes import (
+    CALL_S,
+    JOB,
+    KINDS,
+    RUNNER,
+    SHELL_DAEMONSET,
+    CommandRunner,
+    GkeNodes,
+    into_pod,
+    kubectl,
+)
+from chaos.targets.kubernetes import (
+    LABELS,
+    KubernetesTarget,
+    facts_of,
+    kube_errors_as,
+    password_of,
+    workload_counts,
+)
 from chaos.targets.target import MARK, Load, TargetError, TargetFacts
 from cluster.gke.cli import made
 from cluster.gke.plan import guard, standing, to_remove
@@ -47,7 +64,7 @@ WORK = "/work"
 """The folder in the clients' pod that holds the chaos source code and the runs."""
 EXISTS = "AlreadyExists"
 """The text in kubectl's error when an object already exists."""
-UNLEASED = ("cpu-hog", "node-killed", "node-drained", "node-recreated")
+NO_SELF_HEAL_TIMER = ("cpu-hog", "node-killed", "node-drained", "node-recreated")
 """Faults that need no self-heal timer on the node: CPU hogs end by themselves, and API calls undo the others."""
 LEASE_S = 180.0
 """A node undoes its faults by itself after this many seconds, in case the chaos process has died."""
@@ -59,18 +76,18 @@ READY_S = 300.0
 CLIENTS_S = 7200.0
 STATUS_S = 30.0
 WAIT_S = 180
-NEEDED = "iptables-restore ip6tables-restore systemd-run pgrep pkill ps awk sed setsid"
+REQUIRED_PROGRAMS = "iptables-restore ip6tables-restore systemd-run pgrep pkill ps awk sed setsid"
 """The programs that the fault scripts need on each node, beyond those of any Linux."""
 MISSING = 'for it; do command -v "$it" > /dev/null || echo "$it"; done'
 
 
 class GkeTarget(KubernetesTarget):
-    """Target `gke`."""
+    """The target `gke`. It runs the clients in a Job and reaches the nodes through privileged pods."""
 
     name = "gke"
     kinds = KINDS
 
-    def __init__(self, settings: GkeSettings, kube: Kube, tool: Programs, role: Role = TODO) -> None:
+    def __init__(self, settings: GkeSettings, kube: Kube, tool: CommandRunner, role: Role = TODO) -> None:
         self._settings, self._kube, self._tool, self._role = settings, kube, tool, role
         self._runner = secrets.token_hex(4)
         nodes = GkeNodes(tool, settings, self._runner)
@@ -85,7 +102,7 @@ class GkeTarget(KubernetesTarget):
             if self._role != TODO:
                 password = password_of(self._role, self._kube)
                 self.writer = Login(self._role.user, password, self._role.database)
-            self.clients_on = self._equip(stack)
+            self.clients_on = self._deploy_helpers(stack)
             self._tool.run(inside(self._settings, "prepare", stdin=self.plan("").to_json()), 2 * CALL_S)
             self.check_nodes()
             self._stack = stack.pop_all()
@@ -94,16 +111,16 @@ class GkeTarget(KubernetesTarget):
     def forget(self) -> None:
         self._tool.run(inside(self._settings, "forget", MARK, stdin=self.plan("").to_json()), 2 * CALL_S)
 
-    def _equip(self, stack: ExitStack) -> str:
+    def _deploy_helpers(self, stack: ExitStack) -> str:
         """Create the clients' Job and a privileged pod per node, which `stack` removes. Return the clients' node.
 
         Raises TargetError, also if another run's Job exists.
         """
         s = self._settings
-        with explained():
+        with kube_errors_as():
             node = clients_node(self._kube.node_infos(), self._kube.pods())
             image = self._kube.images("deployment", "pgpool")[0]
-            self.has_application = health.APPLICATION in counted(self._kube)
+            self.has_application = health.APPLICATION in workload_counts(self._kube)
         made = json.dumps(job(node, image, self._role))
         create = kubectl(s, "create", "--filename=-", "--output=jsonpath={.metadata.uid}", stdin=made)
         try:
@@ -118,7 +135,7 @@ class GkeTarget(KubernetesTarget):
         stack.callback(self._remove)
         self._apply(helpers(image, self.facts().members, self._runner, uid.strip()))
         for wait in (
-            ("rollout", "status", f"daemonset/{SHELLS}"),
+            ("rollout", "status", f"daemonset/{SHELL_DAEMONSET}"),
             ("wait", "--for=jsonpath={.status.ready}=1", f"job/{JOB}"),
         ):
             self._tool.run(kubectl(s, *wait, f"--timeout={WAIT_S}s"), WAIT_S + CALL_S)
@@ -140,7 +157,7 @@ class GkeTarget(KubernetesTarget):
 
     def check_nodes(self) -> None:
         """Verify that every node has the programs needed to inject and heal faults. Raises FaultError."""
-        control, needed = self.control, NEEDED.split()
+        control, needed = self.control, REQUIRED_PROGRAMS.split()
         for node, missing in control.on_every_node(MISSING, *needed).items():
             if missing:
                 raise FaultError(
@@ -152,7 +169,7 @@ class GkeTarget(KubernetesTarget):
 
     @cached_property
     def _facts(self) -> TargetFacts:
-        with explained(f"The platform cannot be reached: {{}}. {self._settings.again('up')}"):
+        with kube_errors_as(f"The platform cannot be reached: {{}}. {self._settings.again('up')}"):
             return facts_of(self._kube.config_map("ha"), self._kube.config_map_labels("ha"))
 
     def workload_kinds(self) -> Mapping[str, str]:
@@ -168,7 +185,7 @@ class GkeTarget(KubernetesTarget):
 
     def load(self, rates: Mapping[str, float], run: str) -> Callable[[History], Load]:
         plan = self.plan(run, rates)
-        offset = self._offset = clock_of(self._settings)
+        offset = self._offset = clock_offset(self._settings)
         return lambda history: RemoteLoad(self._tool, self._settings, plan, history, self.pools, offset)
 
     def pools(self) -> dict[str, str]:
@@ -182,7 +199,7 @@ class GkeTarget(KubernetesTarget):
         return lambda argv: into_pod(self._settings, member, *argv, stdin="").words
 
     def servers(self) -> Sequence[health.Server]:
-        """Return what every member's agent reports. Raises TargetError."""
+        """Return each instance's state as its agent reports it. Raises TargetError."""
         return health.servers_in(self._status(), self.facts().members)
 
     def _status(self) -> str:
@@ -199,7 +216,7 @@ class GkeTarget(KubernetesTarget):
     def troubles(self) -> list[str]:
         """Check the pod counts through the API server, then everything else with `ha status`."""
         try:
-            counts = counted(self._kube)
+            counts = workload_counts(self._kube)
         except KubeError as error:
             return [f"{error}."]
         why = health.judge_workloads(counts)
@@ -218,7 +235,7 @@ class GkeTarget(KubernetesTarget):
             return heal_all(self.control)
         with self._kube, ExitStack() as stack:
             left = self._remove()
-            with explained():
+            with kube_errors_as():
                 image = self._kube.images("deployment", "pgpool")[0]
             stack.callback(self._remove)
             self._apply(helpers(image, (), self._runner, ""))
@@ -238,7 +255,7 @@ def helpers(image: str, members: Iterable[str], runner: str, owner: str) -> dict
     services = {"pgpool": {COMPONENT: "pgpool"}}
     services |= {member: {"statefulset.kubernetes.io/pod-name": member} for member in members}
     values = {"image": image, "runner": runner, "owner": owner, "runner_label": RUNNER, "port": PORT}
-    return _made("gke_helpers.yaml.j2", services=services, shells=SHELLS, **values)
+    return _made("gke_helpers.yaml.j2", services=services, shells=SHELL_DAEMONSET, **values)
 
 
 def _made(template: str, **values: Any) -> dict[str, Any]:
@@ -249,16 +266,16 @@ def _made(template: str, **values: Any) -> dict[str, Any]:
 
 def clients_node(nodes: Sequence[NodeInfo], pods: Sequence[PodInfo]) -> str:
     """Choose the clients' node: one without an instance, and if possible without a pooler. Raises TargetError."""
-    homes = {
+    pod_nodes = {
         part: {pod.node for pod in pods if pod.component == part} for part in ("postgres", "pgpool", "todo")
     }
-    free = [node.name for node in nodes if node.ready and node.name not in homes["postgres"]]
+    free = [node.name for node in nodes if node.ready and node.name not in pod_nodes["postgres"]]
     if not free:
         raise TargetError(
             "Every Ready node runs a PostgreSQL pod, so none is left for the clients; wait until all are Ready, or "
             "add one with `gcloud container clusters resize`."
         )
-    return min(free, key=lambda name: (name in homes["pgpool"], name in homes["todo"], name))
+    return min(free, key=lambda name: (name in pod_nodes["pgpool"], name in pod_nodes["todo"], name))
 
 
 def packed(root: Path) -> str:
@@ -275,7 +292,7 @@ def open_gke(args: argparse.Namespace, say: Callable[[str], None]) -> GkeTarget:
     """
     settings = settings_of(args)
     shell = Shell(settings.logs / "chaos.log")
-    with in_a_sentence():
+    with as_settings_error():
         found()
         run = Run(settings, to_remove, guard)
         run.glance(shell, "cluster")
@@ -285,16 +302,16 @@ def open_gke(args: argparse.Namespace, say: Callable[[str], None]) -> GkeTarget:
             raise StepFailed(f"{settings.place} is {state}", settings.again("up"))
         say(f"{settings.place}; context {settings.context}")
         if args.command != "heal" and not args.yes:
-            agreed(settings, input if sys.stdin.isatty() else None)
+            confirm(settings, input if sys.stdin.isatty() else None)
         run.ensure(shell, INSIDE[0])
-    with explained("{}."):
+    with kube_errors_as("{}."):
         kube = Kube(settings.kubeconfig, settings.context, settings.namespace)
     role = role_of(args.user, args.database, args.secret)
-    return GkeTarget(settings, kube, Programs(), role)
+    return GkeTarget(settings, kube, CommandRunner(), role)
 
 
 @contextmanager
-def in_a_sentence() -> Iterator[None]:
+def as_settings_error() -> Iterator[None]:
     """Turn a StepFailed of the `kube-flask up` code into a one-line SettingsError with its advice."""
     try:
         yield
@@ -311,7 +328,7 @@ def settings_of(args: argparse.Namespace) -> GkeSettings:
         raise SettingsError(f"{error}.") from error
 
 
-def agreed(settings: GkeSettings, ask: Callable[[str], str] | None) -> None:
+def confirm(settings: GkeSettings, ask: Callable[[str], str] | None) -> None:
     """Raise SettingsError unless the user types the cluster's name. `ask` is None if there is no terminal."""
     question = f"Faults will be injected. Type the cluster's name, {settings.name}, to continue: "
     if ask is None:
@@ -323,7 +340,7 @@ def agreed(settings: GkeSettings, ask: Callable[[str], str] | None) -> None:
 def check_holds(experiment: Experiment) -> None:
     """Raise SettingsError for a fault that is held so long that its node's self-heal timer could undo it."""
     for step in experiment.faults:
-        if step.kind not in UNLEASED and step.hold_s > LEASE_S - SPARE_S:
+        if step.kind not in NO_SELF_HEAL_TIMER and step.hold_s > LEASE_S - SPARE_S:
             raise SettingsError(
                 f"{experiment.name}: {step.kind} is held {step.hold_s:g} s; gke allows {LEASE_S - SPARE_S:g} s:"
                 f" every node heals itself after {LEASE_S:g} s."

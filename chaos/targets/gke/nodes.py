@@ -25,7 +25,7 @@ from cluster.kubectl import EXEC_EXIT_NOTICE, Kubectl
 
 JOB = "kube-flask-chaos"
 """The name of the Job that runs the clients."""
-SHELLS = "kube-flask-chaos-shells"
+SHELL_DAEMONSET = "kube-flask-chaos-shells"
 """The DaemonSet of the privileged pods."""
 RUNNER = "kube-flask.dev/chaos-runner"
 """The label on those pods that identifies the chaos process which created them."""
@@ -38,7 +38,7 @@ CALL_S = 120.0
 """The default timeout of one command."""
 UP_S = 600.0
 """A VM takes 1 to 2 min to stop and about 1 min to start. Its instance group may be repairing it meanwhile."""
-MADE_S = 600.0
+RECREATE_S = 600.0
 POLL_S = 5.0
 SLACK_S = 20.0
 """Extra time for a command's round trip to the node, through the API server and the kubelet."""
@@ -89,7 +89,7 @@ def into_pod(settings: GkeSettings, pod: str, *argv: str, stdin: str | None = No
     return kubectl(settings, "exec", *flags, pod, "--", *argv, stdin=stdin or "")
 
 
-class Programs:
+class CommandRunner:
     """Runs gcloud and kubectl commands. --dry-run substitutes a subclass that prints them."""
 
     def run(self, command: Command, timeout_s: float = CALL_S) -> str:
@@ -129,7 +129,7 @@ class VirtualMachine:
     zone: str
     group: str
     """The managed instance group that recreates it."""
-    born: str = ""
+    created_at: str = ""
     """Its creationTimestamp."""
 
 
@@ -158,10 +158,10 @@ def shells_in(text: str) -> dict[str, str]:
 class GkeNodes:
     """The nodes of one GKE cluster. `runner` is the ID of the chaos process whose privileged pods are used."""
 
-    def __init__(self, tool: Programs, settings: GkeSettings, runner: str = "") -> None:
+    def __init__(self, tool: CommandRunner, settings: GkeSettings, runner: str = "") -> None:
         self._tool, self._settings, self._runner = tool, settings, runner
         self._pods: dict[str, str] = {}
-        self._asking = threading.Lock()
+        self._pods_lock = threading.Lock()
 
     def run(self, node: str, argv: Sequence[str], timeout_s: float = RUN_S) -> str:
         """Run a command on a node and return its stdout, retrying if the node's pod changed. Raises FaultError."""
@@ -176,16 +176,16 @@ class GkeNodes:
         return self._run(node, argv, timeout_s)
 
     def _run(self, node: str, argv: Sequence[str], timeout_s: float) -> str:
-        with self._asking:
+        with self._pods_lock:
             if node not in self._pods and not wait_until(lambda: self._found(node), READY_S, every_s=POLL_S):
                 raise FaultError(
-                    f"No pod of {SHELLS} is ready on {node} after {READY_S:g} s; see `kubectl get pods`."
+                    f"No pod of {SHELL_DAEMONSET} is ready on {node} after {READY_S:g} s; see `kubectl get pods`."
                 )
             pod = self._pods[node]
         return self._tool.run(into_pod(self._settings, pod, *NSENTER, *argv), timeout_s + SLACK_S)
 
     def _found(self, node: str) -> bool:
-        ours = f"--selector={COMPONENT}={SHELLS},{RUNNER}={self._runner}"
+        ours = f"--selector={COMPONENT}={SHELL_DAEMONSET},{RUNNER}={self._runner}"
         listing = kubectl(self._settings, "get", "pods", ours, "--output=json")
         self._pods |= shells_in(self._tool.run(listing))
         return node in self._pods
@@ -258,7 +258,7 @@ class NodeRecreated(ClusterFault):
 
     def inject(self) -> float:
         """Start the recreation. Raises FaultError."""
-        self._former = self._nodes.instances()[self.on].born
+        self._former = self._nodes.instances()[self.on].created_at
         at = time.monotonic()
         self._nodes.recreate(self.on)
         return at
@@ -268,13 +268,13 @@ class NodeRecreated(ClusterFault):
         if self._former is None:
             return
         began = time.time()
-        if not wait_until(self._made, MADE_S):
-            raise FaultError(f"{self.on} was not recreated within {MADE_S:g} s; see the Cloud console.")
+        if not wait_until(self._is_recreated, RECREATE_S):
+            raise FaultError(f"{self.on} was not recreated within {RECREATE_S:g} s; see the Cloud console.")
         wait_ready(self.control, {self.on: began})
 
-    def _made(self) -> bool:
+    def _is_recreated(self) -> bool:
         found = self._nodes.instances().get(self.on)
-        return found is not None and found.state == RUNNING and found.born != self._former
+        return found is not None and found.state == RUNNING and found.created_at != self._former
 
 
 KINDS: Mapping[str, FaultKind] = {

@@ -128,9 +128,9 @@ def bulk_load(load: BulkLoad) -> Iterator[Callable[[Event], object]]:
 def _wait_for_replay(admin: Superuser) -> None:
     """Let the standbys replay their backlog: rows that a standby lacks at the end of the run count as lost."""
     with suppress(psycopg2.Error):  # the health checker reports an instance that is down
-        [(written,)] = admin.ask(WRITTEN)
+        [(written,)] = admin.query(WRITTEN)
         wait_until(
-            lambda: all(admin.ask(REPLAYED, str(written), member=member) for member in admin.members),
+            lambda: all(admin.query(REPLAYED, str(written), member=member) for member in admin.members),
             DEADLINES.healthy,
             every_s=1.0,
         )

@@ -32,7 +32,7 @@ WORKLOAD = "load@"
 CONNECT = {"connect_timeout": 3, "keepalives_idle": 2, "keepalives_interval": 1, "keepalives_count": 5}
 """TCP keepalives detect a server whose pod vanished without closing its connections."""
 STATEMENT_MS = 60_000
-WORST_S = 120.0
+CRITICAL_S = 120.0
 ANSWERED_S = 20.0
 """Timeout for an instance to accept writes during cleanup, after the platform has had time to recover."""
 POLL_S = 0.1
@@ -97,7 +97,7 @@ class Superuser:
         conn.autocommit = True
         return conn
 
-    def ask(self, statement: str, *values: str, member: str = "") -> list[tuple[object, ...]]:
+    def query(self, statement: str, *values: str, member: str = "") -> list[tuple[object, ...]]:
         """Run a statement and return its rows, if any. Raises psycopg2.Error."""
         with closing(self.connect(member)) as conn, conn.cursor() as cursor:
             cursor.execute(statement, values or None)
@@ -105,36 +105,36 @@ class Superuser:
 
     def holds(self, question: str, *values: str, member: str = "") -> bool:
         """Run a boolean query. No row counts as false. Raises psycopg2.Error."""
-        return self.ask(question, *values, member=member) == [(True,)]
+        return self.query(question, *values, member=member) == [(True,)]
 
     def value(self) -> str:
         """Return a new unique value for the ledger table."""
         return f"{self.run}-{self.kind}-{next(self._numbers)}"
 
-    def tell(self, value: str, began: float, outcome: Outcome, error: str = "") -> None:
+    def record(self, value: str, began: float, outcome: Outcome, error: str = "") -> None:
         """Record the outcome of writing this value in the history."""
         operation = Operation(WORKLOAD + self.kind, value, began, began, time.monotonic(), outcome, error)
         self.history.append(operation)
 
     def checkpoint(self) -> None:
         """Make crash recovery start at this point on every instance. Raises psycopg2.Error and TargetError."""
-        self.ask("CHECKPOINT")
-        [(redo,)] = self.ask(REDO)
+        self.query("CHECKPOINT")
+        [(redo,)] = self.query(REDO)
 
         def begins_there(member: str) -> bool:
             # A standby can create a restartpoint only after it has replayed the primary's checkpoint record.
-            self.ask("CHECKPOINT", member=member)
+            self.query("CHECKPOINT", member=member)
             return self.holds(BEGINS_AT, str(redo), member=member)
 
         for member in self.members:
-            if not wait_until(partial(begins_there, member), WORST_S):
-                raise TargetError(f"{member} made no checkpoint within {WORST_S:g} s.")
+            if not wait_until(partial(begins_there, member), CRITICAL_S):
+                raise TargetError(f"{member} made no checkpoint within {CRITICAL_S:g} s.")
 
     def clean(self) -> None:
         """Remove the leftovers of any load. Raises psycopg2.Error."""
-        for look, remove in LEFT:
-            for (name,) in self.ask(look):
-                self.ask(remove.format(name))
+        for query_leftovers, remove in LEFT:
+            for (name,) in self.query(query_leftovers):
+                self.query(remove.format(name))
 
 
 Work = Callable[[Event, Event], None]
@@ -142,15 +142,15 @@ Work = Callable[[Event, Event], None]
 
 
 @contextmanager
-def _at_work(work: Work) -> Iterator[None]:
+def _in_progress(work: Work) -> Iterator[None]:
     """Run the work in a thread, and enter the block at its critical point. Raises psycopg2.Error, TargetError."""
-    worst, over = Event(), Event()
+    critical, over = Event(), Event()
     with ThreadPoolExecutor(1, "load") as pool:
-        under_way = pool.submit(work, worst, over)
+        under_way = pool.submit(work, critical, over)
         try:
-            if not wait_until(lambda: worst.is_set() or under_way.done(), WORST_S, every_s=POLL_S):
-                raise TargetError(f"The load did not reach its critical point within {WORST_S:g} s.")
-            if not worst.is_set():
+            if not wait_until(lambda: critical.is_set() or under_way.done(), CRITICAL_S, every_s=POLL_S):
+                raise TargetError(f"The load did not reach its critical point within {CRITICAL_S:g} s.")
+            if not critical.is_set():
                 under_way.result()
             # Later errors of the work are ignored, because the fault is meant to kill its connection.
             yield
@@ -164,22 +164,22 @@ def _uncommitted(
 ) -> Iterator[None]:
     """Repeat a statement in a transaction that never commits. Enter the block after `enough` repetitions."""
     value, began = client.value(), time.monotonic()
-    client.tell(value, began, "fail", "never committed")
-    client.ask(f"CREATE TABLE {TABLE} (n int, t text)")
+    client.record(value, began, "fail", "never committed")
+    client.query(f"CREATE TABLE {TABLE} (n int, t text)")
 
-    def work(worst: Event, over: Event) -> None:
+    def work(critical: Event, over: Event) -> None:
         with closing(client.connect()) as conn, conn.cursor() as cursor:
             cursor.execute("BEGIN")
             cursor.execute(INSERT, (value,))
             for number in range(most):
                 cursor.execute(step)
                 if number == enough:
-                    worst.set()
+                    critical.set()
                 if over.wait(pause_s):
                     return
             over.wait()
 
-    with _at_work(work):
+    with _in_progress(work):
         yield
 
 
@@ -207,7 +207,7 @@ def prepared(client: Superuser) -> Iterator[None]:
         raise TargetError(
             "No transaction can be prepared here: postgres.parameters.max_prepared_transactions is 0."
         )
-    client.ask(f"CREATE TABLE {TABLE} (n int, t text)")
+    client.query(f"CREATE TABLE {TABLE} (n int, t text)")
     values = [_prepare(client, rows) for rows in (1, 100)]
     client.checkpoint()
     values.append(_prepare(client, 1))
@@ -215,7 +215,7 @@ def prepared(client: Superuser) -> Iterator[None]:
     for value in values:
         # A lost transaction's value is missing from the ledger table, which the checkers report.
         with suppress(psycopg2.errors.UndefinedObject):
-            client.ask(f"COMMIT PREPARED '{value}'")
+            client.query(f"COMMIT PREPARED '{value}'")
 
 
 def _prepare(client: Superuser, rows: int) -> str:
@@ -227,52 +227,52 @@ def _prepare(client: Superuser, rows: int) -> str:
         for _ in range(rows):
             cursor.execute(SAVED_ROW)
         cursor.execute(f"PREPARE TRANSACTION '{value}'")
-    client.tell(value, began, "ok")
+    client.record(value, began, "ok")
     return value
 
 
 @contextmanager
 def ddl(client: Superuser) -> Iterator[None]:
     """Keep building indexes, rewriting a table, and creating and dropping databases."""
-    client.ask(f"CREATE TABLE {TABLE} (n int, t text)")
-    client.ask(ROW.format(rows=MANY))
+    client.query(f"CREATE TABLE {TABLE} (n int, t text)")
+    client.query(ROW.format(rows=MANY))
     done: dict[str, str] = {}
 
-    def work(worst: Event, over: Event) -> None:
+    def work(critical: Event, over: Event) -> None:
         with closing(client.connect()) as conn, conn.cursor() as cursor:
             for number in count():
-                for statement, truth in DDL:
+                for statement, check_query in DDL:
                     value, began = client.value(), time.monotonic()
                     try:
                         cursor.execute(statement.format(n=number))
                     except psycopg2.Error as error:
-                        client.tell(value, began, "unknown", in_words(error))
+                        client.record(value, began, "unknown", in_words(error))
                         raise
-                    client.tell(value, began, "ok")
-                    done[value] = truth.format(n=number)
+                    client.record(value, began, "ok")
+                    done[value] = check_query.format(n=number)
                     if over.is_set():
                         return
-                worst.set()
+                critical.set()
 
-    with _at_work(work):
+    with _in_progress(work):
         yield
     # The checkers look for acknowledged values in the ledger table, so insert each whose DDL change survived.
-    for value, truth in done.items():
-        if client.holds(truth):
-            client.ask(INSERT, value)
+    for value, check_query in done.items():
+        if client.holds(check_query):
+            client.query(INSERT, value)
 
 
 @contextmanager
 def clone(client: Superuser) -> Iterator[None]:
     """Force a standby to be re-cloned, and enter the block while its base backup is streaming."""
-    client.ask(
+    client.query(
         f"CREATE TABLE {TABLE} AS SELECT n, repeat(md5(n::text), 8) AS t FROM generate_series(1, 1500000) n"
     )
     standby = next(name for name in client.members if client.holds("SELECT pg_is_in_recovery()", member=name))
     # The agent discards the data of an instance that was promoted without an election.
-    client.ask("SELECT pg_promote(false)", member=standby)
-    if not wait_until(partial(client.holds, COPIED), WORST_S, every_s=POLL_S):
-        raise TargetError(f"{standby} was not cloned within {WORST_S:g} s.")
+    client.query("SELECT pg_promote(false)", member=standby)
+    if not wait_until(partial(client.holds, COPIED), CRITICAL_S, every_s=POLL_S):
+        raise TargetError(f"{standby} was not cloned within {CRITICAL_S:g} s.")
     yield
 
 

@@ -31,8 +31,8 @@ SCRIPT = Path(__file__).with_name("pgbench_load.sh")
 RESULT = re.compile(r"transaction type: <builtin: (.+?)>.*?\ntps = ([\d.]+)", re.DOTALL)
 
 TABLES = "pgbench_accounts, pgbench_branches, pgbench_history, pgbench_tellers"
-OURS = "made by python -m chaos"
-WHOSE = (
+TABLE_COMMENT = "made by python -m chaos"
+TABLES_ARE_OURS = (
     "SELECT to_regclass('pgbench_accounts') IS NULL OR obj_description(to_regclass('pgbench_accounts')) = %s"
 )
 REMOVE = f"DROP TABLE IF EXISTS {TABLES}"
@@ -58,7 +58,7 @@ def running(
     primary, login = clients.direct, clients.login("todo-rw")
     to = clients.pgpool if load.through == "pgpool" else clients.direct
     stop()
-    if not _change(primary, login, WHOSE, OURS):
+    if not _change(primary, login, TABLES_ARE_OURS, TABLE_COMMENT):
         raise TargetError(
             f"The database {login.database} has pgbench tables that this tool did not create and would overwrite;"
             f" remove them first: {REMOVE}."

@@ -17,14 +17,14 @@ def clients() -> Clients:
     return Clients(addresses("172.18.0.4", MEMBERS), "secret", pooled=[Endpoint("172.18.0.4", 30476)])
 
 
-def test_every_kind_can_be_made_under_its_own_name(clients: Clients) -> None:
+def test_every_workload_kind_can_be_created(clients: Clients) -> None:
     made = {kind: [workload.name for workload in clients.make(kind, 5)] for kind in SUMMARIES}
     probes = made.pop("probe")
     assert made == {kind: [kind] for kind in made}
     assert probes == [f"probe@{member}" for member in MEMBERS]
 
 
-def test_a_kind_there_is_not_is_refused_with_those_there_are(clients: Clients) -> None:
+def test_unknown_workload_is_rejected_with_the_valid_names(clients: Clients) -> None:
     with pytest.raises(TargetError, match="no workload 'pgpol'; use one of pgpool, "):
         clients.make("pgpol", 5)
 
@@ -41,21 +41,19 @@ def test_a_reader_needs_a_writer_of_its_own_run(clients: Clients, reader: str, w
 
 
 @pytest.mark.parametrize("kind", POOLED)
-def test_without_a_pooled_port_its_clients_are_refused(clients: Clients, kind: str) -> None:
+def test_pgbouncer_workloads_need_a_pooler_address(clients: Clients, kind: str) -> None:
     with pytest.raises(TargetError, match=f"{kind} needs PgBouncer's port 6432"):
         replace(clients, pooled=()).make(kind, 5)
 
 
 def pooled(postgres: Postgres, user: str) -> Clients:
-    """Of two pools the first is gone, and the server stands for the second."""
+    """Return clients with two pooler addresses: the first is dead, and the local server plays the second."""
     pools = [Endpoint("127.0.0.1", free_port()), postgres.endpoint]
     return Clients(addresses("127.0.0.1", MEMBERS), "", Role(user, "postgres"), pooled=pools)
 
 
 @pytest.mark.parametrize(("kind", "keeps"), [("pooled", False), ("pooled-session", True)])
-def test_pooled_clients_write_through_the_pool_that_is_left(
-    postgres: Postgres, kind: str, keeps: bool
-) -> None:
+def test_pgbouncer_clients_use_the_surviving_pooler(postgres: Postgres, kind: str, keeps: bool) -> None:
     [workload] = pooled(postgres, "todo").make(kind, 1)
     run = f"left{keeps}"
     drive(workload.prepare())
@@ -67,7 +65,7 @@ def test_pooled_clients_write_through_the_pool_that_is_left(
     assert (task.session != kind) == keeps
 
 
-def test_a_pool_is_not_asked_at_the_login_whether_it_is_writable(postgres: Postgres) -> None:
+def test_pgbouncer_clients_skip_the_read_write_check_at_login(postgres: Postgres) -> None:
     [workload] = pooled(postgres, "reader").make("pooled", 1)
     assert attempt(workload).error.startswith("25006")
 

@@ -1,4 +1,4 @@
-"""The commands as the runner calls them, on this machine's own PostgreSQL."""
+"""The commands of the in-cluster clients, run as subprocesses against a local PostgreSQL."""
 
 from __future__ import annotations
 
@@ -26,10 +26,10 @@ def plan(postgres: Postgres, passwords: Path) -> Plan:
     return Plan(RUN, {"pgpool": 20, "direct-session": 10}, {"here": here}, here, here, seconds=60)
 
 
-def called(*words: str, told: str = "", code: int = 0) -> str:
+def called(*words: str, stdin: str = "", code: int = 0) -> str:
     done = subprocess.run(
         [sys.executable, "-m", "chaos.targets.clients_in_pod", *words],
-        input=told,
+        input=stdin,
         capture_output=True,
         text=True,
         env=os.environ,
@@ -38,12 +38,12 @@ def called(*words: str, told: str = "", code: int = 0) -> str:
     return done.stdout if code == 0 else done.stderr
 
 
-def test_clients_go_on_alone_and_their_history_is_collected(plan: Plan, tmp_path: Path) -> None:
-    called("prepare", told=plan.to_json())
-    begun = json.loads(called("start", told=plan.to_json()))
+def test_clients_run_in_the_background_and_stop_prints_their_history(plan: Plan, tmp_path: Path) -> None:
+    called("prepare", stdin=plan.to_json())
+    begun = json.loads(called("start", stdin=plan.to_json()))
     assert (begun["rates"], begun["alive"]) == ({"pgpool": 20, "direct-session": 10}, True)
     pools = json.dumps({"pgpool-x": "127.0.0.1"})
-    eventually(lambda: min(json.loads(called("sync", RUN, told=pools))["counts"].values()) > 5)
+    eventually(lambda: min(json.loads(called("sync", RUN, stdin=pools))["counts"].values()) > 5)
     eventually(lambda: any(isinstance(event, PoolView) for event in stream(Work(RUN).history)))
     *lines, last = map(json.loads, called("stop", RUN).splitlines())
     assert (last["lines"], last["ended"], last["error"]) == (len(lines), True, "")
@@ -54,19 +54,19 @@ def test_clients_go_on_alone_and_their_history_is_collected(plan: Plan, tmp_path
 
 
 @pytest.mark.parametrize(
-    ("words", "told", "sentence"),
+    ("words", "stdin", "message"),
     [
         (("start",), "{}", "clients_in_pod start: not a plan"),
         (("present", "nothing"), "", "clients_in_pod present: "),
     ],
 )
-def test_what_cannot_be_done_is_said_in_one_line(words: tuple[str, ...], told: str, sentence: str) -> None:
-    said = called(*words, told=told, code=1)
-    assert said.startswith(sentence)
-    assert said.count("\n") == 1
+def test_failing_command_prints_a_one_line_error(words: tuple[str, ...], stdin: str, message: str) -> None:
+    output = called(*words, stdin=stdin, code=1)
+    assert output.startswith(message)
+    assert output.count("\n") == 1
 
 
-def test_the_dead_are_known_as_dead(tmp_path: Path) -> None:
+def test_client_process_is_alive_only_while_it_holds_the_lock(tmp_path: Path) -> None:
     work = Work(str(tmp_path))
     with work.held():
         assert work.alive
@@ -74,5 +74,5 @@ def test_the_dead_are_known_as_dead(tmp_path: Path) -> None:
     assert work.read("status", 7) == 7
 
 
-def test_a_plan_survives_its_way(plan: Plan) -> None:
+def test_plan_round_trips_through_json(plan: Plan) -> None:
     assert Plan.from_json(plan.to_json()) == plan

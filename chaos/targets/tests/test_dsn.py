@@ -1,4 +1,4 @@
-"""Any PostgreSQL: its address, the user's commands, and what an experiment becomes there."""
+"""The dsn target: parsing the DSN, running the user's commands, and adapting experiments."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ ADDRESSES = {"db.example": "192.0.2.7", "other.example": "192.0.2.8"}
 
 @pytest.fixture(autouse=True)
 def _names(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Nobody is asked for the address of a name."""
+    """Replace DNS lookups with a fixed table."""
 
     def resolve(host: str, port: int, **flags: object) -> list[tuple[object, ...]]:
         if not (address := ADDRESSES.get(host) or (host if host[0].isdigit() else "")):
@@ -45,7 +45,7 @@ def test_several_hosts_share_a_port_or_have_their_own() -> None:
     assert list(own) == ["192.0.2.1:5433", "db.example:5432"]
 
 
-def test_the_password_comes_from_the_dsn_or_else_from_outside_and_is_not_shown() -> None:
+def test_password_comes_from_the_dsn_or_the_fallback_and_is_hidden() -> None:
     _, login = parse(f"postgresql://app:{SECRET}@192.0.2.1/shop", "other")
     assert login.password == SECRET
     assert SECRET not in repr(login)
@@ -59,7 +59,7 @@ def test_encryption_is_passed_on_and_the_database_defaults_to_the_user() -> None
 
 
 @pytest.mark.parametrize(
-    ("dsn", "sentence"),
+    ("dsn", "message"),
     [
         (
             f"postgresql:/{SECRET}",
@@ -84,25 +84,25 @@ def test_encryption_is_passed_on_and_the_database_defaults_to_the_user() -> None
         ),
     ],
 )
-def test_a_bad_dsn_gets_one_sentence_without_the_password(dsn: str, sentence: str) -> None:
-    with pytest.raises(TargetError) as told:
+def test_bad_dsn_error_does_not_contain_the_password(dsn: str, message: str) -> None:
+    with pytest.raises(TargetError) as raised:
         parse(dsn)
-    assert str(told.value).startswith(sentence)
-    assert SECRET not in str(told.value)
+    assert str(raised.value).startswith(message)
+    assert SECRET not in str(raised.value)
 
 
 def command(
-    inject: str, heal: str | None = None, said: list[str] | None = None, timeout_s: float = 10
+    inject: str, heal: str | None = None, output: list[str] | None = None, timeout_s: float = 10
 ) -> ShellFault:
-    return ShellFault(inject, heal, (said if said is not None else []).append, timeout_s)
+    return ShellFault(inject, heal, (output if output is not None else []).append, timeout_s)
 
 
-def test_its_output_is_shown_whether_it_succeeds_or_not() -> None:
-    said: list[str] = []
-    command("echo out; echo err >&2", said=said).inject()
+def test_command_output_is_shown_on_success_and_failure() -> None:
+    output: list[str] = []
+    command("echo out; echo err >&2", output=output).inject()
     with pytest.raises(TargetError, match=r"The --inject command exited with 3 instead of 0: echo no"):
-        command("echo no; exit 3", said=said).inject()
-    assert said == ["out\nerr", "no"]
+        command("echo no; exit 3", output=output).inject()
+    assert output == ["out\nerr", "no"]
 
 
 def test_a_command_that_hangs_is_killed_with_its_children(tmp_path: Path) -> None:
@@ -111,11 +111,11 @@ def test_a_command_that_hangs_is_killed_with_its_children(tmp_path: Path) -> Non
     assert not list(tmp_path.iterdir())
 
 
-def test_a_server_that_it_leaves_running_does_not_hold_it_up() -> None:
+def test_background_process_does_not_block_the_command() -> None:
     command("sleep 2 &", timeout_s=1).inject()
 
 
-def test_it_is_healed_once_after_it_was_injected_even_half(tmp_path: Path) -> None:
+def test_heal_runs_once_even_after_a_failed_injection(tmp_path: Path) -> None:
     fault = command("exit 1", f"echo healed >>{tmp_path}/healed")
     fault.heal()
     assert not list(tmp_path.iterdir())
@@ -126,13 +126,13 @@ def test_it_is_healed_once_after_it_was_injected_even_half(tmp_path: Path) -> No
     assert (tmp_path / "healed").read_text() == "healed\n"
 
 
-def test_ways_into_the_platform_become_the_one_way_there_is() -> None:
+def test_platform_workloads_map_to_plain_sql_workloads() -> None:
     fitted, notes = for_endpoint(load("pod-lost"), command=True)
     assert fitted.workloads == {"ledger": 20, "ledger-session": 2, "ledger-read": 5}
     assert notes[0].startswith("workloads skipped with --dsn: todos")
 
 
-def test_gaps_are_bound_and_targeted_as_before_and_nothing_else_is() -> None:
+def test_only_downtime_bounds_and_targets_are_kept() -> None:
     fitted, _ = for_endpoint(load("pod-lost"), command=True)
     assert fitted.bounds == {"write_gap": 30, "read_gap": 30}
     assert sorted(fitted.targets) == ["read_gap.ledger-read", "write_gap.ledger"]
@@ -143,13 +143,13 @@ def test_all_faults_become_the_command_held_as_long_as_the_first() -> None:
     assert [(step.kind, step.hold_s) for step in fitted.faults] == [("command", 20)]
 
 
-def test_a_run_in_which_nothing_is_broken_must_not_pass_for_one_with_a_fault() -> None:
+def test_experiment_with_faults_needs_an_inject_command() -> None:
     with pytest.raises(ExperimentError, match="command has a fault, but there is no command to inject it"):
         for_endpoint(load("command"), command=False)
     assert for_endpoint(load("quiet"), command=False)[0].faults == ()
 
 
-def test_applications_without_a_pool_are_an_experiment_of_their_own() -> None:
+def test_no_sessions_makes_a_separate_experiment() -> None:
     pooled, notes = for_endpoint(load("command"), command=True)
     fresh, _ = for_endpoint(load("command"), command=True, sessions=False)
     assert (pooled.name, fresh.name) == ("command", "command-no-sessions")
@@ -157,7 +157,7 @@ def test_applications_without_a_pool_are_an_experiment_of_their_own() -> None:
     assert "Try --no-sessions" in notes[-1]
 
 
-def test_several_hosts_cost_no_more_logins_than_one() -> None:
+def test_rates_are_divided_by_the_number_of_hosts() -> None:
     address = "host=192.0.2.1,192.0.2.2 user=app"
     fitted, notes = for_endpoint(load("command"), command=True, hosts=hosts_in(address))
     assert (fitted.workloads["ledger"], fitted.share) == (10, 0.5)
@@ -165,13 +165,13 @@ def test_several_hosts_cost_no_more_logins_than_one() -> None:
     assert hosts_in("nonsense") == hosts_in("host=192.0.2.1 user=app") == 1
 
 
-def test_the_clients_of_the_pooled_port_are_left_out() -> None:
+def test_pgbouncer_workloads_are_skipped() -> None:
     fitted, notes = for_endpoint(load("pooled-pod-lost"), command=True)
     assert list(fitted.workloads) == ["ledger"]
     assert notes == ["workloads skipped with --dsn: pooled, pooled-session, probe"]
 
 
-def test_http_alone_cannot_be_asked_of_a_database() -> None:
+def test_experiment_with_only_http_workloads_is_rejected() -> None:
     experiment = Experiment(name="x", promise="p", workloads={"todos": 1})
     with pytest.raises(ExperimentError, match="none of its workloads runs on plain PostgreSQL"):
         for_endpoint(experiment, command=True)
@@ -193,25 +193,25 @@ def test_every_experiment_can_be_run_on_any_postgresql(name: str) -> None:
         ("ANY 1 (a, b)", "local", 0),
     ],
 )
-def test_how_many_standbys_must_confirm(names: str, commit: str, count: int) -> None:
+def test_synchronous_standby_count_is_parsed_from_the_settings(names: str, commit: str, count: int) -> None:
     assert sync_standbys({"synchronous_standby_names": names, "synchronous_commit": commit}) == count
 
 
-def test_a_history_tells_the_release_and_what_an_acknowledgement_is_worth(dsn: str) -> None:
+def test_facts_include_the_version_and_durability_settings(dsn: str) -> None:
     facts = DsnTarget(dsn, inject="true").facts()
     assert facts.version.startswith("pg-")
     assert facts.durability == "synchronous_commit=local, synchronous_standby_names=nobody, fsync=off"
 
 
 @pytest.mark.parametrize(("user", "warned"), [("waits", True), ("todo", False)])
-def test_clients_that_can_use_up_all_connections_are_announced(dsn: str, user: str, warned: bool) -> None:
-    said: list[str] = []
-    DsnTarget(dsn.replace("todo@", f"{user}@"), say=said.append).load({"ledger": 20}, "run")
-    assert [line for line in said if "use up max_connections (200) within 10 s" in line] == said
-    assert bool(said) == warned
+def test_warns_if_blocked_commits_can_exhaust_max_connections(dsn: str, user: str, warned: bool) -> None:
+    output: list[str] = []
+    DsnTarget(dsn.replace("todo@", f"{user}@"), say=output.append).load({"ledger": 20}, "run")
+    assert [line for line in output if "use up max_connections (200) within 10 s" in line] == output
+    assert bool(output) == warned
 
 
-def test_it_is_healthy_when_the_users_own_command_says_so(dsn: str, tmp_path: Path) -> None:
+def test_ready_command_decides_whether_the_target_is_healthy(dsn: str, tmp_path: Path) -> None:
     target = DsnTarget(dsn, ready=f"echo one standby is missing; test -e {tmp_path}/well")
     [why] = target.troubles()
     assert why.startswith("The --ready command exited with 1 instead of 0")
@@ -227,7 +227,7 @@ def test_a_heal_needs_a_command(dsn: str, tmp_path: Path) -> None:
 
 
 def test_the_observer_keeps_no_session_open(dsn: str, postgres: Postgres, tmp_path: Path) -> None:
-    """A server's smart shutdown would wait for it."""
+    """An open session would block a smart shutdown of the server."""
     open_now = "SELECT count(*) FROM pg_stat_activity WHERE usename = 'reader'"
     seen, stop = [], threading.Event()
     members = {"here": postgres.endpoint}

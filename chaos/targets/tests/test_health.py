@@ -47,7 +47,7 @@ VIEW = PoolView(
         ),
     ],
 )
-def test_servers(servers: list[Server], why: list[str]) -> None:
+def test_replication_problems_are_reported(servers: list[Server], why: list[str]) -> None:
     assert judge_servers(servers) == why
 
 
@@ -75,19 +75,19 @@ def test_servers(servers: list[Server], why: list[str]) -> None:
         ),
     ],
 )
-def test_pools(views: list[PoolView], why: list[str]) -> None:
+def test_pooler_problems_are_reported(views: list[PoolView], why: list[str]) -> None:
     assert judge_pools(views, SERVERS, 1) == why
 
 
-def test_workloads() -> None:
+def test_pods_that_are_not_ready_are_reported() -> None:
     full = {"wanted": 2, "replicas": 2, "ready": 2, "updated": 2}
     assert judge_workloads({"pgpool": full}) == []
     why = ["pgpool has 2 replicas, 1 ready, 2 updated; 2 are wanted."]
     assert judge_workloads({"pgpool": full | {"ready": 1}}) == why
 
 
-def test_controllers_that_came_back_and_one_that_did_not() -> None:
-    """As the API server left them: it was back 10 s ago, and the former holder's lease runs on for a while."""
+def test_controller_with_a_stale_lease_is_reported() -> None:
+    """After an API server outage, a restarted controller must wait for its predecessor's Lease to expire."""
     assert judge_controllers({"kube-scheduler": 2.1, "kube-controller-manager": 12.4}) == [
         "kube-controller-manager has not renewed its Lease for 12 s."
     ]

@@ -8,7 +8,7 @@ import pytest
 from chaos.mutants.table import find
 from chaos.targets.health import Server
 from chaos.targets.kind import applied
-from chaos.targets.kubernetes import VERSION_LABEL, Snapshot, Together, aim, facts_of
+from chaos.targets.kubernetes import VERSION_LABEL, CompoundFault, Snapshot, aim, facts_of
 from chaos.targets.target import TargetError
 from cluster.manifests import documents
 from synth.settings import RELEASE
@@ -21,7 +21,7 @@ data: {ha.json: '{"members": ["postgres-0.x", "postgres-1.x"], "sync_standbys": 
 """
 
 
-def test_the_settings_are_those_that_were_applied(tmp_path: Path) -> None:
+def test_facts_come_from_the_applied_manifests(tmp_path: Path) -> None:
     (tmp_path / "1.yaml").write_text(MANIFEST)
     facts = facts_of(applied(tmp_path), {})
     assert (facts.members, facts.sync_standbys, facts.profile) == (("postgres-0", "postgres-1"), 1, "fast")
@@ -38,7 +38,7 @@ def test_the_config_map_in_the_manifests_has_the_version_label():
     assert config_map["metadata"]["labels"][VERSION_LABEL] == RELEASE
 
 
-def test_without_manifests_nobody_knows_what_runs(tmp_path: Path) -> None:
+def test_missing_manifests_are_an_error(tmp_path: Path) -> None:
     with pytest.raises(TargetError, match="run `kube-flask up`"):
         applied(tmp_path)
 
@@ -88,12 +88,12 @@ SEEN = Snapshot(
         ("cluster", "", ["cluster"]),
     ],
 )
-def test_a_role_becomes_names(aims_at: str, on: str, names: list[str]) -> None:
+def test_role_resolves_to_names(aims_at: str, on: str, names: list[str]) -> None:
     assert aim(SEEN, aims_at, on) == names
 
 
 @pytest.mark.parametrize(
-    ("aims_at", "on", "said"),
+    ("aims_at", "on", "expected"),
     [
         ("member", "postgres-7", "No instance is 'postgres-7' now"),
         ("pool", "pgpool-c", "No pgpool pod is 'pgpool-c' now"),
@@ -103,29 +103,29 @@ def test_a_role_becomes_names(aims_at: str, on: str, names: list[str]) -> None:
         ("node", "worker9", "No instance is 'worker9' now"),
     ],
 )
-def test_an_aim_that_is_not_there_is_refused_with_what_there_is(aims_at: str, on: str, said: str) -> None:
-    with pytest.raises(TargetError, match=said):
+def test_unresolvable_role_is_an_error(aims_at: str, on: str, expected: str) -> None:
+    with pytest.raises(TargetError, match=expected):
         aim(SEEN, aims_at, on)
 
 
-def test_two_primaries_are_nobody() -> None:
+def test_primary_does_not_resolve_during_split_brain() -> None:
     both = Snapshot([Server("postgres-0", "primary"), Server("postgres-1", "primary")], {}, {}, NODES)
     with pytest.raises(TargetError, match="No instance is 'primary' now"):
         both.named("primary")
 
 
-def test_any_is_one_of_them() -> None:
+def test_any_resolves_to_a_random_instance() -> None:
     assert {name for _ in range(99) for name in aim(SEEN, "member", "any")} == {s.name for s in SEEN.members}
 
 
-def test_a_pool_elsewhere_stands_in_for_the_one_on_the_primarys_node() -> None:
+def test_pool_on_primary_node_falls_back_to_another_pooler() -> None:
     assert (
-        Snapshot(SEEN.members, SEEN.homes, {"pgpool-x-a": "worker"}, NODES).pool("pool-on-primary-node")
+        Snapshot(SEEN.members, SEEN.pod_nodes, {"pgpool-x-a": "worker"}, NODES).pool("pool-on-primary-node")
         == "pgpool-x-a"
     )
 
 
-def test_a_member_without_a_node_cannot_lose_it() -> None:
+def test_unscheduled_instance_has_no_node_to_hit() -> None:
     with pytest.raises(TargetError, match="is not scheduled on a node"):
         Snapshot([Server("postgres-0")], {}, {}, NODES).node("postgres-0")
 
@@ -148,15 +148,15 @@ class Broken:
         self.healed = True
 
 
-def test_several_faults_are_one() -> None:
-    both = Together([Broken("a>b", 8.0, isolates=("a",)), Broken("a>c", 7.0, isolates=("c",))])
+def test_compound_fault_combines_its_parts() -> None:
+    both = CompoundFault([Broken("a>b", 8.0, isolates=("a",)), Broken("a>c", 7.0, isolates=("c",))])
     assert (both.name, both.on, both.isolates) == ("link-cut", "a>b,a>c", ("a", "c"))
     assert both.inject() == 7.0
 
 
-def test_one_that_cannot_be_healed_keeps_no_other_from_it() -> None:
+def test_compound_fault_heals_all_parts_even_if_one_fails() -> None:
     first, last = Broken("a>b", 0.0), Broken("a>d", 0.0)
     with pytest.raises(RuntimeError, match="a>c"):
-        Together([first, Broken("a>c", 0.0, heals=False), last]).heal()
+        CompoundFault([first, Broken("a>c", 0.0, heals=False), last]).heal()
     assert first.healed
     assert last.healed

@@ -1,4 +1,4 @@
-"""Clients that log in as a role of the user's own, on a platform without its application."""
+"""Clients that log in as a user's own role (--user), on a platform without the demo application."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from chaos.targets.clients import HTTP, TODO, Addresses, Clients, Role, role_of
 from chaos.targets.gke.gke_target import GkeTarget, job
 from chaos.targets.gke.tests.test_run import MEMBER, SETTINGS, Cluster
 from chaos.targets.kind import KindTarget, addresses
-from chaos.targets.kubernetes import counted, password_of
+from chaos.targets.kubernetes import password_of, workload_counts
 from chaos.targets.target import TargetError
 from cluster.settings import Settings as ClusterSettings
 
@@ -45,7 +45,7 @@ data: {ha.json: '{"members": ["postgres-0.x"], "sync_standbys": 0, "timing": {"p
 
 
 @pytest.mark.parametrize(
-    ("told", "role"),
+    ("options", "role"),
     [
         ((None, None, None), TODO),
         (("todo", None, None), TODO),
@@ -57,17 +57,19 @@ data: {ha.json: '{"members": ["postgres-0.x"], "sync_standbys": 0, "timing": {"p
         ((None, None, "db-todo"), Role("todo", "todo", "db-todo", "password")),
     ],
 )
-def test_what_is_not_told_follows_from_the_name(told: tuple[str | None, ...], role: Role) -> None:
-    assert role_of(*told) == role
+def test_missing_role_options_are_derived_from_the_user_name(
+    options: tuple[str | None, ...], role: Role
+) -> None:
+    assert role_of(*options) == role
 
 
-def test_figures_of_another_role_stand_by_themselves() -> None:
+def test_another_role_renames_the_experiment() -> None:
     assert TODO.named("pod-lost") == "pod-lost"
     assert SHOP.named("pod-lost") == "pod-lost-as-shop"
     assert role_of("my_app", "shop", None).named("soak") == "soak-as-my-app-in-shop"
 
 
-def test_the_todos_are_read_back_by_the_application_and_only_where_it_is() -> None:
+def test_todos_are_read_as_the_application_role_and_only_if_it_is_installed() -> None:
     here = addresses("127.0.0.1", [MEMBER])
     logins = {of: login.user for of, login in Clients(here, "a", SHOP, "b").tables.items()}
     assert logins == {"ledger": "shop", "todos": "todo"}
@@ -90,14 +92,14 @@ class Bare(Cluster):
 
 
 def test_only_the_application_may_be_missing(monkeypatch: pytest.MonkeyPatch) -> None:
-    assert list(counted(cast(Kube, Bare()))) == ["postgres", "pgpool"]
+    assert list(workload_counts(cast(Kube, Bare()))) == ["postgres", "pgpool"]
     monkeypatch.setattr("chaos.targets.kubernetes.APPLICATION", "another")
     with pytest.raises(KubeError, match="deployment todo"):
-        counted(cast(Kube, Bare()))
+        workload_counts(cast(Kube, Bare()))
 
 
 @pytest.mark.parametrize(
-    ("role", "sentence"),
+    ("role", "message"),
     [
         (
             role_of("shpo", None, None),
@@ -109,12 +111,12 @@ def test_only_the_application_may_be_missing(monkeypatch: pytest.MonkeyPatch) ->
         ),
     ],
 )
-def test_a_password_that_is_nowhere_gets_one_sentence(role: Role, sentence: str) -> None:
-    with pytest.raises(TargetError, match=sentence):
+def test_missing_password_is_reported_with_advice(role: Role, message: str) -> None:
+    with pytest.raises(TargetError, match=message):
         password_of(role, cast(Kube, Bare()))
 
 
-def test_the_clients_pod_finds_the_password_of_its_role_beside_the_others() -> None:
+def test_clients_pod_mounts_the_roles_password() -> None:
     def volumes(role: Role) -> object:
         return job("node", "image", role)["spec"]["template"]["spec"]["volumes"][1]
 
@@ -126,7 +128,7 @@ def test_the_clients_pod_finds_the_password_of_its_role_beside_the_others() -> N
 
 @pytest.fixture
 def shop(postgres: Postgres, passwords: Path, hurried: None) -> Postgres:
-    """The role with its database, where the application's tables are not."""
+    """Create the role `shop` with its own database, which has none of the demo application's tables."""
     with suppress(psycopg2.errors.DuplicateObject, psycopg2.errors.DuplicateDatabase):
         postgres.query("CREATE ROLE shop LOGIN")
         postgres.query("ALTER ROLE shop SET synchronous_commit = local")
@@ -139,10 +141,10 @@ def has_ledger(postgres: Postgres) -> bool:
     return postgres.query("SELECT to_regclass('chaos_ledger') IS NOT NULL") == [(True,)]
 
 
-def test_without_the_application_the_sql_clients_judge_alone(
+def test_without_the_application_only_sql_clients_run(
     shop: Postgres, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("chaos.targets.gke.gke_target.clock_of", lambda settings: 0.0)
+    monkeypatch.setattr("chaos.targets.gke.gke_target.clock_offset", lambda settings: 0.0)
     here = f"127.0.0.1:{shop.endpoint.port}"
 
     class Target(GkeTarget):
@@ -164,7 +166,7 @@ def test_without_the_application_the_sql_clients_judge_alone(
     assert not has_ledger(shop)
 
 
-def test_kind_is_entered_as_the_role_that_is_told(
+def test_kind_target_uses_the_given_role(
     shop: Postgres, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     class Kind(Bare):
@@ -185,7 +187,7 @@ def test_kind_is_entered_as_the_role_that_is_told(
     (tmp_path / "ha.yaml").write_text(MANIFEST)
     monkeypatch.setattr(kind, "folder", lambda settings: tmp_path)
     monkeypatch.setattr(kind, "controlled", controlled)
-    monkeypatch.setattr(kind, "_wait_served", lambda monitor: None)
+    monkeypatch.setattr(kind, "_wait_for_pgpool", lambda monitor: None)
     monkeypatch.setattr(
         kind, "addresses", lambda host, members: Addresses({MEMBER: shop.endpoint}, shop.endpoint, None)
     )
@@ -198,8 +200,10 @@ def test_kind_is_entered_as_the_role_that_is_told(
     assert not has_ledger(shop)
 
 
-def test_a_database_there_is_not_is_named_soon(shop: Postgres, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(clients, "UNKNOWN_S", 0.1)
+def test_missing_database_fails_before_the_full_timeout(
+    shop: Postgres, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(clients, "LOGIN_ERROR_S", 0.1)
     here = Addresses({MEMBER: shop.endpoint}, shop.endpoint, None)
     wrong = Clients(here, "unused", replace(SHOP, database="shpo"))
     with pytest.raises(TargetError, match=r"as shop in the database shpo: .*\"shpo\" does not exist"):

@@ -1,4 +1,4 @@
-"""The command line for GKE as a person runs it; gcloud is asked whose cluster it is, and nothing else."""
+"""The command line with --on gke. The only gcloud call allowed is the one that checks who created the cluster."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ import pytest
 from chaos.cli import main
 from chaos.experiment import load, names
 from chaos.settings import SettingsError
-from chaos.targets.gke.gke_target import agreed, check_holds
+from chaos.targets.gke.gke_target import check_holds, confirm
 from cluster.gke.tests.examples import ROOT, SETTINGS
 from cluster.gke.tests.recorded import ON, Tools
 
@@ -20,7 +20,7 @@ WHOSE = "gcloud container clusters list --location=us-central1 --format=json --p
 
 
 def listed(status: str = "RUNNING", **labels: str) -> list[tuple[str, str]]:
-    """Return the one question and its answer."""
+    """Return the expected `gcloud container clusters list` call and its output."""
     found = {"name": "kube-flask", "location": "us-central1", "status": status, "resourceLabels": labels}
     return [(WHOSE, json.dumps([found]))]
 
@@ -69,11 +69,11 @@ def called(capsys: Out, *words: str) -> tuple[int, str]:
         ),
     ],
 )
-def test_a_dry_run_tells_everything_in_order_and_touches_nothing(
+def test_dry_run_prints_every_command_in_order_and_changes_nothing(
     experiment: str, parts: list[str], tools: Tools, capsys: Out
 ) -> None:
-    code, said = called(capsys, "run", experiment, "--dry-run")
-    assert code == 0, said
+    code, output = called(capsys, "run", experiment, "--dry-run")
+    assert code == 0, output
     frame = [
         "create --filename=-",
         "daemonset/",
@@ -82,56 +82,56 @@ def test_a_dry_run_tells_everything_in_order_and_touches_nothing(
         "clients_in_pod stop",
         "delete jobs",
     ]
-    places = [said.index(part) for part in frame]
+    places = [output.index(part) for part in frame]
     assert places == sorted(places)
-    assert all(places[3] < said.index(part) < places[4] for part in parts)
+    assert all(places[3] < output.index(part) < places[4] for part in parts)
     assert tools.left == []
 
 
-def test_a_role_of_ones_own_is_in_all_that_logs_in(tools: Tools, capsys: Out) -> None:
-    code, said = called(capsys, "run", "node-cut", "--dry-run", "--user", "shop")
-    assert code == 0, said
+def test_user_option_reaches_every_login(tools: Tools, capsys: Out) -> None:
+    code, output = called(capsys, "run", "node-cut", "--dry-run", "--user", "shop")
+    assert code == 0, output
     for part in (
         '"path": "shop-password"',
         '"user": "shop", "database": "shop"',
         "; echo PASSWORD-IN-DB-SHOP; cat) |",
         "--user=shop --database=shop --password-follows",
     ):
-        assert part in said
+        assert part in output
 
 
-def test_the_experiment_of_the_document(tools: Tools, capsys: Out, tmp_path: Path) -> None:
+def test_example_experiment_from_the_gke_guide_works(tools: Tools, capsys: Out, tmp_path: Path) -> None:
     (text,) = re.findall(
         r"```yaml\n(name: .*?)```", (ROOT / "docs" / "how-to" / "gke.md").read_text(), re.DOTALL
     )
     (tmp_path / "node-recreated.yaml").write_text(text)
-    code, said = called(capsys, "run", str(tmp_path / "node-recreated.yaml"), "--dry-run")
+    code, output = called(capsys, "run", str(tmp_path / "node-recreated.yaml"), "--dry-run")
     group = "recreate-instances GROUP-OF-NODE-OF-POSTGRES-0 --instances=NODE-OF-POSTGRES-0"
-    assert (code, group in said) == (0, True), said
+    assert (code, group in output) == (0, True), output
 
 
-def test_a_dry_run_of_the_heal(tools: Tools, capsys: Out) -> None:
-    code, said = called(capsys, "heal", "--dry-run")
-    assert (code, said.count("-t $table -S")) == (0, 4), said
+def test_dry_run_of_heal_checks_every_node(tools: Tools, capsys: Out) -> None:
+    code, output = called(capsys, "heal", "--dry-run")
+    assert (code, output.count("-t $table -S")) == (0, 4), output
 
 
 @pytest.mark.parametrize("words", [("run", "pod-lost", "--yes"), ("run", "pod-lost", "--dry-run"), ("heal",)])
 def test_a_cluster_without_the_label_is_refused(words: tuple[str, ...], tools: Tools, capsys: Out) -> None:
     tools.left = listed(team="payments")
-    code, said = called(capsys, *words)
+    code, output = called(capsys, *words)
     assert (code, tools.left) == (2, [])
-    assert "does not carry the label made-by-kube-flask=kube-flask" in said
+    assert "does not carry the label made-by-kube-flask=kube-flask" in output
 
 
 @pytest.mark.parametrize(
-    ("words", "status", "sentence"),
+    ("words", "status", "message"),
     [
         (
             ("run", "pod-lost"),
             "RUNNING",
             "There is no terminal to confirm on, so no fault was injected; add",
         ),
-        # Which one it would be is said before the question.
+        # The cluster is named before the confirmation prompt.
         (
             ("run", "pod-lost"),
             "RUNNING",
@@ -141,27 +141,27 @@ def test_a_cluster_without_the_label_is_refused(words: tuple[str, ...], tools: T
         (("soak", "--dry-run"), "RUNNING", "A soak has no --dry-run"),
     ],
 )
-def test_what_cannot_be_gets_one_sentence(
-    words: tuple[str, ...], status: str, sentence: str, tools: Tools, capsys: Out
+def test_unusable_cluster_or_command_exits_with_2_and_a_reason(
+    words: tuple[str, ...], status: str, message: str, tools: Tools, capsys: Out
 ) -> None:
     tools.left = listed(status, **OURS)
-    code, said = called(capsys, *words)
-    assert (code, sentence in " ".join(said.split())) == (2, True), said
+    code, output = called(capsys, *words)
+    assert (code, message in " ".join(output.split())) == (2, True), output
 
 
-def test_every_experiment_may_be_held_as_long_as_it_says() -> None:
+def test_every_experiment_fits_within_the_self_heal_timer() -> None:
     for name in names():
         check_holds(load(name))
 
 
-def test_only_the_name_of_the_cluster_agrees() -> None:
-    agreed(SETTINGS, lambda question: "kube-flask\n")
+def test_confirmation_requires_the_clusters_name() -> None:
+    confirm(SETTINGS, lambda question: "kube-flask\n")
     with pytest.raises(SettingsError, match="No fault was injected"):
-        agreed(SETTINGS, lambda question: "yes")
+        confirm(SETTINGS, lambda question: "yes")
 
 
 @pytest.mark.parametrize(
-    ("words", "sentence"),
+    ("words", "message"),
     [
         (["pod-lost", "--yes"], "--yes needs --on gke; add that, or leave it out."),
         (["pod-lost", "--on=gke"], "--project is ''; write the project's id"),
@@ -170,11 +170,11 @@ def test_only_the_name_of_the_cluster_agrees() -> None:
         (["pooled-pod-lost", *ON, "--dry-run"], "gke has no workload pooled; available: direct, "),
     ],
 )
-def test_what_was_told_wrong_gets_one_sentence(
-    words: list[str], sentence: str, tools: Tools, capsys: Out, tmp_path: Path
+def test_bad_arguments_exit_with_2_and_a_reason(
+    words: list[str], message: str, tools: Tools, capsys: Out, tmp_path: Path
 ) -> None:
     long = tmp_path / "long.yaml"
     fault = "{kind: node-cut, on: primary, hold_s: 150}"
     long.write_text(f"name: long\npromise: p\nworkloads: {{pgpool: 1}}\nfaults: [{fault}]\n")
     assert main(["run", *(word.format(long=long) for word in words)]) == 2
-    assert sentence in capsys.readouterr().err
+    assert message in capsys.readouterr().err

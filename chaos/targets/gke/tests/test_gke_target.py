@@ -1,4 +1,4 @@
-"""What the target gke decides: where the clients run, whom a fault hits, which instance is what, which clock counts."""
+"""The gke target without a cluster: client placement, output parsing, clock offsets, manifests and commands."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ def pod(component: str, node: str) -> PodInfo:
         ([("postgres", "a"), ("postgres", "c")], "b"),
     ],
 )
-def test_the_clients_are_where_no_member_is_and_if_possible_no_pool(
+def test_clients_avoid_instance_nodes_and_if_possible_pooler_nodes(
     pods: list[tuple[str, str]], chosen: str
 ) -> None:
     assert (
@@ -53,7 +53,7 @@ def test_the_clients_are_where_no_member_is_and_if_possible_no_pool(
     )
 
 
-def test_without_a_free_node_there_are_no_clients() -> None:
+def test_no_free_node_for_the_clients_is_an_error() -> None:
     with pytest.raises(TargetError, match="none is left for the clients"):
         clients_node([node("a"), node("b", ready=False)], [pod("postgres", "a")])
 
@@ -72,7 +72,7 @@ def test_which_nodes_a_fault_hits(aims_at: str, on: str, nodes: list[str]) -> No
     assert SEEN.hit(aims_at, aim(SEEN, aims_at, on)) == nodes
 
 
-def test_members_by_the_agents_accounts() -> None:
+def test_instance_states_are_parsed_from_ha_status() -> None:
     accounts = [
         {"name": "p-0", "role": "primary", "timeline": 3},
         {"name": "p-1", "role": "standby", "timeline": 3, "streaming": True},
@@ -88,7 +88,7 @@ def test_members_by_the_agents_accounts() -> None:
         servers_in("no such file\n", ("p-0",))
 
 
-def test_the_quickest_ping_tells_the_offset() -> None:
+def test_clock_offset_comes_from_the_shortest_round_trip() -> None:
     assert offset_of([(10.0, 100.0, 14.0), (20.0, 110.5, 21.0), (30.0, 119.0, 33.0)]) == (-90.0, 0.5)
 
 
@@ -96,16 +96,16 @@ def operation(at: float) -> Operation:
     return Operation("pgpool", "r-1", at, at, at + 1, "ok")
 
 
-def test_a_history_from_elsewhere_is_put_on_our_clock_and_must_be_complete() -> None:
+def test_remote_history_is_shifted_to_the_local_clock_and_must_be_complete() -> None:
     line = json.dumps(dump(operation(5.0)))
-    events, told = collected(f"{line}\n{json.dumps({'lines': 1, 'error': ''})}\n", 100.0)
-    assert (events, told["error"]) == ([operation(105.0)], "")
+    events, summary = collected(f"{line}\n{json.dumps({'lines': 1, 'error': ''})}\n", 100.0)
+    assert (events, summary["error"]) == ([operation(105.0)], "")
     for torn in ("", line, f'{line}\n{{"lines": 2}}', f'{line[:9]}\n{{"lines": 1}}'):
         with pytest.raises(TargetError, match="clients' history"):
             collected(torn, 0.0)
 
 
-def test_instances_as_gcloud_lists_them() -> None:
+def test_vms_are_parsed_from_gcloud_output() -> None:
     item: dict[str, Any] = {
         "name": "gke-a",
         "status": "STOPPING",
@@ -121,7 +121,7 @@ def test_instances_as_gcloud_lists_them() -> None:
     assert instances_in(json.dumps([item, other])) == {"gke-a": made, "b": lone}
 
 
-def test_only_pods_that_are_ready_and_stay_run_commands() -> None:
+def test_only_ready_non_terminating_pods_run_commands() -> None:
     def one(name: str, ready: str, **more: str) -> dict[str, Any]:
         status = {"conditions": [{"type": "Ready", "status": ready}]}
         return {"metadata": {"name": name, **more}, "spec": {"nodeName": name[0]}, "status": status}
@@ -135,7 +135,7 @@ def test_only_pods_that_are_ready_and_stay_run_commands() -> None:
     assert shells_in(json.dumps({"items": items})) == {"a": "a1", "c": "c2"}
 
 
-def test_what_the_job_owns_goes_with_it() -> None:
+def test_helper_objects_are_owned_by_the_job() -> None:
     made = helpers("r/pgpool:1", ("postgres-0",), "me", "uid-1")["items"]
     assert [item["metadata"]["name"] for item in made] == [
         "kube-flask-chaos-shells",
@@ -150,37 +150,37 @@ def test_what_the_job_owns_goes_with_it() -> None:
 
 
 GKE_KEEPS_M = 70
-"""Millicores of a node with two cores that GKE does not let pods have."""
+"""Millicores that GKE reserves on a node with two cores."""
 ON_EACH_M = 305
-"""Its own pods on every node: fluentbit, gke-metadata-server, kube-proxy."""
+"""Millicores of GKE's own pods on every node: fluentbit, gke-metadata-server, kube-proxy."""
 ON_ONE_M = 2 * 260
-"""Both name servers may be on the clients' node."""
+"""Millicores of the two DNS pods, which may both run on the clients' node."""
 
 
-def test_the_clients_find_room_on_a_node_of_the_default_type() -> None:
+def test_clients_fit_on_a_node_of_the_default_machine_type() -> None:
     cores = int(GkeSettings.machine_type.rpartition("-")[2])
     platform = load("gke")
-    # One of each at most, by their anti-affinity; the members are elsewhere.
+    # Anti-affinity allows at most one pod of each here, and the clients' node has no PostgreSQL instance.
     beside = sum(cpu_cores(part.resources.cpu) for part in (platform.pgpool, platform.todo))
     shells = helpers("i", (), "me", "")["items"][0]
-    asked = [
+    requested = [
         made["spec"]["template"]["spec"]["containers"][0]["resources"]["requests"]["cpu"]
         for made in (job("d", "i"), shells)
     ]
     free = cores - beside - (GKE_KEEPS_M + ON_EACH_M + ON_ONE_M) / 1000
-    assert sum(map(cpu_cores, asked)) <= free
+    assert sum(map(cpu_cores, requested)) <= free
 
 
 @pytest.mark.parametrize("text", ["{}", "it's\n$JOB_UID"])
-def test_a_command_line_does_what_the_command_does(text: str) -> None:
+def test_printed_command_line_passes_the_same_input(text: str) -> None:
     line = Command(("cat", "-", "/dev/null"), text).line
-    said = subprocess.run(
+    output = subprocess.run(
         ["sh", "-c", line], capture_output=True, text=True, env={"JOB_UID": "7"}, check=True
     ).stdout
-    assert said == text.replace("$JOB_UID", "7") + "\n"
+    assert output == text.replace("$JOB_UID", "7") + "\n"
 
 
-def test_what_runs_in_a_pod_ends_with_its_input() -> None:
+def test_exec_with_stdin_exits_when_its_input_closes() -> None:
     words = into_pod(SETTINGS, "postgres-0", "sh", "-c", "echo up; exec cat", stdin="").words
     assert words[words.index("exec") :][:3] == ("exec", "--stdin", "postgres-0")
     with subprocess.Popen(words[words.index("--") + 1 :], stdin=-1, stdout=-1) as process:
@@ -191,7 +191,7 @@ def test_what_runs_in_a_pod_ends_with_its_input() -> None:
         assert process.wait(10) == 0
 
 
-def test_a_variable_is_filled_in_and_a_script_is_not() -> None:
+def test_printed_command_expands_variables_but_not_scripts() -> None:
     line = Command(("echo", "$POD", "$x $1")).line
     assert (
         subprocess.run(["sh", "-c", f"POD=a; x=b; {line}"], capture_output=True, text=True).stdout
@@ -199,7 +199,7 @@ def test_a_variable_is_filled_in_and_a_script_is_not() -> None:
     )
 
 
-def test_a_kept_output_is_there_for_the_next_command() -> None:
+def test_printed_command_stores_its_output_in_a_variable() -> None:
     line = Command(("cat",), "seven", into="JOB_UID").line
     assert (
         subprocess.run(["sh", "-c", f"{line}\necho $JOB_UID"], capture_output=True, text=True).stdout
@@ -207,7 +207,7 @@ def test_a_kept_output_is_there_for_the_next_command() -> None:
     )
 
 
-def test_the_package_runs_where_nothing_but_two_libraries_is(tmp_path: Path) -> None:
+def test_packed_source_imports_without_the_hosts_libraries(tmp_path: Path) -> None:
     subprocess.run(f"{packed(ROOT)} | tar x", shell=True, cwd=tmp_path, check=True)
     blocked = (
         "import sys; sys.modules.update(dict.fromkeys(['tenacity', 'lightkube', 'pydantic', 'yaml', 'rich']))"

@@ -1,4 +1,4 @@
-"""Instances and commands on nodes, with a tool that answers by a script; the clients' load, with one that runs here."""
+"""GKE node operations against scripted gcloud and kubectl output, and the remote clients run locally."""
 
 from __future__ import annotations
 
@@ -18,15 +18,15 @@ from chaos.history import History
 from chaos.targets.client_plan import Plan
 from chaos.targets.gke import nodes as gke_nodes
 from chaos.targets.gke.clients import RemoteLoad
-from chaos.targets.gke.dry_run import Printed
-from chaos.targets.gke.nodes import CALL_S, KINDS, Command, GkeNodes, Programs
+from chaos.targets.gke.dry_run import DryRunCluster
+from chaos.targets.gke.nodes import CALL_S, KINDS, Command, CommandRunner, GkeNodes
 from chaos.targets.target import TargetError
 from cluster.gke.tests.examples import SETTINGS
 from cluster.kubectl import EXEC_EXIT_NOTICE
 
 
 class Scripted:
-    """Answers to commands by what they contain; a list is used up from its beginning to its last element."""
+    """Answers each command by a word that it contains. Answers are used in order, and the last one repeats."""
 
     def __init__(self, **answers: list[object]) -> None:
         self._answers = answers
@@ -47,8 +47,10 @@ def states(*words: str) -> list[object]:
     made = {"items": [{"key": "created-by", "value": "x/grp"}]}
     rows = [(status.rpartition("@")[0] or status, status.rpartition("@")[2]) for status in words]
     return [
-        json.dumps([{"name": "n", "status": s, "zone": "z", "metadata": made, "creationTimestamp": born}])
-        for s, born in rows
+        json.dumps(
+            [{"name": "n", "status": s, "zone": "z", "metadata": made, "creationTimestamp": created_at}]
+        )
+        for s, created_at in rows
     ]
 
 
@@ -70,18 +72,16 @@ def _hurry(monkeypatch: pytest.MonkeyPatch) -> None:
         (("STAGING", "PROVISIONING", "RUNNING"), 0),
     ],
 )
-def test_a_node_is_started_once_when_it_is_down_and_nobody_else_does(
-    seen: tuple[str, ...], started: int
-) -> None:
+def test_vm_is_started_once_and_only_if_it_is_stopped(seen: tuple[str, ...], started: int) -> None:
     tool = Scripted(list=states(*seen), start=[""])
     GkeNodes(tool, SETTINGS).start("n")
     assert tool.calls.count("start") == started
 
 
-def test_a_node_that_is_made_anew_is_waited_for() -> None:
+def test_heal_waits_for_a_recreated_node() -> None:
     seen = states("RUNNING@1", "RUNNING@1", "RUNNING@1", "STAGING@2", "RUNNING@2")
     tool = Scripted(list=seen, managed=[""])
-    nodes, kube = GkeNodes(tool, SETTINGS), Printed(SETTINGS, lambda line: None)
+    nodes, kube = GkeNodes(tool, SETTINGS), DryRunCluster(SETTINGS, lambda line: None)
     fault = KINDS["node-recreated"].build(Control(kube, nodes, ready_s=0), "n")  # type: ignore[arg-type]
     fault.heal()
     assert tool.calls == []
@@ -91,13 +91,13 @@ def test_a_node_that_is_made_anew_is_waited_for() -> None:
     assert tool.calls.count("managed") == 1
 
 
-def test_what_google_cannot_do_is_said() -> None:
+def test_faults_that_gke_cannot_do_are_rejected() -> None:
     with pytest.raises(FaultError, match="cannot be paused"):
         GkeNodes(Scripted(), SETTINGS).pause("n")
     assert {"node-paused", "api-server-stopped"}.isdisjoint(KINDS)
 
 
-def test_a_replaced_pod_is_looked_for_and_what_ran_is_not_run_again() -> None:
+def test_command_is_retried_on_a_replaced_pod_unless_it_already_ran() -> None:
     tool = Scripted(
         get=[pods("old"), pods("new")], old=["said", FaultError("no such pod"), ""], new=["said again"]
     )
@@ -111,12 +111,12 @@ def test_a_replaced_pod_is_looked_for_and_what_ran_is_not_run_again() -> None:
     assert failed.calls.count("old") == 2
 
 
-def test_a_command_reads_what_another_one_writes() -> None:
-    assert Programs().run(Command(("cat",), piped="echo packed")) == "packed\n"
+def test_command_reads_piped_input() -> None:
+    assert CommandRunner().run(Command(("cat",), piped="echo packed")) == "packed\n"
 
 
-class Here:
-    """Runs what is for the clients' pod on this machine."""
+class LocalRunner:
+    """Runs the commands for the clients' pod on this machine instead."""
 
     def run(self, command: Command, timeout_s: float = CALL_S) -> str:
         words = [sys.executable, *command.words[command.words.index("python3") + 1 :]]
@@ -129,7 +129,7 @@ class Here:
 @pytest.fixture
 def plan(postgres: Postgres, passwords: Path, hurried: None) -> Plan:
     here = f"127.0.0.1:{postgres.endpoint.port}"
-    Here().run(
+    LocalRunner().run(
         Command(
             ("python3", "-m", "chaos.targets.clients_in_pod", "prepare"),
             Plan("", {}, {"a": here}, here, here, 1).to_json(),
@@ -143,19 +143,19 @@ def seen_alive(load: RemoteLoad) -> bool:
     return bool(load._status["alive"])
 
 
-def test_a_load_that_died_is_noticed(plan: Plan, tmp_path: Path) -> None:
-    def killed(load: RemoteLoad, look: bool) -> None:
+def test_death_of_the_remote_clients_is_detected(plan: Plan, tmp_path: Path) -> None:
+    def killed(load: RemoteLoad, poll: bool) -> None:
         with load:
             os.kill(json.loads((tmp_path / "work" / plan.run / "status.json").read_text())["pid"], 9)
             eventually(lambda: not seen_alive(load))
-            if look:
+            if poll:
                 load.counts()
 
     with History(tmp_path / "h.jsonl") as history:
-        for look, sentence in (
+        for poll, message in (
             (True, "The clients in the cluster exited: "),
             (False, "cleanly: they were killed"),
         ):
             shutil.rmtree(tmp_path / "work", ignore_errors=True)
-            with pytest.raises(TargetError, match=sentence):
-                killed(RemoteLoad(Here(), SETTINGS, plan, history, dict, 0.0), look)
+            with pytest.raises(TargetError, match=message):
+                killed(RemoteLoad(LocalRunner(), SETTINGS, plan, history, dict, 0.0), poll)

@@ -1,4 +1,4 @@
-"""A whole run of the target gke: the clients are real and on this machine, the cluster around them only answers."""
+"""A whole run of the gke target, with real clients on this machine and a fake cluster."""
 
 from __future__ import annotations
 
@@ -17,17 +17,17 @@ from chaos.history import read
 from chaos.kube import Kube
 from chaos.run import run_experiment
 from chaos.targets.client_plan import Plan
-from chaos.targets.gke.dry_run import Printed
+from chaos.targets.gke.dry_run import DryRunCluster
 from chaos.targets.gke.gke_target import GkeTarget
 from chaos.targets.gke.nodes import CALL_S, Command
-from chaos.targets.gke.tests.test_nodes import Here
+from chaos.targets.gke.tests.test_nodes import LocalRunner
 from chaos.targets.target import TargetError
 from cluster.gke.tests.examples import ROOT, made
 
 MEMBER = "postgres-0"
 SETTINGS = made(root=ROOT)
 MOVED = 1000.0
-"""What the clients' clock is behind ours by, as far as the target is told."""
+"""The fake offset of the clients' clock, in seconds."""
 QUICK = Experiment(
     name="quick",
     promise="Nothing is lost.",
@@ -37,8 +37,8 @@ QUICK = Experiment(
 )
 
 
-class Cluster(Printed):
-    """One with a single member on this machine, where the clients are too; the rest answers as in a dry run."""
+class Cluster(DryRunCluster):
+    """A fake cluster whose single instance and clients run on this machine. All else answers as in a dry run."""
 
     def __init__(self) -> None:
         self.lines: list[str] = []
@@ -49,7 +49,7 @@ class Cluster(Printed):
         if "chaos.targets.clients_in_pod" not in command.words:
             return super().run(command)
         self.lines.append(command.line)
-        return Here().run(command, timeout_s)
+        return LocalRunner().run(command, timeout_s)
 
     def config_map_labels(self, name: str) -> dict[str, str]:
         return {"app.kubernetes.io/version": "0.9.1"}
@@ -65,7 +65,7 @@ class Cluster(Printed):
 
 
 class Target(GkeTarget):
-    """Everything is reached where it is."""
+    """A GkeTarget whose addresses all point to the local PostgreSQL."""
 
     port = 0
 
@@ -77,20 +77,20 @@ class Target(GkeTarget):
 @pytest.fixture
 def target(postgres: Postgres, passwords: Path, hurried: None, monkeypatch: pytest.MonkeyPatch) -> Target:
     monkeypatch.setattr(Target, "port", postgres.endpoint.port)
-    monkeypatch.setattr("chaos.targets.gke.gke_target.clock_of", lambda settings: MOVED)
+    monkeypatch.setattr("chaos.targets.gke.gke_target.clock_offset", lambda settings: MOVED)
     todo = replace(postgres, login=replace(postgres.login, database="todo"))
     todo.query("CREATE TABLE IF NOT EXISTS todos (title text)")
     cluster = Cluster()
     return Target(SETTINGS, cast(Kube, cluster), cluster)
 
 
-def test_a_run_is_judged_by_what_the_clients_in_the_cluster_saw(target: Target, tmp_path: Path) -> None:
+def test_run_is_checked_with_the_history_of_the_in_cluster_clients(target: Target, tmp_path: Path) -> None:
     path = tmp_path / "h.jsonl"
     with target:
         verdict = run_experiment(target, QUICK, path)
     events = read(path)
     assert {type(event) for event in events} >= {Operation, Sample, PoolView, Present, FaultMark, Budget}
-    # All that came from the clients' machine was put on our clock.
+    # The clients' timestamps were shifted by the clock offset.
     ours = [event.at for event in events if isinstance(event, FaultMark)]
     theirs = [event.completed for event in events if isinstance(event, Operation)]
     assert min(theirs) - max(ours) > MOVED / 2
@@ -116,7 +116,7 @@ def test_a_fault_that_would_hit_the_clients_is_refused(target: Target) -> None:
         target.fault("node-killed", target.clients_on)
 
 
-def test_two_runners_at_once_are_one_too_many(target: Target, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_second_concurrent_run_is_rejected(target: Target, monkeypatch: pytest.MonkeyPatch) -> None:
     def there(command: Command, timeout_s: float = CALL_S) -> str:
         assert "create" in command.words
         raise FaultError(
@@ -128,7 +128,9 @@ def test_two_runners_at_once_are_one_too_many(target: Target, monkeypatch: pytes
         target.__enter__()
 
 
-def test_what_was_put_there_goes_when_entering_fails(target: Target, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_helper_objects_are_removed_if_entering_fails(
+    target: Target, monkeypatch: pytest.MonkeyPatch
+) -> None:
     def unequipped() -> None:
         raise TargetError("there is no pgrep")
 

@@ -1,4 +1,4 @@
-"""Each load against a real server that crashes in its middle, with less to write than on the platform."""
+"""Each in-flight load, scaled down, against a local PostgreSQL that crashes in the middle of it."""
 
 import os
 import signal
@@ -32,7 +32,7 @@ def _little(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def crash(postgres: Postgres) -> None:
-    """Returns when the server runs again: until it has noticed, it lets in whom it then cuts off."""
+    """Crash the server and wait for its restart. Until it notices the crash it accepts connections and drops them."""
     [(pid,)] = postgres.query(CHECKPOINTER)
     assert isinstance(pid, int)
     os.kill(pid, signal.SIGKILL)
@@ -50,40 +50,40 @@ def client(postgres: Postgres, history: History, kind: LoadKind) -> Superuser:
     )
 
 
-def told(path: Path, outcome: Outcome) -> set[str]:
+def values_with(path: Path, outcome: Outcome) -> set[str]:
     return {event.value for event in read(path) if isinstance(event, Operation) and event.outcome == outcome}
 
 
-def test_every_load_is_there() -> None:
+def test_every_load_kind_is_implemented() -> None:
     assert {*LOADS, *BULK_LOADS} == set(get_args(LoadKind))
 
 
 @pytest.mark.parametrize("kind", ["savepoints", "transaction"])
-def test_nothing_is_there_that_was_never_committed(
+def test_uncommitted_writes_are_absent_after_a_crash(
     postgres: Postgres, tmp_path: Path, kind: LoadKind
 ) -> None:
     path = tmp_path / "h.jsonl"
     with History(path) as history, under_load(client(postgres, history, kind)):
         crash(postgres)
-    assert len(told(path, "fail")) == 1
+    assert len(values_with(path, "fail")) == 1
     assert postgres.stored(f"chaos-{tmp_path.name}") == []
     assert postgres.query(LEFT) == []
 
 
 @pytest.mark.parametrize(("kind", "least"), [("prepared", 3), ("ddl", 5)])
-def test_what_was_acknowledged_is_there(
+def test_acknowledged_writes_survive_a_crash(
     postgres: Postgres, tmp_path: Path, kind: LoadKind, least: int
 ) -> None:
     path = tmp_path / "h.jsonl"
     with History(path) as history, under_load(client(postgres, history, kind)):
         crash(postgres)
-    acknowledged = told(path, "ok")
+    acknowledged = values_with(path, "ok")
     assert len(acknowledged) >= least
     assert postgres.stored(f"chaos-{tmp_path.name}") == sorted(acknowledged)
     assert postgres.query(LEFT) == []
 
 
-def test_what_was_acknowledged_and_is_gone_is_missing_in_the_ledger(
+def test_lost_acknowledged_change_is_missing_from_the_ledger_table(
     postgres: Postgres, tmp_path: Path
 ) -> None:
     path, run = tmp_path / "h.jsonl", f"chaos-{tmp_path.name}"
@@ -93,11 +93,11 @@ def test_what_was_acknowledged_and_is_gone_is_missing_in_the_ledger(
         with under_load(client(postgres, history, "ddl")):
             postgres.query("DROP DATABASE kube_flask_chaos_kept_0")
             postgres.query("DROP INDEX chaos_load_0")
-    gone = told(path, "ok") - set(postgres.stored(run))
+    gone = values_with(path, "ok") - set(postgres.stored(run))
     assert gone == {f"{run}-{name}" for name in ("ddl-0", "ddl-2", "prepared-1")}
 
 
-def test_a_load_that_cannot_begin_says_why(
+def test_load_that_cannot_start_reports_why(
     postgres: Postgres, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(in_flight, "CAN_PREPARE", "SELECT false")

@@ -1,4 +1,4 @@
-"""pgbench's tables in a real database, and what pgbench says of itself."""
+"""The pgbench load: its tables in a local PostgreSQL, its connection settings, and the parsing of its output."""
 
 import subprocess
 from pathlib import Path
@@ -16,7 +16,7 @@ from chaos.targets.loads import pgbench_load
 from chaos.targets.loads.pgbench_load import environment, results
 from chaos.targets.target import TargetError
 
-SAID = """
+PGBENCH_OUTPUT = """
 transaction type: <builtin: select only>
 scaling factor: 5
 number of clients: 8
@@ -32,13 +32,13 @@ LOAD = PgbenchLoad(clients=2, through="direct")
 
 @pytest.fixture
 def _no_docker(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
-    """Whoever would come in says what pgbench does, and stays."""
+    """Replace the container with a process that prints pgbench's output and keeps running."""
     started: list[subprocess.Popen[str]] = []
 
-    def start(*told: object) -> "subprocess.Popen[str]":
+    def start(*arguments: object) -> "subprocess.Popen[str]":
         pipe = subprocess.PIPE
         started.append(
-            subprocess.Popen(["sh", "-c", f"echo '{SAID}'; exec sleep 60"], stdout=pipe, text=True)
+            subprocess.Popen(["sh", "-c", f"echo '{PGBENCH_OUTPUT}'; exec sleep 60"], stdout=pipe, text=True)
         )
         eventually(lambda: Path(f"/proc/{started[-1].pid}/comm").read_text() == "sleep\n")
         return started[-1]
@@ -54,26 +54,28 @@ def _no_docker(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.setattr(pgbench_load, "stop", stop)
 
 
-def test_what_it_measured_is_told_turn_by_turn() -> None:
-    assert results(SAID) == [
+def test_throughput_is_reported_per_script() -> None:
+    assert results(PGBENCH_OUTPUT) == [
         "select only: 5008 transactions per second",
         "TPC-B (sort of): 276 transactions per second",
     ]
     assert results("pgbench: error: connection to server failed") == []
 
 
-def test_it_asks_all_servers_for_the_primary_and_one_pool_for_nothing() -> None:
+def test_read_write_session_is_required_only_with_several_hosts() -> None:
     login = Login("todo", "a b'c", "todo", "todo-rw", {"sslmode": "disable"})
     ends = [Endpoint("10.0.0.1", 30440), Endpoint("10.0.0.1", 30441)]
-    told = environment(ends, login)
-    assert told["PGHOST"] == "10.0.0.1,10.0.0.1"
-    assert told["PGPORT"] == "30440,30441"
-    assert (told["PGTARGETSESSIONATTRS"], told["PGPASSWORD"]) == ("read-write", "a b'c")
+    env = environment(ends, login)
+    assert env["PGHOST"] == "10.0.0.1,10.0.0.1"
+    assert env["PGPORT"] == "30440,30441"
+    assert (env["PGTARGETSESSIONATTRS"], env["PGPASSWORD"]) == ("read-write", "a b'c")
     assert environment(ends[:1], login)["PGTARGETSESSIONATTRS"] == "any"
 
 
 @pytest.mark.usefixtures("_no_docker")
-def test_its_tables_come_and_go_with_it_and_those_of_others_stay(postgres: Postgres, tmp_path: Path) -> None:
+def test_own_tables_are_created_and_dropped_and_a_users_tables_are_kept(
+    postgres: Postgres, tmp_path: Path
+) -> None:
     here = Addresses({"here": postgres.endpoint}, postgres.endpoint, None)
     clients = Clients(here, "unused", Role("todo", postgres.login.database))
     path = tmp_path / "history.jsonl"
@@ -84,8 +86,8 @@ def test_its_tables_come_and_go_with_it_and_those_of_others_stay(postgres: Postg
             "pgbench_history",
             "pgbench_tellers",
         ]
-    told = [event.text for event in read(path) if isinstance(event, Decision)]
-    assert told == [f"2 clients, direct, {measured}" for measured in results(SAID)]
+    recorded = [event.text for event in read(path) if isinstance(event, Decision)]
+    assert recorded == [f"2 clients, direct, {measured}" for measured in results(PGBENCH_OUTPUT)]
     assert postgres.query(TABLES) == []
     postgres.query("CREATE TABLE pgbench_accounts AS SELECT 7 AS aid")
     try:
@@ -99,7 +101,7 @@ def test_its_tables_come_and_go_with_it_and_those_of_others_stay(postgres: Postg
         postgres.query("DROP TABLE pgbench_accounts")
 
 
-def test_each_load_has_runs_of_its_own() -> None:
+def test_each_pgbench_load_renames_the_experiment() -> None:
     base = load("saturated")
     assert base.with_pgbench(LOAD, base.steady_s).name == "saturated-2-direct"
     short = base.with_pgbench(LOAD, 60)

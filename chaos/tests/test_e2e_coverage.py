@@ -1,4 +1,4 @@
-"""Every experiment has its place in e2e/: a few run each time, the others with -m full, none twice."""
+"""The e2e suite runs every experiment exactly once: a few by default, and the others with `-m full`."""
 
 import re
 
@@ -16,18 +16,18 @@ def played(lines: list[str]) -> list[str]:
 
 
 @pytest.mark.parametrize("chosen", [IN_CI, ELSEWHERE, NOBODY_SUCCEEDS])
-def test_what_is_chosen_are_experiments(chosen: set[str]) -> None:
+def test_e2e_selections_name_existing_experiments(chosen: set[str]) -> None:
     assert chosen - set(names()) == set()
 
 
-def test_every_time_only_what_was_chosen_is_played() -> None:
+def test_default_e2e_run_has_only_the_ci_experiments() -> None:
     lines = collected()
     assert played(lines) == sorted(IN_CI)
     assert any("test_routing.py" in line for line in lines)
     assert not any("test_cold_start.py" in line for line in lines)
 
 
-def test_in_full_all_others_are_played_once() -> None:
+def test_full_e2e_run_has_each_other_experiment_once() -> None:
     lines = collected("-m", "full")
     assert played(lines) == sorted(set(names()) - IN_CI - ELSEWHERE)
     assert any("test_cold_start.py" in line for line in lines)
