@@ -77,7 +77,7 @@ def test_the_documented_commands_copy_the_secret_to_another_namespace(
 
 def test_a_changed_password_takes_effect_without_drift_from_the_manifests(databases: Declared) -> None:
     before = databases.secret("shop")["password"]
-    databases.run_blocks(commands("The password"))
+    databases.run_blocks(commands("Change the password"))
     assert databases.secret("shop")["password"] != before
     eventually(lambda: databases.query("shop", "SELECT 1"), bool, within=PROPAGATED_S)
     # The diff must exit with 0: the live objects still match the manifests.

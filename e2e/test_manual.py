@@ -141,9 +141,13 @@ def command_with(page: str, heading: str, words: str) -> str:
 
 
 def install(user: Newcomer) -> None:
-    """Run the README's commands up to `make install`, but not those that create a cluster."""
-    [first, *_], last = sections(ROOT / README)["Try it"], "make install"
-    user.run([f"set -e; cd ~\n{first.text[: first.text.index(last)]}{last}"])
+    """Clone the repository and install the command as the README says, but create no cluster."""
+    readme = sections(ROOT / README)
+    clone, install_command = (
+        readme["Try it"][0].text.partition("make up")[0],
+        readme["Three ways to use it"][0].text,
+    )
+    user.run([f"set -e; cd ~\n{clone}{install_command}"])
 
 
 def restore(user: Newcomer, shop: Application) -> None:
@@ -152,7 +156,7 @@ def restore(user: Newcomer, shop: Application) -> None:
     The restore is in place, because two cores cannot run a third platform. test_restore.py covers restoring to a second
     cluster.
     """
-    user.until(command_with(BACKUPS, BESIDE, "ha backups"), "any moment", within=BACKED_UP_S)
+    user.until(command_with(BACKUPS, BESIDE, "ha backups"), "any time", within=BACKED_UP_S)
     recovery_target, _ = user.run([shop.psql_command(CLOCK), shop.psql_command("DROP TABLE orders")]).values()
     back = replace(user, replaced={RECOVERY_TARGET: recovery_target.strip(), **user.replaced})
     back.run([command_with(BACKUPS, PLACE, "--at")])
@@ -169,7 +173,7 @@ def test_from_the_readme_to_the_removal(user: Newcomer, settings: Settings, meas
 
     install(user)
     reached("installed")
-    user.follow(README, "Use it")
+    user.follow(README, "Deploy to your own cluster")
     reached("running")
 
     # Check the user name: until the Secret exists, psql gets no URL and logs in with the pod's default role.
@@ -181,14 +185,14 @@ def test_from_the_readme_to_the_removal(user: Newcomer, settings: Settings, meas
     user.run([shop.psql_command("CREATE TABLE orders AS SELECT 'a lamp' AS item")])
     reached("stored")
 
-    user.follow(CONNECT, "The password")
+    user.follow(CONNECT, "Change the password")
     user.until(f"{shop.psql_command('SELECT 1')} || true", "authentication failed", within=PROPAGATED_S)
     assert user.differs(APPLY) == set()
     shop.start()
     assert shop.orders() == ["a lamp"]
     reached("password_changed")
 
-    user.follow(BACKUPS, "Switch them on", meant=BACKUP)
+    user.follow(BACKUPS, "Enable backups", meant=BACKUP)
     reached("backups_on")
     restore(user, shop)
     assert shop.orders() == ["a lamp"]

@@ -61,8 +61,8 @@ DASHBOARD = json.loads((ROOT / "monitoring" / "dashboard.json").read_text())
 PANELS = {panel["title"]: panel["targets"] for panel in DASHBOARD["panels"] if panel["type"] != "row"}
 MAY_BE_EMPTY = {
     "Last failover": "exported only by a primary that won a failover and has not restarted since",
-    "Last backup": "a new cluster may have none yet",
-    "Restore proven": "exported only after the first weekly restore test",
+    "Last backup age": "a new cluster may have none yet",
+    "Last restore test age": "exported only after the first weekly restore test",
 }
 WINDOW_S = 30
 """The time window of rate() and of range queries."""

@@ -122,7 +122,7 @@ def test_a_value_that_prevents_startup_stalls_the_rollout_at_the_first_instance(
     apply({"shared_preload_libraries": "nobodys"})
     log = partial(kubectl, "logs", first, "--container=postgres")
     eventually(
-        log, lambda output: "does not hold: shared_preload_libraries" in output, within=DEADLINES.healthy
+        log, lambda output: "not in effect: shared_preload_libraries" in output, within=DEADLINES.healthy
     )
     eventually(probe, lambda seen: seen == usual, within=DEADLINES.served)
     time.sleep(STALLED_S)

@@ -78,7 +78,7 @@ def _drop_and_restore(target: KindTarget, kubectl: Kubectl) -> None:
     # Restore immediately, while the last seconds of WAL are not archived yet.
     command = f"echo kube-flask | ha restore --at {at} 2>&1 || true"
     output = kubectl("exec", "postgres-0", "--container=postgres", "--", "sh", "-c", command)
-    assert "it has begun" in output
+    assert "ha restore: started" in output
     eventually(
         lambda: psql(kubectl, "postgres-0", "SELECT a FROM precious"),
         lambda seen: seen == ["42"],

@@ -66,7 +66,8 @@ def test_no_instance_is_deleted_while_another_is_down(target: KindTarget, kubect
         kubectl("delete", "pod", lost, "--wait=false")
         errors = eventually(lambda: deletion_errors(kubectl, others), all, within=DEADLINES.healthy)
         assert all(
-            f"{one} has to stay while {lost} is away" in why for one, why in zip(others, errors, strict=True)
+            f"{one} cannot restart while {lost} is down" in why
+            for one, why in zip(others, errors, strict=True)
         )
         # The instance that is down may still be replaced, because it may need the new settings to recover.
         eventually(lambda: deletion_errors(kubectl, [lost]), lambda errors: errors == [""], within=SOON_S)

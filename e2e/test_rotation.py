@@ -44,7 +44,7 @@ SETTLE_S = 5.0
 """Grace period after the failed instance has rejoined. Later write failures count as errors."""
 COMMAND_S = 360
 REFUSED = re.compile(r"(password|SASL) authentication failed|no such user")
-UNFINISHED = "a rotation of the passwords is not finished"
+UNFINISHED = "a password rotation is unfinished"
 UIDS_AND_RESTARTS = "jsonpath={.items[*].metadata.uid} {.items[*].status.containerStatuses[*].restartCount}"
 SCRAPE = "import urllib.request as u; print(u.urlopen('http://127.0.0.1:9187/metrics', timeout=10).read().decode())"
 TABLE = "CREATE TABLE writes (id uuid PRIMARY KEY, login name DEFAULT session_user, acting name DEFAULT current_user)"

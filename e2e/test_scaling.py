@@ -118,7 +118,7 @@ def instances_on_page(settings: Settings) -> set[str]:
 
 def test_kubectl_scale_is_refused_with_instructions(kubectl: Kubectl) -> None:
     scale = "scale", "statefulset/postgres", "--dry-run=server"
-    with pytest.raises(Refused, match=r"write postgres\.nodes"):
+    with pytest.raises(Refused, match=r"set postgres\.nodes"):
         kubectl(*scale, "--replicas=5")
     for stopped_or_started in (0, 3):
         kubectl(*scale, f"--replicas={stopped_or_started}")
@@ -140,7 +140,9 @@ def test_scaling_from_three_to_five_instances_and_back(
         moments = [time.monotonic()]
         platform.apply(five)
         # The new pods stay pending, because each of the three worker nodes already runs an instance.
-        platform.wait(lambda status: "5 members are wanted: postgres-3" in " ".join(status["why"]))
+        platform.wait(
+            lambda status: "5 voting instances are configured: postgres-3" in " ".join(status["why"])
+        )
         live.wait_steady()
         with platform.placed():
             platform.check(5)
@@ -174,7 +176,7 @@ def test_ten_changes_in_each_direction(
 
 
 STEPS = {
-    "wanted": "members are wanted",
+    "wanted": "voting instances are configured",
     "standbys-restart": "decision restart: its list",
     "handover": "decision hand over",
     "won": r"won \d+ in",

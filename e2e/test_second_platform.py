@@ -48,7 +48,7 @@ def test_the_same_namespace_refuses_every_object_of_a_second_platform(
     folder = manifests(settings, tmp_path, change)
     with pytest.raises(Refused) as refused:
         kubectl(*DRY_RUN, f"--filename={folder}")
-    assert "the namespace has a platform already" in refused.value.stderr
+    assert "the namespace already has a kube-flask deployment" in refused.value.stderr
     taken = {line.split(" ")[0] for line in refused.value.output.splitlines()}
     assert {line.partition("/")[0].split(".")[0] for line in taken} <= {
         "validatingadmissionpolicy",
@@ -87,7 +87,9 @@ def test_deleting_the_manifests_keeps_the_data_unless_the_namespace_is_annotated
         output = eventually(lambda: try_delete(kubectl, *dry_run), bool, within=10)
         annotate = f"annotate namespace {elsewhere} kube-flask/volumes=delete"
         assert f"kubectl {annotate} && kubectl delete namespace {elsewhere}" in output
-        assert "it stays, as it holds all data" in try_delete(kubectl, there, f"--filename={guards}")
+        assert "the namespace was not deleted because it holds all data" in try_delete(
+            kubectl, there, f"--filename={guards}"
+        )
         assert not kubectl.get("persistentvolumeclaim", "data", there)["metadata"].get("deletionTimestamp")
         kubectl("apply", "--server-side", there, f"--filename={guards}")
         eventually(lambda: try_delete(kubectl, *dry_run), bool, within=10)

@@ -40,7 +40,7 @@ DRAINS = 20
 WAIT_S = 3.0
 """The limit for the 95th percentile of each drain's longest transaction latency."""
 FINISHES_S, TOO_LONG_S = 5, 60
-LOW_LOAD_LINE = "before the handoff"
+LOW_LOAD_LINE = "before the switchover"
 """Part of the line that the primary logs after waiting for low load, just before it pauses the poolers."""
 NOTICED_S = 1.0
 """Time for the poolers to detect a failed primary and start queueing transactions."""

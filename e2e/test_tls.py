@@ -255,7 +255,7 @@ def test_your_own_certificate_is_presented_and_an_untrusted_one_is_ignored(
         kubectl("annotate", "pods", NOT_JOB_PODS, "--overwrite", f"changed={time.time()}")
         for pod in (*target.facts().members, *pgbouncer_endpoints(target)):
             eventually(
-                partial(kubectl, "logs", pod), lambda log: "are left out" in log, within=SECRET_MOUNTED_S
+                partial(kubectl, "logs", pod), lambda log: "are ignored" in log, within=SECRET_MOUNTED_S
             )
         for endpoint in all_endpoints(target):
             log_in_verified(target, tmp_path / "ca.crt", endpoint).close()

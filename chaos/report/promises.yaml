@@ -49,15 +49,15 @@
   release: 0.12.0
   measured: "Ten changes each way. Write downtime, median / max: 2.1 / 3.4 s growing, 3.0 / 5.4 s shrinking; up to 9.8 s with the CPU 96 % busy. The changes take 31 and 25 s"
 - promise: PgBouncer sessions survive a drain of the primary's node, unless their pooler pod is on it.
-  tests: ["e2e/test_planned_handover.py -m full -k documented_clients"]
+  tests: ["e2e/test_switchover.py -m full -k documented_clients"]
   release: 0.12.0
   measured: "20 drains, 200 sessions of psql, Django, SQLAlchemy, JDBC and Node: 0 errors in 22,553 transactions. Longest wait, median / p95: 0.8 / 1.1 s"
 - promise: PgBouncer sessions survive a switchover, a PostgreSQL rollout and a parameter change.
-  tests: ["e2e/test_planned_handover.py -m 'full or not full' -k \"nobody_notices or outlasts\""]
+  tests: ["e2e/test_switchover.py -m 'full or not full' -k \"without_client_errors or outlasts\""]
   release: 0.12.0
   measured: "One run each, 200 sessions: 0 errors in 3,658 transactions. Longest wait 0.8 s, or 2.6 s when a long transaction had to be terminated"
 - promise: In a failover, PgBouncer clients do not queue behind connections to the failed primary.
-  tests: ["e2e/test_planned_handover.py -m 'full or not full' -k \"lost_primary or node_that_is_cut_off\""]
+  tests: ["e2e/test_switchover.py -m 'full or not full' -k \"lost_primary or node_that_is_cut_off\""]
   release: 0.12.0
   measured: "40 transactions/s. Pod killed, four runs: 2 to 4 errors, longest wait 1.1 s. Node cut off, one run: 25 errors, 2.9 s"
 - promise: Two pooler pods hold 5,000 PgBouncer clients, 50 of them active.
@@ -65,7 +65,7 @@
   release: 0.12.0
   measured: "14 MB per PgBouncer (12 MB idle). Latency at 100 writes/s, median / p95: 2.3 / 8.4 ms direct, 2.8 / 9.8 ms on 5432, 3.6 / 13.4 ms on 6432; the pooler pods use 0.10, 0.14 and 0.17 of a core"
 - promise: A drained pooler pod closes its PgBouncer sessions between transactions.
-  tests: ["e2e/test_planned_handover.py -m full -k pool_that_is_drained"]
+  tests: ["e2e/test_switchover.py -m full -k drained_pooler"]
   release: 0.12.0
   measured: "One run: one error in each of 10 plain sessions; none with `pool_pre_ping` (wait up to 0.9 s) or on the other pod"
 - promise: PostgreSQL's regression and isolation tests pass, directly and through the poolers.
@@ -105,7 +105,7 @@
   release: 0.12.0
   measured: "468 served, 631 refused within 0.12 s"
 - promise: HTTP clients read their own writes, even during faults. Without faults, standbys serve 99 % of reads.
-  tests: ["e2e/test_own_writes.py -m 'full or not full' -k 'not 100000'"]
+  tests: ["e2e/test_read_your_writes.py -m 'full or not full' -k 'not 100000'"]
   release: 0.12.0
   measured: "0 of 45,125 reads were stale"
 - promise: The todo application uses at most 40 % more CPU per request than plain Flask.

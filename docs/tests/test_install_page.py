@@ -34,7 +34,12 @@ def test_the_minikube_commands_are_redirected_to_the_single_node_kind_cluster() 
 
 
 def test_make_single_skips_the_tests_that_need_several_nodes() -> None:
-    both = ("test_the_primary_pod_is_lost", "[standby-lost]", "at_the_printed_address", "test_by_the_api")
+    both = (
+        "test_the_primary_pod_is_lost",
+        "[standby-lost]",
+        "at_the_printed_url",
+        "test_a_todo_can_be_managed_through_the_api",
+    )
     several = (
         "test_the_primarys_node_is_drained",
         "[node-killed]",

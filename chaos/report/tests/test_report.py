@@ -49,7 +49,7 @@ def test_publish_writes_the_report_and_the_committed_pages(root: Path, history: 
     assert report(root, arguments_of(str(history), "--out", str(root / "out"), "--publish")) == 0
     assert "pod-lost on postgres-0: longest downtime" in (root / "out/report.html").read_text()
     assert json.loads((root / "out/report.json").read_text())["measured"]
-    assert "| the primary's pod |" in (root / "README.md").read_text()
+    assert "| primary pod killed |" in (root / "README.md").read_text()
     assert "| 1 of 1 |" in (root / "docs/reference/results.md").read_text()
     assert (root / "docs/images/failover.svg").read_text().startswith("<svg")
     assert [run.series.experiment for run in lines(root / results_page.LINES)] == ["pod-lost"]

@@ -35,7 +35,7 @@ def test_row_shows_passed_runs_and_downtime() -> None:
         "A pod may vanish.",
         "0.1.0",
         "3 of 3",
-        "3.0 / 9.0 / 9.0 s",
+        "3.0 / 9.0 s",
         "4 / 6 s, **missed**",
         "",
         "",

@@ -164,7 +164,7 @@ def test_confirmation_requires_the_clusters_name() -> None:
     ("words", "message"),
     [
         (["pod-lost", "--yes"], "--yes needs --on gke; add that, or leave it out."),
-        (["pod-lost", "--on=gke"], "--project is ''; write the project's id"),
+        (["pod-lost", "--on=gke"], "--project is ''; use the project ID"),
         (["{long}", *ON], "held 150 s; gke allows 120 s"),
         (["node-paused", *ON, "--dry-run"], "gke has no fault node-paused"),
         (["pooled-pod-lost", *ON, "--dry-run"], "gke has no workload pooled; available: direct, "),
