@@ -42,7 +42,8 @@ CMD ["python3", "-m", "app", "serve"]
 FROM base AS agent
 COPY --from=wheels /venv/ha/ /opt/kube-flask/
 COPY ha/ /opt/kube-flask/src/ha/
-RUN python3 -m compileall -q /opt/kube-flask/src /opt/kube-flask/lib \
+RUN rm -r /opt/kube-flask/src/ha/pgpool/fork \
+ && python3 -m compileall -q /opt/kube-flask/src /opt/kube-flask/lib \
  && printf '#!/opt/kube-flask/bin/python3\nimport sys\nfrom ha.__main__ import main\nsys.exit(main())\n' > /usr/local/bin/ha \
  && chmod 755 /usr/local/bin/ha && ln -s /usr/local/bin/ha /opt/kube-flask/bin/ha
 
@@ -53,14 +54,15 @@ RUN if [ -f /etc/apt/sources.list.d/debian.sources ]; \
     else sed -i 'p; s/^deb /deb-src /' /etc/apt/sources.list; fi \
  && apt-get update && apt-get install -y --no-install-recommends dpkg-dev gcc libc6-dev libpq-dev libssl-dev make patch
 WORKDIR /build
-COPY ha/pgpool/patches/ patches/
+COPY ha/pgpool/fork/ fork/
 # The patches were written for this upstream version. Debian's own revisions of it are accepted.
 ARG PGPOOL_VERSION=4.6.1
 RUN apt-get source pgpool2 && mv pgpool2-*/ source && cd source \
  && found=$(dpkg-parsechangelog --show-field Version) \
  && { test "${found%-*}" = "$PGPOOL_VERSION" \
-      || { echo "Debian has pgpool2 $found, but ha/pgpool/patches are for $PGPOOL_VERSION" >&2; exit 1; }; } \
- && for file in ../patches/*.patch; do patch -p1 --fuzz=0 --forward --batch --input "$file" || exit 1; done
+      || { echo "Debian has pgpool2 $found, but ha/pgpool/fork is for $PGPOOL_VERSION" >&2; exit 1; }; } \
+ && cp -r ../fork/src/. src/ \
+ && for file in ../fork/patches/*.patch; do patch -p1 --fuzz=0 --forward --batch --input "$file" || exit 1; done
 # The flags go to configure, which adds upstream's -fno-strict-aliasing. CFLAGS on make's command line would drop it.
 RUN cd source && flags=$(DEB_BUILD_MAINT_OPTIONS=hardening=+all dpkg-buildflags --export=sh) && eval "$flags" \
  && ./configure --quiet --sysconfdir=/etc/pgpool2 --disable-rpath --with-openssl \

@@ -1,0 +1,32 @@
+/*
+ * relay.h
+ *
+ * Sessions that are passed through to one server.
+ */
+#ifndef RELAY_H
+#define RELAY_H
+
+#include "pool.h"
+
+/* relay.c */
+extern bool relay_wanted(StartupPacket *sp);
+extern void relay_session(POOL_CONNECTION * client, StartupPacket *sp, bool reads);
+extern bool relay_cancel(CancelPacket * request);
+extern bool relay_has_all_servers(void);
+extern void relay_close_servers(void);
+extern void relay_close_unused(void);
+extern void relay_let_go(void);
+
+/* other_pools.c */
+extern bool cancel_elsewhere(CancelPacket * request);
+extern void let_go_elsewhere(void);
+extern bool hear_other_pool(POOL_CONNECTION * pool, StartupPacket *sp);
+
+/* child.c */
+extern bool asks_for_the_same(StartupPacket *one, StartupPacket *other);
+extern StartupPacket *StartupPacketCopy(StartupPacket *sp);
+extern void client_has_left(void);
+extern void enable_authentication_timeout(void);
+extern void disable_authentication_timeout(void);
+
+#endif							/* RELAY_H */

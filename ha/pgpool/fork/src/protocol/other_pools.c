@@ -1,0 +1,188 @@
+/*
+ * other_pools.c
+ *
+ * What a pool tells all others.  A request to cancel a statement comes by a
+ * connection of its own, and the network may lead it to another pool than the
+ * one that has the session.  And each pool keeps sessions for the next client,
+ * which hold up a DROP DATABASE and do not know of an ALTER ROLE.
+ */
+#include "config.h"
+
+#include <errno.h>
+#include <netdb.h>
+#include <netinet/in.h>
+#include <poll.h>
+#include <string.h>
+#include <sys/socket.h>
+#include <time.h>
+#include <unistd.h>
+
+#include "pool.h"
+#include "pool_config.h"
+#include "protocol/relay.h"
+#include "utils/pool_stream.h"
+
+#define MOST_POOLS	32
+#define PATIENCE_MS	2000		/* the client waits meanwhile */
+
+typedef enum
+{
+	CANCEL,
+	LET_GO
+}			Wish;
+
+/* Longer than a client's request to cancel, so that nobody passes it on again */
+typedef struct
+{
+	CancelPacket request;
+	int			wish;
+}			Message;
+
+static int64
+now_ms(void)
+{
+	struct timespec now;
+
+	clock_gettime(CLOCK_MONOTONIC, &now);
+	return (int64) now.tv_sec * 1000 + now.tv_nsec / 1000000;
+}
+
+/*
+ * Begin to connect to another pool.  -1: there is none at this address, or it
+ * is our own.
+ */
+static int
+approach(struct addrinfo *pool)
+{
+	struct sockaddr_storage here;
+	int			fd = socket(pool->ai_family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
+
+	if (fd < 0)
+		return -1;
+	/* only what is our own can be bound */
+	memcpy(&here, pool->ai_addr, pool->ai_addrlen);
+	if (here.ss_family == AF_INET)
+		((struct sockaddr_in *) &here)->sin_port = 0;
+	else
+		((struct sockaddr_in6 *) &here)->sin6_port = 0;
+	if (bind(fd, (struct sockaddr *) &here, pool->ai_addrlen) == 0 ||
+		(connect(fd, pool->ai_addr, pool->ai_addrlen) < 0 && errno != EINPROGRESS))
+	{
+		close(fd);
+		return -1;
+	}
+	return fd;
+}
+
+/*
+ * Tell each pool as soon as it is there, until one says that it was its
+ * session, or all have hung up.
+ */
+static bool
+ask(struct pollfd *pools, int count, Message * message)
+{
+	struct
+	{
+		int			size;
+		Message		message;
+	}			packet = {htonl(sizeof(packet)), *message};
+	int64		until = now_ms() + PATIENCE_MS;
+	int			left = count;
+	int			i;
+
+	while (left > 0 && now_ms() < until)
+	{
+		if (poll(pools, count, Max(until - now_ms(), 0)) <= 0)
+			continue;
+		for (i = 0; i < count; i++)
+		{
+			char		answer;
+
+			if (!pools[i].revents)
+				continue;
+			if (pools[i].events == POLLIN && recv(pools[i].fd, &answer, 1, 0) == 1)
+				return true;
+			if (pools[i].events == POLLOUT && send(pools[i].fd, &packet, sizeof(packet), MSG_NOSIGNAL) == sizeof(packet))
+				pools[i].events = POLLIN;
+			else
+			{
+				close(pools[i].fd);
+				pools[i].fd = -1;
+				left--;
+			}
+		}
+	}
+	return false;
+}
+
+/*
+ * False: no pool says that it was its session.
+ */
+static bool
+ask_all(CancelPacket request, Wish wish)
+{
+	Message		message = {request, htonl(wish)};
+	struct addrinfo hints = {.ai_socktype = SOCK_STREAM};
+	struct addrinfo *found;
+	struct addrinfo *walk;
+	struct pollfd pools[MOST_POOLS];
+	int			count = 0;
+	char		port[8];
+	bool		done;
+	int			i;
+
+	snprintf(port, sizeof(port), "%d", pool_config->port);
+	if (!*pool_config->all_pools || getaddrinfo(pool_config->all_pools, port, &hints, &found) != 0)
+		return false;
+	for (walk = found; walk && count < MOST_POOLS; walk = walk->ai_next)
+	{
+		pools[count].fd = approach(walk);
+		pools[count].events = POLLOUT;
+		count += pools[count].fd >= 0;
+	}
+	freeaddrinfo(found);
+
+	done = ask(pools, count, &message);
+	for (i = 0; i < count; i++)
+		if (pools[i].fd >= 0)
+			close(pools[i].fd);
+	return done;
+}
+
+/*
+ * Have another pool cancel this statement.  False: no pool says that it did.
+ */
+bool
+cancel_elsewhere(CancelPacket * request)
+{
+	return ask_all(*request, CANCEL);
+}
+
+/*
+ * Have the other pools end the sessions that they keep.
+ */
+void
+let_go_elsewhere(void)
+{
+	CancelPacket nobody = {htonl(1234 << 16 | 5678), 0, 0};
+
+	(void) ask_all(nobody, LET_GO);
+}
+
+/*
+ * Whether a request to cancel comes from another pool.  Then it is done.
+ */
+bool
+hear_other_pool(POOL_CONNECTION * pool, StartupPacket *sp)
+{
+	Message    *message = (Message *) sp->startup_packet;
+
+	if (sp->len != sizeof(Message))
+		return false;
+	if (ntohl(message->wish) == LET_GO)
+		relay_let_go();
+	else if (cancel_request(&message->request))
+		/* it may stop looking */
+		pool_write_and_flush_noerror(pool, "Y", 1);
+	return true;
+}
