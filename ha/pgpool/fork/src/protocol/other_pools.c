@@ -1,10 +1,13 @@
 /*
  * other_pools.c
  *
- * What a pool tells all others.  A request to cancel a statement comes by a
- * connection of its own, and the network may lead it to another pool than the
- * one that has the session.  And each pool keeps sessions for the next client,
- * which hold up a DROP DATABASE and do not know of an ALTER ROLE.
+ * Messages between the pgpool processes of different pooler pods.
+ *
+ * A cancel request arrives on a new connection, which may reach another pod
+ * than the one that holds the session. Each pod also caches backend
+ * connections, which block DROP DATABASE and do not see the settings of a
+ * later ALTER ROLE. So a pod can ask all others to cancel a statement, or to
+ * close their cached connections.
  */
 #include "config.h"
 
@@ -23,7 +26,7 @@
 #include "utils/pool_stream.h"
 
 #define MOST_POOLS	32
-#define PATIENCE_MS	2000		/* the client waits meanwhile */
+#define PATIENCE_MS	2000		/* the client waits for this long at most */
 
 typedef enum
 {
@@ -31,7 +34,10 @@ typedef enum
 	LET_GO
 }			Wish;
 
-/* Longer than a client's request to cancel, so that nobody passes it on again */
+/*
+ * A CancelRequest with one more word. The length tells it from a client's
+ * request, so that the receiver does not forward it again.
+ */
 typedef struct
 {
 	CancelPacket request;
@@ -48,8 +54,8 @@ now_ms(void)
 }
 
 /*
- * Begin to connect to another pool.  -1: there is none at this address, or it
- * is our own.
+ * Start a non-blocking connect to another pod. Return the socket, or -1 if
+ * that fails or the address is this pod's own.
  */
 static int
 approach(struct addrinfo *pool)
@@ -59,7 +65,7 @@ approach(struct addrinfo *pool)
 
 	if (fd < 0)
 		return -1;
-	/* only what is our own can be bound */
+	/* bind() succeeds only for this pod's own address */
 	memcpy(&here, pool->ai_addr, pool->ai_addrlen);
 	if (here.ss_family == AF_INET)
 		((struct sockaddr_in *) &here)->sin_port = 0;
@@ -75,8 +81,9 @@ approach(struct addrinfo *pool)
 }
 
 /*
- * Tell each pool as soon as it is there, until one says that it was its
- * session, or all have hung up.
+ * Send the message to each pod as soon as it is connected. Return true when
+ * one confirms a cancel, and false when all have closed or the timeout
+ * expires.
  */
 static bool
 ask(struct pollfd *pools, int count, Message * message)
@@ -116,7 +123,8 @@ ask(struct pollfd *pools, int count, Message * message)
 }
 
 /*
- * False: no pool says that it was its session.
+ * Send a request to every other address of all_pools. Return whether a pod
+ * confirmed that it holds the session.
  */
 static bool
 ask_all(CancelPacket request, Wish wish)
@@ -150,7 +158,8 @@ ask_all(CancelPacket request, Wish wish)
 }
 
 /*
- * Have another pool cancel this statement.  False: no pool says that it did.
+ * Forward a cancel request to the other pods. Return whether one of them holds
+ * the session.
  */
 bool
 cancel_elsewhere(CancelPacket * request)
@@ -159,7 +168,7 @@ cancel_elsewhere(CancelPacket * request)
 }
 
 /*
- * Have the other pools end the sessions that they keep.
+ * Tell the other pods to close their cached backend connections.
  */
 void
 let_go_elsewhere(void)
@@ -170,7 +179,8 @@ let_go_elsewhere(void)
 }
 
 /*
- * Whether a request to cancel comes from another pool.  Then it is done.
+ * Handle a message from another pod. Return false if the packet is a client's
+ * own cancel request.
  */
 bool
 hear_other_pool(POOL_CONNECTION * pool, StartupPacket *sp)
@@ -182,7 +192,7 @@ hear_other_pool(POOL_CONNECTION * pool, StartupPacket *sp)
 	if (ntohl(message->wish) == LET_GO)
 		relay_let_go();
 	else if (cancel_request(&message->request))
-		/* it may stop looking */
+		/* confirm, so that the sender stops waiting for the other pods */
 		pool_write_and_flush_noerror(pool, "Y", 1);
 	return true;
 }

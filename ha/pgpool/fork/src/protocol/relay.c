@@ -1,15 +1,16 @@
 /*
  * relay.c
  *
- * Sessions that are passed through to one server, as a session pooler does.
+ * Relay a client's session to one backend, as a session pooler does.
  *
- * Nothing that the client says is parsed: only the frames of the messages are
- * followed, to know when the client leaves and whether the server has
- * answered everything.  A session that was left idle is reset and kept for
- * the next client that asks for the same.
+ * SQL is not parsed. The relay tracks message boundaries, to know when the
+ * client disconnects and whether the backend has answered every request. It
+ * also scans statements for the few keywords that affect connection reuse.
  *
- * The servers' sessions are those of pgpool's own pool (its first entry), so
- * that clients of either kind use them in turn.
+ * When a client disconnects from an idle session, the backend connection is
+ * reset and cached for the next client with the same startup parameters. The
+ * cache is the first entry of pgpool's own connection pool, so relayed and
+ * read/write-split sessions share the cached connections.
  */
 #include "config.h"
 
@@ -51,13 +52,13 @@
 #include "utils/regex_array.h"
 #include "utils/socket_stream.h"
 
-#define HEADER		5			/* a letter and the length of what follows */
+#define HEADER		5			/* message type byte and length word */
 #define CHUNK		65536
-#define SHORT		8192		/* longer messages are not looked into */
-#define KEEP_S		3			/* DROP DATABASE waits 5 s for others to leave */
-#define FAREWELL_MS	5000		/* for a reset, and for whoever takes no last words */
+#define SHORT		8192		/* longer message bodies are not inspected */
+#define KEEP_S		3			/* cache lifetime; DROP DATABASE waits only 5 s */
+#define FAREWELL_MS	5000		/* timeout for a reset, a cancel, or a closing peer */
 
-/* What one side has said and the other has not taken yet */
+/* Bytes received from one side and not yet sent to the other */
 typedef struct
 {
 	char		buf[CHUNK];
@@ -73,19 +74,19 @@ typedef struct
 	int			node;
 
 	/* client to server */
-	int			held;			/* bytes of a header that has only begun */
-	int			held_at;		/* where they are in up.buf */
-	int64		up_rest;		/* of the current message */
-	int			awaited;		/* ReadyForQuery that the server owes */
-	char		last_request;	/* what it owes the last one for */
-	bool		unsynced;		/* extended query without its Sync */
-	bool		broken;			/* the server's session cannot be used again */
-	bool		marked;			/* nor can this one, in spite of a reset */
-	bool		asked;			/* the client has begun to log in to the server itself */
-	bool		kept;			/* somebody had the server's session before */
-	bool		altered;		/* what new sessions begin with, if it is committed */
+	int			held;			/* length of an incomplete header that is held back */
+	int			held_at;		/* offset of that header in up.buf */
+	int64		up_rest;		/* bytes left of the current message */
+	int			awaited;		/* ReadyForQuery messages that are still due */
+	char		last_request;	/* type of the last message that asked for one */
+	bool		unsynced;		/* an extended query has not had its Sync yet */
+	bool		broken;			/* the backend connection cannot be reused */
+	bool		marked;			/* it has state that a reset would not remove */
+	bool		asked;			/* the backend has sent the client an auth request */
+	bool		kept;			/* the backend connection came from the cache */
+	bool		altered;		/* ALTER ROLE or ALTER DATABASE awaits its commit */
 	bool		left;			/* nothing more will be read from the client */
-	bool		gone;			/* and nobody is there to read */
+	bool		gone;			/* the client has closed its socket */
 
 	/* server to client */
 	int			head_len;
@@ -110,9 +111,10 @@ is_up(int node)
 }
 
 /*
- * Whether this client's session is passed through: everybody's whose name is
- * not one that app_name_redirect_preference_list sends to standbys.  Those have
- * their statements parsed and spread.
+ * Return whether this session is relayed. Every session is, unless
+ * app_name_redirect_preference_list sends its application_name to the
+ * standbys. pgpool parses the statements of those sessions and splits reads
+ * from writes.
  */
 bool
 relay_wanted(StartupPacket *sp)
@@ -139,7 +141,7 @@ close_server(POOL_CONNECTION_POOL * pool, int node)
 
 	POOL_SETMASK2(&BlockSig, &oldmask);
 	CONNECTION_SLOT(pool, node) = NULL;
-	/* all slots share one */
+	/* all slots share one startup packet: free it with the last slot */
 	if (in_use_backend_id(pool) < 0)
 		pool_free_startup_packet(sp);
 	pool_close(slot->con);
@@ -149,7 +151,8 @@ close_server(POOL_CONNECTION_POOL * pool, int node)
 }
 
 /*
- * The connection may be full or closed: it ends either way.
+ * Send Terminate without blocking. Errors are ignored, because the caller
+ * closes the connection anyway.
  */
 static void
 say_goodbye(POOL_CONNECTION * server)
@@ -162,7 +165,7 @@ say_goodbye(POOL_CONNECTION * server)
 }
 
 /*
- * End the sessions that this child keeps.
+ * Close this child process's cached backend connections.
  */
 void
 relay_close_servers(void)
@@ -182,8 +185,9 @@ relay_close_servers(void)
 }
 
 /*
- * End them when nobody has wanted them for a while: a database that somebody
- * is connected to can be neither dropped nor copied.
+ * Close the cached connections after KEEP_S idle seconds, or when another
+ * process has requested it. A database with open connections can be neither
+ * dropped nor used as a template.
  */
 void
 relay_close_unused(void)
@@ -200,7 +204,8 @@ relay_close_unused(void)
 }
 
 /*
- * Whether a client whose statements are spread finds a session with each server.
+ * Return whether the cache has a connection to exactly the backends that are
+ * up, as a read/write-split session requires.
  */
 bool
 relay_has_all_servers(void)
@@ -214,7 +219,11 @@ relay_has_all_servers(void)
 }
 
 /*
- * The primary, or for reading one of the standbys, by weight.  -1: none is left.
+ * Choose a backend that has not been tried yet; return -1 if there is none.
+ *
+ * A session on read_port gets a standby, chosen by weight, or else the
+ * primary. Other sessions get the primary. Only pgpool's monitoring user may
+ * fall back to a standby when there is no primary.
  */
 static int
 choose_server(bool reads, bool anybody, const bool *tried)
@@ -255,8 +264,9 @@ get_int(const char *p)
 }
 
 /*
- * Next message of the server, outside of pass_on().  False when it ends or
- * says nothing for so long (-1: ever).
+ * Read the backend's next message, outside the relay loop. Return false if the
+ * connection closes, the message is malformed, or nothing arrives within
+ * timeout_ms (-1 waits forever).
  */
 static bool
 hear(char *kind, char **body, int *len, int timeout_ms)
@@ -310,7 +320,8 @@ remember_parameter(char *body, int len)
 }
 
 /*
- * Run a statement in the server's session while no client uses it.
+ * Run a statement on the backend connection while no client uses it. Return
+ * whether it succeeded and left the session idle.
  */
 static bool
 command(const char *statement)
@@ -373,7 +384,8 @@ send_password(const char *mechanism, const char *text, int len)
 }
 
 /*
- * Answer an authentication request.  Returns whether the server is satisfied.
+ * Answer the backend's authentication request with the password from
+ * pool_passwd. Return true once the backend has accepted the login.
  */
 static bool
 authenticate(char *body, int len, void **scram)
@@ -435,8 +447,9 @@ tell_client(char kind, const void *body, int len)
 }
 
 /*
- * Who is not in pool_passwd, such as a role that was made with SQL, answers the
- * server's questions itself.
+ * Forward the backend's authentication request to the client, and the client's
+ * response to the backend. This serves roles that are not in pool_passwd, such
+ * as those made with CREATE ROLE.
  */
 static void
 let_client_answer(char *question, int len)
@@ -447,7 +460,7 @@ let_client_answer(char *question, int len)
 	int			size;
 
 	relay.asked = true;
-	/* a client without TLS takes offence at the offer to bind its login to that */
+	/* libpq without TLS rejects an offer of channel binding, so remove it */
 	if (get_int(question) == AUTH_REQ_SASL && relay.client->ssl_active <= 0)
 		tell_client('R', unbound, sizeof(unbound));
 	else
@@ -469,8 +482,12 @@ let_client_answer(char *question, int len)
 }
 
 /*
- * Whether the client would bind its own login to a certificate that is not the
- * server's, where the server may be asked without TLS instead.
+ * Return whether to reconnect to the backend without TLS.
+ *
+ * A client that the backend authenticates binds its SCRAM login to pgpool's
+ * certificate. That fails if the backend presents a different one. Without TLS
+ * the backend offers no channel binding. This fallback is not allowed when
+ * backend_ssl_ca_cert is set.
  */
 static bool
 binds_in_vain(void)
@@ -481,8 +498,8 @@ binds_in_vain(void)
 }
 
 /*
- * Open a session with this server, up to its first ReadyForQuery.  What went
- * wrong before it knew the client is left in relay.body.
+ * Connect and log in to a backend, up to its first ReadyForQuery. On failure,
+ * the backend's ErrorResponse, if any, is left in relay.body.
  */
 static bool
 open_server(POOL_CONNECTION_POOL * pool, int node, StartupPacket *sp, bool tls)
@@ -581,7 +598,7 @@ open_server(POOL_CONNECTION_POOL * pool, int node, StartupPacket *sp, bool tls)
 }
 
 /*
- * Whether a kept session is there and has nothing to say.
+ * Return whether a cached connection is still open and has no unread data.
  */
 static bool
 is_quiet(POOL_CONNECTION * server)
@@ -592,7 +609,8 @@ is_quiet(POOL_CONNECTION * server)
 }
 
 /*
- * Find a server and log in to it.  False: the client has been told why not.
+ * Choose a backend, and reuse a cached connection to it or log in. On failure,
+ * send the client an error and return false.
  */
 static bool
 find_server(POOL_CONNECTION_POOL * pool, StartupPacket *sp, bool reads)
@@ -607,7 +625,9 @@ find_server(POOL_CONNECTION_POOL * pool, StartupPacket *sp, bool reads)
 	{
 		tried[node] = true;
 		relay.node = node;
-		/* a failover ends those who use the lost server: kill_failover_children() */
+		/*
+		 * kill_failover_children() finds the users of a failed backend by this
+		 */
 		for (i = 0; i < NUM_BACKENDS; i++)
 			pool->info[i].load_balancing_node = node;
 		pool->info[node].connected = true;
@@ -629,7 +649,7 @@ find_server(POOL_CONNECTION_POOL * pool, StartupPacket *sp, bool reads)
 			close_server(pool, node);
 		if (relay.left)
 			return false;
-		/* it cannot begin anew with another server */
+		/* the client cannot restart its authentication with another backend */
 		if (relay.asked)
 			break;
 	}
@@ -648,8 +668,9 @@ find_server(POOL_CONNECTION_POOL * pool, StartupPacket *sp, bool reads)
 /* ----------------------------------------------------------------- client */
 
 /*
- * Tell the client of its session.  The key to cancel its statements is its
- * own: the server's is known to those who had the session before.
+ * Send the client ParameterStatus, BackendKeyData and ReadyForQuery. The
+ * client gets a cancel key of its own, because earlier users of a cached
+ * connection could otherwise cancel its statements.
  */
 static void
 greet(POOL_CONNECTION_POOL * pool, StartupPacket *sp)
@@ -661,9 +682,9 @@ greet(POOL_CONNECTION_POOL * pool, StartupPacket *sp)
 	int			i;
 
 	/*
-	 * A kept session has the name that it began with.  Names that need quoting
-	 * are those of new sessions only: see asks_for_the_same().  The server says
-	 * what it has made of the name.
+	 * A cached connection still has the application_name of its first client.
+	 * Names that need quoting never get another name's connection (see
+	 * asks_for_the_same()). The backend reports the name as it has stored it.
 	 */
 	if (relay.kept && sp->application_name && !strpbrk(sp->application_name, "'\\"))
 	{
@@ -696,7 +717,8 @@ greet(POOL_CONNECTION_POOL * pool, StartupPacket *sp)
 }
 
 /*
- * Answer SHOW pool_nodes and its like, which are questions to pgpool itself.
+ * Answer SHOW pool_nodes and the other commands that address pgpool itself.
+ * Return false for any other query.
  */
 static bool
 is_for_pgpool(char *query, int len)
@@ -731,9 +753,12 @@ is_for_pgpool(char *query, int len)
 	if (strncasecmp(name, "pool_", 5) != 0 && !*setting)
 		return false;
 
-	/* these functions look for the session's main node */
+	/* the report functions use the session's main node */
 	my_main_node_id = relay.node;
-	/* a choice of a server would look at the primary, which this session may not have */
+	/*
+	 * load balancing would access the primary, to which this session may have
+	 * no connection
+	 */
 	pool_config->load_balance_mode = false;
 	pool_init_session_context(relay.client, relay.pool);
 	pool_config->load_balance_mode = balances;
@@ -751,15 +776,18 @@ is_for_pgpool(char *query, int len)
 	}
 	pool_session_context_destroy();
 	my_main_node_id = main_node;
-	/* the context has named another one, and a failover ends who uses the lost server */
+	/*
+	 * The session context changed load_balancing_node. Restore it, because a
+	 * failover uses it to find the sessions on the failed backend.
+	 */
 	for (i = 0; i < NUM_BACKENDS; i++)
 		relay.pool->info[i].load_balancing_node = relay.node;
 	return known;
 }
 
 /*
- * Have the children end the sessions that they keep; this one does it when its
- * client has left.
+ * Tell all child processes to close their cached connections. A child with a
+ * client, such as this one, does so after the client has disconnected.
  */
 void
 relay_let_go(void)
@@ -776,7 +804,8 @@ relay_let_go(void)
 }
 
 /*
- * DROP, CREATE and ALTER DATABASE wait for sessions that are kept: let them go.
+ * Close the cached connections in all pooler pods if the query is DROP, CREATE
+ * or ALTER DATABASE, which would wait for them.
  */
 static void
 make_way(const char *query, int len)
@@ -798,10 +827,12 @@ make_way(const char *query, int len)
 }
 
 /*
- * Whether a statement leaves something that no reset takes away: a parameter of
- * the client's own (with a dot in its name), which current_setting() would show
- * as an empty string and not as NULL, the seed of random(), or a connection of
- * dblink.
+ * Return whether a statement may leave state that DISCARD ALL does not remove:
+ *
+ * - a custom parameter (with a dot in its name), for which current_setting()
+ *   would return an empty string instead of NULL
+ * - the seed of random()
+ * - a dblink connection
  */
 static bool
 leaves_a_trace(const char *p, int len)
@@ -821,7 +852,7 @@ leaves_a_trace(const char *p, int len)
 			return true;
 		if (end - name > 8 && strncasecmp(name, "_config", 7) == 0)
 		{
-			/* a name that comes as a value may be any */
+			/* a name that is passed as a parameter ($1) could be any name */
 			for (name += 7; name < end && *name && *name != ','; name++)
 				if (*name == '.' || *name == '$')
 					return true;
@@ -846,8 +877,9 @@ leaves_a_trace(const char *p, int len)
 }
 
 /*
- * Follow the client's messages.  Returns how many of these bytes the server is
- * to get now; what is behind them is held back.
+ * Track the client's messages. Return how many of these bytes to forward now;
+ * the caller holds back the rest. Return -1 if pgpool has answered the query
+ * itself.
  */
 static int
 follow_client(char *p, int len)
@@ -872,7 +904,9 @@ follow_client(char *p, int len)
 		size = get_int(p + at + 1);
 		if (size < 4)
 		{
-			/* no message: the server may say so */
+			/*
+			 * invalid length: forward the bytes and let the backend report it
+			 */
 			relay.broken = true;
 			return len;
 		}
@@ -897,7 +931,7 @@ follow_client(char *p, int len)
 				set_process_status(COMMAND_EXECUTE);
 				break;
 			case 'P':
-				/* behind the statement's name */
+				/* the query text follows the statement name */
 				query = memchr(p + at + HEADER, 0, len - at - HEADER);
 				if (query++)
 				{
@@ -920,8 +954,8 @@ follow_client(char *p, int len)
 }
 
 /*
- * Follow the server's messages: what it is ready for, and its parameters,
- * which the next client will be told of.
+ * Track the backend's messages: its transaction state, and its parameters,
+ * which are replayed to the next client of this connection.
  */
 static void
 follow_server(char *p, int len)
@@ -959,7 +993,10 @@ follow_server(char *p, int len)
 			relay.server->tstate = relay.body[0];
 			if (relay.altered && relay.body[0] == 'I')
 			{
-				/* kept sessions have the settings of before */
+				/*
+				 * cached connections still have the old role or database
+				 * settings
+				 */
 				relay.altered = false;
 				relay.marked = true;
 				relay_let_go();
@@ -974,7 +1011,10 @@ follow_server(char *p, int len)
 			relay.altered = true;
 		else if (relay.head[0] == 'G' && relay.last_request == 'S' && relay.awaited == 1)
 		{
-			/* COPY IN overreads the Sync that came with it, and wants another */
+			/*
+			 * COPY IN ignores the Sync that was sent with it, and needs
+			 * another
+			 */
 			relay.awaited = 0;
 			relay.unsynced = true;
 		}
@@ -983,8 +1023,8 @@ follow_server(char *p, int len)
 }
 
 /*
- * Pass on a request to cancel a relayed session's statement.  False: it is
- * for another kind of session.
+ * Forward a cancel request to the backend of a relayed session. Return false
+ * if no relayed session in this pod has that key.
  */
 bool
 relay_cancel(CancelPacket * request)
@@ -1010,7 +1050,11 @@ relay_cancel(CancelPacket * request)
 	if (node < 0)
 		return false;
 
-	/* the client may be leaving: keep_server() sees one of the two */
+	/*
+	 * The client may be disconnecting. Count the request first and then check
+	 * the key again: either we see that the key is gone, or keep_server() sees
+	 * the count and does not cache the connection.
+	 */
 	real.key = info->key;
 	__sync_fetch_and_add(cancelling, 1);
 	if (info->client_key != request->key)
@@ -1029,7 +1073,10 @@ relay_cancel(CancelPacket * request)
 		con->isbackend = 1;
 		pool_write_noerror(con, &size, sizeof(size));
 		pool_write_noerror(con, &real, sizeof(real));
-		/* the server hangs up when it is done, and the client waits for that */
+		/*
+		 * wait until the backend closes, which tells the client that it is
+		 * done
+		 */
 		if (pool_flush_it(con) == 0)
 			(void) poll(&fd, 1, FAREWELL_MS);
 		pool_close(con);
@@ -1038,10 +1085,11 @@ relay_cancel(CancelPacket * request)
 	return true;
 }
 
-/* ------------------------------------------------------------ passing on */
+/* ------------------------------------------------------------- relay loop */
 
 /*
- * Returns the number of bytes read, 0 when there are none now, -1 at the end.
+ * Read without blocking. Return the number of bytes, 0 if none are available,
+ * or -1 if the connection is closed.
  */
 static int
 take(POOL_CONNECTION * from, char *buf, int size)
@@ -1066,7 +1114,8 @@ take(POOL_CONNECTION * from, char *buf, int size)
 }
 
 /*
- * Write what the other side has room for.  False when it takes nothing any more.
+ * Write as much as possible without blocking. Return false if the connection
+ * is closed.
  */
 static bool
 give(POOL_CONNECTION * to, Flow *flow)
@@ -1108,7 +1157,7 @@ give(POOL_CONNECTION * to, Flow *flow)
 }
 
 /*
- * Read from the client what the server is to get.
+ * Read from the client into the buffer for the backend.
  */
 static void
 hear_client(void)
@@ -1130,7 +1179,7 @@ hear_client(void)
 }
 
 /*
- * Pass on what each says until one has left.
+ * Relay bytes in both directions until one side disconnects.
  */
 static void
 pass_on(void)
@@ -1153,11 +1202,17 @@ pass_on(void)
 		if (ended && down.start == down.end)
 			break;
 
-		/* whoever closes while the server is busy is seen, too */
+		/*
+		 * POLLRDHUP detects a client that disconnects while the backend is
+		 * busy
+		 */
 		fds[0].fd = relay.gone ? -1 : client->fd;
 		fds[0].events = POLLRDHUP | (listening ? POLLIN : 0) | (down.start < down.end ? POLLOUT : 0);
 		fds[1].events = (down.start == down.end ? POLLIN : 0) | (up.start < up.end ? POLLOUT : 0);
-		/* its end would be told of again and again while the client is slow */
+		/*
+		 * do not poll a closed backend: that would spin while the client is
+		 * slow
+		 */
 		fds[1].fd = ended || !fds[1].events ? -1 : server->fd;
 		for (i = 0; i < NUM_BACKENDS; i++)
 			if (i != relay.node && CONNECTION_SLOT(relay.pool, i))
@@ -1176,7 +1231,7 @@ pass_on(void)
 			break;
 		}
 
-		/* a kept session that this client does not use has ended */
+		/* a cached connection to another backend was closed */
 		for (i = 0; i < others; i++)
 			if (fds[2 + i].revents)
 				close_server(relay.pool, nodes[i]);
@@ -1198,7 +1253,7 @@ pass_on(void)
 		}
 		if (listening && (more || relay.gone || fds[0].revents & POLLIN))
 			hear_client();
-		/* a server that takes nothing any more may have last words */
+		/* a backend that accepts no more input may still have sent an error */
 		if (up.start < up.end && (ended || !give(server, &up)))
 		{
 			up.start = up.end = 0;
@@ -1210,8 +1265,8 @@ pass_on(void)
 }
 
 /*
- * Whether the server's session is as it was at the beginning, but for what a
- * reset undoes.
+ * Return whether the backend session is idle, with no open transaction and no
+ * partial or unanswered message.
  */
 static bool
 is_idle(void)
@@ -1221,7 +1276,7 @@ is_idle(void)
 }
 
 /*
- * No server serves this client any more.
+ * Record in shared memory that this child process has no client.
  */
 static void
 unmark(POOL_CONNECTION_POOL * pool)
@@ -1239,7 +1294,7 @@ unmark(POOL_CONNECTION_POOL * pool)
 }
 
 /*
- * Reset the server's session and keep it, or end it.
+ * Reset the backend connection and cache it, or else close it.
  */
 static void
 keep_server(StartupPacket *sp)
@@ -1247,12 +1302,12 @@ keep_server(StartupPacket *sp)
 	POOL_CONNECTION_POOL *pool = relay.pool;
 	int			i;
 
-	/* a late cancellation would meet the next client */
+	/* a cancel request in flight would hit the next client's statement */
 	__sync_synchronize();
 	if (pool_get_my_process_info()->cancelling > 0)
 		relay.broken = true;
 
-	/* a session keeps its database from being copied or dropped */
+	/* a cached connection would block CREATE DATABASE from these templates */
 	if (!is_idle() || relay.marked || !pool_config->connection_cache || strcmp(sp->database, "template0") == 0 ||
 		strcmp(sp->database, "template1") == 0 || strcmp(sp->database, "postgres") == 0 ||
 		!command("DISCARD ALL"))
@@ -1268,7 +1323,8 @@ keep_server(StartupPacket *sp)
 }
 
 /*
- * What pgpool has read of the client beyond its login.
+ * Take over the bytes that pgpool has already read from the client after the
+ * login, and prepare a TLS connection for non-blocking use.
  */
 static void
 take_over_client(void)
@@ -1291,8 +1347,9 @@ take_over_client(void)
 }
 
 /*
- * Whether both have one name, or names by which an application chooses its way:
- * those take turns, and share what is kept.
+ * Return whether two clients may share a cached connection as far as
+ * application_name goes: the names are equal, or both are routing names from
+ * app_name_redirect_preference_list, between which an application alternates.
  */
 static bool
 is_called_the_same(StartupPacket *one, StartupPacket *other)
@@ -1309,7 +1366,8 @@ is_called_the_same(StartupPacket *one, StartupPacket *other)
 }
 
 /*
- * Make the kept sessions this client's.
+ * Assign the cached connections to this client, or close them if they do not
+ * match its startup packet.
  */
 static void
 inherit(POOL_CONNECTION_POOL * pool, StartupPacket *sp)
@@ -1320,8 +1378,8 @@ inherit(POOL_CONNECTION_POOL * pool, StartupPacket *sp)
 	int			i;
 
 	/*
-	 * RESET and DISCARD ALL give a session the name back that it began with:
-	 * it has to be this client's.
+	 * RESET and DISCARD ALL restore the application_name of the original
+	 * startup packet, so that name must match this client's.
 	 */
 	if (kept >= 0 && (pool_get_my_process_info()->let_go ||
 					  !CONNECTION_SLOT(pool, kept)->sp || !asks_for_the_same(sp, CONNECTION_SLOT(pool, kept)->sp) ||
@@ -1345,7 +1403,7 @@ inherit(POOL_CONNECTION_POOL * pool, StartupPacket *sp)
 }
 
 /*
- * Serve this client to its end.
+ * Serve a client until it disconnects. "reads" is true on read_port.
  */
 void
 relay_session(POOL_CONNECTION * client, StartupPacket *sp, bool reads)
@@ -1361,7 +1419,7 @@ relay_session(POOL_CONNECTION * client, StartupPacket *sp, bool reads)
 
 	PG_TRY();
 	{
-		/* a kept session is for those whom pgpool has asked for their password */
+		/* only a client whose password pgpool has checked may use the cache */
 		if (!client->frontend_authenticated)
 		{
 			relay_close_servers();
@@ -1375,7 +1433,10 @@ relay_session(POOL_CONNECTION * client, StartupPacket *sp, bool reads)
 			snprintf(title, sizeof(title), "%s %s %s idle", sp->user, sp->database, remote_ps_data);
 			set_ps_display(title, false);
 			set_process_status(IDLE);
-			/* at exit pgpool says goodbye to its servers, which must not end up within a message */
+			/*
+			 * pgpool must not send its Terminate at exit in the middle of a
+			 * message
+			 */
 			relay.server->no_forward = 1;
 			down.start = down.end = 0;
 			take_over_client();

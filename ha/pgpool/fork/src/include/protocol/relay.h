@@ -1,7 +1,7 @@
 /*
  * relay.h
  *
- * Sessions that are passed through to one server.
+ * Sessions that are relayed to one backend, and messages between pooler pods.
  */
 #ifndef RELAY_H
 #define RELAY_H
