@@ -25,14 +25,14 @@
 #include "protocol/relay.h"
 #include "utils/pool_stream.h"
 
-#define MOST_POOLS	32
-#define PATIENCE_MS	2000		/* the client waits for this long at most */
+#define MAX_POOLS	32
+#define TIMEOUT_MS	2000		/* the client waits for this long at most */
 
 typedef enum
 {
 	CANCEL,
-	LET_GO
-}			Wish;
+	FLUSH_CACHE
+}			Action;
 
 /*
  * A CancelRequest with one more word. The length tells it from a client's
@@ -41,7 +41,7 @@ typedef enum
 typedef struct
 {
 	CancelPacket request;
-	int			wish;
+	int			action;
 }			Message;
 
 static int64
@@ -58,7 +58,7 @@ now_ms(void)
  * that fails or the address is this pod's own.
  */
 static int
-approach(struct addrinfo *pool)
+start_connect(struct addrinfo *pool)
 {
 	struct sockaddr_storage here;
 	int			fd = socket(pool->ai_family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
@@ -86,14 +86,14 @@ approach(struct addrinfo *pool)
  * expires.
  */
 static bool
-ask(struct pollfd *pools, int count, Message * message)
+send_and_wait(struct pollfd *pools, int count, Message * message)
 {
 	struct
 	{
 		int			size;
 		Message		message;
 	}			packet = {htonl(sizeof(packet)), *message};
-	int64		until = now_ms() + PATIENCE_MS;
+	int64		until = now_ms() + TIMEOUT_MS;
 	int			left = count;
 	int			i;
 
@@ -127,13 +127,13 @@ ask(struct pollfd *pools, int count, Message * message)
  * confirmed that it holds the session.
  */
 static bool
-ask_all(CancelPacket request, Wish wish)
+broadcast(CancelPacket request, Action action)
 {
-	Message		message = {request, htonl(wish)};
+	Message		message = {request, htonl(action)};
 	struct addrinfo hints = {.ai_socktype = SOCK_STREAM};
 	struct addrinfo *found;
 	struct addrinfo *walk;
-	struct pollfd pools[MOST_POOLS];
+	struct pollfd pools[MAX_POOLS];
 	int			count = 0;
 	char		port[8];
 	bool		done;
@@ -142,15 +142,15 @@ ask_all(CancelPacket request, Wish wish)
 	snprintf(port, sizeof(port), "%d", pool_config->port);
 	if (!*pool_config->all_pools || getaddrinfo(pool_config->all_pools, port, &hints, &found) != 0)
 		return false;
-	for (walk = found; walk && count < MOST_POOLS; walk = walk->ai_next)
+	for (walk = found; walk && count < MAX_POOLS; walk = walk->ai_next)
 	{
-		pools[count].fd = approach(walk);
+		pools[count].fd = start_connect(walk);
 		pools[count].events = POLLOUT;
 		count += pools[count].fd >= 0;
 	}
 	freeaddrinfo(found);
 
-	done = ask(pools, count, &message);
+	done = send_and_wait(pools, count, &message);
 	for (i = 0; i < count; i++)
 		if (pools[i].fd >= 0)
 			close(pools[i].fd);
@@ -162,20 +162,20 @@ ask_all(CancelPacket request, Wish wish)
  * the session.
  */
 bool
-cancel_elsewhere(CancelPacket * request)
+cancel_in_other_pools(CancelPacket * request)
 {
-	return ask_all(*request, CANCEL);
+	return broadcast(*request, CANCEL);
 }
 
 /*
  * Tell the other pods to close their cached backend connections.
  */
 void
-let_go_elsewhere(void)
+flush_other_pools(void)
 {
-	CancelPacket nobody = {htonl(1234 << 16 | 5678), 0, 0};
+	CancelPacket no_session = {htonl(1234 << 16 | 5678), 0, 0};
 
-	(void) ask_all(nobody, LET_GO);
+	(void) broadcast(no_session, FLUSH_CACHE);
 }
 
 /*
@@ -183,14 +183,14 @@ let_go_elsewhere(void)
  * own cancel request.
  */
 bool
-hear_other_pool(POOL_CONNECTION * pool, StartupPacket *sp)
+handle_other_pool(POOL_CONNECTION * pool, StartupPacket *sp)
 {
 	Message    *message = (Message *) sp->startup_packet;
 
 	if (sp->len != sizeof(Message))
 		return false;
-	if (ntohl(message->wish) == LET_GO)
-		relay_let_go();
+	if (ntohl(message->action) == FLUSH_CACHE)
+		relay_flush_caches();
 	else if (cancel_request(&message->request))
 		/* confirm, so that the sender stops waiting for the other pods */
 		pool_write_and_flush_noerror(pool, "Y", 1);

@@ -55,8 +55,8 @@
 #define HEADER		5			/* message type byte and length word */
 #define CHUNK		65536
 #define SHORT		8192		/* longer message bodies are not inspected */
-#define KEEP_S		3			/* cache lifetime; DROP DATABASE waits only 5 s */
-#define FAREWELL_MS	5000		/* timeout for a reset, a cancel, or a closing peer */
+#define CACHE_S		3			/* cache lifetime; DROP DATABASE waits only 5 s */
+#define TIMEOUT_MS	5000		/* timeout for a reset, a cancel, or a closing peer */
 
 /* Bytes received from one side and not yet sent to the other */
 typedef struct
@@ -81,9 +81,9 @@ typedef struct
 	char		last_request;	/* type of the last message that asked for one */
 	bool		unsynced;		/* an extended query has not had its Sync yet */
 	bool		broken;			/* the backend connection cannot be reused */
-	bool		marked;			/* it has state that a reset would not remove */
-	bool		asked;			/* the backend has sent the client an auth request */
-	bool		kept;			/* the backend connection came from the cache */
+	bool		tainted;			/* it has state that a reset would not remove */
+	bool		auth_started;			/* the backend has sent the client an auth request */
+	bool		cached;			/* the backend connection came from the cache */
 	bool		altered;		/* ALTER ROLE or ALTER DATABASE awaits its commit */
 	bool		left;			/* nothing more will be read from the client */
 	bool		gone;			/* the client has closed its socket */
@@ -100,7 +100,7 @@ static Flow up;
 static Flow down;
 static Relay relay;
 
-static int	take(POOL_CONNECTION * from, char *buf, int size);
+static int	read_some(POOL_CONNECTION * from, char *buf, int size);
 
 static bool
 is_up(int node)
@@ -155,7 +155,7 @@ close_server(POOL_CONNECTION_POOL * pool, int node)
  * closes the connection anyway.
  */
 static void
-say_goodbye(POOL_CONNECTION * server)
+send_terminate(POOL_CONNECTION * server)
 {
 	socket_set_nonblock(server->fd);
 	if (server->ssl_active > 0)
@@ -178,14 +178,14 @@ relay_close_servers(void)
 
 		if (slot)
 		{
-			say_goodbye(slot->con);
+			send_terminate(slot->con);
 			close_server(pool_connection_pool, i);
 		}
 	}
 }
 
 /*
- * Close the cached connections after KEEP_S idle seconds, or when another
+ * Close the cached connections after CACHE_S idle seconds, or when another
  * process has requested it. A database with open connections can be neither
  * dropped nor used as a template.
  */
@@ -195,12 +195,12 @@ relay_close_unused(void)
 	int			node = in_use_backend_id(pool_connection_pool);
 	ProcessInfo *me = pool_get_my_process_info();
 
-	if (node >= 0 && (me->let_go || time(NULL) - CONNECTION_SLOT(pool_connection_pool, node)->closetime > KEEP_S))
+	if (node >= 0 && (me->flush_cache || time(NULL) - CONNECTION_SLOT(pool_connection_pool, node)->closetime > CACHE_S))
 	{
 		relay_close_servers();
 		update_pooled_connection_count();
 	}
-	me->let_go = false;
+	me->flush_cache = false;
 }
 
 /*
@@ -226,7 +226,7 @@ relay_has_all_servers(void)
  * fall back to a standby when there is no primary.
  */
 static int
-choose_server(bool reads, bool anybody, const bool *tried)
+choose_server(bool reads, bool any_backend, const bool *tried)
 {
 	int			primary = REAL_PRIMARY_NODE_ID;
 	double		total = 0;
@@ -237,7 +237,7 @@ choose_server(bool reads, bool anybody, const bool *tried)
 		primary = -1;
 	if (primary >= 0 && !(reads && pool_config->load_balance_mode))
 		return primary;
-	if (!(reads && pool_config->load_balance_mode) && !anybody)
+	if (!(reads && pool_config->load_balance_mode) && !any_backend)
 		return -1;
 
 	for (i = 0; i < NUM_BACKENDS; i++)
@@ -269,7 +269,7 @@ get_int(const char *p)
  * timeout_ms (-1 waits forever).
  */
 static bool
-hear(char *kind, char **body, int *len, int timeout_ms)
+read_message(char *kind, char **body, int *len, int timeout_ms)
 {
 	for (;;)
 	{
@@ -302,7 +302,7 @@ hear(char *kind, char **body, int *len, int timeout_ms)
 		if (n <= 0)
 			return false;
 		socket_set_nonblock(relay.server->fd);
-		n = take(relay.server, down.buf + have, CHUNK - have);
+		n = read_some(relay.server, down.buf + have, CHUNK - have);
 		socket_unset_nonblock(relay.server->fd);
 		if (n < 0)
 			return false;
@@ -324,7 +324,7 @@ remember_parameter(char *body, int len)
  * whether it succeeded and left the session idle.
  */
 static bool
-command(const char *statement)
+run_command(const char *statement)
 {
 	int			size = strlen(statement) + 1;
 	bool		failed = false;
@@ -339,7 +339,7 @@ command(const char *statement)
 	pool_write_noerror(relay.server, (void *) statement, size);
 	if (pool_flush_it(relay.server) < 0)
 		return false;
-	while (hear(&kind, &body, &len, FAREWELL_MS))
+	while (read_message(&kind, &body, &len, TIMEOUT_MS))
 	{
 		if (kind == 'S')
 			remember_parameter(body, len);
@@ -437,7 +437,7 @@ authenticate(char *body, int len, void **scram)
 }
 
 static void
-tell_client(char kind, const void *body, int len)
+send_to_client(char kind, const void *body, int len)
 {
 	int			size = htonl(len + 4);
 
@@ -452,19 +452,19 @@ tell_client(char kind, const void *body, int len)
  * as those made with CREATE ROLE.
  */
 static void
-let_client_answer(char *question, int len)
+forward_authentication(char *question, int len)
 {
 	static const char unbound[] = "\0\0\0\12" SCRAM_SHA_256_NAME "\0";
 	char		answer[SHORT];
 	char		kind;
 	int			size;
 
-	relay.asked = true;
+	relay.auth_started = true;
 	/* libpq without TLS rejects an offer of channel binding, so remove it */
 	if (get_int(question) == AUTH_REQ_SASL && relay.client->ssl_active <= 0)
-		tell_client('R', unbound, sizeof(unbound));
+		send_to_client('R', unbound, sizeof(unbound));
 	else
-		tell_client('R', question, len);
+		send_to_client('R', question, len);
 	pool_flush(relay.client);
 	if (get_int(question) == AUTH_REQ_SASL_FIN)
 		return;
@@ -490,11 +490,11 @@ let_client_answer(char *question, int len)
  * backend_ssl_ca_cert is set.
  */
 static bool
-binds_in_vain(void)
+channel_binding_would_fail(void)
 {
 	return !relay.client->frontend_authenticated && !*pool_config->backend_ssl_ca_cert &&
 		relay.client->ssl_active > 0 && relay.server->ssl_active > 0 &&
-		!pool_ssl_shows_the_same(relay.client, relay.server);
+		!pool_ssl_same_certificate(relay.client, relay.server);
 }
 
 /*
@@ -537,7 +537,7 @@ open_server(POOL_CONNECTION_POOL * pool, int node, StartupPacket *sp, bool tls)
 	down.start = down.end = 0;
 	if (tls && !pool_ssl_connect(slot->con))
 		return false;
-	if (binds_in_vain())
+	if (channel_binding_would_fail())
 	{
 		close_server(pool, node);
 		pool->info[node].load_balancing_node = node;
@@ -546,17 +546,17 @@ open_server(POOL_CONNECTION_POOL * pool, int node, StartupPacket *sp, bool tls)
 	}
 	send_startup_packet(slot);
 
-	while (hear(&kind, &body, &len, -1))
+	while (read_message(&kind, &body, &len, -1))
 	{
 		switch (kind)
 		{
 			case 'R':
 				if (!relay.client->frontend_authenticated && get_int(body) != AUTH_REQ_OK)
-					let_client_answer(body, len);
+					forward_authentication(body, len);
 				else if (!authenticated && authenticate(body, len, &scram))
 				{
 					authenticated = true;
-					tell_client('R', "\0\0\0\0", 4);
+					send_to_client('R', "\0\0\0\0", 4);
 				}
 				break;
 			case 'S':
@@ -581,16 +581,16 @@ open_server(POOL_CONNECTION_POOL * pool, int node, StartupPacket *sp, bool tls)
 			case 'E':
 				relay.body_len = Min(len, SHORT);
 				memcpy(relay.body, body, relay.body_len);
-				if (authenticated || relay.asked)
+				if (authenticated || relay.auth_started)
 				{
-					tell_client('E', body, len);
+					send_to_client('E', body, len);
 					pool_flush(relay.client);
 					relay.left = true;
 				}
 				return false;
 			case 'N':
 				if (authenticated)
-					tell_client('N', body, len);
+					send_to_client('N', body, len);
 				break;
 		}
 	}
@@ -639,8 +639,8 @@ find_server(POOL_CONNECTION_POOL * pool, StartupPacket *sp, bool reads)
 		if (CONNECTION_SLOT(pool, node))
 		{
 			relay.server = CONNECTION(pool, node);
-			relay.kept = true;
-			tell_client('R', "\0\0\0\0", 4);
+			relay.cached = true;
+			send_to_client('R', "\0\0\0\0", 4);
 			return true;
 		}
 		if (open_server(pool, node, sp, true))
@@ -650,12 +650,12 @@ find_server(POOL_CONNECTION_POOL * pool, StartupPacket *sp, bool reads)
 		if (relay.left)
 			return false;
 		/* the client cannot restart its authentication with another backend */
-		if (relay.asked)
+		if (relay.auth_started)
 			break;
 	}
 	if (relay.body_len)
 	{
-		tell_client('E', relay.body, relay.body_len);
+		send_to_client('E', relay.body, relay.body_len);
 		pool_flush(relay.client);
 	}
 	else
@@ -673,7 +673,7 @@ find_server(POOL_CONNECTION_POOL * pool, StartupPacket *sp, bool reads)
  * connection could otherwise cancel its statements.
  */
 static void
-greet(POOL_CONNECTION_POOL * pool, StartupPacket *sp)
+send_session_start(POOL_CONNECTION_POOL * pool, StartupPacket *sp)
 {
 	POOL_CONNECTION_POOL_SLOT *slot = CONNECTION_SLOT(pool, relay.node);
 	ParamStatus *params = &relay.server->params;
@@ -684,14 +684,14 @@ greet(POOL_CONNECTION_POOL * pool, StartupPacket *sp)
 	/*
 	 * A cached connection still has the application_name of its first client.
 	 * Names that need quoting never get another name's connection (see
-	 * asks_for_the_same()). The backend reports the name as it has stored it.
+	 * startup_packets_match()). The backend reports the name as it has stored it.
 	 */
-	if (relay.kept && sp->application_name && !strpbrk(sp->application_name, "'\\"))
+	if (relay.cached && sp->application_name && !strpbrk(sp->application_name, "'\\"))
 	{
 		char		statement[256 + 2 * NAMEDATALEN];
 
 		snprintf(statement, sizeof(statement), "SET application_name TO '%.*s'", NAMEDATALEN, sp->application_name);
-		if (!command(statement))
+		if (!run_command(statement))
 			ereport(ERROR,
 					(errmsg("the kept session has ended")));
 	}
@@ -711,8 +711,8 @@ greet(POOL_CONNECTION_POOL * pool, StartupPacket *sp)
 	info->counter++;
 	key[0] = slot->pid;
 	key[1] = info->client_key;
-	tell_client('K', key, sizeof(key));
-	tell_client('Z', "I", 1);
+	send_to_client('K', key, sizeof(key));
+	send_to_client('Z', "I", 1);
 	pool_flush(relay.client);
 }
 
@@ -721,7 +721,7 @@ greet(POOL_CONNECTION_POOL * pool, StartupPacket *sp)
  * Return false for any other query.
  */
 static bool
-is_for_pgpool(char *query, int len)
+answer_pgpool_command(char *query, int len)
 {
 	static const struct
 	{
@@ -790,14 +790,14 @@ is_for_pgpool(char *query, int len)
  * client, such as this one, does so after the client has disconnected.
  */
 void
-relay_let_go(void)
+relay_flush_caches(void)
 {
 	int			i;
 
 	for (i = 0; i < pool_config->num_init_children; i++)
 		if (process_info[i].pid)
 		{
-			process_info[i].let_go = true;
+			process_info[i].flush_cache = true;
 			if (process_info[i].status == WAIT_FOR_CONNECT)
 				kill(process_info[i].pid, SIGUSR2);
 		}
@@ -808,7 +808,7 @@ relay_let_go(void)
  * or ALTER DATABASE, which would wait for them.
  */
 static void
-make_way(const char *query, int len)
+flush_for_database_ddl(const char *query, int len)
 {
 	char		start[64];
 	char		verb[8];
@@ -822,8 +822,8 @@ make_way(const char *query, int len)
 	if (sscanf(start, " %7s %9s", verb, object) != 2 || strcasecmp(object, "database") != 0 ||
 		(strcasecmp(verb, "drop") != 0 && strcasecmp(verb, "create") != 0 && strcasecmp(verb, "alter") != 0))
 		return;
-	relay_let_go();
-	let_go_elsewhere();
+	relay_flush_caches();
+	flush_other_pools();
 }
 
 /*
@@ -835,7 +835,7 @@ make_way(const char *query, int len)
  * - a dblink connection
  */
 static bool
-leaves_a_trace(const char *p, int len)
+survives_reset(const char *p, int len)
 {
 	const char *end = p + len;
 
@@ -882,7 +882,7 @@ leaves_a_trace(const char *p, int len)
  * itself.
  */
 static int
-follow_client(char *p, int len)
+track_client(char *p, int len)
 {
 	int			at = 0;
 
@@ -917,11 +917,11 @@ follow_client(char *p, int len)
 				return at;
 			case 'Q':
 				if (relay.awaited == 0 && !relay.unsynced && at == 0 && len == size + 1 &&
-					relay.server->tstate == 'I' && is_for_pgpool(p + HEADER, size - 4))
+					relay.server->tstate == 'I' && answer_pgpool_command(p + HEADER, size - 4))
 					return -1;
 				query = p + at + HEADER;
-				make_way(query, Min(size - 4, p + len - query));
-				relay.marked |= leaves_a_trace(query, Min(size - 4, p + len - query));
+				flush_for_database_ddl(query, Min(size - 4, p + len - query));
+				relay.tainted |= survives_reset(query, Min(size - 4, p + len - query));
 				/* fallthrough */
 			case 'F':
 			case 'S':
@@ -935,8 +935,8 @@ follow_client(char *p, int len)
 				query = memchr(p + at + HEADER, 0, len - at - HEADER);
 				if (query++)
 				{
-					make_way(query, p + len - query);
-					relay.marked |= leaves_a_trace(query, p + Min(len, at + 1 + size) - query);
+					flush_for_database_ddl(query, p + len - query);
+					relay.tainted |= survives_reset(query, p + Min(len, at + 1 + size) - query);
 				}
 				/* fallthrough */
 			case 'B':
@@ -958,7 +958,7 @@ follow_client(char *p, int len)
  * which are replayed to the next client of this connection.
  */
 static void
-follow_server(char *p, int len)
+track_server(char *p, int len)
 {
 	while (len > 0)
 	{
@@ -998,9 +998,9 @@ follow_server(char *p, int len)
 				 * settings
 				 */
 				relay.altered = false;
-				relay.marked = true;
-				relay_let_go();
-				let_go_elsewhere();
+				relay.tainted = true;
+				relay_flush_caches();
+				flush_other_pools();
 			}
 			set_process_status(relay.awaited > 0 ? COMMAND_EXECUTE : relay.body[0] == 'I' ? IDLE : IDLE_IN_TRANS);
 		}
@@ -1052,7 +1052,7 @@ relay_cancel(CancelPacket * request)
 
 	/*
 	 * The client may be disconnecting. Count the request first and then check
-	 * the key again: either we see that the key is gone, or keep_server() sees
+	 * the key again: either we see that the key is gone, or cache_or_close() sees
 	 * the count and does not cache the connection.
 	 */
 	real.key = info->key;
@@ -1078,7 +1078,7 @@ relay_cancel(CancelPacket * request)
 		 * done
 		 */
 		if (pool_flush_it(con) == 0)
-			(void) poll(&fd, 1, FAREWELL_MS);
+			(void) poll(&fd, 1, TIMEOUT_MS);
 		pool_close(con);
 	}
 	__sync_fetch_and_sub(cancelling, 1);
@@ -1092,7 +1092,7 @@ relay_cancel(CancelPacket * request)
  * or -1 if the connection is closed.
  */
 static int
-take(POOL_CONNECTION * from, char *buf, int size)
+read_some(POOL_CONNECTION * from, char *buf, int size)
 {
 	int			n;
 
@@ -1118,7 +1118,7 @@ take(POOL_CONNECTION * from, char *buf, int size)
  * is closed.
  */
 static bool
-give(POOL_CONNECTION * to, Flow *flow)
+write_some(POOL_CONNECTION * to, Flow *flow)
 {
 	while (flow->start < flow->end)
 	{
@@ -1160,20 +1160,20 @@ give(POOL_CONNECTION * to, Flow *flow)
  * Read from the client into the buffer for the backend.
  */
 static void
-hear_client(void)
+read_from_client(void)
 {
 	int			all;
 	int			n;
 
 	memmove(up.buf, up.buf + relay.held_at, relay.held);
 	up.start = up.end = relay.held_at = 0;
-	n = take(relay.client, up.buf + relay.held, CHUNK - relay.held);
+	n = read_some(relay.client, up.buf + relay.held, CHUNK - relay.held);
 	if (n < 0)
 		relay.left = relay.gone = true;
 	if (n <= 0)
 		return;
 	all = relay.held + n;
-	n = follow_client(up.buf, all);
+	n = track_client(up.buf, all);
 	up.end = relay.held_at = Max(n, 0);
 	relay.held = n < 0 ? 0 : all - n;
 }
@@ -1182,7 +1182,7 @@ hear_client(void)
  * Relay bytes in both directions until one side disconnects.
  */
 static void
-pass_on(void)
+relay_loop(void)
 {
 	POOL_CONNECTION *client = relay.client;
 	POOL_CONNECTION *server = relay.server;
@@ -1222,7 +1222,7 @@ pass_on(void)
 				nodes[others++] = i;
 			}
 
-		i = poll(fds, 2 + others, more ? 0 : relay.gone || ended ? FAREWELL_MS : -1);
+		i = poll(fds, 2 + others, more ? 0 : relay.gone || ended ? TIMEOUT_MS : -1);
 		if (i < 0 && errno == EINTR)
 			continue;
 		if (i < 0 || (i == 0 && !more))
@@ -1240,26 +1240,26 @@ pass_on(void)
 			relay.gone = true;
 		if (fds[1].fd >= 0 && fds[1].revents & (POLLIN | POLLHUP | POLLERR) && down.start == down.end)
 		{
-			int			n = take(server, down.buf, CHUNK);
+			int			n = read_some(server, down.buf, CHUNK);
 
 			if (n < 0)
 				ended = relay.broken = true;
 			else
 			{
-				follow_server(down.buf, n);
+				track_server(down.buf, n);
 				down.start = 0;
 				down.end = n;
 			}
 		}
 		if (listening && (more || relay.gone || fds[0].revents & POLLIN))
-			hear_client();
+			read_from_client();
 		/* a backend that accepts no more input may still have sent an error */
-		if (up.start < up.end && (ended || !give(server, &up)))
+		if (up.start < up.end && (ended || !write_some(server, &up)))
 		{
 			up.start = up.end = 0;
 			relay.broken = true;
 		}
-		if (down.start < down.end && !give(client, &down))
+		if (down.start < down.end && !write_some(client, &down))
 			relay.gone = true;
 	}
 }
@@ -1279,7 +1279,7 @@ is_idle(void)
  * Record in shared memory that this child process has no client.
  */
 static void
-unmark(POOL_CONNECTION_POOL * pool)
+mark_disconnected(POOL_CONNECTION_POOL * pool)
 {
 	int			i;
 
@@ -1297,7 +1297,7 @@ unmark(POOL_CONNECTION_POOL * pool)
  * Reset the backend connection and cache it, or else close it.
  */
 static void
-keep_server(StartupPacket *sp)
+cache_or_close(StartupPacket *sp)
 {
 	POOL_CONNECTION_POOL *pool = relay.pool;
 	int			i;
@@ -1308,12 +1308,12 @@ keep_server(StartupPacket *sp)
 		relay.broken = true;
 
 	/* a cached connection would block CREATE DATABASE from these templates */
-	if (!is_idle() || relay.marked || !pool_config->connection_cache || strcmp(sp->database, "template0") == 0 ||
+	if (!is_idle() || relay.tainted || !pool_config->connection_cache || strcmp(sp->database, "template0") == 0 ||
 		strcmp(sp->database, "template1") == 0 || strcmp(sp->database, "postgres") == 0 ||
-		!command("DISCARD ALL"))
+		!run_command("DISCARD ALL"))
 	{
 		if (relay.up_rest == 0)
-			say_goodbye(relay.server);
+			send_terminate(relay.server);
 		close_server(pool, relay.node);
 	}
 	for (i = 0; i < NUM_BACKENDS; i++)
@@ -1333,7 +1333,7 @@ take_over_client(void)
 	int			n;
 
 	memcpy(up.buf, client->hp + client->po, client->len);
-	n = follow_client(up.buf, client->len);
+	n = track_client(up.buf, client->len);
 	up.end = relay.held_at = Max(n, 0);
 	relay.held = n < 0 ? 0 : client->len - n;
 	client->len = client->po = 0;
@@ -1352,7 +1352,7 @@ take_over_client(void)
  * app_name_redirect_preference_list, between which an application alternates.
  */
 static bool
-is_called_the_same(StartupPacket *one, StartupPacket *other)
+names_match(StartupPacket *one, StartupPacket *other)
 {
 	char	   *a = one->application_name;
 	char	   *b = other->application_name;
@@ -1370,9 +1370,9 @@ is_called_the_same(StartupPacket *one, StartupPacket *other)
  * match its startup packet.
  */
 static void
-inherit(POOL_CONNECTION_POOL * pool, StartupPacket *sp)
+adopt_cache(POOL_CONNECTION_POOL * pool, StartupPacket *sp)
 {
-	int			kept = in_use_backend_id(pool);
+	int			cached = in_use_backend_id(pool);
 	MemoryContext old;
 	StartupPacket *copy;
 	int			i;
@@ -1381,19 +1381,19 @@ inherit(POOL_CONNECTION_POOL * pool, StartupPacket *sp)
 	 * RESET and DISCARD ALL restore the application_name of the original
 	 * startup packet, so that name must match this client's.
 	 */
-	if (kept >= 0 && (pool_get_my_process_info()->let_go ||
-					  !CONNECTION_SLOT(pool, kept)->sp || !asks_for_the_same(sp, CONNECTION_SLOT(pool, kept)->sp) ||
-					  !is_called_the_same(sp, CONNECTION_SLOT(pool, kept)->sp)))
+	if (cached >= 0 && (pool_get_my_process_info()->flush_cache ||
+					  !CONNECTION_SLOT(pool, cached)->sp || !startup_packets_match(sp, CONNECTION_SLOT(pool, cached)->sp) ||
+					  !names_match(sp, CONNECTION_SLOT(pool, cached)->sp)))
 	{
 		relay_close_servers();
-		kept = -1;
+		cached = -1;
 	}
-	if (kept < 0)
+	if (cached < 0)
 		return;
 	old = MemoryContextSwitchTo(TopMemoryContext);
 	copy = StartupPacketCopy(sp);
 	MemoryContextSwitchTo(old);
-	pool_free_startup_packet(CONNECTION_SLOT(pool, kept)->sp);
+	pool_free_startup_packet(CONNECTION_SLOT(pool, cached)->sp);
 	for (i = 0; i < NUM_BACKENDS; i++)
 		if (CONNECTION_SLOT(pool, i))
 		{
@@ -1423,12 +1423,12 @@ relay_session(POOL_CONNECTION * client, StartupPacket *sp, bool reads)
 		if (!client->frontend_authenticated)
 		{
 			relay_close_servers();
-			relay.marked = true;
+			relay.tainted = true;
 		}
-		inherit(pool, sp);
+		adopt_cache(pool, sp);
 		if (find_server(pool, sp, reads))
 		{
-			greet(pool, sp);
+			send_session_start(pool, sp);
 			pool_get_my_process_info()->connected = 1;
 			snprintf(title, sizeof(title), "%s %s %s idle", sp->user, sp->database, remote_ps_data);
 			set_ps_display(title, false);
@@ -1441,24 +1441,24 @@ relay_session(POOL_CONNECTION * client, StartupPacket *sp, bool reads)
 			down.start = down.end = 0;
 			take_over_client();
 			socket_set_nonblock(relay.server->fd);
-			pass_on();
+			relay_loop();
 			socket_unset_nonblock(relay.server->fd);
 			relay.server->no_forward = 0;
-			unmark(pool);
-			client_has_left();
-			keep_server(sp);
+			mark_disconnected(pool);
+			release_client();
+			cache_or_close(sp);
 		}
 		else
 		{
-			unmark(pool);
-			client_has_left();
+			mark_disconnected(pool);
+			release_client();
 		}
 	}
 	PG_CATCH();
 	{
 		if (relay.node >= 0 && CONNECTION_SLOT(pool, relay.node))
 			close_server(pool, relay.node);
-		unmark(pool);
+		mark_disconnected(pool);
 		PG_RE_THROW();
 	}
 	PG_END_TRY();

@@ -15,17 +15,17 @@ extern bool relay_cancel(CancelPacket * request);
 extern bool relay_has_all_servers(void);
 extern void relay_close_servers(void);
 extern void relay_close_unused(void);
-extern void relay_let_go(void);
+extern void relay_flush_caches(void);
 
 /* other_pools.c */
-extern bool cancel_elsewhere(CancelPacket * request);
-extern void let_go_elsewhere(void);
-extern bool hear_other_pool(POOL_CONNECTION * pool, StartupPacket *sp);
+extern bool cancel_in_other_pools(CancelPacket * request);
+extern void flush_other_pools(void);
+extern bool handle_other_pool(POOL_CONNECTION * pool, StartupPacket *sp);
 
 /* child.c */
-extern bool asks_for_the_same(StartupPacket *one, StartupPacket *other);
+extern bool startup_packets_match(StartupPacket *one, StartupPacket *other);
 extern StartupPacket *StartupPacketCopy(StartupPacket *sp);
-extern void client_has_left(void);
+extern void release_client(void);
 extern void enable_authentication_timeout(void);
 extern void disable_authentication_timeout(void);
 
