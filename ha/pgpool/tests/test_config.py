@@ -1,4 +1,4 @@
-"""What pgpool reads follows from the settings, and only its user can read it."""
+"""pgpool's files follow the settings, and only their owner can read them."""
 
 from __future__ import annotations
 
@@ -30,18 +30,20 @@ SETTINGS = Settings.parse(RAW, SECRETS, "pgpool-a")
 
 
 def conf(settings: Settings = SETTINGS) -> dict[str, str]:
-    """pgpool.conf as a mapping."""
+    """Return pgpool.conf as a mapping."""
     text = render(settings, Path("/run/pgpool"), TODO)["pgpool.conf"]
     pairs = (line.split(" = ", 1) for line in text.splitlines() if " = " in line and line[0] != "#")
     return {key: value.strip("'") for key, value in pairs}
 
 
 @pytest.mark.parametrize(("sync_standbys", "mode"), [(0, "on"), (1, "on"), (2, "off")])
-def test_standbys_are_read_only_where_what_they_show_cannot_be_lost(sync_standbys: int, mode: str) -> None:
+def test_standbys_serve_reads_only_if_a_failover_cannot_lose_what_they_show(
+    sync_standbys: int, mode: str
+) -> None:
     assert conf(replace(SETTINGS, sync_standbys=sync_standbys))["load_balance_mode"] == mode
 
 
-def test_every_member_is_a_backend_by_the_name_repmgr_uses() -> None:
+def test_every_instance_is_a_backend_with_its_repmgr_node_name() -> None:
     found = conf()
     for index, member in enumerate(SETTINGS.members):
         assert found[f"backend_hostname{index}"] == member.host
@@ -62,7 +64,7 @@ def test_every_member_is_a_backend_by_the_name_repmgr_uses() -> None:
         ("sr_check_period", "0"),
         ("memory_cache_enabled", "off"),
         ("disable_load_balance_on_write", "transaction"),
-        ("app_name_redirect_preference_list", "todo-rw:primary,todo-ro:standby"),
+        ("app_name_redirect_preference_list", "todo-rw:primary,todo-ro:standby,read-write-split:standby"),
         ("pcp_listen_addresses", "localhost"),
         ("pcp_port", "9899"),
         ("num_init_children", "82"),
@@ -73,11 +75,11 @@ def test_every_member_is_a_backend_by_the_name_repmgr_uses() -> None:
         ("connect_timeout", "1000"),
     ],
 )
-def test_what_must_not_change(key: str, value: str) -> None:
+def test_settings_on_which_the_agent_relies(key: str, value: str) -> None:
     assert conf()[key] == value
 
 
-def test_the_search_for_a_primary_ends() -> None:
+def test_the_search_for_a_primary_has_a_timeout() -> None:
     found = int(conf()["search_primary_node_timeout"])
     assert found > 0
 
@@ -94,7 +96,7 @@ def test_lagging_standbys_have_no_weight() -> None:
 
 
 @pytest.mark.parametrize("function", ["pg_last_wal_replay_lsn", "pg_is_in_recovery", "count", "lower"])
-def test_a_standby_may_be_asked_about_itself(function: str) -> None:
+def test_read_only_functions_may_run_on_a_standby(function: str) -> None:
     patterns = conf()["write_function_list"].split(",")
     assert not any(re.fullmatch(pattern, function) for pattern in patterns)
 
@@ -105,7 +107,7 @@ def test_functions_that_need_the_primary(function: str) -> None:
     assert any(re.fullmatch(pattern, function) for pattern in patterns)
 
 
-def test_passwords_are_where_pgpool_looks_and_only_there() -> None:
+def test_passwords_appear_only_in_the_password_files() -> None:
     files = render(SETTINGS, Path("/run/pgpool"), TODO)
     assert files["pool_passwd"] == "monitor:TEXTm1\ntodo:TEXTt1\n"
     assert files["pcp.conf"] == "agent:ec6ef230f1828039ee794566b9c58adc\n"
@@ -113,7 +115,7 @@ def test_passwords_are_where_pgpool_looks_and_only_there() -> None:
 
 
 @pytest.mark.parametrize(
-    ("password", "kept"),
+    ("password", "stored"),
     [
         ("a:b", r"a\:b"),
         (r"\:", r"\\\:"),
@@ -125,19 +127,19 @@ def test_passwords_are_where_pgpool_looks_and_only_there() -> None:
         ("אb", "אb"),
     ],
 )
-def test_a_password_is_kept_as_pgpool_reads_it_and_postgresql_hashes_it(password: str, kept: str) -> None:
+def test_passwords_are_escaped_for_pgpool_and_normalised_as_by_postgresql(password: str, stored: str) -> None:
     files = render(SETTINGS, Path("/run/pgpool"), {"todo": password})
-    assert files["pool_passwd"].splitlines()[1] == f"todo:TEXT{kept}"
+    assert files["pool_passwd"].splitlines()[1] == f"todo:TEXT{stored}"
 
 
-def test_what_the_servers_keep_of_a_password_follows_it() -> None:
+def test_a_verifier_is_written_only_for_the_current_password() -> None:
     verifiers = {("a:b", "t1"): "SCRAM-SHA-256$4096:c2FsdA==$a=:b=", ("todo", "former"): "x"}
     files = render(SETTINGS, Path("/run/pgpool"), {"a:b": "t1", "todo": "t1"}, verifiers=verifiers)
     known = r"a\:b:TEXTt1:a\:b:SCRAM-SHA-256$4096\:c2FsdA==$a=\:b="
     assert files["pool_passwd"].splitlines()[1:] == [known, "todo:TEXTt1"]
 
 
-def test_a_name_is_no_keyword_and_no_password(tmp_path: Path) -> None:
+def test_role_names_are_quoted_and_escaped(tmp_path: Path) -> None:
     files = render(SETTINGS, tmp_path, {"all": "x", 'a"b:c\\ d': "y"})
     assert 'host all "all" 0.0.0.0/0 scram-sha-256' in files["pool_hba.conf"].splitlines()
     assert 'host all "a""b:c\\ d" 0.0.0.0/0 scram-sha-256' in files["pool_hba.conf"].splitlines()
@@ -152,14 +154,14 @@ def test_clients_may_ask_for_tls(tmp_path: Path) -> None:
     ssl.create_default_context(ssl.Purpose.CLIENT_AUTH).load_cert_chain(certificate, key)
 
 
-def test_files_are_for_this_user_only_and_can_be_written_again(tmp_path: Path) -> None:
+def test_files_have_mode_600_and_can_be_overwritten(tmp_path: Path) -> None:
     for _ in range(2):
         write(SETTINGS, tmp_path, TODO)
     assert {path.stat().st_mode & 0o777 for path in tmp_path.iterdir()} == {0o600}
 
 
 @pytest.mark.parametrize(
-    ("secrets", "sentence"),
+    ("secrets", "message"),
     [
         (replace(SECRETS, pcp_password=""), "secret pcp-password: empty or missing"),
         (replace(SECRETS, read_token=""), "secret read-token: empty or missing"),
@@ -168,6 +170,6 @@ def test_files_are_for_this_user_only_and_can_be_written_again(tmp_path: Path) -
         (replace(SECRETS, monitor_password="ä" * 501), "monitor-password: .* 1000 bytes at most"),
     ],
 )
-def test_a_secret_that_cannot_work_is_refused(secrets: Secrets, sentence: str) -> None:
-    with pytest.raises(SettingsError, match=sentence):
+def test_a_missing_or_unusable_secret_is_refused(secrets: Secrets, message: str) -> None:
+    with pytest.raises(SettingsError, match=message):
         render(replace(SETTINGS, secrets=secrets), Path("/run/pgpool"), TODO)
