@@ -1,13 +1,14 @@
-# Targets: todo, pgpool, postgres, and postgres-plain for compose.yaml. Builds with BuildKit and with the legacy builder (no --mount, no heredoc);
-# nothing inside the build needs HTTPS when wheels/ was filled on the host (`python -m cluster images` does it).
+# Targets: todo, pgpool, postgres, postgres-plain (for compose.yaml) and pgpool-sandbox (for tests).
+# The file works with BuildKit and with the legacy builder, so it uses no --mount and no heredoc.
+# The build needs no HTTPS access if wheels/ was filled on the host, which `python -m cluster images` does.
 ARG BASE=debian:trixie-slim
-# Debian packages with further extensions for the servers: `--build-arg PACKAGES="postgresql-17-pgvector postgresql-17-cron"`.
+# Extra Debian packages for the postgres image: `--build-arg PACKAGES="postgresql-17-pgvector postgresql-17-cron"`.
 ARG PACKAGES=""
 
 FROM ${BASE} AS base
-# Another value asks for all packages anew: docker would go on with those that it has kept.
+# Change this value to bypass Docker's layer cache and install the current Debian packages.
 ARG UPDATED=""
-# uid 999 exists before any Debian package could choose a dynamic one: volumes keep their owner.
+# Create uid 999 before a Debian package assigns a dynamic uid, so that the owner of existing volumes stays valid.
 RUN printf 'path-exclude=/usr/share/%s/*\n' doc man locale info > /etc/dpkg/dpkg.cfg.d/kube-flask \
  && groupadd --gid 999 postgres \
  && useradd --uid 999 --gid 999 --home-dir /var/lib/postgresql --shell /usr/sbin/nologin postgres \
@@ -20,7 +21,7 @@ RUN apt-get update && apt-get install -y --no-install-recommends python3-venv &&
 COPY wheels/ /wheels/
 COPY app/requirements.txt /requirements/app.txt
 COPY ha/requirements.txt /requirements/ha.txt
-# An empty wheels/ (a laptop) means PyPI; a filled one means no network at all.
+# If wheels/ is empty, install from PyPI. Otherwise install from wheels/ only, without network access.
 RUN if ls /wheels/*.whl >/dev/null 2>&1; then echo --no-index; fi > /requirements/options \
  && for image in app ha; do \
       python3 -m venv /venv/$image \
@@ -42,12 +43,13 @@ CMD ["python3", "-m", "app", "serve"]
 FROM base AS agent
 COPY --from=wheels /venv/ha/ /opt/kube-flask/
 COPY ha/ /opt/kube-flask/src/ha/
+# The final images copy from this stage, so the C sources of the pgpool fork stay out of them.
 RUN rm -r /opt/kube-flask/src/ha/pgpool/fork \
  && python3 -m compileall -q /opt/kube-flask/src /opt/kube-flask/lib \
  && printf '#!/opt/kube-flask/bin/python3\nimport sys\nfrom ha.__main__ import main\nsys.exit(main())\n' > /usr/local/bin/ha \
  && chmod 755 /usr/local/bin/ha && ln -s /usr/local/bin/ha /opt/kube-flask/bin/ha
 
-# Debian's pgpool with our corrections, which say themselves what they are for.
+# The pgpool fork: Debian's source package, plus the files and patches in ha/pgpool/fork (docs/design/pgpool.md).
 FROM base AS pgpool-source
 RUN if [ -f /etc/apt/sources.list.d/debian.sources ]; \
     then sed -i 's/^Types: deb$/Types: deb deb-src/' /etc/apt/sources.list.d/debian.sources; \
@@ -63,13 +65,24 @@ RUN apt-get source pgpool2 && mv pgpool2-*/ source && cd source \
       || { echo "Debian has pgpool2 $found, but ha/pgpool/fork is for $PGPOOL_VERSION" >&2; exit 1; }; } \
  && cp -r ../fork/src/. src/ \
  && for file in ../fork/patches/*.patch; do patch -p1 --fuzz=0 --forward --batch --input "$file" || exit 1; done
+# `--build-arg SANITIZE=1` builds pgpool with AddressSanitizer and UndefinedBehaviorSanitizer, for tests only.
+# That binary keeps its debug symbols, and has no _FORTIFY_SOURCE, whose functions would bypass the sanitizer's checks.
+ARG SANITIZE=""
 # The flags go to configure, which adds upstream's -fno-strict-aliasing. CFLAGS on make's command line would drop it.
-RUN cd source && flags=$(DEB_BUILD_MAINT_OPTIONS=hardening=+all dpkg-buildflags --export=sh) && eval "$flags" \
+RUN cd source && export DEB_BUILD_MAINT_OPTIONS=hardening=+all \
+ && if [ -n "$SANITIZE" ]; then \
+      export DEB_BUILD_MAINT_OPTIONS=hardening=+all,-fortify \
+        DEB_CFLAGS_APPEND="-O1 -fsanitize=address,undefined -fno-omit-frame-pointer" \
+        DEB_LDFLAGS_APPEND="-static-libasan -static-libubsan" \
+      && patch -p1 --fuzz=0 --forward --batch --input ../fork/sanitizers.patch; \
+    fi \
+ && flags=$(dpkg-buildflags --export=sh) && eval "$flags" \
  && ./configure --quiet --sysconfdir=/etc/pgpool2 --disable-rpath --with-openssl \
  && grep -q '^CFLAGS = .*-fno-strict-aliasing' src/Makefile \
- && make --silent -j"$(nproc)" -C src && strip src/pgpool
+ && make --silent -j"$(nproc)" -C src && { [ -n "$SANITIZE" ] || strip src/pgpool; }
 # pgpool parses network input before login. Require the stack protector, _FORTIFY_SOURCE, full RELRO and PIE.
-RUN readelf --wide --dyn-syms --dynamic --program-headers source/src/pgpool > elf \
+RUN test -z "$SANITIZE" || exit 0; \
+    readelf --wide --dyn-syms --dynamic --program-headers source/src/pgpool > elf \
  && for mark in __stack_chk_fail 'printf_chk' GNU_RELRO BIND_NOW 'Flags:.* PIE'; do \
       grep -q "$mark" elf || { echo "pgpool is not hardened: readelf shows no $mark" >&2; exit 1; }; \
     done
@@ -86,10 +99,10 @@ EXPOSE 5432 6432 8008
 ENTRYPOINT ["ha", "pool"]
 
 FROM base AS postgres-packages
-# Dumps and clients of other servers name locales and old time zones. These languages are 50 of 236 MB, with the files
-# that several of them share kept once; perl's headers go for them.
+# Dumps and clients from other servers refer to locales and legacy time zone names. The locales of these languages take
+# 50 MB of the 236 MB in locales-all, with shared files hard-linked. Perl's headers are removed to offset that size.
 ARG LANGUAGES="ar|bg|ca|cs|da|de|el|en|es|fi|fr|he|hi|hr|hu|id|it|ja|ko|nb|nl|pl|pt|ro|ru|sk|sv|tr|uk|vi|zh"
-# No cluster of Debian's own; LLVM goes in the same layer (127 MB, jit is off: short queries only lose by it).
+# Do not create Debian's default cluster. Remove LLVM (127 MB) in the same layer: jit is off, as it slows short queries.
 RUN mkdir -p /etc/postgresql-common && echo 'create_main_cluster = false' > /etc/postgresql-common/createcluster.conf \
  && apt-get update \
  && apt-get install -y --no-install-recommends locales-all tzdata-legacy postgresql-17 postgresql-17-repmgr repmgr-common \
@@ -101,14 +114,14 @@ RUN mkdir -p /etc/postgresql-common && echo 'create_main_cluster = false' > /etc
     /usr/lib/*/libz3.so* /usr/lib/*/perl/*/CORE /usr/share/postgresql/17/man /var/lib/apt/lists/* /var/cache/apt \
     /var/lib/postgresql/*
 
-# Only with PACKAGES is it a part of any image. What was taken out above may come back with them.
+# This stage is used only if PACKAGES is set. Those packages may reinstall the JIT files, so remove them again.
 FROM postgres-packages AS postgres-packages-more
 ARG PACKAGES
 RUN test -z "$PACKAGES" || { apt-get update && apt-get install -y --no-install-recommends $PACKAGES \
  && rm -rf /usr/lib/postgresql/17/lib/bitcode /usr/lib/postgresql/17/lib/llvmjit* /var/lib/apt/lists/* /var/cache/apt; }
 
 FROM postgres-packages${PACKAGES:+-more} AS postgres
-# For `monitoring.exporter`, whose pods run beside the servers: their nodes have this image.
+# The exporter pods (`monitoring.exporter`) use this image too, because the instances' nodes already have it.
 # pgBackRest needs the public CAs to verify S3, GCS and Azure.
 RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates prometheus-postgres-exporter \
  && python3 -c 'import ssl; assert ssl.create_default_context().get_ca_certs(), "OpenSSL trusts no CA"' \
@@ -123,10 +136,15 @@ ENTRYPOINT ["ha", "node"]
 
 FROM postgres-packages AS postgres-plain
 COPY compose/postgres /opt/kube-flask/bin/postgres-plain
-# Empty volumes take the owner of these folders.
+# Docker gives an empty volume the owner of the directory on which it is mounted.
 RUN install -d -o postgres -g postgres -m 700 /var/lib/postgresql /var/lib/kube-flask
 USER 999:999
-# Fast shutdown: SIGTERM would wait for every client to leave.
+# Use PostgreSQL's fast shutdown. SIGTERM would wait for every client to disconnect.
 STOPSIGNAL SIGINT
 EXPOSE 5432
 ENTRYPOINT ["postgres-plain"]
+
+# PostgreSQL and pgpool in one image, for e2e/test_pgpool_fuzz.py.
+FROM postgres AS pgpool-sandbox
+COPY --from=pgpool-source /build/source/src/pgpool /usr/sbin/pgpool
+ENTRYPOINT ["python3", "-m", "e2e.pgpool_sandbox"]

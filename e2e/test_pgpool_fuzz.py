@@ -1,0 +1,43 @@
+"""Fuzz the messages that pgpool reads before login, under AddressSanitizer and UndefinedBehaviorSanitizer.
+
+The test needs Docker but no cluster: PostgreSQL, pgpool and the fuzzer share one container without a network.
+"""
+
+import subprocess
+import uuid
+from pathlib import Path
+
+import pytest
+
+from cluster.settings import Settings
+from cluster.shell import Shell
+from e2e.pgpool_sandbox.servers import INSTANCES
+from e2e.support.sanitizer_image import sanitizer_image
+
+pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
+SEED, CASES = 1, 10_000
+TIMEOUT_S = 1800
+
+
+@pytest.fixture(autouse=True)
+def _leaves_it_healthy() -> None:
+    """Replace the fixture of the same name in conftest.py, which needs the cluster."""
+
+
+def test_malformed_logins_cause_no_sanitizer_report(settings: Settings, tmp_path: Path) -> None:
+    shell, name = Shell(tmp_path / "log"), f"pgpool-fuzz-{uuid.uuid4().hex[:8]}"
+    options = [
+        f"--name={name}",
+        "--network=none",
+        "--cpu-shares=2",
+        f"--volume={settings.root / 'e2e'}:/opt/kube-flask/src/e2e:ro",
+        *(f"--add-host={host}:{address}" for host, address in INSTANCES.items()),
+    ]
+    with sanitizer_image(shell, settings, "pgpool-sandbox") as image:
+        command = ["docker", "run", *options, image, f"--seed={SEED}", f"--cases={CASES}"]
+        try:
+            run = subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT_S, check=False)
+        finally:
+            shell.ask(["docker", "rm", "--force", name])
+    print(run.stdout)
+    assert run.returncode == 0, run.stdout + run.stderr
