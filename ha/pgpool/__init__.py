@@ -1,1 +1,6 @@
-"""The pool agent: PID 1 of a pgpool pod; it renders the files, supervises pgpool and keeps its view true."""
+"""The pooler agent: PID 1 of a pooler pod. It configures and supervises pgpool and PgBouncer.
+
+The agent works in rounds. Each round queries every PostgreSQL instance, compares the answers with pgpool's view (its
+list of backends with their status and role), and corrects pgpool if they differ. "The truth" is the instance that is
+really the primary. An epoch is the number of an election; a higher epoch means a newer primary.
+"""

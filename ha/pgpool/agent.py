@@ -1,4 +1,4 @@
-"""The loop of the pool agent: keep pgpool and PgBouncer running, look, decide, act."""
+"""The pooler agent's loop: keep pgpool and PgBouncer running, query the instances, decide and act."""
 
 from __future__ import annotations
 
@@ -33,35 +33,38 @@ log = logging.getLogger("ha.pool")
 
 RUN = Path("/run/pgpool")
 POLL_S = 0.1
-"""The least pause between two rounds, and the pause between two nudges."""
-NUDGE_S = 3.0
-"""After a failover, in which pgpool's children end one after the other."""
+"""The minimum pause between two rounds, and the interval at which pgpool is asked to fork missing children."""
+REQUEST_CHILDREN_S = 3.0
+"""For how long after a failover pgpool is asked to fork missing children. Its children exit one after the other."""
 UNSETTLED_S = 5.0
 """After an event or an action, rounds are frequent for this long, and each reads pgpool's view and sockets."""
 IDLE_S = 10.0
 """The period of tasks that an event starts whenever they have work."""
-FOLLOW_S = 2.0
-"""Between two looks at the files of the Secret, and at whether the servers take what has changed."""
-LEARN_S = 2.0
-"""How long a start waits for the first look: without an API server it begins with what was known last."""
+PASSWORDS_S = 2.0
+"""The interval between checks of the Secrets, and of whether the instances accept a changed password."""
+FIRST_PASSWORDS_S = 2.0
+"""How long startup waits for the first password check. Without an API server it uses the last known passwords."""
 DRAIN_S = 10.0
-"""Between unready and the fast stop. `pgpool-ro` is one address for all pools: whom it leads here cannot go on to
-another one, and where a node is drained and all cores are busy kube-proxies hear up to 7 s late that a pod goes. The
-probe has ended by then, and its silence would restart pgpool after 12 s (reconcile.py, SILENT_S)."""
+"""The time between reporting the pod unready and stopping pgpool.
+
+The Service `pgpool-ro` is one address for all poolers, so a client that is routed here cannot try another pod. During a
+node drain with all cores busy, kube-proxy learns up to 7 s late that a pod is terminating. The probe is stopped during
+this time, which must stay below the 12 s after which a silent probe restarts pgpool (SILENT_S in reconcile.py).
+"""
 
 
 class Agent:
-    """State between rounds; `tick` is called by one thread."""
+    """Runs the rounds and holds the state between them. Only one thread calls `tick`."""
 
     def __init__(self, settings: Settings, run: Path = RUN) -> None:
         settings = replace(settings, run=run)
-        self.certificate = Certificate(settings, settings.pools, self._show_renewed)
+        self.certificate = Certificate(settings, settings.pools, self._certificate_renewed)
         self.pool = Pool(settings, run)
         self.logins = Logins(settings, run, DeclaredSource(KubernetesApi()))
-        self.pool.pgpool.failed = self.logins.doubt
+        self.pool.pgpool.failed = self.logins.report_refusal
         self._settings = settings
         self._run = run
-        self._learned, self._renewed = threading.Event(), threading.Event()
+        self._passwords_checked, self._renewed = threading.Event(), threading.Event()
         self._new_facts, self._new_passwords = threading.Event(), threading.Event()
         self._latest: tuple[PoolFacts, float] | None = None
         """The last round's facts, and when that round began."""
@@ -70,14 +73,14 @@ class Agent:
         self._history = History()
         self._avoided: tuple[str, ...] = ()
         self._calm_at = time.monotonic()
-        self._nudge_until = self._unsettled_until = 0.0
+        self._request_children_until = self._unsettled_until = 0.0
 
     def run(self, stop: threading.Event) -> None:
-        """Rounds until `stop` is set, and some more in which clients are led elsewhere; then pgpool's fast stop."""
+        """Run rounds until `stop` is set, and for DRAIN_S more while clients move away. Then stop the poolers."""
         pool = self.pool
         ports = (self._settings.port, self._settings.read_port)
-        vanished = Vanished(ports, lambda pid: pool.pgpool.end([pid]))
-        logins = Every("logins", FOLLOW_S, self._follow)
+        vanished = Vanished(ports, lambda pid: pool.pgpool.kill_children([pid]))
+        logins = Every("logins", PASSWORDS_S, self._refresh_passwords)
         logins.start()
         Every("certificate", 5.0, self.certificate.look).start()
         Every("vanished", 10.0, vanished.look).start()
@@ -87,18 +90,18 @@ class Agent:
             Every(
                 "pooled_logins",
                 IDLE_S,
-                lambda: pooled.prove(self.logins.passwords),
+                lambda: pooled.refresh_scram_keys(self.logins.passwords),
                 sooner=self._new_passwords,
                 again_s=0.5,
             ).start()
             # In its own thread, so that a busy PgBouncer and a busy pgpool do not delay each other's failover.
             Every("pooled", IDLE_S, self._update_pgbouncer, sooner=self._new_facts).start()
-        self._learned.wait(LEARN_S)
+        self._passwords_checked.wait(FIRST_PASSWORDS_S)
         self._write()
         self._renewed.clear()
         pool.facts = pool.observer.start()
         self._resize()
-        pool.pgpool.tend(time.monotonic(), self._states())
+        pool.pgpool.ensure_running(time.monotonic(), self._states())
         pool.observer.probe.start()
         self._rounds(stop)
         log.info("stopping: unready now, pgpool stops in %.0f s", DRAIN_S)
@@ -108,7 +111,7 @@ class Agent:
         end = threading.Timer(DRAIN_S, drained.set)
         end.daemon = True
         end.start()
-        # Whoever drains a node moves the primary as well, and clients are still here.
+        # Keep running rounds: a node drain may also move the primary while clients are still connected here.
         self._rounds(drained)
         pool.observer.stop()
         pool.pgpool.stop()
@@ -129,45 +132,47 @@ class Agent:
             self.tick(began)
             ended = time.monotonic()
             pause = pause_s(self.pool.facts, ended - self._calm_at)
-            self.rest(began + (min(pause, PERIOD_S) if ended < self._unsettled_until else pause))
+            self.sleep_until(began + (min(pause, PERIOD_S) if ended < self._unsettled_until else pause))
             stop.wait(ended + POLL_S - time.monotonic())
 
-    def rest(self, until: float) -> None:
-        """Wait until then (monotonic), or until a child process exits, a session closes or the loop is woken."""
+    def sleep_until(self, until: float) -> None:
+        """Sleep until `until` (monotonic), or until a child process exits, a session closes or the loop is woken."""
         pool = self.pool
         pids = pool.pgpool.pids
         if pool.pooled and pool.pooled.pgbouncer.running:
             pids |= pool.pooled.pgbouncer.pids
         while (left_s := until - time.monotonic()) > 0 and pool.pgpool.running:
-            # Not before it agrees: without a primary every child more is one more that waits.
-            if pool.facts.agrees and time.monotonic() < self._nudge_until:
-                pool.pgpool.nudge()
+            # Only once pgpool has the right primary: until then each new child process would just wait.
+            if pool.facts.agrees and time.monotonic() < self._request_children_until:
+                pool.pgpool.request_children()
                 left_s = min(left_s, POLL_S)
             if pool.woken.wait(left_s, pool.observer.descriptors, pids):
                 self._unsettled_until = time.monotonic() + UNSETTLED_S
                 return
 
     def tick(self, now: float) -> None:
-        """One round."""
+        """Run one round."""
         pool = self.pool
         pool.heart.beat()
         self._reaper.scan(pool.pgpool.pids | (pool.pooled.pgbouncer.pids if pool.pooled else set()))
-        if pool.pgpool.tend(now, self._states()):
-            pool.observer.forget()
+        if pool.pgpool.ensure_running(now, self._states()):
+            pool.observer.reset()
         if self._renewed.is_set():
             self._renewed.clear()
             pool.pgpool.reload()
             pool.observer.probe.reconnect()
         calm = now >= self._unsettled_until
         facts = pool.observer.facts(self._avoided, lambda: pool.pgpool.children, calm=calm)
-        self._tell_change(facts)
+        self._log_change(facts)
         pool.facts = facts
         self._latest = facts, now
         self._new_facts.set()
         now = time.monotonic()
         pool.agreed_at = now if facts.agrees else pool.agreed_at
         self._calm_at = self._calm_at if troubled(facts) else now
-        self._nudge_until = now + NUDGE_S if troubled(facts) else self._nudge_until
+        self._request_children_until = (
+            now + REQUEST_CHILDREN_S if troubled(facts) else self._request_children_until
+        )
         pool.since = remember(pool.since, facts, now)
         action = decide(facts, pool.since, self._history, now, self._settings.failpoints)
         if action.do != "nothing":
@@ -179,18 +184,18 @@ class Agent:
         if self.pool.pooled and self._latest:
             self.pool.pooled.follow(*self._latest)
 
-    def _follow(self) -> None:
-        """Ask the servers, of which one may be silent."""
+    def _refresh_passwords(self) -> None:
+        """Pick up changed passwords. This has its own thread, because it queries instances that may not answer."""
         try:
-            if self.logins.adopt(self._write):
+            if self.logins.refresh(self._write):
                 self._new_passwords.set()
                 self._renewed.set()
                 self.pool.woken.set()
         except (SettingsError, CommandFailed, OSError) as error:
-            log.error("the passwords are looked at again in %g s: %s", FOLLOW_S, error)
-        self._learned.set()
+            log.error("cannot update the passwords, retrying in %g s: %s", PASSWORDS_S, error)
+        self._passwords_checked.set()
 
-    def _show_renewed(self) -> None:
+    def _certificate_renewed(self) -> None:
         self._renewed.set()
         self.pool.woken.set()
 
@@ -199,13 +204,13 @@ class Agent:
             write(self._settings, self._run, self.logins.passwords, self._avoided, self.logins.verifiers)
 
     def _resize(self) -> None:
-        """Have the next pgpool start with the members that there are, whatever the settings want."""
+        """Configure the next pgpool with the voting instances that exist, whatever number the settings ask for."""
         self._settings = self._settings.resized(self.pool.facts.present_members)
         self.pool.observer.resize(self._settings)
         self._write()
 
     def _states(self) -> list[str]:
-        return ["up" if self.pool.facts.worth_using(m.name) else "down" for m in self._settings.instances]
+        return ["up" if self.pool.facts.starts_as_up(m.name) else "down" for m in self._settings.instances]
 
     def _act(self, action: Action, facts: PoolFacts, now: float) -> None:
         self.pool.last = {
@@ -218,7 +223,7 @@ class Agent:
         }
         log.warning("decision %s", json.dumps(self.pool.last))
         self._history = self._history.after(action, now)
-        # A new one each time: HTTP threads may be reading the old one.
+        # Create a new Counter, because HTTP threads may be reading the old one.
         self.pool.taken = self.pool.taken + Counter([(action.rule, action.do)])
         try:
             self._do(action, now)
@@ -232,24 +237,24 @@ class Agent:
                 if action.do == "resize":
                     self._resize()
                 pool.since = {}
-                pool.observer.forget()
+                pool.observer.reset()
                 pool.pgpool.restart(now, self._states())
             case "avoid":
                 self._avoided = action.names
                 self._write()
                 pool.pgpool.reload()
             case "end-pcp":
-                pool.pgpool.end_pcp()
-                # The new one gets as long.
+                pool.pgpool.kill_pcp()
+                # Give the new PCP process the full timeout.
                 pool.since.pop("no view", None)
             case "end-children":
-                pool.pgpool.end(action.pids)
+                pool.pgpool.kill_children(action.pids)
             case "detach":
                 pool.observer.pcp.detach(action.index)
             case "attach":
                 pool.observer.pcp.attach(action.index)
 
-    def _tell_change(self, facts: PoolFacts) -> None:
+    def _log_change(self, facts: PoolFacts) -> None:
         before, after = _summary(self.pool.facts), _summary(facts)
         if before != after:
             log.info("seen %s", json.dumps(after))
@@ -267,13 +272,13 @@ def _summary(facts: PoolFacts) -> dict[str, Any]:
 
 
 def main(settings: Settings, run: Path = RUN) -> int:
-    """Run until SIGTERM; returns the exit status. Raises SettingsError for a missing secret."""
+    """Run until SIGTERM and return the exit status. Raises SettingsError for a missing secret."""
     agent = Agent(settings, run)
     write(settings, run, agent.logins.passwords)
     settings.failpoints.announce()
     stop = threading.Event()
     on_termination(lambda _signal: stop.set())
-    # After a restart of its node this pod may have the address at which a member's agent was a moment ago.
+    # After a node restart this pod may get an instance's former IP address, so refuse requests meant for instances.
     serve(
         settings.agent_port,
         routes(agent.pool, agent.logins.reads),

@@ -1,4 +1,4 @@
-"""What the pool agent answers over HTTP: probes for the kubelet, its status for people, metrics, wake-up and hold."""
+"""The pooler agent's HTTP routes: kubelet probes, status, metrics, wake-up, and pausing PgBouncer."""
 
 from __future__ import annotations
 
@@ -21,12 +21,12 @@ from ha.postgres.sql import Silence
 __all__ = ["families", "routes"]
 
 STUCK_S = 30.0
-"""Liveness: longer than the slowest honest round (PCP 2 s, the servers 1.2 s, restart 4 s, an action 2 s)."""
+"""The liveness limit. It exceeds the slowest normal round: PCP 2 s, instances 1.2 s, restart 4 s, action 2 s."""
 POOL = f"{PREFIX}pool_"
 
 
 def routes(pool: Pool, token: str | Callable[[str], bool]) -> list[Route]:
-    """The routes of one agent. token: the read token, the only one that pool pods are given."""
+    """Return the agent's routes. token: the read token, which is the only token that pooler pods have."""
     probe = pool.observer.probe
     shown = registry(
         lambda: chain(
@@ -37,18 +37,18 @@ def routes(pool: Pool, token: str | Callable[[str], bool]) -> list[Route]:
     )
 
     def live(_: Any) -> Answer:
-        """Whether the loop moves; PostgreSQL and pgpool may be as dead as they like."""
+        """Report whether the agent's loop is running, regardless of PostgreSQL and pgpool."""
         age = pool.heart.age_s
-        return Answer(200 if age < STUCK_S else 503, f"the loop last moved {age:.1f} s ago")
+        return Answer(200 if age < STUCK_S else 503, f"the agent's loop last ran {age:.1f} s ago")
 
     def ready(_: Any) -> Answer:
-        """Whether SQL through pgpool worked lately."""
+        """Report whether SQL through pgpool worked recently."""
         return Answer(200 if probe.ready else 503, f"SELECT 1 through pgpool: {probe.last}")
 
     def wake(_: Any) -> Answer:
-        """A server was promoted."""
+        """Start a round at once, because an instance was promoted."""
         pool.wake()
-        return Answer(202, "looking")
+        return Answer(202, "checking the instances")
 
     return [
         Route("GET", "/livez", live),
@@ -61,17 +61,17 @@ def routes(pool: Pool, token: str | Callable[[str], bool]) -> list[Route]:
 
 
 def _pooled_routes(pooled: PooledPort, token: str | Callable[[str], bool]) -> list[Route]:
-    """Return what a primary asks before it hands over (ha/failover/pause_pgbouncer.py)."""
+    """Return the routes that the primary calls before a switchover (ha/failover/pause_pgbouncer.py)."""
 
     def busy(_: Any) -> Answer:
-        """Name the server processes that are in a pooled transaction."""
+        """List the PostgreSQL backend pids that are in a PgBouncer client's transaction."""
         try:
             return Answer(200, {"busy": [row["remote_pid"] for row in pooled.pgbouncer.busy()]})
         except Silence as error:
             return Answer(503, str(error))
 
     def hold(_: Any) -> Answer:
-        """Do what the primary's agent wishes."""
+        """Pause or resume PgBouncer, as the primary's agent requests."""
         try:
             return Answer(200, {"drained": pooled.hold()})
         except (OSError, ValueError, CommandFailed) as error:
@@ -82,42 +82,51 @@ def _pooled_routes(pooled: PooledPort, token: str | Callable[[str], bool]) -> li
 
 def _pooled_families(pooled: PooledPort) -> Iterator[Metric]:
     name = f"{POOL}pooled_"
-    yield GaugeMetricFamily(f"{name}held", "Whether transactions wait for a primary.", value=pooled.is_held)
-    yield CounterMetricFamily(f"{name}held_seconds", "For how long they did.", value=pooled.held_s)
-    yield CounterMetricFamily(f"{name}cut_off", "Clients ended with a lost primary.", value=pooled.cut_off)
+    yield GaugeMetricFamily(f"{name}held", "Whether PgBouncer holds new transactions.", value=pooled.is_held)
+    yield CounterMetricFamily(f"{name}held_seconds", "Time that PgBouncer was paused.", value=pooled.held_s)
+    yield CounterMetricFamily(
+        f"{name}cut_off", "Clients closed after a primary change.", value=pooled.cut_off
+    )
     try:
         clients, waiting = pooled.count()
     except Silence:
         return
-    yield GaugeMetricFamily(f"{name}clients", "Clients of the pooled port.", value=clients)
-    yield GaugeMetricFamily(f"{name}waiting", "Those that wait for a server session.", value=waiting)
+    yield GaugeMetricFamily(f"{name}clients", "Clients connected to PgBouncer.", value=clients)
+    yield GaugeMetricFamily(
+        f"{name}waiting", "PgBouncer clients waiting for a server connection.", value=waiting
+    )
 
 
 def families(
     facts: PoolFacts, agreed_s: float, ready: bool, actions: Mapping[tuple[int, str], int], usage: Usage
 ) -> Iterator[Metric]:
-    """The metrics of one scrape.
+    """Yield the metrics of one scrape.
 
-    agreed_s: seconds since pgpool's primary was the true one. actions: how often each (rule, action) was taken.
+    agreed_s: seconds since pgpool last had the right primary. actions: how often each (rule, action) was taken.
     """
     believed, truth = view_primary(facts.view or ()), facts.truth
-    yield GaugeMetricFamily(f"{POOL}agree", "Whether pgpool's primary is the true one.", value=facts.agrees)
-    yield GaugeMetricFamily(f"{POOL}agreement_age_seconds", "Since they last agreed.", value=agreed_s)
-    yield GaugeMetricFamily(f"{POOL}ready", "Whether SQL through pgpool worked lately.", value=ready)
-    yield GaugeMetricFamily(f"{POOL}names_in_doubt", "Whether names resolve badly.", value=facts.doubt)
+    yield GaugeMetricFamily(f"{POOL}agree", "Whether pgpool has the right primary.", value=facts.agrees)
+    yield GaugeMetricFamily(
+        f"{POOL}agreement_age_seconds", "Time since pgpool last had the right primary.", value=agreed_s
+    )
+    yield GaugeMetricFamily(f"{POOL}ready", "Whether SQL through pgpool worked recently.", value=ready)
+    yield GaugeMetricFamily(f"{POOL}names_in_doubt", "Whether DNS lookups are failing.", value=facts.doubt)
     yield from _usage(usage)
     yield _marks(
-        "view_primary", "1 for whom pgpool sends writes to.", facts, believed.name if believed else ""
+        "view_primary",
+        "1 for the instance to which pgpool sends writes.",
+        facts,
+        believed.name if believed else "",
     )
     yield _marks(
-        "truth_primary", "1 for the primary of the newest history.", facts, truth.name if truth else ""
+        "truth_primary", "1 for the primary of the newest epoch.", facts, truth.name if truth else ""
     )
-    epoch = GaugeMetricFamily(f"{POOL}epoch", "What each server leads or follows.", labels=["node"])
+    epoch = GaugeMetricFamily(f"{POOL}epoch", "The election epoch of each instance.", labels=["node"])
     for node in facts.nodes:
         if not node.error:
             epoch.add_metric([node.name], node.epoch)
     yield epoch
-    attached = GaugeMetricFamily(f"{POOL}attached", "Whether pgpool uses this server.", labels=["node"])
+    attached = GaugeMetricFamily(f"{POOL}attached", "Whether pgpool uses this instance.", labels=["node"])
     for backend in facts.view or ():
         attached.add_metric([backend.name], backend.attached)
     yield attached
@@ -129,12 +138,16 @@ def families(
 
 def _usage(usage: Usage) -> Iterator[Metric]:
     yield GaugeMetricFamily(f"{POOL}clients", "Clients that have logged in.", value=usage.clients)
-    yield GaugeMetricFamily(f"{POOL}places", "Clients that this pool holds at most.", value=usage.places)
-    yield GaugeMetricFamily(f"{POOL}queued", "Connections that pgpool has not taken yet.", value=usage.queued)
+    yield GaugeMetricFamily(f"{POOL}places", "Client connection slots of this pgpool.", value=usage.places)
     yield GaugeMetricFamily(
-        f"{POOL}server_sessions", "pgpool's sessions with all servers.", value=usage.server_sessions
+        f"{POOL}queued", "Connections that pgpool has not accepted yet.", value=usage.queued
     )
-    yield CounterMetricFamily(f"{POOL}refused", "Clients that found no place.", value=usage.refused)
+    yield GaugeMetricFamily(
+        f"{POOL}server_sessions", "pgpool's connections to all instances.", value=usage.server_sessions
+    )
+    yield CounterMetricFamily(
+        f"{POOL}refused", "Clients refused for lack of a connection slot.", value=usage.refused
+    )
 
 
 def _marks(name: str, metrics_text: str, facts: PoolFacts, marked: str) -> Metric:

@@ -1,15 +1,15 @@
-"""pgpool's children for clients, as /proc shows them: how many serve, which sleep, which hang on a server that is gone.
+"""Inspect pgpool's child processes through /proc: which serve a client, which sleep, and which hang.
 
-A session can hang for good when a standby's backends end with 57P02 (one was killed, or an immediate stop), though it
-never reads from that standby: its child waits in read() on the primary's socket, which has nothing to say, while the
-client's next question lies unread. A detach of the standby ends only the children that read from it.
+A session can hang forever when a standby's backends terminate with SQLSTATE 57P02 (a crash or an immediate shutdown),
+even if it never reads from that standby. Its child blocks in read() on the idle socket to the primary, while the
+client's next query stays unread. Detaching the standby terminates only the children that read from it.
 
-A child that connects to a silent server for a new session goes on for as long as the kernel tries (127 s), detached or
-not: connect_with_timeout in pool_connection_pool.c begins again after each connect_timeout, also when its client has
-left. A pool without a free child serves nobody.
+A child that connects to a silent instance keeps trying for as long as the kernel does (127 s), even after a detach and
+after its client has left: connect_with_timeout in pool_connection_pool.c retries after each connect_timeout. Once no
+child is free, pgpool serves no new client.
 
-A pool whose children all have a client is as silent to the next one as a pool that hangs. The difference is what the
-children wait for: the network, where a client or a server will speak sooner or later, or something within pgpool.
+To a new client, a pgpool whose children are all in use looks the same as one that hangs. They differ in what the
+children wait for: the network, or something inside pgpool.
 """
 
 from __future__ import annotations
@@ -42,33 +42,40 @@ log = logging.getLogger("ha.pool")
 PROC = Path("/proc")
 
 OTHERS = (b"pgpool: health check", b"pgpool: PCP", b"pgpool: worker")
-"""Titles of children that serve no client (ps_status.c). The health check's exist even while it is off."""
+"""Process titles of children that serve no client (ps_status.c). Health check processes exist even if it is off."""
 TITLE = "pgpool: "
 FREE = ("wait for connection request", "wait for accept lock")
-"""What a child without a client calls itself (child.c)."""
-GREETING = "accept connection"
-"""The same of one whose client has not logged in yet."""
+"""Process titles of a child without a client (child.c)."""
+LOGGING_IN = "accept connection"
+"""The process title of a child whose client has not logged in yet."""
 MONITOR = ("monitor ", "monitor.twin ")
-"""Titles of sessions begin with their user. These have children of their own."""
-WITHIN = ("semtimedop", "nanosleep", "futex")
-"""Parts of the kernel's names for waiting on a lock, a timer or another process. A client and a server are waited for
-in select(2), poll(2) or read(2). The name reads "0" where it may not be known."""
+"""A session's process title starts with its user. These users have reserved children."""
+INTERNAL_WAITS = ("semtimedop", "nanosleep", "futex")
+"""Parts of the kernel's wait channel names (wchan) for a lock, a timer or another process.
+
+A child waits for the network in select(2), poll(2) or read(2) instead. wchan reads "0" if the kernel hides it.
+"""
 
 ESTABLISHED, SYN_SENT, CLOSE_WAIT = 0x01, 0x02, 0x08
-"""States of include/net/tcp_states.h: open, not answered yet, and closed by the other side."""
+"""TCP states from include/net/tcp_states.h: open, connecting, and closed by the peer."""
 STUCK_S = 1.0
-"""As pgpool's connect_timeout, which its children ignore. A connect takes a millisecond; so does reading a client's
-question unless the answer to the last one is awaited."""
+"""Equal to pgpool's connect_timeout, which its children ignore.
+
+A connect normally takes a millisecond. So does reading a client's query, unless the previous one is still running.
+"""
 
 SLEEP = "hrtimer_nanosleep"
-"""The kernel's function that sleep(3) waits in (wchan of proc(5)); it reads "0" where that may not be known."""
-LOOKS = 10
-"""A third of those after which a child takes its client whether the failover is done or not (MAX_FAILOVER_WAIT)."""
-LOOK_EVERY_S = 0.05
+"""The wait channel of a process in sleep(3) (wchan in proc(5)). It reads "0" if the kernel hides it."""
+CHECKS = 10
+"""How often to check for sleeping children: a third of the 30 tries after which a child stops waiting for a failover.
+
+pgpool calls that limit MAX_FAILOVER_WAIT.
+"""
+CHECK_EVERY_S = 0.05
 
 
 def client_children(pids: Iterable[int], proc: Path = PROC) -> list[int]:
-    """Those of pgpool's children that are there for clients."""
+    """Return those of pgpool's child processes that serve clients."""
     found = []
     for pid in pids:
         with contextlib.suppress(OSError):
@@ -77,12 +84,12 @@ def client_children(pids: Iterable[int], proc: Path = PROC) -> list[int]:
     return found
 
 
-# --- how full the pool is
+# --- connection slots in use
 
 
 @dataclass(frozen=True)
 class Child:
-    """One child for clients: what it calls itself, its state (proc(5)) and the kernel's function that it waits in."""
+    """A child process for clients: its process title, its state and its wait channel (proc(5))."""
 
     title: str
     state: str = "S"
@@ -90,23 +97,23 @@ class Child:
 
     @property
     def is_taken(self) -> bool:
-        """Whether it has a client. One that has only just been forked has no title of its own."""
+        """Whether it has a client. A child that was just forked still has its parent's title."""
         return self.title.startswith(TITLE) and not self.title.removeprefix(TITLE).startswith(FREE)
 
     @property
     def serves(self) -> bool:
         """Whether it has an ordinary client that has logged in."""
-        return self.is_taken and not self.title.removeprefix(TITLE).startswith((GREETING, *MONITOR))
+        return self.is_taken and not self.title.removeprefix(TITLE).startswith((LOGGING_IN, *MONITOR))
 
     @property
     def hangs(self) -> bool:
-        """Whether it waits for something that no client and no server can give."""
-        return self.state in "TtZ" or any(part in self.waits for part in WITHIN)
+        """Whether it is stopped, a zombie, or waiting for something other than the network."""
+        return self.state in "TtZ" or any(part in self.waits for part in INTERNAL_WAITS)
 
 
 @dataclass(frozen=True)
 class Usage:
-    """Clients and server sessions now. places: for ordinary clients; queued: connected, and no child has taken them."""
+    """Current connection counts. places: the limit of ordinary clients. queued: connections not yet accepted."""
 
     clients: int
     places: int
@@ -116,15 +123,15 @@ class Usage:
 
 
 def is_full(children: Sequence[Child], places: int) -> bool:
-    """Whether the next client must wait only because every child has one.
+    """Return whether a new client must wait only because every child process is in use.
 
-    With a free child, a missing one or one that hangs the silence has another cause.
+    If a child is free, missing or hung, then pgpool's silence has another cause.
     """
     return len(children) >= places and all(child.is_taken and not child.hangs for child in children)
 
 
 def read_children(pids: Iterable[int], proc: Path = PROC) -> list[Child]:
-    """Look at those of pgpool's children that are there for clients."""
+    """Read the title, state and wait channel of each child process that serves clients."""
     children = []
     for pid in client_children(pids, proc):
         stat = process(pid, proc)
@@ -143,9 +150,9 @@ def read_children(pids: Iterable[int], proc: Path = PROC) -> list[Child]:
 
 @dataclass(frozen=True)
 class Socket:
-    """One TCP socket of this network namespace.
+    """A TCP socket of this network namespace.
 
-    unread: bytes that came and nobody has read. unsent: those that the other side has not taken.
+    unread: bytes in the receive queue. unsent: bytes that the peer has not acknowledged.
     """
 
     inode: int
@@ -157,9 +164,9 @@ class Socket:
 
 
 def parse_sockets(table: str) -> Iterator[Socket]:
-    """The sockets that are open or being opened, in the text of /proc/net/tcp or tcp6 (proc(5))."""
+    """Yield the open, half-closed and connecting sockets from the text of /proc/net/tcp or tcp6 (proc(5))."""
     for row in (line.split() for line in table.splitlines()[1:]):
-        # Most sockets of a busy pool are in TIME_WAIT, and parsing those costs more than everything else here.
+        # Most sockets of a busy pooler are in TIME_WAIT, and parsing those costs more than everything else here.
         if int(row[3], 16) not in (ESTABLISHED, SYN_SENT, CLOSE_WAIT):
             continue
         local, remote = (int(field.rpartition(":")[2], 16) for field in row[1:3])
@@ -168,13 +175,13 @@ def parse_sockets(table: str) -> Iterator[Socket]:
 
 
 def open_sockets(proc: Path = PROC, tables: Iterable[str] = ("tcp", "tcp6")) -> list[Socket]:
-    """All of them. For each table the kernel walks through the sockets of the whole machine, for milliseconds."""
+    """Return the pod's TCP sockets. Each table costs milliseconds: the kernel scans the whole node's sockets."""
     files = [proc / "net" / name for name in tables]
     return [found for file in files if file.exists() for found in parse_sockets(file.read_text())]
 
 
 def own_sockets() -> set[int]:
-    """Inodes of this process's own sockets."""
+    """Return the inodes of this process's own sockets."""
     return set(socket_owners([os.getpid()]))
 
 
@@ -186,44 +193,48 @@ def count(
     places: int,
     refused: int,
 ) -> Usage:
-    """The figures. own: inodes of the agent's sockets, which pgpool does not have. port: pgpool's and the servers'."""
+    """Count clients and backend connections.
+
+    own: inodes of the agent's sockets, which do not count. port: the port of both pgpool and PostgreSQL.
+    """
     own, open_ = set(own), [s for s in sockets if s.state == ESTABLISHED]
     return Usage(
         clients=sum(child.serves for child in children),
         places=places,
-        # The kernel has answered for pgpool; until a child accepts there is no file, and so no inode.
+        # The kernel has completed the handshake, but the socket has no inode until a child accepts it.
         queued=sum(s.local_port == port and not s.inode for s in open_),
         server_sessions=sum(s.remote_port == port and s.inode not in own for s in open_),
         refused=refused,
     )
 
 
-# --- sessions that hang on a server that is gone
+# --- sessions that hang on an instance that is gone
 
 
 def find_stuck(sockets: Sequence[Socket], owner: Mapping[int, int], port: int) -> set[tuple[int, int]]:
-    """(child, inode of a socket) of each that waits for a server that is gone.
+    """Return (pid, socket inode) for each child process that waits for an instance that is gone.
 
-    The socket is the one it connects with, whether its client is still there or not, or that of the client it keeps
-    waiting. A child that passes words on to another server, which takes them slowly, reads no further and is not stuck.
-    owner: which child holds the socket with this inode. port: pgpool's and the servers'.
+    The socket is either the one that the child is connecting, or that of the client whose query it leaves unread. A
+    child that is sending to another, slow instance also stops reading, but is not stuck.
+
+    owner: the pid that holds each socket inode. port: the port of both pgpool and PostgreSQL.
     """
-    passing = {owner[s.inode] for s in sockets if s.remote_port == port and s.unsent and s.inode in owner}
+    sending = {owner[s.inode] for s in sockets if s.remote_port == port and s.unsent and s.inode in owner}
     lost = [s for s in sockets if is_lost(s, port) and s.inode in owner]
     left = {owner[s.inode] for s in lost if s.state == CLOSE_WAIT}
     clients = [s for s in sockets if s.local_port == port and s.state == ESTABLISHED and s.inode in owner]
     connecting = {(owner[s.inode], s.inode) for s in lost if s.state == SYN_SENT}
-    waiting = {(owner[s.inode], s.inode) for s in clients if s.unread and owner[s.inode] in left - passing}
+    waiting = {(owner[s.inode], s.inode) for s in clients if s.unread and owner[s.inode] in left - sending}
     return connecting | waiting
 
 
 def is_lost(found: Socket, port: int) -> bool:
-    """Whether this is our end of a connection to a server that has closed it, or has not answered yet."""
+    """Return whether this is a connection to an instance that has closed it or has not accepted it yet."""
     return found.remote_port == port and found.state in (SYN_SENT, CLOSE_WAIT)
 
 
 class StuckSessions:
-    """Which child hangs for how long."""
+    """Tracks for how long each child process has been stuck."""
 
     def __init__(self, port: int, proc: Path = PROC) -> None:
         self._port = port
@@ -232,17 +243,17 @@ class StuckSessions:
 
     @property
     def has_suspects(self) -> bool:
-        """Whether the last check found a child that waits for a lost server."""
+        """Whether the last check found a child that waits for a failed instance."""
         return bool(self._since)
 
-    def look(self, children: Iterable[int], now: float, *, ipv4: bool = False) -> tuple[int, ...]:
-        """The children that have been found stuck, on the same socket, for STUCK_S seconds.
+    def check(self, children: Iterable[int], now: float, *, ipv4: bool = False) -> tuple[int, ...]:
+        """Return the pids that have been stuck on the same socket for STUCK_S seconds.
 
-        ipv4: the servers are known to have such addresses.
+        ipv4: the instances are known to have IPv4 addresses, so the IPv6 table can be skipped.
         """
         sockets = open_sockets(self._proc, ["tcp"] if ipv4 else ["tcp", "tcp6"])
         found: set[tuple[int, int]] = set()
-        # Nearly always none: the files of all children are read only when a server is gone.
+        # Read the children's file descriptors only in the rare case that an instance is gone.
         if any(is_lost(s, self._port) for s in sockets):
             owner = socket_owners(client_children(children, self._proc), self._proc)
             found = find_stuck(open_sockets(self._proc), owner, self._port)
@@ -250,11 +261,11 @@ class StuckSessions:
         return tuple(sorted({pid for (pid, _), since in self._since.items() if now - since >= STUCK_S}))
 
 
-# --- children that go on waiting for a failover that is over
+# --- children that keep waiting for a failover that has finished
 
 
 def find_sleeping(children: Iterable[int], proc: Path = PROC) -> list[int]:
-    """Those for clients that sleep; in anything else that they wait for a signal could do harm."""
+    """Return the client children that are in sleep(3). In any other wait a signal could do harm."""
     found = []
     for pid in client_children(children, proc):
         with contextlib.suppress(OSError):
@@ -265,21 +276,22 @@ def find_sleeping(children: Iterable[int], proc: Path = PROC) -> list[int]:
 
 def wake_sleeping(
     children: Callable[[], Iterable[int]],
-    tell: Callable[[int, int], None] = send,
+    send_signal: Callable[[int, int], None] = send,
     proc: Path = PROC,
 ) -> None:
-    """After a failover: end the sleep of all children that began it before they could see that it is over.
+    """After a failover, wake the child processes that went to sleep just before it finished.
 
-    A child that takes a client during a failover sleeps for whole seconds until it is done
-    (wait_for_failover_to_finish in pool_query_context.c, 4.6.1). The new children are forked when it is all but done
-    (exec_child_restart), and with clients waiting each of them meets its last milliseconds: the pool would serve
-    nobody for a second. A signal with a handler ends the sleep, and SIGUSR2's does nothing (wakeup_handler, child.c).
+    A child that accepts a client during a failover sleeps in steps of one second until it is done
+    (wait_for_failover_to_finish in pool_query_context.c). pgpool forks the new children in the failover's last
+    milliseconds (exec_child_restart). With clients waiting, all of them would sleep, and pgpool would serve no client
+    for a second. Any handled signal ends the sleep, and the handler of SIGUSR2 does nothing else (wakeup_handler in
+    child.c).
     """
-    roused = set()
-    for _ in range(LOOKS):
+    woken = set()
+    for _ in range(CHECKS):
         for pid in find_sleeping(children(), proc):
-            tell(pid, signal.SIGUSR2)
-            roused.add(pid)
-        time.sleep(LOOK_EVERY_S)
-    if roused:
-        log.info("roused %d children that slept after a failover", len(roused))
+            send_signal(pid, signal.SIGUSR2)
+            woken.add(pid)
+        time.sleep(CHECK_EVERY_S)
+    if woken:
+        log.info("woke %d child processes that were sleeping after a failover", len(woken))

@@ -1,4 +1,4 @@
-"""What pgpool reads: the files in its run folder."""
+"""Render pgpool's configuration and password files into its run directory."""
 
 from __future__ import annotations
 
@@ -32,29 +32,30 @@ WRITE_FUNCTIONS = (
     "lo_.*",
 )
 RESERVED = 5
-"""Children beside those for ordinary clients: for the agent's probe and other sessions of `monitor`, and to refuse."""
+"""Child processes beyond the client limit. They serve the `monitor` role, and refuse clients when pgpool is full."""
 PASSWORD_BYTES = 1000
-"""What pgpool's buffers hold (MAX_PASSWORD_SIZE in pool.h), once everything is escaped."""
+"""The longest password that fits pgpool's buffers after escaping (MAX_PASSWORD_SIZE in pool.h)."""
 
 
 def reads_spread(sync_standbys: int, readers: int = 0) -> bool:
-    """Whether reads may go to standbys: what a standby shows must be on as many nodes as an acknowledged write.
+    """Return whether standbys may serve reads.
 
-    A row that a standby shows is there and on its primary. That is k+1 nodes for k = 1 and too few for k = 2, so with
-    five nodes a new primary may lack what a client has read. A standby cannot hold back what it has replayed.
-    Whoever asks for readers has chosen to do without that (docs/how-to/scaling.md).
+    A row that a client has read must survive a failover, so it must be on as many instances as an acknowledged write:
+    k+1, with k synchronous standbys. A row that a standby shows is only known to be there and on the primary. That is
+    enough for k = 1, but not for k = 2 (five instances), and a standby cannot hide what it has replayed. Configuring
+    read replicas gives up this guarantee (docs/how-to/scaling.md).
     """
     return sync_standbys <= 1 or readers > 0
 
 
 def check(key: str, password: str) -> None:
-    """Raise SettingsError for one that pgpool cannot use."""
+    """Raise SettingsError if pgpool cannot use this password."""
     if not password.isprintable() or len(password.encode()) > PASSWORD_BYTES:
         raise SettingsError(f"secret {key}: must be printable characters, {PASSWORD_BYTES} bytes at most")
 
 
 def own_passwords(secrets: Secrets) -> dict[str, str]:
-    """Those with which a pool logs in for itself, now or in a rotation's next stage."""
+    """Return the pooler's own logins: `monitor`, and its twin role, which stands in during a password rotation."""
     of_twin = twin_logins.password(secrets, "monitor")
     return {
         "monitor": secrets.monitor_password,
@@ -63,7 +64,7 @@ def own_passwords(secrets: Secrets) -> dict[str, str]:
 
 
 def has_password(run: Path, user: str, password: str) -> bool:
-    """Whether pgpool's files have this one. Raises OSError."""
+    """Return whether pool_passwd has this password for this user. Raises OSError."""
     begins = _line(user, password, None).rstrip("\n")
     lines = (run / "pool_passwd").read_text(encoding="utf-8").split("\n")
     return any(line == begins or line.startswith(f"{begins}:") for line in lines)
@@ -77,11 +78,12 @@ def render(
     tls: tuple[Path, Path] | None = None,
     verifiers: Mapping[tuple[str, str], str] = {},
 ) -> dict[str, str]:
-    """File name → content of what pgpool reads. Raises SettingsError.
+    """Return the content of each of pgpool's files, by file name. Raises SettingsError.
 
-    passwords: of the roles that log in beside `monitor`; SCRAM needs them in clear. avoided: standbys that get no
-    new sessions. tls: the certificate for clients who ask for TLS, and its key. verifiers: what the servers keep, by
-    role and password, as far as it is known.
+    passwords: the clear-text passwords, which SCRAM needs, of all roles except `monitor`.
+    avoided: standbys that get no new sessions.
+    tls: the certificate that pgpool presents to clients, and its key.
+    verifiers: the instances' SCRAM verifiers by (role, password), as far as they are known.
     """
     secrets = settings.secrets
     secrets.require("monitor_password", "pcp_password", "read_token")
@@ -118,21 +120,22 @@ def render(
 
 
 def _line(user: str, password: str, verifier: str | None) -> str:
-    """One of pool_passwd: the password for the servers, then the verifier by which clients are asked for it.
+    """Return a line of pool_passwd: the password for backend logins, then the verifier for client logins.
 
-    Without one pgpool makes its own for each login, and refuses PgBouncer's `auth_query`, which has the servers'.
+    Without a verifier, pgpool generates one for each login. It then refuses PgBouncer's `auth_query`, which has the
+    instances' verifier.
     """
     fields = [user, f"TEXT{prepare(password)}", *([user, verifier] if verifier else [])]
     return ":".join(map(_escape, fields)) + "\n"
 
 
 def _escape(text: str) -> str:
-    """Keep ':' from ending a name or a password, as getNextToken in pool_passwd.c reads it."""
+    """Escape ':' and backslashes for getNextToken in pgpool's pool_passwd.c."""
     return text.replace("\\", r"\\").replace(":", r"\:")
 
 
 def _quote(user: str) -> str:
-    """A name that is no keyword, whatever it is (next_token in pool_hba.c)."""
+    """Quote a role name, so that pool_hba.conf cannot read it as a keyword (next_token in pgpool's pool_hba.c)."""
     return '"' + user.replace('"', '""') + '"'
 
 
@@ -143,7 +146,7 @@ def write(
     avoided: Sequence[str] = (),
     verifiers: Mapping[tuple[str, str], str] = {},
 ) -> None:
-    """Render into `run`. Raises SettingsError, and OSError or CommandFailed when it cannot."""
+    """Write pgpool's files into `run`. Raises SettingsError, OSError and CommandFailed."""
     tls = ensure(run, settings.pools)
     for name, text in render(settings, run, passwords, avoided, tls, verifiers).items():
         put(run / name, text)

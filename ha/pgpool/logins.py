@@ -1,4 +1,4 @@
-"""Who logs in through pgpool, and with what: it follows the settings and the Secrets, and is kept in the run folder."""
+"""Keep the roles and passwords that pgpool knows in step with the settings, the Secrets and PostgreSQL."""
 
 from __future__ import annotations
 
@@ -30,79 +30,84 @@ __all__ = ["Logins"]
 
 log = logging.getLogger("ha.pool")
 FILE = "logins.json"
-ASK_S = 1.0
-LOOK_EVERY_S = 5.0
-"""Between two questions to the API server."""
+QUERY_S = 1.0
+CHECK_EVERY_S = 5.0
+"""The interval between two requests to the Kubernetes API server."""
 REFUSED_FOR_S = 60.0
-"""Before a password that the servers refuse is tried again, at most."""
-AGAIN_S = 2.0
+"""The longest wait before a password that the instances refuse is tried again."""
+RETRY_S = 2.0
 NEW_TRIES, CHANGED_TRIES = 5, 90
-"""Refusals before the back-off begins. The primary makes a new role within seconds. It takes a changed password after
-up to three minutes, and from then on nobody logs in with the one that pgpool has."""
-ANYWHERE = "postgres"
+"""Refusals before the back-off begins, for a new role and for a changed password.
+
+The primary creates a new role within seconds. It applies a changed password after up to three minutes, and from then on
+every login with pgpool's old password fails.
+"""
+DEFAULT_DATABASE = "postgres"
 REFUSED = "password authentication failed"
 SPARE, SPARE_EVERY_S, SPARE_HELD_S = 4, 25.0, 0.3
-"""Sessions of `monitor` that PgBouncer gets before that password changes, and how often: it closes idle ones after
-60 s."""
+"""PgBouncer's spare sessions before the password of `monitor` changes: their number, interval and query duration.
+
+PgBouncer closes idle sessions after 60 s.
+"""
 
 
 class Logins:
-    """Passwords that change: pgpool goes on with the former one until PostgreSQL takes the new one.
+    """Tracks the passwords that pgpool uses. pgpool keeps an old password until PostgreSQL accepts the new one.
 
-    The primary's agent changes those of clients up to a minute after the Secret. What a client may log in with is what
-    pgpool's files say, and with the same password pgpool logs in to the servers. So what is used changes when its time
-    has come; one thread calls `adopt`. What was used last is in the run folder, for a start without an API server.
+    The primary's agent changes a role's password up to a minute after its Secret changes. pgpool uses one password both
+    to check clients and to log in to the instances, so it must not switch earlier. Only one thread calls `refresh`. The
+    passwords in use are saved in the run directory, for a restart without the API server.
 
-    Who is not in those files logs in to the server itself (patches/08-strangers.patch): roles that were made with SQL,
-    and those whose password was changed with it.
+    PostgreSQL itself authenticates the roles that pgpool does not know (fork/patches/12-backend-authentication.patch):
+    those that were created with SQL, or whose password was changed with SQL.
     """
 
     def __init__(self, settings: Settings, run: Path, declared: DeclaredSource) -> None:
         self._settings, self._file, self._declared = settings, run / FILE, declared
         self._mounted = settings.secrets.copy()
-        kept = self._kept()
-        self._secrets = RoleSecrets(declared.api, self._mounted, kept)
+        saved = self._load_saved()
+        self._secrets = RoleSecrets(declared.api, self._mounted, saved)
         known = self._secrets.passwords(declared.now.roles)
-        self.passwords: Mapping[str, str] = {user: kept.get(user, new) for user, new in known.items()}
-        """Of every role that logs in, but `monitor`, whose is among the settings' secrets."""
+        self.passwords: Mapping[str, str] = {user: saved.get(user, new) for user, new in known.items()}
+        """The password in use for each role, except `monitor`, whose password is in `settings.secrets`."""
         self.verifiers: Mapping[tuple[str, str], str] = {}
-        """What the servers keep, by role and password (config.py). Any thread may read it."""
+        """The instances' SCRAM verifiers by (role, password). Any thread may read this."""
         self._unusable = Problems()
-        self._doubted = set[str]()
+        self._refused_by_pgpool = set[str]()
         self._refused: dict[str, tuple[str, float]] = {}
-        """By role: what the Secret says and the servers do not take, and when to ask them again."""
+        """By role: the Secret's password, which was replaced with SQL, and when to check it again."""
         self._tried: dict[str, tuple[str, int, float]] = {}
-        """By role: a password that no server has taken yet, how often it was refused, and when to try it again."""
-        self._look_at = self._spare_at = 0.0
-        self._answers: Member | None = None
+        """By role: a password that no instance has accepted yet, how often it was refused, and when to try it again."""
+        self._check_at = self._spare_at = 0.0
+        self._last_responder: Member | None = None
         self._twin = ("", False)
-        """The password of the twin of `monitor`, and whether it is used, as they were written last."""
+        """As last written to pgpool's files: the password of `monitor`'s twin role, and whether the twin is in use."""
         self.reads = Accepted(self._mounted, "read_token")
-        """Which read tokens this agent's status and metrics take."""
+        """The read tokens that this agent's /status and /metrics accept."""
 
     @property
     def _is_pending(self) -> bool:
-        """Whether pgpool logs in for itself with a password that will soon be refused."""
+        """Whether the password of `monitor` is about to change, so that the one in use will soon be refused."""
         new = self._mounted.monitor_password
         if new == self._settings.secrets.monitor_password or twin_logins.are_used(self._mounted):
             return False
         return _problem("monitor-password", new) is None
 
-    def doubt(self, user: str) -> None:
-        """pgpool has refused this one's password; any thread may say so."""
-        self._doubted.add(user)
+    def report_refusal(self, user: str) -> None:
+        """Record that pgpool has refused this role's password. Any thread may call this."""
+        self._refused_by_pgpool.add(user)
 
-    def adopt(self, write: Callable[[], None]) -> bool:
-        """Use what is new and valid by now; True when pgpool is to read its files again.
+    def refresh(self, write: Callable[[], None]) -> bool:
+        """Switch to the new passwords that PostgreSQL accepts by now. Return whether pgpool must reload its files.
 
-        write: puts what is used into those files.
+        write: writes the passwords in use to those files.
         """
         self._mounted.renew()
-        # The client may know a newer Secret.
-        self._secrets.hurry(self._doubted.copy())
-        if time.monotonic() >= self._look_at:
+        # A client that was refused may have a newer Secret, so read that Secret again now.
+        self._secrets.hurry(self._refused_by_pgpool.copy())
+        if time.monotonic() >= self._check_at:
             self._secrets.look(self._declared.look().roles)
-            self._look_at = time.monotonic() + LOOK_EVERY_S
+            self._check_at = time.monotonic() + CHECK_EVERY_S
         used = {"monitor": self._settings.secrets.monitor_password, **self.passwords}
         verifiers = self.verifiers
         found = self._next(used)
@@ -122,16 +127,18 @@ class Logins:
         put(self._file, json.dumps(self.passwords))
         for user, password in found.items():
             if used.get(user) != password:
-                log.info("pgpool has the new password of %s now", user)
+                log.info("pgpool now uses the new password of %s", user)
         if gone := used.keys() - found.keys():
-            log.info("log in to the servers themselves from now on: %s", ", ".join(sorted(gone)))
+            log.info(
+                "PostgreSQL now authenticates these roles instead of pgpool: %s", ", ".join(sorted(gone))
+            )
         return True
 
     def _open_spare_sessions(self) -> None:
-        """Have PgBouncer open the sessions in which it looks up clients' verifiers while it still can.
+        """Make PgBouncer open its `auth_query` sessions while its password still works.
 
-        The servers change the password of `monitor` some seconds before a pool hears of it. If PgBouncer needed one
-        more session then, it would refuse every client that waits for it.
+        The instances change the password of `monitor` some seconds before a pooler learns of it. If PgBouncer needed
+        another session in that window, it would refuse every client that waits for it.
         """
         pooled = self._settings.pooled
         if pooled is None or time.monotonic() < self._spare_at:
@@ -142,7 +149,7 @@ class Logins:
             with contextlib.suppress(Silence):
                 ask(
                     f"SELECT pg_sleep({SPARE_HELD_S})",
-                    within_s=ASK_S,
+                    within_s=QUERY_S,
                     host="127.0.0.1",
                     port=pooled.port,
                     dbname=HOME,
@@ -158,12 +165,12 @@ class Logins:
         self.passwords = {user: password for user, password in passwords.items() if user != "monitor"}
 
     def _next(self, used: Mapping[str, str]) -> dict[str, str]:
-        """What is to be used from now on."""
+        """Return the passwords to use from now on."""
         roles = self._declared.now.roles
         wanted = {"monitor": self._mounted.monitor_password, **self._secrets.passwords(roles)}
         problems = {user: _problem(f"{user}-password", password) for user, password in wanted.items()}
         self._unusable.now(
-            {user: f"{why}; pgpool goes on with the former one" for user, why in problems.items() if why}
+            {user: f"{why}; pgpool keeps the previous password" for user, why in problems.items() if why}
         )
         found = {user: used[user] for user in ("monitor", *roles) if user in used}
         for user, password in wanted.items():
@@ -172,37 +179,37 @@ class Logins:
             is_known = used.get(user) == password and (user, password) in self.verifiers
             if user in roles and self._was_changed(user, roles[user], password):
                 found.pop(user, None)
-            elif not is_known and self._is_taken(user, roles.get(user), password):
+            elif not is_known and self._is_accepted(user, roles.get(user), password):
                 found[user] = password
         return found
 
-    def _is_taken(self, user: str, role: Role | None, password: str) -> bool:
-        """Try a password, ever more rarely while the servers refuse it: each refusal is a line in their logs."""
-        tried, refusals, again_at = self._tried.get(user, ("", 0, 0.0))
+    def _is_accepted(self, user: str, role: Role | None, password: str) -> bool:
+        """Return whether an instance accepts this password. Back off after refusals, each of which PostgreSQL logs."""
+        tried, refusals, retry_at = self._tried.get(user, ("", 0, 0.0))
         if tried != password:
             refusals = 0
-        elif time.monotonic() < again_at and user not in self._doubted:
+        elif time.monotonic() < retry_at and user not in self._refused_by_pgpool:
             return False
-        self._doubted.discard(user)
+        self._refused_by_pgpool.discard(user)
         is_valid = self._is_valid(user, role, password)
         if is_valid:
             self._tried.pop(user, None)
-        # Never for `monitor`: the agent's own sessions depend on it.
+        # Never back off for `monitor`, because the agent's own sessions depend on it.
         elif is_valid is False and role is not None:
             free = NEW_TRIES if self.passwords.get(user, password) == password else CHANGED_TRIES
-            pause_s = back_off_s(refusals + 1 - free, AGAIN_S, REFUSED_FOR_S)
+            pause_s = back_off_s(refusals + 1 - free, RETRY_S, REFUSED_FOR_S)
             self._tried[user] = password, refusals + 1, time.monotonic() + pause_s
         return bool(is_valid)
 
     def _was_changed(self, user: str, role: Role, password: str) -> bool:
-        """Whether the servers refuse what the Secret says and pgpool uses: somebody has changed it with SQL."""
-        refused, again_at = self._refused.get(user, ("", 0.0))
+        """Return whether the role's password was changed with SQL, so that the instances refuse the Secret's."""
+        refused, retry_at = self._refused.get(user, ("", 0.0))
         is_known = refused == password
-        if is_known and time.monotonic() < again_at:
+        if is_known and time.monotonic() < retry_at:
             return True
-        if not is_known and (user not in self._doubted or self.passwords.get(user) != password):
+        if not is_known and (user not in self._refused_by_pgpool or self.passwords.get(user) != password):
             return False
-        self._doubted.discard(user)
+        self._refused_by_pgpool.discard(user)
         if self._is_valid(user, role, password) is not False:
             self._refused.pop(user, None)
             return False
@@ -210,36 +217,36 @@ class Logins:
         return True
 
     def _is_valid(self, user: str, role: Role | None, password: str) -> bool | None:
-        """Whether any server takes it; None: none has said."""
-        database = role.databases[0] if role and role.databases else ANYWHERE
-        said = None
-        # First whoever answered last: a dead one costs a second for each role.
-        for member in sorted(self._settings.members, key=lambda member: member != self._answers):
-            takes = self._takes(member, user, password, database)
-            if takes:
-                self._answers = member
-                self._learn(member, user, password)
+        """Return whether any instance accepts this password, or None if no instance gave an answer."""
+        database = role.databases[0] if role and role.databases else DEFAULT_DATABASE
+        result = None
+        # Start with the instance that answered last, because a dead one costs a second for each role.
+        for member in sorted(self._settings.members, key=lambda member: member != self._last_responder):
+            accepts = self._accepts(member, user, password, database)
+            if accepts:
+                self._last_responder = member
+                self._fetch_verifier(member, user, password)
                 return True
-            said = said if takes is None else takes
-        return said
+            result = result if accepts is None else accepts
+        return result
 
-    def _learn(self, member: Member, user: str, password: str) -> None:
-        """Use what this server keeps of it; where it does not say, the next look asks again."""
+    def _fetch_verifier(self, member: Member, user: str, password: str) -> None:
+        """Derive the role's verifier from this instance's salt. If that fails, the next check tries again."""
         with contextlib.suppress(OSError):
-            salt, iterations = challenge(member.host, self._settings.port, user, ASK_S)
-            # The platform's own roles have fewer, which some drivers refuse.
+            salt, iterations = challenge(member.host, self._settings.port, user, QUERY_S)
+            # The platform's own roles use fewer iterations, which some drivers refuse.
             verifier = verifier_of(password, salt, max(iterations, ITERATIONS))
             self.verifiers = {**self.verifiers, (user, password): verifier}
 
-    def _takes(self, member: Member, user: str, password: str, database: str) -> bool | None:
-        """Whether this server, a standby as well as the primary, lets the user in with it; None: it does not say."""
+    def _accepts(self, member: Member, user: str, password: str, database: str) -> bool | None:
+        """Return whether this instance, primary or standby, accepts the password, or None if it gives no answer."""
         try:
-            # So that no login is refused for asking.
-            if (kept := self._verifier(member, user)) and not fits_verifier(password, kept):
+            # Compare with the verifier first, to avoid a failed login in PostgreSQL's log.
+            if (saved := self._verifier(member, user)) and not fits_verifier(password, saved):
                 return False
             ask(
                 "SELECT 1",
-                within_s=ASK_S,
+                within_s=QUERY_S,
                 host=member.host,
                 port=self._settings.port,
                 dbname=database,
@@ -252,17 +259,17 @@ class Logins:
         return True
 
     def _verifier(self, member: Member, user: str) -> str | None:
-        """What this server keeps of a role's password; None where it will not tell. Raises Silence."""
+        """Return the role's verifier on this instance, or None if it is not disclosed. Raises Silence."""
         name = psycopg2.extensions.QuotedString(user.encode()).getquoted().decode()
-        question = f"SELECT passwd FROM kube_flask.pool_login({name})"
+        query = f"SELECT passwd FROM kube_flask.pool_login({name})"
         try:
-            return str(ask(question, within_s=ASK_S, host=member.host, **as_pool_agent(self._settings))[0])
+            return str(ask(query, within_s=QUERY_S, host=member.host, **as_pool_agent(self._settings))[0])
         except Silence as silence:
             if silence.answered:
                 return None
             raise
 
-    def _kept(self) -> dict[str, str]:
+    def _load_saved(self) -> dict[str, str]:
         try:
             return dict(json.loads(self._file.read_text(encoding="utf-8")))
         except FileNotFoundError:

@@ -1,7 +1,7 @@
-"""The pooled port: PgBouncer follows the primary, and holds its clients' transactions while there is none.
+"""Point PgBouncer at the primary, and hold (pause) its clients' new transactions while there is no primary.
 
-Before a handover the primary's agent asks for that hold (ha/failover/pause_pgbouncer.py); after a loss it begins by
-itself.
+Before a switchover the primary's agent requests the hold (ha/failover/pause_pgbouncer.py). After a failure this module
+starts it by itself.
 """
 
 from __future__ import annotations
@@ -29,15 +29,15 @@ __all__ = ["PooledPort", "Upstream", "next_upstream"]
 
 log = logging.getLogger("ha.pooled")
 LEASE_S = 10.0
-"""A hold that was asked for ends after this time if the same primary still leads."""
-WISH_S = 1.0
-"""For the primary's agent to say whether it wants a hold."""
+"""A requested hold expires after this time if the primary has not changed."""
+HOLD_REQUEST_S = 1.0
+"""The timeout for asking the primary's agent whether it wants a hold."""
 SILENT_S = 15.0
-"""A PgBouncer that does not do what it is told for so long is started anew, which ends all its sessions."""
+"""Restart PgBouncer, which closes all its sessions, if its console commands have failed for this long."""
 BUSY_S = 120.0
-"""The same for one that is using the CPU: it has a single thread, which a burst of logins can occupy."""
+"""The same limit for a PgBouncer that is using the CPU. It has a single thread, which a burst of logins can occupy."""
 QUIET_S, LAST_S = 3.0, 2.0
-"""An ending pool waits so long for a moment without a transaction, then so long for those under way."""
+"""At shutdown: how long to wait for a moment without transactions, and then, paused, for the running ones."""
 LOGIN_S = 2.0
 WATCH_S = 1.0
 POLL_S = 0.01
@@ -45,7 +45,7 @@ POLL_S = 0.01
 
 @dataclass(frozen=True)
 class Upstream:
-    """A primary of one epoch: under another one the same server has none of its former sessions."""
+    """A primary in one epoch. The same instance in another epoch has none of its earlier sessions."""
 
     name: str
     address: str
@@ -53,10 +53,11 @@ class Upstream:
 
 
 def next_upstream(facts: PoolFacts, now: Upstream | None, *, held: bool, doubted: bool) -> Upstream | None:
-    """Return where transactions are to go, or None if they are to wait.
+    """Return the primary to which transactions should go, or None if they should wait.
 
-    now: where they went last. held: they wait at present. doubted: that primary has asked for a hold, or has
-    ended a session since these facts.
+    now: the primary that PgBouncer used last.
+    held: transactions are on hold at present.
+    doubted: that primary has requested a hold, or has closed a session since `facts` were collected.
     """
     if (truth := facts.truth) is not None:
         found = Upstream(truth.name, truth.address, truth.epoch)
@@ -73,15 +74,15 @@ def next_upstream(facts: PoolFacts, now: Upstream | None, *, held: bool, doubted
 
 
 class PooledPort:
-    """Leads one PgBouncer. One thread calls `follow`, HTTP threads call `hold`; one lock orders them."""
+    """Controls one PgBouncer. One thread calls `follow` and HTTP threads call `hold`; a lock serialises them."""
 
     def __init__(self, settings: Settings, pooled: Pooled, run: Path, beat: Callable[[], None]) -> None:
         self._settings, self._port = settings, pooled.port
         self.pgbouncer = Pgbouncer(settings, pooled, run, beat)
         self.upstream: Upstream | None = None
         self.cut_off = 0
-        """Clients that were ended because they waited for a former primary."""
-        self._lock, self._wishes = threading.Lock(), threading.Lock()
+        """The number of clients that were disconnected because they were waiting for a former primary."""
+        self._lock, self._hold_requests = threading.Lock(), threading.Lock()
         self._peers: list[str] = []
         self._lease_until = self._lost_at = -math.inf
         self._watch = Talk()
@@ -89,10 +90,10 @@ class PooledPort:
         self._watched_as = ""
         self._held_at: float | None = None
         self._held_s = 0.0
-        self._obeyed_at = self._busy_at = 0.0
+        self._responded_at = self._busy_at = 0.0
         self._is_stopped = False
         self._has_stale_logins = False
-        self._proved: dict[str, str] = {}
+        self._scram_passwords: dict[str, str] = {}
 
     @property
     def is_held(self) -> bool:
@@ -101,12 +102,12 @@ class PooledPort:
 
     @property
     def held_s(self) -> float:
-        """For how long they have waited in all."""
+        """The total time for which transactions have been on hold."""
         since = self._held_at
         return self._held_s + (0.0 if since is None else time.monotonic() - since)
 
     def follow(self, facts: PoolFacts, asked_at: float) -> None:
-        """Bring PgBouncer to what a round found that began at `asked_at`; what fails is done in the next one."""
+        """Update PgBouncer from the facts of the round that began at `asked_at`. The next round retries failures."""
         with self._lock:
             if self._is_stopped:
                 return
@@ -117,24 +118,24 @@ class PooledPort:
                 if not self.pgbouncer.running:
                     self._start(wanted, now)
                 elif wanted is None:
-                    self._pause_after_loss("no primary lets clients in")
+                    self._pause_after_loss("no primary accepts clients")
                 else:
                     self._serve(wanted)
             except (OSError, CommandFailed) as error:
-                log.warning("PgBouncer is told again in the next round: %s", error)
+                log.warning("cannot update PgBouncer, retrying in the next round: %s", error)
                 self._stop_if_hung()
             else:
-                self._obeyed_at = self._busy_at = time.monotonic()
+                self._responded_at = self._busy_at = time.monotonic()
 
     def _stop_if_hung(self) -> None:
         now = time.monotonic()
         if self.pgbouncer.is_using_cpu:
             self._busy_at = now
-        if now - self._busy_at > SILENT_S or now - self._obeyed_at > BUSY_S:
+        if now - self._busy_at > SILENT_S or now - self._responded_at > BUSY_S:
             self.pgbouncer.stop()
 
     def _start(self, wanted: Upstream | None, now: float) -> None:
-        """Without a primary the port stays closed, and clients try the next pool."""
+        """Start PgBouncer if there is a primary. Otherwise the port stays closed, and clients try another pooler."""
         self._note_resumed()
         if wanted is not None:
             self.pgbouncer.start(wanted.address, self._peers, now)
@@ -155,15 +156,15 @@ class PooledPort:
 
     def _serve(self, wanted: Upstream) -> None:
         if wanted != self.upstream and not self.is_held:
-            # The change cuts off server logins, which PgBouncer takes for failed ones.
-            self._pause_after_loss(f"{wanted.name} leads a new epoch")
-        self.pgbouncer.point(wanted.address, self._peers)
+            # Pause first: the change interrupts logins to the old primary, which PgBouncer counts as failed.
+            self._pause_after_loss(f"{wanted.name} is primary in a new epoch")
+        self.pgbouncer.set_upstream(wanted.address, self._peers)
         if wanted != self.upstream:
             ended = self.pgbouncer.cut_off()
             self.cut_off += ended
             self._has_stale_logins = True
             self.upstream, self._lease_until = wanted, -math.inf
-            log.info("pooled transactions go to %s; %d with the former one are ended", wanted.name, ended)
+            log.info("PgBouncer now uses %s; closed %d clients of the former primary", wanted.name, ended)
         if self.is_held or self.pgbouncer.is_paused:
             self.pgbouncer.resume()
             self._note_resumed()
@@ -177,9 +178,10 @@ class PooledPort:
             log.info("pooled transactions were held for %.2f s", held_s)
 
     def watch(self) -> bool:
-        """Keep an idle session with the primary for a while; when it ends, hold at once and return True.
+        """Watch an idle session with the primary for WATCH_S. If it closes, pause PgBouncer at once and return True.
 
-        A round takes too long for that: from the first refused server login on, PgBouncer fails every client.
+        Waiting for the next round would take too long: after one refused login to the primary, PgBouncer fails every
+        client.
         """
         upstream, user = self.upstream, twin_logins.user(self._settings.secrets, "monitor")
         try:
@@ -191,7 +193,7 @@ class PooledPort:
                 self._begin_watch(upstream)
                 self._watched_as = user
         except Silence as silence:
-            log.debug("%s is not watched: %s", upstream, silence)
+            log.debug("cannot open the watch session with %s: %s", upstream, silence)
         if self._watched is None:
             # A slow login may be pending, and its answer must not be taken for the end of the session.
             time.sleep(WATCH_S)
@@ -204,7 +206,7 @@ class PooledPort:
             if watched != self.upstream or not self.pgbouncer.running:
                 return False
             self._lost_at = time.monotonic()
-            self._pause_after_loss("the primary has ended a session")
+            self._pause_after_loss("the primary closed a session")
         return True
 
     def _begin_watch(self, upstream: Upstream) -> None:
@@ -216,28 +218,28 @@ class PooledPort:
         self._watched = upstream
 
     def hold(self) -> bool:
-        """Hold or release, as the primary's agent wishes now; returns whether it holds and no transaction is left.
+        """Pause or resume, as the primary's agent requests. Return whether PgBouncer is paused and drained.
 
-        The wish is fetched, not sent: the read token alone stops nobody, and a late request does no harm.
-        Raises OSError, ValueError and CommandFailed.
+        This method fetches the request from the primary instead of trusting the caller. So the read token alone cannot
+        stop clients, and a delayed call does no harm. Raises OSError, ValueError and CommandFailed.
         """
-        with self._wishes:
+        with self._hold_requests:
             upstream = self.upstream
             if upstream is None:
                 return False
-            with closing(Poller(self._settings, upstream.address, WISH_S)) as primary:
-                told = primary.get("status")
-            within_s, began = told.get("hold_pools_s"), time.monotonic()
+            with closing(Poller(self._settings, upstream.address, HOLD_REQUEST_S)) as primary:
+                status = primary.get("status")
+            within_s, began = status.get("hold_pools_s"), time.monotonic()
             with self._lock:
                 if upstream != self.upstream:
                     return False
                 if not within_s:
                     self._lease_until = -math.inf
-                    if told.get("leads") == upstream.epoch:
+                    if status.get("leads") == upstream.epoch:
                         self._serve(upstream)
                     return False
                 self._lease_until = began + within_s + LEASE_S
-                self._pause(within_s / 2, f"{upstream.name} hands over")
+                self._pause(within_s / 2, f"{upstream.name} is starting a switchover")
         return self._is_quiet_by(began + within_s)
 
     def _is_quiet_by(self, deadline: float) -> bool:
@@ -248,37 +250,40 @@ class PooledPort:
         return True
 
     def stop(self) -> None:
-        """End PgBouncer between transactions, so that no client is left in doubt about a commit."""
+        """Stop PgBouncer between transactions, so that no client is left in doubt about a commit."""
         with self._lock:
             self._is_stopped = True
             try:
                 if self.pgbouncer.running:
-                    # First without a hold, in which others would send a statement and get an error for it.
+                    # Wait without pausing first. Clients whose statements queue up in a pause get an error at the stop.
                     self._is_quiet_by(time.monotonic() + QUIET_S)
                     self.pgbouncer.pause(0.0)
                     self._is_quiet_by(time.monotonic() + LAST_S)
             except Silence as error:
-                log.warning("PgBouncer ends with its transactions: %s", error)
+                log.warning("stopping PgBouncer without waiting for its transactions: %s", error)
             self.pgbouncer.stop()
 
     def find_peers(self) -> None:
-        """Look the pools up; while DNS is away the former ones stay."""
+        """Look up the addresses of all pooler pods. While DNS fails, keep the previous ones."""
         self._peers = pool_addresses(self._settings) or self._peers
 
-    def prove(self, passwords: Mapping[str, str]) -> None:
+    def refresh_scram_keys(self, passwords: Mapping[str, str]) -> None:
         """Log in once with each changed password, to each database in which its role has clients. Raises Silence.
 
-        PgBouncer opens server sessions with what the last client proved: open sessions would fail with the next one.
+        PgBouncer logs in to PostgreSQL with the SCRAM keys of the last client login. Without a new login, clients that
+        are already connected would fail as soon as PgBouncer needs another server connection.
         """
-        changed = {user: new for user, new in passwords.items() if self._proved.setdefault(user, new) != new}
+        changed = {
+            user: new for user, new in passwords.items() if self._scram_passwords.setdefault(user, new) != new
+        }
         if not changed or not self.pgbouncer.running:
             return
-        pools = self.pgbouncer.ask("SHOW POOLS")
+        pools = self.pgbouncer.execute("SHOW POOLS")
         for user, password in changed.items():
             for row in pools:
                 if row["user"] == user and row["cl_active"] + row["cl_waiting"]:
                     self._log_in(user, password, row["database"])
-            self._proved[user] = password
+            self._scram_passwords[user] = password
 
     def _log_in(self, user: str, password: str, database: str) -> None:
         try:
@@ -294,10 +299,10 @@ class PooledPort:
         except Silence as silence:
             if not silence.answered:
                 raise
-            log.warning("open pooled sessions of %s in %s may fail: %s", user, database, silence)
+            log.warning("open PgBouncer sessions of %s in %s may fail: %s", user, database, silence)
 
     def count(self) -> tuple[int, int]:
-        """Return how many clients there are, and how many of them wait for a server session. Raises Silence."""
-        pools = [row for row in self.pgbouncer.ask("SHOW POOLS") if row["database"] != CONSOLE]
+        """Return the number of clients, and how many of them wait for a server connection. Raises Silence."""
+        pools = [row for row in self.pgbouncer.execute("SHOW POOLS") if row["database"] != CONSOLE]
         waiting = sum(row["cl_waiting"] for row in pools)
         return sum(row["cl_active"] for row in pools) + waiting, waiting

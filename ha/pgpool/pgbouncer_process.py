@@ -1,4 +1,4 @@
-"""The PgBouncer process of a pool, its files and its console. pooled.py decides what it is told."""
+"""Run PgBouncer, write its files and send console commands. pgbouncer_control.py decides what to send."""
 
 from __future__ import annotations
 
@@ -34,31 +34,31 @@ log = logging.getLogger("ha.pooled")
 PGBOUNCER = "/usr/sbin/pgbouncer"
 INI, AUTH_FILE = "pgbouncer.ini", "pgbouncer.txt"
 CONSOLE = "pgbouncer"
-"""The console's database and its user."""
+"""The name of the admin console's database and user."""
 CONSOLE_S, CONSOLE_MAX_S = 1.0, 8.0
 """The console's timeout doubles with each miss, so that a busy PgBouncer can still be sent to a new primary."""
 STOP_S = 2.0
 FIRST_LOGINS_S = 2.0
-"""How long no client is read after a loss while server logins are awaited. Below PgBouncer's suspend_timeout."""
+"""After a primary failure: how long clients stay suspended while PgBouncer logs in. Below its suspend_timeout."""
 POLL_S = 0.005
-MOST_PEERS = 16383
+MAX_PEER_ID = 16383
 SPARE_FILES = 1000
-"""Descriptors beside those of clients: for server sessions, and for clients that are being refused."""
+"""File descriptors beyond the client limit: for server connections, and for clients that are being refused."""
 
 
 def peer_id(address: str) -> int:
-    """Return the number of the pool at this address, which each pool can work out by itself."""
-    return int(ipaddress.ip_address(address)) % MOST_PEERS + 1
+    """Return PgBouncer's peer_id for the pod at this address. Every pod computes the same value independently."""
+    return int(ipaddress.ip_address(address)) % MAX_PEER_ID + 1
 
 
 def auth_file(secrets: Secrets) -> str:
-    """Return the content of the file with the passwords that PgBouncer does not look up."""
+    """Return PgBouncer's auth_file: the pooler's own passwords. All others come from `auth_query`."""
     quoted = {user: password.replace('"', '""') for user, password in own_passwords(secrets).items()}
     return "".join(f'"{user}" "{password}"\n' for user, password in quoted.items())
 
 
 def _own_address(toward: str) -> str:
-    """Ask the routing table; nothing is sent."""
+    """Return this pod's source address toward a peer. Connecting a UDP socket sends nothing."""
     with socket.socket(socket.AF_INET6 if ":" in toward else socket.AF_INET, socket.SOCK_DGRAM) as probe:
         probe.connect((toward, 1))
         return str(probe.getsockname()[0])
@@ -70,16 +70,16 @@ def _query(command: str) -> bytes:
 
 
 def _lacks_server(pool: dict[str, Any]) -> bool:
-    """Whether clients wait in this row of SHOW POOLS, and no login has succeeded for them."""
+    """Return whether this row of SHOW POOLS has waiting clients but no logged-in server connection."""
     return bool(pool["cl_waiting"]) and not any(
         pool[f"sv_{state}"] for state in ("active", "idle", "used", "tested")
     )
 
 
-def _within(seconds: float, is_so: Callable[[], bool]) -> bool:
-    """Wait at most so long for that, and return whether it came."""
+def _within(seconds: float, condition: Callable[[], bool]) -> bool:
+    """Wait up to `seconds` for the condition, and return whether it became true."""
     deadline = time.monotonic() + seconds
-    while not is_so():
+    while not condition():
         if time.monotonic() > deadline:
             return False
         time.sleep(POLL_S)
@@ -87,38 +87,38 @@ def _within(seconds: float, is_so: Callable[[], bool]) -> bool:
 
 
 class Pgbouncer(Child):
-    """One PgBouncer, whose log goes to this program's output. Its console raises Silence when it does not answer."""
+    """A PgBouncer whose log goes to the agent's stdout. Console commands raise Silence if they get no answer."""
 
     def __init__(self, settings: Settings, pooled: Pooled, run: Path, beat: Callable[[], None]) -> None:
         super().__init__(beat)
         self._settings, self._pooled, self._run = settings, pooled, run
         self._console: psycopg2.extensions.connection | None = None
         self._timeout_s = CONSOLE_S
-        self._asking = threading.Lock()
+        self._console_lock = threading.Lock()
         self._loaded: tuple[object, ...] | None = None
         self._has_answered = self._may_refuse = False
         self._restarts = Restarts()
-        self._most_files = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
+        self._max_files = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
 
     def start(self, address: str, peers: Sequence[str], now: float) -> None:
-        """Start it for the server at this address, unless it keeps dying and its pause is not over."""
+        """Start PgBouncer for the primary at this address, unless it is in the back-off after repeated crashes."""
         if self._child is not None:
             self._restarts.ended(now)
-            log.error("PgBouncer ended by itself (%s)", self.forget())
+            log.error("PgBouncer exited unexpectedly (%s)", self.forget())
         if now < self._restarts.not_before:
             return
-        self._loaded = self._told(address, peers)
+        self._loaded = self._file_inputs(address, peers)
         self._write(address, peers)
         (self._run / f".s.PGSQL.{self._pooled.port}").unlink(missing_ok=True)
         self._has_answered = self._may_refuse = False
         self._timeout_s = CONSOLE_S
         child = self._spawn([PGBOUNCER, str(self._run / INI)], process_group=0)
-        resource.prlimit(child.pid, resource.RLIMIT_NOFILE, (self._most_files, self._most_files))
+        resource.prlimit(child.pid, resource.RLIMIT_NOFILE, (self._max_files, self._max_files))
         self._restarts.started_at = now
         log.info("PgBouncer started, pid %d, for %d clients", child.pid, self._clients)
 
     def stop(self) -> None:
-        """End it at once. After SIGTERM or SIGINT it would wait for clients, and ignore RESUME meanwhile."""
+        """Stop PgBouncer at once. After SIGTERM or SIGINT it would wait for clients, and ignore RESUME meanwhile."""
         self._end(signal.SIGQUIT, STOP_S)
 
     @property
@@ -128,23 +128,23 @@ class Pgbouncer(Child):
 
     @property
     def _clients(self) -> int:
-        """Without a descriptor a client would hang instead of being refused."""
-        return max(1, min(self._pooled.clients, self._most_files - SPARE_FILES))
+        """The client limit, capped by the file limit. Without a free descriptor a client hangs and is not refused."""
+        return max(1, min(self._pooled.clients, self._max_files - SPARE_FILES))
 
-    def point(self, address: str, peers: Sequence[str]) -> None:
-        """Have new server sessions go to this address, with the present password and certificate."""
-        wanted = self._told(address, peers)
+    def set_upstream(self, address: str, peers: Sequence[str]) -> None:
+        """Send new server connections to this address, and reload the password and certificate if they changed."""
+        wanted = self._file_inputs(address, peers)
         if wanted == self._loaded:
             return
         self._write(address, peers)
-        self.ask("RELOAD")
-        # RELOAD says the same of a file that it could not use.
-        if [row["host"] for row in self.ask("SHOW DATABASES") if row["name"] == HOME] != [address]:
-            raise Silence(f"PgBouncer has not taken {INI}")
+        self.execute("RELOAD")
+        # RELOAD also reports success for a file that it could not load, so check the result.
+        if [row["host"] for row in self.execute("SHOW DATABASES") if row["name"] == HOME] != [address]:
+            raise Silence(f"PgBouncer did not load {INI}")
         self._loaded = wanted
 
-    def _told(self, address: str, peers: Sequence[str]) -> tuple[object, ...]:
-        """Return all that can change in its files."""
+    def _file_inputs(self, address: str, peers: Sequence[str]) -> tuple[object, ...]:
+        """Return all variable inputs of PgBouncer's files, to detect when a reload is needed."""
         secrets = self._settings.secrets
         return address, peers, own_passwords(secrets), twin_logins.are_used(secrets), files(self._run)
 
@@ -177,10 +177,10 @@ class Pgbouncer(Child):
         return not self._is("active")
 
     def _is(self, state: str) -> bool:
-        return {"key": state, "value": "yes"} in self.ask("SHOW STATE")
+        return {"key": state, "value": "yes"} in self.execute("SHOW STATE")
 
     def _signal(self, sig: signal.Signals, state: str) -> None:
-        """Have it enter this state. Nothing is sent before its first answer: without its handlers it would die."""
+        """Signal PgBouncer and wait for this state. Skip this until it has answered once and so has its handlers."""
         if self._child is not None and self._has_answered:
             self._child.send_signal(sig)
             self._await(state)
@@ -190,30 +190,31 @@ class Pgbouncer(Child):
             raise Silence(f"PgBouncer is not {state}")
 
     def interrupt(self) -> None:
-        """Pause in the quickest way, as the server is lost; `pause` must follow.
+        """Pause PgBouncer by signal, the fastest way, because the primary has failed. Call `pause` afterwards.
 
-        From a failed server login until one succeeds, PgBouncer refuses each client that it reads while not paused.
+        From a failed server login until the next successful one, an unpaused PgBouncer refuses every client.
         """
         self._may_refuse = True
         self._signal(signal.SIGUSR1, "paused")
 
     def pause(self, logins_s: float) -> None:
-        """Have new transactions wait; those under way go on. Waits at most `logins_s` for server logins to end.
+        """Make new transactions wait, and let running ones finish. Wait up to `logins_s` for pending server logins.
 
-        A PAUSE that cuts off a server login makes PgBouncer refuse clients after RESUME (pgbouncer#420). With a pool
-        size of 1 no further one begins.
+        If PAUSE interrupts a server login, PgBouncer refuses clients after RESUME (pgbouncer#420). A pool size of 1
+        keeps it from starting further logins.
         """
         if self.is_paused:
             return
         if not self._settings.failpoints.on("pooled-logins-go-on"):
-            self.ask("SET default_pool_size = 1")
-        _within(logins_s, lambda: not any(row["sv_login"] for row in self.ask("SHOW POOLS")))
+            self.execute("SET default_pool_size = 1")
+        _within(logins_s, lambda: not any(row["sv_login"] for row in self.execute("SHOW POOLS")))
         self._enter("paused", "PAUSE")
 
     def _enter(self, state: str, *commands: str) -> None:
-        """Send the commands in one piece, which psycopg2 cannot, so that no client is read between them.
+        """Send the commands in one write, so that PgBouncer reads no client between them, and wait for `state`.
 
-        PAUSE and SUSPEND answer when the last transaction has ended, and outlive the session that asked for them.
+        psycopg2 cannot do that. PAUSE and SUSPEND answer only when the last transaction has finished, and stay in
+        effect after this session closes.
         """
         try:
             with closing(self._connect(time.monotonic() + self._timeout_s)) as session:
@@ -223,68 +224,69 @@ class Pgbouncer(Child):
             raise Silence(str(error).strip()) from error
 
     def resume(self) -> None:
-        """Undo as much of `pause` as was done."""
-        self.ask(f"SET default_pool_size = {self._pooled.sessions}")
+        """Undo `pause`, even if it was only partly done."""
+        self.execute(f"SET default_pool_size = {self._pooled.sessions}")
         if self._may_refuse and self._is("paused"):
             self._log_in_first()
         elif self.is_paused:
-            self.ask("RESUME")
+            self.execute("RESUME")
         self._may_refuse = False
 
     def _log_in_first(self) -> None:
-        """Resume, but read no client before those who wait have a server session.
+        """Resume, but read from no client until the waiting clients have a server connection.
 
-        A paused PgBouncer closes every server login. A suspended one logs in for those who wait, and leaves what the
-        others send in their sockets.
+        A paused PgBouncer closes every server login. A suspended one logs in for the waiting clients, and leaves the
+        other clients' input in their sockets.
         """
         try:
             self._enter("suspended", "RESUME", "SUSPEND")
-            if not _within(FIRST_LOGINS_S, lambda: not any(map(_lacks_server, self.ask("SHOW POOLS")))):
-                log.warning("pooled clients may be refused: no server login within %.0f s", FIRST_LOGINS_S)
+            if not _within(FIRST_LOGINS_S, lambda: not any(map(_lacks_server, self.execute("SHOW POOLS")))):
+                log.warning("PgBouncer may refuse clients: no server login within %.0f s", FIRST_LOGINS_S)
         finally:
-            # Not by the console: while suspended, it takes no new session in place of a broken one.
+            # Use a signal: if the console session broke, a suspended PgBouncer would accept no new one.
             self._signal(signal.SIGUSR2, "active")
 
     def busy(self) -> list[dict[str, Any]]:
-        """Return the server sessions that are in a client's transaction; one that replicates never ends."""
-        rows = self.ask("SHOW SERVERS")
+        """Return the server connections that are in a transaction, except for replication, which never finishes."""
+        rows = self.execute("SHOW SERVERS")
         return [row for row in rows if row["state"] == "active" and row["replication"] == "none"]
 
     def cut_off(self) -> int:
-        """End all server sessions, and the clients that are in a transaction with one; returns how many those were."""
-        self.ask("RECONNECT")
+        """Close all server connections and the clients in a transaction on them. Return the number of those clients."""
+        self.execute("RECONNECT")
         if self._settings.failpoints.on("pooled-cut-off-off"):
             return 0
-        stale = {row["link"] for row in self.ask("SHOW SERVERS") if row["close_needed"] and row["link"]}
-        clients = [row["id"] for row in self.ask("SHOW CLIENTS") if row["ptr"] in stale] if stale else []
+        stale = {row["link"] for row in self.execute("SHOW SERVERS") if row["close_needed"] and row["link"]}
+        clients = [row["id"] for row in self.execute("SHOW CLIENTS") if row["ptr"] in stale] if stale else []
         for client in clients:
             try:
-                self.ask(f"KILL_CLIENT {client}")
+                self.execute(f"KILL_CLIENT {client}")
             except Silence as silence:
-                # One that has left meanwhile is not found.
+                # An error only means that this client has disconnected meanwhile.
                 if not silence.answered:
                     raise
         return len(clients)
 
     def cut_off_logins(self) -> bool:
-        """End the logins that still ask a former server for their verifier; returns whether none is left.
+        """Close the clients whose `auth_query` still waits for a former primary. Return whether none is left.
 
-        KILL_CLIENT does not find them. KILL ends all that wait for a verifier, so it is said when no other does.
+        KILL_CLIENT does not find them. KILL closes all clients that wait for an `auth_query`, so it is sent only when
+        no other client does.
         """
-        if not any(row["name"] == HOME and row["paused"] for row in self.ask("SHOW DATABASES")):
+        if not any(row["name"] == HOME and row["paused"] for row in self.execute("SHOW DATABASES")):
             stale = [row["close_needed"] for row in self.busy() if row["database"] == HOME]
             if not any(stale):
                 return True
-            waiting = any(row["cl_waiting"] for row in self.ask("SHOW POOLS") if row["database"] == HOME)
+            waiting = any(row["cl_waiting"] for row in self.execute("SHOW POOLS") if row["database"] == HOME)
             if waiting or not all(stale):
                 return False
-            self.ask(f"KILL {HOME}")
-        self.ask(f"RESUME {HOME}")
+            self.execute(f"KILL {HOME}")
+        self.execute(f"RESUME {HOME}")
         return True
 
-    def ask(self, command: str) -> list[dict[str, Any]]:
-        """Return the rows with which the console answers."""
-        with self._asking:
+    def execute(self, command: str) -> list[dict[str, Any]]:
+        """Run a console command and return its rows."""
+        with self._console_lock:
             began = time.monotonic()
             deadline = began + self._timeout_s
             session, self._console = self._console, None

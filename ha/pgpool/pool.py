@@ -1,4 +1,4 @@
-"""The parts of one pool, and what its last round saw and did: the loop writes this, the HTTP threads read it."""
+"""The state of one pooler pod. The agent's loop writes it, and the HTTP threads read it."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ __all__ = ["Pool"]
 
 
 class Pool:
-    """pgpool, PgBouncer, the observer of pgpool and the servers, and the account of the last round."""
+    """Holds pgpool, PgBouncer, the observer of the instances, and the results of the last round."""
 
     def __init__(self, settings: Settings, run: Path) -> None:
         self.settings = settings
@@ -33,25 +33,25 @@ class Pool:
         self.facts = PoolFacts(None, ())
         self.agreed_at = time.monotonic()
         self.since: dict[str, float] = {}
-        """When each present symptom began (monotonic seconds)."""
+        """When each current symptom began (monotonic seconds)."""
         self.taken: Counter[tuple[int, str]] = Counter()
         """How often each (rule, action) was taken."""
         self.last: dict[str, Any] | None = None
-        """The last action, for people."""
+        """The last action, as shown in /status."""
 
     def wake(self) -> None:
-        """A server was promoted: look at once, and not at the end of the pause or of the look under way."""
+        """Start a new round at once, because an instance was promoted. A round in progress is cut short."""
         self.woken.set()
-        self.observer.hurry()
+        self.observer.notify_promotion()
 
     @property
     def agreed_s(self) -> float:
-        """Seconds since pgpool's primary and the true one last were the same."""
+        """Seconds since pgpool last routed writes to the actual primary."""
         return time.monotonic() - self.agreed_at
 
     @property
     def usage(self) -> children.Usage:
-        """Clients and server sessions now."""
+        """The current number of clients and backend connections."""
         return children.count(
             children.read_children(self.pgpool.children),
             children.open_sockets(),
@@ -62,7 +62,7 @@ class Pool:
         )
 
     def status(self) -> dict[str, Any]:
-        """The view, the true primary and the last action."""
+        """Return the body of /status: pgpool's view, the actual primary and the last action."""
         facts, believed, probe = self.facts, view_primary(self.facts.view or ()), self.observer.probe
         return {
             "name": self.settings.me,

@@ -52,8 +52,8 @@ class Probe:
         self._ok_at = self._accepted_at = -inf
         self._answered_at = time.monotonic()
         self._works = self._stopped = self._is_outdated = False
-        self.last = "not asked yet"
-        """The result of the last query, for people."""
+        self.last = "not probed yet"
+        """The result of the last query, as shown in /status and /readyz."""
         self._task = Every("probe", PERIOD_S, self.run_once)
 
     @property

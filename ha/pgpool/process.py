@@ -1,4 +1,4 @@
-"""The pgpool process group: started, stopped fast, and cleaned up after a death."""
+"""Start and stop pgpool's process group, forward its log, and clean up after a crash."""
 
 from __future__ import annotations
 
@@ -25,19 +25,19 @@ log = logging.getLogger("ha.pool")
 PGPOOL = "/usr/sbin/pgpool"
 PID_FILE = "pgpool.pid"
 READ = "files-read"
-"""As old as the last time that pgpool was told to read its files."""
-BELOW_AGENT = 5
-"""Steps of nice(1): hundreds of busy children must not keep the agent from seeing a new primary."""
+"""A marker file whose modification time is the last time that pgpool was started or reloaded."""
+NICE_INCREMENT = 5
+"""pgpool's nice(1) increment. Hundreds of busy child processes must not delay the agent's view of a new primary."""
 FAST_STOP_S = 3.0
-"""SIGINT ends even a pgpool that is wedged in its search within about 2 s."""
-CHATTER = re.compile(rb" pcp_\w+ pid \d+: LOG:  (forked new pcp worker|PCP process with pid)")
-"""Lines for every look at the view, and pgpool has no level that hides LOG without hiding ERROR."""
+"""SIGINT stops pgpool within about 2 s, even while it is stuck searching for a primary."""
+PCP_NOISE = re.compile(rb" pcp_\w+ pid \d+: LOG:  (forked new pcp worker|PCP process with pid)")
+"""Lines that every PCP request causes. They are filtered here, because no log level hides LOG but keeps ERROR."""
 DONE = re.compile(rb"=== (Failover|Failback) done\.")
-"""What its main process says when the children may go on (exec_child_restart in pgpool_main.c)."""
+"""pgpool logs this when its child processes may continue after a failover (exec_child_restart in pgpool_main.c)."""
 REFUSED = re.compile(rb"(LOG|ERROR|FATAL): +sorry, too many clients already", re.IGNORECASE)
-"""For each client that found no place (child.c)."""
+"""pgpool logs this for each client that found no free connection slot (child.c)."""
 FAILED = re.compile(rb'ERROR: +password authentication failed for user "(.+)"')
-"""For each whose password was not the one that pgpool knows (pool_auth.c)."""
+"""pgpool logs this for each client whose password differs from pool_passwd (pool_auth.c)."""
 
 
 def _forward(
@@ -46,10 +46,10 @@ def _forward(
     refused: Callable[[], None] = lambda: None,
     failed: Callable[[str], None] = lambda user: None,
 ) -> None:
-    """pgpool's log to our output, without what our own questions cause.
+    """Copy pgpool's log to stdout, without the lines that the agent's own PCP requests cause.
 
-    `done` is called after each failover, `refused` for each client that was turned away, `failed` for each login with
-    another password than pgpool's.
+    `done` is called after each failover, `refused` for each client that found no connection slot, and `failed` for each
+    login with a wrong password.
     """
     with lines:
         for line in lines:
@@ -59,13 +59,13 @@ def _forward(
                 failed(login[1].decode(errors="replace"))
             if DONE.search(line):
                 threading.Thread(target=done, name="rouse", daemon=True).start()
-            if not CHATTER.search(line):
+            if not PCP_NOISE.search(line):
                 sys.stdout.buffer.write(line)
                 sys.stdout.buffer.flush()
 
 
 class Pgpool(Child):
-    """One pgpool in a process group of its own; its log goes to this program's output."""
+    """A pgpool in its own process group, whose log goes to the agent's stdout."""
 
     def __init__(self, settings: Settings, run: Path, heart: Heartbeat, program: str = PGPOOL) -> None:
         super().__init__(heart.beat)
@@ -75,19 +75,19 @@ class Pgpool(Child):
         self._restarts = Restarts()
         self._complete = False
         self.refused = 0
-        """Clients turned away since this agent began."""
+        """The number of clients refused for lack of a connection slot since this agent started."""
         self.failed: Callable[[str], None] = lambda user: None
-        """Told of each role whose password pgpool refused; set by its owner."""
+        """Called with the role name whenever pgpool refuses a password. The agent sets it."""
 
-    def tend(self, now: float, states: Sequence[str]) -> bool:
-        """Start it, or start it again after a death, with a pause that grows while it keeps dying.
+    def ensure_running(self, now: float, states: Sequence[str]) -> bool:
+        """Start pgpool if it is not running, with a back-off after repeated crashes. Return whether it was started.
 
-        states: `up` or `down` for each backend, what pgpool is to believe at first. Returns whether it began anew.
+        states: the initial status of each backend, `up` or `down`.
         """
         if self.running:
             if not self._lost_its_pid_file():
                 return False
-            log.error("pgpool runs without its pid file: a child of it removed what all of them share")
+            log.error("restarting pgpool: one of its child processes removed the pid file and the semaphores")
             self.restart(now, states)
             return True
         if self._child is not None:
@@ -98,23 +98,23 @@ class Pgpool(Child):
         return True
 
     def _lost_its_pid_file(self) -> bool:
-        """Whether a child of it ran the parent's exit handler.
+        """Return whether a child process has run the main process's exit handler.
 
-        A child that is killed between its fork and its first line does so, and removes the semaphores, sockets and pid
-        file that all share; what goes on serving can do no failover.
+        That happens if a child is killed right after its fork. The handler removes the shared semaphores, the sockets
+        and the pid file. pgpool keeps serving afterwards, but can no longer fail over.
         """
         there = (self._run / PID_FILE).exists()
         lost, self._complete = self._complete and not there, there
         return lost
 
     def restart(self, now: float, states: Sequence[str]) -> None:
-        """Stop it fast and start it anew; `states` as for tend."""
+        """Stop pgpool with a fast shutdown and start it again. states: the initial status of each backend."""
         self.stop()
         self._restarts.deaths = 0
         self._start(now, states)
 
     def reload(self) -> None:
-        """Reread pgpool.conf; no session notices."""
+        """Make pgpool reload its files. Open sessions are not affected."""
         if self._child is not None:
             self._child.send_signal(signal.SIGHUP)
             self._note_read()
@@ -123,25 +123,25 @@ class Pgpool(Child):
         with contextlib.suppress(OSError):
             (self._run / READ).touch()
 
-    def nudge(self) -> None:
-        """Have it start the children that are missing now, and not up to 2 s later.
+    def request_children(self) -> None:
+        """Make pgpool fork its missing child processes now, instead of up to 2 s later.
 
-        With dynamic process management a child that ends is replaced by service_child_processes alone, which pgpool's
-        main process calls after a pause of 2 s or a signal. After a failover most children end, and no client would be
-        served meanwhile. SIGCHLD is the signal that it expects anyway.
+        With dynamic process management only service_child_processes replaces a child, and the main process calls it
+        every 2 s or after a signal. After a failover most children exit, so no client would be served meanwhile.
+        SIGCHLD is harmless, because pgpool expects it anyway.
         """
         if self._child is not None and self.running:
             self._child.send_signal(signal.SIGCHLD)
 
-    def end_pcp(self) -> None:
-        """End PCP's processes."""
-        self.end(pcp_processes(self.pids))
+    def kill_pcp(self) -> None:
+        """Kill pgpool's PCP processes, which pgpool replaces."""
+        self.kill_children(pcp_processes(self.pids))
 
-    def end(self, pids: Iterable[int]) -> None:
-        """End some of its children, which pgpool replaces.
+    def kill_children(self, pids: Iterable[int]) -> None:
+        """Kill these child processes, which pgpool replaces.
 
-        By SIGKILL, because it runs none of the parent's exit handlers in them, and because pgpool starts no new one
-        for a child that exits after SIGQUIT (POOL_EXIT_NO_RESTART).
+        SIGKILL keeps them from running the main process's exit handlers. pgpool would also not replace a child that
+        exits after SIGQUIT (POOL_EXIT_NO_RESTART).
         """
         for pid in pids:
             log.warning("SIGKILL to pgpool's child %d", pid)
@@ -149,25 +149,25 @@ class Pgpool(Child):
 
     @property
     def children(self) -> list[int]:
-        """Its children now."""
+        """The pids of pgpool's child processes."""
         return [pid for pid, _, parent, _ in processes() if parent in self.pids]
 
     def stop(self) -> None:
-        """SIGINT, then SIGKILL for whatever is left of the group."""
+        """Send SIGINT, then SIGKILL to whatever is left of the process group."""
         groups = self.pids
         self._end(signal.SIGINT, FAST_STOP_S)
         for group in groups:
-            _sweep(group)
+            _clean_up_group(group)
 
     def _start(self, now: float, states: Sequence[str]) -> None:
         self._complete = False
         for name in (PID_FILE, *self._sockets):
             (self._run / name).unlink(missing_ok=True)
-        # Written at every start, so that no state survives one: what -D is for, but with frozen servers left out.
+        # Overwrite the saved backend status at every start. Unlike `pgpool -D`, this can mark frozen instances as down.
         (self._run / "pgpool_status").write_text("".join(f"{state}\n" for state in states))
         child = self._spawn(
             self._command,
-            below=BELOW_AGENT,
+            below=NICE_INCREMENT,
             cwd=self._run,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
@@ -184,22 +184,22 @@ class Pgpool(Child):
 
     def _clean_up(self, child: subprocess.Popen[bytes], now: float) -> None:
         pause_s = self._restarts.ended(now)
-        log.error("pgpool ended by itself (%s), next start in %.1f s", child.returncode, pause_s)
-        _sweep(child.pid)
+        log.error("pgpool exited unexpectedly (%s), restarting in %.1f s", child.returncode, pause_s)
+        _clean_up_group(child.pid)
         self._child = None
 
 
 def has_read_its_files(run: Path) -> bool:
-    """Whether pgpool was told to read them after they were written; pool_passwd is the last that counts."""
+    """Return whether pgpool was started or reloaded after pool_passwd, the last file that matters, was written."""
     return (run / READ).stat().st_mtime_ns >= (run / "pool_passwd").stat().st_mtime_ns
 
 
-def _sweep(group: int) -> None:
-    """End what a killed main process left: children that keep the port and serve on unchecked, shared memory."""
+def _clean_up_group(group: int) -> None:
+    """Remove what a killed main process leaves: shared memory, and children that keep the port and keep serving."""
     try:
         os.killpg(group, signal.SIGKILL)
         while True:
-            # As PID 1 the orphans are ours; elsewhere they are somebody else's to wait for.
+            # As PID 1 the agent inherits the orphans and must reap them. Otherwise this raises ChildProcessError.
             os.waitpid(-group, 0)
     except (ProcessLookupError, ChildProcessError):
         log.debug("nothing is left of process group %d", group)
@@ -207,11 +207,11 @@ def _sweep(group: int) -> None:
         try:
             run(["ipcrm", "-m", str(segment)], timeout_s=5)
         except CommandFailed as error:
-            log.warning("shared memory segment %d stays: %s", segment, error)
+            log.warning("cannot remove shared memory segment %d: %s", segment, error)
 
 
 def pcp_processes(groups: set[int], proc: Path = Path("/proc")) -> list[int]:
-    """PCP's main and worker processes in these process groups, by the title pgpool gives them (pcp_child.c)."""
+    """Return the pids of the PCP processes in these process groups, found by their titles (pcp_child.c)."""
     found = []
     for pid, *_ in processes(proc):
         with contextlib.suppress(OSError):
@@ -222,7 +222,7 @@ def pcp_processes(groups: set[int], proc: Path = Path("/proc")) -> list[int]:
 
 
 def orphaned_segments(table: str, creator: int) -> list[int]:
-    """Ids of the segments in /proc/sysvipc/shm that this process made and nobody is attached to (proc(5))."""
+    """Return the ids of the unattached segments in /proc/sysvipc/shm that `creator` created (proc(5))."""
     head, *rows = (line.split() for line in table.splitlines())
     segments = (dict(zip(head, row, strict=False)) for row in rows)
     return [int(s["shmid"]) for s in segments if int(s["cpid"]) == creator and s["nattch"] == "0"]

@@ -22,7 +22,7 @@ from ha.pgpool.status import UNKNOWN_EPOCH, Backend, Node, PoolFacts, view_prima
 from ha.postgres.platform_sessions import HOME, TURNED_AWAY, UNMOVED, options
 from ha.postgres.sql import FULL, LISTED, WALSENDERS, Silence, Talk
 
-__all__ = ["Memory", "Observer", "Servers", "as_pool_agent", "read_node", "recall"]
+__all__ = ["Observer", "Servers", "ViewHistory", "as_pool_agent", "read_node", "record_view"]
 
 log = logging.getLogger("ha.pool")
 View = tuple[Backend, ...] | None
@@ -30,23 +30,23 @@ View = tuple[Backend, ...] | None
 NODE_S = 1.0
 """How long one query is awaited. A later answer is too old to decide from, but counts as a sign of life."""
 ROUND_S = 1.2
-MUTE_WAIT_S = 0.6
-"""What a round grants to servers that did not answer in the last one. A healthy server answers within 50 ms; a full
-ROUND_S for each dead one would keep both pools from agreeing within 2 s of a promotion."""
+SILENT_WAIT_S = 0.6
+"""How long a round waits for instances that did not answer in the last one. A healthy instance answers within 50 ms.
+Waiting a full ROUND_S for a dead one would keep the poolers from following a promotion within 2 s."""
 SLICE_S = 0.05
-"""How soon a look that has become pointless ends."""
+"""How often a round checks whether it can stop waiting for answers."""
 QUIET_S = 6.0
 """Only a probe that has been silent for this long is a reason to check whether pgpool is full."""
 VIEW_S = 10.0
 """How often pgpool's view is read while nothing happens. Each read forks a process, and only this agent changes it."""
 SEARCH_EXTRA_S = 2.0
-"""A search ends up to one step late, and its last step may wait a second for a silent server."""
+"""Margin on pgpool's search timeout: the search ends up to one step late, and that step may take a second."""
 
 # This query must not wait for a slow disk. So it reads no table, and does not call pg_control_checkpoint(), whose lock
 # is held during an fsync. A standby that receives no WAL therefore reports no timeline. Each CASE avoids
 # pg_current_wal_lsn() in recovery, where it is an error. The instance's name is included because its address may belong
 # to another pod by now.
-QUESTION = f"""
+STATUS_QUERY = f"""
 WITH senders AS (SELECT application_name AS name, state, replay_lsn FROM {WALSENDERS})
 SELECT current_setting('cluster_name'), coalesce(current_setting('kube_flask.epoch', true), ''),
        pg_is_in_recovery(),
@@ -70,11 +70,11 @@ a second."""
 KEEPALIVES = {"keepalives_idle": 1, "keepalives_interval": 1, "tcp_user_timeout": 3000}
 """Close a session 3 s after its peer has vanished. The kernel of a slow or busy server still acknowledges packets."""
 DOWN = re.compile(r"Connection refused|No route to host|Network is unreachable|the database system is ")
-"""The errors of a login to a server that is not running, is starting or is shutting down."""
+"""Login errors from an instance that is not running, is starting or is shutting down."""
 
 
 def as_pool_agent(settings: Settings) -> dict[str, Any]:
-    """Return how this agent logs in to a server. A primary finds the pools by this name (failover/pool_hold.py)."""
+    """Return the libpq parameters of this agent's logins. The primary finds the poolers by this application_name."""
     return {
         "port": settings.port,
         "dbname": HOME,
@@ -87,9 +87,9 @@ def as_pool_agent(settings: Settings) -> dict[str, Any]:
 
 
 def read_node(member: str, row: Sequence[Any]) -> Node:
-    """Turn the row of QUESTION into what this member says about itself."""
+    """Convert an instance's answer to STATUS_QUERY into a Node."""
     (
-        who,
+        cluster_name,
         epoch,
         in_recovery,
         timeline,
@@ -101,8 +101,10 @@ def read_node(member: str, row: Sequence[Any]) -> Node:
         replayed,
         connected,
     ) = row
-    if who != member:
-        return Node(member, error=f"its address answers as {who or 'somebody without a name'}")
+    if cluster_name != member:
+        return Node(
+            member, error=f"its address answers as {cluster_name or 'an instance without a cluster_name'}"
+        )
     known = int(epoch) if epoch.isascii() and epoch.isdigit() else UNKNOWN_EPOCH
     return Node(
         member,
@@ -120,7 +122,7 @@ def read_node(member: str, row: Sequence[Any]) -> Node:
 
 
 class InstanceSession(Talk):
-    """The session with one instance, which tells a slow instance from one that is down."""
+    """A session that stays open with one instance, and distinguishes a slow instance from one that is down."""
 
     def __init__(self, settings: Settings, member: Member) -> None:
         super().__init__()
@@ -153,7 +155,7 @@ class InstanceSession(Talk):
         self._address = address
         try:
             row = self.ask(
-                QUESTION % LAG_BYTES,
+                STATUS_QUERY % LAG_BYTES,
                 within_s=within_s,
                 host=self._member.host,
                 hostaddr=address,
@@ -185,14 +187,14 @@ class Servers:
         self.instances = settings.instances
         self._threads = ThreadPoolExecutor(len(settings.possible), thread_name_prefix="servers")
         self._pending: dict[str, Future[Node]] = {}
-        self._mute: set[str] = set()
+        self._silent: set[str] = set()
         self._newest = UNKNOWN_EPOCH
         self._outdated = threading.Event()
         self._sessions = {member.name: InstanceSession(settings, member) for member in settings.possible}
 
     @property
     def outdated(self) -> bool:
-        """Whether somebody was promoted since the last look began."""
+        """Whether an instance was promoted since the last round began."""
         return self._outdated.is_set()
 
     @property
@@ -201,46 +203,46 @@ class Servers:
         idle = (self._sessions[one.name].descriptor for one in self.instances if self._is_answered(one.name))
         return [descriptor for descriptor in idle if descriptor is not None]
 
-    def hurry(self) -> None:
-        """Somebody was promoted: what is being answered now is older than that, so the look under way ends."""
+    def notify_promotion(self) -> None:
+        """Cut the current round short: an instance was promoted, so the pending answers are out of date."""
         self._outdated.set()
 
-    def look(self) -> tuple[Node, ...]:
-        """One round, at most ROUND_S seconds long; an answer to an earlier round's question is none."""
+    def query_all(self) -> tuple[Node, ...]:
+        """Query all instances, for at most ROUND_S seconds. Late answers to an earlier round's query are ignored."""
         self._outdated.clear()
-        asked = {}
+        queries = {}
         for member in self.instances:
             old = self._pending.get(member.name)
             if old is None or old.done():
-                # One that did answer, only late, is waited for again.
+                # An instance that answered late gets the full timeout again.
                 if old is not None and not old.result().error:
-                    self._mute.discard(member.name)
-                asked[member.name] = self._threads.submit(self._ask, member)
-        self._pending.update(asked)
+                    self._silent.discard(member.name)
+                queries[member.name] = self._threads.submit(self._query, member)
+        self._pending.update(queries)
         began = time.monotonic()
-        while not self._is_over(asked, time.monotonic() - began):
-            waiting = [future for future in asked.values() if not future.done()]
+        while not self._is_over(queries, time.monotonic() - began):
+            waiting = [future for future in queries.values() if not future.done()]
             wait(waiting, timeout=SLICE_S, return_when=FIRST_COMPLETED)
-        nodes = tuple(self._answer(asked.get(member.name), member.name) for member in self.instances)
-        self._mute = {node.name for node in nodes if node.error}
+        nodes = tuple(self._answer(queries.get(member.name), member.name) for member in self.instances)
+        self._silent = {node.name for node in nodes if node.error}
         self._newest = max(self._newest, *(node.epoch for node in nodes))
         return nodes
 
-    def _is_over(self, asked: Mapping[str, Future[Node]], elapsed_s: float) -> bool:
-        """Whether all have answered that are worth waiting for.
+    def _is_over(self, queries: Mapping[str, Future[Node]], elapsed_s: float) -> bool:
+        """Return whether the round can stop waiting for answers.
 
-        A pod that has vanished is not: its readers would wait until the end of the round. No server is, once a primary
-        has answered whose epoch is new here: to wait for the dead one that it succeeds would cost clients a second,
-        and a still newer one is seen by the next look.
+        It does not wait for a deleted pod, because that pod's readers would hang until the end of the round. It waits
+        for no instance once a primary with a new epoch has answered: waiting for the dead predecessor would cost
+        clients a second, and the next round would see a still newer primary.
         """
-        silent = {n for n, future in asked.items() if not future.done() and not self._names.of(n).gone}
-        known = [future.result() for future in asked.values() if future.done()]
-        news = any(node.is_primary and node.epoch > self._newest > UNKNOWN_EPOCH for node in known)
-        granted_s = MUTE_WAIT_S if silent <= self._mute else ROUND_S
-        return not silent or news or self.outdated or elapsed_s >= granted_s
+        silent = {n for n, future in queries.items() if not future.done() and not self._names.of(n).gone}
+        known = [future.result() for future in queries.values() if future.done()]
+        has_new_primary = any(node.is_primary and node.epoch > self._newest > UNKNOWN_EPOCH for node in known)
+        limit_s = SILENT_WAIT_S if silent <= self._silent else ROUND_S
+        return not silent or has_new_primary or self.outdated or elapsed_s >= limit_s
 
     def close(self) -> None:
-        """Let go of the threads without waiting for them."""
+        """Shut down the threads without waiting for them."""
         self._threads.shutdown(wait=False, cancel_futures=True)
 
     def _is_answered(self, name: str) -> bool:
@@ -254,44 +256,42 @@ class Servers:
         error = known.error if known.gone else "no answer in time"
         return Node(name, error=error, gone=known.gone or session.is_down, silent_s=session.silent_s)
 
-    def _ask(self, member: Member) -> Node:
+    def _query(self, member: Member) -> Node:
         known = self._names.of(member.name)
         if not known.address:
-            # Its end has been seen: left open, it would call for one look after the other until the pod is back.
+            # Close the session. Its socket would stay readable and wake the loop until the pod is back.
             self._sessions[member.name].close()
-            return Node(
-                member.name, error=known.error or "its name is still being looked up", gone=known.gone
-            )
+            return Node(member.name, error=known.error or "its DNS lookup has not finished", gone=known.gone)
         return self._sessions[member.name].query(known.address)
 
 
 @dataclass(frozen=True)
-class Memory:
-    """What earlier views told: since when pgpool has no primary, where each backend was when attached, the primary."""
+class ViewHistory:
+    """From earlier views: since when pgpool has no primary, each backend's address when attached, and its primary."""
 
     leaderless_since: float | None = None
     addresses: Mapping[str, str] = field(default_factory=dict)
     believed: str = ""
 
 
-def recall(memory: Memory, view: View, now_at: Mapping[str, str], now: float) -> Memory:
-    """The memory after this view; no view changes nothing. now_at: the addresses as they are, where known."""
+def record_view(memory: ViewHistory, view: View, now_at: Mapping[str, str], now: float) -> ViewHistory:
+    """Return `memory` updated with this view, if there is one. now_at: the instances' current addresses, if known."""
     if view is None:
         return memory
     used, believed = [b.name for b in view if b.attached], view_primary(view)
     known = {name: memory.addresses.get(name) or now_at.get(name, "") for name in used}
-    kept = {name: address for name, address in known.items() if address}
+    addresses = {name: address for name, address in known.items() if address}
     if believed:
-        return Memory(None, kept, believed.name)
-    return Memory(now if memory.leaderless_since is None else memory.leaderless_since, kept)
+        return ViewHistory(None, addresses, believed.name)
+    return ViewHistory(now if memory.leaderless_since is None else memory.leaderless_since, addresses)
 
 
 class Observer:
-    """Everything that is asked in a round. `facts` is called by one thread."""
+    """Collects everything that a round needs to know. Only one thread calls `facts`."""
 
     def __init__(self, settings: Settings, changed: Callable[[], None]) -> None:
         self._settings = settings
-        self._places = settings.pgpool.num_init_children
+        self._slots = settings.pgpool.num_init_children
         self._search_s = settings.pgpool.search_primary_timeout_s + SEARCH_EXTRA_S
         self.pcp = Pcp(settings)
         self.probe = Probe(settings)
@@ -304,22 +304,22 @@ class Observer:
         )
         self._servers = Servers(settings, self._names)
         self._stuck = StuckSessions(settings.port)
-        self._memory = Memory()
+        self._memory = ViewHistory()
         self._last: View = None
         self._viewed_at = float("-inf")
 
     def start(self) -> PoolFacts:
-        """Look names up and ask the servers, before pgpool runs."""
+        """Start the DNS lookups and query the instances once, before pgpool runs."""
         self._names.start()
-        return PoolFacts(None, self._servers.look(), members=len(self._settings.members))
+        return PoolFacts(None, self._servers.query_all(), members=len(self._settings.members))
 
     def resize(self, settings: Settings) -> None:
-        """Ask the instances of these settings from now on."""
+        """Query the instances of these settings from now on."""
         self._settings, self._servers.instances = settings, settings.instances
         self.pcp.backends = len(settings.instances)
 
     def stop(self) -> None:
-        """Be not ready and ask nobody any more."""
+        """Stop all queries, and report the pod as not ready."""
         self.probe.stop()
         self._names.stop()
         self._servers.close()
@@ -329,24 +329,25 @@ class Observer:
         """The sockets that become readable when an instance closes its session."""
         return self._servers.descriptors
 
-    def hurry(self) -> None:
-        """Somebody was promoted: end the look under way, for the next one, which asks the servers only."""
-        self._servers.hurry()
+    def notify_promotion(self) -> None:
+        """Cut the current round short after a promotion. The next round queries the instances but not pgpool."""
+        self._servers.notify_promotion()
 
-    def forget(self) -> None:
-        """A new pgpool begins: it knows neither the old addresses nor how long it has been searching."""
-        self._memory, self._last = Memory(), None
+    def reset(self) -> None:
+        """Discard what is known about pgpool, because a new pgpool process starts."""
+        self._memory, self._last = ViewHistory(), None
 
     def facts(self, avoided: tuple[str, ...], children: Callable[[], list[int]], *, calm: bool) -> PoolFacts:
         """Collect the facts of one round.
 
-        avoided: standbys that get no new sessions. children: lists pgpool's. calm: nothing has happened lately, so
-        pgpool's view and sockets are read only every VIEW_S.
+        avoided: standbys that get no new sessions.
+        children: returns the pids of pgpool's child processes.
+        calm: nothing has happened lately, so pgpool's view and sockets are read only every VIEW_S.
         """
         is_due = not calm or self._last is None or time.monotonic() - self._viewed_at >= VIEW_S
-        # The view first: the servers' answers may be newer than the view, never older, or a promotion between the two
-        # would make the new primary look like the stale one. So when a promotion was told of, the last view does:
-        # pgpool may need a second for a new one in a failover.
+        # Read the view before querying the instances. If the view were the newer of the two, a promotion in between
+        # would make the new primary look stale. After a promotion was announced, reuse the last view, because pgpool
+        # may need a second to answer during a failover.
         recalled = self._last is not None and self._servers.outdated
         if is_due and not recalled:
             self._last, self._viewed_at = self._view(), time.monotonic()
@@ -355,14 +356,14 @@ class Observer:
             time.monotonic(),
             {m.name: self._names.of(m.name).address for m in self._settings.instances},
         )
-        self._memory = recall(self._memory, view, now_at, now)
+        self._memory = record_view(self._memory, view, now_at, now)
         since, addresses = self._memory.leaderless_since, self._memory.addresses
         silent_s, stuck = self.probe.silent_s, tuple[int, ...]()
         if is_due or self._stuck.has_suspects:
-            stuck = self._stuck.look(children(), now, ipv4=any("." in one for one in now_at.values()))
+            stuck = self._stuck.check(children(), now, ipv4=any("." in one for one in now_at.values()))
         return PoolFacts(
             view,
-            self._servers.look(),
+            self._servers.query_all(),
             silent_s,
             searching=since is None or now - since < self._search_s,
             doubt=self._names.doubt,
@@ -370,7 +371,7 @@ class Observer:
             moved=tuple(n for n, old in addresses.items() if now_at[n] and now_at[n] != old),
             stuck=stuck,
             recalled=recalled,
-            full=silent_s > QUIET_S and is_full(read_children(children()), self._places),
+            full=silent_s > QUIET_S and is_full(read_children(children()), self._slots),
             believed=self._memory.believed,
             members=len(self._settings.members),
         )
@@ -380,5 +381,5 @@ class Observer:
             return self.pcp.view()
         except PcpError as error:
             if self._last is not None:
-                log.warning("no view: %s", error)
+                log.warning("cannot read pgpool's view of the backends: %s", error)
             return None

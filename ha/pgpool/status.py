@@ -1,4 +1,4 @@
-"""What one round found: pgpool's view, each server's own answer, and which server is really the primary."""
+"""The facts of one round: pgpool's view, each instance's own answer, and which instance is really the primary."""
 
 from __future__ import annotations
 
@@ -10,21 +10,27 @@ from ha.base.settings import MOST_MEMBERS
 __all__ = ["UNKNOWN_EPOCH", "Backend", "Node", "PoolFacts", "view_primary"]
 
 UNKNOWN_EPOCH = -1
-"""Below every epoch of the vote, which begin at 0."""
+"""Lower than every election epoch; those begin at 0."""
 ATTACHED = ("up", "waiting")
 """pgpool sends sessions to both; `waiting` is `up` before the first connection."""
 
 
 @dataclass(frozen=True)
 class Node:
-    """One PostgreSQL's answer to a direct question; `error` is set when there was none.
+    """One instance's answer to the agent's query. `error` is set if there was no answer.
 
-    epoch: what it leads or follows, -1 when it does not know. streaming: its walreceiver streams.
-    replicas: the standbys that stream from it and keep up. connected: those with a WAL sender, however far behind.
-    gone: it is down, not slow: its pod is gone, it refuses connections, or it has become unreachable. refuses: it is
-    alive, and this role lacks a privilege or the password. full: it is alive, and has no connection slot for this role.
-    members: the length of its list of synchronous standbys. upstream: the instance it streams from. is_open: it accepts
-    clients. replayed: a standby's replay position. silent_s: for how long not even a late answer has arrived.
+    epoch: the election epoch in which it is primary or standby, or -1 if unknown.
+    streaming: its WAL receiver is streaming.
+    replicas: the standbys that stream from it and do not lag.
+    gone: it is down, not slow: its pod is gone, it refuses connections, or it has become unreachable.
+    refuses: it is alive, but refuses the agent's password or privileges.
+    full: it is alive, but has no connection slot for the agent.
+    members: the length of its list of synchronous standbys.
+    upstream: the instance from which it streams.
+    is_open: it accepts clients.
+    replayed: a standby's replay position.
+    connected: the standbys that have a WAL sender, however far behind.
+    silent_s: for how long not even a late answer has arrived.
     """
 
     name: str
@@ -47,24 +53,24 @@ class Node:
 
     @property
     def is_alive(self) -> bool:
-        """Whether it answered, if only by refusing this role."""
+        """Whether it answered, even if only by refusing the agent's login."""
         return not self.error or self.refuses or self.full
 
     @property
     def is_primary(self) -> bool:
-        """It answered and is out of recovery, which alone does not make it the true primary."""
+        """Whether it answered and is not in recovery. It may still be a deposed primary."""
         return self.in_recovery is False
 
     @property
     def role(self) -> str:
-        """In a word."""
+        """The role as a word: primary, standby or unknown."""
         return "unknown" if self.error else "primary" if self.is_primary else "standby"
 
     @property
     def rank(self) -> tuple[int, int]:
-        """Orders histories: by epoch, and by timeline only among those who know no epoch.
+        """The sort key for finding the newest primary: the epoch first, then the timeline.
 
-        Two winners from one parent write the same timeline number.
+        The timeline alone is not enough: two standbys promoted from the same parent get the same timeline number.
         """
         return self.epoch, self.timeline
 
@@ -86,14 +92,20 @@ class Backend:
 
 @dataclass(frozen=True)
 class PoolFacts:
-    """One round: view (None: pgpool did not answer PCP) and nodes (asked after the view, so never older).
+    """The results of one round.
 
-    silent_s: seconds since pgpool's last sign of life (probe.py). full: there is none because every
-    child has a client. searching: pgpool may still be looking for a primary by itself. doubt: names do not resolve, or
-    not in time. avoided: lagging standbys that get no new sessions. moved: attached backends whose address is
-    another one than when they were attached. stuck: children of pgpool that hang on a server that is gone. recalled:
-    the view is the last round's, because a server was promoted meanwhile. believed: pgpool's primary in the last view
-    there was. members: how many voting instances pgpool was started with.
+    view: pgpool's backends, or None if PCP did not answer.
+    nodes: the instances' answers. They are queried after the view, so they are never older.
+    silent_s: seconds since pgpool's last sign of life (probe.py).
+    searching: pgpool may still be searching for a primary by itself.
+    doubt: DNS lookups fail or time out.
+    avoided: lagging standbys that get no new sessions.
+    moved: attached backends whose address has changed since they were attached.
+    stuck: child processes of pgpool that hang on an instance that is gone.
+    recalled: the view is reused from the last round, because an instance was promoted meanwhile.
+    full: pgpool is silent only because every child process has a client.
+    believed: pgpool's primary in the last view that could be read.
+    members: the number of voting instances with which pgpool was started.
     """
 
     view: tuple[Backend, ...] | None
@@ -111,9 +123,9 @@ class PoolFacts:
 
     @property
     def truth(self) -> Node | None:
-        """The true primary: the one of the newest history that any server answered with. None for none, or two.
+        """The actual primary: the one with the newest epoch and timeline of all answers. None if there are 0 or 2.
 
-        A primary behind a standby's history is deposed even while its successor is silent.
+        A primary whose epoch or timeline is older than a standby's is deposed, even if its successor does not answer.
         """
         newest = max((node.rank for node in self.nodes if not node.error), default=None)
         primaries = [node for node in self.nodes if node.is_primary and node.rank == newest]
@@ -121,20 +133,20 @@ class PoolFacts:
 
     @property
     def agrees(self) -> bool:
-        """Whether pgpool sends writes to the true primary, and there is one."""
+        """Whether there is an actual primary and pgpool sends writes to it."""
         believed = view_primary(self.view or ())
         return believed is not None and self.truth is not None and believed.name == self.truth.name
 
     @property
     def present_members(self) -> int:
-        """How many members there are: as the primary says; five where a standby streams from one not asked."""
+        """The number of voting instances according to the primary; five if a standby streams from an unknown one."""
         if self.truth is not None:
             return self.truth.members or self.members
         asked = {"", *(node.name for node in self.nodes)}
         return MOST_MEMBERS if any(node.upstream not in asked for node in self.nodes) else self.members
 
     def is_growing(self, node: Node) -> bool:
-        """Whether a standby has restarted for more members, so that what it shows may soon be unacknowledged."""
+        """Return whether this standby has restarted for a larger cluster, where it could show unacknowledged rows."""
         return node.members > self.members and bool(node.in_recovery) and node in self.nodes[: self.members]
 
     def is_lost_by_standbys(self, name: str) -> bool:
@@ -146,18 +158,19 @@ class PoolFacts:
         return any(node.streaming and node.upstream == name for node in self.nodes)
 
     def deposed(self, name: str) -> bool:
-        """Whether this node leads an epoch below one that another leads or follows: certain without a true primary.
+        """Return whether this instance is primary in an older epoch than another instance reports.
 
-        Not so by timeline: a standby of the same primary may be the first to show its new number.
+        This is certain even if the new primary does not answer. Timelines prove nothing here, because a standby may
+        show its own primary's new timeline first.
         """
         node = self.node(name)
         newest = max((other.epoch for other in self.nodes if not other.error), default=UNKNOWN_EPOCH)
         return node.is_primary and UNKNOWN_EPOCH < node.epoch < newest
 
-    def worth_using(self, name: str) -> bool:
-        """Whether a starting pgpool should have this node up: one connect to a frozen server hangs its start.
+    def starts_as_up(self, name: str) -> bool:
+        """Return whether a starting pgpool should mark this instance as up. A frozen backend would hang its start.
 
-        Without a true primary all are worth a try; a server that refuses connections delays no client.
+        Without an actual primary all instances are marked up; one that refuses connections delays no client.
         """
         node = self.node(name)
         return (
@@ -165,16 +178,16 @@ class PoolFacts:
         )
 
     def node(self, name: str) -> Node:
-        """The answer of that node; one with an error when it was not asked."""
-        return next((node for node in self.nodes if node.name == name), Node(name, error="not asked"))
+        """Return this instance's answer, or a Node with an error if it was not queried."""
+        return next((node for node in self.nodes if node.name == name), Node(name, error="not queried"))
 
     def to_json(self) -> dict[str, Any]:
-        """For the log and /status."""
+        """Return the facts as JSON, for the log and /status."""
         truth = self.truth
         # `held` and `renewing` described pgpool's health check. They stay for clients that read these keys.
         return {**asdict(self), "held": (), "renewing": False, "truth": truth.name if truth else None}
 
 
 def view_primary(view: tuple[Backend, ...]) -> Backend | None:
-    """The backend pgpool sends writes to."""
+    """Return the backend to which pgpool sends writes."""
     return next((b for b in view if b.attached and b.role == "primary"), None)

@@ -1,4 +1,4 @@
-"""What a round of the pool agent does when the Secret has changed."""
+"""The pooler agent's loop: password changes, shutdown and wake-ups."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from ha.base.settings import Secrets
 from ha.pgpool import agent as agent_module
 from ha.pgpool.agent import Agent
 from ha.pgpool.logins import Logins
-from ha.pgpool.reconcile import SILENT_S, TRUTH_S, Action
+from ha.pgpool.reconcile import FIND_PRIMARY_S, SILENT_S, Action
 from ha.pgpool.status import PoolFacts
 from ha.pgpool.tests.test_api import SETTINGS
 from ha.pgpool.tests.test_reconcile import nodes, view
@@ -25,56 +25,56 @@ OLD = Secrets(monitor_password="m1", todo_password="t1", pcp_password="p1", read
 
 
 class Rounds:
-    """Runs rounds of an agent without a pgpool, and notes what it was told."""
+    """Runs an agent's rounds without a pgpool, and records its calls to pgpool."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch, run: Path) -> None:
         self.agent = Agent(replace(SETTINGS, secrets=replace(OLD)), run)
         self.facts = PoolFacts(None, ())
-        self.told: list[str] = []
-        monkeypatch.setattr(self.agent.pool.pgpool, "tend", lambda *_: False)
-        monkeypatch.setattr(self.agent.pool.pgpool, "reload", lambda: self.told.append("reload"))
-        monkeypatch.setattr(self.agent.pool.pgpool, "restart", lambda *_: self.told.append("restart"))
+        self.calls: list[str] = []
+        monkeypatch.setattr(self.agent.pool.pgpool, "ensure_running", lambda *_: False)
+        monkeypatch.setattr(self.agent.pool.pgpool, "reload", lambda: self.calls.append("reload"))
+        monkeypatch.setattr(self.agent.pool.pgpool, "restart", lambda *_: self.calls.append("restart"))
         monkeypatch.setattr(
-            self.agent.pool.observer.probe, "reconnect", lambda: self.told.append("reconnect")
+            self.agent.pool.observer.probe, "reconnect", lambda: self.calls.append("reconnect")
         )
-        monkeypatch.setattr(self.agent.pool.observer, "facts", self._look)
+        monkeypatch.setattr(self.agent.pool.observer, "facts", self._facts)
 
-    def _look(self, *_: object, calm: bool) -> PoolFacts:
+    def _facts(self, *_: object, calm: bool) -> PoolFacts:
         self.calm = calm
         return self.facts
 
 
-def test_new_passwords_reach_pgpool_and_end_no_session(
+def test_a_password_change_reloads_pgpool_without_a_restart(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     rounds = Rounds(monkeypatch, tmp_path)
 
-    def adopt(self: Logins, write: Callable[[], None]) -> bool:
+    def refresh(self: Logins, write: Callable[[], None]) -> bool:
         self.passwords = {"todo": "t2"}
         write()
         return True
 
-    monkeypatch.setattr(Logins, "adopt", adopt)
+    monkeypatch.setattr(Logins, "refresh", refresh)
     rounds.agent.tick(0)
-    assert rounds.told == []
-    rounds.agent._follow()
+    assert rounds.calls == []
+    rounds.agent._refresh_passwords()
     assert "todo:TEXTt2\n" in (tmp_path / "pool_passwd").read_text()
     for _ in range(2):
         rounds.agent.tick(0)
-    assert rounds.told == ["reload", "reconnect"]
+    assert rounds.calls == ["reload", "reconnect"]
 
 
-def test_a_pool_that_ends_serves_on_while_clients_are_led_elsewhere(
+def test_a_terminating_pooler_keeps_serving_while_it_is_unready(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     rounds, stop = Rounds(monkeypatch, tmp_path), threading.Event()
     pool, seen = rounds.agent.pool, list[tuple[bool, bool]]()
     monkeypatch.setattr(agent_module, "DRAIN_S", 0.05)
     monkeypatch.setattr(agent_module, "pause_s", lambda *_: 0.0)
-    monkeypatch.setattr(Logins, "adopt", lambda *_: False)
+    monkeypatch.setattr(Logins, "refresh", lambda *_: False)
     monkeypatch.setattr(pool.observer, "start", lambda: PoolFacts(None, (), members=3))
     monkeypatch.setattr(pool.observer.probe, "start", lambda: setattr(pool.observer.probe, "_ok_at", inf))
-    monkeypatch.setattr(pool.pgpool, "stop", lambda: rounds.told.append("stop"))
+    monkeypatch.setattr(pool.pgpool, "stop", lambda: rounds.calls.append("stop"))
 
     def decide(*_: object) -> Action:
         seen.append((stop.is_set(), pool.observer.probe.ready))
@@ -83,17 +83,17 @@ def test_a_pool_that_ends_serves_on_while_clients_are_led_elsewhere(
 
     monkeypatch.setattr(agent_module, "decide", decide)
     rounds.agent.run(stop)
-    assert rounds.told == ["stop"]
-    # Rounds go on, as the primary may move just now, and the pod is not ready in them.
+    assert rounds.calls == ["stop"]
+    # Rounds continue, because the primary may change just now, and the pod is unready during them.
     assert seen[0] == (False, True)
     assert set(seen[1:]) == {(True, False)}
 
 
-def test_a_pool_that_ends_is_not_taken_for_a_silent_one() -> None:
-    assert agent_module.DRAIN_S < SILENT_S - TRUTH_S
+def test_the_drain_is_too_short_to_look_like_a_hung_pgpool() -> None:
+    assert agent_module.DRAIN_S < SILENT_S - FIND_PRIMARY_S
 
 
-def test_trouble_makes_the_next_round_read_pgpools_view(
+def test_a_silent_instance_makes_the_next_round_read_pgpools_view(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     rounds, calm = Rounds(monkeypatch, tmp_path), []
@@ -107,5 +107,5 @@ def test_trouble_makes_the_next_round_read_pgpools_view(
 def test_the_exit_of_pgpool_wakes_the_loop(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     agent, began = Rounds(monkeypatch, tmp_path).agent, time.monotonic()
     with subprocess.Popen(["sleep", "0.1"]) as agent.pool.pgpool._child:
-        agent.rest(began + 20)
+        agent.sleep_until(began + 20)
     assert time.monotonic() - began < 10

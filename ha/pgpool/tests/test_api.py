@@ -1,4 +1,4 @@
-"""The pool agent's routes over HTTP: metrics by Prometheus' own parser, the wake-up, the status."""
+"""The pooler agent's HTTP routes: metrics (read with Prometheus' own parser), wake-up and status."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ HEADERS = {"Authorization": "Bearer tok"}
 STALE = PoolFacts(view("p s d"), nodes("P2@3 P2@4 ?"))
 
 
-def test_a_scrape_tells_view_truth_and_what_was_done() -> None:
+def test_metrics_report_pgpools_view_the_actual_primary_and_the_actions() -> None:
     found = {
         (metric.name, *sample.labels.values()): sample.value
         for metric in families(STALE, 7.5, True, Counter({(1, "detach"): 2}), Usage(3, 50, 1, 4, 9))
@@ -61,7 +61,7 @@ def test_a_scrape_tells_view_truth_and_what_was_done() -> None:
 
 @pytest.fixture
 def pool(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[tuple[Agent, str]]:
-    """An agent whose loop does not run, and the address of its routes."""
+    """Return an agent whose loop does not run, and the URL of its routes."""
     monkeypatch.setattr(agent_module, "DRAIN_S", 0)
     agent = Agent(SETTINGS, tmp_path)
     agent.pool.facts = STALE
@@ -72,7 +72,7 @@ def pool(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[tuple[Agen
 
 
 @pytest.mark.parametrize(("method", "path"), [("GET", "/metrics"), ("GET", "/status"), ("POST", "/wake")])
-def test_only_who_holds_the_read_token_is_answered(pool: tuple[Agent, str], method: str, path: str) -> None:
+def test_routes_require_the_read_token(pool: tuple[Agent, str], method: str, path: str) -> None:
     assert requests.request(method, pool[1] + path, timeout=60).status_code == 401
     assert requests.request(method, pool[1] + path, headers=HEADERS, timeout=60).ok
 
@@ -83,17 +83,19 @@ def test_metrics_are_those_of_the_last_round(pool: tuple[Agent, str]) -> None:
     assert {"kube_flask_pool_agree", "process_cpu_seconds_total"} <= found
 
 
-def test_the_status_tells_how_full_the_pool_is(pool: tuple[Agent, str]) -> None:
-    told = requests.get(f"{pool[1]}/status", headers=HEADERS, timeout=60).json()["crowd"]
-    assert (told["clients"], told["places"], told["refused"]) == (0, 32, 0)
+def test_the_status_reports_the_connection_counts(pool: tuple[Agent, str]) -> None:
+    counts = requests.get(f"{pool[1]}/status", headers=HEADERS, timeout=60).json()["crowd"]
+    assert (counts["clients"], counts["places"], counts["refused"]) == (0, 32, 0)
 
 
-def test_a_wake_ends_the_pause(pool: tuple[Agent, str], monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_wake_request_interrupts_the_sleep_between_rounds(
+    pool: tuple[Agent, str], monkeypatch: pytest.MonkeyPatch
+) -> None:
     agent, url = pool
     monkeypatch.setattr(type(agent.pool.pgpool), "running", property(lambda _: True))
     calls = threading.Timer(0.3, lambda: requests.post(f"{url}/wake", headers=HEADERS, timeout=60))
     calls.start()
     began = time.monotonic()
-    agent.rest(began + 20)
+    agent.sleep_until(began + 20)
     assert 0.3 <= time.monotonic() - began < 5
     calls.join()

@@ -1,4 +1,4 @@
-"""How full pgpool is, which child hangs on a server that is gone, and which sleeps: from what /proc says."""
+"""Reading /proc to find whether pgpool is full, and which child processes hang or sleep."""
 
 from __future__ import annotations
 
@@ -53,17 +53,17 @@ ZOMBIE = Child(IDLE.title, "Z")
     ("case", "found", "full"),
     [
         ("idle clients", [IDLE, IDLE, IDLE], True),
-        ("where the kernel does not say what they wait for", [Child(IDLE.title, "S", "0")] * 3, True),
+        ("the kernel hides the wait channel", [Child(IDLE.title, "S", "0")] * 3, True),
         ("long queries", [BUSY, BUSY, IDLE], True),
-        ("one that says nothing", [IDLE, IDLE, GREETING], True),
-        ("the watcher's own place is taken too", [IDLE, IDLE, IDLE, MONITOR], True),
-        ("one is free and takes nobody", [IDLE, IDLE, IDLE, FREE], False),
-        ("one is only just there", [IDLE, IDLE, IDLE, FORKED], False),
+        ("one client has not logged in", [IDLE, IDLE, GREETING], True),
+        ("the monitor's reserved slot is in use too", [IDLE, IDLE, IDLE, MONITOR], True),
+        ("one is free but accepts no client", [IDLE, IDLE, IDLE, FREE], False),
+        ("one was just forked", [IDLE, IDLE, IDLE, FORKED], False),
         ("one is missing and is not replaced", [IDLE, IDLE], False),
         ("one waits for a lock", [IDLE, IDLE, LOCKED], False),
         ("one sleeps", [IDLE, IDLE, ASLEEP], False),
         ("they are stopped", [STOPPED] * 3, False),
-        ("one has died and nobody noticed", [IDLE, IDLE, ZOMBIE], False),
+        ("one is a zombie", [IDLE, IDLE, ZOMBIE], False),
         ("there are none", [], False),
     ],
 )
@@ -71,7 +71,7 @@ def test_full_is_not_hung(case: str, found: list[Child], full: bool) -> None:
     assert is_full(found, places=3) is full, case
 
 
-def test_who_is_counted() -> None:
+def test_clients_queued_connections_and_backend_connections_are_counted() -> None:
     sockets = [
         Socket(1, PORT, 40000, ESTABLISHED, 0),
         Socket(2, 40001, PORT, ESTABLISHED, 0),
@@ -86,7 +86,7 @@ def test_who_is_counted() -> None:
     assert found == Usage(clients=2, places=50, queued=1, server_sessions=2, refused=7)
 
 
-def test_a_child_as_the_kernel_tells_of_it(tmp_path: Path) -> None:
+def test_a_child_is_read_from_proc(tmp_path: Path) -> None:
     for pid, title in enumerate((IDLE.title, "pgpool: health check process(0)"), start=1):
         (tmp_path / str(pid)).mkdir()
         (tmp_path / str(pid) / "cmdline").write_bytes(title.encode() + b"\0\0\0")
@@ -95,7 +95,7 @@ def test_a_child_as_the_kernel_tells_of_it(tmp_path: Path) -> None:
     assert read_children(range(1, 4), tmp_path) == [IDLE]
 
 
-def test_a_stopped_process_is_seen_as_one() -> None:
+def test_a_stopped_process_counts_as_hung() -> None:
     child = subprocess.Popen([sys.executable, "-c", "input()"], stdin=subprocess.PIPE)
     try:
         child.send_signal(signal.SIGSTOP)
@@ -107,7 +107,7 @@ def test_a_stopped_process_is_seen_as_one() -> None:
         child.communicate()
 
 
-def test_clients_that_nobody_has_taken_are_seen() -> None:
+def test_connections_that_are_not_accepted_count_as_queued() -> None:
     with socket.create_server(("127.0.0.1", 0)) as server:
         port = server.getsockname()[1]
         with socket.create_connection(("127.0.0.1", port)):
@@ -129,19 +129,19 @@ CONNECTING = Socket(3, 40003, PORT, SYN_SENT, 0)
 OURS = {1: 70, 2: 70, 3: 70}
 
 
-def test_a_table_as_it_really_was() -> None:
+def test_a_real_proc_net_tcp_table_is_parsed() -> None:
     assert list(parse_sockets(REAL)) == [Socket(40219, 50598, 5432, 8, 118), Socket(7, 5432, 51654, 1, 63)]
 
 
 @pytest.mark.parametrize(
     ("case", "sockets", "owner", "expected"),
     [
-        ("the client waits beside a server that hung up", [CLIENT, PRIMARY, GONE], OURS, {(70, 1)}),
-        ("its question was read", [replace(CLIENT, unread=0), PRIMARY, GONE], OURS, set()),
+        ("the client waits and a server has closed", [CLIENT, PRIMARY, GONE], OURS, {(70, 1)}),
+        ("its query was read", [replace(CLIENT, unread=0), PRIMARY, GONE], OURS, set()),
         ("the client is gone too", [replace(CLIENT, state=CLOSE_WAIT), PRIMARY, GONE], OURS, set()),
         ("all servers are there", [CLIENT, PRIMARY, replace(GONE, state=ESTABLISHED)], OURS, set()),
         (
-            "a silent server, though the question was read",
+            "a silent server, though the query was read",
             [replace(CLIENT, unread=0), CONNECTING],
             OURS,
             {(70, 3)},
@@ -151,13 +151,13 @@ def test_a_table_as_it_really_was() -> None:
         ("not pgpool's", [CLIENT, PRIMARY, GONE], {}, set()),
     ],
 )
-def test_who_is_stuck(
+def test_which_children_are_stuck(
     case: str, sockets: list[Socket], owner: dict[int, int], expected: set[tuple[int, int]]
 ) -> None:
     assert find_stuck(sockets, owner, PORT) == expected, case
 
 
-def test_a_health_check_is_no_session_and_nobody_else_ends_it(tmp_path: Path) -> None:
+def test_health_check_pcp_and_worker_processes_are_not_client_children(tmp_path: Path) -> None:
     titles = (
         "health check process(0)",
         "PCP: wait for connection request",
@@ -170,27 +170,27 @@ def test_a_health_check_is_no_session_and_nobody_else_ends_it(tmp_path: Path) ->
     assert client_children(range(1, 6), tmp_path) == [4]
 
 
-def test_one_that_connects_to_a_silent_server_is_found_when_its_client_has_gone() -> None:
+def test_a_child_that_connects_to_a_silent_server_is_stuck_even_without_a_client() -> None:
     with socket.create_server(("127.0.0.1", 0), backlog=0) as full:
         port = full.getsockname()[1]
-        # Nobody accepts, so once its queue is full the kernel answers no more.
+        # The test never accepts, so the kernel stops answering once the listen queue is full.
         connecting = [socket.socket() for _ in range(8)]
         for each in connecting:
             each.setblocking(False)
             each.connect_ex(("127.0.0.1", port))
         time.sleep(0.1)
         found = StuckSessions(port)
-        assert found.look([os.getpid()], 100) == ()
-        assert found.look([os.getpid()], 100 + STUCK_S) == (os.getpid(),)
+        assert found.check([os.getpid()], 100) == ()
+        assert found.check([os.getpid()], 100 + STUCK_S) == (os.getpid(),)
         for each in connecting:
             each.close()
-        assert found.look([os.getpid()], 110) == ()
+        assert found.check([os.getpid()], 110) == ()
 
 
-def test_real_sockets_and_their_owner_only_after_a_while() -> None:
+def test_a_child_with_real_sockets_is_reported_only_after_the_threshold() -> None:
     with socket.create_server(("127.0.0.1", 0)) as server:
         port = server.getsockname()[1]
-        # This process is the child: it holds the client's session and a server that has closed, on one port.
+        # This process plays the child: it holds a client's session, and a connection that the server has closed.
         client, backend = (socket.create_connection(("127.0.0.1", port)) for _ in range(2))
         session, other = server.accept()[0], server.accept()[0]
         other.close()
@@ -199,18 +199,18 @@ def test_real_sockets_and_their_owner_only_after_a_while() -> None:
         found = StuckSessions(port)
         assert session.fileno() >= 0
         assert os.fstat(session.fileno()).st_ino in socket_owners([os.getpid()])
-        assert found.look([os.getpid()], 100) == ()
-        assert found.look([os.getpid()], 100 + STUCK_S - 0.1, ipv4=True) == ()
-        assert found.look([os.getpid()], 100 + STUCK_S) == (os.getpid(),)
+        assert found.check([os.getpid()], 100) == ()
+        assert found.check([os.getpid()], 100 + STUCK_S - 0.1, ipv4=True) == ()
+        assert found.check([os.getpid()], 100 + STUCK_S) == (os.getpid(),)
         session.recv(100)
-        assert found.look([os.getpid()], 110) == ()
+        assert found.check([os.getpid()], 110) == ()
         for each in (client, backend, session):
             each.close()
 
 
 @pytest.fixture
 def children() -> Iterator[dict[str, int]]:
-    """Two real processes: one in sleep(3), one that waits for input."""
+    """Start two real processes: one in sleep(3), and one that waits for input."""
     sleeper = subprocess.Popen(["sleep", "60"])
     reader = subprocess.Popen(["cat"], stdin=subprocess.PIPE)
     time.sleep(0.2)
@@ -220,17 +220,17 @@ def children() -> Iterator[dict[str, int]]:
         child.communicate()
 
 
-def test_only_who_sleeps_is_asleep(children: dict[str, int]) -> None:
+def test_only_a_process_in_sleep_counts_as_sleeping(children: dict[str, int]) -> None:
     assert find_sleeping([*children.values(), 2**22 + 1]) == [children["sleeps"]]
 
 
-def test_only_who_sleeps_gets_a_signal_until_it_is_awake(children: dict[str, int]) -> None:
-    told = []
+def test_only_a_sleeping_child_is_signalled_and_only_until_it_wakes(children: dict[str, int]) -> None:
+    signals = []
 
-    def tell(pid: int, sig: int) -> None:
-        told.append((pid, sig))
+    def send_signal(pid: int, sig: int) -> None:
+        signals.append((pid, sig))
         del children["sleeps"]
 
     sleeper = children["sleeps"]
-    wake_sleeping(children.values, tell)
-    assert told == [(sleeper, signal.SIGUSR2)]
+    wake_sleeping(children.values, send_signal)
+    assert signals == [(sleeper, signal.SIGUSR2)]

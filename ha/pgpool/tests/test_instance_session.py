@@ -1,4 +1,4 @@
-"""The pooler agent's session with a real PostgreSQL tells slow from down."""
+"""The pooler agent's session distinguishes a slow PostgreSQL from one that is down, against a real server."""
 
 from __future__ import annotations
 
@@ -77,7 +77,7 @@ def test_an_open_session_needs_no_login_and_no_shared_catalog(session: InstanceS
 
 
 def test_the_query_avoids_the_lock_that_is_held_during_an_fsync() -> None:
-    assert "pg_control" not in servers.QUESTION
+    assert "pg_control" not in servers.STATUS_QUERY
 
 
 def test_a_slow_login_is_no_failure_and_completes(
@@ -92,12 +92,12 @@ def test_a_slow_login_is_no_failure_and_completes(
     assert session.query(HERE).is_primary
 
 
-def test_a_late_answer_restarts_the_silence(
+def test_a_late_answer_resets_the_silence_timer(
     session: InstanceSession, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     pid = backend(session)
     monkeypatch.setattr(servers, "NODE_S", 0.02)
-    monkeypatch.setattr(servers, "QUESTION", "SELECT pg_sleep(0.2), %d")
+    monkeypatch.setattr(servers, "STATUS_QUERY", "SELECT pg_sleep(0.2), %d")
     os.kill(pid, signal.SIGSTOP)
     try:
         assert not session.query(HERE).gone

@@ -1,4 +1,4 @@
-"""Who logs in through pgpool follows the settings, and passwords change when they are valid."""
+"""pgpool's roles follow the settings, and a password changes only when PostgreSQL accepts the new one."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ SHOP = Role("db-shop", databases=("shop",))
 
 
 class Server(KubernetesApi):
-    """The Secrets' passwords by name; none: it does not answer."""
+    """A fake API server with the Secrets' passwords by name. With None it does not answer."""
 
     def __init__(self, passwords: Mapping[str, str] | None) -> None:
         self.passwords = passwords
@@ -34,12 +34,12 @@ class Server(KubernetesApi):
         return {"password": self.passwords[name].encode()}, True
 
 
-class Said(DeclaredSource):
+class FakeDeclared(DeclaredSource):
     def __init__(self, api: KubernetesApi, **roles: Role) -> None:
         self.api, self._now = api, TODO
-        self.say(**roles)
+        self.declare(**roles)
 
-    def say(self, **roles: Role) -> None:
+    def declare(self, **roles: Role) -> None:
         self._now = Declared({}, roles, {})
 
     def look(self) -> Declared:
@@ -47,35 +47,35 @@ class Said(DeclaredSource):
 
 
 class World:
-    """An agent of pgpool, and servers that take only `valid` passwords."""
+    """A Logins object, and fake instances that accept only the passwords in `valid`."""
 
     def __init__(self, settings: Settings, monkeypatch: pytest.MonkeyPatch) -> None:
-        monkeypatch.setattr(logins_module, "LOOK_EVERY_S", 0)
-        monkeypatch.setattr(Logins, "_takes", self._takes)
+        monkeypatch.setattr(logins_module, "CHECK_EVERY_S", 0)
+        monkeypatch.setattr(Logins, "_accepts", self._accepts)
         monkeypatch.setattr(logins_module, "challenge", self._challenge)
         self.folder = settings.run
         self.server = Server({"db-shop": "s1"})
-        self.said = Said(self.server, todo=Role(databases=("todo",)), shop=SHOP)
+        self.declared = FakeDeclared(self.server, todo=Role(databases=("todo",)), shop=SHOP)
         self.secrets = mounted(settings.run, monitor_password="m1", todo_password="t1", read_token="r1")
         self.settings = replace(settings, secrets=self.secrets)
         self.valid, self.written, self.salt = {"t1", "s1"}, 0, b"first"
         self.logins = self.start()
 
     def start(self) -> Logins:
-        return Logins(self.settings, self.folder, self.said)
+        return Logins(self.settings, self.folder, self.declared)
 
-    def _takes(self, member: Member, user: str, password: str, database: str) -> bool | None:
+    def _accepts(self, member: Member, user: str, password: str, database: str) -> bool | None:
         return password in self.valid if member.name == "postgres-2" else None
 
     def _challenge(self, host: str, port: int, user: str, within_s: float) -> tuple[bytes, int]:
-        assert host.startswith("postgres-2."), "one of the others may keep a former password's"
+        assert host.startswith("postgres-2."), "another instance may still have the old password's salt"
         if not self.salt:
             raise ConnectionError("closed")
         return self.salt, 1
 
-    def adopt(self) -> dict[str, str] | None:
-        """What is used now; None where nothing has changed."""
-        return dict(self.logins.passwords) if self.logins.adopt(self._write) else None
+    def refresh(self) -> dict[str, str] | None:
+        """Refresh the passwords and return those in use, or None if nothing changed."""
+        return dict(self.logins.passwords) if self.logins.refresh(self._write) else None
 
     def _write(self) -> None:
         self.written += 1
@@ -86,102 +86,104 @@ def world(settings: Settings, monkeypatch: pytest.MonkeyPatch) -> World:
     return World(settings, monkeypatch)
 
 
-def test_every_declared_role_logs_in_at_once_and_who_leaves_the_settings_no_more(world: World) -> None:
+def test_roles_are_added_and_removed_as_the_settings_declare(world: World) -> None:
     assert world.logins.passwords == {"todo": "t1"}
-    assert world.adopt() == {"todo": "t1", "shop": "s1"}
-    assert world.adopt() is None
-    world.said.say(shop=SHOP)
-    assert world.adopt() == {"shop": "s1"}
+    assert world.refresh() == {"todo": "t1", "shop": "s1"}
+    assert world.refresh() is None
+    world.declared.declare(shop=SHOP)
+    assert world.refresh() == {"shop": "s1"}
 
 
 def test_pgbouncer_gets_spare_sessions_with_the_former_password_of_monitor(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    asked: list[tuple[int, str]] = []
-    monkeypatch.setattr(logins_module, "ask", lambda _, **dsn: asked.append((dsn["port"], dsn["password"])))
+    queries: list[tuple[int, str]] = []
+    monkeypatch.setattr(logins_module, "ask", lambda _, **dsn: queries.append((dsn["port"], dsn["password"])))
     world.settings = replace(world.settings, pooled=Pooled(6432, 100, 20))
     world.logins = world.start()
-    world.adopt()
-    assert asked == []
+    world.refresh()
+    assert queries == []
     (world.folder / "monitor-password").write_text("m2")
-    world.adopt()
-    world.adopt()
-    assert asked == [(6432, "m1")] * logins_module.SPARE
+    world.refresh()
+    world.refresh()
+    assert queries == [(6432, "m1")] * logins_module.SPARE
 
 
-def test_a_new_password_is_used_once_a_server_takes_it(world: World) -> None:
-    world.adopt()
+def test_a_new_password_is_used_once_an_instance_accepts_it(world: World) -> None:
+    world.refresh()
     for name, value in (("monitor-password", "m2"), ("todo-password", "t2"), ("read-token", "r2")):
         (world.folder / name).write_text(value)
     world.server.passwords = {"db-shop": "s2"}
-    assert world.adopt() is None
+    assert world.refresh() is None
     assert (world.secrets.monitor_password, world.logins._is_pending) == ("m1", True)
     assert world.logins.reads("Bearer r1")
     assert world.logins.reads("Bearer r2")
     world.valid |= {"m2", "s2"}
-    assert world.adopt() == {"todo": "t1", "shop": "s2"}
+    assert world.refresh() == {"todo": "t1", "shop": "s2"}
     assert (world.secrets.monitor_password, world.logins._is_pending) == ("m2", False)
     world.valid |= {"t2"}
-    assert world.adopt() == {"todo": "t2", "shop": "s2"}
+    assert world.refresh() == {"todo": "t2", "shop": "s2"}
 
 
-def test_who_changed_a_password_with_sql_logs_in_to_the_servers_until_the_secret_says_the_same(
+def test_postgresql_authenticates_a_role_changed_with_sql_until_its_secret_matches(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    world.adopt()
-    world.logins.doubt("shop")
-    assert world.adopt() is None, "a slip of the client's"
+    world.refresh()
+    world.logins.report_refusal("shop")
+    assert world.refresh() is None, "the client only mistyped its password"
     world.valid -= {"s1"}
-    assert world.adopt() is None, "nobody has asked"
-    world.logins.doubt("shop")
-    assert world.adopt() == {"todo": "t1"}
-    assert world.adopt() is None
+    assert world.refresh() is None, "no login has been refused yet"
+    world.logins.report_refusal("shop")
+    assert world.refresh() == {"todo": "t1"}
+    assert world.refresh() is None
     world.server.passwords = {"db-shop": "s2"}
-    assert world.adopt() is None
+    assert world.refresh() is None
     world.valid |= {"s2"}
-    assert world.adopt() == {"todo": "t1", "shop": "s2"}
+    assert world.refresh() == {"todo": "t1", "shop": "s2"}
 
     world.valid -= {"s2"}
-    world.logins.doubt("shop")
-    assert world.adopt() == {"todo": "t1"}
+    world.logins.report_refusal("shop")
+    assert world.refresh() == {"todo": "t1"}
     world.valid |= {"s2"}
-    assert world.adopt() is None, "the servers are not asked all the time"
+    assert world.refresh() is None, "the instances are not queried at every check"
     monkeypatch.setattr(logins_module, "REFUSED_FOR_S", 0)
     world.logins._refused = {"shop": ("s2", 0)}
-    assert world.adopt() == {"todo": "t1", "shop": "s2"}
+    assert world.refresh() == {"todo": "t1", "shop": "s2"}
 
 
-def test_clients_are_asked_with_the_salt_of_the_servers(world: World) -> None:
+def test_client_verifiers_use_the_instances_salt(world: World) -> None:
     world.salt = b""
-    world.adopt()
+    world.refresh()
     assert world.logins.verifiers == {}
     world.salt = b"first"
     for salt in (b"first", b"second"):
         world.salt = salt
-        assert world.adopt() == {"todo": "t1", "shop": "s1"}
-        assert world.adopt() is None
+        assert world.refresh() == {"todo": "t1", "shop": "s1"}
+        assert world.refresh() is None
         assert world.logins.verifiers["shop", "s1"] == verifier_of("s1", salt, ITERATIONS)
-        # A dump of the roles has brought another salt: PgBouncer is refused, and let in the next time.
-        world.logins.doubt("shop")
+        # Restoring a role dump changes the salt. PgBouncer is refused once, which makes the agent fetch the new salt.
+        world.logins.report_refusal("shop")
 
 
-def test_one_that_pgpool_cannot_use_changes_nothing(world: World, caplog: pytest.LogCaptureFixture) -> None:
-    world.adopt()
+def test_a_password_that_pgpool_cannot_use_changes_nothing(
+    world: World, caplog: pytest.LogCaptureFixture
+) -> None:
+    world.refresh()
     world.server.passwords = {"db-shop": "a\u2028b"}
     world.valid.add("a\u2028b")
-    assert [world.adopt() for _ in range(2)] == [None, None]
+    assert [world.refresh() for _ in range(2)] == [None, None]
     assert caplog.text.count("secret shop-password: must be printable characters") == 1
 
 
-def test_what_was_known_last_is_enough_without_an_api_server(world: World) -> None:
-    world.adopt()
+def test_the_saved_passwords_suffice_without_an_api_server(world: World) -> None:
+    world.refresh()
     file = world.folder / "logins.json"
     assert file.stat().st_mode & 0o777 == 0o600
     world.server.passwords = None
     world.logins = world.start()
     assert world.logins.passwords == {"todo": "t1", "shop": "s1"}
     world.valid = set()
-    assert world.adopt() is None
+    assert world.refresh() is None
     file.write_text("torn")
     assert world.start().passwords == {"todo": "t1"}
 
@@ -191,13 +193,13 @@ def test_files_that_cannot_be_written_are_written_the_next_time(world: World) ->
         raise OSError("full")
 
     with pytest.raises(OSError, match="full"):
-        world.logins.adopt(fail)
-    assert world.adopt() == {"todo": "t1", "shop": "s1"}
+        world.logins.refresh(fail)
+    assert world.refresh() == {"todo": "t1", "shop": "s1"}
     assert json.loads((world.folder / "logins.json").read_text()) == {"todo": "t1", "shop": "s1"}
 
 
 @pytest.mark.parametrize(
-    ("said", "right"),
+    ("error", "right"),
     [
         ('FATAL:  password authentication failed for user "shop"', False),
         ('FATAL:  too many connections for role "shop"', True),
@@ -210,27 +212,27 @@ def test_files_that_cannot_be_written_are_written_the_next_time(world: World) ->
         ("no answer in time", False),
     ],
 )
-def test_a_server_that_is_full_has_taken_the_password(said: str, right: bool) -> None:
-    assert bool(LET_IN.search(said)) is right
+def test_errors_after_authentication_show_that_the_password_is_right(error: str, right: bool) -> None:
+    assert bool(LET_IN.search(error)) is right
 
 
 def tries(world: World, monkeypatch: pytest.MonkeyPatch, seconds: range) -> list[int]:
-    """Let the agent look at each of these seconds; return those at which it tried the password of `shop`."""
+    """Run a check at each of these seconds, and return those at which the password of `shop` was tried."""
     tried = set()
 
-    def takes(_: Logins, member: Member, user: str, password: str, database: str) -> bool | None:
+    def accepts(_: Logins, member: Member, user: str, password: str, database: str) -> bool | None:
         if user == "shop":
             tried.add(now)
-        return world._takes(member, user, password, database)
+        return world._accepts(member, user, password, database)
 
-    monkeypatch.setattr(Logins, "_takes", takes)
+    monkeypatch.setattr(Logins, "_accepts", accepts)
     for now in seconds:
         monkeypatch.setattr(logins_module, "time", SimpleNamespace(monotonic=partial(float, now)))
-        world.adopt()
+        world.refresh()
     return sorted(tried)
 
 
-def test_a_password_that_sql_has_replaced_is_tried_ever_more_rarely(
+def test_a_password_that_was_replaced_with_sql_is_retried_with_a_back_off(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     world.valid -= {"s1"}
@@ -240,31 +242,31 @@ def test_a_password_that_sql_has_replaced_is_tried_ever_more_rarely(
     assert world.logins.passwords["shop"] == "s2"
 
 
-def test_a_changed_secret_is_tried_at_every_look_while_the_primary_may_take_it(
+def test_a_changed_secret_is_tried_at_every_check_while_the_primary_may_apply_it(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     tries(world, monkeypatch, range(1))
     world.server.passwords = {"db-shop": "s2"}
     assert tries(world, monkeypatch, range(2, 250, 2)) == [*range(2, 186, 2), 188, 196, 212, 244]
-    world.logins.doubt("shop")
+    world.logins.report_refusal("shop")
     assert tries(world, monkeypatch, range(250, 260, 2)) == [250]
 
 
 @pytest.mark.parametrize(
-    ("kept", "takes", "logins"), [("new", True, 1), ("former", False, 0), (None, True, 1)]
+    ("stored", "accepts", "logins"), [("new", True, 1), ("former", False, 0), (None, True, 1)]
 )
-def test_a_password_that_a_server_has_not_got_is_not_tried(
-    settings: Settings, monkeypatch: pytest.MonkeyPatch, kept: str | None, takes: bool, logins: int
+def test_no_login_is_attempted_if_the_verifier_does_not_match(
+    settings: Settings, monkeypatch: pytest.MonkeyPatch, stored: str | None, accepts: bool, logins: int
 ) -> None:
     users = []
 
     def ask(question: str, user: str, **_: object) -> tuple[str]:
         users.append(user)
-        if kept is None and "pool_login('shop')" in question:
+        if stored is None and "pool_login('shop')" in question:
             raise Silence("no row", answered=True)
-        return (verifier_of(kept or "", b"salt", 1),)
+        return (verifier_of(stored or "", b"salt", 1),)
 
     monkeypatch.setattr(logins_module, "ask", ask)
-    asking = Logins(settings, settings.run, Said(Server({})))
-    assert asking._takes(settings.members[0], "shop", "new", "shop") is takes
+    checker = Logins(settings, settings.run, FakeDeclared(Server({})))
+    assert checker._accepts(settings.members[0], "shop", "new", "shop") is accepts
     assert users.count("shop") == logins

@@ -1,4 +1,4 @@
-"""The answers are those of pgpool 4.6.1."""
+"""The PCP client, against a fake server that gives the answers of pgpool 4.6.1."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ INVALID = b"SERROR\0Minforming health check stats info failed\0Dinvalid node ID 
 
 
 class Port:
-    """PCP with two backends, the second one in `status`, for one connection after the other."""
+    """A fake PCP server with two backends, the second in `status`. It serves one connection at a time."""
 
     def __init__(self, listener: socket.socket) -> None:
         self.listener = listener
@@ -41,8 +41,8 @@ class Port:
                     self.connections += 1
                     while head := stream.read(HEAD.size):
                         kind, size = HEAD.unpack(head)
-                        for letter, said in self.answers(kind, stream.read(size - 4)):
-                            stream.write(HEAD.pack(letter, len(said) + 4) + said)
+                        for letter, payload in self.answers(kind, stream.read(size - 4)):
+                            stream.write(HEAD.pack(letter, len(payload) + 4) + payload)
                         stream.flush()
 
     def answers(self, kind: bytes, text: bytes) -> list[tuple[bytes, bytes]]:
@@ -78,7 +78,7 @@ def port() -> Iterator[Port]:
 
 @pytest.fixture
 def to(settings: Settings) -> Callable[..., Pcp]:
-    """Make a client of a listener."""
+    """Return a factory for clients of a listening socket."""
 
     def make(listener: socket.socket, members: int = 2, password: str = "p1") -> Pcp:
         pgpool = replace(settings.pgpool, pcp_port=listener.getsockname()[1])
@@ -100,32 +100,32 @@ def test_a_view_takes_one_connection(port: Port, to: Callable[..., Pcp], status:
     assert port.connections == 1
 
 
-def test_a_server_is_taken_out_and_back(port: Port, to: Callable[..., Pcp]) -> None:
+def test_detach_and_attach_send_their_commands(port: Port, to: Callable[..., Pcp]) -> None:
     to(port.listener).detach(1)
     to(port.listener).attach(1)
     assert port.commands == [(b"D", b"1\0"), (b"C", b"1\0")]
 
 
-def test_what_pgpool_refuses_is_told(port: Port, to: Callable[..., Pcp]) -> None:
+def test_pgpools_error_message_is_reported(port: Port, to: Callable[..., Pcp]) -> None:
     with pytest.raises(PcpError, match=r"PCP H 2: ERROR; informing .* failed; invalid node ID 9"):
         to(port.listener, members=3).view()
     with pytest.raises(PcpError, match="PCP R agent"):
         to(port.listener, password="wrong").view()
 
 
-@pytest.mark.parametrize("said", ["", "CommandComplete\0", STATS.format(1, "up")])
-def test_an_answer_without_that_backend_is_an_error(port: Port, to: Callable[..., Pcp], said: str) -> None:
-    port.stats = said
-    with pytest.raises(PcpError, match="nothing of backend 0"):
+@pytest.mark.parametrize("payload", ["", "CommandComplete\0", STATS.format(1, "up")])
+def test_an_answer_without_that_backend_is_an_error(port: Port, to: Callable[..., Pcp], payload: str) -> None:
+    port.stats = payload
+    with pytest.raises(PcpError, match="no status for backend 0"):
         to(port.listener).view()
 
 
-def test_nobody_waits_for_a_pgpool_that_hangs_or_is_gone(
+def test_a_hung_or_stopped_pgpool_raises_an_error(
     to: Callable[..., Pcp], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(pcp, "CALL_S", 0.1)
-    with socket.create_server(("127.0.0.1", 0)) as deaf:
-        client = to(deaf)
+    with socket.create_server(("127.0.0.1", 0)) as hung:
+        client = to(hung)
         with pytest.raises(PcpError, match="timed out"):
             client.view()
     with pytest.raises(PcpError, match="refused"):

@@ -1,4 +1,4 @@
-"""When the pooled port holds and where it goes on: the decision as a table, then its steps in order."""
+"""When PgBouncer is paused and which primary it uses: the decision as a table, then the order of the steps."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from ha.base.settings import Pooled
 from ha.net.http import Answer, Route, serve
 from ha.pgpool import pgbouncer_control
 from ha.pgpool.pgbouncer_control import BUSY_S, LEASE_S, SILENT_S, PooledPort, Upstream, next_upstream
-from ha.pgpool.pgbouncer_process import MOST_PEERS, peer_id
+from ha.pgpool.pgbouncer_process import MAX_PEER_ID, peer_id
 from ha.pgpool.status import PoolFacts
 from ha.pgpool.tests.test_api import SETTINGS
 from ha.pgpool.tests.test_reconcile import nodes
@@ -25,7 +25,7 @@ FIRST = Upstream("postgres-0", HERE, 3)
 
 
 def facts(words: str, **first: Any) -> PoolFacts:
-    """As `nodes`; who streams does so from postgres-0, and `first` changes that one."""
+    """Build facts with `nodes`. All standbys stream from postgres-0, and `first` overrides its fields."""
     found = [replace(node, address=HERE, upstream="postgres-0") for node in nodes(words)]
     return PoolFacts(None, (replace(found[0], **first), *found[1:]))
 
@@ -59,13 +59,13 @@ def test_where_transactions_go(seen: PoolFacts, state: str, wanted: str | None) 
 
 
 class Console:
-    """Stands for PgBouncer, and notes what changes it."""
+    """A fake PgBouncer that records the commands that change its state."""
 
     def __init__(self) -> None:
         self.running = self.is_paused = self.is_silent = self.is_using_cpu = False
         self.transactions: list[object] = []
         self.done: list[str] = []
-        self.looks_for_logins = 0
+        self.login_checks = 0
 
     def start(self, address: str, peers: Sequence[str], now: float) -> None:
         self.running, self.is_paused = True, False
@@ -74,7 +74,7 @@ class Console:
         self.running = False
         self.done.append("stop")
 
-    def point(self, address: str, peers: Sequence[str]) -> None:
+    def set_upstream(self, address: str, peers: Sequence[str]) -> None:
         if self.is_silent:
             raise Silence("no answer in time")
 
@@ -99,20 +99,20 @@ class Console:
 
     def cut_off_logins(self) -> bool:
         assert not self.is_paused, "PgBouncer refuses KILL then"
-        self.looks_for_logins += 1
-        return self.looks_for_logins > 1
+        self.login_checks += 1
+        return self.login_checks > 1
 
 
 class Pool:
-    """A pooled port that serves postgres-0, whose agent wishes `wish`."""
+    """A PooledPort that uses postgres-0, whose fake agent requests a hold of `hold_s` seconds."""
 
     def __init__(self, run: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-        self.wish: float | None = None
+        self.hold_s: float | None = None
         self.leads: int | None = 3
         self.later_s, clock = 0.0, time.monotonic
         monkeypatch.setattr(time, "monotonic", lambda: clock() + self.later_s)
         status = Route(
-            "GET", "/status", lambda _: Answer(200, {"hold_pools_s": self.wish, "leads": self.leads})
+            "GET", "/status", lambda _: Answer(200, {"hold_pools_s": self.hold_s, "leads": self.leads})
         )
         self.primary = serve(0, [status], HERE)
         settings = replace(SETTINGS, agent_port=self.primary.server_port)
@@ -121,7 +121,7 @@ class Pool:
         self.sees("P1@3 S1@3 S1@3")
 
     def sees(self, words: str) -> list[str]:
-        """One round; returns all that was done so far."""
+        """Run one round and return all commands so far."""
         self.port.follow(facts(words), time.monotonic())
         return self.console.done
 
@@ -135,7 +135,7 @@ def pool(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Pool]:
 
 
 def test_a_hold_lasts_until_the_next_primary(pool: Pool) -> None:
-    pool.wish = 0.05
+    pool.hold_s = 0.05
     assert pool.port.hold()
     assert pool.sees("P1@3 S1@3 S1@3") == pool.sees("! s1@3 s1@3") == ["pause"]
     assert pool.sees("? P2@4 S2@4") == ["pause", "cut off", "resume"]
@@ -143,47 +143,47 @@ def test_a_hold_lasts_until_the_next_primary(pool: Pool) -> None:
     assert pool.port.held_s > 0
 
 
-def test_a_request_that_the_primary_does_not_back_holds_nobody(pool: Pool) -> None:
+def test_a_hold_that_the_primary_does_not_confirm_is_ignored(pool: Pool) -> None:
     assert not pool.port.hold()
     assert pool.sees("P1@3 S1@3 S1@3") == []
 
 
-def test_an_open_transaction_is_told_and_a_release_cuts_nothing_off(pool: Pool) -> None:
-    pool.wish, pool.console.transactions = 0.02, ["open"]
+def test_an_open_transaction_is_reported_and_a_release_closes_no_client(pool: Pool) -> None:
+    pool.hold_s, pool.console.transactions = 0.02, ["open"]
     assert not pool.port.hold()
-    pool.wish = None
+    pool.hold_s = None
     pool.port.hold()
     assert pool.console.done == ["pause", "resume"]
 
 
-def test_a_late_request_sends_nobody_to_a_primary_that_has_stopped(pool: Pool) -> None:
-    pool.wish = 0.05
+def test_a_late_request_does_not_resume_onto_a_stopped_primary(pool: Pool) -> None:
+    pool.hold_s = 0.05
     pool.port.hold()
-    pool.wish = pool.leads = None
+    pool.hold_s = pool.leads = None
     pool.port.hold()
     assert pool.console.done == ["pause"]
 
 
-def test_a_hold_that_nobody_ends_runs_out(pool: Pool) -> None:
-    pool.wish = 0.05
+def test_a_hold_that_is_never_released_expires(pool: Pool) -> None:
+    pool.hold_s = 0.05
     pool.port.hold()
     pool.later_s = LEASE_S + 1
     assert pool.sees("P1@3 S1@3 S1@3") == ["pause", "resume"]
 
 
-def test_a_successor_that_came_between_two_rounds_ends_who_waits(pool: Pool) -> None:
+def test_a_failover_between_two_rounds_closes_the_old_primarys_clients(pool: Pool) -> None:
     pool.console.transactions = ["one", "two"]
     assert (pool.sees("? P2@4 S2@4"), pool.port.cut_off) == (["interrupt", "cut off", "resume"], 2)
 
 
-def test_logins_at_a_former_primary_are_looked_for_until_none_is_left(pool: Pool) -> None:
+def test_logins_at_a_former_primary_are_checked_until_none_is_left(pool: Pool) -> None:
     pool.sees("! s1@3 s1@3")
     for _ in range(4):
         pool.sees("? P2@4 S2@4")
-    assert pool.console.looks_for_logins == 2
+    assert pool.console.login_checks == 2
 
 
-def test_an_ended_session_holds_at_once_and_older_facts_do_not_resume(
+def test_a_closed_session_pauses_at_once_and_older_facts_do_not_resume(
     pool: Pool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(pgbouncer_control.Talk, "ask", lambda *_, **__: ())
@@ -195,7 +195,7 @@ def test_an_ended_session_holds_at_once_and_older_facts_do_not_resume(
     assert pool.sees("P1@3 S1@3 S1@3") == ["interrupt", "resume"]
 
 
-def test_a_pgbouncer_that_stays_silent_is_started_anew(pool: Pool) -> None:
+def test_a_pgbouncer_that_stays_silent_is_restarted(pool: Pool) -> None:
     pool.console.is_silent = True
     assert pool.sees("P1@3 S1@3 S1@3") == []
     pool.later_s = SILENT_S + 1
@@ -212,12 +212,12 @@ def test_a_busy_pgbouncer_gets_longer_but_not_for_ever(pool: Pool) -> None:
     assert pool.sees("P1@3 S1@3 S1@3") == ["stop"]
 
 
-def test_an_ending_pool_stops_between_transactions(pool: Pool) -> None:
+def test_a_terminating_pooler_stops_pgbouncer_between_transactions(pool: Pool) -> None:
     pool.port.stop()
     assert pool.sees("P1@3 S1@3 S1@3") == ["pause", "stop"]
     assert not pool.console.running
 
 
 @pytest.mark.parametrize("address", ["10.244.1.7", "0.0.63.255", "fd00::3fff", "::"])
-def test_every_address_has_a_number_that_pgbouncer_takes(address: str) -> None:
-    assert 1 <= peer_id(address) <= MOST_PEERS
+def test_every_address_has_a_valid_peer_id(address: str) -> None:
+    assert 1 <= peer_id(address) <= MAX_PEER_ID

@@ -1,4 +1,4 @@
-"""How PgBouncer is paused and resumed, against a stand-in for its console and its signals."""
+"""Pausing and resuming PgBouncer, against a fake console and fake signals."""
 
 from __future__ import annotations
 
@@ -18,20 +18,20 @@ from ha.postgres.sql import Silence
 
 PAUSE = b"Q\0\0\0\x0aPAUSE\0"
 RESUME_SUSPEND = b"Q\0\0\0\x0bRESUME\0Q\0\0\0\x0cSUSPEND\0"
-NOBODY = dict.fromkeys(("cl_waiting", "sv_login", "sv_active", "sv_idle", "sv_used", "sv_tested"), 0)
-LOGGING_IN = NOBODY | {"cl_waiting": 3, "sv_login": 1}
+EMPTY = dict.fromkeys(("cl_waiting", "sv_login", "sv_active", "sv_idle", "sv_used", "sv_tested"), 0)
+LOGGING_IN = EMPTY | {"cl_waiting": 3, "sv_login": 1}
 SERVED = LOGGING_IN | {"sv_active": 1}
 
 
-class Played(Pgbouncer):
-    """looks: what SHOW POOLS says, one after the other and the last for ever; None for no answer."""
+class FakePgbouncer(Pgbouncer):
+    """A fake PgBouncer. `pools` holds the successive answers to SHOW POOLS; the last repeats, and None is a timeout."""
 
     def __init__(self, run: Path) -> None:
         super().__init__(SETTINGS, Pooled(6432, 50, 5), run, lambda: None)
         self._child, self._has_answered = cast(Any, self), True
         self.state = "active"
         self.done: list[object] = []
-        self.looks: list[list[dict[str, int]] | None] = [[NOBODY]]
+        self.pools: list[list[dict[str, int]] | None] = [[EMPTY]]
         self.near, self.far = socket.socketpair(type=socket.SOCK_DGRAM)
         self.far.setblocking(False)
 
@@ -52,72 +52,74 @@ class Played(Pgbouncer):
             return
         self._enters({PAUSE: "paused", RESUME_SUSPEND: "suspended"}[piece], piece)
 
-    def ask(self, command: str) -> list[dict[str, Any]]:
+    def execute(self, command: str) -> list[dict[str, Any]]:
         self._read()
         if command == "RESUME":
             self._enters("active", command)
         if command != "SHOW POOLS":
             return [{"key": self.state, "value": "yes"}]
-        if (rows := self.looks.pop(0) if self.looks[1:] else self.looks[0]) is None:
+        if (rows := self.pools.pop(0) if self.pools[1:] else self.pools[0]) is None:
             raise Silence("no answer in time")
         return rows
 
 
 @pytest.fixture
-def played(tmp_path: Path) -> Iterator[Played]:
-    played = Played(tmp_path)
-    with played.near, played.far:
-        yield played
+def fake(tmp_path: Path) -> Iterator[FakePgbouncer]:
+    fake = FakePgbouncer(tmp_path)
+    with fake.near, fake.far:
+        yield fake
 
 
-def test_after_a_loss_no_client_is_read_until_all_who_wait_have_a_server(played: Played) -> None:
-    played.interrupt()
-    played.pause(0.0)
-    played.looks = [[LOGGING_IN, LOGGING_IN], [SERVED, LOGGING_IN], [SERVED, NOBODY], None]
-    played.resume()
-    assert played.done == [signal.SIGUSR1, RESUME_SUSPEND, signal.SIGUSR2]
-    assert played.looks == [None]
+def test_after_a_failure_clients_stay_suspended_until_the_waiting_ones_have_a_server(
+    fake: FakePgbouncer,
+) -> None:
+    fake.interrupt()
+    fake.pause(0.0)
+    fake.pools = [[LOGGING_IN, LOGGING_IN], [SERVED, LOGGING_IN], [SERVED, EMPTY], None]
+    fake.resume()
+    assert fake.done == [signal.SIGUSR1, RESUME_SUSPEND, signal.SIGUSR2]
+    assert fake.pools == [None]
 
 
-def test_a_planned_hold_suspends_nobody_though_a_loss_came_before(played: Played) -> None:
-    played.interrupt()
-    played.resume()
-    played.done.clear()
-    played.pause(0.1)
-    played.resume()
-    assert played.done == [PAUSE, "RESUME"]
+def test_a_planned_pause_does_not_suspend_even_after_an_earlier_failure(fake: FakePgbouncer) -> None:
+    fake.interrupt()
+    fake.resume()
+    fake.done.clear()
+    fake.pause(0.1)
+    fake.resume()
+    assert fake.done == [PAUSE, "RESUME"]
 
 
-def test_a_login_that_never_ends_is_not_awaited_for_ever(
-    played: Played, monkeypatch: pytest.MonkeyPatch
+def test_the_wait_for_a_server_login_has_a_timeout(
+    fake: FakePgbouncer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(pgbouncer_process, "FIRST_LOGINS_S", 0.02)
-    played.interrupt()
-    played.looks = [[LOGGING_IN]]
-    played.resume()
-    assert played.state == "active"
+    fake.interrupt()
+    fake.pools = [[LOGGING_IN]]
+    fake.resume()
+    assert fake.state == "active"
 
 
-def test_a_console_that_breaks_leaves_nobody_suspended(played: Played) -> None:
-    played.interrupt()
-    played.looks = [None]
+def test_a_console_failure_does_not_leave_pgbouncer_suspended(fake: FakePgbouncer) -> None:
+    fake.interrupt()
+    fake.pools = [None]
     with pytest.raises(Silence):
-        played.resume()
-    assert played.state == "active"
+        fake.resume()
+    assert fake.state == "active"
 
 
-def test_a_suspension_that_is_left_over_is_ended_like_a_pause(played: Played) -> None:
-    played.state = "suspended"
-    assert played.is_paused
-    played.resume()
-    assert played.done == ["RESUME"]
+def test_a_leftover_suspension_is_resumed_like_a_pause(fake: FakePgbouncer) -> None:
+    fake.state = "suspended"
+    assert fake.is_paused
+    fake.resume()
+    assert fake.done == ["RESUME"]
 
 
-def test_one_that_has_never_answered_gets_no_signal(played: Played) -> None:
-    played._has_answered = False
-    played.interrupt()
-    played.pause(0.0)
-    assert played.done == [PAUSE]
+def test_a_pgbouncer_that_has_never_answered_gets_no_signal(fake: FakePgbouncer) -> None:
+    fake._has_answered = False
+    fake.interrupt()
+    fake.pause(0.0)
+    assert fake.done == [PAUSE]
 
 
 def test_the_console_timeout_doubles_with_each_miss(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -131,5 +133,5 @@ def test_the_console_timeout_doubles_with_each_miss(tmp_path: Path, monkeypatch:
     monkeypatch.setattr(console, "_connect", connect)
     for _ in range(5):
         with pytest.raises(Silence):
-            console.ask("SHOW STATE")
+            console.execute("SHOW STATE")
     assert granted == [1, 2, 4, 8, 8]

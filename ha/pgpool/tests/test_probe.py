@@ -1,4 +1,4 @@
-"""The probe tells a hung pgpool from a slow or full PostgreSQL behind it."""
+"""The probe distinguishes a hung pgpool from a slow or full PostgreSQL behind it."""
 
 from __future__ import annotations
 

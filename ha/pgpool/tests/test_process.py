@@ -19,7 +19,7 @@ from ha.base.settings import Secrets, Settings
 from ha.base.tests.test_settings import GROUPS
 from ha.pgpool.process import Pgpool, _forward, orphaned_segments, pcp_processes
 
-# A shell that was started in the background, as of a script, passes on that SIGINT is to be ignored.
+# Reset SIGINT, because a process that a script starts in the background inherits it as ignored.
 STAND_IN = """#!/usr/bin/env -S --default-signal=INT sh
 cp pgpool_status seen
 echo "2026-11-24 01:00:00.000: pcp_main pid 49: LOG:  forked new pcp worker, pid=55 socket=7"
@@ -36,19 +36,19 @@ SETTINGS = Settings.parse(RAW | {"agent_port": 1, **GROUPS}, Secrets(), "")
 
 @pytest.fixture
 def pgpool(tmp_path: Path) -> Iterator[Pgpool]:
-    """A program that, like pgpool, has children of its own and reads pgpool_status."""
+    """Run a script that, like pgpool, has a child process and reads pgpool_status."""
     program = tmp_path / "stand-in"
     program.write_text(STAND_IN)
     program.chmod(0o755)
     pool = Pgpool(SETTINGS, tmp_path, Heartbeat(), str(program))
-    pool.tend(0, ["up", "down"])
+    pool.ensure_running(0, ["up", "down"])
     eventually(lambda: (tmp_path / "child").exists())
     yield pool
     pool.stop()
 
 
 def eventually(check: object) -> None:
-    """Within a minute; a started process needs a moment."""
+    """Wait up to a minute for `check` to become true."""
     assert callable(check)
     deadline = time.monotonic() + 60
     while not check():
@@ -57,12 +57,12 @@ def eventually(check: object) -> None:
 
 
 def alive(tmp_path: Path) -> bool:
-    """Whether the grandchild runs (a zombie does not)."""
+    """Return whether the fake pgpool's child is running. A zombie does not count."""
     stat = Path("/proc") / (tmp_path / "child").read_text().strip() / "stat"
     return stat.exists() and stat.read_text().rpartition(")")[2].split()[0] != "Z"
 
 
-NUDGED = f"""#!{sys.executable} -IS
+SIGCHLD_SCRIPT = f"""#!{sys.executable} -IS
 import signal
 from pathlib import Path
 signal.signal(signal.SIGCHLD, lambda *_: Path("nudged").touch())
@@ -72,27 +72,27 @@ while True:
 """
 
 
-def test_a_nudge_is_the_signal_after_which_pgpool_counts_its_children(tmp_path: Path) -> None:
+def test_requesting_children_sends_sigchld(tmp_path: Path) -> None:
     program = tmp_path / "stand-in"
-    program.write_text(NUDGED)
+    program.write_text(SIGCHLD_SCRIPT)
     program.chmod(0o755)
     pool = Pgpool(SETTINGS, tmp_path, Heartbeat(), str(program))
-    pool.nudge()  # nobody there, nobody harmed
-    pool.tend(0, ["up"])
+    pool.request_children()  # harmless before the start
+    pool.ensure_running(0, ["up"])
     eventually((tmp_path / "ready").exists)
-    pool.nudge()
+    pool.request_children()
     eventually((tmp_path / "nudged").exists)
     assert pool.running
     pool.stop()
-    pool.nudge()
+    pool.request_children()
 
 
-def test_it_starts_with_the_states_it_is_given(pgpool: Pgpool, tmp_path: Path) -> None:
+def test_pgpool_starts_with_the_given_backend_states(pgpool: Pgpool, tmp_path: Path) -> None:
     assert (tmp_path / "seen").read_text() == "up\ndown\n"
     assert pgpool.running
 
 
-def test_its_log_is_ours_without_the_noise_of_our_questions(
+def test_the_log_is_forwarded_without_the_pcp_lines(
     capfd: pytest.CaptureFixture[str], pgpool: Pgpool
 ) -> None:
     pgpool.stop()
@@ -102,28 +102,28 @@ def test_its_log_is_ours_without_the_noise_of_our_questions(
     assert "pcp_main" not in text
 
 
-def test_clients_that_were_turned_away_are_counted(pgpool: Pgpool) -> None:
+def test_refused_clients_are_counted(pgpool: Pgpool) -> None:
     eventually(lambda: pgpool.refused)
     assert pgpool.refused == 1
 
 
-def test_whose_password_was_refused_is_told() -> None:
-    heard = list[str]()
+def test_a_refused_password_is_reported_with_its_role() -> None:
+    calls = list[str]()
     line = (
         b'2026-12-21 07:00:00.000: psql pid 9: ERROR:  password authentication failed for user "o\'brien"\n'
     )
-    _forward(io.BytesIO(line), lambda: None, failed=heard.append)
-    assert heard == ["o'brien"]
+    _forward(io.BytesIO(line), lambda: None, failed=calls.append)
+    assert calls == ["o'brien"]
 
 
-def test_one_whose_child_cleaned_up_behind_it_is_started_anew(pgpool: Pgpool, tmp_path: Path) -> None:
+def test_pgpool_is_restarted_when_its_pid_file_disappears(pgpool: Pgpool, tmp_path: Path) -> None:
     before = pgpool.pids
-    pgpool.tend(1, ["up", "up"])
+    pgpool.ensure_running(1, ["up", "up"])
     assert pgpool.pids == before, "it has not written its pid file yet"
     (tmp_path / "pgpool.pid").touch()
-    pgpool.tend(2, ["up", "up"])
+    pgpool.ensure_running(2, ["up", "up"])
     (tmp_path / "pgpool.pid").unlink()
-    pgpool.tend(3, ["up", "up"])
+    pgpool.ensure_running(3, ["up", "up"])
     assert pgpool.pids != before
 
 
@@ -140,20 +140,20 @@ def test_a_killed_main_process_is_started_again_without_its_old_children(
     os.kill(old, 9)
     eventually(lambda: not pgpool.running)
     child = (tmp_path / "child").read_text()
-    pgpool.tend(1, ["up", "up"])
-    # Signalled by now. As PID 1 the agent also waits for the orphans; here that is for somebody else to do.
+    pgpool.ensure_running(1, ["up", "up"])
+    # The child has its signal by now. The agent reaps orphans only as PID 1, so here it may remain a zombie.
     eventually(lambda: not (Path("/proc") / child.strip() / "fd/0").exists())
     assert pgpool.running
     assert pgpool.pids != {old}
 
 
-def test_only_the_pcp_process_is_ended(pgpool: Pgpool, tmp_path: Path) -> None:
+def test_only_the_pcp_process_is_killed(pgpool: Pgpool, tmp_path: Path) -> None:
     titled = ["bash", "-c", "exec -a 'pgpool: PCP: wait for connection request' sleep 60"]
     (group,) = pgpool.pids
     ours = subprocess.Popen(titled, process_group=group)
     another = subprocess.Popen(titled)
     eventually(lambda: {ours.pid} == set(pcp_processes({group})))
-    pgpool.end_pcp()
+    pgpool.kill_pcp()
     assert ours.wait(60) == -signal.SIGKILL
     assert pgpool.running
     assert alive(tmp_path)
@@ -162,11 +162,11 @@ def test_only_the_pcp_process_is_ended(pgpool: Pgpool, tmp_path: Path) -> None:
     another.wait()
 
 
-def test_quick_deaths_are_answered_more_and_more_slowly() -> None:
+def test_repeated_crashes_increase_the_back_off() -> None:
     assert [restart_in_s(deaths) for deaths in (0, 1, 2, 3, 9)] == [0, 0, 0.5, 1, 10]
 
 
-def test_only_unattached_segments_of_the_dead_are_removed() -> None:
+def test_only_unattached_segments_of_the_dead_process_are_removed() -> None:
     table = (
         "key shmid perms size cpid lpid nattch uid\n"
         "0 4 600 1912072 1263 1297 0 999\n"
@@ -177,7 +177,7 @@ def test_only_unattached_segments_of_the_dead_are_removed() -> None:
 
 
 @pytest.mark.parametrize(
-    ("line", "told"),
+    ("line", "detected"),
     [
         (b"2026-11-30 20:37:54.84 main: === Failover done. shutdown host postgres-1(5432) ===\n", True),
         (b"2026-11-30 20:37:54.84 main: === Failback done. reconnect host postgres-1(5432) ===\n", True),
@@ -187,7 +187,7 @@ def test_only_unattached_segments_of_the_dead_are_removed() -> None:
         ),
     ],
 )
-def test_the_end_of_a_failover_is_heard_in_the_log(line: bytes, told: bool) -> None:
-    heard = threading.Event()
-    _forward(io.BytesIO(line), heard.set)
-    assert heard.wait(1.0 if told else 0.1) is told
+def test_the_end_of_a_failover_is_detected_in_the_log(line: bytes, detected: bool) -> None:
+    calls = threading.Event()
+    _forward(io.BytesIO(line), calls.set)
+    assert calls.wait(1.0 if detected else 0.1) is detected

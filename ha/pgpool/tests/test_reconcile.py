@@ -1,4 +1,4 @@
-"""Every rule of the reconciler as a table: what was seen and for how long → what is done."""
+"""The reconciler's rules: given these facts for this long, expect this action."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ STATES = {"p": "up primary", "w": "waiting primary", "s": "up standby", "d": "do
 
 
 def view(words: str) -> tuple[Backend, ...] | None:
-    """`p s d`, one letter of STATES per backend; `-` is no view."""
+    """Build pgpool's view from one letter of STATES per backend, such as `p s d`. `-` means that PCP did not answer."""
     if words == "-":
         return None
     rows = [STATES[word].split() for word in words.split()]
@@ -22,10 +22,11 @@ def view(words: str) -> tuple[Backend, ...] | None:
 
 
 def nodes(words: str) -> tuple[Node, ...]:
-    """P2 = primary on timeline 2, S2 = standby that streams, s2 = one that does not; @5 = epoch 5.
+    """Build the instances' answers from one word each.
 
-    L2 = standby that streams and lags. ? = silent for 3 s, ~ = answers late, ! = gone, x = refuses our password,
-    f = has no connection slot.
+    P2 = primary on timeline 2, S2 = streaming standby, s2 = standby that does not stream, L2 = lagging standby, @5 =
+    epoch 5. ? = silent for 3 s, ~ = answers late, ! = down, x = refuses the agent's password, f = has no connection
+    slot.
     """
     states = list(zip(NAMES, words.split(), strict=True))
     streams = tuple(name for name, word in states if word[0] == "S")
@@ -52,15 +53,15 @@ def node(name: str, word: str, streams: tuple[str, ...], upstream: str) -> Node:
 
 
 def after(seconds: float, facts: PoolFacts, history: History | None = None) -> Action:
-    """What is decided when these facts have held for so long."""
+    """Return the decision after these facts have held for `seconds`."""
     since = remember({}, facts, 1000)
     now = 1000 + seconds
     return decide(facts, remember(since, facts, now), history or History(), now)
 
 
 TABLE = [
-    # rule: case, view, answers, seconds, what is done
-    ("6: all is well", "p s s", "P1 S1 S1", 99, "nothing"),
+    # "rule: case", pgpool's view, the instances' answers, seconds, expected action
+    ("6: all is healthy", "p s s", "P1 S1 S1", 99, "nothing"),
     ("6: waiting counts as up", "w s s", "P1 S1 S1", 99, "nothing"),
     ("1: a promotion pgpool missed", "p s s", "S2 P2 S2", 0, "detach postgres-0"),
     ("1: two primaries", "p s s", "P1 P2 S2", 0, "detach postgres-0"),
@@ -71,40 +72,40 @@ TABLE = [
     ("1: an epoch outranks none", "p s s", "P9 P2@0 ?", 0, "detach postgres-0"),
     ("1: the dead primary has a successor", "p s s", "? P2@4 S2@4", 0, "detach postgres-0"),
     ("1: a deposed primary answers reads", "s p s", "P1 P2 S2", 0, "detach postgres-0"),
-    ("1: passed, its successor is silent", "p s s", "P2@3 ? S2@4", 0, "detach postgres-0"),
-    ("6: passed and not its primary, no successor", "s p s", "P2@3 ? S2@4", 99, "nothing"),
-    ("6: who knows no epoch is not passed for certain", "p s s", "P2 ? S2@4", 99, "nothing"),
-    ("6: a deposed primary is detached", "d p s", "P1 P2 S2", 99, "nothing"),
-    ("2: the wedge, attached again", "d s s", "P1 S1 S1", 0, "attach postgres-0"),
-    ("2: the wedge, attached in vain", "d s s", "P1 S1 S1", 3, "restart"),
+    ("1: deposed, its successor is silent", "p s s", "P2@3 ? S2@4", 0, "detach postgres-0"),
+    ("6: deposed but not pgpool's primary, no successor", "s p s", "P2@3 ? S2@4", 99, "nothing"),
+    ("6: a primary without an epoch may not be deposed", "p s s", "P2 ? S2@4", 99, "nothing"),
+    ("6: a deposed primary is already detached", "d p s", "P1 P2 S2", 99, "nothing"),
+    ("2: the primary is down in pgpool", "d s s", "P1 S1 S1", 0, "attach postgres-0"),
+    ("2: attaching the primary did not help", "d s s", "P1 S1 S1", 3, "restart"),
     ("2: all were down", "d d d", "P1 S1 S1", 0, "attach postgres-0"),
     ("2: the new primary was down before", "p d s", "S2 P2 S2", 0, "restart"),
     ("6: no primary, pgpool searches", "s s s", "P1 S1 S1", 1.4, "nothing"),
     ("3: it finds no primary", "s s s", "P1 S1 S1", 1.5, "detach postgres-1"),
-    ("3: it finds no primary, a standby is out", "s s d", "P1 S1 S1", 1.5, "attach postgres-2"),
-    ("3: none is out that could be attached", "s s d", "P1 S1 ?", 1.5, "detach postgres-1"),
-    ("6: no primary and nobody to make it look, not yet", "s d d", "P1 ? ?", 3.9, "nothing"),
+    ("3: it finds no primary, a standby is detached", "s s d", "P1 S1 S1", 1.5, "attach postgres-2"),
+    ("3: no detached standby can be attached", "s s d", "P1 S1 ?", 1.5, "detach postgres-1"),
+    ("6: no primary and no standby to start a search, not yet", "s d d", "P1 ? ?", 3.9, "nothing"),
     ("3: no primary for long", "s d d", "P1 ? ?", 4, "restart"),
-    ("6: a standby left out, not yet", "p d s", "P1 S1 S1", 1.9, "nothing"),
-    ("4: a standby left out", "p d s", "P1 S1 S1", 2, "attach postgres-1"),
-    ("6: left out, does not stream", "p d s", "P1 s1 S1", 99, "nothing"),
-    ("6: left out, silent", "p d s", "P1 ? S1", 99, "nothing"),
+    ("6: a healthy standby is detached, not yet", "p d s", "P1 S1 S1", 1.9, "nothing"),
+    ("4: a healthy standby is detached", "p d s", "P1 S1 S1", 2, "attach postgres-1"),
+    ("6: detached and not streaming", "p d s", "P1 s1 S1", 99, "nothing"),
+    ("6: detached and silent", "p d s", "P1 ? S1", 99, "nothing"),
     ("6: PCP hangs, not yet", "-", "P1 S1 S1", 4.9, "nothing"),
     ("5: PCP hangs", "-", "P1 S1 S1", 5, "end-pcp"),
     ("5: a new PCP hangs too", "-", "P1 S1 S1", 15, "restart"),
-    ("6: PCP hangs and nobody is primary", "-", "S1 S1 S1", 99, "nothing"),
-    ("6: nobody answers", "p s s", "? ? ?", 99, "nothing"),
+    ("6: PCP hangs and there is no primary", "-", "S1 S1 S1", 99, "nothing"),
+    ("6: no instance answers", "p s s", "? ? ?", 99, "nothing"),
     ("6: the primary only is silent", "p s s", "? S1 S1", 99, "nothing"),
     ("6: no primary yet after its death", "d s s", "? s1 s1", 99, "nothing"),
     ("6: only the deposed primary is seen", "s p s", "P1 ? s2", 9, "nothing"),
     ("6: two primaries of one timeline", "p s s", "P2 P2 S2", 99, "nothing"),
-    ("6: a standby left behind, not yet", "p s s", "P1 s1 S1", 9.9, "nothing"),
-    ("7: a standby left behind", "p s s", "P1 s1 S1", 10, "detach postgres-1"),
+    ("6: a standby stopped streaming, not yet", "p s s", "P1 s1 S1", 9.9, "nothing"),
+    ("7: a standby stopped streaming", "p s s", "P1 s1 S1", 10, "detach postgres-1"),
     ("6: a standby answers late", "p s s", "P1 ~ S1", 9999, "nothing"),
     ("8: a standby whose pod is gone", "p s s", "P1 ! S1", 0, "detach postgres-1"),
-    ("8: a mute standby", "p s s", "P1 ? S1", 0, "detach postgres-1"),
-    ("6: a standby wants another password", "p s s", "P1 x S1", 9999, "nothing"),
-    ("6: all want another password", "p s s", "x x x", 9999, "nothing"),
+    ("8: a silent standby", "p s s", "P1 ? S1", 0, "detach postgres-1"),
+    ("6: a standby refuses the password", "p s s", "P1 x S1", 9999, "nothing"),
+    ("6: all refuse the password", "p s s", "x x x", 9999, "nothing"),
     ("6: no connection slots", "p s s", "f f s1", 9999, "nothing"),
     ("6: a standby lags, not yet", "p s s", "P1 L1 S1", 9.9, "nothing"),
     ("7: a standby lags", "p s s", "P1 L1 S1", 59, "avoid postgres-1"),
@@ -129,7 +130,7 @@ def test_rule(case: str, seen: str, answers: str, seconds: float, done: str) -> 
     assert case.startswith(f"{action.rule}:")
 
 
-def test_a_pgpool_that_has_given_up_its_search_is_made_to_look_at_once() -> None:
+def test_a_search_that_has_timed_out_is_restarted_at_once() -> None:
     facts = PoolFacts(view("s s s"), nodes("P1 S1 S1"), searching=False)
     assert after(0, facts) == replace(after(1.5, replace(facts, searching=True)), why=after(0, facts).why)
 
@@ -148,9 +149,7 @@ def test_no_standby_is_detached_for_a_search_that_a_promotion_has_just_ended() -
         ("S1 S1 S1", "postgres-1", "nothing "),
     ],
 )
-def test_sessions_on_an_address_that_is_nobodys_any_more_are_ended(
-    answers: str, moved: str, done: str
-) -> None:
+def test_sessions_on_an_instances_old_address_are_terminated(answers: str, moved: str, done: str) -> None:
     action = after(0, PoolFacts(view("p s s"), nodes(answers), moved=(moved,)))
     assert f"{action.do} {action.node}" == done
 
@@ -191,7 +190,7 @@ def test_which_standbys_get_no_new_sessions(
     assert (action.do, action.names, action.is_failover) == ("avoid", afterwards, False)
 
 
-def test_a_lagging_answer_of_the_old_primary_detaches_nobody() -> None:
+def test_a_stale_answer_of_the_old_primary_causes_no_detach() -> None:
     """The new primary is silent, but a standby already has its timeline."""
     assert after(99, PoolFacts(view("s p s"), nodes("P1 ? S2"))).do == "nothing"
 
@@ -205,7 +204,7 @@ def test_sql_that_hangs_for_15_s_is_ended_by_a_restart(
     assert after(seconds, PoolFacts(view("p s s"), nodes("P1 S1 S1"), silent_s)).do == expected
 
 
-def test_clients_that_fill_the_pool_lose_nothing_however_long_the_probe_waits() -> None:
+def test_a_full_pgpool_is_not_restarted_however_long_the_probe_waits() -> None:
     assert after(9999, PoolFacts(view("p s s"), nodes("P1 S1 S1"), silent_s=9999, full=True)).do == "nothing"
 
 
@@ -219,7 +218,7 @@ def test_clients_that_fill_the_pool_lose_nothing_however_long_the_probe_waits() 
         ("", 15, "restart"),
     ],
 )
-def test_a_lost_view_ends_sessions_only_where_they_may_be_on_the_wrong_server(
+def test_a_hung_pcp_causes_a_restart_only_if_pgpool_may_have_the_wrong_primary(
     believed: str, seconds: float, expected: str
 ) -> None:
     assert after(seconds, PoolFacts(None, nodes("P1 S1 S1"), believed=believed)).do == expected
@@ -229,25 +228,25 @@ def test_a_hang_without_a_primary_is_left_alone() -> None:
     assert after(99, PoolFacts(view("p s s"), nodes("? S1 S1"), silent_s=99)).do == "nothing"
 
 
-def test_a_symptom_that_vanishes_begins_anew() -> None:
+def test_the_timer_of_a_symptom_restarts_when_it_disappears() -> None:
     out = PoolFacts(view("p d s"), nodes("P1 S1 S1"))
     blip = PoolFacts(out.view, nodes("? S1 S1"))
     since = remember(remember(remember({}, out, 0), blip, 1.5), out, 2)
     assert decide(out, since, History(), 3).do == "nothing"
 
 
-def test_the_last_action_settles_first() -> None:
+def test_two_failover_actions_are_a_second_apart() -> None:
     facts = PoolFacts(view("p s s"), nodes("S2 P2 S2"))
     acted = History().after(Action("detach", "x"), 1000)
     assert after(0.9, facts, acted).do == "nothing"
     assert after(1, facts, acted).do == "detach"
 
 
-def test_no_restart_before_its_pause_is_over() -> None:
-    wedge = PoolFacts(view("d s s"), nodes("P1 S1 S1"))
+def test_no_restart_during_the_back_off() -> None:
+    facts = PoolFacts(view("d s s"), nodes("P1 S1 S1"))
     restarted = History().after(Action("restart", "x"), 1000)
-    assert after(9.9, wedge, restarted).do == "attach"
-    assert after(10, wedge, restarted).do == "restart"
+    assert after(9.9, facts, restarted).do == "attach"
+    assert after(10, facts, restarted).do == "restart"
 
 
 def test_restarts_that_do_not_help_get_rarer() -> None:
@@ -280,7 +279,7 @@ def test_old_restarts_are_forgotten() -> None:
         ("p s s", "? S1 S1", 30, 1),
     ],
 )
-def test_it_looks_more_often_while_there_is_something_to_find(
+def test_rounds_are_more_frequent_while_an_action_may_be_due(
     seen: str, answers: str, troubled_s: float, pause: float
 ) -> None:
     assert pause_s(PoolFacts(view(seen), nodes(answers)), troubled_s) == pause
@@ -292,7 +291,7 @@ def test_a_primary_that_is_about_to_accept_clients_is_polled_often() -> None:
 
 
 @pytest.mark.parametrize("answers", ["P1 S1 S1", "? S1 S1"])
-def test_a_session_that_hangs_on_a_dead_server_is_ended_whatever_else_is_going_on(answers: str) -> None:
+def test_stuck_children_are_killed_regardless_of_other_actions(answers: str) -> None:
     facts = PoolFacts(view("p s s"), nodes(answers), stuck=(71, 72))
     acted = History().after(Action("detach", "x"), 1000)
     ended = after(0, facts, acted)
@@ -321,7 +320,7 @@ def test_a_primary_that_has_a_successor_is_detached_first_which_ends_every_sessi
         ("p s s", "! P2 s1", "033", 5, "resize"),
     ],
 )
-def test_the_pool_follows_the_number_of_members(
+def test_pgpool_follows_the_number_of_voting_instances(
     seen: str, answers: str, listed: str, known: int, done: str
 ) -> None:
     servers = tuple(replace(one, members=int(n)) for one, n in zip(nodes(answers), listed, strict=True))
@@ -329,6 +328,6 @@ def test_the_pool_follows_the_number_of_members(
     assert f"{action.do} {action.node}".strip() == done
 
 
-def test_a_pool_of_three_finds_a_primary_on_the_fifth_member() -> None:
+def test_a_pooler_configured_for_three_finds_a_primary_on_the_fifth_instance() -> None:
     servers = tuple(replace(one, upstream="postgres-4") for one in nodes("S2 S2 S2"))
     assert after(0, PoolFacts(view("d s s"), servers, members=3)).do == "resize"

@@ -1,4 +1,4 @@
-"""What is remembered from round to round, and what a server's row says about it."""
+"""Querying the instances: parsing their answers, when a round stops waiting, and the state kept between rounds."""
 
 from __future__ import annotations
 
@@ -17,14 +17,14 @@ from ha.base.tests.test_settings import GROUPS
 from ha.net.hosts_file import Looked
 from ha.pgpool import servers
 from ha.pgpool.pcp import Pcp
-from ha.pgpool.servers import Memory, Observer, Servers, read_node, recall
+from ha.pgpool.servers import Observer, Servers, ViewHistory, read_node, record_view
 from ha.pgpool.status import Node
 from ha.pgpool.tests.test_reconcile import view
 from ha.pgpool.wakeup import Wakeup
 from ha.postgres.sql import Silence, Talk
 
 AT = {"postgres-0": "10.0.0.1", "postgres-1": "10.0.0.2"}
-SEEN = Memory(None, dict(AT), "postgres-0")
+SEEN = ViewHistory(None, dict(AT), "postgres-0")
 RAW = {"cluster": "c", "members": [f"postgres-{i}.x" for i in range(3)], "pools": "p", "sync_standbys": 1}
 SETTINGS = Settings.parse(RAW | {"port": 5432, "agent_port": 1, **GROUPS}, Secrets(), "")
 
@@ -32,32 +32,32 @@ SETTINGS = Settings.parse(RAW | {"port": 5432, "agent_port": 1, **GROUPS}, Secre
 @pytest.mark.parametrize(
     ("before", "seen", "expected"),
     [
-        (Memory(), "p s", SEEN),
+        (ViewHistory(), "p s", SEEN),
         (
-            Memory(None, {"postgres-0": "10.0.0.9"}),
+            ViewHistory(None, {"postgres-0": "10.0.0.9"}),
             "p s",
             replace(SEEN, addresses=AT | {"postgres-0": "10.0.0.9"}),
         ),
         (
-            Memory(None, {"postgres-1": "10.0.0.9"}),
+            ViewHistory(None, {"postgres-1": "10.0.0.9"}),
             "p d",
             replace(SEEN, addresses={"postgres-0": "10.0.0.1"}),
         ),
-        (SEEN, "s s", Memory(100, AT)),
-        (Memory(90, AT), "s s", Memory(90, AT)),
-        (Memory(90, AT), "p s", SEEN),
-        (Memory(90, AT), "-", Memory(90, AT)),
+        (SEEN, "s s", ViewHistory(100, AT)),
+        (ViewHistory(90, AT), "s s", ViewHistory(90, AT)),
+        (ViewHistory(90, AT), "p s", SEEN),
+        (ViewHistory(90, AT), "-", ViewHistory(90, AT)),
         (SEEN, "-", SEEN),
     ],
 )
-def test_addresses_are_those_of_the_attachment_and_searches_are_timed(
-    before: Memory, seen: str, expected: Memory
+def test_view_history_keeps_addresses_at_attach_time_and_the_start_of_a_search(
+    before: ViewHistory, seen: str, expected: ViewHistory
 ) -> None:
-    assert recall(before, view(seen), AT, 100) == expected
+    assert record_view(before, view(seen), AT, 100) == expected
 
 
 def row(**change: Any) -> tuple[Any, ...]:
-    """What postgres-0, a primary of epoch 5, answers, with changes."""
+    """Return the answer of postgres-0, the primary of epoch 5, with these changes."""
     known = {"who": "postgres-0", "epoch": "5", "in_recovery": False, "timeline": 2, "streaming": False}
     more = {
         "replicas": ["postgres-1"],
@@ -76,12 +76,12 @@ def test_an_epoch_is_a_number_or_unknown(text: str, epoch: int) -> None:
     assert (node.epoch, node.timeline, node.is_primary, node.replicas) == (epoch, 2, True, ("postgres-1",))
 
 
-def test_an_address_that_became_somebody_elses_does_not_speak_for_its_former_owner() -> None:
+def test_an_answer_from_another_instance_at_the_same_address_is_an_error() -> None:
     assert read_node("postgres-0", row(who="postgres-2")).error == "its address answers as postgres-2"
 
 
 class Addresses:
-    """Everybody has one, until the pod is gone."""
+    """A fake resolver: every instance has an address, except the one named in `gone`."""
 
     def __init__(self) -> None:
         self.gone = ""
@@ -100,8 +100,8 @@ def addresses() -> Addresses:
 
 
 @pytest.fixture
-def look(monkeypatch: pytest.MonkeyPatch, addresses: Addresses) -> Iterator[Callable[..., Servers]]:
-    """Servers that answer after so many seconds, by name; None never. epochs: of those who lead another."""
+def make_servers(monkeypatch: pytest.MonkeyPatch, addresses: Addresses) -> Iterator[Callable[..., Servers]]:
+    """Make instances that answer after the given seconds, or never for None. `epochs` overrides epoch 5."""
 
     ended = threading.Event()
 
@@ -122,24 +122,24 @@ def look(monkeypatch: pytest.MonkeyPatch, addresses: Addresses) -> Iterator[Call
 
 
 @pytest.fixture
-def patient(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Whoever is silent is waited for so long that a look which ends before it was ended by something else."""
+def long_timeouts(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Make the timeouts so long that a round which ends early must have had another reason."""
     monkeypatch.setattr(servers, "NODE_S", 60.0)
     monkeypatch.setattr(servers, "ROUND_S", 60.0)
 
 
-def test_after_a_promotion_only_the_servers_are_asked(
+def test_the_round_after_a_promotion_reuses_pgpools_view(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     views = iter([view("p s s"), view("s p s"), view("s s p")])
     monkeypatch.setattr(Pcp, "view", lambda _: next(views))
-    monkeypatch.setattr(Servers, "_ask", lambda _, member: Node(member.name))
+    monkeypatch.setattr(Servers, "_query", lambda _, member: Node(member.name))
     observer = Observer(replace(SETTINGS, hosts_file=tmp_path / "hosts"), lambda: None)
     seen = [observer.facts((), list, calm=False)]
-    observer.hurry()
+    observer.notify_promotion()
     seen += [observer.facts((), list, calm=False) for _ in range(2)]
-    observer.forget()
-    observer.hurry()
+    observer.reset()
+    observer.notify_promotion()
     seen.append(observer.facts((), list, calm=False))
     assert [facts.view for facts in seen] == [view("p s s"), view("p s s"), view("s p s"), view("s s p")]
     assert [facts.recalled for facts in seen] == [False, True, False, False]
@@ -148,84 +148,86 @@ def test_after_a_promotion_only_the_servers_are_asked(
 def test_calm_rounds_reuse_pgpools_view(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     views = iter([view("p s s"), view("p d s")])
     monkeypatch.setattr(Pcp, "view", lambda _: next(views))
-    monkeypatch.setattr(Servers, "_ask", lambda _, member: Node(member.name))
+    monkeypatch.setattr(Servers, "_query", lambda _, member: Node(member.name))
     observer = Observer(replace(SETTINGS, hosts_file=tmp_path / "hosts"), lambda: None)
     assert [observer.facts((), list, calm=True).view for _ in range(3)] == [view("p s s")] * 3
     monkeypatch.setattr(servers, "VIEW_S", 0.0)
     assert observer.facts((), list, calm=True).view == view("p d s")
 
 
-def test_who_was_silent_once_delays_no_further_look(
-    look: Callable[..., Servers], request: pytest.FixtureRequest
+def test_a_silent_instance_delays_only_the_first_round(
+    make_servers: Callable[..., Servers], request: pytest.FixtureRequest
 ) -> None:
-    asked = look({"postgres-0": 0, "postgres-1": 0, "postgres-2": None})
+    instances = make_servers({"postgres-0": 0, "postgres-1": 0, "postgres-2": None})
     began = time.monotonic()
-    assert [bool(node.error) for node in asked.look()] == [False, False, True]
+    assert [bool(node.error) for node in instances.query_all()] == [False, False, True]
     assert time.monotonic() - began > 0.9
-    request.getfixturevalue("patient")
+    request.getfixturevalue("long_timeouts")
     began = time.monotonic()
     for _ in range(2):
-        assert [bool(node.error) for node in asked.look()] == [False, False, True]
+        assert [bool(node.error) for node in instances.query_all()] == [False, False, True]
     assert time.monotonic() - began < servers.NODE_S
-    asked.close()
+    instances.close()
 
 
-def test_one_that_became_slow_is_waited_for_again(look: Callable[..., Servers]) -> None:
+def test_an_instance_that_answers_late_is_waited_for_again(make_servers: Callable[..., Servers]) -> None:
     delays: dict[str, float | None] = {"postgres-0": 0, "postgres-1": 0, "postgres-2": None}
-    asked = look(delays)
-    asked.look()
+    instances = make_servers(delays)
+    instances.query_all()
     delays["postgres-2"] = 0.4
-    asked.look()
+    instances.query_all()
     time.sleep(0.5)
-    assert not any(node.error for node in asked.look())
-    asked.close()
+    assert not any(node.error for node in instances.query_all())
+    instances.close()
 
 
-@pytest.mark.usefixtures("patient")
-def test_a_new_primary_is_seen_without_waiting_for_the_dead_one(look: Callable[..., Servers]) -> None:
+@pytest.mark.usefixtures("long_timeouts")
+def test_a_new_primary_is_seen_without_waiting_for_the_dead_one(make_servers: Callable[..., Servers]) -> None:
     delays: dict[str, float | None] = {"postgres-0": 0, "postgres-1": 0, "postgres-2": 0}
     epochs: dict[str, str] = {}
-    asked = look(delays, epochs)
-    assert not any(node.error for node in asked.look())
+    instances = make_servers(delays, epochs)
+    assert not any(node.error for node in instances.query_all())
     delays["postgres-0"], epochs["postgres-1"] = None, "6"
     began = time.monotonic()
-    assert asked.look()[1].epoch == 6
+    assert instances.query_all()[1].epoch == 6
     assert time.monotonic() - began < servers.NODE_S
-    asked.close()
+    instances.close()
 
 
-def test_the_first_look_waits_for_everybody(look: Callable[..., Servers]) -> None:
-    asked = look({"postgres-0": 0, "postgres-1": 0.3, "postgres-2": 0.3})
-    assert not any(node.error for node in asked.look())
-    asked.close()
+def test_the_first_round_waits_for_all_instances(make_servers: Callable[..., Servers]) -> None:
+    instances = make_servers({"postgres-0": 0, "postgres-1": 0.3, "postgres-2": 0.3})
+    assert not any(node.error for node in instances.query_all())
+    instances.close()
 
 
-@pytest.mark.usefixtures("patient")
-@pytest.mark.parametrize("event", ["a promotion that is told of", "the end of the pod that is silent"])
-def test_what_ends_a_look_under_way(look: Callable[..., Servers], addresses: Addresses, event: str) -> None:
-    asked = look({"postgres-0": None, "postgres-1": 0, "postgres-2": 0})
+@pytest.mark.usefixtures("long_timeouts")
+@pytest.mark.parametrize("event", ["a promotion is announced", "the silent pod is deleted"])
+def test_a_promotion_or_a_deleted_pod_cuts_a_round_short(
+    make_servers: Callable[..., Servers], addresses: Addresses, event: str
+) -> None:
+    instances = make_servers({"postgres-0": None, "postgres-1": 0, "postgres-2": 0})
 
     def happen() -> None:
-        # Once a look is under way: what was told of before it began is no news to it.
+        # Wait until the round has begun, because it ignores a promotion that was announced before.
         addresses.wanted.wait()
         time.sleep(0.2)
         if "promotion" in event:
-            asked.hurry()
+            instances.notify_promotion()
         else:
             addresses.gone = "postgres-0"
 
     threading.Thread(target=happen).start()
     began = time.monotonic()
-    silent, *others = asked.look()
+    silent, *others = instances.query_all()
     assert time.monotonic() - began < servers.NODE_S
     assert silent.error in ("no answer in time", "its name does not resolve")
     assert silent.gone is ("pod" in event)
     assert not any(node.error for node in others)
-    asked.close()
+    instances.close()
 
 
 class Postgres:
-    """One end of a session."""
+    """A fake session whose server side the test can close."""
 
     def __init__(self) -> None:
         self.ours, self.theirs = socket.socketpair()
@@ -237,16 +239,19 @@ class Postgres:
         self.ours.close()
 
 
-def test_a_server_that_ends_its_session_is_looked_at_at_once_and_only_once(
-    look: Callable[..., Servers], addresses: Addresses
+def test_a_closed_session_wakes_the_loop_exactly_once(
+    make_servers: Callable[..., Servers], addresses: Addresses
 ) -> None:
-    asked, session = look(dict.fromkeys(("postgres-0", "postgres-1", "postgres-2"), 0.0)), Postgres()
-    asked.look()
-    asked._sessions["postgres-1"]._session = session  # type: ignore[assignment]
-    assert not Wakeup().wait(0, asked.descriptors)
+    instances, session = (
+        make_servers(dict.fromkeys(("postgres-0", "postgres-1", "postgres-2"), 0.0)),
+        Postgres(),
+    )
+    instances.query_all()
+    instances._sessions["postgres-1"]._session = session  # type: ignore[assignment]
+    assert not Wakeup().wait(0, instances.descriptors)
     session.theirs.close()
-    assert Wakeup().wait(0, asked.descriptors)
+    assert Wakeup().wait(0, instances.descriptors)
     addresses.gone = "postgres-1"
-    asked.look()
-    assert not Wakeup().wait(0, asked.descriptors)
-    asked.close()
+    instances.query_all()
+    assert not Wakeup().wait(0, instances.descriptors)
+    instances.close()

@@ -1,4 +1,4 @@
-"""Who is the true primary."""
+"""Finding the actual primary among the instances' answers."""
 
 from __future__ import annotations
 
@@ -36,7 +36,9 @@ SILENT = Node("c", error="no answer in time")
         ([], None),
     ],
 )
-def test_truth_is_the_only_primary_of_the_newest_history(nodes: list[Node], expected: str | None) -> None:
+def test_the_actual_primary_is_the_only_one_with_the_newest_epoch_and_timeline(
+    nodes: list[Node], expected: str | None
+) -> None:
     truth = PoolFacts(None, tuple(nodes)).truth
     assert (truth.name if truth else None) == expected
 
@@ -50,9 +52,9 @@ def test_truth_is_the_only_primary_of_the_newest_history(nodes: list[Node], expe
         ([], ["a", "b", "c"]),
     ],
 )
-def test_pgpool_starts_without_deposed_and_mute_nodes(nodes: list[Node], expected: list[str]) -> None:
+def test_pgpool_starts_without_deposed_and_silent_instances(nodes: list[Node], expected: list[str]) -> None:
     facts = PoolFacts(None, tuple(nodes))
-    assert [name for name in "abc" if facts.worth_using(name)] == expected
+    assert [name for name in "abc" if facts.starts_as_up(name)] == expected
 
 
 @pytest.mark.parametrize(
@@ -67,5 +69,5 @@ def test_pgpool_starts_without_deposed_and_mute_nodes(nodes: list[Node], expecte
         ([SILENT], False),
     ],
 )
-def test_who_leads_an_epoch_below_a_known_one_is_deposed(nodes: list[Node], expected: bool) -> None:
+def test_a_primary_of_an_older_epoch_is_deposed(nodes: list[Node], expected: bool) -> None:
     assert PoolFacts(None, tuple(nodes)).deposed("a") is expected
