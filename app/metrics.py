@@ -18,11 +18,11 @@ SECONDS = (0.01, 0.03, 0.1, 0.3, 1, 3, 10, 30)
 def init_app(app: Flask, port: int) -> None:
     """Collect metrics and serve /metrics at `port`. Port 0 disables both."""
     if port:
-        _serve(app, Numbers(), str(port))
+        _serve(app, Metrics(), str(port))
 
 
 def count(name: str, label: str) -> None:
-    """Increment the counter `name` of Numbers."""
+    """Increment the counter `name` of Metrics."""
     if numbers := current_app.extensions.get("metrics"):
         getattr(numbers, name).labels(label).inc()
 
@@ -33,7 +33,7 @@ def waited(seconds: float) -> None:
         numbers.waits.observe(seconds)
 
 
-class Numbers:
+class Metrics:
     """All metrics, summed over this server's workers."""
 
     def __init__(self) -> None:
@@ -62,7 +62,7 @@ class Numbers:
         self.text: Callable[[], bytes] = lambda: generate_latest(registry)
 
 
-def _serve(app: Flask, numbers: Numbers, port: str) -> None:
+def _serve(app: Flask, numbers: Metrics, port: str) -> None:
     app.extensions["metrics"] = numbers
 
     @app.before_request

@@ -11,7 +11,7 @@ import threading
 import time
 from collections import deque
 
-__all__ = ["HEALS_S", "Queue", "pause_s"]
+__all__ = ["RECOVERY_S", "Queue", "pause_s"]
 
 PAUSE_S, PAUSE_MAX_S = 0.05, 0.4
 """First and longest pause between two attempts. A request thus ends well within a second of the database's return."""
@@ -21,7 +21,7 @@ RECENT, RECENT_S = 50, 3.0
 When requests are slow, the sample is limited to this many seconds of work per connection, so that the estimate adapts
 before too many requests are queued.
 """
-HEALS_S = 30.0
+RECOVERY_S = 30.0
 """For this long after an outage, a long expected wait refuses no request: the database is slow until it catches up."""
 
 
@@ -82,7 +82,7 @@ class Queue:
 
     def record_outage(self) -> None:
         """Record a database outage."""
-        self._healed_at = time.monotonic() + HEALS_S
+        self._healed_at = time.monotonic() + RECOVERY_S
 
     def answered_in(self, epoch: int) -> None:
         """Record the epoch of the primary that answered. A new one reveals a failover that PgBouncer has hidden."""

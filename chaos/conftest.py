@@ -22,7 +22,7 @@ from chaos.clients.postgres import Endpoint, Login, alive, parameters
 from chaos.targets.clients import FOLDER
 from chaos.targets.clients_in_pod import ROOT
 from chaos.targets.dsn import DsnTarget
-from chaos.targets.target import insist
+from chaos.targets.target import retry_call
 
 Aim = Callable[..., DsnTarget]
 
@@ -104,7 +104,7 @@ def postgres(new_database: Callable[[Path], None]) -> Iterator[Postgres]:
     found = Postgres(Endpoint("127.0.0.1", port), Login("todo", "", "postgres", "tests"))
     first = replace(found, login=found.as_user("postgres"))
     try:
-        insist(lambda: first.query(ROLES), psycopg2.OperationalError, START_S, every_s=0.1)
+        retry_call(lambda: first.query(ROLES), psycopg2.OperationalError, START_S, every_s=0.1)
         prepare([found.endpoint], found.login)
         yield found
     finally:

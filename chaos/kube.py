@@ -288,7 +288,7 @@ class PodInfo:
     """`Pending`, `Running`, `Succeeded`, `Failed`."""
 
     @property
-    def stands(self) -> bool:
+    def is_available(self) -> bool:
         """Whether a PodDisruptionBudget counts the pod as healthy: it is Ready and not terminating."""
         return self.ready and not self.ending
 

@@ -75,12 +75,12 @@ def run_beside(
     settings: ClusterSettings, target: KindTarget, experiment: Experiment, path: Path, *, progress: Progress
 ) -> Verdict:
     """Call `run_restore` on an entered target, restoring into a second namespace of the same kind cluster."""
-    with Twin(settings, path.with_suffix(".log"), target.control.kube.secret) as twin:
+    with RestoredCluster(settings, path.with_suffix(".log"), target.control.kube.secret) as twin:
         return run_restore(target, experiment, path, twin, progress)
 
 
 def run_restore(
-    target: Target, experiment: Experiment, path: Path, twin: Twin, progress: Progress = SILENT
+    target: Target, experiment: Experiment, path: Path, twin: RestoredCluster, progress: Progress = SILENT
 ) -> Verdict:
     """Run the experiment with a recovery target just before its last fault. Raises as `run_experiment` does."""
     check(target, experiment)
@@ -110,7 +110,7 @@ def run_restore(
     return replace(verdict, findings=findings, figures=figures)
 
 
-class Twin:
+class RestoredCluster:
     """The restored second cluster. It is driven with kubectl, as an operator would. Methods raise TargetError.
 
     `secret` reads a Secret in the first cluster's namespace. `mark_sql` marks a recovery target and returns it.
@@ -127,18 +127,18 @@ class Twin:
         self._source = (*settings.kubectl, "--namespace", settings.namespace)
         self._restored = (*settings.kubectl, "--namespace", NAMESPACE)
 
-    def __enter__(self) -> Twin:
+    def __enter__(self) -> RestoredCluster:
         """Take a full backup, then create the second namespace with a copy of the backup passphrase."""
         # Take a new backup, so that damage to the archive by an earlier run cannot affect this one.
         before = self._until(self._backup, BACKED_UP_S, f"there is no backup; {ADVICE}")["last"]
         command = [*self._source, "exec", "statefulset/postgres", "--", "ha", "backup", "--full"]
-        self._until(lambda: self._shell.ask(command), BACKED_UP_S, "no backup could be started")
+        self._until(lambda: self._shell.try_output(command), BACKED_UP_S, "no backup could be started")
         self._until(
             lambda: (status := self._backup()) and status["last"] > before, BACKED_UP_S, "no backup was made"
         )
         # An earlier run's namespace may still be terminating, and would take the new objects with it.
         gone = ("wait", "--for=delete", f"namespace/{NAMESPACE}", f"--timeout={GONE_S:.0f}s")
-        self._shell.ask([*self._settings.kubectl, *gone], timeout_s=GONE_S + 5)
+        self._shell.try_output([*self._settings.kubectl, *gone], timeout_s=GONE_S + 5)
         password = {"password": self._secret(SECRET).get("password", "")}
         secret = {"metadata": {"name": SECRET, "namespace": NAMESPACE}, "stringData": password}
         objects = [{"kind": "Namespace", "metadata": {"name": NAMESPACE}}, {"kind": "Secret", **secret}]
@@ -149,7 +149,7 @@ class Twin:
 
     def __exit__(self, *_: object) -> None:
         """Delete the second cluster's namespace."""
-        self._shell.ask([*self._settings.kubectl, "delete", "namespace", NAMESPACE, "--wait=false"])
+        self._shell.try_output([*self._settings.kubectl, "delete", "namespace", NAMESPACE, "--wait=false"])
 
     def mark(self) -> str:
         """Mark a recovery target on the primary, and return its name or timestamp."""
@@ -170,7 +170,7 @@ class Twin:
         )
         words = [*SUPERUSER, "--dbname=todo", *(f"--command={statement}" for statement in statements)]
         command = [*self._restored, "exec", "postgres-0", "--container=postgres", "--", *words]
-        shown = partial(self._shell.ask, command)
+        shown = partial(self._shell.try_output, command)
         if not (output := wait_until(shown, RESTORED_S, every_s=POLL_S)):
             raise RestoreFailed(f"The restore to {recovery_target} did not finish within {RESTORED_S:g} s")
         return set(output.splitlines()[1:])
@@ -193,7 +193,9 @@ class Twin:
             self._need([*self._restored, "apply", "--server-side", f"--filename={folder}"])
 
     def _status(self) -> list[Mapping[str, Any]]:
-        answer = self._shell.ask([*self._source, "exec", "statefulset/postgres", "--", "sh", "-c", STATUS])
+        answer = self._shell.try_output(
+            [*self._source, "exec", "statefulset/postgres", "--", "sh", "-c", STATUS]
+        )
         nodes: list[Mapping[str, Any]] = json.loads(answer)["nodes"] if answer else []
         return nodes
 
@@ -212,7 +214,7 @@ class Twin:
 
     def _need(self, command: Sequence[str | Path], text: str | None = None) -> str:
         try:
-            return self._shell.need(command, text=text, timeout_s=120)
+            return self._shell.require_output(command, text=text, timeout_s=120)
         except StepFailed as error:
             raise TargetError(f"{error}; see {self._shell.log}.") from error
 

@@ -15,13 +15,13 @@ from pathlib import Path
 
 from chaos.checkers.judge import judge
 from chaos.checkers.verdict import Verdict
-from chaos.clients.ledger import in_words
-from chaos.clients.scheduling import likewise
+from chaos.clients.ledger import one_line_error
+from chaos.clients.scheduling import priority_initializer
 from chaos.deadlines import DEADLINES
 from chaos.events import FaultMark, Present, Run
 from chaos.experiment import Experiment, ExperimentError, FaultStep
 from chaos.history import History, stream
-from chaos.observers.watch import HealthLooks, Running, Watch, troubles_of
+from chaos.observers.watch import HealthObserver, Running, Watch, health_problems
 from chaos.progress import HEAL, SILENT, Progress, RunError, signals_deferred
 from chaos.targets.target import (
     MARK,
@@ -32,7 +32,7 @@ from chaos.targets.target import (
     RunsPgbench,
     Target,
     TargetError,
-    insist,
+    retry_call,
 )
 
 POLL_S = 0.25
@@ -68,7 +68,7 @@ def run_experiment(
             progress.step(f"all workloads are running; {experiment.steady_s:g} s of steady load")
             live.hold(experiment.steady_s)
             if experiment.faults or experiment.has_bulk_load:
-                broken(live, experiment)
+                inject_under_load(live, experiment)
     progress.step("checking the history")
     return judge(stream(path))
 
@@ -130,7 +130,7 @@ def pace() -> float:
 
 
 def _wait_ready(target: Target, progress: Progress) -> None:
-    if not (troubles := troubles_of(target)):
+    if not (troubles := health_problems(target)):
         return
     progress.step("waiting for the target to be healthy before injecting faults")
     deadline = time.monotonic() + DEADLINES.healthy
@@ -142,7 +142,7 @@ def _wait_ready(target: Target, progress: Progress) -> None:
                 f" {' '.join(troubles)} Try {HEAL[target.name]}."
             )
         time.sleep(1)
-        troubles = troubles_of(target)
+        troubles = health_problems(target)
 
 
 @contextmanager
@@ -195,7 +195,7 @@ def under_pgbench(target: Target, experiment: Experiment, live: Recording) -> Ab
     return target.pgbench(pgbench, experiment.steady_s, live.history)
 
 
-def broken(live: Recording, experiment: Experiment) -> None:
+def inject_under_load(live: Recording, experiment: Experiment) -> None:
     """Inject and heal the faults under the experiment's load, then recover. Raises RunError and TargetError."""
     load, target = experiment.load, live.target
     with ExitStack() as stack:
@@ -232,7 +232,7 @@ class Recording:
     faults: Faults
     watch: Watch
     progress: Progress
-    _checks: HealthLooks | None = field(default=None, init=False)
+    _checks: HealthObserver | None = field(default=None, init=False)
 
     @property
     def path(self) -> Path:
@@ -291,10 +291,10 @@ class Recording:
             return []
         return list(checks.newest[1]) if checks.newest else ["No health check completed."]
 
-    def _health_checks(self) -> HealthLooks:
+    def _health_checks(self) -> HealthObserver:
         """Start the periodic health checks, unless they are already running."""
         if self._checks is None:
-            self._checks = HealthLooks(self.target)
+            self._checks = HealthObserver(self.target)
             self.watch.start(self._checks)
         return self._checks
 
@@ -309,7 +309,7 @@ class Recording:
                 parts.append(part)  # noqa: PERF402  keeps the parts read before an error
 
         try:
-            insist(read_all, TargetError, DEADLINES.read_back, RETRY_S)
+            retry_call(read_all, TargetError, DEADLINES.read_back, RETRY_S)
         except TargetError as error:
             self.progress.note(str(error))
         for part in parts:
@@ -348,9 +348,9 @@ class Faults:
         """Resolve what the fault hits, inject it and record it. Raises RunError."""
         # Retry, because another fault may have left the cluster without a primary for a moment.
         try:
-            fault = insist(lambda: self._target.fault(kind, on), TargetError, DEADLINES.aimed)
+            fault = retry_call(lambda: self._target.fault(kind, on), TargetError, DEADLINES.aimed)
         except TargetError as error:
-            raise RunError(f"{kind} found nothing to hit for {on}: {in_words(error)}") from error
+            raise RunError(f"{kind} found nothing to hit for {on}: {one_line_error(error)}") from error
         observers = [self._target.on_node(member, self._run) for member in fault.isolates]
         recorders = [self._watch.start(observer) for observer in observers]
         # Wait for each recorder's first sample. One that starts too late is reported in `Watch.troubles`.
@@ -365,7 +365,9 @@ class Faults:
             at = fault.inject()
         except Exception as error:
             self._history.append(FaultMark(fault.name, "inject", began, fault.on))
-            raise RunError(f"{fault.name} on {fault.on} could not be injected: {in_words(error)}") from error
+            raise RunError(
+                f"{fault.name} on {fault.on} could not be injected: {one_line_error(error)}"
+            ) from error
         self._history.append(FaultMark(fault.name, "inject", at, fault.on))
         return fault
 
@@ -423,7 +425,7 @@ class Faults:
             worked.wait()
             self.heal(fault)
 
-        with ThreadPoolExecutor(len(steps) + 1, "fault", likewise()) as pool:
+        with ThreadPoolExecutor(len(steps) + 1, "fault", priority_initializer()) as pool:
             futures = [pool.submit(one, number, step) for number, step in enumerate(steps)]
             futures.append(pool.submit(run_work))
             try:
@@ -444,7 +446,7 @@ class Faults:
             try:
                 self.heal(fault)
             except Exception as error:  # noqa: BLE001  no error may keep the other faults from being healed
-                why = in_words(error)
+                why = one_line_error(error)
                 self._progress.note(f"{fault.name} on {fault.on} is not healed yet: {why}")
                 time.sleep(RETRY_S)
             else:

@@ -214,7 +214,7 @@ def main(arguments: Sequence[str] | None = None, program: str = "python -m clust
 def _run_on_gke(args: argparse.Namespace, console: Console) -> int:
     if _synth_options(args) or getattr(args, "settings", None):
         raise ValueError("--set, --settings and --allow-unsafe-timing work only with --on kind")
-    settings = gke.made(args)
+    settings = gke.settings_from_args(args)
     with exclusive_lock(settings):
         return gke.run_command(args, settings, console)
 

@@ -49,7 +49,7 @@ class Stamp:
     def __init__(self, path: Path) -> None:
         self.path = path
 
-    def says(self, key: str) -> bool:
+    def matches(self, key: str) -> bool:
         """Return whether a build with this content key has finished."""
         return self.path.exists() and self.path.read_text() == key
 

@@ -57,7 +57,9 @@ def apply(shell: Shell, settings: Settings) -> str:
         larger = f"kube-flask grow {wanted}, or " if number(wanted) > number(size) else ""
         raise StepFailed(message, f"{larger}set storage.size to {size}")
     folder = manifests.folder(settings)
-    with as_step_failure("kubectl apply failed", f"if an immutable field changed: {settings.renewal}"):
+    with as_step_failure(
+        "kubectl apply failed", f"if an immutable field changed: {settings.recreate_commands}"
+    ):
         # No --namespace: the manifests name their own.
         applied = shell.kubectl(settings.kubectl).run(
             *APPLY[settings.preset], "--filename", str(folder), timeout_s=120

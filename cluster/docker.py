@@ -45,13 +45,13 @@ def parse_engine(text: str) -> Engine | None:
 def engine(shell: Shell) -> Engine | None:
     """Return the engine that the Docker client connects to, or None."""
     words = "{{.ServerVersion}}|{{.CgroupVersion}}|{{.DefaultRuntime}}"
-    output = shell.ask(["docker", "info", "--format", words], timeout_s=15)
+    output = shell.try_output(["docker", "info", "--format", words], timeout_s=15)
     return parse_engine(output) if output else None
 
 
 def image_id(shell: Shell, image: str) -> str | None:
     """Return the ID of a local image, or None if it does not exist."""
-    return shell.ask(["docker", "image", "inspect", "--format", "{{.Id}}", image])
+    return shell.try_output(["docker", "image", "inspect", "--format", "{{.Id}}", image])
 
 
 def architecture(machine: str = "", target_platform: str | None = None) -> str:
@@ -75,7 +75,7 @@ def architecture(machine: str = "", target_platform: str | None = None) -> str:
 
 def has_image(shell: Shell, image: str, architecture: str) -> bool:
     """Return whether the image exists locally and was not built for the other architecture."""
-    found = shell.ask(["docker", "image", "inspect", "--format", "{{.Architecture}}", image])
+    found = shell.try_output(["docker", "image", "inspect", "--format", "{{.Architecture}}", image])
     return found is not None and found not in {*ARCHITECTURES.values()} - {architecture}
 
 
@@ -94,7 +94,7 @@ def build(
         StepFailed: the build failed; its output is in the log.
 
     """
-    legacy = shell.ask(["docker", "buildx", "version"]) is None
+    legacy = shell.try_output(["docker", "buildx", "version"]) is None
     prefix = ["env", "DOCKER_BUILDKIT=0"] if legacy else []
     extra = [word for key, value in (args or {}).items() for word in ("--build-arg", f"{key}={value}")]
     file = ["--file", str(dockerfile)] if dockerfile else []
@@ -152,7 +152,7 @@ def ensure(shell: Shell, settings: Settings) -> str:
 
 def _start(shell: Shell, settings: Settings, restricted: bool) -> str:
     if Path("/run/systemd/system").exists() and not restricted:
-        shell.ask(["systemctl", "start", "docker"])
+        shell.try_output(["systemctl", "start", "docker"])
         started = engine(shell)
         if started:
             return f"started engine {started.version} with systemctl"
@@ -203,5 +203,5 @@ def _block_stray_routes(shell: Shell, settings: Settings) -> None:
     if sys.platform != "linux" or os.geteuid() != 0:
         return
     for subnet in (settings.service_subnet, settings.pod_subnet):
-        if not shell.ask(["ip", "route", "show", subnet]):
-            shell.ask(["ip", "route", "add", "unreachable", subnet])
+        if not shell.try_output(["ip", "route", "show", subnet]):
+            shell.try_output(["ip", "route", "add", "unreachable", subnet])

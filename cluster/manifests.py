@@ -39,10 +39,10 @@ def ensure(shell: Shell, settings: Settings, tags: Mapping[str, str]) -> str:
     if settings.files:
         # The images are loaded into the nodes under this prefix, so override any registry in the user's files.
         sets.append(f"images.registry={PREFIX}")
-    return written(shell, settings, settings.preset, sets, settings.synth)
+    return generate(shell, settings, settings.preset, sets, settings.synth)
 
 
-def written(
+def generate(
     shell: Shell, settings: Settings, preset: str, sets: Sequence[str], more: Sequence[str] = ()
 ) -> str:
     """Run synth with a preset, `--set` values and `more` options, unless its inputs are unchanged.
@@ -54,7 +54,7 @@ def written(
     texts = [file.read_text(errors="replace") for file in settings.files]
     key = content_key([settings.root / "synth"], preset, *sets, *more, *texts, root=settings.root)
     target, stamp = folder(settings), Stamp(settings.state / "manifests.key")
-    if target.is_dir() and stamp.says(key):
+    if target.is_dir() and stamp.matches(key):
         return "nothing changed"
     draft = settings.state / "manifests.draft"
     shutil.rmtree(draft, ignore_errors=True)

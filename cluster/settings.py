@@ -76,7 +76,7 @@ class Settings:
         return f"http://127.0.0.1:{self.host_port}"
 
     @property
-    def renewal(self) -> str:
+    def recreate_commands(self) -> str:
         """The commands that delete and recreate this cluster, for use in advice."""
         return f"{self.words('down')}, then {self.words('up')}"
 
@@ -102,7 +102,7 @@ class Settings:
         return f"kube-flask {command}" + ("" if self.preset == "kind" else f" --preset {self.preset}")
 
     @property
-    def carriers(self) -> tuple[str, ...]:
+    def workload_nodes(self) -> tuple[str, ...]:
         """The nodes that can run workloads: the control plane is tainted unless it is the only node."""
         return self.nodes[1:] or self.nodes
 

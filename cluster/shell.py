@@ -103,7 +103,7 @@ class Shell:
         if code != 0:
             raise StepFailed(f"{short(words)} exited with code {code}", advice)
 
-    def ask(
+    def try_output(
         self, command: Sequence[str | Path], *, timeout_s: float = 60, text: str | None = None
     ) -> str | None:
         """Return a command's stdout, or None if it fails or times out. `text` is its standard input."""
@@ -119,7 +119,7 @@ class Shell:
         self.note((done.stdout + done.stderr).rstrip("\n"))
         return done.stdout.strip() if done.returncode == 0 else None
 
-    def need(
+    def require_output(
         self,
         command: Sequence[str | Path],
         *,
@@ -133,7 +133,7 @@ class Shell:
             StepFailed: the command failed or timed out.
 
         """
-        output = self.ask(command, timeout_s=timeout_s, text=text)
+        output = self.try_output(command, timeout_s=timeout_s, text=text)
         if output is None:
             raise StepFailed(f"{short([str(w) for w in command])} failed", advice)
         return output

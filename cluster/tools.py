@@ -60,7 +60,7 @@ def missing_message(missing: Sequence[Tool]) -> str:
 def kind_on_path(shell: Shell) -> Path | None:
     """Return the `kind` on PATH if it is new enough for the node image."""
     found = shutil.which("kind")
-    output = shell.ask([found, "version"]) if found else None
+    output = shell.try_output([found, "version"]) if found else None
     return Path(found) if found and output and versions.at_least(output, versions.KIND) else None
 
 
@@ -70,7 +70,7 @@ def _usable(shell: Shell, tool: Tool) -> bool:
         return False
     if tool is not GO:
         return True
-    output = shell.ask([found, "version"])
+    output = shell.try_output([found, "version"])
     return output is not None and versions.at_least(output, OLDEST_GO)
 
 
@@ -99,7 +99,7 @@ def compose(shell: Shell) -> list[str]:
 
     """
     plugin = ["docker", "compose"]
-    if shell.ask([*plugin, "version"]) is not None:
+    if shell.try_output([*plugin, "version"]) is not None:
         return plugin
     if not _usable(shell, COMPOSE):
         _install(shell, [COMPOSE])

@@ -10,7 +10,7 @@ import pytest
 
 from chaos.deadlines import DEADLINES
 from chaos.experiment import SHARE_TESTED, LoadKind, load
-from chaos.run import broken
+from chaos.run import inject_under_load
 from chaos.targets.kind import KindTarget
 from e2e.conftest import Recorded
 from e2e.support.kubectl import Kubectl
@@ -36,7 +36,7 @@ pytestmark = pytest.mark.only_on("kind")
 def blackout_under(recorded: Recorded, kind: LoadKind) -> None:
     with recorded(BLACKOUT) as live:
         live.hold(BLACKOUT.steady_s)
-        broken(live, BLACKOUT.under(kind))
+        inject_under_load(live, BLACKOUT.under(kind))
 
 
 def history(kubectl: Kubectl, instance: str) -> tuple[list[Any], list[Any]]:
@@ -55,7 +55,7 @@ def test_blackout_during_an_import_with_savepoints(
         before = meanwhile.submit(history, kubectl, members[0])
         live.hold(BLACKOUT.steady_s)
         failovers, decisions = before.result()
-        broken(live, BLACKOUT.under("savepoints"))
+        inject_under_load(live, BLACKOUT.under("savepoints"))
     failovers_now, decisions_now = history(kubectl, members[0])
     last = {one["node"]: one for one in decisions}
     assert [instance for instance in members if last[instance] not in decisions_now] == []

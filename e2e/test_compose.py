@@ -15,7 +15,7 @@ from cluster import tools
 from cluster.offline import wheels
 from cluster.settings import Settings
 from cluster.shell import Shell
-from e2e.support.documented import COMPOSE, LOCAL, Typist, blocks
+from e2e.support.documented import COMPOSE, LOCAL, CommandRunner, blocks
 
 pytestmark = pytest.mark.only_on("kind")
 PROJECT = "kube-flask-e2e"
@@ -29,7 +29,7 @@ TITLE = "Buy milk"
 class Stack:
     """The compose stack of the manual, with its own project name and port."""
 
-    typist: Typist
+    typist: CommandRunner
     url: str
 
     def compose(self, words: str) -> str:
@@ -59,10 +59,10 @@ def stack(settings: Settings, tmp_path: Path) -> Iterator[Stack]:
     with closing(socket.create_server(("127.0.0.1", 0))) as free:
         port = free.getsockname()[1]
     environment = {"COMPOSE_PROJECT_NAME": PROJECT, "KUBE_FLASK_PORT": str(port)}
-    if shell.ask(["docker", "buildx", "version"]) is None:
+    if shell.try_output(["docker", "buildx", "version"]) is None:
         environment["DOCKER_BUILDKIT"] = "0"
     replaced = {"docker compose": " ".join(command), "127.0.0.1:8000": f"127.0.0.1:{port}"}
-    made = Stack(Typist(environment, replaced), f"http://127.0.0.1:{port}")
+    made = Stack(CommandRunner(environment, replaced), f"http://127.0.0.1:{port}")
     made.compose("down --volumes")
     try:
         yield made

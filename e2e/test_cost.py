@@ -121,7 +121,7 @@ def test_the_application_uses_little_more_cpu_than_a_minimal_one(
     used, rates = dict.fromkeys(where, 0.0), {name: list[float]() for name in where}
     for _ in range(ROUNDS):
         for name, address in where.items():
-            pods = [pod.name for pod in target.access.kube.pods(name) if pod.stands]
+            pods = [pod.name for pod in target.access.kube.pods(name) if pod.is_available]
             before = cpu_seconds(kubectl, *pods)
             rates[name].append(served(*address) / ROUND_S)
             used[name] += cpu_seconds(kubectl, *pods) - before

@@ -5,7 +5,7 @@ from collections.abc import Iterable
 import pytest
 
 from chaos.experiment import NEED_LOOP_DEVICES, load, names
-from chaos.run import broken
+from chaos.run import inject_under_load
 from chaos.targets.kind import KindTarget
 from e2e.conftest import MULTI_NODE, Recorded
 from e2e.support.platform import primary
@@ -25,7 +25,7 @@ ELSEWHERE = {"pod-lost", "drain", "saturated", "saturated-pod-lost", "blackout",
 
 The exception is `command`, which is meant for other database systems.
 """
-NOBODY_SUCCEEDS = {
+NO_FAILOVER = {
     "api-server-stopped",
     "candidate-cut-from-primary",
     "candidate-deaf-to-primary",
@@ -68,15 +68,15 @@ def run_experiment(recorded: Recorded, name: str) -> None:
     with recorded(name) as live:
         live.hold(experiment.steady_s)
         if experiment.faults:
-            broken(live, experiment)
+            inject_under_load(live, experiment)
 
 
-@pytest.mark.parametrize("name", cases(set(names()) - NOBODY_SUCCEEDS))
+@pytest.mark.parametrize("name", cases(set(names()) - NO_FAILOVER))
 def test_the_experiment_passes(recorded: Recorded, name: str) -> None:
     run_experiment(recorded, name)
 
 
-@pytest.mark.parametrize("name", cases(NOBODY_SUCCEEDS))
+@pytest.mark.parametrize("name", cases(NO_FAILOVER))
 def test_the_experiment_passes_without_a_failover(target: KindTarget, recorded: Recorded, name: str) -> None:
     before = primary(target)
     run_experiment(recorded, name)

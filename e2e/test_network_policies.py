@@ -86,7 +86,7 @@ def apply(settings: Settings, kubectl: Kubectl, tmp_path: Path) -> Iterator[Appl
     def applied(*sets: str) -> None:
         aside = replace(settings, cache=tmp_path / ("set" if sets else "usual"))
         aside.state.mkdir(exist_ok=True)
-        manifests.written(Shell(settings.logs / "network.log"), aside, settings.preset, sets, settings.synth)
+        manifests.generate(Shell(settings.logs / "network.log"), aside, settings.preset, sets, settings.synth)
         [file] = manifests.folder(aside).glob("*-network.k8s.yaml")
         kubectl(*APPLY[settings.preset], f"--filename={file}")
 

@@ -21,7 +21,7 @@ pytestmark = pytest.mark.full
 def shell(tmp_path: Path) -> Iterator[Shell]:
     shell = Shell(tmp_path / "log")
     yield shell
-    shell.ask(["docker", "image", "rm", "--force", IMAGE])
+    shell.try_output(["docker", "image", "rm", "--force", IMAGE])
 
 
 def build(shell: Shell, settings: Settings, package: str) -> None:
@@ -32,8 +32,8 @@ def build(shell: Shell, settings: Settings, package: str) -> None:
 def test_the_image_has_the_extension_and_postgres_still_runs(settings: Settings, shell: Shell) -> None:
     build(shell, settings, "postgresql-17-pgvector")
     run = ["docker", "run", "--rm", "--network=none", "--entrypoint"]
-    assert "vector" in shell.need([*run, "cat", IMAGE, CONTROL])
-    assert "PostgreSQL) 17" in shell.need([*run, "postgres", IMAGE, "--version"])
+    assert "vector" in shell.require_output([*run, "cat", IMAGE, CONTROL])
+    assert "PostgreSQL) 17" in shell.require_output([*run, "postgres", IMAGE, "--version"])
 
 
 def test_an_unknown_package_is_named_in_the_error(settings: Settings, shell: Shell) -> None:

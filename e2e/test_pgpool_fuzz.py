@@ -38,6 +38,6 @@ def test_malformed_logins_cause_no_sanitizer_report(settings: Settings, tmp_path
         try:
             run = subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT_S, check=False)
         finally:
-            shell.ask(["docker", "rm", "--force", name])
+            shell.try_output(["docker", "rm", "--force", name])
     print(run.stdout)
     assert run.returncode == 0, run.stdout + run.stderr

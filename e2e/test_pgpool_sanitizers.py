@@ -14,7 +14,7 @@ import pytest
 from chaos.targets.kind import KindTarget
 from cluster import manifests
 from cluster.deploy import APPLY
-from cluster.images import builder
+from cluster.kind import load_images
 from cluster.settings import Settings
 from cluster.shell import Shell
 from e2e.pgpool_sandbox.reports import reports
@@ -61,7 +61,7 @@ def _sanitized_poolers(
     """Run the pooler pods on the sanitizer image, then restore the manifests of `make up`."""
     shell = Shell(tmp_path_factory.mktemp("sanitizers") / "log")
     with sanitizer_image(shell, settings, "pgpool") as image:
-        builder.load(shell, settings, [image])
+        load_images.load(shell, settings, [image])
     container = {"name": "pgpool", "image": image, "resources": {"limits": {"memory": POOLER_MEMORY}}}
     patch = {"spec": {"template": {"spec": {"containers": [container]}}}}
     try:

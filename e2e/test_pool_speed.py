@@ -68,7 +68,10 @@ def compare(kubectl: Kubectl, pod: str, routes: dict[str, str], kind: str) -> di
 def test_pgpool_uses_at_most_half_the_cpu_of_client_and_server(
     target: KindTarget, kubectl: Kubectl, routes: dict[str, str], measured: Measured, kind: str
 ) -> None:
-    client_pod, pools = client(target), [pod.name for pod in target.access.kube.pods("pgpool") if pod.stands]
+    client_pod, pools = (
+        client(target),
+        [pod.name for pod in target.access.kube.pods("pgpool") if pod.is_available],
+    )
     working_pods = (client_pod, primary(target).name)
     rates = compare(kubectl, client_pod, routes, kind)
     measured(f"{kind}_per_s", {route: round(median(found)) for route, found in rates.items()})

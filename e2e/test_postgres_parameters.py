@@ -46,7 +46,7 @@ def apply(target: KindTarget, settings: Settings, kubectl: Kubectl, tmp_path: Pa
         folder = usual
         if parameters:
             sets = [*tags, *(f"postgres.parameters.{name}={value}" for name, value in parameters.items())]
-            manifests.written(
+            manifests.generate(
                 Shell(settings.logs / "parameters.log"), aside, settings.preset, sets, settings.synth
             )
             folder = manifests.folder(aside)

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from app.request_queue import HEALS_S
+from app.request_queue import RECOVERY_S
 from chaos.events import Operation
 from chaos.experiment import Experiment, load
 from chaos.history import stream
@@ -113,7 +113,7 @@ def _slow(target: KindTarget, kubectl: Kubectl) -> Iterator[None]:
 @pytest.mark.usefixtures("_slow")
 def test_requests_beyond_capacity_are_refused_immediately(recorded: Recorded, measured: Measured) -> None:
     # The application sheds no load shortly after a database outage, which an earlier test may have caused.
-    time.sleep(HEALS_S)
+    time.sleep(RECOVERY_S)
     with recorded(with_workloads("quiet", TOO_MANY)) as live:
         live.hold(TOO_MANY_S)
     operations = [event for event in stream(live.path) if isinstance(event, Operation)]

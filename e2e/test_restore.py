@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from chaos.experiment import SHARE_TESTED, load
-from chaos.restore_experiment import CLOCK, EXPERIMENT, POINT, RESTORED_S, Twin, run_restore
+from chaos.restore_experiment import CLOCK, EXPERIMENT, POINT, RESTORED_S, RestoredCluster, run_restore
 from chaos.targets.kind import KindTarget
 from cluster.settings import Settings
 from e2e.conftest import Measured
@@ -36,7 +36,7 @@ def test_a_restore_contains_exactly_the_writes_before_the_recovery_target(
     target: KindTarget, settings: Settings, measured: Measured, tmp_path: Path, statement: str
 ) -> None:
     experiment = load(str(EXPERIMENT)).slowed(SHARE_TESTED)
-    with Twin(settings, tmp_path / "twin.log", target.control.kube.secret, statement) as twin:
+    with RestoredCluster(settings, tmp_path / "twin.log", target.control.kube.secret, statement) as twin:
         verdict = run_restore(target, experiment, tmp_path / "history.jsonl", twin)
     measured("restored_s", round(verdict.figures["restored_s"], 1))
     assert verdict.valid, verdict.invalid_because

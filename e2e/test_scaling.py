@@ -20,7 +20,7 @@ from chaos.history import stream
 from chaos.run import Recording
 from chaos.targets.health import Server
 from chaos.targets.kind import PGPOOL_PORT, KindTarget
-from chaos.targets.kind_growth import NEWCOMERS, Members
+from chaos.targets.kind_growth import NEWCOMERS, InstanceScaler
 from cluster import manifests
 from cluster.settings import Settings
 from e2e.conftest import Measured, Recorded
@@ -48,7 +48,7 @@ ROWS = "SELECT count(*) FROM repmgr.nodes WHERE active"
 CHANGES = 10
 
 
-class Platform(Members):
+class Platform(InstanceScaler):
     """Applies manifests and checks the resulting cluster membership."""
 
     def __init__(self, target: KindTarget, settings: Settings, kubectl: Kubectl) -> None:

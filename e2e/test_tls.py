@@ -37,7 +37,7 @@ ROLLOUT_S = 420
 SECRET_MOUNTED_S = 120
 """Timeout for a Secret to reach a running pod. The kubelet takes up to 90 s."""
 HOUR_S = 3600
-OURS = x509.authority("a team's own", datetime.now(UTC), timedelta(days=2))
+OURS = x509.new_ca("a team's own", datetime.now(UTC), timedelta(days=2))
 SQL_ROLE = {"user": "made_with_sql", "password": "its own"}
 IN_CLEAR = """
 SELECT usename || '/' || application_name FROM pg_stat_ssl JOIN pg_stat_activity USING (pid)
@@ -250,7 +250,7 @@ def test_your_own_certificate_is_presented_and_an_untrusted_one_is_ignored(
         apply("tls.secret=shop-tls", "tls.mode=require")
         assert "ha backups:" not in kubectl("exec", primary(target).name, "--", "ha", "backups")
         before = timeline_and_containers(target, kubectl)
-        issue_certificate(x509.authority("another", datetime.now(UTC), timedelta(days=1)))
+        issue_certificate(x509.new_ca("another", datetime.now(UTC), timedelta(days=1)))
         # Changing a pod makes the kubelet refresh its Secret files immediately.
         kubectl("annotate", "pods", NOT_JOB_PODS, "--overwrite", f"changed={time.time()}")
         for pod in (*target.facts().members, *pgbouncer_endpoints(target)):

@@ -126,7 +126,7 @@ def versions(platform: Platform, request: pytest.FixtureRequest) -> Iterator[Ver
             platform.delete_obsolete(both.release, both.today)
         except (AssertionError, Refused, StepFailed, TargetError) as error:
             raise AssertionError(
-                f"The upgrade test left the platform broken ({error}). To recreate it: {settings.renewal}"
+                f"The upgrade test left the platform broken ({error}). To recreate it: {settings.recreate_commands}"
             ) from error
 
 

@@ -254,7 +254,9 @@ class Generator:
             self._spawn(workload.prepare(), self._background)
 
 
-def made(make: Callable[[str, float], Sequence[Workload]], rates: Mapping[str, float]) -> list[Workload]:
+def build_workloads(
+    make: Callable[[str, float], Sequence[Workload]], rates: Mapping[str, float]
+) -> list[Workload]:
     """Build the workloads of all kinds. Writers are built first, because each reader refers to a writer."""
     kinds = sorted(rates, key=lambda kind: kind.endswith("-read"))
     return [workload for kind in kinds for workload in make(kind, rates[kind])]

@@ -91,7 +91,7 @@ def _connect(endpoints: Sequence[Endpoint], login: Login) -> connection:
     return conn
 
 
-def ask(
+def run_statement(
     endpoints: Sequence[Endpoint], login: Login, statement: str, *values: str
 ) -> list[tuple[object, ...]]:
     """Run a statement and return its rows, if any. Of several endpoints, use the primary. Raises psycopg2.Error."""
@@ -102,8 +102,8 @@ def ask(
 
 def prepare(endpoints: Sequence[Endpoint], login: Login) -> None:
     """Create the ledger table if it is missing. Raises psycopg2.Error."""
-    if ask(endpoints, login, READY) == [(False,)]:
-        ask(endpoints, login, CREATE)
+    if run_statement(endpoints, login, READY) == [(False,)]:
+        run_statement(endpoints, login, CREATE)
 
 
 def forget(endpoints: Sequence[Endpoint], login: Login, run: str | None = None, of: Kind = "ledger") -> None:
@@ -113,9 +113,9 @@ def forget(endpoints: Sequence[Endpoint], login: Login, run: str | None = None, 
     """
     table, column = COLUMNS[of]
     if run is not None:
-        ask(endpoints, login, f"DELETE FROM {table} WHERE starts_with({column}, %s)", f"{run}-")
+        run_statement(endpoints, login, f"DELETE FROM {table} WHERE starts_with({column}, %s)", f"{run}-")
     elif of == "ledger":
-        ask(endpoints, login, f"DROP TABLE IF EXISTS {table}")
+        run_statement(endpoints, login, f"DROP TABLE IF EXISTS {table}")
     else:
         raise ValueError(f"only the rows of one run may be deleted from {table}; name the run")
 
@@ -292,7 +292,7 @@ WRITTEN = "SELECT pg_current_wal_lsn()"
 
 def recovering(endpoint: Endpoint, login: Login) -> bool:
     """Return whether a server is in recovery (a standby, or still starting). Raises psycopg2.Error."""
-    return ask([endpoint], login, RECOVERY) == [(True,)]
+    return run_statement([endpoint], login, RECOVERY) == [(True,)]
 
 
 def present(
@@ -304,9 +304,9 @@ def present(
     `late` it is read anyway, and its missing rows count as lost on that instance. Raises psycopg2.Error.
     """
     any_login = next(iter(tables.values()))
-    [(written,)] = ask(list(members.values()), any_login, WRITTEN)
+    [(written,)] = run_statement(list(members.values()), any_login, WRITTEN)
     for member, endpoint in members.items():
-        has_all = partial(ask, [endpoint], any_login, REPLAYED, str(written))
+        has_all = partial(run_statement, [endpoint], any_login, REPLAYED, str(written))
         if not wait_until(has_all, CAUGHT_UP_S, every_s=0.1) and not late:
             where = f"{endpoint.host}:{endpoint.port}"
             raise TargetError(
@@ -319,6 +319,6 @@ def present(
             yield Present(member, of, at, (), last=True)
 
 
-def in_words(error: Exception) -> str:
+def one_line_error(error: Exception) -> str:
     """Return an error as one line without a full stop."""
     return " ".join(str(error).split()).rstrip(".")

@@ -41,7 +41,7 @@ def prefer_thread(native_id: int = 0, inherited: bool = False) -> bool:
     return False
 
 
-def likewise() -> Callable[[], object] | None:
+def priority_initializer() -> Callable[[], object] | None:
     """Return a thread initializer that sets real-time priority if the calling thread has it, otherwise None."""
     with suppress(OSError, AttributeError):
         if os.sched_getscheduler(0) & ~os.SCHED_RESET_ON_FORK == os.SCHED_RR:
@@ -51,7 +51,7 @@ def likewise() -> Callable[[], object] | None:
 
 def at_once(calls: Sequence[Callable[[], T]]) -> list[T]:
     """Run the calls concurrently at the caller's priority. Return their results, or raise the first error in order."""
-    with ThreadPoolExecutor(max(1, len(calls)), "at once", likewise()) as threads:
+    with ThreadPoolExecutor(max(1, len(calls)), "at once", priority_initializer()) as threads:
         return [future.result() for future in [threads.submit(call) for call in calls]]
 
 

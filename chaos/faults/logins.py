@@ -16,7 +16,7 @@ from typing import Any
 import psycopg2
 from psycopg2.extensions import connection
 
-from chaos.clients.ledger import in_words
+from chaos.clients.ledger import one_line_error
 from chaos.faults.control import FaultError
 
 SLOW_LOGINS, LOGIN_STORM = "logins-slow", "login-storm"
@@ -50,7 +50,7 @@ class SlowLogins:
             at = time.monotonic()
             self._conn.cursor().execute(LOCK)
         except psycopg2.Error as error:
-            raise FaultError(f"Cannot lock pg_db_role_setting: {in_words(error)}.") from error
+            raise FaultError(f"Cannot lock pg_db_role_setting: {one_line_error(error)}.") from error
         return at
 
     def heal(self) -> None:

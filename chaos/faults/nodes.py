@@ -137,7 +137,7 @@ class NodeDrained(ClusterFault):
 
     def _evict(self, pod: PodInfo) -> int:
         alike = self.control.kube.pods(pod.component) if pod.component else []
-        ready, at = sum(other.stands for other in alike), time.monotonic()
+        ready, at = sum(other.is_available for other in alike), time.monotonic()
         try:
             status = self.control.kube.evict(pod.name, namespace=pod.namespace)
         except KubeError as error:

@@ -173,7 +173,7 @@ class PodDeleted(ClusterFault):
 
 def todo_pod_lost(control: Control, name: str, on: str) -> PodLost:
     """Target the named application pod, or the first Ready one. Raises TargetError if none is Ready."""
-    ready = [pod.name for pod in control.kube.pods("todo") if pod.stands] if on == "cluster" else [on]
+    ready = [pod.name for pod in control.kube.pods("todo") if pod.is_available] if on == "cluster" else [on]
     if not ready:
         raise FaultError("No pod of the application is Ready; see `kubectl get pods`.")
     return PodLost(control, name, ready[0])

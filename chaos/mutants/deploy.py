@@ -25,7 +25,7 @@ from chaos.mutants.table import (
 )
 from chaos.progress import signals_deferred
 from chaos.targets.health import STATUS
-from chaos.targets.target import TargetError, insist
+from chaos.targets.target import TargetError, retry_call
 from cluster import manifests
 from cluster.kubectl import Kubectl, KubectlError
 from cluster.settings import Settings
@@ -168,7 +168,7 @@ class Platform:
                 raise StepFailed(f"not rolled out within {SETTLE_S:g} s: {why}", HEAL)
             return status
 
-        return insist(probe, StepFailed, SETTLE_S, every_s=POLL_S)
+        return retry_call(probe, StepFailed, SETTLE_S, every_s=POLL_S)
 
     def _uncordon(self, nodes: Sequence[str]) -> None:
         for node in nodes:

@@ -61,7 +61,7 @@ class Budgets:
             history.append(Eviction(pod, at, status, dry_run=True, ready=len(ready)))
 
     def _ready(self) -> list[str]:
-        return [pod.name for pod in self.kube.pods("postgres") if pod.stands]
+        return [pod.name for pod in self.kube.pods("postgres") if pod.is_available]
 
 
 # -- decisions -------------------------------------------------------------------------------------

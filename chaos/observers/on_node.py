@@ -44,7 +44,7 @@ def in_container(node: str, container: str, argv: Sequence[str]) -> list[str]:
     return [*enter, f"--exec-id=chaos-{uuid.uuid4().hex[:12]}", container, *argv]
 
 
-class OnNode:
+class NodeRecorder:
     """Runs the recorder of one instance. `run` is the prefix of the values that it writes.
 
     `place` is called at every start, because the instance's container can be replaced. `writer` is the login for the

@@ -20,7 +20,7 @@ from chaos.observers import recorder
 
 EVERY_S = 0.2
 REFRESH_S = 1.0
-QUESTION = "SHOW POOL_HEALTH_CHECK_STATS"
+POOL_STATUS_QUERY = "SHOW POOL_HEALTH_CHECK_STATS"
 """Reads each backend's status and role from pgpool's shared memory (0.4 ms).
 
 SHOW POOL_NODES has the same information, but queries every server each time (15 ms, three new sessions) and hangs while
@@ -29,7 +29,7 @@ any of them is frozen.
 _HOST, _STATUS, _ROLE = 1, 3, 4
 
 
-class Unanswered(Exception):
+class QueryFailed(Exception):
     """A query failed or timed out. The message gives a short reason."""
 
 
@@ -41,7 +41,7 @@ class Line(recorder.Line):
         super().__init__(parameters([endpoint], login))
         self._within_s = within_s
 
-    def ask(self, statement: str, *values: object) -> list[tuple[Any, ...]]:
+    def query(self, statement: str, *values: object) -> list[tuple[Any, ...]]:
         """Run a query and return its rows. After an error or a timeout it raises, and the next query reconnects."""
         deadline = time.monotonic() + self._within_s
         try:
@@ -50,11 +50,11 @@ class Line(recorder.Line):
             return cursor.fetchall()
         except TimeoutError:
             self.close()
-            raise Unanswered(f"no answer in {self._within_s:g} s") from None
+            raise QueryFailed(f"no answer in {self._within_s:g} s") from None
         except psycopg2.Error as error:
             self.close()
             # The first line of libpq's message is the reason; the rest is advice.
-            raise Unanswered(next(iter(str(error).strip().splitlines()), type(error).__name__)) from error
+            raise QueryFailed(next(iter(str(error).strip().splitlines()), type(error).__name__)) from error
 
     def __enter__(self) -> Line:
         return self
@@ -67,8 +67,8 @@ def sample(member: str, line: Line) -> Sample:
     """Query one server's state."""
     at = time.monotonic()
     try:
-        [row] = line.ask(recorder.STATE)
-    except Unanswered as error:
+        [row] = line.query(recorder.STATE)
+    except QueryFailed as error:
         return Sample(member, at, time.monotonic() - at, "silent", error=str(error))
     state = dict(zip(recorder.STATE_FIELDS, row, strict=True))
     return Sample(member, at, time.monotonic() - at, **state)
@@ -81,12 +81,12 @@ def view_of(pod: str, at: float, rows: Iterable[tuple[Any, ...]]) -> PoolView:
     return PoolView(pod, at, status, {member: str(row[_ROLE]) for member, row in backends.items()})
 
 
-def look(pod: str, line: Line) -> PoolView:
+def query_pool_view(pod: str, line: Line) -> PoolView:
     """Query one pooler pod's view of the instances."""
     at = time.monotonic()
     try:
-        return view_of(pod, at, line.ask(QUESTION))
-    except Unanswered as error:
+        return view_of(pod, at, line.query(POOL_STATUS_QUERY))
+    except QueryFailed as error:
         return PoolView(pod, at, error=str(error))
 
 
@@ -135,7 +135,7 @@ class SqlPoller:
 
 def pool_views(connections: Callable[[], Mapping[str, Line]]) -> SqlPoller:
     """Return an observer that polls all pooler pods."""
-    return SqlPoller("pools", look, connections)
+    return SqlPoller("pools", query_pool_view, connections)
 
 
 def node_samples(

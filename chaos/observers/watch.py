@@ -82,7 +82,7 @@ class Watch:
         self.end(*self._running)
 
 
-class HealthLooks:
+class HealthObserver:
     """Polls the target's health. `newest` holds the latest check's start time and the problems that it found."""
 
     name = "health"
@@ -97,7 +97,7 @@ class HealthLooks:
         """Poll until `stop` is set, or until a check at or after `last_from` finds the target healthy."""
         while not stop.is_set():
             began = time.monotonic()
-            troubles = tuple(troubles_of(self._target))
+            troubles = tuple(health_problems(self._target))
             # Record the time at which the check finished, because only then is its result complete.
             history.append(Health(time.monotonic(), troubles))
             self.newest = began, troubles
@@ -106,7 +106,7 @@ class HealthLooks:
             stop.wait(max(0.0, began + HEALTH_S - time.monotonic()))
 
 
-def troubles_of(target: Target) -> list[str]:
+def health_problems(target: Target) -> list[str]:
     """Return the reasons why a target is unhealthy. A failed health check counts as one."""
     try:
         return target.troubles()

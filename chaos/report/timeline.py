@@ -357,7 +357,8 @@ FACTS = re.compile(r" from LocalData\(.*?\) and (?=[\w-]+=|$)")
 OBJECT = re.compile(r"^ha\.(?:pg)?pool[^{]*?(?P<what>seen|decision) (?P<raw>\{.*\})$")
 STATE_CHANGE = re.compile(
     r"decision|promot|gate|winner|new primary|failover done|new timeline|streaming WAL|ready to accept"
-    r"|shutdown request|deposed|diverged|rewind|clon|stopping|vote|grant|fence|lead|handoff|switchover|failpoint|SIGKILL"
+    r"|shutdown request|deposed|diverged|rewind|clon|stopping|vote|grant|fence|lead"
+    r"|handoff|switchover|failpoint|SIGKILL"
     r"|terminating any other|cannot follow|\battach\b|\bdetach\b|\brestart\b",
     re.IGNORECASE,
 )

@@ -26,7 +26,7 @@ from chaos.clients.todos import KeyedTodos, TodoForms, TodoReads, Todos
 from chaos.events import Present
 from chaos.observers.recorder import SECRETS
 from chaos.targets.client_plan import Plan
-from chaos.targets.target import TargetError, insist
+from chaos.targets.target import TargetError, retry_call
 
 PROBE = "probe"
 POSTS = {"todos": Todos, "todos-form": TodoForms, "todos-keyed": KeyedTodos}
@@ -243,7 +243,9 @@ def _database_errors(what: str) -> Iterator[None]:
     try:
         yield
     except psycopg2.Error as error:
-        raise TargetError(f"Cannot {what}: {ledger.in_words(error)}. See `kube-flask status`.") from error
+        raise TargetError(
+            f"Cannot {what}: {ledger.one_line_error(error)}. See `kube-flask status`."
+        ) from error
 
 
 # -- in the pod ------------------------------------------------------------------------------------
@@ -272,6 +274,6 @@ def password(user: str) -> str:
 def _resolved(where: str) -> Endpoint:
     name, _, port = where.rpartition(":")
     try:
-        return Endpoint(insist(lambda: socket.gethostbyname(name), OSError, RESOLVED_S), int(port))
+        return Endpoint(retry_call(lambda: socket.gethostbyname(name), OSError, RESOLVED_S), int(port))
     except OSError as error:
         raise OSError(f"{name} has no address after {RESOLVED_S:g} s ({error})") from error

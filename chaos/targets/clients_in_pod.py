@@ -133,7 +133,7 @@ def _record(run: str) -> None:
 
 
 def _work(work: Work, plan: Plan) -> None:
-    from chaos.clients.generator import Generator, made
+    from chaos.clients.generator import Generator, build_workloads
     from chaos.clients.postgres import Endpoint, Login
     from chaos.clients.scheduling import prefer_this_process
     from chaos.history import History
@@ -143,7 +143,7 @@ def _work(work: Work, plan: Plan) -> None:
 
     prefer_this_process()
     clients, login = clients_of(plan), Login("monitor", password("monitor"), "postgres")
-    workloads = made(clients.make, plan.rates)
+    workloads = build_workloads(clients.make, plan.rates)
 
     def pools() -> dict[str, Line]:
         found = work.read(POOLS, {})

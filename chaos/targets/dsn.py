@@ -24,7 +24,7 @@ import psycopg2
 from psycopg2.extensions import parse_dsn
 
 from chaos.clients import ledger
-from chaos.clients.generator import LocalLoad, Workload, made
+from chaos.clients.generator import LocalLoad, Workload, build_workloads
 from chaos.clients.ledger import Ledger, LedgerReads
 from chaos.clients.postgres import Endpoint, Login
 from chaos.deadlines import DEADLINES
@@ -276,13 +276,13 @@ class DsnTarget(Target):
         try:
             yield
         except psycopg2.Error as error:
-            where, why = ", ".join(self._members), ledger.in_words(error)
+            where, why = ", ".join(self._members), ledger.one_line_error(error)
             raise TargetError(f"Cannot {action} {where}: {why}. Check the DSN and the server.") from error
 
     def __enter__(self) -> DsnTarget:
         with self._database_errors("prepare"):
             there = f"SELECT to_regclass('{ledger.LEDGER}') IS NOT NULL"
-            self._created = ledger.ask(self._endpoints, self._login, there) == [(False,)]
+            self._created = ledger.run_statement(self._endpoints, self._login, there) == [(False,)]
             ledger.prepare(self._endpoints, self._login)
         return self
 
@@ -307,7 +307,7 @@ class DsnTarget(Target):
     def _settings(self) -> dict[str, str]:
         """Return the server's settings. Raises TargetError."""
         with self._database_errors("query"):
-            rows = ledger.ask(self._endpoints, self._login, "SELECT name, setting FROM pg_settings")
+            rows = ledger.run_statement(self._endpoints, self._login, "SELECT name, setting FROM pg_settings")
         return {str(name): str(value) for name, value in rows}
 
     def workload_kinds(self) -> Mapping[str, str]:
@@ -328,7 +328,7 @@ class DsnTarget(Target):
         raise TargetError(f"There is no workload {kind}; available: {', '.join(WORKLOADS)}.")
 
     def load(self, rates: Mapping[str, float], run: str) -> Callable[[History], Load]:
-        workloads = made(self.workloads, rates)
+        workloads = build_workloads(self.workloads, rates)
         writes = sum(rate for kind, rate in rates.items() if kind in ("ledger", SESSIONS))
         settings = self._settings()
         if sync_standbys(settings) and writes:
@@ -364,7 +364,7 @@ class DsnTarget(Target):
             try:
                 writable |= not ledger.recovering(endpoint, self._login)
             except psycopg2.Error as error:
-                found.append(f"{member} does not answer: {ledger.in_words(error)}")
+                found.append(f"{member} does not answer: {ledger.one_line_error(error)}")
         if not found and not writable:
             found.append(f"{', '.join(self._members)}: read-only.")
         output: list[str] = []

@@ -17,7 +17,7 @@ from pathlib import Path
 
 from lightkube.codecs import load_all_yaml
 
-from chaos.clients.generator import LocalLoad, made
+from chaos.clients.generator import LocalLoad, build_workloads
 from chaos.clients.postgres import Endpoint, Login, parameters
 from chaos.clients.scheduling import at_once
 from chaos.deadlines import DEADLINES
@@ -32,14 +32,21 @@ from chaos.faults.logins import LOGIN_FAULTS, LOGIN_STORM, SLOW_LOGINS, LoginSto
 from chaos.history import History
 from chaos.kube import COMPONENT, MANAGER, Kube, KubeError
 from chaos.observers.on_node import Place, in_container
-from chaos.observers.sql import QUESTION, Line, Unanswered, look, node_samples, pool_views
+from chaos.observers.sql import (
+    POOL_STATUS_QUERY,
+    Line,
+    QueryFailed,
+    node_samples,
+    pool_views,
+    query_pool_view,
+)
 from chaos.observers.watch import MachineLoad
 from chaos.settings import locked
 from chaos.targets import clients as platform
 from chaos.targets import health
 from chaos.targets.clients import ANY_POOL, TODO, Addresses, Clients, Role
 from chaos.targets.health import APPLICATION, Server
-from chaos.targets.kind_growth import GROWTH, Growth, Members
+from chaos.targets.kind_growth import GROWTH, Growth, InstanceScaler
 from chaos.targets.kubernetes import (
     LABELS,
     KubernetesTarget,
@@ -59,7 +66,7 @@ from chaos.targets.target import (
     Observer,
     TargetError,
     TargetFacts,
-    insist,
+    retry_call,
     wait_until,
 )
 from cluster.manifests import documents, folder
@@ -115,19 +122,19 @@ class Monitor:
 
         def view(pod: str) -> PoolView:
             with self.line(ports[pod]) as line:
-                return look(pod, line)
+                return query_pool_view(pod, line)
 
         return at_once([partial(view, pod) for pod in sorted(ports)])
 
     def _server(self, member: str) -> Server:
         try:
             with self.line(member_port(member)) as line:
-                [(in_recovery, received, paused)] = line.ask(ROLE)
+                [(in_recovery, received, paused)] = line.query(ROLE)
                 if in_recovery:
                     return Server(member, "standby", received or 0, int(received is not None), bool(paused))
-                [(timeline, streaming)] = line.ask(PRIMARY, list(self.members))
+                [(timeline, streaming)] = line.query(PRIMARY, list(self.members))
                 return Server(member, "primary", timeline, streaming)
-        except Unanswered as error:
+        except QueryFailed as error:
             return Server(member, error=str(error))
 
 
@@ -222,7 +229,7 @@ class KindTarget(KubernetesTarget):
 
     def fault(self, kind: str, on: str) -> Fault:
         if kind in GROWTH:
-            members = Members(
+            members = InstanceScaler(
                 self._settings, self.access.kube, partial(self.access.monitor.line, PGPOOL_PORT)
             )
             return Growth(members, kind, len(self.facts().members))
@@ -268,7 +275,7 @@ class KindTarget(KubernetesTarget):
         access = self.access
         # Use a fresh copy, which has no writers of an earlier run and the current pooler addresses.
         clients = replace(access.clients, pooled=access.pooled())
-        workloads = made(clients.make, rates)
+        workloads = build_workloads(clients.make, rates)
         return lambda history: LocalLoad(workloads, history, run)
 
     def observers(self) -> Sequence[Observer]:
@@ -404,8 +411,8 @@ def _wait_for_pgpool(monitor: Monitor) -> None:
     """Wait until kube-proxy has set up pgpool's NodePort and pgpool answers on it."""
     with monitor.line(PGPOOL_PORT) as line:
         try:
-            insist(lambda: line.ask(QUESTION), Unanswered, DEADLINES.service)
-        except Unanswered as error:
+            retry_call(lambda: line.query(POOL_STATUS_QUERY), QueryFailed, DEADLINES.service)
+        except QueryFailed as error:
             raise TargetError(f"No pgpool answers within {DEADLINES.service:g} s: {error}.") from error
 
 

@@ -11,9 +11,9 @@ from typing import Any
 
 from chaos.deadlines import DEADLINES
 from chaos.kube import Kube, KubeError
-from chaos.observers.sql import Line, Unanswered
+from chaos.observers.sql import Line, QueryFailed
 from chaos.targets.health import STATUS
-from chaos.targets.target import TargetError, insist
+from chaos.targets.target import TargetError, retry_call
 from cluster.kubectl import Kubectl, KubectlError
 from cluster.settings import Settings
 from cluster.shell import Shell, StepFailed
@@ -30,7 +30,7 @@ POLL_S = 1.0
 STATUS_EVERY_S = 2.0
 
 
-class Members:
+class InstanceScaler:
     """Changes the number of PostgreSQL instances with kubectl. Methods raise KubectlError or StepFailed."""
 
     def __init__(self, settings: Settings, kube: Kube, pgpool: Callable[[], Line]) -> None:
@@ -119,19 +119,19 @@ class Members:
                 )
             return status
 
-        return insist(probe, (KubectlError, StepFailed), DEADLINES.healthy, every_s=STATUS_EVERY_S)
+        return retry_call(probe, (KubectlError, StepFailed), DEADLINES.healthy, every_s=STATUS_EVERY_S)
 
     def wait_for(self, number: int) -> Any:
         """Wait until the cluster is healthy with this many voting instances."""
 
         def listed() -> None:
             with self._pgpool() as line:
-                [(names,)] = line.ask("SELECT current_setting('synchronous_standby_names')")
+                [(names,)] = line.query("SELECT current_setting('synchronous_standby_names')")
             if names.count("postgres-") != number:
-                raise Unanswered(f"not {number} instances within {DEADLINES.healthy:g} s: {names}")
+                raise QueryFailed(f"not {number} instances within {DEADLINES.healthy:g} s: {names}")
 
         # Poll by SQL first: each `ha status` uses a core for a second, which would slow the switchover down.
-        insist(listed, Unanswered, DEADLINES.healthy, every_s=POLL_S)
+        retry_call(listed, QueryFailed, DEADLINES.healthy, every_s=POLL_S)
         return self.wait(
             lambda status: (
                 status["healthy"] and [n["started_with"] for n in status["nodes"]] == [number] * number
@@ -149,7 +149,7 @@ class Growth:
     on = "cluster"
     isolates: tuple[str, ...] = ()
 
-    def __init__(self, members: Members, name: str, number: int) -> None:
+    def __init__(self, members: InstanceScaler, name: str, number: int) -> None:
         if number != 3:
             raise TargetError(f"{name} needs three instances, but there are {number}.")
         self.name = name

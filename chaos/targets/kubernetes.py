@@ -18,7 +18,7 @@ from chaos.faults.control import Control
 from chaos.faults.kinds import KINDS, TODO_POD_LOST, FaultKind
 from chaos.kube import MANAGER, Kube, KubeError
 from chaos.observers.kubernetes import Budgets, Decisions
-from chaos.observers.on_node import OnNode, Place
+from chaos.observers.on_node import NodeRecorder, Place
 from chaos.targets.clients import HTTP, SUMMARIES, Role
 from chaos.targets.health import APPLICATION, WORKLOADS, Server
 from chaos.targets.target import Fault, Observer, Recorder, Target, TargetError, TargetFacts
@@ -104,7 +104,7 @@ class KubernetesTarget(Target, ABC):
 
     def on_node(self, member: str, run: str) -> Recorder:
         """Return a recorder that runs in the instance's container, and so keeps working during a partition."""
-        return OnNode(member, run, lambda: self.container(member), self.writer)
+        return NodeRecorder(member, run, lambda: self.container(member), self.writer)
 
 
 @contextmanager

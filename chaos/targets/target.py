@@ -42,7 +42,7 @@ def wait_until(
     return result
 
 
-def insist(
+def retry_call(
     call: Callable[[], T],
     on: type[Exception] | tuple[type[Exception], ...],
     within_s: float,

@@ -6,7 +6,7 @@ import pytest
 
 from chaos.experiment import names
 from cluster.tests.collecting import collected
-from e2e.test_experiments import ELSEWHERE, IN_CI, NOBODY_SUCCEEDS
+from e2e.test_experiments import ELSEWHERE, IN_CI, NO_FAILOVER
 
 PLAYED = re.compile(r"e2e/test_experiments\.py::\w+\[(.+)\]")
 
@@ -15,7 +15,7 @@ def played(lines: list[str]) -> list[str]:
     return sorted(found[1] for found in map(PLAYED.fullmatch, lines) if found)
 
 
-@pytest.mark.parametrize("chosen", [IN_CI, ELSEWHERE, NOBODY_SUCCEEDS])
+@pytest.mark.parametrize("chosen", [IN_CI, ELSEWHERE, NO_FAILOVER])
 def test_e2e_selections_name_existing_experiments(chosen: set[str]) -> None:
     assert chosen - set(names()) == set()
 

@@ -68,7 +68,7 @@ def kind() -> Settings:
 @pytest.fixture
 def cloud(kind: Settings, tmp_path: Path) -> Environment:
     """The environment of a user with access to the cluster: gcloud is on PATH, and nothing is cached yet."""
-    instances = [{"name": name, "status": "RUNNING", "zone": "z"} for name in kind.carriers]
+    instances = [{"name": name, "status": "RUNNING", "zone": "z"} for name in kind.workload_nodes]
     kubeconfig = tmp_path / "kubeconfig"
     kubeconfig.write_text(kind.kubeconfig.read_text().replace(kind.context, SETTINGS.context))
     [(_, clusters)] = listed(**OURS)
@@ -109,7 +109,7 @@ def on_nodes(kind: Settings, script: str) -> str:
         subprocess.run(
             ["docker", "exec", node, "sh", "-c", script], capture_output=True, text=True, check=True
         ).stdout
-        for node in kind.carriers
+        for node in kind.workload_nodes
     )
 
 

@@ -12,7 +12,7 @@ from chaos import restore_experiment
 from chaos.checkers.verdict import RESTORED
 from chaos.conftest import Aim, Postgres
 from chaos.experiment import Experiment, FaultStep, load
-from chaos.restore_experiment import CLOCK, EXPERIMENT, NAME, POINT, Twin, run_restore
+from chaos.restore_experiment import CLOCK, EXPERIMENT, NAME, POINT, RestoredCluster, run_restore
 from chaos.targets.target import RestoreFailed, TargetError
 from cluster.settings import Settings
 from cluster.shell import Shell
@@ -95,7 +95,7 @@ class RecordingShell(Shell):
     status = STATUS
     typed: list[str]
 
-    def ask(
+    def try_output(
         self, command: Sequence[str | Path], *, timeout_s: float = 60, text: str | None = None
     ) -> str | None:
         line = " ".join(map(str, command))
@@ -118,7 +118,7 @@ def settings(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Settings:
 def test_recovery_target_is_marked_on_the_primary_and_restored_elsewhere(
     settings: Settings, tmp_path: Path
 ) -> None:
-    with Twin(settings, tmp_path / "log", lambda name: {"password": "hidden"}) as second:
+    with RestoredCluster(settings, tmp_path / "log", lambda name: {"password": "hidden"}) as second:
         shell = second._shell
         assert isinstance(shell, RecordingShell)
         assert second.mark() == "here"
@@ -138,7 +138,7 @@ def test_recovery_target_is_marked_on_the_primary_and_restored_elsewhere(
 
 def test_recovery_target_is_a_named_restore_point_or_a_timestamp(settings: Settings, tmp_path: Path) -> None:
     for ask, expected in ((POINT, "pg_create_restore_point('chaos-"), (CLOCK, "clock_timestamp()")):
-        twin = Twin(settings, tmp_path / "log", lambda name: {}, ask)
+        twin = RestoredCluster(settings, tmp_path / "log", lambda name: {}, ask)
         twin.mark()
         assert expected in twin._shell.typed[-1]
 
@@ -150,6 +150,6 @@ def test_without_backups_the_error_says_how_to_enable_them(
     monkeypatch.setattr(RecordingShell, "status", {"nodes": []})
     with (
         pytest.raises(TargetError, match=r"kube-flask up --set backup\.kind=volume"),
-        Twin(settings, tmp_path / "log", lambda name: {"password": "hidden"}),
+        RestoredCluster(settings, tmp_path / "log", lambda name: {"password": "hidden"}),
     ):
         pass

@@ -95,7 +95,7 @@ def first_option_given(args: argparse.Namespace) -> str | None:
     return next((f"--{name.replace('_', '-')}" for name in given), None)
 
 
-def made(args: argparse.Namespace) -> GkeSettings:
+def settings_from_args(args: argparse.Namespace) -> GkeSettings:
     """Build the settings from the parsed arguments. Raises ValueError."""
     plain = ("region", "name", "machine_type", "nodes_per_zone", "channel", "private_nodes", "images")
     zones = (getattr(args, "zones", None) or "").split(",")
@@ -138,7 +138,7 @@ def _up(args: argparse.Namespace, settings: GkeSettings, console: Console) -> in
     run = Run(settings, plan.to_create, facts=Facts(wanted), after=AFTER)
     steps = selected([run.step(outline) for outline in UP], settings.until)
     if args.dry_run:
-        console.out(*run.rehearsed(UP[: len(steps)], Shell(settings.logs / "dry-run.log")), sep="\n")
+        console.out(*run.dry_run(UP[: len(steps)], Shell(settings.logs / "dry-run.log")), sep="\n")
         return 0
     if not run_steps(steps, settings.logs, console):
         return 1
@@ -147,8 +147,8 @@ def _up(args: argparse.Namespace, settings: GkeSettings, console: Console) -> in
         console.print(f"\n[bold green]open {url}[/]\n", soft_wrap=True)
         console.out(
             f"export KUBECONFIG={settings.kubeconfig}   # context {settings.context}",
-            typed(f"{settings.again('status')}   # shows the cluster's health"),
-            typed(f"{settings.again('down')}   # deletes the cluster; it costs money until then"),
+            typed(f"{settings.command_line('status')}   # shows the cluster's health"),
+            typed(f"{settings.command_line('down')}   # deletes the cluster; it costs money until then"),
             sep="\n",
         )
         if console.is_terminal and not args.no_browser:

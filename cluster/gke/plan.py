@@ -85,7 +85,7 @@ def platform(s: GkeSettings, machine: str = "", target_platform: str | None = No
     return "" if native else f"env {docker.PLATFORM}=linux/{nodes}"
 
 
-def standing(f: Facts) -> bool:
+def is_reachable(f: Facts) -> bool:
     """Return whether the cluster exists, has our label, and has a reachable API server."""
     return bool(f.cluster and f.cluster.ours and f.cluster.status in REACHABLE)
 
@@ -141,11 +141,13 @@ def checks(s: GkeSettings, f: Facts) -> Iterator[tuple[str, object, str, str]]:
     yield "account", f.node_account is False, why, "choose another --name"
 
     cluster = f.cluster or Cluster("", ours=True)
-    why = f"{s.place} does not carry the label {s.mark}, so `up` did not create it; it is left unchanged"
+    why = (
+        f"{s.description} does not carry the label {s.mark}, so `up` did not create it; it is left unchanged"
+    )
     for step in ("ownership", "cluster"):
         yield step, not cluster.ours, why, "choose another --name, --region or --project"
-    why = f"{s.place} is in the state ERROR and will not recover: {cluster.message or 'GKE gives no reason'}"
-    yield "cluster", cluster.status == "ERROR", why, s.again("down")
+    why = f"{s.description} is in the state ERROR and will not recover: {cluster.message or 'GKE gives no reason'}"
+    yield "cluster", cluster.status == "ERROR", why, s.command_line("down")
 
 
 def check(step: str, s: GkeSettings, f: Facts) -> str:

@@ -7,7 +7,7 @@ from rich.console import Console
 
 from cluster.gke import plan
 from cluster.gke.facts import Disk, Facts
-from cluster.gke.run import DOWN, INSIDE, Run
+from cluster.gke.run import DOWN, DOWN_IN_CLUSTER, Run
 from cluster.gke.settings import GkeSettings
 from cluster.shell import Shell
 from cluster.steps import run_steps
@@ -19,7 +19,7 @@ def deleted_resources(s: GkeSettings, f: Facts, delete_disks: bool) -> list[str]
     """List the resources that will be deleted, for the confirmation prompt."""
     status = f.cluster.status if f.cluster else ""
     lines = {
-        f"{s.place} ({status}), its nodes and its load balancer": f.cluster and f.cluster.ours,
+        f"{s.description} ({status}), its nodes and its load balancer": f.cluster and f.cluster.ours,
         f"the repository {s.registry} with its images": f.repository,
         f"the service account {s.node_account}": f.node_account,
     }
@@ -63,15 +63,15 @@ def down(
         return plan.to_remove(s, f, labelled if delete_disks else ())
 
     run, shell = Run(s, left_over, plan.guard), Shell(s.logs / "preflight.log")
-    run.glance(shell, *QUERIES, "roles")
+    run.query_once(shell, *QUERIES, "roles")
     plan.guard("", s, run.facts)
-    steps = [*(INSIDE if plan.standing(run.facts) else ()), *DOWN]
-    if plan.standing(run.facts):
+    steps = [*(DOWN_IN_CLUSTER if plan.is_reachable(run.facts) else ()), *DOWN]
+    if plan.is_reachable(run.facts):
         # If `up` was interrupted before it labelled the disks, only Kubernetes knows about them.
-        run.ensure(shell, INSIDE[0])
+        run.ensure(shell, DOWN_IN_CLUSTER[0])
         run.query(shell, "volumes")
     if dry:
-        console.out(*run.rehearsed(steps, Shell(s.logs / "dry-run.log")), sep="\n")
+        console.out(*run.dry_run(steps, Shell(s.logs / "dry-run.log")), sep="\n")
         return True
     before = after = run.facts
     if going := deleted_resources(s, before, delete_disks):
@@ -84,7 +84,7 @@ def down(
             return False
         after = replace(run.facts, cluster=None, volumes=())
     else:
-        console.out(f"nothing to delete for {s.place}")
+        console.out(f"nothing to delete for {s.description}")
     there = {disk.name for disk in after.disks}
     if lost := [disk.name for disk in before.all_disks if disk.name not in there and not delete_disks]:
         console.out(

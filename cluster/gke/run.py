@@ -36,7 +36,9 @@ class Outline:
     """A comment that a dry run prints after the step's commands."""
 
 
-UP, INSIDE, DOWN = ([Outline(**step) for step in COMMANDS[name]] for name in ("up", "down inside", "down"))
+UP, DOWN_IN_CLUSTER, DOWN = (
+    [Outline(**step) for step in COMMANDS[name]] for name in ("up", "down inside", "down")
+)
 
 
 def filled(line: str, s: GkeSettings, it: object = None) -> str:
@@ -105,7 +107,7 @@ class Run:
             message = f"cannot parse the output of `{self.query_command(name)}` ({error!r})"
             raise StepFailed(message, "gcloud components update") from error
 
-    def glance(self, shell: Shell, *names: str) -> None:
+    def query_once(self, shell: Shell, *names: str) -> None:
         """Run queries without retries. A disabled API counts as an empty result. Raises StepFailed."""
         for name in names:
             try:
@@ -114,7 +116,7 @@ class Run:
                 if not tool.NOT_PROPAGATED.search(str(failure)):
                     raise
 
-    def rehearsed(self, outlines: Sequence[Outline], shell: Shell) -> list[str]:
+    def dry_run(self, outlines: Sequence[Outline], shell: Shell) -> list[str]:
         """Perform a dry run: return every command that would run, in order.
 
         The read-only queries really run, so that the list contains only the remaining work. A query about a resource

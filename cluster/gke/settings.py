@@ -119,11 +119,11 @@ class GkeSettings(Settings):
         return f"{DISK_LABEL}={self.name}"
 
     @property
-    def place(self) -> str:
+    def description(self) -> str:
         """A description of the cluster for messages."""
         return f"cluster {self.name} in {self.region} of project {self.project}"
 
-    def again(self, command: str) -> str:
+    def command_line(self, command: str) -> str:
         """Return the `kube-flask` command line that runs `command` on this cluster."""
         name = "" if self.name == Settings.name else f" --name {self.name}"
         return f"kube-flask {command} --on gke --project {self.project} --region {self.region}{name}"

@@ -14,10 +14,10 @@ from kube_flask.typed import typed
 
 def lines(s: GkeSettings, f: Facts) -> list[str]:
     """Describe the cloud resources that exist, one per line."""
-    summary = f"{s.place}: does not exist"
+    summary = f"{s.description}: does not exist"
     if f.cluster:
         summary = "; ".join(
-            filter(None, (f"{s.place}: {f.cluster.status}, {f.cluster.about}", f.cluster.message))
+            filter(None, (f"{s.description}: {f.cluster.status}, {f.cluster.about}", f.cluster.message))
         )
     rows = {
         summary: True,
@@ -32,7 +32,7 @@ def lines(s: GkeSettings, f: Facts) -> list[str]:
 def show(s: GkeSettings, console: Console) -> int:
     """Print the status, and return 0 if the application works, else 1. Raises StepFailed."""
     shell, run = Shell(s.logs / "status.log"), Run(s, plan.to_create)
-    run.glance(shell, *removal.QUERIES)
+    run.query_once(shell, *removal.QUERIES)
     pods, problem, url = _check_application(shell, s, run.facts)
     summary = f"application: {problem or f'a todo was written and read back at {url}'}"
     console.out(*lines(s, run.facts), *pods, typed(summary), sep="\n")
@@ -41,10 +41,10 @@ def show(s: GkeSettings, console: Console) -> int:
 
 def _check_application(shell: Shell, s: GkeSettings, f: Facts) -> tuple[list[str], str, str | None]:
     """Return the pod and `ha status` tables, the application's error (empty if it works), and its URL."""
-    if not plan.standing(f):
+    if not plan.is_reachable(f):
         return [], "no running cluster that `up` created", None
     if not s.kubeconfig.exists():
-        return [], f"no kubeconfig on this machine; {s.again('up')} writes it", None
+        return [], f"no kubeconfig on this machine; {s.command_line('up')} writes it", None
     try:
         url = waiting.application_url(shell, s)
     except StepFailed as error:

@@ -41,8 +41,8 @@ def check_version(shell: Shell, s: GkeSettings) -> str:
     version = str(_query(shell, s, "version")["serverVersion"]["gitVersion"])
     if numbers(version) < numbers(OLDEST_KUBERNETES):
         raise StepFailed(
-            f"{s.place} runs Kubernetes {version}; the manifests need {OLDEST_KUBERNETES} or newer",
-            s.again("down") + "; then up with --channel rapid",
+            f"{s.description} runs Kubernetes {version}; the manifests need {OLDEST_KUBERNETES} or newer",
+            s.command_line("down") + "; then up with --channel rapid",
         )
     return f"Kubernetes {version}, context {s.context}"
 

@@ -75,11 +75,13 @@ def parse_ready(nodes: str) -> dict[str, bool]:
 def containers(shell: Shell, settings: Settings) -> dict[str, tuple[bool, str]]:
     """Return the cluster's containers: name → (is running, IP address)."""
     label = f"label=io.x-k8s.kind.cluster={settings.name}"
-    names = (shell.ask(["docker", "ps", "--all", "--filter", label, "--format", "{{.Names}}"]) or "").split()
+    names = (
+        shell.try_output(["docker", "ps", "--all", "--filter", label, "--format", "{{.Names}}"]) or ""
+    ).split()
     if not names:
         return {}
     words = "{{.Name}} {{.State.Running}} {{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}"
-    lines = (shell.ask(["docker", "inspect", "--format", words, *names]) or "").splitlines()
+    lines = (shell.try_output(["docker", "inspect", "--format", words, *names]) or "").splitlines()
     rows = [line.split() for line in lines]
     return {row[0].lstrip("/"): (row[1] == "true", row[2] if len(row) > 2 else "") for row in rows}
 
@@ -95,7 +97,9 @@ def observe(shell: Shell, settings: Settings, known_addresses: Mapping[str, str]
     if ready is not None:
         first_address = settings.service_subnet.rsplit(".", 1)[0] + ".1"
         probe = ["curl", "--silent", "--insecure", "--max-time", "3", f"https://{first_address}/readyz"]
-        reachable = {name: shell.ask(["docker", "exec", name, *probe], timeout_s=10) == "ok" for name in seen}
+        reachable = {
+            name: shell.try_output(["docker", "exec", name, *probe], timeout_s=10) == "ok" for name in seen
+        }
     return Facts(
         running={name: runs for name, (runs, _) in seen.items()},
         addresses={name: address for name, (_, address) in seen.items()},

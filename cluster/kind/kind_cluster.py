@@ -80,7 +80,7 @@ def ensure_image(shell: Shell, settings: Settings, source: Source) -> str:
         return "not needed, the existing cluster is healthy"
     label = "io.x-k8s.kind.cluster"
     listed = ["docker", "ps", "--filter", f"label={label}", "--format", f'{{{{.Label "{label}"}}}}']
-    if other := conflicting_cluster(shell.need(listed).split(), settings):
+    if other := conflicting_cluster(shell.require_output(listed).split(), settings):
         raise StepFailed(
             f"cluster {other.name} is running and uses port {other.host_port}; only one can run at a time",
             f"{other.words('down')} (deletes its data), then run this again",
@@ -111,7 +111,9 @@ def _ensure(shell: Shell, settings: Settings, source: Source) -> str:
     kind = binary(shell, settings)
     verdict, reason = health.settle(shell, settings, known_addresses(settings))
     if verdict is Verdict.HEALTHY:
-        current_image = shell.ask(["docker", "inspect", "--format", "{{.Config.Image}}", settings.nodes[0]])
+        current_image = shell.try_output(
+            ["docker", "inspect", "--format", "{{.Config.Image}}", settings.nodes[0]]
+        )
         latest_image = nodeimage.name(shell, settings, source)
         return f"reused, {reason}" + (
             ""

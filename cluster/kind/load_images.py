@@ -50,7 +50,9 @@ def load(shell: Shell, settings: Settings, images: list[str]) -> int:
 
     """
     list_images = ["ctr", "--namespace", "k8s.io", "images", "ls", "--quiet"]
-    present = {node: shell.need(["docker", "exec", node, *list_images]) for node in settings.carriers}
+    present = {
+        node: shell.require_output(["docker", "exec", node, *list_images]) for node in settings.workload_nodes
+    }
     missing = missing_images(images, present)
     if not missing:
         return 0

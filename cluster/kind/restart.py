@@ -73,11 +73,14 @@ def _start(shell: Shell, settings: Settings, name: str, address: str) -> None:
     with ExitStack() as stack:
         for _ in range(before):
             stack.enter_context(_placeholder(shell, network, facts["Image"]))
-        shell.run(["docker", "start", name], advice=f"read its log; or {settings.renewal} (deletes all data)")
+        shell.run(
+            ["docker", "start", name],
+            advice=f"read its log; or {settings.recreate_commands} (deletes all data)",
+        )
     if (got := health.containers(shell, settings)[name]) != (True, address):
         raise StepFailed(
             f"{name} had the address {address}, but Docker started it with {got[1] or 'no address'}",
-            f"{settings.renewal} (deletes all data)",
+            f"{settings.recreate_commands} (deletes all data)",
         )
 
 
@@ -85,12 +88,12 @@ def _start(shell: Shell, settings: Settings, name: str, address: str) -> None:
 def _placeholder(shell: Shell, network: str, image: str) -> Iterator[None]:
     """Occupy the network's lowest free address with a placeholder container."""
     flags = ("--detach", "--rm", f"--network={network}", "--entrypoint=sleep")
-    container = shell.need(["docker", "run", *flags, image, str(PLACEHOLDER_S)])
+    container = shell.require_output(["docker", "run", *flags, image, str(PLACEHOLDER_S)])
     try:
         yield
     finally:
-        shell.ask(["docker", "rm", "--force", container])
+        shell.try_output(["docker", "rm", "--force", container])
 
 
 def _inspect(shell: Shell, kind: str, name: str) -> Any:
-    return json.loads(shell.need(["docker", kind, "inspect", name]))[0]
+    return json.loads(shell.require_output(["docker", kind, "inspect", name]))[0]

@@ -59,7 +59,7 @@ def key_of(program: Program, root: Path) -> str:
 def is_built(settings: Settings, program: Program) -> bool:
     """Return whether the cache holds an up-to-date build of the program."""
     target = settings.cache / "bin" / program.binary
-    return target.exists() and Stamp(target.with_suffix(".key")).says(key_of(program, settings.root))
+    return target.exists() and Stamp(target.with_suffix(".key")).matches(key_of(program, settings.root))
 
 
 def ensure(shell: Shell, settings: Settings, program: Program) -> Path:
@@ -94,7 +94,9 @@ def _progress(shell: Shell, folder: Path, go: Path, program: Program) -> Iterato
     """Report periodically how many packages are compiled, by counting the names that `go build -v` logs."""
     shell.say(f"go build {program.binary}")
     command: list[str | Path] = [go, "-C", folder, "list", "-deps", program.package]
-    listed = shell.need(command, timeout_s=FETCH_S, advice="check `go env GOPROXY`, then run this again")
+    listed = shell.require_output(
+        command, timeout_s=FETCH_S, advice="check `go env GOPROXY`, then run this again"
+    )
     wanted, begun, ended = set(listed.split()), shell.log.stat().st_size, threading.Event()
 
     def show() -> None:
@@ -123,7 +125,7 @@ def toolchain(shell: Shell) -> Path:
         StepFailed: Go is not installed, or the download failed.
 
     """
-    version = shell.need(["go", "version"])
+    version = shell.require_output(["go", "version"])
     if at_least(version, SELF_UPDATING_GO):
         return Path("go")
     # "go version go1.19.8 linux/amd64"
@@ -131,7 +133,9 @@ def toolchain(shell: Shell) -> Path:
     shell.say(f"fetching go {GO}")
     module = f"golang.org/toolchain@v0.0.1-go{GO}.{system}"
     advice = f"check `go env GOPROXY`, or install go {SELF_UPDATING_GO} or newer, then run this again"
-    output = shell.need(["go", "mod", "download", "-json", module], timeout_s=FETCH_S, advice=advice)
+    output = shell.require_output(
+        ["go", "mod", "download", "-json", module], timeout_s=FETCH_S, advice=advice
+    )
     folder = Path(json.loads(output)["Dir"])
     # Files in a module are not executable. A newer Go sets these modes itself (cmd/go/internal/toolchain).
     for program in [*(folder / "bin").iterdir(), *(folder / "pkg" / "tool").rglob("*")]:

@@ -31,7 +31,7 @@ def ensure(shell: Shell, settings: Settings) -> None:
     stamp = Stamp(settings.root / "build" / "wheels.key")
     fitting = platforms(docker.architecture())
     wanted = content_key([settings.root / r for r in REQUIREMENTS], *fitting, root=settings.root)
-    if stamp.says(f"{wanted}\n{_listing(folder)}"):
+    if stamp.matches(f"{wanted}\n{_listing(folder)}"):
         return
     shell.say("downloading the images' Python packages")
     stamp.clear()

@@ -90,9 +90,9 @@ def test_a_missing_input_is_an_error(tmp_path: Path) -> None:
 
 def test_a_stamp_matches_only_its_own_key(tmp_path: Path) -> None:
     stamp = Stamp(tmp_path / "deep" / "x.key")
-    assert not stamp.says("1")
+    assert not stamp.matches("1")
     stamp.write("1")
-    assert stamp.says("1")
-    assert not stamp.says("2")
+    assert stamp.matches("1")
+    assert not stamp.matches("2")
     stamp.clear()
-    assert not stamp.says("1")
+    assert not stamp.matches("1")

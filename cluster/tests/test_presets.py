@@ -33,7 +33,7 @@ class Recorded(Shell):
     def run(self, command: Sequence[str | Path], **options: Any) -> None:
         self.commands.append([str(word) for word in command])
 
-    def ask(
+    def try_output(
         self, command: Sequence[str | Path], *, timeout_s: float = 60, text: str | None = None
     ) -> str | None:
         self.commands.append([str(word) for word in command])
@@ -44,7 +44,7 @@ class Recorded(Shell):
 
         class RecordedKubectl(Kubectl):
             def run(self, *arguments: str, **_: Any) -> str:
-                return shell.ask(self.command(*arguments)) or ""
+                return shell.try_output(self.command(*arguments)) or ""
 
         return RecordedKubectl(program)
 
@@ -163,7 +163,7 @@ def test_the_primary_is_found_among_all_postgres_pods(
     nodes = {"kind": "StatefulSet", "metadata": {"name": "postgres"}, "spec": {"replicas": 3}}
     monkeypatch.setattr(manifests, "documents", lambda _: [nodes])
     shell = Recorded(tmp_path / "log")
-    monkeypatch.setattr(shell, "ask", lambda command, **_: "f" if "postgres-2" in command else "t")
+    monkeypatch.setattr(shell, "try_output", lambda command, **_: "f" if "postgres-2" in command else "t")
     assert status.primary(shell, settings) == "postgres-2"
 
 

@@ -86,10 +86,10 @@ def test_the_tail_leaves_out_empty_lines() -> None:
 
 def test_a_command_that_hangs_is_missing_or_fails_returns_no_output(tmp_path: Path) -> None:
     shell = Shell(tmp_path / "log")
-    assert shell.ask(["sleep", "5"], timeout_s=0.1) is None
-    assert shell.ask(["no-such-program"]) is None
+    assert shell.try_output(["sleep", "5"], timeout_s=0.1) is None
+    assert shell.try_output(["no-such-program"]) is None
     with pytest.raises(StepFailed, match="false"):
-        shell.need(["false"])
+        shell.require_output(["false"])
 
 
 def test_a_child_process_dies_with_its_parent(tmp_path: Path) -> None:

@@ -51,7 +51,7 @@ def test_the_compose_plugin_is_preferred_and_docker_compose_is_installed_as_a_fa
     command: list[str] | None,
 ) -> None:
     shell, there = Shell(tmp_path / "log"), [program]
-    monkeypatch.setattr(shell, "ask", lambda command: "v5" if plugin else None)
+    monkeypatch.setattr(shell, "try_output", lambda command: "v5" if plugin else None)
     monkeypatch.setattr(shell, "run", lambda command, advice: there.append("install" in command))
     monkeypatch.setattr("shutil.which", lambda _: "/usr/bin/docker-compose" if there[-1] else None)
     monkeypatch.setattr("os.geteuid", lambda: 0 if root else 1000)

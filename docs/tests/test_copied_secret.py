@@ -5,7 +5,7 @@ from pathlib import Path
 import yaml
 
 from e2e.clients.page import sections
-from e2e.support.documented import ROOT, Typist
+from e2e.support.documented import ROOT, CommandRunner
 
 SECRET = """apiVersion: v1
 data:
@@ -43,6 +43,6 @@ def test_a_secret_can_be_copied_again_when_its_password_has_changed(tmp_path: Pa
     kubectl.chmod(0o755)
     for version, password in (("7", "b2xk"), ("9", "bmV3")):
         (tmp_path / "source").write_text(SECRET.format(version=version, password=password))
-        Typist(replaced={"kubectl": str(kubectl)}).run([f"set -o pipefail\n{copy}"])
+        CommandRunner(replaced={"kubectl": str(kubectl)}).run([f"set -o pipefail\n{copy}"])
         copied = yaml.safe_load((tmp_path / "copy").read_text())
         assert (copied["data"], copied["metadata"]["namespace"]) == ({"password": password}, "web")

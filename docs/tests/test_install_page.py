@@ -12,7 +12,7 @@ import requests
 
 from cluster.settings import Settings, for_preset
 from cluster.tests.collecting import collected
-from e2e.support.documented import COMPOSE, DOWN, LOCAL, PYTHON, ROOT, UP, Typist, blocks
+from e2e.support.documented import COMPOSE, DOWN, LOCAL, PYTHON, ROOT, UP, CommandRunner, blocks
 from e2e.support.single_node import typist
 
 STARTED_S = 120
@@ -66,7 +66,7 @@ def free_port() -> int:
 def outputs(tmp_path: Path, free_port: int) -> Iterator[list[str]]:
     """Start the Flask server as documented, and yield the output of the section's other commands."""
     # Use a temporary database, so that a developer's own todos are not touched.
-    here = Typist({"TODO_DSN": f"sqlite:///{tmp_path}/todo.sqlite3"}, {"5000": str(free_port)})
+    here = CommandRunner({"TODO_DSN": f"sqlite:///{tmp_path}/todo.sqlite3"}, {"5000": str(free_port)})
     serve, *others = PAGE[PYTHON]
     log = tmp_path / "log"
     with log.open("w") as out, subprocess.Popen(

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from e2e.clients.page import INDENTED, parse
 
-__all__ = ["COMPOSE", "DOWN", "LOCAL", "PYTHON", "ROOT", "UP", "Typist", "blocks"]
+__all__ = ["COMPOSE", "DOWN", "LOCAL", "PYTHON", "ROOT", "UP", "CommandRunner", "blocks"]
 
 ROOT = Path(__file__).parents[2]
 LOCAL = ROOT / "docs" / "how-to" / "install.md"
@@ -49,7 +49,7 @@ def blocks(page: str) -> dict[str, list[str]]:
 
 
 @dataclass(frozen=True)
-class Typist:
+class CommandRunner:
     """Runs commands of the manual in bash, after replacing their machine-specific parts."""
 
     environment: Mapping[str, str] = field(default_factory=dict)

@@ -8,7 +8,7 @@ from dataclasses import dataclass, fields
 import yaml
 
 from e2e.clients.page import Block, sections
-from e2e.support.documented import ROOT, Typist
+from e2e.support.documented import ROOT, CommandRunner
 from e2e.support.kubectl import changed
 from e2e.support.waiting import eventually
 from synth.settings import Settings
@@ -35,7 +35,7 @@ def commands(text: str) -> Iterator[str]:
 
 
 @dataclass(frozen=True)
-class Newcomer(Typist):
+class Newcomer(CommandRunner):
     """A command runner that inherits no environment variables from this process."""
 
     def surroundings(self) -> dict[str, str]:

@@ -63,7 +63,7 @@ def enforced(settings: Settings, kubectl: Kubectl, control: Control) -> Iterator
     api = kubectl.get("service/kubernetes", "--namespace=default")["spec"]["clusterIP"]
     with ExitStack() as stack:
         token = stack.enter_context(_account(kubectl))
-        for node in settings.carriers:
+        for node in settings.workload_nodes:
             control.sh(node, STOP)
             stack.callback(control.sh, node, STOP)
             copy = ["docker", "cp", "--quiet", str(program), f"{node}:/usr/local/bin/{NAME}"]

@@ -34,14 +34,15 @@ def git(shell: Shell, root: Path, *words: str | Path) -> str:
     """
     command: list[str | Path] = ["env", "GIT_TERMINAL_PROMPT=0", "git", "-C", root]
     find_releases: list[str | Path] = [*command, "rev-list", "--no-walk", COMMIT, FIRST]
-    if shell.ask(find_releases) is None and (
-        shell.ask([*command, "fetch", "--unshallow"]) is None or shell.ask(find_releases) is None
+    if shell.try_output(find_releases) is None and (
+        shell.try_output([*command, "fetch", "--unshallow"]) is None
+        or shell.try_output(find_releases) is None
     ):
         names = " and ".join(commit[:7] for commit in (COMMIT, FIRST))
         raise StepFailed(
             f"the releases {names} are not both in the git history of {root}; `git fetch --unshallow` there brings them"
         )
-    return shell.need([*command, *words])
+    return shell.require_output([*command, *words])
 
 
 def sources_of(shell: Shell, settings: Settings, commit: str = COMMIT) -> Settings:
@@ -53,7 +54,7 @@ def sources_of(shell: Shell, settings: Settings, commit: str = COMMIT) -> Settin
     """
     place = settings.cache / f"release-{commit[:7]}"
     tree, stamp = place / "tree", Stamp(place / "tree.key")
-    if not stamp.says(commit):
+    if not stamp.matches(commit):
         shutil.rmtree(place, ignore_errors=True)
         tree.mkdir(parents=True)
         archive = place / "tree.tar"
@@ -77,7 +78,7 @@ def manifests_of(shell: Shell, settings: Settings, commit: str = COMMIT) -> Path
     builder.build(shell, release, sources.choose(settings), references)
     load_images.load(shell, settings, list(references.values()))
     sets = [f"images.tag.{image}={reference.partition(':')[2]}" for image, reference in references.items()]
-    manifests.written(shell, release, settings.preset, sets)
+    manifests.generate(shell, release, settings.preset, sets)
     return manifests.folder(release)
 
 
@@ -86,7 +87,7 @@ def manifests_with(settings: Settings, *more: str) -> Path:
     tags = [f"images.tag.{image}={tag}" for image, tag in builder.loaded_tags(settings).items()]
     there = replace(settings, cache=settings.cache / "+".join(more))
     there.state.mkdir(parents=True, exist_ok=True)
-    manifests.written(Shell(settings.logs / "synth.log"), there, there.preset, [*tags, *more])
+    manifests.generate(Shell(settings.logs / "synth.log"), there, there.preset, [*tags, *more])
     return manifests.folder(there)
 
 

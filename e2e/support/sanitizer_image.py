@@ -24,4 +24,4 @@ def sanitizer_image(shell: Shell, settings: Settings, target: str) -> Iterator[s
         yield image
     finally:
         # Keep the layers, so that the next test does not compile pgpool again.
-        shell.ask(["docker", "image", "rm", "--no-prune", image])
+        shell.try_output(["docker", "image", "rm", "--no-prune", image])

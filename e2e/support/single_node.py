@@ -10,7 +10,7 @@ from cluster.kind import kind_cluster
 from cluster.settings import Settings
 from cluster.shell import Shell
 from e2e.clients.page import sections
-from e2e.support.documented import DOWN, LOCAL, UP, Typist, blocks
+from e2e.support.documented import DOWN, LOCAL, UP, CommandRunner, blocks
 
 __all__ = ["as_documented", "typist"]
 
@@ -23,7 +23,7 @@ def as_documented(settings: Settings) -> Iterator[None]:
     """
     commands = blocks(LOCAL.read_text())
     first, own, *others = UP
-    Typist().run(commands[first])
+    CommandRunner().run(commands[first])
     [begins, *_] = sections(LOCAL)[own]
     (settings.state / "my.yaml").write_text(begins.text)
     program = str(kind_cluster.binary(Shell(settings.logs / "one-node.log"), settings))
@@ -36,13 +36,13 @@ def as_documented(settings: Settings) -> Iterator[None]:
     by_hand.run([settings.words("down")])
 
 
-def typist(settings: Settings, program: str, tags: dict[str, str]) -> Typist:
+def typist(settings: Settings, program: str, tags: dict[str, str]) -> CommandRunner:
     """Return a runner that redirects the manual's commands to the kind cluster.
 
     It uses the image tags that are already deployed, so that applying the page's manifests changes nothing.
     """
     sets = " ".join(f"--set images.tag.{image}={tag}" for image, tag in sorted(tags.items()))
-    return Typist(
+    return CommandRunner(
         environment={"KUBECONFIG": str(settings.kubeconfig)},
         folder=settings.state,
         replaced={

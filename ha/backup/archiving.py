@@ -19,15 +19,15 @@ import psycopg2
 
 from ha.backup.catalog import Backup, Stanza, sound
 from ha.backup.lineage import mint, newest
-from ha.backup.pgbackrest import Tool, failed
+from ha.backup.pgbackrest import PgBackRest, failed
 from ha.backup.pushes import KEPT, end_of, histories, kept, segment_at
 from ha.base.atomic_file import put
 from ha.base.process import CommandFailed, back_off_s
 from ha.base.settings import Settings, SettingsError
 from ha.databases.platform_tables import ARCHIVE
 from ha.postgres.server import Server
-from ha.postgres.sql import Silence, Talk
-from ha.postgres.status import Answers, NodeStatus, leader_of
+from ha.postgres.sql import QueryFailed, SqlSession
+from ha.postgres.status import Answers, NodeStatus, primary_of
 from ha.postgres.wal.wal_names import (
     SEGMENT_BYTES,
     Ancestor,
@@ -38,7 +38,7 @@ from ha.postgres.wal.wal_names import (
     segment_named,
     segment_of,
 )
-from ha.quorum.archivable import may_leave, released
+from ha.quorum.archivable import may_archive, released
 from ha.quorum.record import Epoch, Record
 from ha.quorum.vote_record import Voter
 
@@ -109,9 +109,9 @@ class Archiving:
         self._server = server
         self._answers = answers
         self._status = status
-        self.tool = Tool(settings, beat=lambda: self._keep_wal(pushing=True))
+        self.tool = PgBackRest(settings, beat=lambda: self._keep_wal(pushing=True))
         self._wal = settings.volume / "pgdata" / "pg_wal"
-        self._talk = Talk()
+        self._talk = SqlSession()
         self.term: ArchiveTerm | None = None
         self.lineage = ""
         """The stanza that is written to; empty until it exists."""
@@ -173,7 +173,7 @@ class Archiving:
             self._succeeded_at = time.monotonic()
         except (CommandFailed, psycopg2.Error, SettingsError, OSError, ValueError) as error:
             # A timeout is reported only if it persists: PostgreSQL may be briefly slow, or shutting down.
-            if not isinstance(error, Silence) or time.monotonic() - self._succeeded_at > PATIENCE_S:
+            if not isinstance(error, QueryFailed) or time.monotonic() - self._succeeded_at > PATIENCE_S:
                 self._record_failure(failed(error))
 
     def _record_failure(self, why: str) -> None:
@@ -205,14 +205,14 @@ class Archiving:
         if self._settings.failpoints.on("archive-gate-open"):
             up_to = poll.lsn
         # Until its first write is acknowledged, this epoch may still be replaced by another.
-        self.is_open = self.is_open or may_leave(self.term.begun, up_to)
+        self.is_open = self.is_open or may_archive(self.term.begun, up_to)
         if self.is_open:
             self._push_all(self.term, up_to)
             self._beat()
 
     def _follow_primary(self) -> None:
         """On a standby, remember how far the primary has archived."""
-        primary = leader_of(self._answers())
+        primary = primary_of(self._answers())
         if primary is not None and (segment := segment_named(primary.archived)):
             self.archived = segment
 
@@ -231,7 +231,7 @@ class Archiving:
         """Find or create the stanza of this lineage, and find out where its archive ends."""
         self._server.query(ARCHIVE, dbname="repmgr")
         known = [name for (name,) in self._server.query(KNOWN, dbname="repmgr")]
-        memory = self._voter.memory
+        memory = self._voter.record
         assert isinstance(memory, Record)
         lineage = newest([memory.lineage, *known]) or mint(datetime.now(UTC))
         self._note(term.epoch, lineage, known)
@@ -260,10 +260,10 @@ class Archiving:
 
     def _note(self, epoch: Epoch, lineage: str, known: list[str]) -> None:
         """Store the lineage in the vote record, and in the database because older agents drop it from the record."""
-        with self._voter.alone():
-            memory = self._voter.memory
+        with self._voter.locked():
+            memory = self._voter.record
             if self._voter.leads == epoch and isinstance(memory, Record) and memory.lineage != lineage:
-                self._voter.keep(replace(memory, lineage=lineage))
+                self._voter.persist(replace(memory, lineage=lineage))
         if lineage not in known:
             add = "INSERT INTO kube_flask.lineages (lineage) VALUES (%s)"
             with closing(self._server.connect("repmgr")) as session, session.cursor() as cursor:
@@ -279,7 +279,7 @@ class Archiving:
         while self._voter.leads == term.epoch and self.archived and not self.broken:
             # After a gap in the archive, continue with the segment in which the latest backup begins.
             number = max(self.archived.number + 1, self._backed_up if self._is_lost else 0)
-            if not may_leave((number + 1) * SEGMENT_BYTES, up_to):
+            if not may_archive((number + 1) * SEGMENT_BYTES, up_to):
                 return
             segment = segment_at(number, term.before, term.timeline)
             if not self._push(segment):

@@ -17,7 +17,7 @@ from ha.backup.pgbackrest import SESSION, failed
 from ha.backup.schedule import due
 from ha.base.process import CommandFailed, back_off_s
 from ha.base.settings import Settings, SettingsError
-from ha.databases.platform_tables import PROVEN
+from ha.databases.platform_tables import RESTORE_TESTS
 from ha.postgres.clone import Abandoned, run_copy
 from ha.postgres.server import Server
 from ha.postgres.status import Answers, NodeStatus
@@ -64,7 +64,7 @@ class Backups:
         self._error = ""
         self._failures, self._not_before = 0, 0.0
 
-    def want(self, kind: str) -> str | None:
+    def request(self, kind: str) -> str | None:
         """Request a backup outside the schedule; return why that is not possible, or None."""
         if not self._settings.backup.on:
             return "the settings say `backup: {kind: none}`"
@@ -75,19 +75,19 @@ class Backups:
         self._asked, self._hurries = kind, True
         return None
 
-    def prove(self, lineage: str, behind_s: int, took_s: int) -> None:
+    def record_restore_test(self, lineage: str, behind_s: int, took_s: int) -> None:
         """Record that a restore test has succeeded. Raises psycopg2.Error."""
-        self._server.query(PROVEN, dbname="repmgr")
+        self._server.query(RESTORE_TESTS, dbname="repmgr")
         self._server.query(PROVE, (lineage, behind_s, took_s), dbname="repmgr")
         self._proven = int(time.time())
 
     @property
-    def told(self) -> dict[str, Any] | None:
+    def status(self) -> dict[str, Any] | None:
         """The state of the backups for /status, with times in Unix seconds; None on all but the primary."""
         archiving, stanza = self.archiving, self._complete
         if archiving.term is None:
             return None
-        memory = self._voter.memory
+        memory = self._voter.record
         newest, full = (stanza.newest, stanza.newest_full) if stanza else (None, None)
         return {
             # The vote record has the lineage long before the repository is first read.
@@ -155,7 +155,7 @@ class Backups:
         stanza = found or sound(tool.stanza(self.archiving.lineage), term.before, term.timeline)
         self._first = tool.unbroken_since(stanza)
         self._stanza, self._read_at = stanza, time.monotonic()
-        self._server.query(PROVEN, dbname="repmgr")
+        self._server.query(RESTORE_TESTS, dbname="repmgr")
         [(self._proven,)] = self._server.query(LAST, dbname="repmgr")
 
     def _make(self, term: ArchiveTerm, kind: str, *, now: bool) -> None:

@@ -11,7 +11,7 @@ from typing import Any
 
 from ha.backup.failure import failed
 from ha.backup.recovery_target import RecoveryPoint, shown
-from ha.postgres.wal.wal_names import Ancestor, Segment, has_left, parse_lsn, segment_named
+from ha.postgres.wal.wal_names import Ancestor, Segment, has_diverged, parse_lsn, segment_named
 
 __all__ = [
     "Backup",
@@ -133,7 +133,9 @@ def sound(stanza: Stanza, before: Sequence[Ancestor], timeline: int) -> Stanza:
     acknowledged.
     """
     kept = (
-        backup for backup in stanza.backups if not has_left(before, timeline, backup.timeline, backup.stop)
+        backup
+        for backup in stanza.backups
+        if not has_diverged(before, timeline, backup.timeline, backup.stop)
     )
     return replace(stanza, backups=tuple(kept))
 

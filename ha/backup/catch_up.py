@@ -13,7 +13,7 @@ from ha.backup.archiving import BEAT
 from ha.backup.failure import failed
 from ha.base.settings import Settings
 from ha.net.http import RequestError, call
-from ha.postgres.clone import Progress
+from ha.postgres.clone import StallTimer
 from ha.postgres.replication import connect_to
 from ha.postgres.wal.wal_names import parse_lsn, segment_named, segment_of
 
@@ -61,7 +61,7 @@ def catch_up(
 
 def _await(settings: Settings, primary: str, last: int, stalled_s: float, say: Callable[[str], None]) -> str:
     reported_at, why = time.monotonic(), ""
-    progress, left = Progress(reported_at), last
+    progress, left = StallTimer(reported_at), last
     while True:
         try:
             status = call("GET", settings, settings.member(primary).host, "status", TIMEOUT_S).json()

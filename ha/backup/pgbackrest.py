@@ -38,7 +38,7 @@ from ha.base.atomic_file import put
 from ha.base.credentials import decoded
 from ha.base.process import run
 from ha.base.settings import Settings, SettingsError
-from ha.net.tls import authorities
+from ha.net.tls import ca_file
 from ha.postgres.platform_sessions import HOME, options
 from ha.postgres.wal.wal_names import Segment, ancestors, history_name, segment_named
 
@@ -46,8 +46,8 @@ __all__ = [
     "FOLDER",
     "MOUNTED",
     "SESSION",
+    "PgBackRest",
     "Stored",
-    "Tool",
     "configuration",
     "failed",
     "passphrase",
@@ -189,7 +189,7 @@ def _trusted_cas(settings: Settings, mounted: Path) -> dict[str, str]:
     """Return the options that verify the repository's certificate. Without any, the public CAs are trusted."""
     if settings.backup.kind == "volume":
         if settings.tls.mode == "require" and settings.store_is_ours:
-            return {"repo1-storage-ca-file": str(authorities(settings))}
+            return {"repo1-storage-ca-file": str(ca_file(settings))}
         # Another platform's repository has another CA. It only receives encrypted data.
         return {"repo1-storage-verify-tls": "n"}
     if not (own := mounted / "ca.crt").exists():
@@ -204,7 +204,7 @@ def _needed(mounted: Path, name: str) -> str:
     return value
 
 
-class Tool:
+class PgBackRest:
     """Runs pgBackRest with this instance's configuration. Methods raise CommandFailed, OSError and SettingsError.
 
     `beat` is called while a command runs, which takes a minute if the repository does not answer.

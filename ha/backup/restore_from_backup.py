@@ -25,7 +25,7 @@ import psycopg2.extensions
 
 from ha.backup.catalog import Backup, Stanza, choose
 from ha.backup.lineage import mint
-from ha.backup.pgbackrest import Tool, failed
+from ha.backup.pgbackrest import PgBackRest, failed
 from ha.backup.recovery_target import RecoveryPoint, parse_point
 from ha.base.process import CommandFailed, ends, stop
 from ha.base.settings import Settings
@@ -150,7 +150,7 @@ class Restoring:
         self._ending = ending
         self._look = look
         """Called with PostgreSQL's socket folder while the restored databases run, before any client can connect."""
-        self.tool = Tool(settings, beat=beat)
+        self.tool = PgBackRest(settings, beat=beat)
 
     @property
     def target(self) -> RecoveryTarget | None:

@@ -36,7 +36,7 @@ from xml.sax.saxutils import escape
 from ha.backup.failure import STORE_FULL
 from ha.backup.signature import Keys, is_signed
 from ha.base.atomic_file import sync_folder
-from ha.postgres.disk_space import has_no_room
+from ha.postgres.disk_space import is_disk_full_error
 
 __all__ = ["Folder", "Server"]
 
@@ -210,7 +210,7 @@ class Handler(BaseHTTPRequestHandler):
             if isinstance(error, ConnectionError | TimeoutError | ssl.SSLError):
                 raise
             log.error("%s %s: %s", self.command, self.path, error)
-            if has_no_room(error):
+            if is_disk_full_error(error):
                 # Not a 5xx status: pgBackRest would retry for minutes, and then report only the number.
                 return self._respond(413, f"<Error><Code>{STORE_FULL}</Code></Error>")
             self._respond(
@@ -266,7 +266,7 @@ class Handler(BaseHTTPRequestHandler):
                 self._chunk(" ")
         if error := joined.exception():
             log.error("%s %s: %s", self.command, self.path, error)
-            is_full = isinstance(error, OSError) and has_no_room(error)
+            is_full = isinstance(error, OSError) and is_disk_full_error(error)
             result = _xml("Error", Code=STORE_FULL if is_full else "InternalError")
         self._chunk(result)
         self._chunk("")

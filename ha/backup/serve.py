@@ -8,7 +8,7 @@ from pathlib import Path
 
 from ha.backup.pgbackrest import passphrase, store_keys
 from ha.backup.s3_server import Folder, Server
-from ha.base.periodic import Every
+from ha.base.periodic import PeriodicTask
 from ha.base.process import on_termination
 from ha.base.settings import Settings
 from ha.net.certificate_reload import Certificate
@@ -26,7 +26,7 @@ def main(settings: Settings) -> int:
     folder: Path = settings.volume / FOLDER
     keys, shown = store_keys(passphrase()), Certificate(settings, settings.backup.host)
     server = Server(settings.backup.port, Folder(folder), keys, lambda: shown.context)
-    Every("certificate", 5.0, shown.look).start()
+    PeriodicTask("certificate", 5.0, shown.check).start()
     threading.Thread(target=server.serve_forever, name="store", daemon=True).start()
     log.info("keeping backups in %s", folder)
     ended.wait()

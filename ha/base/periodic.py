@@ -11,10 +11,10 @@ import psycopg2
 from ha.base.poll_interval import CALM_PERIOD_S, Pace
 from ha.base.process import CommandFailed
 
-__all__ = ["Every"]
+__all__ = ["PeriodicTask"]
 
 
-class Every:
+class PeriodicTask:
     """Calls `task` in its own thread every `period_s` seconds, and logs any exception instead of ending.
 
     If `task` returns a number, that is the next pause in seconds. The options are:

@@ -37,7 +37,7 @@ NAMESPACE = Path("/var/run/secrets/kubernetes.io/serviceaccount/namespace")
 """The file with this pod's namespace."""
 FIRST_NODE_ID = 1000
 """repmgr's node_id of ordinal 0; repmgr wants ids above 0 and they must never change."""
-MOST_MEMBERS, MOST_READERS = 5, 4
+MAX_VOTERS, MAX_READ_REPLICAS = 5, 4
 READER = "-reader"
 """The suffix that the read replicas' StatefulSet and Service add to the name of the voting instances' ones."""
 TLS_MODES = ("disable", "prefer", "require")
@@ -67,7 +67,7 @@ class Member:
     @cached_property
     def ordinal(self) -> int:
         """The position in the StatefulSet, from 0. Read replicas are numbered after all possible voting instances."""
-        return int(self.name.rsplit("-", 1)[1]) + MOST_MEMBERS * self.is_reader
+        return int(self.name.rsplit("-", 1)[1]) + MAX_VOTERS * self.is_reader
 
     @property
     def node_id(self) -> int:
@@ -200,14 +200,14 @@ class Settings:
         """Every instance that this cluster can have, by ordinal."""
         name, *domain = self.members[0].host.split(".")
         stem, service = name.rsplit("-", 1)[0], [one + READER for one in domain[:1]]
-        more = [[f"{stem}-{i}", *domain] for i in range(len(self.members), MOST_MEMBERS)]
-        more += [[f"{stem}{READER}-{i}", *service, *domain[1:]] for i in range(MOST_READERS)]
+        more = [[f"{stem}-{i}", *domain] for i in range(len(self.members), MAX_VOTERS)]
+        more += [[f"{stem}{READER}-{i}", *service, *domain[1:]] for i in range(MAX_READ_REPLICAS)]
         return (*self.members, *(Member(".".join(parts)) for parts in more))
 
     @property
     def instances(self) -> tuple[Member, ...]:
         """The voting instances, followed by the read replicas."""
-        return (*self.members, *self.possible[MOST_MEMBERS:][: self.readers])
+        return (*self.members, *self.possible[MAX_VOTERS:][: self.readers])
 
     def resized(self, members: int, readers: int | None = None) -> Settings:
         """Return these settings with another number of voting instances or read replicas."""

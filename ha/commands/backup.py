@@ -11,7 +11,7 @@ from rich.table import Table
 
 from ha.backup.catalog import Span, Stanza, reachable
 from ha.backup.catch_up import catch_up
-from ha.backup.pgbackrest import Tool, failed
+from ha.backup.pgbackrest import PgBackRest, failed
 from ha.backup.recovery_target import shown
 from ha.backup.report import backup_status
 from ha.base.process import CommandFailed
@@ -68,11 +68,11 @@ def backups(settings: Settings) -> int:
     return 0
 
 
-def reader(settings: Settings) -> Tool:
+def reader(settings: Settings) -> PgBackRest:
     """Return pgBackRest, configured to read the backup repository from any instance. Raises SettingsError."""
     if not settings.backup.on:
         raise SettingsError("backups are disabled: the settings have `backup: {kind: none}`")
-    tool = Tool(settings)
+    tool = PgBackRest(settings)
     tool.configure_reader()
     return tool
 

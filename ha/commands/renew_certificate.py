@@ -105,7 +105,7 @@ def after(step: Step, issued: Issued | None, wanted: Wanted, now: datetime) -> d
     if step in (Step.BEGIN, Step.TRUST):
         # Clients look up a CA by its subject name, so each name must be unique.
         name = f"kube-flask {secrets.token_hex(4)} {wanted.generation}"
-        authorities.append(x509.authority(name, now, CA_VALIDITY))
+        authorities.append(x509.new_ca(name, now, CA_VALIDITY))
     if step is Step.DROP:
         authorities = authorities[-1:]
     current_ca = issued.signer if issued and step in (Step.RENEW, Step.TRUST) else None

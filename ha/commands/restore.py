@@ -11,7 +11,7 @@ from typing import Any
 from ha.backup.catalog import Backup, choose
 from ha.backup.catch_up import catch_up
 from ha.backup.lineage import newest
-from ha.backup.pgbackrest import Tool, failed
+from ha.backup.pgbackrest import PgBackRest, failed
 from ha.backup.recovery_target import EXAMPLE, RecoveryPoint, parse_point
 from ha.backup.report import backup_status
 from ha.base.process import CommandFailed
@@ -91,7 +91,7 @@ def _affected_instances(settings: Settings) -> list[dict[str, Any]]:
 
 
 def _find_backups(
-    tool: Tool, lineage: str, wanted: RecoveryPoint, archive_all: Callable[[], str]
+    tool: PgBackRest, lineage: str, wanted: RecoveryPoint, archive_all: Callable[[], str]
 ) -> list[Backup]:
     """Return the backups from which the recovery target can be reached. Raises the same errors as its caller.
 
@@ -113,7 +113,7 @@ def _find_backups(
     return chosen
 
 
-def _choose_backups(tool: Tool, lineage: str, wanted: RecoveryPoint) -> list[Backup] | str:
+def _choose_backups(tool: PgBackRest, lineage: str, wanted: RecoveryPoint) -> list[Backup] | str:
     stanza = tool.stanza(lineage)
     spans = tool.spans(stanza, wanted)
     chosen = choose(stanza, wanted, spans)

@@ -37,7 +37,7 @@ DATABASES = "SELECT datname FROM pg_database WHERE datallowconn AND datconnlimit
 HEARTBEAT = "SELECT extract(epoch FROM at) FROM kube_flask.heartbeat"
 
 
-class Proof:
+class RestoreTest:
     """Checks the restored databases, and records how old their newest data is."""
 
     def __init__(self, settings: Settings) -> None:
@@ -45,7 +45,7 @@ class Proof:
         self._begun = time.time()
         self.behind_s = 0
 
-    def look(self, folder: Path, connect: Connect) -> None:
+    def check(self, folder: Path, connect: Connect) -> None:
         """Read every table and index. Raises CommandFailed when one is damaged, and psycopg2.Error."""
         _secure_amcheck(connect)
         where = ["--host", str(folder), "--port", str(self._settings.port), "--username", "postgres"]
@@ -88,9 +88,9 @@ def main(settings: Settings) -> int:
     lineage = str(status["lineage"])
     # Act as the first instance, because rendering the configuration needs an instance name.
     here = replace(settings, me=settings.members[0].name)
-    proof = Proof(here)
+    proof = RestoreTest(here)
     try:
-        Restoring(here, Volume(here.volume), lambda: None, threading.Event(), proof.look).run(
+        Restoring(here, Volume(here.volume), lambda: None, threading.Event(), proof.check).run(
             RecoveryTarget(lineage, "latest")
         )
     except (Unreachable, CommandFailed, psycopg2.Error, OSError) as error:

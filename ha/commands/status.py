@@ -19,15 +19,15 @@ from rich.table import Table
 
 from ha.backup.report import line as backup_line
 from ha.backup.report import warnings as backup_warnings
-from ha.base.settings import MOST_MEMBERS, NO_BACKUPS, Backup, Member, Settings
+from ha.base.settings import MAX_VOTERS, NO_BACKUPS, Backup, Member, Settings
 from ha.net.http import HttpStatusError, RequestError, RequestTimeout, call
 from ha.net.services import missing_services, pool_addresses
-from ha.postgres.disk_space import MB, Room
+from ha.postgres.disk_space import MB, DiskSpace
 from ha.postgres.login_check import SLOW_LOGIN_S
 from ha.postgres.status import CLOSED
 from ha.postgres.wal.wal_names import parse_lsn
 from ha.quorum.record import memory_from_json
-from ha.quorum.sizes import counting
+from ha.quorum.sizes import sizes_that_count
 
 __all__ = [
     "WIDTH",
@@ -115,7 +115,7 @@ def find_problems(nodes: Sequence[AgentStatus], pools: Sequence[AgentStatus]) ->
 def _routed_instances(nodes: Sequence[AgentStatus]) -> list[AgentStatus]:
     """Return the instances that the poolers route to: all but those that a scale-up is still adding to the quorum."""
     members = max((node.get("started_with", 0) for node in nodes if node.get("role") == "primary"), default=0)
-    return [node for node in nodes if not 0 < members <= Member(node["name"]).ordinal < MOST_MEMBERS]
+    return [node for node in nodes if not 0 < members <= Member(node["name"]).ordinal < MAX_VOTERS]
 
 
 def _instance_problems(node: AgentStatus, primaries: Sequence[str]) -> list[str]:
@@ -174,10 +174,10 @@ def _short(host: str) -> str:
     return host.split(".", 1)[0]
 
 
-def _disk_space(instance: Mapping[str, Any]) -> Room | None:
+def _disk_space(instance: Mapping[str, Any]) -> DiskSpace | None:
     """Return an instance's disk space, or None if its agent is unreachable or too old to report it."""
     free, size = instance.get("free_bytes"), instance.get("size_bytes")
-    return Room(free, size) if isinstance(free, int) and isinstance(size, int) and size > 0 else None
+    return DiskSpace(free, size) if isinstance(free, int) and isinstance(size, int) and size > 0 else None
 
 
 def _free(instance: Mapping[str, Any]) -> str:
@@ -194,7 +194,7 @@ def disk_space_warnings(nodes: Sequence[Mapping[str, Any]]) -> list[str]:
     return [
         f"instance {name} has {_size(space.free)} of {_size(space.size)} left: {ENLARGE.format(name=name)}"
         for name, space in spaces.items()
-        if space is not None and space.is_ending
+        if space is not None and space.needs_warning
     ]
 
 
@@ -246,7 +246,8 @@ def current_settings(settings: Settings, nodes: Sequence[AgentStatus]) -> Settin
         return settings
     wanted = reporting[0]["wanted"]
     counted = [
-        counting(memory_from_json(node["memory"]), parse_lsn(node["lsn"]) or None) for node in reporting
+        sizes_that_count(memory_from_json(node["memory"]), parse_lsn(node["lsn"]) or None)
+        for node in reporting
     ]
     return settings.resized(max([wanted["members"], *chain(*counted)]), wanted["readers"])
 

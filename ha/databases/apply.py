@@ -119,16 +119,16 @@ class Databases:
         self._dumped |= set(roles)
         self._due_at = 0.0
 
-    def ask(self) -> None:
+    def refresh(self) -> None:
         """Read the settings from the API server and, on the primary, the roles' Secrets too."""
-        declared = self._source.look()
+        declared = self._source.refresh()
         leads = self._leads
         if leads != self._refreshed_in:
             # Passwords that were read in an earlier epoch may be outdated, and must not be applied again.
             self._secrets.hurry(declared.roles)
             self._refreshed_in = leads
         if leads is not None:
-            self._secrets.look(declared.roles, update_keys=True)
+            self._secrets.refresh(declared.roles, update_keys=True)
 
     def follow(self, me: NodeStatus) -> None:
         """On the primary, apply pending changes at once after a change, else every few seconds. Never raises."""

@@ -128,7 +128,7 @@ class DeclaredSource:
         """The settings that were read last."""
         return self._now
 
-    def look(self) -> Declared:
+    def refresh(self) -> Declared:
         """Read the settings again. If they cannot be read, the last ones stay in effect."""
         former, self._read = self._read, self._mounted()
         try:

@@ -12,7 +12,7 @@ from ha.base import twin_logins
 from ha.base.settings import Settings
 from ha.databases.apply import Databases
 from ha.databases.platform_passwords import Passwords
-from ha.databases.platform_roles import OwnRoles
+from ha.databases.platform_roles import PlatformRoles
 from ha.postgres import repmgr
 from ha.postgres.data_directory import Volume
 from ha.postgres.replication import connect_to
@@ -48,7 +48,7 @@ class Maintenance:
         self._databases = databases
         self._volume = volume
         self._server = server
-        own = OwnRoles(server, settings, databases.take_back)
+        own = PlatformRoles(server, settings, databases.take_back)
         self._passwords = Passwords(
             settings,
             server.query,

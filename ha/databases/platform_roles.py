@@ -22,11 +22,11 @@ from ha.databases.pgbouncer_auth_query import keep_pool_login
 from ha.databases.platform_passwords import ROLES, VERIFIERS, set_roles
 from ha.databases.platform_tables import TABLES
 from ha.databases.twin_roles import keep_twins
-from ha.postgres.platform_sessions import AGENT, HOME, PATIENT
+from ha.postgres.platform_sessions import AGENT, HOME, NO_TIMEOUTS
 from ha.postgres.server import Server
 from ha.postgres.sql import prepared
 
-__all__ = ["Dumps", "OwnRoles", "RoleFacts", "due", "ensure_roles"]
+__all__ = ["Dumps", "PlatformRoles", "RoleFacts", "due", "ensure_roles"]
 
 log = logging.getLogger("ha.roles")
 SHARED_WITH_PEOPLE = ("postgres",)
@@ -121,7 +121,7 @@ class RoleFacts:
 
 def wanted(role: str) -> dict[str, str]:
     """Return the defaults that one of the platform's roles must have."""
-    return PATIENT if role in SHARED_WITH_PEOPLE else PATIENT | FOR_PROGRAMS
+    return NO_TIMEOUTS if role in SHARED_WITH_PEOPLE else NO_TIMEOUTS | FOR_PROGRAMS
 
 
 def due(facts: RoleFacts) -> Iterator[str]:
@@ -133,7 +133,7 @@ def due(facts: RoleFacts) -> Iterator[str]:
     for role in facts.watchers:
         # Keep any value that was set explicitly for this role.
         named = {value.partition("=")[0] for value in facts.defaults.get((role, ""), ())}
-        for name, value in PATIENT.items():
+        for name, value in NO_TIMEOUTS.items():
             if name not in named:
                 yield f"ALTER ROLE {_quoted(role)} SET {name} = {_plain(value)}"
     for (role, database), values in facts.defaults.items():
@@ -182,7 +182,7 @@ class Dumps:
         self._was_dumped = False
         self._logged: set[str] = set()
 
-    def look(self, now: Verifiers) -> set[str]:
+    def changed_roles(self, now: Verifiers) -> set[str]:
         """Return the other roles whose passwords a dump has just changed. The dump may be only partly loaded."""
         is_dumped = any(self._left[role] != now.get(role) for role in self._left)
         before = self._seen[0] if self._seen and (is_dumped or self._was_dumped) else {}
@@ -197,7 +197,7 @@ class Dumps:
         self._left = {role: now.get(role) for role in ROLES}
 
 
-class OwnRoles:
+class PlatformRoles:
     """Checks the platform's roles in one session that stays open, so that it can still repair blocked logins.
 
     `take_back` is called with the other roles whose passwords a dump has changed.
@@ -231,7 +231,7 @@ class OwnRoles:
         return self.keep(spare_clients=spare_clients)
 
     def _keep(self, session: psycopg2.extensions.connection, spare_clients: bool) -> bool:
-        brought = self._dumps.look(_verifiers(session))
+        brought = self._dumps.changed_roles(_verifiers(session))
         done = set_roles(session, self._settings.secrets, spare_clients=spare_clients)
         self._dumps.leave(verifiers := _verifiers(session))
         keep_twins(session, self._settings.secrets, verifiers, _defaults)
@@ -292,6 +292,6 @@ def ensure_tables(session: psycopg2.extensions.connection) -> None:
 
 def ensure_roles(server: Server, settings: Settings) -> None:
     """Create the platform's own roles, database and extension. It is safe to repeat. Raises psycopg2.Error."""
-    own = OwnRoles(server, settings)
+    own = PlatformRoles(server, settings)
     own.keep()
     own.close()

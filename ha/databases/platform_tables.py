@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-__all__ = ["APPLIED", "ARCHIVE", "PROVEN", "TABLES"]
+__all__ = ["APPLIED", "ARCHIVE", "RESTORE_TESTS", "TABLES"]
 
 EPOCHS = """
 CREATE SCHEMA IF NOT EXISTS kube_flask;
@@ -19,7 +19,7 @@ CREATE TABLE IF NOT EXISTS kube_flask.lineages (
     lineage text PRIMARY KEY, at timestamptz NOT NULL DEFAULT now());
 CREATE TABLE IF NOT EXISTS kube_flask.heartbeat (one boolean PRIMARY KEY DEFAULT true CHECK (one), at timestamptz)
 """
-PROVEN = """
+RESTORE_TESTS = """
 CREATE TABLE IF NOT EXISTS kube_flask.restore_tests (
     at timestamptz PRIMARY KEY DEFAULT now(), lineage text NOT NULL, behind_s integer, took_s integer)
 """
@@ -31,6 +31,6 @@ TABLES = {
     "kube_flask.parameters": "CREATE TABLE IF NOT EXISTS kube_flask.parameters"
     " (name text PRIMARY KEY, setting text NOT NULL)",
     "kube_flask.lineages": ARCHIVE,
-    "kube_flask.restore_tests": PROVEN,
+    "kube_flask.restore_tests": RESTORE_TESTS,
 }
 """All of the agents' tables. They are created up front, or a restored dump would create them with foreign rows."""

@@ -71,7 +71,7 @@ class RoleSecrets:
         for name in names:
             self._read.pop(name, None)
 
-    def look(self, roles: Mapping[str, Role], *, update_keys: bool = False) -> None:
+    def refresh(self, roles: Mapping[str, Role], *, update_keys: bool = False) -> None:
         """Read the Secrets of new and changed roles and those that were invalid, and some of the others in turn.
 
         With `update_keys`, also update the derived keys of the Secrets that the platform has created.

@@ -11,7 +11,7 @@ import logging
 from collections.abc import Callable
 
 from ha.net.kubernetes import ApiError, KubernetesApi
-from ha.postgres.status import Answers, Since
+from ha.postgres.status import Answers, ConditionTimer
 
 __all__ = ["AWAY", "AbsenceAnnotation", "Pods", "absent_names"]
 
@@ -51,7 +51,7 @@ class AbsenceAnnotation:
         self._written: str | None = None
         """None until the first write, because an earlier agent process in this pod may have left an annotation."""
         self._refused = ""
-        self._gone = Since()
+        self._gone = ConditionTimer()
 
     def update(self) -> float | None:
         """Write the annotation if it has changed. If that fails, return the seconds until the next attempt."""

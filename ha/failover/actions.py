@@ -14,7 +14,7 @@ import psycopg2
 from ha.backup.restore_from_backup import Restoring
 from ha.base.poll_interval import Pace
 from ha.base.process import CommandFailed
-from ha.base.settings import MOST_MEMBERS, Settings
+from ha.base.settings import MAX_VOTERS, Settings
 from ha.databases.platform_roles import ensure_roles
 from ha.failover.election_timing import is_settling
 from ha.failover.peers import Watcher, wake_others
@@ -27,13 +27,13 @@ from ha.postgres.data_directory import Volume, logical_slots
 from ha.postgres.disk_activity import WriteRate
 from ha.postgres.health import Sampler
 from ha.postgres.login_check import LoginCheck
-from ha.postgres.progress import FORGIVING_S, Prober
+from ha.postgres.progress import REFUSE_VOTES_S, Prober
 from ha.postgres.replication import Upstream, ensure_slots, write_epoch
 from ha.postgres.server import Admission, Server
 from ha.postgres.settings_parameters import Parameters
 from ha.postgres.slots.logical_slots import LogicalSlots, keep_wal_level
 from ha.postgres.status import NodeStatus
-from ha.postgres.status_from_files import NoSession
+from ha.postgres.status_from_files import StatusFromFiles
 from ha.postgres.wal.timeline_files import drop_unreached, find_unreached
 from ha.postgres.wal.wal_end import end_at, partial_record
 from ha.quorum.record import GENESIS, Epoch, Record
@@ -71,7 +71,7 @@ class Actions:
         self.pace = Pace()
         server.exited = self.pace.alert
         self.sampler = Sampler(server, settings.me)
-        self.sampler.without_session = NoSession(settings.me, volume.pgdata).look
+        self.sampler.without_session = StatusFromFiles(settings.me, volume.pgdata).read
         self.prober = Prober(
             server,
             lambda: [m.name for m in voter.started_with.members],
@@ -113,7 +113,7 @@ class Actions:
     @property
     def resuming(self) -> bool:
         """Whether PostgreSQL was started to resume as primary and awaits promotion. A newer vote ends that."""
-        memory = self._voter.memory
+        memory = self._voter.record
         may_lead = isinstance(memory, Record) and memory.promise == memory.leading
         return self._resuming and self._server.running and may_lead
 
@@ -131,7 +131,7 @@ class Actions:
             whole=self._volume.whole,
             following=self._voter.following,
             lsn=self.sampler.status.lsn,
-            confirming=self.prober.advancing(FORGIVING_S),
+            confirming=self.prober.advancing(REFUSE_VOTES_S),
             assured=self._watcher.assured,
             settling=is_settling(time.monotonic() - self._led_at),
         )
@@ -141,7 +141,7 @@ class Actions:
         last = self.last_facts()
         if not self._server.running:
             return last
-        receiving, now = self.upstream.receiving, self.upstream.look()
+        receiving, now = self.upstream.receiving, self.upstream.query_status()
         return replace(
             last,
             whole=last.whole and not self._is_unauthorised(now),
@@ -157,7 +157,7 @@ class Actions:
 
     def stop_unauthorised(self) -> bool:
         """Stop a PostgreSQL that was promoted manually, and mark it for cloning: its data may have diverged."""
-        if not self._server.running or not self._is_unauthorised(self.sampler.look()):
+        if not self._server.running or not self._is_unauthorised(self.sampler.query_status()):
             return False
         why = "PostgreSQL was promoted manually, without an election"
         log.warning("decision stop: %s; immediate stop", why)
@@ -178,15 +178,15 @@ class Actions:
         match decision:
             case Bootstrap():
                 members = self.next_members or len(self._settings.members)
-                self._voter.keep(replace(GENESIS, sizes=((members, GENESIS.leading),)))
+                self._voter.persist(replace(GENESIS, sizes=((members, GENESIS.leading),)))
                 self._create_data()
                 self._start(as_primary=True)
             case Resume(record, promoted):
-                self._voter.keep(record)
+                self._voter.persist(record)
                 self._resuming = not promoted
                 self._start(as_primary=promoted)
             case StartStandby(record):
-                self._voter.keep(record)
+                self._voter.persist(record)
                 self._resuming = False
                 self._start(as_primary=False)
 
@@ -250,7 +250,7 @@ class Actions:
         Clients are admitted at once, or after standbys have acknowledged its data (ha/failover/primary.py). Raises
         CommandFailed and psycopg2.Error.
         """
-        memory = self._voter.memory
+        memory = self._voter.record
         assert isinstance(memory, Record)
         if len(self._voter.started_with.members) != self._voter.quorum.members:
             why = f"epoch {epoch} has {self._voter.quorum.members} voting instances, unlike synchronous_standby_names"
@@ -264,7 +264,7 @@ class Actions:
         try:
             # Publish the epoch in PostgreSQL. The pooler agents may rely on it from now on: every older primary is
             # outdated.
-            self.admission.say(epoch, is_open=is_open)
+            self.admission.publish(epoch, is_open=is_open)
             # Slots can be created on a standby, so create them while repmgr is starting.
             repmgr.promote(self._settings, self._server, self.beat, lambda: self._prepare(epoch))
         except CommandFailed:
@@ -289,13 +289,13 @@ class Actions:
     def _publish_settings(self) -> None:
         """Publish the latest ALTER SYSTEM settings, so that they apply on the next primary, too."""
         try:
-            self.altered.tell()
+            self.altered.publish()
         except psycopg2.Error as error:
             log.warning("could not publish the latest ALTER SYSTEM settings: %s", str(error).strip())
 
     def finish_promotion(self) -> None:
         """Write the epoch's row after the promotion, and only then announce the new primary. Raises psycopg2.Error."""
-        memory = self._voter.memory
+        memory = self._voter.record
         assert isinstance(memory, Record)
         epoch = memory.leading
         if epoch == GENESIS.leading:
@@ -303,13 +303,13 @@ class Actions:
         with closing(self._server.connect("repmgr")) as session:
             ensure_slots(session, self._voter.started_with, epoch)
             write_epoch(session, self._settings, epoch)
-        now = self.sampler.look()
+        now = self.sampler.query_status()
         if now is None or now.role != "primary":
             raise RuntimeError("PostgreSQL is not primary yet")
-        self._voter.keep(noted_timeline(memory, now.timeline))
+        self._voter.persist(noted_timeline(memory, now.timeline))
         self._voter.leads, self._led_at = epoch, time.monotonic()
         self._phases.stamp("led")
-        self.admission.say(epoch)
+        self.admission.publish(epoch)
         wake_others(self._voter.started_with)
         log.info("decision lead %s on timeline %d", epoch, now.timeline)
 
@@ -324,7 +324,7 @@ class Actions:
         if declared != before:
             # After a failed start, revert one thing at a time: ALTER SYSTEM only if the parameters were not the cause.
             self._refused = False
-        self.altered.outrank(declared)
+        self.altered.apply_overrides(declared)
         self.admission.prefer(declared)
 
     def _set_synchronous_standbys(self, *, leads: bool) -> None:
@@ -332,7 +332,7 @@ class Actions:
         quorum = self._voter.quorum
         members = quorum.members if leads else self.next_members or quorum.members
         if quorum.ordinal >= members:
-            members = MOST_MEMBERS
+            members = MAX_VOTERS
         self._voter.started_with = self._settings.resized(members)
         self.admission.resize(members)
 

@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any
 
 from ha.base.atomic_file import put
-from ha.base.periodic import Every
+from ha.base.periodic import PeriodicTask
 from ha.failover.failover_log import Failovers
 
 __all__ = ["Decision", "Decisions", "History"]
@@ -88,7 +88,9 @@ class History:
 
     def close(self) -> None:
         """Save the last decisions when the pod terminates, without waiting long for a hung disk."""
-        last = threading.Thread(target=Every("history", 0, self.save).once, name="history", daemon=True)
+        last = threading.Thread(
+            target=PeriodicTask("history", 0, self.save).once, name="history", daemon=True
+        )
         last.start()
         last.join(LAST_WRITE_S)
 

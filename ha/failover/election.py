@@ -21,7 +21,7 @@ from ha.failover.phases import Phases
 from ha.postgres.status import NodeStatus
 from ha.quorum.candidacy import Next, Verdict, close, count, lead, next_try, promised_since, start_election
 from ha.quorum.record import NEVER, Epoch, Record, Sizes
-from ha.quorum.sizes import counting, largest, merged
+from ha.quorum.sizes import largest, merged, sizes_that_count
 from ha.quorum.vote import (
     Act,
     Answer,
@@ -107,7 +107,7 @@ class Campaign:
         members: int | None = None,
     ) -> ElectionResult:
         """Collect the votes for a new epoch. If they suffice, the epoch stays open for the promotion."""
-        if forced is None and is_disqualified(damage := self._actions.damage, self._peers.ask()):
+        if forced is None and is_disqualified(damage := self._actions.damage, self._peers.voter_statuses()):
             return ElectionResult(None, f"this instance cannot open its databases: {damage}")
         # `ha unlock` waits for a running election; other callers give up at once.
         if not self._running.acquire(timeout=0 if forced is None else UNCLAIMED_S):
@@ -119,11 +119,11 @@ class Campaign:
 
     def lead(self, epoch: Epoch, *, forced: bool = False) -> ElectionResult:
         """Recheck under the vote lock, record this instance as primary, and promote (failover.md, rule 8)."""
-        with self._voter.alone():
-            bound = lead(self._voter.memory, self._actions.facts(), epoch, forced=forced)
+        with self._voter.locked():
+            bound = lead(self._voter.record, self._actions.facts(), epoch, forced=forced)
             if not isinstance(bound, Bound):
                 return ElectionResult(None, bound.why)
-            self._voter.keep(self._with_new_lineage(bound.record) if forced else bound.record)
+            self._voter.persist(self._with_new_lineage(bound.record) if forced else bound.record)
             # The failpoint comes after the record: other instances leave a recorded winner alone for longer than the
             # failpoint delays it.
             self._failpoints.hold("hold-before-promote", self._actions.beat)
@@ -147,7 +147,7 @@ class Campaign:
 
     def won(self) -> Epoch | None:
         """Return the epoch that this instance has won but not yet been promoted for."""
-        memory = self._voter.memory
+        memory = self._voter.record
         return (
             memory.asking
             if isinstance(memory, Record) and time.monotonic() - self._won_at < UNCLAIMED_S
@@ -165,8 +165,8 @@ class Campaign:
         began, last = time.monotonic(), None
         sizes: Sizes = ()
         while True:
-            with self._voter.alone():
-                if last is not None and (promised := promised_since(self._voter.memory, last)):
+            with self._voter.locked():
+                if last is not None and (promised := promised_since(self._voter.record, last)):
                     return ElectionResult(None, promised)
                 if self._actions.resuming:
                     return ElectionResult(None, "this instance has won already, and is about to be promoted")
@@ -175,11 +175,11 @@ class Campaign:
                     return ElectionResult(None, f"this instance must restart first: {why_not}")
                 # Record the candidacy without querying PostgreSQL first: once it is visible, others do not compete.
                 bound = start_election(
-                    self._voter.quorum, self._voter.memory, self._actions.last_facts(), seen, sizes, members
+                    self._voter.quorum, self._voter.record, self._actions.last_facts(), seen, sizes, members
                 )
                 if not isinstance(bound, Bound):
                     return ElectionResult(None, bound.why)
-                self._voter.keep(bound.record)
+                self._voter.persist(bound.record)
                 self._actions.detach()
             self._phases.stamp("stood")
             last = epoch = bound.record.promise
@@ -204,7 +204,7 @@ class Campaign:
 
         A cached LSN is safe here: an older LSN gives more voters, never fewer.
         """
-        return self._settings.resized(max(counting(record, self._actions.status().lsn))).peers
+        return self._settings.resized(max(sizes_that_count(record, self._actions.status().lsn))).peers
 
     def _collect_votes(
         self, pending: VoteRequests, voters: tuple[Member, ...], began: float
@@ -242,22 +242,24 @@ class Campaign:
         )
 
     def _is_candidate_with(self, epoch: Epoch) -> bool:
-        memory = self._voter.memory
+        memory = self._voter.record
         return isinstance(memory, Record) and memory.asking == epoch == memory.promise
 
     def _count(self, pending: VoteRequests) -> Verdict:
         if self._failpoints.on("gate-open"):
             return Verdict(True, "failpoint gate-open: the vote is bypassed")
-        with self._voter.alone():
+        with self._voter.locked():
             facts = self._actions.facts()
             if facts.receiving:
                 self._actions.detach()
-            return count(self._voter.quorum, self._voter.told, facts, pending.answers, pending.forced)
+            return count(
+                self._voter.quorum, self._voter.voting_record, facts, pending.answers, pending.forced
+            )
 
     def _close(self) -> None:
-        with self._voter.alone():
-            if isinstance(self._voter.memory, Record) and self._voter.memory.asking is not None:
-                self._voter.keep(close(self._voter.memory))
+        with self._voter.locked():
+            if isinstance(self._voter.record, Record) and self._voter.record.asking is not None:
+                self._voter.persist(close(self._voter.record))
 
 
 @dataclass
@@ -309,7 +311,7 @@ class VoteHandler:
         statuses = {epoch: self._candidate_status(epoch) for epoch in self._depends_on(request)}
         heard_at = time.monotonic()
         try:
-            with self._voter.alone(LOCK_S):
+            with self._voter.locked(LOCK_S):
                 if statuses and time.monotonic() - heard_at > FRESH_S:
                     return Silent("this instance was busy, and the candidates' statuses are stale")
                 given = self._vote(request, statuses)
@@ -335,14 +337,14 @@ class VoteHandler:
             return decided
         if Act.STOP_PRIMARY in decided.acts and has_withdrawn(statuses[request.epoch], request.epoch):
             return Silent(f"the candidate for epoch {request.epoch} has withdrawn")
-        voter.keep(decided.record)
+        voter.persist(decided.record)
         if request.epoch != self._voted:
             self._voted, self._voted_at = request.epoch, time.monotonic()
         if Act.STOP_PRIMARY in decided.acts:
             log.warning("this instance is primary and votes for epoch %s: immediate stop", request.epoch)
             actions.stop(f"it voted for epoch {request.epoch}", immediate=True)
         actions.detach()
-        return answer(voter.told, actions.facts(), request.epoch)
+        return answer(voter.voting_record, actions.facts(), request.epoch)
 
     def _depends_on(self, request: Request) -> set[Epoch]:
         """Return the epochs whose candidates must be queried: the last one voted for, and one that stops a primary."""
@@ -352,16 +354,16 @@ class VoteHandler:
 
     def _consider(self, request: Request, voted_for: Epoch | None) -> Bound | Refused | Silent:
         facts = replace(self._actions.last_facts(), voted_for=voted_for)
-        return consider(self._voter.quorum, self._voter.memory, facts, request)
+        return consider(self._voter.quorum, self._voter.record, facts, request)
 
     def _recent_rival(self, requested: Epoch) -> Epoch | None:
         """Return the epoch of another candidate that this instance voted for moments ago, if any."""
         held = rival(
-            self._voter.memory, requested, largest(self._voter.memory) or len(self._settings.members)
+            self._voter.record, requested, largest(self._voter.record) or len(self._settings.members)
         )
         is_fresh = held == self._voted and time.monotonic() - self._voted_at < STICKY_S
         return held if is_fresh else None
 
     def _candidate_status(self, epoch: Epoch) -> NodeStatus | None:
         """Fetch the status of an epoch's candidate, which may have won or withdrawn since its request."""
-        return self._peers.now(self._voter.owner(epoch), STATUS_TIMEOUT_S)
+        return self._peers.fetch_status(self._voter.owner(epoch), STATUS_TIMEOUT_S)

@@ -27,7 +27,7 @@ from dataclasses import dataclass, replace
 from enum import Enum
 
 from ha.postgres.status import Gone, NodeStatus
-from ha.quorum.candidacy import EpochState, says
+from ha.quorum.candidacy import EpochState, epoch_state
 from ha.quorum.next_action import NextAction, next_action
 from ha.quorum.record import NEVER, Epoch, Memory, Quorum, Record
 from ha.quorum.vote import Facts, Peer
@@ -286,7 +286,7 @@ def sticks_to(held: Epoch, status: NodeStatus | None, voted_s: float) -> bool:
     A candidate with a higher epoch could win as well, and would depose the first winner during its promotion. This
     refuses more votes than safety requires, but only for a bounded time. voted_s: the time since the vote for `held`.
     """
-    state = EpochState.UNKNOWN if status is None else says(status.memory, held)
+    state = EpochState.UNKNOWN if status is None else epoch_state(status.memory, held)
     if state is EpochState.CLOSED or (state is EpochState.LED and not is_being_promoted(status)):
         return False
     return voted_s < (STICKY_S if state is EpochState.LED else ELECTING_S)
@@ -297,7 +297,7 @@ def has_withdrawn(candidate: NodeStatus | None, epoch: Epoch) -> bool:
 
     The candidate may have started to follow this very primary while its vote request was waiting here.
     """
-    return candidate is not None and says(candidate.memory, epoch) is EpochState.CLOSED
+    return candidate is not None and epoch_state(candidate.memory, epoch) is EpochState.CLOSED
 
 
 def is_election_under_way(answers: Iterable[NodeStatus | None], epoch: Epoch) -> bool:

@@ -13,7 +13,7 @@ import logging
 from ha.failover.election_timing import CANDIDACY_S, next_step, progressing_standbys
 from ha.failover.instance import Instance
 from ha.postgres.login_check import SLOW_LOGIN_S, why_replace
-from ha.postgres.status import Answers, NodeStatus, Since, leader_of, peers_of
+from ha.postgres.status import Answers, ConditionTimer, NodeStatus, peers_of, primary_of
 from ha.quorum.next_action import StepDown
 from ha.quorum.record import NEVER, Epoch, Quorum, Record
 from ha.quorum.vote import Facts, Peer
@@ -52,8 +52,8 @@ class Fencing:
 
     def __init__(self, instance: Instance) -> None:
         self._instance = instance
-        self._isolated, self._unconfirmed, self._paused = Since(), Since(), Since()
-        self._deposed = Since()
+        self._isolated, self._unconfirmed, self._paused = ConditionTimer(), ConditionTimer(), ConditionTimer()
+        self._deposed = ConditionTimer()
         self._confirmed: Epoch | None = None
         """The last epoch in which enough standbys acknowledged this primary's commits."""
 
@@ -82,7 +82,7 @@ class Fencing:
         stalled disk blocks the write of the vote record. So a background task calls this without the lock.
         """
         instance = self._instance
-        leads, newest = instance.voter.leads, leader_of(instance.of_voters(instance.peers.ask()))
+        leads, newest = instance.voter.leads, primary_of(instance.of_voters(instance.peers.voter_statuses()))
         is_deposed = leads is not None and newest is not None and (newest.leads or NEVER) > leads
         if self._deposed.update(is_deposed and instance.actions.primary) >= DEPOSED_S:
             log.warning("decision step down: there is a newer primary, and this agent is blocked; SIGKILL")
@@ -90,7 +90,7 @@ class Fencing:
 
     def _may_be_alone(self) -> bool:
         """Return whether isolation is expected: `ha unlock` promoted this primary, and it has no standbys yet."""
-        memory, leads = self._instance.voter.memory, self._instance.voter.leads
+        memory, leads = self._instance.voter.record, self._instance.voter.leads
         return isinstance(memory, Record) and memory.is_forced and self._confirmed != leads
 
     def _why_deposed_or_isolated(self, peers: list[Peer], confirming: int, isolated_s: float) -> str | None:
@@ -102,7 +102,7 @@ class Fencing:
         fenced = not instance.settings.failpoints.on("fence-off")
         counted = confirming if fenced and unconfirmed_s >= CANDIDACY_S else needed
         decided = next_step(
-            instance.voter.quorum, instance.voter.memory, Facts(primary=True, confirming=counted), peers
+            instance.voter.quorum, instance.voter.record, Facts(primary=True, confirming=counted), peers
         )
         if isinstance(decided, StepDown):
             return decided.why

@@ -27,7 +27,7 @@ from ha.net.kubernetes import KubernetesApi
 from ha.postgres.data_directory import Volume
 from ha.postgres.disk_activity import WriteCheck
 from ha.postgres.server import Server
-from ha.postgres.status import Answers, NodeStatus, Once
+from ha.postgres.status import Answers, LogOnce, NodeStatus
 from ha.quorum.record import Epoch
 from ha.quorum.vote_record import Voter
 
@@ -76,12 +76,14 @@ class Instance:
         )
         self.pace = self.actions.pace
         self.pace.wakes(self.wake)
-        self.peers = peers(settings, self.watcher.heard, self.wake.set, self.pace)
+        self.peers = peers(settings, self.watcher.observe, self.wake.set, self.pace)
         self.write_check = WriteCheck(settings.volume)
         self.actions.sampler.measure = self.volume.room
         if settings.backup.on:
             self.actions.restoring = Restoring(settings, self.volume, self.heartbeat.beat, self.ending)
-        self.backups = Backups(settings, self.voter, self.server, self.peers.ask, self.actions.status)
+        self.backups = Backups(
+            settings, self.voter, self.server, self.peers.voter_statuses, self.actions.status
+        )
         self.in_place_restore = InPlaceRestore(self.voter, self.actions, self.volume, self.peers)
         self.back_off = ElectionBackOff()
         self.campaign = Campaign(settings, self.voter, self.actions, self.peers, self.phases)
@@ -90,7 +92,7 @@ class Instance:
         self.disk_space_guard = DiskSpaceGuard(self.switchover, self.wake)
         self._wanted = settings
         self.resizing = Resizing(self.wanted, self.status, self.peers, self.switchover)
-        self.once = Once()
+        self.once = LogOnce()
         self.rejoin = Rejoin(settings, self.voter, self.actions, self.once)
         self.resync = Resync(settings, self.voter, self.actions, self.volume, self.peers, self.ending)
 
@@ -114,7 +116,7 @@ class Instance:
             sampled = replace(sampled, role="primary", note="PostgreSQL runs as primary but responds slowly")
         return replace(
             sampled,
-            memory=voter.memory,
+            memory=voter.record,
             leads=leads,
             following=voter.following,
             whole=self.volume.whole,

@@ -14,13 +14,13 @@ from contextlib import closing
 from typing import Any
 
 from ha.base.poll_interval import CALM_PERIOD_S, Pace
-from ha.base.settings import MOST_MEMBERS, Member, Settings
+from ha.base.settings import MAX_VOTERS, Member, Settings
 from ha.failover.election_timing import PrimaryObservation, PrimaryState, state_of
 from ha.net.http import Interrupted, Poller, RequestError, call
 from ha.net.services import for_each_pool
-from ha.postgres.status import Gone, NodeStatus, is_steady, looked_s
+from ha.postgres.status import Gone, NodeStatus, is_steady, observed_seconds
 from ha.quorum.record import Epoch, Lost, Memory
-from ha.quorum.sizes import counting, largest_known
+from ha.quorum.sizes import largest_known, sizes_that_count
 from ha.quorum.vote_record import quorum_of
 
 __all__ = ["PERIOD_S", "Heard", "Peers", "Watcher", "wake_others", "wake_peers"]
@@ -56,7 +56,7 @@ class Peers:
         self._quorum = quorum_of(settings)
         self._reach = len(settings.members)
         self._own: Memory = Lost("the agent has not loaded the vote record yet")
-        self._settings = settings = settings.resized(MOST_MEMBERS)
+        self._settings = settings = settings.resized(MAX_VOTERS)
         self._heard, self._news = heard, news
         self.poll_events = {peer.name: threading.Event() for peer in settings.peers}
         """One event for each peer. Setting it makes that peer's thread poll at once."""
@@ -76,8 +76,10 @@ class Peers:
     def extend(self, wanted: int, own: Memory, lsn: int) -> None:
         """Set which ordinals to poll: the configured ones, and those that still vote according to any vote record."""
         self._own = own
-        theirs = [n for one in self.ask().values() if one for n in counting(one.memory, one.lsn)]
-        before, self._reach = self._reach, max([wanted, *counting(own, lsn), *theirs])
+        theirs = [
+            n for one in self.voter_statuses().values() if one for n in sizes_that_count(one.memory, one.lsn)
+        ]
+        before, self._reach = self._reach, max([wanted, *sizes_that_count(own, lsn), *theirs])
         if self._reach > before:
             self.poll_now()
 
@@ -85,15 +87,15 @@ class Peers:
         """Return whether that instance is currently polled."""
         return peer.ordinal < self._reach
 
-    def ask(self) -> dict[str, NodeStatus | None]:
+    def voter_statuses(self) -> dict[str, NodeStatus | None]:
         """Return the peers' cached statuses, without instances that have never been voting (failover.md, rule 20)."""
-        answers = self.ask_all()
+        answers = self.all_statuses()
         peers = [peer for peer in self._settings.peers if peer.name in answers]
         records = {peer.ordinal: one.memory for peer in peers if (one := answers[peer.name])}
         known = largest_known(self._quorum.resized(self._reach), self._own, records)
         return {peer.name: answers[peer.name] for peer in peers if peer.ordinal < known}
 
-    def ask_all(self) -> dict[str, NodeStatus | None]:
+    def all_statuses(self) -> dict[str, NodeStatus | None]:
         """Return the cached status of every other voting or configured instance; None if it is older than FRESH_S."""
         now, latest = time.monotonic(), dict(self._latest)
         since = max(self._since, now - FRESH_S)
@@ -104,7 +106,7 @@ class Peers:
         """Invalidate all cached statuses. After a restore they describe data that no instance has any more."""
         self._since = time.monotonic()
 
-    def now(self, member: Member, within_s: float) -> NodeStatus | None:
+    def fetch_status(self, member: Member, within_s: float) -> NodeStatus | None:
         """Fetch one instance's status now, bypassing the cache. Return None if it does not respond."""
         with closing(Poller(self._settings, member.host, within_s)) as session:
             answer = self._fetch_status(session, member)
@@ -208,7 +210,7 @@ class Watcher:
         self._assured, self._state = None, PrimaryState.NO_PRIMARY
         self._no_progress = self._unheard = (0.0, time.monotonic())
 
-    def heard(self, member: Member, answer: NodeStatus | Gone | None, at: float) -> None:
+    def observe(self, member: Member, answer: NodeStatus | Gone | None, at: float) -> None:
         """Update the state with the result of polling `member` at the monotonic time `at`."""
         followed = self._followed()
         if followed is None or followed[0] != member:
@@ -237,7 +239,7 @@ class Watcher:
 def _until(counted: tuple[float, float], now: float) -> tuple[float, float]:
     """Advance a pair of (elapsed seconds, time of the last poll) to `now`."""
     seconds, polled_at = counted
-    return seconds + looked_s(polled_at, now), now
+    return seconds + observed_seconds(polled_at, now), now
 
 
 def wake_others(settings: Settings) -> None:

@@ -30,7 +30,7 @@ class Primary:
         is_confirmed = me.confirming >= voter.quorum.sync_standbys
         isolated_s = self._fencing.track_isolation(me, answers)
         instance.disk_space_guard.check(me, answers)
-        with voter.alone():
+        with voter.locked():
             if not actions.primary:
                 return
             if voter.leads is None:
@@ -42,7 +42,7 @@ class Primary:
                 instance.phases.complete(voter.leads)
             if not actions.admission.is_open and is_confirmed:
                 log.info("decision let clients in: %d standbys have acknowledged", me.confirming)
-                actions.admission.say(voter.leads, is_open=True)
+                actions.admission.publish(voter.leads, is_open=True)
             peers = peers_of(instance.settings, answers)
-            if isinstance(voter.memory, Record) and voter.memory.is_forced and all_back(voter.quorum, peers):
-                voter.keep(replace(voter.memory, forced=NEVER))
+            if isinstance(voter.record, Record) and voter.record.is_forced and all_back(voter.quorum, peers):
+                voter.persist(replace(voter.record, forced=NEVER))

@@ -32,12 +32,12 @@ from ha.postgres.data_directory import Volume
 from ha.postgres.disk_space import MB
 from ha.postgres.replication import connect_to
 from ha.postgres.rewind import rewind
-from ha.postgres.status import Answers, NodeStatus, Once, Since, is_confirmed, peers_of
-from ha.postgres.wal.wal_end import goes_on, partial_record
+from ha.postgres.status import Answers, ConditionTimer, LogOnce, NodeStatus, is_confirmed, peers_of
+from ha.postgres.wal.wal_end import ends_in_later_segment, partial_record
 from ha.quorum.next_action import Release, follow, release, why_not_follow
 from ha.quorum.next_action import adopt as adopted
 from ha.quorum.record import Epoch, Memory, Record, Term
-from ha.quorum.timeline import Way, fork_point, way_back, went_on
+from ha.quorum.timeline import RejoinMethod, extends_history, fork_point, rejoin_method
 from ha.quorum.vote import Bound, Facts
 from ha.quorum.vote_record import Voter
 
@@ -63,7 +63,7 @@ class Plan:
     primary: str
     epoch: Epoch
     history: tuple[Term, ...]
-    way: Way
+    way: RejoinMethod
 
 
 class NotEnoughSpace(RuntimeError):
@@ -97,7 +97,7 @@ class Retries:
 
 def choose_rejoin_method(
     memory: Memory, facts: Facts, primary: NodeStatus, *, lacks_wal: bool = False
-) -> Way | None:
+) -> RejoinMethod | None:
     """Return whether the local data must stream, be rewound or be cloned to follow `primary`; None if not yet known.
 
     Data with the same epoch history streams however little it has replayed: it may need the primary's WAL to become
@@ -107,18 +107,18 @@ def choose_rejoin_method(
     if not isinstance(primary.memory, Record) or not isinstance(memory, Record):
         return None
     if not facts.whole:
-        return Way.CLONE
+        return RejoinMethod.CLONE
     if memory.history == primary.memory.history:
-        return Way.STREAM
+        return RejoinMethod.STREAM
     if facts.wal_end is not None:
-        return way_back(memory.history, facts.wal_end, primary.memory.history)
-    return Way.CLONE if lacks_wal else None
+        return rejoin_method(memory.history, facts.wal_end, primary.memory.history)
+    return RejoinMethod.CLONE if lacks_wal else None
 
 
 class Rejoin:
     """Follows a primary, or plans the rewind or clone that this needs. The caller holds the vote lock."""
 
-    def __init__(self, settings: Settings, voter: Voter, actions: Actions, once: Once) -> None:
+    def __init__(self, settings: Settings, voter: Voter, actions: Actions, once: LogOnce) -> None:
         self._settings = settings
         self._voter = voter
         self._actions = actions
@@ -138,32 +138,35 @@ class Rejoin:
             # The end of the local WAL is known only when nothing more can arrive from the former primary.
             self._actions.detach()
             return False
-        way = choose_rejoin_method(self._voter.memory, facts, primary, lacks_wal=lacks_wal)
+        way = choose_rejoin_method(self._voter.record, facts, primary, lacks_wal=lacks_wal)
         if way is None and facts.receiving and self._actions.upstream.backlog.is_lasting:
             self._actions.detach()
-        if way is None or (way is not Way.STREAM and not self.is_due(primary)):
+        if way is None or (way is not RejoinMethod.STREAM and not self.is_due(primary)):
             return False
         history = primary.memory.history
-        if way is Way.STREAM and self._needs_missing_segment(history[-1].after):
+        if way is RejoinMethod.STREAM and self._needs_missing_segment(history[-1].after):
             why = f"its WAL ends in a partial record that {member.name} never had"
             self._actions.drop_partial_record(history[-1].after, why)
             return False
         if (
-            way is Way.STREAM
+            way is RejoinMethod.STREAM
             and not self._contains_own_history(history)
             and self._actions.stop_if_timeline_unreached()
         ):
             return False
         bound = follow(
-            self._voter.memory, primary.leads, history if way is Way.STREAM else None, primary.memory.sizes
+            self._voter.record,
+            primary.leads,
+            history if way is RejoinMethod.STREAM else None,
+            primary.memory.sizes,
         )
         if not isinstance(bound, Bound):
             self._once.say(bound)
             return False
         log.info("decision follow %s, primary of epoch %s: %s", member.name, primary.leads, way.name)
         self._settings.failpoints.hold("hold-before-follow", self._actions.beat)
-        self._voter.keep(replace(bound.record, lineage=primary.memory.lineage))
-        if way is Way.STREAM:
+        self._voter.persist(replace(bound.record, lineage=primary.memory.lineage))
+        if way is RejoinMethod.STREAM:
             self._actions.sampler.remark = ""
             self._actions.upstream.connect(member, primary.leads)
         else:
@@ -172,19 +175,19 @@ class Rejoin:
 
     def _contains_own_history(self, history: tuple[Term, ...]) -> bool:
         """Return whether `history` contains every epoch that this instance has followed, and so their timelines."""
-        memory = self._voter.memory
-        return isinstance(memory, Record) and went_on(memory.history, history)
+        memory = self._voter.record
+        return isinstance(memory, Record) and extends_history(memory.history, history)
 
     def _needs_missing_segment(self, fork: int) -> bool:
         """Return whether a partial record at `fork` would make PostgreSQL request a segment that no primary has yet."""
         pgdata = self._settings.volume / "pgdata"
-        return any(goes_on(pgdata, file, fork) for file in partial_record(pgdata, fork))
+        return any(ends_in_later_segment(pgdata, file, fork) for file in partial_record(pgdata, fork))
 
     def is_due(self, primary: NodeStatus) -> bool:
         """Return whether a rewind or clone from `primary` may be tried now. Each failure lengthens the delay."""
         return primary.leads is not None and self._retries.is_due(primary.leads, time.monotonic())
 
-    def plan(self, primary: NodeStatus, way: Way) -> None:
+    def plan(self, primary: NodeStatus, way: RejoinMethod) -> None:
         """Stop PostgreSQL, and plan a rewind or clone from `primary`, whose epoch the vote record already follows."""
         assert primary.leads is not None
         assert isinstance(primary.memory, Record)
@@ -258,10 +261,10 @@ class Resync:
         Raises CommandFailed, psycopg2.Error, NotEnoughSpace, OSError, and Abandoned, which does not count as a failure.
         """
         self._actions.sampler.idle("starting", f"{plan.way.name.lower()} from {plan.primary}")
-        if plan.way is Way.REWIND and self._rewind(plan):
+        if plan.way is RejoinMethod.REWIND and self._rewind(plan):
             return
         self._ensure_space(plan)
-        unled, alone = Since(), Since()
+        unled, alone = ConditionTimer(), ConditionTimer()
 
         def why_stop() -> str | None:
             return self._why_abandon(plan, unled, alone)
@@ -286,10 +289,10 @@ class Resync:
 
         This holds the vote lock, because half-rewound data belongs to neither history and must not vote.
         """
-        with self._voter.alone():
-            if why := why_not_follow(self._voter.memory, plan.epoch):
+        with self._voter.locked():
+            if why := why_not_follow(self._voter.record, plan.epoch):
                 raise Abandoned(why)
-            source, memory = self._settings.member(plan.primary), self._voter.memory
+            source, memory = self._settings.member(plan.primary), self._voter.record
             assert isinstance(memory, Record)
             try:
                 fork = fork_point(memory.history, plan.history)
@@ -318,8 +321,8 @@ class Resync:
                 )
             if where is Place.BESIDE:
                 return
-            with self._voter.alone():
-                if why := why_not_follow(self._voter.memory, plan.epoch):
+            with self._voter.locked():
+                if why := why_not_follow(self._voter.record, plan.epoch):
                     raise Abandoned(why)
                 if not is_held_by_others(self._settings, source, plan.epoch, self._actions.beat):
                     raise NotEnoughSpace(
@@ -329,15 +332,15 @@ class Resync:
                 self._volume.note(rewinding=True)
             self._volume.remove_data(self._actions.beat)
 
-    def _why_abandon(self, plan: Plan, unled: Since, alone: Since) -> str | None:
+    def _why_abandon(self, plan: Plan, unled: ConditionTimer, alone: ConditionTimer) -> str | None:
         if self._ending.is_set():
             return "the pod is terminating"
-        answers = self._peers.ask()
+        answers = self._peers.voter_statuses()
         primary = answers.get(plan.primary)
         leads = primary is not None and primary.leads == plan.epoch
         confirmed = leads and primary is not None and is_confirmed(primary, self._voter.quorum.sync_standbys)
         return why_abandon(
-            self._voter.memory,
+            self._voter.record,
             plan.epoch,
             answers,
             unled.update(not leads),
@@ -347,19 +350,19 @@ class Resync:
 
     def _adopt(self, plan: Plan) -> bool:
         """Replace the data with the clone, unless this instance has voted for a candidate that may still win."""
-        with self._voter.alone():
-            memory, peers = self._voter.memory, peers_of(self._settings, self._peers.ask_all())
+        with self._voter.locked():
+            memory, peers = self._voter.record, peers_of(self._settings, self._peers.all_statuses())
             match next_step(self._voter.quorum, memory, Facts(whole=False), peers):
                 case Release(words) if isinstance(memory, Record):
-                    self._voter.keep(release(memory, dict(words)))
-            if why_not_follow(self._voter.memory, plan.epoch):
+                    self._voter.persist(release(memory, dict(words)))
+            if why_not_follow(self._voter.record, plan.epoch):
                 return False
             adopt(self._volume)
             self._record(plan)
             return True
 
     def _record(self, plan: Plan) -> None:
-        memory = self._voter.memory
+        memory = self._voter.record
         assert isinstance(memory, Record)
-        self._voter.keep(adopted(memory, plan.history))
+        self._voter.persist(adopted(memory, plan.history))
         self._volume.note(rewinding=False)

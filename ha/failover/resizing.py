@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from ha.base.settings import Member, Settings
 from ha.failover.peers import Peers
 from ha.failover.switchover import Resize, Switchover
-from ha.postgres.status import Answers, NodeStatus, epochs_seen, is_confirmed, leader_of
+from ha.postgres.status import Answers, NodeStatus, epochs_seen, is_confirmed, primary_of
 from ha.quorum.next_action import why_not_follow
 from ha.quorum.record import Record
 from ha.quorum.sizes import newest
@@ -86,7 +86,7 @@ def _wait_for_newcomer(newcomer: Member, me: NodeStatus, answers: Answers, succe
 
 def is_restart_due(settings: Settings, me: NodeStatus, answers: Answers) -> bool:
     """Return whether this standby is next to restart with the primary's current or announced number of instances."""
-    primary = leader_of(answers)
+    primary = primary_of(answers)
     if primary is None or not primary.started_with or primary.confirming <= primary.started_with // 2:
         return False
     number = primary.resizing_to or primary.started_with
@@ -100,7 +100,7 @@ def is_needed(ordinal: int, wanted: int, me: NodeStatus, answers: Answers) -> bo
     """Return whether an instance that a scale-down removes must keep running, to vote and acknowledge commits."""
     if ordinal < wanted or not me.whole:
         return False
-    primary = leader_of({**answers, me.name: me})
+    primary = primary_of({**answers, me.name: me})
     if primary is None:
         return isinstance(me.memory, Record) and any(
             ordinal < members and epoch >= me.memory.floor for members, epoch in me.memory.sizes
@@ -133,7 +133,7 @@ class Resizing:
         if planned.successor is None or now < max(self._not_before, self._since + planned.after_s):
             return
         self._not_before = now + RETRY_S
-        seen = max(epochs_seen(self._peers.ask_all()), default=0)
+        seen = max(epochs_seen(self._peers.all_statuses()), default=0)
         resize = Resize(planned.announced or None, seen, lambda: self._decide() == planned)
         outcome = self._switchover.run(planned.successor, resize=resize)
         log.info("the switchover has finished: %s", outcome.why)
@@ -145,4 +145,4 @@ class Resizing:
         me, wanted = self._status(), self._wanted()
         if me.leads is None:
             return Plan()
-        return plan(wanted.resized(me.started_with), wanted, me, self._peers.ask_all())
+        return plan(wanted.resized(me.started_with), wanted, me, self._peers.all_statuses())

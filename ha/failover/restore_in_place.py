@@ -39,7 +39,7 @@ class InPlaceRestore:
 
     def stop(self) -> None:
         """Stop PostgreSQL and keep it down for HOLD_S; this is the first step."""
-        with self._voter.alone():
+        with self._voter.locked():
             self._until = time.monotonic() + HOLD_S
             log.warning("decision stop: an operator has started a restore")
             self._actions.stop("the cluster is being restored")
@@ -53,12 +53,12 @@ class InPlaceRestore:
 
         This second step is safe to repeat. Raises OSError.
         """
-        with self._voter.alone():
+        with self._voter.locked():
             if not self.holds:
                 return "PostgreSQL was not stopped for this restore, or the stop has expired"
             keep_target(self._volume, target)
             self._volume.set_aside(self._actions.beat)
-            self._voter.recall(empty=True)
+            self._voter.load(empty=True)
             # A cached status may still show the old primary. Following it would create a vote record for the old data.
             self._peers.forget()
             log.warning("decision restore: %s to %s", target.lineage, target.at)

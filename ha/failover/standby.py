@@ -19,15 +19,15 @@ from ha.failover.election_timing import (
 from ha.failover.instance import Instance
 from ha.failover.resizing import is_restart_due
 from ha.postgres.disk_activity import waits_for_disk
-from ha.postgres.disk_space import is_outroomed
+from ha.postgres.disk_space import should_defer_for_space
 from ha.postgres.replication import awaits_wal, connect_to, receivers, startup_process
-from ha.postgres.status import Answers, NodeStatus, Since, epochs_seen, leader_of, peers_of
+from ha.postgres.status import Answers, ConditionTimer, NodeStatus, epochs_seen, peers_of, primary_of
 from ha.postgres.status_from_files import awaited_segment
 from ha.postgres.wal.wal_end import segment_of, segments
 from ha.quorum.next_action import Follow, Release, StartElection, Stay, rank, release
 from ha.quorum.record import NEVER, Epoch, Record
 from ha.quorum.sizes import proposed
-from ha.quorum.timeline import Way, position
+from ha.quorum.timeline import RejoinMethod, position
 from ha.quorum.vote import Facts
 
 __all__ = ["STUCK_S", "Standby", "oldest_segment"]
@@ -66,22 +66,26 @@ class Standby:
 
     def __init__(self, instance: Instance) -> None:
         self._instance = instance
-        self._leaderless, self._inconsistent = Since(), Since()
-        self._not_streaming, self._no_wal = Since(), Since()
-        self._streaming, self._received = Since(), (NEVER, 0)
-        self._stuck, self._stuck_at = Since(), -1
+        self._leaderless, self._inconsistent = ConditionTimer(), ConditionTimer()
+        self._not_streaming, self._no_wal = ConditionTimer(), ConditionTimer()
+        self._streaming, self._received = ConditionTimer(), (NEVER, 0)
+        self._stuck, self._stuck_at = ConditionTimer(), -1
         self._streamed: Epoch | None = None
         self._back_off_until, self._failures = 0.0, 0
         self._rank = 0
-        self._outdated, self._damaged, self._could_accept_wal = Since(), Since(), Since()
-        self._backlog = Since()
+        self._outdated, self._damaged, self._could_accept_wal = (
+            ConditionTimer(),
+            ConditionTimer(),
+            ConditionTimer(),
+        )
+        self._backlog = ConditionTimer()
 
     def tick(self, answers: Answers) -> None:
         """Take at most one action. Errors propagate, and the next tick tries again."""
         instance, voter, actions = self._instance, self._instance.voter, self._instance.actions
         me = instance.status()
         if me.role == "primary":
-            with voter.alone():
+            with voter.locked():
                 if actions.stop_unauthorised():
                     return None
         if actions.resuming and me.settled:
@@ -102,13 +106,13 @@ class Standby:
         if self._outdated.update(is_restart_due(instance.wanted(), me, answers)) > OUTDATED_S:
             return self._restart("its list of synchronous standbys is for another number of voting instances")
         facts = Facts(following=voter.following)
-        match next_step(voter.quorum, voter.memory, facts, peers, election_due=election_due):
+        match next_step(voter.quorum, voter.record, facts, peers, election_due=election_due):
             case Release(words):
-                with voter.alone():
-                    if isinstance(voter.memory, Record):
-                        voter.keep(release(voter.memory, dict(words)))
+                with voter.locked():
+                    if isinstance(voter.record, Record):
+                        voter.persist(release(voter.record, dict(words)))
             case Follow(ordinal):
-                with voter.alone():
+                with voter.locked():
                     if actions.standby:
                         instance.rejoin.follow(ordinal, answers, actions.facts(), lacks_wal=lacks_wal)
                 if not actions.standby:
@@ -133,15 +137,15 @@ class Standby:
     def _replace_damaged(self, me: NodeStatus, answers: Answers) -> bool:
         """Plan a clone from the followed primary if its databases are intact, and return whether one is planned."""
         instance, voter = self._instance, self._instance.voter
-        primary = leader_of(answers)
-        with voter.alone():
+        primary = primary_of(answers)
+        with voter.locked():
             if primary is None or primary.damage or primary.leads != voter.following:
                 return False
             if not instance.actions.standby or not instance.rejoin.is_due(primary):
                 return False
             log.warning("decision clone: it cannot open its databases: %s", me.damage)
-            instance.rejoin.plan(primary, Way.CLONE)
-        self._damaged = Since()
+            instance.rejoin.plan(primary, RejoinMethod.CLONE)
+        self._damaged = ConditionTimer()
         return True
 
     def _rereads(self, me: NodeStatus) -> bool:
@@ -165,13 +169,13 @@ class Standby:
         )
 
     def _drop_partial_record(self, me: NodeStatus) -> None:
-        with self._instance.voter.alone():
+        with self._instance.voter.locked():
             if self._instance.actions.standby:
                 why = "it keeps rereading a long partial WAL record"
                 self._instance.actions.drop_partial_record(me.lsn, why)
 
     def _restart(self, why: str) -> None:
-        with self._instance.voter.alone():
+        with self._instance.voter.locked():
             if self._instance.actions.standby:
                 log.warning("decision restart: %s", why)
                 self._instance.actions.stop(why)
@@ -179,15 +183,15 @@ class Standby:
     def _resume(self) -> None:
         """Finish an interrupted promotion, unless this instance has voted for a newer epoch (failover.md, rule 13)."""
         voter, actions = self._instance.voter, self._instance.actions
-        with voter.alone():
-            memory = voter.memory
+        with voter.locked():
+            memory = voter.record
             if actions.resuming and isinstance(memory, Record):
                 actions.promote(memory.leading)
 
     def _is_election_due(self, me: NodeStatus, answers: Answers) -> bool:
         """Return whether to start an election now. If not, make the loop wake up when one is due."""
         instance, voter = self._instance, self._instance.voter
-        memory = voter.memory
+        memory = voter.record
         if me.streaming and me.receiving_from is not None:
             self._streamed = voter.following
         leaderless_s = self._leaderless.update(voter.following is None)
@@ -243,7 +247,7 @@ class Standby:
             for name, status in self._instance.of_voters(answers).items()
             if status and status.role == "standby"
         }
-        return len(spaces) if is_outroomed(me.room, spaces) else 0
+        return len(spaces) if should_defer_for_space(me.room, spaces) else 0
 
     def _has_space_to_promote(self, me: NodeStatus) -> bool:
         """Return whether there is enough free space for a promotion.
@@ -277,12 +281,12 @@ class Standby:
         """
         instance = self._instance
         peers = [instance.settings.member(name) for name, answer in answers.items() if answer is not None]
-        now = {**answers, **{peer.name: instance.peers.now(peer, NOW_S) for peer in peers}}
-        return instance.back_off.left_s(instance.voter.memory, now) > 0
+        now = {**answers, **{peer.name: instance.peers.fetch_status(peer, NOW_S) for peer in peers}}
+        return instance.back_off.left_s(instance.voter.record, now) > 0
 
     def _start_election(self, why: str, answers: Answers) -> None:
         instance = self._instance
-        now = instance.actions.sampler.look()
+        now = instance.actions.sampler.query_status()
         if now is not None and self._rereads(now):
             return self._drop_partial_record(now)
         state = instance.watcher.observation.state
@@ -299,18 +303,18 @@ class Standby:
         epoch = voter.following
         if epoch is None or not me.streaming or admission.is_open:
             return
-        with voter.alone():
+        with voter.locked():
             if voter.following == epoch:
                 log.info("decision let clients in: streaming in epoch %s", epoch)
-                admission.say(epoch, is_open=True)
+                admission.publish(epoch, is_open=True)
 
     def _renew_login(self) -> None:
         actions = self._instance.actions
-        if actions.upstream.has_former_login:
-            with self._instance.voter.alone():
+        if actions.upstream.has_outdated_role:
+            with self._instance.voter.locked():
                 if actions.standby:
                     log.info("the walreceiver reconnects as another role for a password rotation")
-                    actions.upstream.log_in_anew()
+                    actions.upstream.reconnect_with_current_role()
 
     def _receive_during_replay(self, me: NodeStatus) -> None:
         """Receive and acknowledge WAL in the agent during a replay backlog, if the primary lacks standbys."""
@@ -320,7 +324,7 @@ class Standby:
         )
         replays = me.in_recovery and not (me.streaming or me.settled)
         if self._backlog.update(is_needed and replays) >= BACKLOG_S or actions.upstream.in_agent:
-            with instance.voter.alone():
+            with instance.voter.locked():
                 if actions.standby:
                     actions.upstream.receive_during_replay()
 
@@ -364,12 +368,12 @@ class Standby:
             why = f"{primary.name} responds but has sent no WAL for {no_wal_s:.0f} s"
         else:
             return
-        with voter.alone():
+        with voter.locked():
             if voter.following == epoch:
                 log.warning("decision clone: %s", why)
-                instance.rejoin.plan(primary, Way.CLONE)
+                instance.rejoin.plan(primary, RejoinMethod.CLONE)
                 # Reset the timer, or the fresh clone would be cloned again in the tick in which it starts to follow.
-                self._no_wal, self._received = Since(), (NEVER, 0)
+                self._no_wal, self._received = ConditionTimer(), (NEVER, 0)
 
 
 def oldest_segment(settings: Settings, primary: Member) -> int:

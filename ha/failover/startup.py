@@ -17,10 +17,10 @@ from ha.failover.instance import Instance
 from ha.failover.start_decision import Bootstrap, Resume, StartStandby, Wait, decide_start
 from ha.postgres.disk_space import MB
 from ha.postgres.replication import connect_to, members_listed
-from ha.postgres.status import Answers, Since, brief, leader_of, peers_of
+from ha.postgres.status import Answers, ConditionTimer, brief, peers_of, primary_of
 from ha.quorum.next_action import Follow, Reclone, Release, release
 from ha.quorum.record import Record
-from ha.quorum.sizes import counting, is_majority
+from ha.quorum.sizes import is_majority, sizes_that_count
 from ha.quorum.vote import Facts
 
 __all__ = ["Startup"]
@@ -36,7 +36,7 @@ class Startup:
 
     def __init__(self, instance: Instance) -> None:
         self._instance = instance
-        self._down = Since()
+        self._down = ConditionTimer()
         self._started, self._not_before, self._failed_starts = 0.0, 0.0, 0
         self._replaced, self._was_disk_full = False, False
         self._restore_at = 0.0
@@ -50,10 +50,10 @@ class Startup:
             return
         instance.actions.sampler.idle("empty" if instance.volume.empty else "stopped", instance.once.last)
         # A lost vote record is rebuilt from the records of all instances that respond, voting or not.
-        answers = instance.peers.ask_all()
-        if not isinstance(instance.voter.memory, Record) and (why := self._why_not_clone()):
+        answers = instance.peers.all_statuses()
+        if not isinstance(instance.voter.record, Record) and (why := self._why_not_clone()):
             return instance.once.say(why)
-        with instance.voter.alone():
+        with instance.voter.locked():
             if instance.server.running:
                 return
             if instance.rejoin.planned is None and not self._plan_clone(answers):
@@ -67,8 +67,8 @@ class Startup:
     def _why_not_clone(self) -> str | None:
         """Return why an instance without a vote record must not clone the current primary. Raises psycopg2.Error."""
         instance, wanted = self._instance, self._instance.wanted()
-        answers = instance.peers.ask()
-        primary, me = leader_of(answers), wanted.self_member
+        answers = instance.peers.voter_statuses()
+        primary, me = primary_of(answers), wanted.self_member
         if primary is None:
             return None
         members = primary.started_with
@@ -88,7 +88,7 @@ class Startup:
         """If PostgreSQL exited unexpectedly, report that, and delay its restart with a growing back-off."""
         instance = self._instance
         # A deliberate stop holds the vote lock. Without the lock, a switchover could be mistaken for a crash here.
-        with instance.voter.alone():
+        with instance.voter.locked():
             code = instance.server.forget()
             if code is None:
                 return
@@ -116,20 +116,20 @@ class Startup:
         """Plan a clone if the data is missing, incomplete, unusable or without a vote record. Return whether it did."""
         instance, facts = self._instance, Facts(whole=False)
         voter = instance.voter
-        if instance.volume.whole and isinstance(voter.memory, Record) and not self._is_data_unusable:
+        if instance.volume.whole and isinstance(voter.record, Record) and not self._is_data_unusable:
             return False
-        decided = next_step(voter.quorum, voter.memory, facts, peers_of(instance.settings, answers))
+        decided = next_step(voter.quorum, voter.record, facts, peers_of(instance.settings, answers))
         match decided:
             case Reclone(record, ordinal):
                 # Mark the data as unusable first: data that lost its vote record must never vote, even if the clone
                 # fails.
                 instance.volume.note(rewinding=True)
-                voter.keep(record)
+                voter.persist(record)
                 return instance.rejoin.follow(ordinal, answers, facts)
             case Follow(ordinal):
                 return instance.rejoin.follow(ordinal, answers, facts)
-            case Release(words) if isinstance(voter.memory, Record):
-                voter.keep(release(voter.memory, dict(words)))
+            case Release(words) if isinstance(voter.record, Record):
+                voter.persist(release(voter.record, dict(words)))
         return False
 
     def _resync(self) -> None:
@@ -154,7 +154,7 @@ class Startup:
         local = instance.volume.inspect()
         yielding = instance.voter.handing_over or instance.ending.is_set()
         running = [instance.settings.member(name).ordinal for name, one in answers.items() if one and one.lsn]
-        numbers = counting(instance.voter.memory)
+        numbers = sizes_that_count(instance.voter.record)
         missed = len(numbers) > 1 and not is_majority(instance.voter.quorum, numbers, running)
         if local.present:
             answers = instance.of_voters(answers)
@@ -162,7 +162,7 @@ class Startup:
             instance.actions.next_members = len(instance.wanted().members)
         decision = decide_start(
             instance.voter.quorum,
-            instance.voter.memory,
+            instance.voter.record,
             local,
             answers,
             waited_s,

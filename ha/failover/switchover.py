@@ -30,9 +30,9 @@ from ha.failover.pause_pgbouncer import PgBouncerPause
 from ha.failover.peers import Peers
 from ha.postgres.cpu_load import await_calm
 from ha.postgres.data_directory import Volume
-from ha.postgres.disk_space import MB, reliever
+from ha.postgres.disk_space import MB, standby_with_more_space
 from ha.postgres.server import Server
-from ha.postgres.status import Answers, NodeStatus, Replica, Since
+from ha.postgres.status import Answers, ConditionTimer, NodeStatus, Replica
 from ha.quorum.record import Epoch, Record
 from ha.quorum.vote_record import Voter
 
@@ -163,7 +163,7 @@ class Switchover:
         self._checkpoint()
         try:
             # Pause PgBouncer before taking the vote lock, so that no vote waits for clients' transactions.
-            with self.pools.paused(hurry=hurry), self._voter.alone():
+            with self.pools.paused(hurry=hurry), self._voter.locked():
                 epoch = self._voter.leads
                 if epoch is None or not self._actions.primary:
                     return ElectionResult(None, "this instance is no longer primary")
@@ -185,7 +185,7 @@ class Switchover:
 
     def _answers(self) -> Answers:
         """Return the statuses of the other voting instances. Only they can become primary."""
-        answers = self._peers.ask()
+        answers = self._peers.voter_statuses()
         return {peer.name: answers.get(peer.name) for peer in self._voter.peers}
 
     def _replicas(self) -> list[Replica]:
@@ -270,7 +270,7 @@ class DiskSpaceGuard:
         self._switchover = switchover
         self._wake = wake
         self._not_before, self._cooldown_until = 0.0, 0.0
-        self._full = Since()
+        self._full = ConditionTimer()
 
     def check(self, me: NodeStatus, answers: Answers) -> None:
         """Start a switchover if one is due. Called at every tick of a primary."""
@@ -278,7 +278,7 @@ class DiskSpaceGuard:
         not_before = self._not_before if still_full else max(self._not_before, self._cooldown_until)
         streaming = {replica.name for replica in me.replicas if replica.state == "streaming"}
         spaces = {name: status.room for name, status in answers.items() if status and name in streaming}
-        target = reliever(me.room, spaces)
+        target = standby_with_more_space(me.room, spaces)
         if target is None or me.leads is None or me.room is None or time.monotonic() < not_before:
             return
         self._not_before = time.monotonic() + FULL_RETRY_S

@@ -24,13 +24,13 @@ from ha.base.settings import Settings, SettingsError
 from ha.net import tls, x509
 from ha.net.http import PREFIX
 
-__all__ = ["SHOWN_AFTER", "Certificate", "ensure", "expiry", "files"]
+__all__ = ["SWITCH_AFTER", "Certificate", "ensure", "expiry", "files"]
 
 log = logging.getLogger("ha.certificate")
 
 CERTIFICATE, KEY = "tls.crt", "tls.key"
 SELF_SIGNED = timedelta(days=3650)
-SHOWN_AFTER = x509.BACKDATED + timedelta(minutes=3)
+SWITCH_AFTER = x509.BACKDATED + timedelta(minutes=3)
 """All pods switch to a renewed certificate at the same time: this long after its notBefore.
 
 Kubelets deliver the files up to 90 s apart, and a login that pgpool passes through works only while pgpool and
@@ -78,7 +78,7 @@ class Certificate:
         self.context = _server_context(self._run)
         """The context for this pod's HTTP servers. It is replaced after each renewal."""
 
-    def look(self, now: datetime | None = None) -> float:
+    def check(self, now: datetime | None = None) -> float:
         """Install the changes that are due, and return the seconds until the next check. Raises OSError."""
         before = files(self._run)
         wait_s = self._follow(now or datetime.now(UTC))
@@ -100,10 +100,10 @@ class Certificate:
             return CHECK_S
         self._refused = ""
         offered = _parsed(mounted)
-        due = offered.not_valid_before_utc + SHOWN_AFTER
+        due = offered.not_valid_before_utc + SWITCH_AFTER
         trusted = new[2] + (_others(old[2], new[2]) if now < due + TRUSTED_AFTER else b"")
         if trusted != old[2]:
-            put(self._run / tls.AUTHORITIES, trusted)
+            put(self._run / tls.CA_FILE, trusted)
         if new[:2] == old[:2]:
             return CHECK_S
         if old[0] and now < due and _lasts(_parsed(self._run), due):
@@ -124,7 +124,7 @@ class Certificate:
             if settings.tls.mode == "require":
                 _handshake(server, tls.client_context(files(folder)[2]), _names(settings))
         except ssl.SSLCertVerificationError as error:
-            return f"checked by {tls.AUTHORITIES}, {error.verify_message}"
+            return f"checked by {tls.CA_FILE}, {error.verify_message}"
         except (OSError, ValueError) as error:
             return f"they are not a certificate and its key ({error})"
         return ""
@@ -147,7 +147,7 @@ def _others(old: bytes, new: bytes) -> bytes:
 
 def files(folder: Path) -> list[bytes]:
     """Return the contents of the certificate, key and CA files. A missing file gives empty bytes."""
-    each = [folder / name for name in (CERTIFICATE, KEY, tls.AUTHORITIES)]
+    each = [folder / name for name in (CERTIFICATE, KEY, tls.CA_FILE)]
     return [file.read_bytes() if file.exists() else b"" for file in each]
 
 

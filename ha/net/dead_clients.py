@@ -13,7 +13,7 @@ from pathlib import Path
 
 from ha.base.process import processes, socket_owners
 
-__all__ = ["Vanished", "unacknowledged"]
+__all__ = ["DeadClients", "unacknowledged"]
 
 log = logging.getLogger("ha.clients")
 PROC = Path("/proc")
@@ -42,14 +42,14 @@ def _retransmitted(proc: Path) -> str | None:
         return None
 
 
-class Vanished:
+class DeadClients:
     """Finds the processes that serve dead clients, and calls `end` with the pid of each."""
 
     def __init__(self, ports: Collection[int], end: Callable[[int], None], proc: Path = PROC) -> None:
         self._ports, self._end, self._proc = ports, end, proc
         self._retransmitted: str | None = None
 
-    def look(self) -> None:
+    def check(self) -> None:
         """Terminate the sessions whose clients are dead. Raises OSError."""
         # Reading the table of connections walks the kernel's whole hash table, which takes milliseconds.
         before, self._retransmitted = self._retransmitted, _retransmitted(self._proc)

@@ -33,13 +33,13 @@ import dns.name
 import dns.rdatatype
 import dns.resolver
 
-from ha.base.periodic import Every
+from ha.base.periodic import PeriodicTask
 from ha.base.settings import Member, Settings
 from ha.net.address_choice import Hint, choose
 from ha.net.identity import IdentityCheck, Reply
 from ha.net.pod_addresses import PODS, PodAddresses
 
-__all__ = ["ABSENT", "TRY_S", "Hosts", "Looked", "Names", "addresses", "lookup"]
+__all__ = ["ABSENT", "TRY_S", "Hosts", "LookupResult", "Names", "addresses", "lookup"]
 
 log = logging.getLogger("ha.dns")
 
@@ -72,7 +72,7 @@ Resolve = Callable[[str, float], str]
 
 
 @dataclass(frozen=True)
-class Looked:
+class LookupResult:
     """The address in use for one instance, and the outcome of its latest lookup.
 
     - gone: the pod has no address at which it could answer. A later DNS timeout does not change that.
@@ -88,10 +88,10 @@ class Looked:
     verified: bool = False
 
 
-GONE = Looked(error="no pod is known under its name", gone=True)
+GONE = LookupResult(error="no pod is known under its name", gone=True)
 
 
-def dns_is_failing(known: Sequence[Looked], now: float) -> bool:
+def dns_is_failing(known: Sequence[LookupResult], now: float) -> bool:
     """Return whether DNS is failing: a lookup got no answer, or is overdue.
 
     One name is enough, because only some lookups fail when one of two name servers is down.
@@ -99,7 +99,9 @@ def dns_is_failing(known: Sequence[Looked], now: float) -> bool:
     return any(k.failed or (k.began is not None and now - k.began > SLOW_S) for k in known)
 
 
-def merge_lookup(known: Mapping[str, Looked], name: str, found: Looked) -> dict[str, Looked]:
+def merge_lookup(
+    known: Mapping[str, LookupResult], name: str, found: LookupResult
+) -> dict[str, LookupResult]:
     """Return the known addresses after one lookup. A timeout keeps the old address; only an answer removes it.
 
     An address belongs to only one instance, or one agent could answer for two. It belongs to the instance that answers
@@ -176,14 +178,14 @@ def _resolver(patience_s: float) -> dns.resolver.Resolver:
     return resolver
 
 
-def lookup(host: str, patience_s: float, question: Resolve = resolve) -> Looked:
+def lookup(host: str, patience_s: float, question: Resolve = resolve) -> LookupResult:
     """Look up one name, and return its address or the error as a value."""
     try:
-        return Looked(question(host, patience_s))
+        return LookupResult(question(host, patience_s))
     except (dns.resolver.NXDOMAIN, dns.resolver.NoAnswer):
         return GONE
     except (dns.exception.DNSException, OSError) as error:
-        return Looked(error=f"no name server answers: {type(error).__name__}", failed=True)
+        return LookupResult(error=f"no name server answers: {type(error).__name__}", failed=True)
 
 
 def render_hosts(base: str, addresses: Mapping[str, str]) -> bytes:
@@ -282,13 +284,13 @@ class Names:
         self._question = question
         self._known = {m.name: _restored(hosts.known.get(m.host, "")) for m in members}
         self._learning = threading.Lock()
-        self._lookups: list[Every] = []
+        self._lookups: list[PeriodicTask] = []
 
     def start(self) -> None:
         """Look up every name once, waiting at most SLOW_S, and then continue in the background."""
         first = [threading.Event() for _ in self._members]
         for member, done in zip(self._members, first, strict=True):
-            self._lookups.append(Every("names", PERIOD_S, partial(self._track, member, done)))
+            self._lookups.append(PeriodicTask("names", PERIOD_S, partial(self._track, member, done)))
             self._lookups[-1].start()
         deadline = time.monotonic() + SLOW_S
         for done in first:
@@ -299,12 +301,12 @@ class Names:
         for each in self._lookups:
             each.stop()
 
-    def of(self, name: str) -> Looked:
+    def of(self, name: str) -> LookupResult:
         """Return the latest outcome for this instance."""
         return self._known[name]
 
     @property
-    def doubt(self) -> bool:
+    def dns_is_failing(self) -> bool:
         """Whether DNS is failing for an instance that is not in /etc/hosts."""
         held, known = self._hosts.held, self._known
         return dns_is_failing([known[m.name] for m in self._members if m.host not in held], time.monotonic())
@@ -313,10 +315,10 @@ class Names:
         """Update one instance's address, and return the seconds until the next update."""
         before, check = self.of(member.name), self._checks.get(member.name)
         is_expected, began = self._is_expected(member), time.monotonic()
-        if not is_expected and before == Looked():
+        if not is_expected and before == LookupResult():
             done.set()
             return UNEXPECTED_S
-        now = self._end(member.name, self._find(member) if is_expected else Looked())
+        now = self._end(member.name, self._find(member) if is_expected else LookupResult())
         done.set()
         if is_expected and now != before:
             self._changed()
@@ -327,29 +329,29 @@ class Names:
             check.close()
         return PERIOD_S
 
-    def _find(self, member: Member) -> Looked:
+    def _find(self, member: Member) -> LookupResult:
         current, identity = self.of(member.name).address, self._checks.get(member.name)
         check = identity.check if identity else lambda _: Reply.NONE
         reply = check(current) if current else Reply.NONE
         if reply is Reply.RIGHT:
-            return Looked(current, verified=True)
+            return LookupResult(current, verified=True)
         # Only an address in use can delay a failover; without one the API gets more time.
         address = self._pods.of_pod(member.name, API_S if current else 2 * API_S)
-        found = self._ask_dns(member) if address is None else Looked(address)
+        found = self._ask_dns(member) if address is None else LookupResult(address)
         hint = None if found.failed else Hint(found.address, cached=address is None)
         choice = choose(current, reply, hint, self._former[member.name], check)
         if choice is None:
             return found
-        return Looked(choice.address, verified=choice.verified) if choice.address else GONE
+        return LookupResult(choice.address, verified=choice.verified) if choice.address else GONE
 
-    def _ask_dns(self, member: Member) -> Looked:
+    def _ask_dns(self, member: Member) -> LookupResult:
         with self._learning:
             before = self._known[member.name]
             self._known = {**self._known, member.name: replace(before, began=time.monotonic())}
         # After a failure, give one attempt the whole time: the machine may be too busy to answer a short one.
         return lookup(member.host, SLOW_S if before.failed else TRY_S, self._question)
 
-    def _end(self, name: str, found: Looked) -> Looked:
+    def _end(self, name: str, found: LookupResult) -> LookupResult:
         with self._learning:
             known = merge_lookup(self._known, name, found)
             for each, before in self._known.items():
@@ -362,12 +364,12 @@ class Names:
         return known[name]
 
 
-def _line(known: Looked) -> str:
+def _line(known: LookupResult) -> str:
     return ABSENT if known.gone else known.address
 
 
-def _restored(address: str) -> Looked:
-    return Looked(gone=True) if address == ABSENT else Looked(address)
+def _restored(address: str) -> LookupResult:
+    return LookupResult(gone=True) if address == ABSENT else LookupResult(address)
 
 
 def addresses(host: str, port: int) -> list[str]:

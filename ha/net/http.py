@@ -109,7 +109,7 @@ class _Handler(BaseHTTPRequestHandler):
         super().handle_one_request()
 
     def finish(self) -> None:
-        self._incoming.part()
+        self._incoming.close_gracefully()
         super().finish()
 
     def _serve(self) -> None:

@@ -86,7 +86,7 @@ class Incoming(io.RawIOBase):
         self._left -= size
         return size
 
-    def part(self) -> None:
+    def close_gracefully(self) -> None:
         """Close gracefully by draining the input. With unread bytes, the kernel would reset and drop the response."""
         until, left = time.monotonic() + PARTING_S, 4 * MAX_BODY
         with suppress(OSError):

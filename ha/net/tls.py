@@ -14,24 +14,24 @@ from pathlib import Path
 
 from ha.base.settings import Settings
 
-__all__ = ["AUTHORITIES", "MOUNTED", "Connection", "authorities", "client_context", "keywords"]
+__all__ = ["CA_FILE", "MOUNTED", "Connection", "ca_file", "client_context", "keywords"]
 
 MOUNTED = Path("/etc/kube-flask/tls")
 """Where synth mounts the Secret with the certificate."""
-AUTHORITIES = "ca.crt"
+CA_FILE = "ca.crt"
 
 
-def authorities(settings: Settings) -> Path:
+def ca_file(settings: Settings) -> Path:
     """Return the CA file: the agent's copy, or the mounted Secret's in a pod without an agent."""
-    own = settings.run / AUTHORITIES
-    return own if own.exists() else MOUNTED / AUTHORITIES
+    own = settings.run / CA_FILE
+    return own if own.exists() else MOUNTED / CA_FILE
 
 
 def keywords(settings: Settings) -> dict[str, str]:
     """Return libpq's TLS keywords. With verification, the connection's `host` must be the server's name."""
     if settings.tls.mode != "require":
         return {"sslmode": settings.tls.mode}
-    return {"sslmode": "verify-full", "sslrootcert": str(settings.run / AUTHORITIES)}
+    return {"sslmode": "verify-full", "sslrootcert": str(settings.run / CA_FILE)}
 
 
 @lru_cache(maxsize=2)
@@ -55,7 +55,7 @@ class Connection(HTTPConnection):
     def connect(self) -> None:
         """Connect according to `tls.mode`. If this raises OSError, no request has been sent."""
         mode = self._settings.tls.mode
-        context = client_context(authorities(self._settings).read_bytes() if mode == "require" else None)
+        context = client_context(ca_file(self._settings).read_bytes() if mode == "require" else None)
         super().connect()
         if mode == "disable":
             return

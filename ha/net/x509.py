@@ -11,7 +11,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-__all__ = ["BACKDATED", "Pair", "authority", "leaf"]
+__all__ = ["BACKDATED", "Pair", "leaf", "new_ca"]
 
 BACKDATED = timedelta(minutes=1)
 """A certificate's validity starts this long before its creation, because the nodes' clocks may differ."""
@@ -38,7 +38,7 @@ class Pair:
         return self.key.private_bytes(*form, serialization.NoEncryption()).decode()
 
 
-def authority(name: str, now: datetime, life: timedelta) -> Pair:
+def new_ca(name: str, now: datetime, life: timedelta) -> Pair:
     """Create a CA that can sign only leaf certificates."""
     key = ec.generate_private_key(ec.SECP256R1())
     no = ("digital_signature", "content_commitment", "key_encipherment", "data_encipherment", "key_agreement")

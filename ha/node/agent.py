@@ -14,7 +14,7 @@ from dataclasses import replace
 import psycopg2
 
 from ha.base.process import CommandFailed, Reaper, on_termination
-from ha.base.settings import MOST_MEMBERS, Settings
+from ha.base.settings import MAX_VOTERS, Settings
 from ha.failover.fencing import Fencing
 from ha.failover.instance import TICK_S, Instance
 from ha.failover.non_voting import why_foreign
@@ -28,9 +28,9 @@ from ha.node.api import routes
 from ha.node.background_tasks import BackgroundTasks
 from ha.postgres.data_directory import VolumeBusy
 from ha.postgres.server import render_config
-from ha.postgres.status import NodeStatus, is_confirmed, is_steady, leader_of
+from ha.postgres.status import NodeStatus, is_confirmed, is_steady, primary_of
 from ha.quorum.record import Record
-from ha.quorum.sizes import FEWEST
+from ha.quorum.sizes import MIN_CLUSTER_SIZE
 
 __all__ = ["Agent", "main"]
 
@@ -92,7 +92,7 @@ class Agent:
         self._take_lock()
         instance.actions.parameters.prepare()
         instance.volume.restore_aside()
-        instance.voter.recall(empty=instance.volume.empty)
+        instance.voter.load(empty=instance.volume.empty)
         instance.backups.archiving.prepare()
         self._names.start()
         self._owns_volume.set()
@@ -107,7 +107,7 @@ class Agent:
         log.info("signal %s: stopping", received.name)
         self._instance.pace.alert()
         try:
-            if FEWEST <= self._settings.self_member.ordinal < MOST_MEMBERS:
+            if MIN_CLUSTER_SIZE <= self._settings.self_member.ordinal < MAX_VOTERS:
                 self._await_scale_down()
         finally:
             self._instance.ending.set()
@@ -119,9 +119,11 @@ class Agent:
         Kubernetes terminates both removed pods at once, while the quorum of five still needs them.
         """
         instance, deadline = self._instance, time.monotonic() + SCALE_DOWN_S
-        instance.declared.look()
+        instance.declared.refresh()
         ordinal = self._settings.self_member.ordinal
-        while is_needed(ordinal, len(instance.wanted().members), instance.status(), instance.peers.ask()):
+        while is_needed(
+            ordinal, len(instance.wanted().members), instance.status(), instance.peers.voter_statuses()
+        ):
             if time.monotonic() > deadline:
                 return log.warning(
                     "exiting, although the scale-down is not complete and this instance is still needed"
@@ -152,17 +154,17 @@ class Agent:
         self._startup.runs()
         instance.campaign.close_unclaimed()
         # Read the statuses again: the call above may have waited for the vote lock, so earlier ones are stale.
-        answers = instance.peers.ask()
+        answers = instance.peers.voter_statuses()
         return self._primary.tick(answers) if instance.actions.primary else self._standby.tick(answers)
 
     def _update_cluster_size(self) -> None:
         """Update which instances to poll, and the number of voting instances that PostgreSQL starts with next."""
         instance, me = self._instance, self._instance.status()
         instance.peers.extend(len(instance.wanted().members), me.memory, me.lsn)
-        answers = instance.peers.ask()
-        if primary := leader_of({**answers, me.name: me}):
+        answers = instance.peers.voter_statuses()
+        if primary := primary_of({**answers, me.name: me}):
             instance.actions.next_members = primary.resizing_to or primary.started_with
-        if instance.voter.quorum.ordinal >= FEWEST:
+        if instance.voter.quorum.ordinal >= MIN_CLUSTER_SIZE:
             for one in answers.values():
                 if one and one.leads is not None:
                     self._compare_with(one)
@@ -170,7 +172,7 @@ class Agent:
     def _compare_with(self, primary: NodeStatus) -> None:
         """Discard the vote record and data if they are from another cluster; else copy this primary's lineage."""
         instance, voter = self._instance, self._instance.voter
-        with voter.alone():
+        with voter.locked():
             me = instance.status()
             if why := why_foreign(self._settings.self_member, me, primary):
                 log.warning("decision clone: %s", why)
@@ -178,14 +180,14 @@ class Agent:
                 instance.rejoin.planned = None
                 instance.volume.disown()
                 instance.failovers.forget()
-                voter.recall(empty=False)
+                voter.load(empty=False)
             elif (
                 me.following == primary.leads
                 and me.streaming
                 and isinstance(me.memory, Record)
                 and isinstance(primary.memory, Record)
             ):
-                voter.keep(replace(me.memory, lineage=me.memory.lineage or primary.memory.lineage))
+                voter.persist(replace(me.memory, lineage=me.memory.lineage or primary.memory.lineage))
 
     def _shut_down(self) -> None:
         """Stop PostgreSQL as the pod terminates. A primary first switches over, and votes for its successor."""
@@ -200,7 +202,7 @@ class Agent:
             deadline = time.monotonic() + SERVED_WITHIN_S
             while time.monotonic() < deadline and not self._has_successor(confirmed=True):
                 self._run_once()
-        with self._instance.voter.alone():
+        with self._instance.voter.locked():
             actions.stop("the pod is terminating")
         if self._awaited_scale_down and not self._instance.voter.is_member:
             time.sleep(LINGER_S)
@@ -223,7 +225,7 @@ class Agent:
 
     def _has_successor(self, *, confirmed: bool = False) -> bool:
         """Return whether another instance is primary; with `confirmed`, also whether its standbys acknowledge."""
-        primary = leader_of(self._instance.peers.ask())
+        primary = primary_of(self._instance.peers.voter_statuses())
         return primary is not None and (not confirmed or is_confirmed(primary, self._settings.sync_standbys))
 
     def _take_lock(self) -> None:

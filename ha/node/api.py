@@ -25,7 +25,7 @@ from ha.net.certificate_reload import expiry
 from ha.net.http import PREFIX, Answer, Route, metrics_text, registry
 from ha.net.identity import identity_route
 from ha.postgres.disk_activity import agent_waits_for_disk
-from ha.postgres.replication import tell_upstream
+from ha.postgres.replication import register_upstream
 from ha.postgres.status import ROLES, NodeStatus, epochs_seen
 from ha.quorum.next_action import may_take_over
 from ha.quorum.record import NEVER, Epoch, Record
@@ -94,7 +94,7 @@ class Endpoints:
                     instance.phases.epoch,
                     instance.databases.problems,
                 ),
-                backup_families(instance.backups.told, time.time()),
+                backup_families(instance.backups.status, time.time()),
                 expiry(instance.settings.run),
             )
         )
@@ -125,7 +125,7 @@ class Endpoints:
             "hold_pools_s": self._instance.switchover.pools.within_s,
             "failpoints": self._instance.settings.failpoints.active,
             "undone": (*self._instance.databases.problems, *self._instance.actions.logical_slots.problems),
-            **({"backup": backup} if (backup := self._instance.backups.told) else {}),
+            **({"backup": backup} if (backup := self._instance.backups.status) else {}),
         }
         return Answer(200, self._instance.status().to_json() | more)
 
@@ -171,7 +171,7 @@ class Endpoints:
         members, above = body.get("members"), body.get("above", NEVER)
         if members not in (None, 3, 5) or not isinstance(above, int):
             return Answer(400, "members must be 3 or 5, and above an epoch")
-        if not may_take_over(self._instance.voter.memory, handoff):
+        if not may_take_over(self._instance.voter.record, handoff):
             return Answer(
                 200, {"led": None, "why": f"this instance does not follow the primary of epoch {handoff}"}
             )
@@ -199,7 +199,9 @@ class Endpoints:
         if (space := self._instance.status().room) is not None and space.is_full:
             return Answer(409, "the volume of this instance is full")
         if (
-            left := self._instance.back_off.left_s(self._instance.voter.memory, self._instance.peers.ask())
+            left := self._instance.back_off.left_s(
+                self._instance.voter.record, self._instance.peers.voter_statuses()
+            )
         ) > 0:
             return Answer(409, f"another election is running; this instance may start one in {left:.1f} s")
         outcome = _result_or_error(
@@ -236,7 +238,7 @@ class Endpoints:
                 and self._instance.status().receiving_from == primary.name
             ):
                 try:
-                    tell_upstream(self._instance.settings, primary)
+                    register_upstream(self._instance.settings, primary)
                 except psycopg2.Error as error:
                     return Answer(500, str(error))
                 return Answer(200, f"following {primary.name}")
@@ -267,7 +269,7 @@ class Endpoints:
         kind = body.get("type") if isinstance(body, dict) else None
         if kind not in KINDS:
             return Answer(400, f"type must be {' or '.join(KINDS)}")
-        why = self._instance.backups.want(kind)
+        why = self._instance.backups.request(kind)
         return Answer(409, why) if why else Answer(202, f"{self._instance.settings.me} is taking a backup")
 
     def proven(self, body: Any) -> Answer:
@@ -279,7 +281,7 @@ class Endpoints:
         if self._instance.backups.archiving.term is None:
             return Answer(409, "this instance is not primary")
         try:
-            self._instance.backups.prove(lineage, behind_s, took_s)
+            self._instance.backups.record_restore_test(lineage, behind_s, took_s)
         except psycopg2.Error as error:
             return Answer(500, str(error).strip())
         return Answer(200, "recorded")
@@ -320,7 +322,7 @@ def force_promotion(instance: Instance, voters: list[int], without: Collection[s
     without: instances that the operator has declared failed. Raises CommandFailed and psycopg2.Error from the
     promotion.
     """
-    answers = instance.peers.ask()
+    answers = instance.peers.voter_statuses()
     decided = decide_unlock(
         instance.settings,
         instance.voter.quorum,

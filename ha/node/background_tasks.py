@@ -6,7 +6,7 @@ import signal
 import threading
 from functools import partial
 
-from ha.base.periodic import Every
+from ha.base.periodic import PeriodicTask
 from ha.base.process import await_exit, send
 from ha.databases.maintenance import Maintenance
 from ha.failover.absent_instances import AbsenceAnnotation, Pods
@@ -20,7 +20,7 @@ from ha.failover.non_voting import NonVotingInstances
 from ha.failover.peers import PERIOD_S
 from ha.failover.watchdog import BEAT_S, NO_PID, Watchdog
 from ha.net.certificate_reload import Certificate
-from ha.net.dead_clients import Vanished
+from ha.net.dead_clients import DeadClients
 from ha.postgres.progress import CALM_POLL_S
 from ha.postgres.replication import receivers, startup_process
 from ha.postgres.settings_parameters import FollowSettings
@@ -56,7 +56,7 @@ class BackgroundTasks:
         self.history = History(settings.volume, instance.failovers, instance.decisions)
         self._dead_walsenders = DeadWalsenders(settings)
 
-    def create(self) -> list[Every]:
+    def create(self) -> list[PeriodicTask]:
         """Return the tasks that this instance needs, not yet started."""
         settings = self._instance.settings
         return [
@@ -67,12 +67,12 @@ class BackgroundTasks:
             *(self._for_backups() if settings.backup.on else ()),
         ]
 
-    def _failure_detection(self) -> list[Every]:
+    def _failure_detection(self) -> list[PeriodicTask]:
         instance, owned, started = self._instance, self._owns_volume, self._started
         peers, pace = instance.peers, instance.pace
         sampler, login_check = instance.actions.sampler, instance.actions.login_check
         polls = [
-            Every(
+            PeriodicTask(
                 f"ask-{name}",
                 PERIOD_S,
                 partial(peers.poll, instance.settings.member(name)),
@@ -82,35 +82,35 @@ class BackgroundTasks:
             for name, now in peers.poll_events.items()
         ]
         return [
-            Every("watchdog", BEAT_S, self.watchdog.beat),
-            Every("sampler", 0.25, sampler.sample, pace=pace),
+            PeriodicTask("watchdog", BEAT_S, self.watchdog.beat),
+            PeriodicTask("sampler", 0.25, sampler.sample, pace=pace),
             # Check free space and writes in separate threads, so that a hung disk does not look like a hung PostgreSQL.
-            Every("room", 1.0, sampler.gauge),
-            Every("write_check", 0.5, self._check_disk, after=owned, pace=pace, calm_s=60.0),
+            PeriodicTask("room", 1.0, sampler.measure_free_space),
+            PeriodicTask("write_check", 0.5, self._check_disk, after=owned, pace=pace, calm_s=60.0),
             *polls,
-            Every("recovery", 1.0, self._watch_recovery, after=started, pace=pace, calm_s=60.0),
-            Every("prober", 0.25, self._probe, after=owned, pace=pace, calm_s=CALM_POLL_S),
-            Every("fence", 0.25, self._fencing.kill_if_deposed, after=started, pace=pace, calm_s=60.0),
-            Every("login", 1.0, login_check.check, after=owned, sooner=login_check.is_due),
+            PeriodicTask("recovery", 1.0, self._watch_recovery, after=started, pace=pace, calm_s=60.0),
+            PeriodicTask("prober", 0.25, self._probe, after=owned, pace=pace, calm_s=CALM_POLL_S),
+            PeriodicTask("fence", 0.25, self._fencing.kill_if_deposed, after=started, pace=pace, calm_s=60.0),
+            PeriodicTask("login", 1.0, login_check.check, after=owned, sooner=login_check.is_due),
         ]
 
-    def _housekeeping(self) -> list[Every]:
+    def _housekeeping(self) -> list[PeriodicTask]:
         instance, owned = self._instance, self._owns_volume
         # Terminate the backends of clients that have disappeared, with SIGTERM as pg_terminate_backend() does.
-        dead_clients = Vanished((instance.settings.port,), lambda pid: send(pid, signal.SIGTERM))
+        dead_clients = DeadClients((instance.settings.port,), lambda pid: send(pid, signal.SIGTERM))
         return [
-            Every(
+            PeriodicTask(
                 "failovers",
                 FETCH_EVERY_S,
                 lambda: instance.failovers.fetch(instance.voter.peers),
                 after=owned,
             ),
-            Every("certificate", 5.0, self.certificate.look),
-            Every("history", 1.0, self.history.save, after=owned, again_s=30.0),
-            Every("vanished", 10.0, dead_clients.look, after=owned),
+            PeriodicTask("certificate", 5.0, self.certificate.check),
+            PeriodicTask("history", 1.0, self.history.save, after=owned, again_s=30.0),
+            PeriodicTask("vanished", 10.0, dead_clients.check, after=owned),
         ]
 
-    def _database_maintenance(self) -> list[Every]:
+    def _database_maintenance(self) -> list[PeriodicTask]:
         instance, owned, started = self._instance, self._owns_volume, self._started
         voter, server, actions, pace = instance.voter, instance.server, instance.actions, instance.pace
         sampler, slots, databases = actions.sampler, actions.logical_slots, instance.databases
@@ -120,41 +120,43 @@ class BackgroundTasks:
         queries = StandbyQueries(instance.settings, voter, server, sampler)
         return [
             # This runs often, because standbys may be waiting for the primary to apply a new password.
-            Every("databases", 1.0, self.maintenance.keep_databases, after=owned, again_s=5.0),
-            Every("declared", 5.0, databases.ask, after=owned, sooner=databases.begins),
-            Every("repmgr", 5.0, self.maintenance.keep_repmgr, after=owned),
-            Every("statistics", 5.0, Statistics(server, instance.status).visit, after=owned),
-            Every("upkeep", 1.0, Upkeep(voter, server, sampler, actions.altered).visit, after=started),
-            Every("parameters", 1.0, follow.visit, after=started),
-            Every("queries", 0.25, queries.look, after=started, pace=pace),
+            PeriodicTask("databases", 1.0, self.maintenance.keep_databases, after=owned, again_s=5.0),
+            PeriodicTask("declared", 5.0, databases.refresh, after=owned, sooner=databases.begins),
+            PeriodicTask("repmgr", 5.0, self.maintenance.keep_repmgr, after=owned),
+            PeriodicTask("statistics", 5.0, Statistics(server, instance.status).run_once, after=owned),
+            PeriodicTask(
+                "upkeep", 1.0, Upkeep(voter, server, sampler, actions.altered).run_once, after=started
+            ),
+            PeriodicTask("parameters", 1.0, follow.run_once, after=started),
+            PeriodicTask("queries", 0.25, queries.poll, after=started, pace=pace),
             # After a failed standby's connection has closed, logical replication consumers wait for up to this period.
-            Every("slots", 0.5, slots.visit, after=started, pace=pace),
-            Every("slots", 10.0, slots.keep, after=started),
+            PeriodicTask("slots", 0.5, slots.run_once, after=started, pace=pace),
+            PeriodicTask("slots", 10.0, slots.keep, after=started),
         ]
 
-    def _for_voting_instances(self) -> list[Every]:
+    def _for_voting_instances(self) -> list[PeriodicTask]:
         instance, owned, started = self._instance, self._owns_volume, self._started
         non_voting = NonVotingInstances(instance.wanted, instance.status, instance.server)
         return [
-            Every("presence", 1.0, self._absence.update, after=owned, pace=instance.pace, calm_s=5.0),
-            Every("resizing", 1.0, instance.resizing.run_once, after=started),
-            Every("non_members", 1.0, non_voting.sync, after=started),
+            PeriodicTask("presence", 1.0, self._absence.update, after=owned, pace=instance.pace, calm_s=5.0),
+            PeriodicTask("resizing", 1.0, instance.resizing.run_once, after=started),
+            PeriodicTask("non_members", 1.0, non_voting.sync, after=started),
         ]
 
-    def _for_backups(self) -> list[Every]:
+    def _for_backups(self) -> list[PeriodicTask]:
         instance, owned, started = self._instance, self._owns_volume, self._started
         wal_switch = WalSwitch(instance.settings, instance.voter, instance.server, instance.actions.sampler)
         return [
-            Every("archive", 0.5, instance.backups.archiving.tick, after=owned, pace=instance.pace),
-            Every("backup", 2.0, instance.backups.tick, after=owned),
-            Every("wal_switch", 1.0, wal_switch.visit, after=started),
+            PeriodicTask("archive", 0.5, instance.backups.archiving.tick, after=owned, pace=instance.pace),
+            PeriodicTask("backup", 2.0, instance.backups.tick, after=owned),
+            PeriodicTask("wal_switch", 1.0, wal_switch.run_once, after=started),
         ]
 
     def _probe(self) -> None:
         """Poll the primary's replication progress, and terminate the walsenders of standbys that are down."""
         prober = self._instance.actions.prober
         prober.probe()
-        self._dead_walsenders.terminate(prober.walsenders, self._instance.peers.ask_all())
+        self._dead_walsenders.terminate(prober.walsenders, self._instance.peers.all_statuses())
 
     def _watch_recovery(self) -> float | None:
         """Wake a standby's loop when its walreceiver or its startup process exits, as after a manual promotion."""
@@ -167,7 +169,7 @@ class BackgroundTasks:
             [replayer, *(receivers() if me.streaming else ())], WATCH_S if me.streaming else TICK_S
         ):
             instance.pace.alert()
-            instance.actions.sampler.look()
+            instance.actions.sampler.query_status()
             instance.wake.set()
         return 0.0
 
@@ -179,7 +181,7 @@ class BackgroundTasks:
     def _other_voters(self) -> Answers:
         """Return the statuses of the other voting instances, if this one votes: it must stay up while one is down."""
         instance = self._instance
-        return instance.of_voters(instance.peers.ask()) if instance.voter.is_member else {}
+        return instance.of_voters(instance.peers.voter_statuses()) if instance.voter.is_member else {}
 
     def _watched_pid(self) -> int:
         """Return the pid of the postmaster that the watchdog must stop if this agent hangs; NO_PID on a standby."""

@@ -11,12 +11,12 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from ha.base.periodic import Every
+from ha.base.periodic import PeriodicTask
 from ha.base.process import CommandFailed, Reaper, on_termination
 from ha.base.settings import Settings, SettingsError
 from ha.databases.declared import DeclaredSource
 from ha.net.certificate_reload import Certificate
-from ha.net.dead_clients import Vanished
+from ha.net.dead_clients import DeadClients
 from ha.net.http import serve
 from ha.net.kubernetes import KubernetesApi
 from ha.pgpool.api import routes
@@ -79,15 +79,17 @@ class Agent:
         """Run rounds until `stop` is set, and for DRAIN_S more while clients move away. Then stop the poolers."""
         pool = self.pool
         ports = (self._settings.port, self._settings.read_port)
-        vanished = Vanished(ports, lambda pid: pool.pgpool.kill_children([pid]))
-        logins = Every("logins", PASSWORDS_S, self._refresh_passwords)
+        vanished = DeadClients(ports, lambda pid: pool.pgpool.kill_children([pid]))
+        logins = PeriodicTask("logins", PASSWORDS_S, self._refresh_passwords)
         logins.start()
-        Every("certificate", 5.0, self.certificate.look).start()
-        Every("vanished", 10.0, vanished.look).start()
+        PeriodicTask("certificate", 5.0, self.certificate.check).start()
+        PeriodicTask("vanished", 10.0, vanished.check).start()
         if pooled := pool.pooled:
-            Every("watch", 0.0, lambda: pool.woken.set() if pooled.watch() else None, again_s=1.0).start()
-            Every("peers", 5.0, pooled.find_peers).start()
-            Every(
+            PeriodicTask(
+                "watch", 0.0, lambda: pool.woken.set() if pooled.watch() else None, again_s=1.0
+            ).start()
+            PeriodicTask("peers", 5.0, pooled.find_peers).start()
+            PeriodicTask(
                 "pooled_logins",
                 IDLE_S,
                 lambda: pooled.refresh_scram_keys(self.logins.passwords),
@@ -95,7 +97,7 @@ class Agent:
                 again_s=0.5,
             ).start()
             # In its own thread, so that a busy PgBouncer and a busy pgpool do not delay each other's failover.
-            Every("pooled", IDLE_S, self._update_pgbouncer, sooner=self._new_facts).start()
+            PeriodicTask("pooled", IDLE_S, self._update_pgbouncer, sooner=self._new_facts).start()
         self._passwords_checked.wait(FIRST_PASSWORDS_S)
         self._write()
         self._renewed.clear()

@@ -16,7 +16,7 @@ from ha.pgpool.children import Usage
 from ha.pgpool.pgbouncer_control import PooledPort
 from ha.pgpool.pool import Pool
 from ha.pgpool.status import PoolFacts, view_primary
-from ha.postgres.sql import Silence
+from ha.postgres.sql import QueryFailed
 
 __all__ = ["families", "routes"]
 
@@ -67,7 +67,7 @@ def _pooled_routes(pooled: PooledPort, token: str | Callable[[str], bool]) -> li
         """List the PostgreSQL backend pids that are in a PgBouncer client's transaction."""
         try:
             return Answer(200, {"busy": [row["remote_pid"] for row in pooled.pgbouncer.busy()]})
-        except Silence as error:
+        except QueryFailed as error:
             return Answer(503, str(error))
 
     def hold(_: Any) -> Answer:
@@ -89,7 +89,7 @@ def _pooled_families(pooled: PooledPort) -> Iterator[Metric]:
     )
     try:
         clients, waiting = pooled.count()
-    except Silence:
+    except QueryFailed:
         return
     yield GaugeMetricFamily(f"{name}clients", "Clients connected to PgBouncer.", value=clients)
     yield GaugeMetricFamily(

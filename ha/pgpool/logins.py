@@ -23,8 +23,8 @@ from ha.databases.role_secrets import Problems, RoleSecrets
 from ha.databases.scram import ITERATIONS, challenge, verifier_of
 from ha.pgpool.config import check
 from ha.pgpool.servers import as_pool_agent
-from ha.postgres.platform_sessions import HOME, LET_IN
-from ha.postgres.sql import Silence, ask
+from ha.postgres.platform_sessions import HOME, REFUSED_AFTER_AUTHENTICATION
+from ha.postgres.sql import QueryFailed, ask
 
 __all__ = ["Logins"]
 
@@ -106,7 +106,7 @@ class Logins:
         # A client that was refused may have a newer Secret, so read that Secret again now.
         self._secrets.hurry(self._refused_by_pgpool.copy())
         if time.monotonic() >= self._check_at:
-            self._secrets.look(self._declared.look().roles)
+            self._secrets.refresh(self._declared.refresh().roles)
             self._check_at = time.monotonic() + CHECK_EVERY_S
         used = {"monitor": self._settings.secrets.monitor_password, **self.passwords}
         verifiers = self.verifiers
@@ -146,7 +146,7 @@ class Logins:
         self._spare_at = time.monotonic() + SPARE_EVERY_S
 
         def occupy(_: int) -> None:
-            with contextlib.suppress(Silence):
+            with contextlib.suppress(QueryFailed):
                 ask(
                     f"SELECT pg_sleep({SPARE_HELD_S})",
                     within_s=QUERY_S,
@@ -254,8 +254,14 @@ class Logins:
                 password=password,
                 application_name="pool-agent",
             )
-        except Silence as silence:
-            return True if LET_IN.search(str(silence)) else False if REFUSED in str(silence) else None
+        except QueryFailed as silence:
+            return (
+                True
+                if REFUSED_AFTER_AUTHENTICATION.search(str(silence))
+                else False
+                if REFUSED in str(silence)
+                else None
+            )
         return True
 
     def _verifier(self, member: Member, user: str) -> str | None:
@@ -264,7 +270,7 @@ class Logins:
         query = f"SELECT passwd FROM kube_flask.pool_login({name})"
         try:
             return str(ask(query, within_s=QUERY_S, host=member.host, **as_pool_agent(self._settings))[0])
-        except Silence as silence:
+        except QueryFailed as silence:
             if silence.answered:
                 return None
             raise

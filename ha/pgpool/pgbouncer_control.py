@@ -23,7 +23,7 @@ from ha.net.services import pool_addresses
 from ha.pgpool.pgbouncer_process import CONSOLE, Pgbouncer
 from ha.pgpool.servers import as_pool_agent
 from ha.pgpool.status import PoolFacts
-from ha.postgres.sql import Silence, Talk, ask
+from ha.postgres.sql import QueryFailed, SqlSession, ask
 
 __all__ = ["PooledPort", "Upstream", "next_upstream"]
 
@@ -85,7 +85,7 @@ class PooledPort:
         self._lock, self._hold_requests = threading.Lock(), threading.Lock()
         self._peers: list[str] = []
         self._lease_until = self._lost_at = -math.inf
-        self._watch = Talk()
+        self._watch = SqlSession()
         self._watched: Upstream | None = None
         self._watched_as = ""
         self._held_at: float | None = None
@@ -192,13 +192,13 @@ class PooledPort:
             ):
                 self._begin_watch(upstream)
                 self._watched_as = user
-        except Silence as silence:
+        except QueryFailed as silence:
             log.debug("cannot open the watch session with %s: %s", upstream, silence)
         if self._watched is None:
             # A slow login may be pending, and its answer must not be taken for the end of the session.
             time.sleep(WATCH_S)
             return False
-        if not self._watch.stirs_within(WATCH_S):
+        if not self._watch.has_input_within(WATCH_S):
             return False
         watched, self._watched = self._watched, None
         self._watch.close()
@@ -259,7 +259,7 @@ class PooledPort:
                     self._is_quiet_by(time.monotonic() + QUIET_S)
                     self.pgbouncer.pause(0.0)
                     self._is_quiet_by(time.monotonic() + LAST_S)
-            except Silence as error:
+            except QueryFailed as error:
                 log.warning("stopping PgBouncer without waiting for its transactions: %s", error)
             self.pgbouncer.stop()
 
@@ -296,7 +296,7 @@ class PooledPort:
                 user=user,
                 password=password,
             )
-        except Silence as silence:
+        except QueryFailed as silence:
             if not silence.answered:
                 raise
             log.warning("open PgBouncer sessions of %s in %s may fail: %s", user, database, silence)

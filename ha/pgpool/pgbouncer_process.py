@@ -26,7 +26,7 @@ from ha.base.template import fill
 from ha.net.certificate_reload import ensure, files
 from ha.pgpool.config import own_passwords
 from ha.postgres.platform_sessions import HOME
-from ha.postgres.sql import Silence, wait
+from ha.postgres.sql import QueryFailed, wait
 
 __all__ = ["AUTH_FILE", "CONSOLE", "Pgbouncer", "auth_file", "peer_id"]
 
@@ -140,7 +140,7 @@ class Pgbouncer(Child):
         self.execute("RELOAD")
         # RELOAD also reports success for a file that it could not load, so check the result.
         if [row["host"] for row in self.execute("SHOW DATABASES") if row["name"] == HOME] != [address]:
-            raise Silence(f"PgBouncer did not load {INI}")
+            raise QueryFailed(f"PgBouncer did not load {INI}")
         self._loaded = wanted
 
     def _file_inputs(self, address: str, peers: Sequence[str]) -> tuple[object, ...]:
@@ -187,7 +187,7 @@ class Pgbouncer(Child):
 
     def _await(self, state: str) -> None:
         if not _within(self._timeout_s, lambda: self._is(state)):
-            raise Silence(f"PgBouncer is not {state}")
+            raise QueryFailed(f"PgBouncer is not {state}")
 
     def interrupt(self) -> None:
         """Pause PgBouncer by signal, the fastest way, because the primary has failed. Call `pause` afterwards.
@@ -221,7 +221,7 @@ class Pgbouncer(Child):
                 os.write(session.fileno(), b"".join(map(_query, commands)))
                 self._await(state)
         except psycopg2.Error as error:
-            raise Silence(str(error).strip()) from error
+            raise QueryFailed(str(error).strip()) from error
 
     def resume(self) -> None:
         """Undo `pause`, even if it was only partly done."""
@@ -261,7 +261,7 @@ class Pgbouncer(Child):
         for client in clients:
             try:
                 self.execute(f"KILL_CLIENT {client}")
-            except Silence as silence:
+            except QueryFailed as silence:
                 # An error only means that this client has disconnected meanwhile.
                 if not silence.answered:
                     raise
@@ -295,13 +295,13 @@ class Pgbouncer(Child):
                 cursor = session.cursor()
                 cursor.execute(command)
                 wait(session, deadline)
-            except (psycopg2.Error, Silence) as error:
+            except (psycopg2.Error, QueryFailed) as error:
                 if session is not None:
                     session.close()
-                if isinstance(error, Silence):
+                if isinstance(error, QueryFailed):
                     self._timeout_s = min(2 * self._timeout_s, CONSOLE_MAX_S)
                 answered = getattr(error, "pgcode", None) is not None
-                raise Silence(f"{command}: {str(error).strip()}", answered=answered) from error
+                raise QueryFailed(f"{command}: {str(error).strip()}", answered=answered) from error
             self._console, self._has_answered = session, True
             self._timeout_s = min(max(CONSOLE_S, 4 * (time.monotonic() - began)), CONSOLE_MAX_S)
             names = [column.name for column in cursor.description or ()]

@@ -13,10 +13,10 @@ from math import inf
 from typing import Literal
 
 from ha.base import twin_logins
-from ha.base.periodic import Every
+from ha.base.periodic import PeriodicTask
 from ha.base.settings import Settings
-from ha.postgres.platform_sessions import HOME, LET_IN
-from ha.postgres.sql import FULL, Silence, Talk
+from ha.postgres.platform_sessions import HOME, REFUSED_AFTER_AUTHENTICATION
+from ha.postgres.sql import FULL, QueryFailed, SqlSession
 
 __all__ = ["Probe", "accepts_clients"]
 
@@ -48,13 +48,13 @@ class Probe:
 
     def __init__(self, settings: Settings) -> None:
         self._settings = settings
-        self._session = Talk(prepares=False)
+        self._session = SqlSession(prepares=False)
         self._ok_at = self._accepted_at = -inf
         self._answered_at = time.monotonic()
         self._works = self._stopped = self._is_outdated = False
         self.last = "not probed yet"
         """The result of the last query, as shown in /status and /readyz."""
-        self._task = Every("probe", PERIOD_S, self.run_once)
+        self._task = PeriodicTask("probe", PERIOD_S, self.run_once)
 
     @property
     def silent_s(self) -> float:
@@ -110,9 +110,9 @@ class Probe:
                 application_name="pool-probe",
                 sslmode="disable",
             )
-        except Silence as error:
+        except QueryFailed as error:
             # A server that has no connection slot for this role still serves other clients.
-            if not (LET_IN.search(str(error)) or FULL.search(str(error))):
+            if not (REFUSED_AFTER_AUTHENTICATION.search(str(error)) or FULL.search(str(error))):
                 self.last = str(error)[:200]
                 return "failed" if error.ended else "slow"
         self.last = "ok"

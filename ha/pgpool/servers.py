@@ -12,15 +12,15 @@ from dataclasses import dataclass, field, replace
 from typing import Any
 
 from ha.base import twin_logins
-from ha.base.settings import MOST_MEMBERS, Member, Settings
+from ha.base.settings import MAX_VOTERS, Member, Settings
 from ha.net import tls
 from ha.net.hosts_file import Hosts, Names
 from ha.pgpool.children import StuckSessions, is_full, read_children
 from ha.pgpool.pcp import Pcp, PcpError
 from ha.pgpool.probe import Probe
 from ha.pgpool.status import UNKNOWN_EPOCH, Backend, Node, PoolFacts, view_primary
-from ha.postgres.platform_sessions import HOME, TURNED_AWAY, UNMOVED, options
-from ha.postgres.sql import FULL, LISTED, WALSENDERS, Silence, Talk
+from ha.postgres.platform_sessions import HOME, PINNED_PARAMETERS, REFUSED_FOR_ROLE, options
+from ha.postgres.sql import FULL, LISTED, WALSENDERS, QueryFailed, SqlSession
 
 __all__ = ["Observer", "Servers", "ViewHistory", "as_pool_agent", "read_node", "record_view"]
 
@@ -63,7 +63,7 @@ SELECT current_setting('cluster_name'), coalesce(current_setting('kube_flask.epo
        coalesce(pg_last_wal_replay_lsn()::text, ''), ARRAY(SELECT name FROM senders ORDER BY 1)
 FROM pg_stat_get_wal_receiver()
 """
-OPTIONS = options(UNMOVED)
+OPTIONS = options(PINNED_PARAMETERS)
 LAG_BYTES = 16 * 1024 * 1024
 """One WAL segment: a standby that is further behind is lagging. Bulk loads aside, replay of that much takes well under
 a second."""
@@ -121,7 +121,7 @@ def read_node(member: str, row: Sequence[Any]) -> Node:
     )
 
 
-class InstanceSession(Talk):
+class InstanceSession(SqlSession):
     """A session that stays open with one instance, and distinguishes a slow instance from one that is down."""
 
     def __init__(self, settings: Settings, member: Member) -> None:
@@ -148,7 +148,7 @@ class InstanceSession(Talk):
         if self._waiting_since is None:
             self._waiting_since = time.monotonic()
         elif address == self._address and self.descriptor is not None:
-            if self.stirs_within(NODE_S):
+            if self.has_input_within(NODE_S):
                 self._waiting_since = time.monotonic()
             else:
                 within_s = 0.0
@@ -161,16 +161,16 @@ class InstanceSession(Talk):
                 hostaddr=address,
                 **as_pool_agent(self._settings),
             )
-        except Silence as error:
+        except QueryFailed as error:
             return self._failed(error)
         node = replace(read_node(name, row), address=address)
         # If another instance answers at this address, this one has left it.
         self._waiting_since, self.is_down = None, bool(node.error)
         return replace(node, gone=self.is_down)
 
-    def _failed(self, error: Silence) -> Node:
+    def _failed(self, error: QueryFailed) -> Node:
         text = str(error)
-        refuses, full = bool(TURNED_AWAY.search(text)), bool(FULL.search(text))
+        refuses, full = bool(REFUSED_FOR_ROLE.search(text)), bool(FULL.search(text))
         if refuses or full:
             self._waiting_since = None
         # A connection attempt that times out may have met a full listen queue. It counts only after a lost session.
@@ -296,7 +296,7 @@ class Observer:
         self.pcp = Pcp(settings)
         self.probe = Probe(settings)
         self._names = Names(
-            settings.resized(MOST_MEMBERS).instances,
+            settings.resized(MAX_VOTERS).instances,
             changed,
             Hosts(settings.hosts_file),
             is_expected=lambda one: one in self._settings.instances,
@@ -366,7 +366,7 @@ class Observer:
             self._servers.query_all(),
             silent_s,
             searching=since is None or now - since < self._search_s,
-            doubt=self._names.doubt,
+            doubt=self._names.dns_is_failing,
             avoided=avoided,
             moved=tuple(n for n, old in addresses.items() if now_at[n] and now_at[n] != old),
             stuck=stuck,

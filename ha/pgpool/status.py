@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import asdict, dataclass
 from typing import Any
 
-from ha.base.settings import MOST_MEMBERS
+from ha.base.settings import MAX_VOTERS
 
 __all__ = ["UNKNOWN_EPOCH", "Backend", "Node", "PoolFacts", "view_primary"]
 
@@ -143,7 +143,7 @@ class PoolFacts:
         if self.truth is not None:
             return self.truth.members or self.members
         asked = {"", *(node.name for node in self.nodes)}
-        return MOST_MEMBERS if any(node.upstream not in asked for node in self.nodes) else self.members
+        return MAX_VOTERS if any(node.upstream not in asked for node in self.nodes) else self.members
 
     def is_growing(self, node: Node) -> bool:
         """Return whether this standby has restarted for a larger cluster, where it could show unacknowledged rows."""

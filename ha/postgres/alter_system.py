@@ -265,7 +265,7 @@ class AlterSystem:
     def _lines(self) -> list[tuple[str, str]]:
         return [line for line in _auto_conf(self._pgdata) if line[0] not in AGENT_PARAMETERS]
 
-    def outrank(self, declared: Values) -> bool:
+    def apply_overrides(self, declared: Values) -> bool:
         """Write the declared parameters as overrides of ALTER SYSTEM, and return whether PostgreSQL must reload."""
         self._declared = declared
         if self.has_overrides:
@@ -284,7 +284,7 @@ class AlterSystem:
         if state is not None and tried is not None and state.ran != tried:
             self._persist(replace(state, ran=tried))
 
-    def tell(self) -> None:
+    def publish(self) -> None:
         """Write the primary's changed settings into the table. Needs no lock. Raises psycopg2.Error."""
         with self._publishing:
             state, now = self._state, altered_settings(self._pgdata)

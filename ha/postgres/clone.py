@@ -33,7 +33,7 @@ __all__ = [
     "Abandoned",
     "Need",
     "Place",
-    "Progress",
+    "StallTimer",
     "adopt",
     "context_switches",
     "fetch",
@@ -215,7 +215,7 @@ class Abandoned(RuntimeError):
     """The copy was cancelled because it is no longer needed; the message says why. This is not a failure."""
 
 
-class Progress:
+class StallTimer:
     """Detects a stall by measuring how long a counter has not changed."""
 
     def __init__(self, now: float) -> None:
@@ -260,7 +260,7 @@ def run_copy(
             # pg_basebackup forks a WAL receiver. With a separate process group, both can be killed together.
             start_new_session=True,
         )
-        progress = Progress(time.monotonic())
+        progress = StallTimer(time.monotonic())
         try:
             while not ends(child, CHECK_INTERVAL_S):
                 beat()

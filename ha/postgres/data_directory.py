@@ -17,7 +17,7 @@ from typing import Any
 
 from ha.base.atomic_file import AtomicFile, put, sync_folder
 from ha.base.process import run
-from ha.postgres.disk_space import Reserve, Room, disk_space_of, has_no_room
+from ha.postgres.disk_space import DiskSpace, Reserve, disk_space_of, is_disk_full_error
 from ha.postgres.wal.wal_names import parse_lsn
 
 __all__ = [
@@ -124,7 +124,7 @@ class Volume:
         self._write(lambda: self._file.write(json.dumps(asdict(record))))
         self._known = record
 
-    def room(self) -> Room | None:
+    def room(self) -> DiskSpace | None:
         """Return the free space and size, or None if unknown. If the volume is locked, refill the reserve file."""
         try:
             room = disk_space_of(self.root)
@@ -143,7 +143,7 @@ class Volume:
         try:
             write()
         except OSError as error:
-            if not has_no_room(error) or not self.reserve.spend(last=True):
+            if not is_disk_full_error(error) or not self.reserve.spend(last=True):
                 raise
             log.warning("the volume is full: deleted the reserve file")
             write()

@@ -14,7 +14,7 @@ from collections import deque
 from pathlib import Path
 
 from ha.base.process import all_pids, process
-from ha.postgres.disk_space import has_no_room
+from ha.postgres.disk_space import is_disk_full_error
 
 __all__ = ["WriteCheck", "WriteRate", "agent_waits_for_disk", "waits_for_disk"]
 
@@ -82,7 +82,7 @@ class WriteCheck:
         except OSError as error:
             log.debug("the write check failed: %s", error)
             # A full disk is still responsive. Free space is checked separately.
-            if not has_no_room(error):
+            if not is_disk_full_error(error):
                 began = float("-inf")
         self._quick_at = began if time.monotonic() - began <= QUICK_S else float("-inf")
 

@@ -8,7 +8,14 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
-__all__ = ["Reserve", "Room", "disk_space_of", "has_no_room", "is_outroomed", "reliever"]
+__all__ = [
+    "DiskSpace",
+    "Reserve",
+    "disk_space_of",
+    "is_disk_full_error",
+    "should_defer_for_space",
+    "standby_with_more_space",
+]
 
 MB = 1 << 20
 FULL_BYTES = 64 * MB
@@ -27,7 +34,7 @@ LAST_BYTES = 16 * MB
 
 
 @dataclass(frozen=True)
-class Room:
+class DiskSpace:
     """The free space and the total size of a file system, in bytes."""
 
     free: int
@@ -59,7 +66,7 @@ class Room:
         return self.free >= 2 * self.bound
 
     @property
-    def is_ending(self) -> bool:
+    def needs_warning(self) -> bool:
         """Whether to warn the operator. The warning comes before any automatic switchover."""
         return self.free < 3 * self.bound
 
@@ -69,13 +76,13 @@ class Room:
         return min(max(self.size // RESERVE_PART, RESERVE_BYTES[0]), RESERVE_BYTES[1])
 
 
-def disk_space_of(folder: Path) -> Room:
+def disk_space_of(folder: Path) -> DiskSpace:
     """Return the free space and size of a folder's file system. Raises OSError."""
     stat = os.statvfs(folder)
-    return Room(stat.f_bavail * stat.f_frsize, stat.f_blocks * stat.f_frsize)
+    return DiskSpace(stat.f_bavail * stat.f_frsize, stat.f_blocks * stat.f_frsize)
 
 
-def reliever(mine: Room | None, others: Mapping[str, Room | None]) -> str | None:
+def standby_with_more_space(mine: DiskSpace | None, others: Mapping[str, DiskSpace | None]) -> str | None:
     """Return the standby to switch over to if the primary is low on space: the one with the most, if it has enough."""
     if mine is None or not mine.is_short:
         return None
@@ -83,12 +90,12 @@ def reliever(mine: Room | None, others: Mapping[str, Room | None]) -> str | None
     return max(able, key=lambda name: (able[name], name), default=None)
 
 
-def is_outroomed(mine: Room | None, others: Mapping[str, Room | None]) -> bool:
+def should_defer_for_space(mine: DiskSpace | None, others: Mapping[str, DiskSpace | None]) -> bool:
     """Return whether this instance is low on space and another is not. The other should then be the candidate."""
     return mine is not None and mine.is_short and any(room and not room.is_short for room in others.values())
 
 
-def has_no_room(error: OSError) -> bool:
+def is_disk_full_error(error: OSError) -> bool:
     """Return whether an error means that the disk is full or its quota is exceeded."""
     return error.errno in (errno.ENOSPC, errno.EDQUOT)
 
@@ -108,7 +115,7 @@ class Reserve:
         """The bytes that the reserve holds now."""
         return self._path.stat().st_size if self._path.exists() else 0
 
-    def keep(self, room: Room) -> None:
+    def keep(self, room: DiskSpace) -> None:
         """Refill the reserve if free space then stays above the switchover threshold. Raises OSError."""
         missing = room.reserve - self.size
         if missing <= 0 or room.free < room.bound + missing:

@@ -8,10 +8,10 @@ import time
 from collections.abc import Callable
 from dataclasses import replace
 
-from ha.postgres.disk_space import Room
+from ha.postgres.disk_space import DiskSpace
 from ha.postgres.refusals import is_damage, is_recovering, reason
 from ha.postgres.server import Server
-from ha.postgres.sql import Silence, Talk
+from ha.postgres.sql import QueryFailed, SqlSession
 from ha.postgres.status import NodeStatus
 
 __all__ = ["Sampler"]
@@ -32,11 +32,11 @@ class Sampler:
         self._idle = NodeStatus(name=name, role="starting", note="the agent has just started")
         self._latest = self._idle
         self._taken, self._changed = 0.0, 0.0
-        self._sampling, self._on_demand = Talk(), Talk()
+        self._sampling, self._on_demand = SqlSession(), SqlSession()
         self._on_demand_lock = threading.Lock()
-        self.measure: Callable[[], Room | None] = lambda: None
+        self.measure: Callable[[], DiskSpace | None] = lambda: None
         """Measures the volume's free space; the sampler's owner sets it."""
-        self._room: Room | None = None
+        self._room: DiskSpace | None = None
         self.without_session: Callable[[], NodeStatus | None] = lambda: None
         """Reads the status of a PostgreSQL that has refused a session; the sampler's owner sets it."""
         self.remark = ""
@@ -73,7 +73,7 @@ class Sampler:
             return replace(self._idle, role="starting", note=f"PostgreSQL runs and does not answer{why}")
         return self._idle
 
-    def look(self) -> NodeStatus | None:
+    def query_status(self) -> NodeStatus | None:
         """Query PostgreSQL now, and return its status, or None when it does not answer within 2 s.
 
         The session stays open, so that a failover waits for no login.
@@ -82,20 +82,20 @@ class Sampler:
             with self._on_demand_lock:
                 begun = time.monotonic()
                 now = self._query(self._on_demand)
-        except Silence as silence:
+        except QueryFailed as silence:
             log.debug("PostgreSQL does not answer: %s", silence)
             return None
         self._store(now, begun)
         return now
 
-    def _query(self, talk: Talk) -> NodeStatus:
+    def _query(self, talk: SqlSession) -> NodeStatus:
         """Query the status with SQL, or else read it from PostgreSQL's files. Raises Silence if both fail.
 
         The WAL of a standby with damaged databases is still valid, so it can vote. Its status names the damage.
         """
         try:
             return self._server.status(talk)
-        except Silence as silence:
+        except QueryFailed as silence:
             refusal = reason(silence)
             seen = self.without_session() if is_recovering(refusal) or is_damage(refusal) else None
             if seen is None:
@@ -106,7 +106,7 @@ class Sampler:
         """Wait until this standby has replayed all its WAL, including the record at `checkpoint`; False on timeout."""
         deadline = time.monotonic() + within_s
         while True:
-            now = self.look()
+            now = self.query_status()
             if now is not None and now.settled and now.lsn > checkpoint:
                 return True
             if time.monotonic() >= deadline:
@@ -133,7 +133,7 @@ class Sampler:
         if begun >= self._changed:
             self._latest, self._taken = seen, begun
 
-    def gauge(self) -> None:
+    def measure_free_space(self) -> None:
         """Measure the volume's free space now."""
         self._room = self.measure()
 
@@ -144,5 +144,5 @@ class Sampler:
             return
         try:
             self._store(self._query(self._sampling), begun)
-        except Silence as silence:
+        except QueryFailed as silence:
             log.debug("PostgreSQL does not answer: %s", silence)

@@ -16,7 +16,7 @@ from pathlib import Path
 
 from ha.postgres.refusals import is_damage, is_recovering, reason
 from ha.postgres.server import Server
-from ha.postgres.sql import FULL, Silence, Talk
+from ha.postgres.sql import FULL, QueryFailed, SqlSession
 
 __all__ = ["NO_LOGIN_S", "SLOW_LOGIN_S", "LoginCheck", "Logins", "accepts_connections", "why_replace"]
 
@@ -89,7 +89,7 @@ class LoginCheck:
 
     def __init__(self, server: Server) -> None:
         self._server = server
-        self._talk = Talk(prepares=False)
+        self._talk = SqlSession(prepares=False)
         self._postmaster: set[int] = set()
         self.is_due = threading.Event()
         """Set when PostgreSQL has started, so that damage is known before the first election."""
@@ -135,7 +135,7 @@ class LoginCheck:
         began = self._began = self._began or time.monotonic()
         try:
             is_standby, missing = self._server.ask(self._talk, MISSING, WAIT_S)
-        except Silence as silence:
+        except QueryFailed as silence:
             # A server without a free connection slot answers at once, and serves the sessions that it has.
             if not FULL.search(str(silence)):
                 self._note_failure(silence)
@@ -147,7 +147,7 @@ class LoginCheck:
         self._note_damage(f"the directory of these databases is missing: {missing}" if missing else "")
         return RETRY_S if missing else STANDBY_PERIOD_S if is_standby else PRIMARY_PERIOD_S
 
-    def _note_failure(self, silence: Silence) -> None:
+    def _note_failure(self, silence: QueryFailed) -> None:
         self._is_refused = silence.ended
         refusal = reason(silence)
         if is_recovering(refusal):

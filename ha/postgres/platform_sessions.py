@@ -11,13 +11,21 @@ import re
 from collections.abc import Mapping
 from functools import cache
 
-__all__ = ["AGENT", "HOME", "LET_IN", "PATIENT", "TURNED_AWAY", "UNMOVED", "options"]
+__all__ = [
+    "AGENT",
+    "HOME",
+    "NO_TIMEOUTS",
+    "PINNED_PARAMETERS",
+    "REFUSED_AFTER_AUTHENTICATION",
+    "REFUSED_FOR_ROLE",
+    "options",
+]
 
 HOME = "repmgr"
 """kube-flask's own database. `postgres` belongs to the users, who may close, rename or drop it."""
 AGENT = "kube_flask.agent"
 """A fallback superuser, in case `postgres` cannot log in. A role in the settings cannot have this name."""
-PATIENT = {
+NO_TIMEOUTS = {
     "statement_timeout": "0",
     "lock_timeout": "0",
     "transaction_timeout": "0",
@@ -28,7 +36,7 @@ PATIENT = {
     "default_transaction_deferrable": "off",
 }
 """Turns off timeouts and read-only mode. Isolation is pinned because a standby cannot run serializable transactions."""
-UNMOVED = PATIENT | {
+PINNED_PARAMETERS = NO_TIMEOUTS | {
     # Name resolution: a user's table or function must never shadow one of PostgreSQL's.
     "search_path": "pg_catalog, pg_temp",
     "role": "none",
@@ -48,7 +56,7 @@ UNMOVED = PATIENT | {
     "check_function_bodies": "on",
 }
 """The pinned parameters that any role may set."""
-ALONE = UNMOVED | {
+SUPERUSER_PARAMETERS = PINNED_PARAMETERS | {
     # Run no user-defined triggers or libraries in the session.
     "event_triggers": "off",
     "session_replication_role": "origin",
@@ -65,18 +73,19 @@ ALONE = UNMOVED | {
     "pg_stat_statements.track_utility": "off",
 }
 """The pinned parameters for a superuser's session."""
-LET_IN = re.compile(
+REFUSED_AFTER_AUTHENTICATION = re.compile(
     r'too many connections for (?:role|database) |permission denied for database|database ".*" does not exist'
     r'|database ".*" is not currently accepting connections'
 )
 """Matches the errors with which PostgreSQL refuses a session after it has accepted the password (postinit.c)."""
-TURNED_AWAY = re.compile(
-    rf'{LET_IN.pattern}|password authentication failed|role ".*" is not permitted to log in|permission denied for'
+REFUSED_FOR_ROLE = re.compile(
+    rf"{REFUSED_AFTER_AUTHENTICATION.pattern}|password authentication failed"
+    r'|role ".*" is not permitted to log in|permission denied for'
 )
 """Matches the errors of a healthy server that refuses this particular role."""
 
 
-def options(names: Mapping[str, str] = ALONE, **more: str) -> str:
+def options(names: Mapping[str, str] = SUPERUSER_PARAMETERS, **more: str) -> str:
     """Return libpq's `options` string for these parameters. Values in `more` take precedence."""
     return " ".join(f"-c {name}={_escaped(value)}" for name, value in {**names, **more}.items())
 

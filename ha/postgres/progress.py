@@ -16,17 +16,25 @@ from typing import Any
 from ha.base.failpoints import OFF, Failpoints
 from ha.postgres.disk_activity import WriteRate
 from ha.postgres.server import Server
-from ha.postgres.sql import WALSENDERS, Silence, Talk
+from ha.postgres.sql import WALSENDERS, QueryFailed, SqlSession
 from ha.postgres.wal.wal_names import parse_lsn
 
-__all__ = ["ADVANCED_FOR_S", "CALM_POLL_S", "FORGIVING_S", "SLOW_DISK_S", "Prober", "Progress", "Walsender"]
+__all__ = [
+    "ADVANCED_FOR_S",
+    "CALM_POLL_S",
+    "REFUSE_VOTES_S",
+    "SLOW_DISK_S",
+    "Prober",
+    "Progress",
+    "Walsender",
+]
 
 log = logging.getLogger("ha.prober")
 CALM_POLL_S = 0.5
 """The pause between two polls in a healthy cluster."""
 ADVANCED_FOR_S = 1.5
 """How long a standby counts as advancing after its flush LSN last moved. Two polls in a row may see no change."""
-FORGIVING_S = 3.0
+REFUSE_VOTES_S = 3.0
 """How long after a standby's last advance the primary refuses to vote.
 
 A primary that votes stops at once, and a standby that has not yet heard of this primary also requests votes. Refusing
@@ -126,7 +134,7 @@ class Prober:
     ) -> None:
         self._server, self._members, self._is_primary = server, members, is_primary
         self._disk, self._failpoints = disk, failpoints
-        self._reading, self._writing = Talk(), Talk()
+        self._reading, self._writing = SqlSession(), SqlSession()
         self._postmaster: set[int] = set()
         self._progress: Progress | None = None
         self._known_end = 0
@@ -159,7 +167,7 @@ class Prober:
             return self._writing.close()
         try:
             return self._poll()
-        except Silence as silence:
+        except QueryFailed as silence:
             return log.debug("not probed: %s", silence)
 
     def _poll(self) -> None:
@@ -176,7 +184,7 @@ class Prober:
         try:
             (end,) = self._server.ask(self._writing, PROBE, PROBE_S)
             self._known_end = parse_lsn(end)
-        except Silence as silence:
+        except QueryFailed as silence:
             if not silence.ended and self._disk.is_writing(time.monotonic()):
                 progress.disk_is_busy(now)
             raise

@@ -42,8 +42,8 @@ __all__ = [
     "ensure_slots",
     "members_listed",
     "receivers",
+    "register_upstream",
     "startup_process",
-    "tell_upstream",
     "title",
     "write_epoch",
 ]
@@ -92,7 +92,7 @@ class Upstream:
         self._in_agent = False
         self._agent_flushed = 0
         """How far stopped BacklogReceivers have filled pg_wal since PostgreSQL started."""
-        self.backlog = ReplayBacklog(volume.pgdata, sampler.look)
+        self.backlog = ReplayBacklog(volume.pgdata, sampler.query_status)
 
     @property
     def receiving(self) -> bool:
@@ -104,12 +104,12 @@ class Upstream:
         """Whether the agent receives WAL in place of the walreceiver, or is about to. This needs no lock."""
         return self._in_agent
 
-    def look(self) -> NodeStatus | None:
+    def query_status(self) -> NodeStatus | None:
         """Query PostgreSQL's status, and add the WAL that the agent has received.
 
         PostgreSQL notices that WAL only at its next poll of pg_wal, and seems to have replayed everything until then.
         """
-        status = self._sampler.look()
+        status = self._sampler.query_status()
         if status is None or not status.in_recovery or status.lsn >= self._agent_flushed:
             return status
         settled = status.settled and not has_record_after(self._volume.pgdata, status.lsn)
@@ -117,7 +117,7 @@ class Upstream:
 
     def receive_during_replay(self) -> None:
         """Receive WAL in the agent during a replay backlog, then switch back to the walreceiver. Call repeatedly."""
-        epoch, status = self._voter.following, self._sampler.look()
+        epoch, status = self._voter.following, self._sampler.query_status()
         if epoch is None or status is None or not status.in_recovery:
             return
         if status.settled or not has_record_after(self._volume.pgdata, status.lsn):
@@ -132,7 +132,7 @@ class Upstream:
                 self._start_in_agent(epoch)
 
     def _start_in_agent(self, epoch: Epoch) -> None:
-        status, primary = self.look(), self._voter.owner(epoch)
+        status, primary = self.query_status(), self._voter.owner(epoch)
         if status is None or (end := self.backlog.read_end(status)) is None:
             return
         log.info("the agent receives from %s while %d bytes are replayed", primary.name, end[1] - status.lsn)
@@ -186,7 +186,7 @@ class Upstream:
         return False
 
     def _replayed(self) -> int | None:
-        status = self._sampler.look()
+        status = self._sampler.query_status()
         # A status read from files holds the received LSN, not the replayed one, so it cannot prove a reload.
         return None if status is None or status.note == CLOSED or status.damage else status.lsn
 
@@ -197,18 +197,18 @@ class Upstream:
         self._voter.following = epoch
         self._set(primary, epoch)
         # Reload only once for the epoch and the upstream: each reload makes every backend reread its configuration.
-        if not self._admission.say(epoch):
+        if not self._admission.publish(epoch):
             self._server.reload()
         self._changed()
         self._sampler.move(primary.name)
 
     @property
-    def has_former_login(self) -> bool:
+    def has_outdated_role(self) -> bool:
         """Whether a password rotation has changed the role that the walreceiver must use. This needs no lock."""
         has_walreceiver = self._voter.following is not None and not self._in_agent
         return has_walreceiver and self._user != twin_logins.user(self._settings.secrets, "repmgr")
 
-    def log_in_anew(self) -> None:
+    def reconnect_with_current_role(self) -> None:
         """Reconnect to the same primary with the current role. PostgreSQL restarts the walreceiver at once."""
         if (epoch := self._voter.following) is not None and not self._detached and not self._in_agent:
             self._set(self._voter.owner(epoch), epoch)
@@ -439,7 +439,7 @@ def write_epoch(connection: psycopg2.extensions.connection, settings: Settings, 
         )
 
 
-def tell_upstream(settings: Settings, primary: Member) -> None:
+def register_upstream(settings: Settings, primary: Member) -> None:
     """Record in repmgr.nodes on the new primary that this instance follows it, since repmgrd reads that at once.
 
     Raises psycopg2.Error.

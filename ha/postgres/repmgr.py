@@ -15,7 +15,7 @@ import psycopg2.extensions
 from ha.base.process import POLL_S, Child, CommandFailed, run
 from ha.base.settings import Member, Settings
 from ha.postgres.server import Server, conninfo
-from ha.postgres.sql import Silence, Talk
+from ha.postgres.sql import QueryFailed, SqlSession
 from ha.postgres.status import NodeStatus
 
 __all__ = [
@@ -75,7 +75,7 @@ def promote(
     promoting = threading.Thread(target=command, name="promote", daemon=True)
     promoting.start()
     meanwhile()
-    with closing(Talk()) as talk:
+    with closing(SqlSession()) as talk:
         while promoting.is_alive() and not _is_primary(server, talk):
             beat()
             time.sleep(POLL_S)
@@ -84,7 +84,9 @@ def promote(
             _promote_with_pg_ctl(settings, server, talk, beat)
 
 
-def _promote_with_pg_ctl(settings: Settings, server: Server, talk: Talk, beat: Callable[[], None]) -> None:
+def _promote_with_pg_ctl(
+    settings: Settings, server: Server, talk: SqlSession, beat: Callable[[], None]
+) -> None:
     """Promote with pg_ctl, which needs no login, and wait until PostgreSQL accepts writes. Raises CommandFailed."""
     reason = "PostgreSQL takes no writes yet"
     try:
@@ -103,10 +105,10 @@ def _promote_with_pg_ctl(settings: Settings, server: Server, talk: Talk, beat: C
         time.sleep(POLL_S)
 
 
-def _is_primary(server: Server, talk: Talk) -> bool:
+def _is_primary(server: Server, talk: SqlSession) -> bool:
     try:
         return talk.ask("SELECT pg_is_in_recovery()", within_s=QUERY_TIMEOUT_S, **server.address) == (False,)
-    except Silence:
+    except QueryFailed:
         return False
 
 

@@ -37,7 +37,7 @@ from ha.postgres.data_directory import Volume
 from ha.postgres.passfile import keep_passfile
 from ha.postgres.platform_sessions import AGENT, HOME, options
 from ha.postgres.refusals import is_damage, reason
-from ha.postgres.sql import Silence, Talk
+from ha.postgres.sql import QueryFailed, SqlSession
 from ha.postgres.status import NodeStatus
 from ha.postgres.status_query import STATUS, read_status
 from ha.postgres.wal.wal_end import partial_record
@@ -309,7 +309,7 @@ class Server(Child):
             address, login = self.address, self._login
             try:
                 return log_in(address)
-            except (psycopg2.OperationalError, Silence) as error:
+            except (psycopg2.OperationalError, QueryFailed) as error:
                 is_refused = ROLE_REFUSED.search(str(error)) or (
                     anywhere and DATABASE_REFUSED.search(str(error))
                 )
@@ -329,9 +329,9 @@ class Server(Child):
 
     def poll(self, sql: str, values: tuple[Any, ...] = ()) -> list[tuple[Any, ...]]:
         """Run one statement in the shared persistent session, and return its rows."""
-        return self.visit(lambda session: _rows(session, sql, values))
+        return self.with_session(lambda session: _rows(session, sql, values))
 
-    def visit(self, work: Callable[[psycopg2.extensions.connection], T]) -> T:
+    def with_session(self, work: Callable[[psycopg2.extensions.connection], T]) -> T:
         """Run `work` in the shared persistent session of the database repmgr. Raises psycopg2.Error.
 
         `work` must be short and safe to repeat, because it is retried if the session was closed. Threads take turns, so
@@ -352,15 +352,15 @@ class Server(Child):
         if self._child is not None:
             self._child.send_signal(signal.SIGHUP)
 
-    def ask(self, talk: Talk, sql: str, within_s: float) -> tuple[Any, ...]:
+    def ask(self, talk: SqlSession, sql: str, within_s: float) -> tuple[Any, ...]:
         """Run a query as a superuser in that session, and return its first row. Raises Silence."""
         return self._log_in(lambda address: talk.ask(sql, within_s=within_s, **address))
 
-    def status(self, talk: Talk) -> NodeStatus:
+    def status(self, talk: SqlSession) -> NodeStatus:
         """Query the running server's status. Raises Silence after STATUS_TIMEOUT_S at the latest."""
         try:
             row = self.ask(talk, STATUS, STATUS_TIMEOUT_S)
-        except Silence as silence:
+        except QueryFailed as silence:
             self.refusal = reason(silence)
             raise
         self.refusal = ""
@@ -446,7 +446,7 @@ class Admission:
         has = sizes(self._settings, self._floor, self._wanted)
         return any(need > has[name] for name, need in floor.items())
 
-    def say(self, epoch: Epoch, *, is_open: bool | None = None) -> bool:
+    def publish(self, epoch: Epoch, *, is_open: bool | None = None) -> bool:
         """Write the epoch and `is_open` (None: unchanged), and reload if either changed. Return whether it did."""
         is_open = self.is_open if is_open is None else is_open
         if (epoch, is_open) == self._written:

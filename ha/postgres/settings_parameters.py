@@ -153,7 +153,7 @@ class Parameters:
         names = {*self._declared, *self._rejected, *(self._at_start or {}), *self._now}
         return [name for name in names if contexts().get(name.lower()) == "postmaster"] if names else []
 
-    def look(self) -> bool:
+    def refresh(self) -> bool:
         """Read the declared parameters, and return whether the values to configure have changed. Raises OSError."""
         declared = dict(self._read_declared())
         if declared == self._seen:
@@ -167,7 +167,7 @@ class Parameters:
     def prepare(self) -> None:
         """Read and validate the declared parameters in advance, to speed up the first start."""
         try:
-            self.look()
+            self.refresh()
         except (CommandFailed, OSError) as error:
             log.warning("cannot check postgres.parameters, will retry: %s", error)
 
@@ -175,7 +175,7 @@ class Parameters:
         """Return the escaped parameters for a start. refused: PostgreSQL exited right after the last start."""
         history = self._history
         if self._at_start is None:
-            self.look()
+            self.refresh()
             self._begin(history)
         elif refused and self._now != history.ran:
             self._fall_back(history)
@@ -261,19 +261,19 @@ class FollowSettings:
         self._admission = admission
         self._altered = altered
 
-    def visit(self) -> None:
+    def run_once(self) -> None:
         """Apply any changed parameters with a reload. Raises CommandFailed and OSError."""
         parameters = self._parameters
-        is_new = parameters.look()
+        is_new = parameters.refresh()
         self._sampler.unmet = parameters.unmet
         if not is_new and parameters.is_proven and self._altered.has_overrides:
             return
-        with self._voter.alone():
+        with self._voter.locked():
             if self._sampler.status.role not in ("primary", "standby"):
                 return
             now = parameters.now
             is_written = self._admission.take(now)
-            if self._altered.outrank(now) or is_written:
+            if self._altered.apply_overrides(now) or is_written:
                 self._server.reload()
             parameters.came_up()
         if is_written:

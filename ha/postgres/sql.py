@@ -14,7 +14,7 @@ from weakref import WeakKeyDictionary
 import psycopg2
 import psycopg2.extensions
 
-__all__ = ["FULL", "LISTED", "WALSENDERS", "Silence", "Talk", "ask", "prepared", "wait"]
+__all__ = ["FULL", "LISTED", "WALSENDERS", "QueryFailed", "SqlSession", "ask", "prepared", "wait"]
 
 SESSION_TIMEOUT_S = 60.0
 """How long a login or a query may stay unanswered before its session is closed and another one is opened."""
@@ -30,7 +30,7 @@ _PREPARED: WeakKeyDictionary[psycopg2.extensions.connection, dict[str, str]] = W
 """The EXECUTE statement for each prepared query, by session."""
 
 
-class Silence(OSError):
+class QueryFailed(OSError):
     """A query returned no row, because of a timeout, an error or an empty result.
 
     answered: the server replied, if only with an error. ended: the session failed, as opposed to a timeout. lost: an
@@ -60,11 +60,11 @@ def ask(sql: str, *, within_s: float, **dsn: Any) -> tuple[Any, ...]:
 
     Pass `hostaddr`, or an IP address as `host`: libpq's name lookup blocks and ignores the deadline.
     """
-    with closing(Talk(prepares=False)) as talk:
+    with closing(SqlSession(prepares=False)) as talk:
         return talk.ask(sql, within_s=within_s, **dsn)
 
 
-class Talk:
+class SqlSession:
     """Queries one server over a session that stays open for as long as it works.
 
     A missed deadline does not close the session: the next query first waits for the pending login or answer. So a
@@ -86,11 +86,11 @@ class Talk:
         self._session = self._cursor = self._pending_since = None
 
     @property
-    def stirs(self) -> bool:
+    def has_input(self) -> bool:
         """Whether the server has sent something between two queries: the end of the session, or a late answer."""
-        return self.stirs_within(0)
+        return self.has_input_within(0)
 
-    def stirs_within(self, seconds: float) -> bool:
+    def has_input_within(self, seconds: float) -> bool:
         """Wait up to `seconds` for the server to send something. Return False at once if there is no session."""
         return self._session is not None and any(select.select([self._session], [], [], seconds))
 
@@ -105,13 +105,13 @@ class Talk:
         was_open = self._cursor is not None
         try:
             return self._row(sql, deadline, dsn)
-        except Silence as silence:
+        except QueryFailed as silence:
             # The old session may have been closed by a server that has since restarted, so retry in a new one.
             if not (was_open and silence.ended):
                 raise
         try:
             return self._row(sql, deadline, dsn)
-        except Silence as silence:
+        except QueryFailed as silence:
             silence.lost = True
             raise
 
@@ -128,7 +128,7 @@ class Talk:
             self.close()
             raise _silence(error) from error
         if row is None:
-            raise Silence("no row", answered=True)
+            raise QueryFailed("no row", answered=True)
         return row
 
     def _complete(self, session: psycopg2.extensions.connection, deadline: float) -> None:
@@ -136,7 +136,7 @@ class Talk:
         self._pending_since = self._pending_since or time.monotonic()
         try:
             wait(session, deadline)
-        except Silence:
+        except QueryFailed:
             if not _is_connected(session):
                 # The kernel retransmits a SYN with growing delays, so a new attempt reaches a restarted server sooner.
                 self.close()
@@ -154,9 +154,9 @@ def _is_connected(session: psycopg2.extensions.connection) -> bool:
     return True
 
 
-def _silence(error: psycopg2.Error) -> Silence:
+def _silence(error: psycopg2.Error) -> QueryFailed:
     text = " ".join(str(error).split())
-    return Silence(text, answered="FATAL:" in text or error.pgcode is not None, ended=True)
+    return QueryFailed(text, answered="FATAL:" in text or error.pgcode is not None, ended=True)
 
 
 def wait(connection: psycopg2.extensions.connection, deadline: float) -> None:
@@ -172,4 +172,4 @@ def wait(connection: psycopg2.extensions.connection, deadline: float) -> None:
         reads = [connection] if state == psycopg2.extensions.POLL_READ else []
         writes = [connection] if state == psycopg2.extensions.POLL_WRITE else []
         if not any(select.select(reads, writes, [], max(0.0, deadline - time.monotonic()))):
-            raise Silence("no answer in time")
+            raise QueryFailed("no answer in time")

@@ -30,11 +30,11 @@ from ha.postgres.alter_system import standby_floor
 from ha.postgres.health import Sampler
 from ha.postgres.replication import connect_to
 from ha.postgres.server import Server
-from ha.postgres.sql import Talk
-from ha.postgres.status import NodeStatus, Since
+from ha.postgres.sql import SqlSession
+from ha.postgres.status import ConditionTimer, NodeStatus
 from ha.quorum.vote_record import Voter
 
-__all__ = ["Reading", "StandbyQueries", "max_block_s"]
+__all__ = ["StandbyQueries", "TableLocks", "max_block_s"]
 
 log = logging.getLogger("ha.readers")
 BUSY_S = 0.25
@@ -119,7 +119,7 @@ def max_block_s(*, receives: bool, behind: int) -> float:
     return MAX_BLOCK_S if receives and behind < BEHIND_BYTES else 0.0
 
 
-class Reading:
+class TableLocks:
     """A session on the primary that holds a reader's lock on tables of one database, by their OIDs."""
 
     def __init__(self, session: psycopg2.extensions.connection) -> None:
@@ -148,25 +148,25 @@ class StandbyQueries:
     voter: Voter
     server: Server
     sampler: Sampler
-    _talk: Talk = field(default_factory=Talk)
-    _held_up: Since = field(default_factory=Since)
-    _no_primary: Since = field(default_factory=Since)
-    _readings: dict[str, Reading] = field(default_factory=dict)
+    _talk: SqlSession = field(default_factory=SqlSession)
+    _held_up: ConditionTimer = field(default_factory=ConditionTimer)
+    _no_primary: ConditionTimer = field(default_factory=ConditionTimer)
+    _readings: dict[str, TableLocks] = field(default_factory=dict)
     _not_before: dict[str, float] = field(default_factory=dict)
     _read_at: float = 0.0
     _old_at: float = 0.0
 
-    def look(self) -> float | None:
+    def poll(self) -> float | None:
         """Run one check, and on an error release all locks on the primary. Return a shorter poll interval, or None."""
         try:
-            self.visit()
+            self.run_once()
         except (psycopg2.Error, OSError, CommandFailed) as error:
             log.debug("cannot check standby queries, will retry: %s", str(error).strip())
             self._release()
         is_behind = self.sampler.status.role == "standby" and not self.sampler.status.settled
         return BUSY_S if self._readings or is_behind else None
 
-    def visit(self) -> None:
+    def run_once(self) -> None:
         """Update the locks on the primary, and terminate blocking or old sessions.
 
         Raises psycopg2.Error, OSError and CommandFailed.
@@ -232,7 +232,7 @@ class StandbyQueries:
             with ExitStack() as unless_read:
                 session = connect_to(self.settings, primary, QUERY_TIMEOUT_S, dbname)
                 unless_read.callback(session.close)
-                new = Reading(session)
+                new = TableLocks(session)
                 new.read(wanted)
                 unless_read.pop_all()
             self._release(dbname)

@@ -87,7 +87,7 @@ class Statistics:
         self._promoted_at = 0.0
         """Unix seconds."""
 
-    def visit(self) -> None:
+    def run_once(self) -> None:
         """On a primary, run a round if one is due."""
         term, now = self._term(), time.monotonic()
         if term != self._plan.term:

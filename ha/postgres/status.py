@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
 from ha.base.settings import Settings
-from ha.postgres.disk_space import Room
+from ha.postgres.disk_space import DiskSpace
 from ha.postgres.wal.wal_names import parse_lsn, show_lsn
 from ha.quorum.record import NEVER, Epoch, Lost, Memory, Record, memory_from_json, memory_to_json
 from ha.quorum.record import Position as VotePosition
@@ -20,20 +20,20 @@ __all__ = [
     "CLOSED",
     "ROLES",
     "Answers",
+    "ConditionTimer",
     "Gone",
+    "LogOnce",
     "NodeStatus",
-    "Once",
     "Position",
     "Replica",
-    "Since",
     "as_peer",
     "brief",
     "epochs_seen",
     "is_confirmed",
     "is_steady",
-    "leader_of",
-    "looked_s",
+    "observed_seconds",
     "peers_of",
+    "primary_of",
 ]
 
 log = logging.getLogger("ha.node")
@@ -132,10 +132,12 @@ class NodeStatus:
         return Position(self.timeline, self.lsn)
 
     @property
-    def room(self) -> Room | None:
+    def room(self) -> DiskSpace | None:
         """The free space and size of the instance's volume; None if it does not report them."""
         return (
-            None if self.free_bytes is None or not self.size_bytes else Room(self.free_bytes, self.size_bytes)
+            None
+            if self.free_bytes is None or not self.size_bytes
+            else DiskSpace(self.free_bytes, self.size_bytes)
         )
 
     @property
@@ -195,14 +197,14 @@ class Gone:
 
 Answers = Mapping[str, NodeStatus | None]
 """The latest status of every other instance by name; None if it did not answer."""
-LONGEST_LOOK_S = 1.5
+MAX_POLL_GAP_S = 1.5
 """The most time that counts between two polls. It exceeds a request's timeout plus the poll interval."""
 
 
-class Since:
+class ConditionTimer:
     """Measures for how many seconds a condition has held without interruption, as observed by this process.
 
-    At most LONGEST_LOOK_S counts between two polls, so that a pause of this process is not mistaken for an outage of
+    At most MAX_POLL_GAP_S counts between two polls, so that a pause of this process is not mistaken for an outage of
     the other instances.
     """
 
@@ -214,18 +216,20 @@ class Since:
         """Note whether the condition holds now, and return the seconds since it began."""
         now = time.monotonic()
         self._held = (
-            self._held + looked_s(self._polled_at, now) if holds and self._polled_at is not None else 0.0
+            self._held + observed_seconds(self._polled_at, now)
+            if holds and self._polled_at is not None
+            else 0.0
         )
         self._polled_at = now if holds else None
         return self._held
 
 
-def looked_s(since: float, now: float) -> float:
+def observed_seconds(since: float, now: float) -> float:
     """Return how much of the time between two polls counts as observed."""
-    return min(now - since, LONGEST_LOOK_S)
+    return min(now - since, MAX_POLL_GAP_S)
 
 
-class Once:
+class LogOnce:
     """Logs a message once, as long as it stays the same."""
 
     def __init__(self) -> None:
@@ -243,7 +247,7 @@ def peers_of(settings: Settings, answers: Answers) -> list[Peer]:
     return [as_peer(answer, settings.member(name).ordinal) for name, answer in answers.items() if answer]
 
 
-def leader_of(answers: Answers) -> NodeStatus | None:
+def primary_of(answers: Answers) -> NodeStatus | None:
     """Return the status of the primary with the highest epoch, or None."""
     leaders = [answer for answer in answers.values() if answer and answer.leads is not None]
     return max(leaders, key=lambda answer: answer.leads or 0, default=None)

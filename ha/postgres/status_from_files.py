@@ -17,14 +17,14 @@ from pathlib import Path
 from ha.base.process import CommandFailed
 from ha.postgres.data_directory import newest_timeline, read_control
 from ha.postgres.replication import awaits_wal, receivers, startup_process, title
-from ha.postgres.status import CLOSED, NodeStatus, Since
+from ha.postgres.status import CLOSED, ConditionTimer, NodeStatus
 from ha.postgres.status_query import upstream_name
 from ha.postgres.wal.wal_end import end_of_wal, received_after, segment_of
 from ha.postgres.wal.wal_names import parse_lsn, segment_named
 
 __all__ = [
     "INCONSISTENT",
-    "NoSession",
+    "StatusFromFiles",
     "Wal",
     "awaited_segment",
     "is_at_end",
@@ -98,19 +98,19 @@ def is_at_end(end: int, proc: Path = Path("/proc")) -> bool:
     return awaits_wal(proc) or (replayed_segment(proc) or -1) >= segment_of(end)
 
 
-class NoSession:
+class StatusFromFiles:
     """Reads the status of this volume's PostgreSQL after it has refused a session."""
 
     def __init__(self, name: str, pgdata: Path, proc: Path = Path("/proc")) -> None:
         self._name = name
         self._pgdata = pgdata
         self._proc = proc
-        self._ends = Since()
+        self._ends = ConditionTimer()
         self._read: tuple[int, Wal] | None = None
         self._end = sys.maxsize
         """The end of the WAL, as of the last time that the startup process waited."""
 
-    def look(self) -> NodeStatus | None:
+    def read(self) -> NodeStatus | None:
         """Return the standby's status, or None while it replays and when the server is no standby."""
         try:
             if received := self._received():

@@ -47,22 +47,22 @@ class Upkeep:
         self._altered = altered
         self._prepared = False
 
-    def visit(self) -> float | None:
+    def run_once(self) -> float | None:
         """Publish ALTER SYSTEM changes on a primary, or apply them on a standby.
 
         Returns the poll interval on a standby, and otherwise None. Raises psycopg2.Error and OSError.
         """
-        with self._voter.alone():
+        with self._voter.locked():
             role = self._sampler.status.role
             if role not in ("primary", "standby"):
                 return None
             self._altered.came_up()
         if role == "primary":
-            self._altered.tell()
+            self._altered.publish()
             self._prepare()
             return None
-        stored = self._server.visit(read_table)
-        with self._voter.alone():
+        stored = self._server.with_session(read_table)
+        with self._voter.locked():
             # The instance may have been promoted meanwhile, and the promotion has then applied the latest settings.
             if self._sampler.status.role == "standby" and self._altered.follow(stored):
                 self._server.reload()

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-__all__ = ["may_leave", "released"]
+__all__ = ["may_archive", "released"]
 
 
 def released(flushed: Iterable[int], sync_standbys: int, own: int) -> int:
@@ -21,7 +21,7 @@ def released(flushed: Iterable[int], sync_standbys: int, own: int) -> int:
     return furthest[sync_standbys - 1] if len(furthest) >= sync_standbys else 0
 
 
-def may_leave(end: int, released: int) -> bool:
+def may_archive(end: int, released: int) -> bool:
     """Return whether a file whose WAL ends before the LSN `end` may be archived.
 
     For a timeline history file, `end` is the first LSN after the timeline switch.

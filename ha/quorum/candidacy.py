@@ -10,7 +10,7 @@ from dataclasses import dataclass, replace
 from enum import Enum
 
 from ha.quorum.record import NEVER, Epoch, Lost, Memory, Quorum, Record, Sizes, Term
-from ha.quorum.sizes import counting, merged, proposed
+from ha.quorum.sizes import merged, proposed, sizes_that_count
 from ha.quorum.timeline import written
 from ha.quorum.vote import Act, Answer, Bound, Facts, Granted, Refused, Silent, answer
 
@@ -23,10 +23,10 @@ __all__ = [
     "Verdict",
     "close",
     "count",
+    "epoch_state",
     "lead",
     "next_try",
     "promised_since",
-    "says",
     "start_election",
 ]
 
@@ -107,7 +107,7 @@ def count(
     if not facts.replayed:
         # The new epoch begins where replay ends, and a promotion would wait for the replay anyway.
         return Verdict(False, "the candidate is not ready: not all local WAL is replayed", own=True)
-    numbers = counting(record, facts.lsn) or (quorum.members,)
+    numbers = sizes_that_count(record, facts.lsn) or (quorum.members,)
     for ordinal, other in answers.items():
         if isinstance(other, Refused) and ordinal < max(numbers):
             return Verdict(False, f"ordinal {ordinal} refused: {other.why}", lost=True)
@@ -213,7 +213,7 @@ class EpochState(Enum):
     UNKNOWN = "its owner does not know it"
 
 
-def says(record: Memory, epoch: Epoch) -> EpochState:
+def epoch_state(record: Memory, epoch: Epoch) -> EpochState:
     """Return the state of one of this instance's own epochs (rule 9). Only CLOSED releases its voters."""
     if isinstance(record, Lost):
         return EpochState.UNKNOWN

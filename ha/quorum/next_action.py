@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 
-from ha.quorum.candidacy import EpochState, says
+from ha.quorum.candidacy import EpochState, epoch_state
 from ha.quorum.record import NEVER, Epoch, Lost, Memory, Position, Quorum, Record, Sizes, Term
 from ha.quorum.recovery import rebuilt_record
 from ha.quorum.sizes import largest, largest_known, merged, newest, proposed
@@ -148,7 +148,7 @@ def _closed(quorum: Quorum, record: Record, peers: Sequence[Peer]) -> tuple[tupl
     owners = {peer.ordinal: peer.memory for peer in peers}
     members = largest(record) or quorum.members
     states = [
-        (hold, says(owners[hold.owner(members)], hold))
+        (hold, epoch_state(owners[hold.owner(members)], hold))
         for hold in sorted(record.holds)
         if hold.owner(members) in owners
     ]

@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from ha.quorum.record import GENESIS, NEVER, Epoch, Lost, Memory, Quorum, Record, Sizes
-from ha.quorum.sizes import counting, is_majority, largest, largest_known, merged, proposed, sizes_of
+from ha.quorum.sizes import is_majority, largest, largest_known, merged, proposed, sizes_of, sizes_that_count
 from ha.quorum.vote import Act, Bound, Peer
 
 __all__ = ["Unlock", "all_back", "may_unlock", "rebuilt_record", "restart", "without_promises"]
@@ -47,7 +47,7 @@ def rebuilt_record(
     complete data.
     """
     records = {o: record for o, record in peers.items() if o != quorum.ordinal and isinstance(record, Record)}
-    numbers = [n for o, record in records.items() for n in counting(record, (lsns or {}).get(o))]
+    numbers = [n for o, record in records.items() for n in sizes_that_count(record, (lsns or {}).get(o))]
     members = max(numbers, default=quorum.members)
     others = set(range(members)) - {quorum.ordinal}
     empty_peers = {
@@ -172,7 +172,7 @@ def _with_sizes(peer: Peer, sizes: Sizes) -> Record:
 
 
 def _counting_for(peer: Peer, sizes: Sizes) -> tuple[int, ...]:
-    return counting(_with_sizes(peer, sizes), peer.position.lsn)
+    return sizes_that_count(_with_sizes(peer, sizes), peer.position.lsn)
 
 
 def _proposed_by(quorum: Quorum, peer: Peer, sizes: Sizes) -> int | None:

@@ -12,8 +12,7 @@ from ha.quorum.record import NEVER, Epoch, Memory, Quorum, Record, Sizes
 from ha.quorum.timeline import position
 
 __all__ = [
-    "FEWEST",
-    "counting",
+    "MIN_CLUSTER_SIZE",
     "is_majority",
     "lacks",
     "largest",
@@ -22,9 +21,10 @@ __all__ = [
     "newest",
     "proposed",
     "sizes_of",
+    "sizes_that_count",
 ]
 
-FEWEST = 3
+MIN_CLUSTER_SIZE = 3
 """The smallest cluster size: ordinals below it always vote."""
 
 
@@ -49,11 +49,11 @@ def largest_known(quorum: Quorum, record: Memory, peers: Mapping[int, Memory]) -
     An instance with a higher ordinal has never voted in this cluster. Its volume may be left over from an earlier
     cluster, whose epochs mean nothing here.
     """
-    records = [record, *(other for ordinal, other in peers.items() if ordinal < FEWEST)]
+    records = [record, *(other for ordinal, other in peers.items() if ordinal < MIN_CLUSTER_SIZE)]
     return max(map(largest, records)) or quorum.members
 
 
-def counting(record: Memory, lsn: int | None = None) -> tuple[int, ...]:
+def sizes_that_count(record: Memory, lsn: int | None = None) -> tuple[int, ...]:
     """Return the cluster sizes under which this instance needs a quorum to win (rule 19).
 
     These are the sizes of all epochs that are not older than its data. Without an LSN, the record's floor stands in for

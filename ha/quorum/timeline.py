@@ -14,13 +14,13 @@ from ha.quorum.record import NEVER, Epoch, Position, Quorum, Record, Term
 
 __all__ = [
     "LSN_ONLY",
-    "Way",
+    "RejoinMethod",
+    "extends_history",
     "fork_point",
     "noted_timeline",
     "opens_at_once",
     "position",
-    "way_back",
-    "went_on",
+    "rejoin_method",
     "written",
     "wrote_own_wal_end",
 ]
@@ -30,7 +30,7 @@ LSN_ONLY = (Term(Epoch(0), -1),)
 """A history with a single writer, so that positions compare by LSN alone. Only for tests that weaken rule 3."""
 
 
-class Way(Enum):
+class RejoinMethod(Enum):
     """How an instance rejoins a primary."""
 
     STREAM = "its data is the beginning of that history"
@@ -85,22 +85,22 @@ def fork_point(mine: Sequence[Term], theirs: Sequence[Term]) -> int | None:
     return longer[shorter].after if len(longer) > shorter else None
 
 
-def went_on(mine: Sequence[Term], theirs: Sequence[Term]) -> bool:
+def extends_history(mine: Sequence[Term], theirs: Sequence[Term]) -> bool:
     """Return whether `theirs` equals or extends `mine`, including terms that have written no WAL yet."""
     begun = theirs[: len(mine)]
     return [(term.epoch, term.after) for term in mine] == [(term.epoch, term.after) for term in begun]
 
 
-def way_back(mine: Sequence[Term], lsn: int, theirs: Sequence[Term]) -> Way:
+def rejoin_method(mine: Sequence[Term], lsn: int, theirs: Sequence[Term]) -> RejoinMethod:
     """Return how an instance that has flushed up to `lsn` rejoins a primary with the history `theirs`."""
     fork = fork_point(mine, theirs)
     if mine and (fork is None or lsn <= fork):
-        return Way.STREAM
+        return RejoinMethod.STREAM
     own = written(mine, lsn)
     shared = {(term.epoch, term.after) for term in theirs}
     numbers = {term.timeline for term in theirs}
     for term in own:
         # pg_rewind compares only timeline numbers, so it would not notice two epochs that share a number.
         if (term.epoch, term.after) not in shared and term.timeline in {0, *numbers}:
-            return Way.CLONE
-    return Way.REWIND if own else Way.CLONE
+            return RejoinMethod.CLONE
+    return RejoinMethod.REWIND if own else RejoinMethod.CLONE

@@ -22,7 +22,7 @@ from ha.quorum.record import (
     sizes_from_json,
     sizes_to_json,
 )
-from ha.quorum.sizes import counting, lacks, newest
+from ha.quorum.sizes import lacks, newest, sizes_that_count
 from ha.quorum.timeline import position
 
 __all__ = [
@@ -203,7 +203,7 @@ def _sizes_to_record(record: Record, lsn: int, request: Request) -> Sizes | Refu
             return Silent("the candidate's agent is too old to know that the cluster size has changed")
         return tuple((members, request.epoch) for members, _ in record.sizes)
     # A vote for a removed instance would make its cluster size count again, although its pod may be terminating.
-    if request.epoch.owner(STRIDE) >= max(counting(record, lsn), default=STRIDE):
+    if request.epoch.owner(STRIDE) >= max(sizes_that_count(record, lsn), default=STRIDE):
         return Refused("the candidate is not a voting instance at any current cluster size", record.highest)
     if lacks(request.sizes, record.sizes):
         return Refused(

@@ -38,7 +38,7 @@ class Voter:
         self._settings, self._quorum = settings, quorum_of(settings)
         self._lock = threading.RLock()
         self._failpoints = settings.failpoints
-        self.memory: Memory = Lost("the agent has not read the vote record yet")
+        self.record: Memory = Lost("the agent has not read the vote record yet")
         self.leads: Epoch | None = None
         self.following: Epoch | None = None
         self.handing_over = False
@@ -48,7 +48,7 @@ class Voter:
     @property
     def quorum(self) -> Quorum:
         """N and k of this primary's epoch; on a standby, those of the newest epoch in the record."""
-        members = newest(self.memory) if self.leads is None else len(self.started_with.members)
+        members = newest(self.record) if self.leads is None else len(self.started_with.members)
         return self._quorum.resized(members or self._quorum.members)
 
     @property
@@ -67,21 +67,21 @@ class Voter:
 
         An epoch from an agent of an older release identifies its owner only modulo that epoch's own cluster size.
         """
-        record = self.memory
+        record = self.record
         members = next((members for members, at in sizes_of(record) if at == epoch), largest(record))
         return self._settings.member_at(epoch.owner(members or self._quorum.members))
 
     @property
-    def told(self) -> Memory:
+    def voting_record(self) -> Memory:
         """The record from which elections compute positions: the real one, unless a failpoint hides its history."""
-        if self._failpoints.on("lineage-off") and isinstance(self.memory, Record):
+        if self._failpoints.on("lineage-off") and isinstance(self.record, Record):
             # Without a history, every past cluster size would count and no election could be won.
-            sizes = sorted(self.memory.sizes, key=lambda size: size[1])[-1:]
-            return replace(self.memory, history=LSN_ONLY, sizes=tuple(sizes))
-        return self.memory
+            sizes = sorted(self.record.sizes, key=lambda size: size[1])[-1:]
+            return replace(self.record, history=LSN_ONLY, sizes=tuple(sizes))
+        return self.record
 
     @contextmanager
-    def alone(self, within_s: float = -1) -> Iterator[None]:
+    def locked(self, within_s: float = -1) -> Iterator[None]:
         """Hold the decision lock. Raises Busy after `within_s` seconds; -1 waits indefinitely."""
         if self._failpoints.on("lock-off"):
             yield
@@ -93,17 +93,17 @@ class Voter:
         finally:
             self._lock.release()
 
-    def recall(self, *, empty: bool) -> Memory:
+    def load(self, *, empty: bool) -> Memory:
         """Load the record from disk. empty: the volume has no data, so a missing record was never written."""
         record = self._store.read()
-        self.memory = Lost(record.why) if isinstance(record, Lost) and not empty else record
-        return self.memory
+        self.record = Lost(record.why) if isinstance(record, Lost) and not empty else record
+        return self.record
 
-    def keep(self, record: Record) -> None:
+    def persist(self, record: Record) -> None:
         """Store the record and return once it is durable. Act on it only afterwards. Raises OSError."""
-        if record != self.memory:
+        if record != self.record:
             self._store.write(without_promises(record) if self._failpoints.on("promise-volatile") else record)
-            self.memory = record
+            self.record = record
 
     def stopped(self) -> None:
         """Note that PostgreSQL has stopped: it is not primary, and will restart without an upstream."""

@@ -10,7 +10,7 @@ from ha.net import x509
 
 NOW = datetime.now(UTC).replace(microsecond=0)
 DAY = timedelta(days=1)
-OURS, ANOTHER = (x509.authority(name, NOW - 9 * DAY, 99 * DAY) for name in ("ours", "another"))
+OURS, ANOTHER = (x509.new_ca(name, NOW - 9 * DAY, 99 * DAY) for name in ("ours", "another"))
 
 
 def names_of(settings: Settings) -> list[str]:

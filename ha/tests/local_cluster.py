@@ -25,7 +25,7 @@ from ha.failover.instance import Instance
 from ha.failover.standby import Standby
 from ha.postgres import replication, server
 from ha.postgres.server import Server, slot_name
-from ha.postgres.sql import Silence, Talk
+from ha.postgres.sql import QueryFailed, SqlSession
 from ha.postgres.status import NodeStatus
 from ha.postgres.status_query import STATUS, read_status
 from ha.postgres.wal.wal_end import partial_record
@@ -126,11 +126,11 @@ class AgentsServer(Server):
     def connect(self, dbname: str = "") -> Any:
         return self.real.connect()
 
-    def status(self, talk: Talk) -> NodeStatus:
+    def status(self, talk: SqlSession) -> NodeStatus:
         try:
             status = read_status("postgres-1", self.real.row(STATUS))
         except psycopg2.Error as error:
-            raise Silence(str(error)) from error
+            raise QueryFailed(str(error)) from error
         settled = status.settled or bool(partial_record(self.real.data, status.lsn))
         return replace(status, settled=settled, system_id=self._volume.system_id())
 
@@ -160,7 +160,7 @@ class Cluster:
         self.stream(self.new, self.old)
         self.new.start()
         self.slow.start()
-        self.instance.voter.keep(replace(GENESIS, leading=NEVER))
+        self.instance.voter.persist(replace(GENESIS, leading=NEVER))
         self._announce(self.old, Epoch(0), confirming=1)
         self.tick_until(lambda: self.actions.status().streaming and self.slow.sql("SELECT to_regclass('t')"))
 
@@ -212,8 +212,10 @@ class Cluster:
 
         def tick() -> Any:
             assert self.leader is not None
-            self.instance.watcher.heard(self.settings.member(self.leader.name), self.leader, time.monotonic())
-            self.actions.sampler.look()
+            self.instance.watcher.observe(
+                self.settings.member(self.leader.name), self.leader, time.monotonic()
+            )
+            self.actions.sampler.query_status()
             self.standby.tick({self.leader.name: self.leader})
             return true()
 

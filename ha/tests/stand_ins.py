@@ -22,7 +22,7 @@ from ha.postgres import replication
 from ha.postgres.disk_activity import WriteRate
 from ha.postgres.progress import Prober
 from ha.postgres.server import Server
-from ha.postgres.sql import Talk
+from ha.postgres.sql import SqlSession
 from ha.postgres.status import Gone, NodeStatus
 from ha.quorum.record import Epoch, Record, Term
 
@@ -57,7 +57,7 @@ class Postgres(Server):
 
     def reload(self) -> None: ...
 
-    def status(self, talk: Talk) -> NodeStatus:
+    def status(self, talk: SqlSession) -> NodeStatus:
         return self.says
 
     def connect(self, dbname: str = "postgres") -> Any:
@@ -72,10 +72,10 @@ class Others(Peers):
         self.say: dict[str, NodeStatus | None] = {peer.name: None for peer in settings.peers}
         self.reply: Callable[[str, Any], Any] = lambda name, body: None
 
-    def ask_all(self) -> dict[str, NodeStatus | None]:
+    def all_statuses(self) -> dict[str, NodeStatus | None]:
         return dict(self.say)
 
-    def now(self, member: Member, within_s: float) -> NodeStatus | None:
+    def fetch_status(self, member: Member, within_s: float) -> NodeStatus | None:
         return self.say[member.name]
 
     def post(self, member: Member, path: str, body: Any, timeout_s: float) -> Future[Any]:
@@ -160,14 +160,14 @@ class World:
         self.now += seconds
 
     def remember(self, record: Record) -> None:
-        self.instance.voter.keep(record)
+        self.instance.voter.persist(record)
 
     def hear(self, name: str, said: NodeStatus | Gone | None) -> None:
         """Record that another instance's agent has just answered, or failed to."""
         self.others.say[name] = said if isinstance(said, NodeStatus) else None
-        self.instance.watcher.heard(self.instance.settings.member(name), said, self.now)
+        self.instance.watcher.observe(self.instance.settings.member(name), said, self.now)
 
     def look(self, says: NodeStatus) -> None:
         """Record a new status of the local PostgreSQL."""
         self.postgres.says = says
-        self.actions.sampler.look()
+        self.actions.sampler.query_status()

@@ -27,7 +27,7 @@ from ha.net.kubernetes import KubernetesApi
 from ha.postgres import platform_sessions, replication, upkeep
 from ha.postgres.data_directory import Volume
 from ha.postgres.server import Server
-from ha.postgres.standby_queries import Reading
+from ha.postgres.standby_queries import TableLocks
 from ha.postgres.statistics import Statistics
 from ha.postgres.status import NodeStatus
 from ha.quorum.record import Epoch
@@ -110,7 +110,7 @@ def platform(
     with local_postgres(new_database) as postgres, closing(postgres.connect()) as admin:
         if admin.server_version < 170000:
             for name in ("event_triggers", "transaction_timeout"):
-                monkeypatch.delitem(platform_sessions.ALONE, name)
+                monkeypatch.delitem(platform_sessions.SUPERUSER_PARAMETERS, name)
         monkeypatch.setattr(restore_test, "SESSION", {"PGOPTIONS": platform_sessions.options()})
         monkeypatch.setattr(
             replication, "conninfo", lambda *_, user, **__: f"host=127.0.0.1 port={postgres.port} user={user}"
@@ -134,7 +134,7 @@ def lock_tables_for_a_standby(platform: Platform) -> None:
     with closing(
         replication.connect_to(platform.settings, platform.settings.peers[0], 60, "shop")
     ) as session:
-        reading = Reading(session)
+        reading = TableLocks(session)
         reading.read(tables)
         assert not reading.is_awaited
         locked = platform.query(f"SELECT relation FROM pg_locks WHERE pid = {session.info.backend_pid}")
@@ -167,12 +167,12 @@ def run_the_restore_test(platform: Platform) -> None:
     platform.query("CREATE TABLE kube_flask.heartbeat AS SELECT now() AS at", "repmgr")
     # Checking the catalog of another database would only take time.
     platform.query("ALTER DATABASE template1 ALLOW_CONNECTIONS false")
-    restore_test.Proof(platform.settings).look(platform.postgres.folder, platform.server.connect)
+    restore_test.RestoreTest(platform.settings).check(platform.postgres.folder, platform.server.connect)
 
 
 def test_no_superuser_session_runs_a_users_code(platform: Platform) -> None:
     # Only PostgreSQL 17 can turn event triggers off for a session, and has login triggers.
-    if "event_triggers" in platform_sessions.ALONE:
+    if "event_triggers" in platform_sessions.SUPERUSER_PARAMETERS:
         for event in ("ddl_command_start", "login"):
             platform.query(f"CREATE EVENT TRIGGER on_{event} ON {event} EXECUTE FUNCTION public.on_event()")
     calls = set()

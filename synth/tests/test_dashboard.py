@@ -37,8 +37,8 @@ PANELS = [panel for panel in PLACED if panel["type"] != "row"]
 OF_PROMETHEUS = {"namespace", "pod"}
 """Labels that the PodMonitor adds."""
 APPLICATION = """
-from app.metrics import Numbers
-numbers = Numbers()
+from app.metrics import Metrics
+numbers = Metrics()
 numbers.requests.labels("GET", "200").inc()
 print(numbers.text().decode())
 """

@@ -158,7 +158,7 @@ def test_the_primary_adds_the_pgbouncer_keys_to_a_secret_of_an_earlier_release(
     values = {key: text.encode() for key, text in create_secret.filled(earlier, "a/b").items()}
     server = Server(db_shop=(values, ours))
     shop = Declared.parse(platform.one("ConfigMap", "ha")["data"]).roles["shop"]
-    RoleSecrets(server, Secrets()).look({"shop": shop}, update_keys=True)
+    RoleSecrets(server, Secrets()).refresh({"shop": shop}, update_keys=True)
     assert server.written == written
     [rule] = [rule for rule in platform.one("Role", "postgres")["rules"] if rule["resources"] == ["secrets"]]
     assert "db-shop" in rule["resourceNames"]

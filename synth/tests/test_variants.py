@@ -16,7 +16,7 @@ from ha.base.failpoints import FAILPOINTS
 from ha.base.settings import Secrets
 from ha.base.settings import Settings as AgentSettings
 from ha.net.certificate_reload import CERTIFICATE, KEY
-from ha.net.tls import AUTHORITIES, MOUNTED
+from ha.net.tls import CA_FILE, MOUNTED
 from synth.output import write
 from synth.settings.load import load
 from synth.settings.quantity import cpu_cores, memory_mb
@@ -340,4 +340,4 @@ def test_a_custom_certificate_is_mounted_where_the_agent_reads_it(changed: dict[
     assert (volume["secretName"], volume["optional"]) == ("shop-tls", True)
     (mount,) = (mount for mount in nodes["containers"][0]["volumeMounts"] if mount["name"] == "tls")
     assert Path(mount["mountPath"]) == MOUNTED
-    assert [item["path"] for item in volume["items"]] == [CERTIFICATE, KEY, AUTHORITIES]
+    assert [item["path"] for item in volume["items"]] == [CERTIFICATE, KEY, CA_FILE]

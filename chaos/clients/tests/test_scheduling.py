@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from chaos.clients.generator import Generator, Task
-from chaos.clients.scheduling import likewise, prefer_this_process, prefer_thread
+from chaos.clients.scheduling import prefer_this_process, prefer_thread, priority_initializer
 from chaos.clients.tests.driving import FakeWorkload, acknowledged, eventually, recorded
 from chaos.events import Attempt
 from chaos.history import History
@@ -81,10 +81,10 @@ def test_a_thread_started_by_an_attempt_inherits_real_time_priority(tmp_path: Pa
 
 def test_a_worker_thread_gets_the_priority_of_its_creator() -> None:
     def both() -> tuple[int, int]:
-        with ThreadPoolExecutor(1, initializer=likewise()) as before:
+        with ThreadPoolExecutor(1, initializer=priority_initializer()) as before:
             usual = before.submit(policy, 0).result()
         prefer_thread()
-        with ThreadPoolExecutor(1, initializer=likewise()) as after:
+        with ThreadPoolExecutor(1, initializer=priority_initializer()) as after:
             return usual, after.submit(policy, 0).result()
 
     with ThreadPoolExecutor(1) as thread:

@@ -10,7 +10,7 @@ from chaos.experiment import KIND_ONLY, NEED_LOOP_DEVICES
 from chaos.faults.control import FaultError
 from chaos.faults.disks import DISK_FAULTS
 from chaos.faults.logins import LOGIN_FAULTS, LoginStorm, SlowLogins
-from chaos.observers.sql import Line, Unanswered
+from chaos.observers.sql import Line, QueryFailed
 from chaos.targets.target import wait_until
 
 SESSIONS = "SELECT sessions FROM pg_stat_database WHERE datname = current_database()"
@@ -28,14 +28,14 @@ def test_new_logins_wait_and_open_sessions_do_not(postgres: Postgres) -> None:
         fault.inject()
         with (
             Line(postgres.endpoint, postgres.login, 0.3) as line,
-            pytest.raises(Unanswered, match="no answer"),
+            pytest.raises(QueryFailed, match="no answer"),
         ):
-            line.ask("SELECT 1")
+            line.query("SELECT 1")
         assert postgres.query("SELECT 1") == [(1,)]
     finally:
         fault.heal()
     with Line(postgres.endpoint, postgres.login, 20) as line:
-        assert line.ask("SELECT 1") == [(1,)]
+        assert line.query("SELECT 1") == [(1,)]
 
 
 def test_the_storm_logs_in_until_the_runner_is_gone(postgres: Postgres) -> None:

@@ -15,7 +15,7 @@ from chaos.conftest import Postgres
 from chaos.events import Decision, Event, Operation, Sample
 from chaos.history import History, read
 from chaos.observers import on_node, recorder
-from chaos.observers.on_node import OnNode, collect, in_container
+from chaos.observers.on_node import NodeRecorder, collect, in_container
 
 
 @dataclass(frozen=True)
@@ -47,7 +47,7 @@ def recorded(
 ) -> list[Event]:
     path, stop = here.folder / "history", threading.Event()
     with History(path) as history:
-        one = OnNode("postgres-1", "run", lambda: here, writer)
+        one = NodeRecorder("postgres-1", "run", lambda: here, writer)
         thread = threading.Thread(target=one.observe, args=(history, stop))
         thread.start()
         eventually(lambda: until(read(path)))
@@ -109,7 +109,7 @@ def test_a_recorder_that_cannot_start_is_an_error(tmp_path: Path) -> None:
     stop = threading.Event()
     threading.Timer(0.3, stop.set).start()
     with History(tmp_path / "h") as history, pytest.raises(RuntimeError, match="no such container"):
-        OnNode("m", "r", lambda: Nowhere(0, tmp_path)).observe(history, stop)
+        NodeRecorder("m", "r", lambda: Nowhere(0, tmp_path)).observe(history, stop)
 
 
 def test_the_recorder_restarts_after_it_exits(here: Here, monkeypatch: pytest.MonkeyPatch) -> None:

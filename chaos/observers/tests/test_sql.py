@@ -12,7 +12,7 @@ from chaos.clients.tests.driving import eventually
 from chaos.conftest import Postgres, free_port
 from chaos.events import Sample
 from chaos.history import History, read
-from chaos.observers.sql import Line, Unanswered, look, node_samples, view_of
+from chaos.observers.sql import Line, QueryFailed, node_samples, query_pool_view, view_of
 from chaos.targets.target import Observer
 
 
@@ -131,11 +131,11 @@ def test_a_pool_view_uses_instance_names() -> None:
 
 
 def test_a_query_to_a_hung_pooler_times_out(silent: int) -> None:
-    assert look("pgpool-a", line(silent)).error == "no answer in 0.2 s"
+    assert query_pool_view("pgpool-a", line(silent)).error == "no answer in 0.2 s"
 
 
 def test_an_unreachable_pooler_gives_a_view_with_an_error() -> None:
-    view = look("pgpool-a", line(1))
+    view = query_pool_view("pgpool-a", line(1))
     assert "refused" in view.error
     assert (view.status, view.primary) == ({}, None)
 
@@ -144,8 +144,8 @@ def test_the_connection_is_reopened_after_a_timeout() -> None:
     with socket.create_server(("127.0.0.1", 0)) as server, line(server.getsockname()[1]) as conn:
         callers = []
         for _ in range(2):
-            with pytest.raises(Unanswered):
-                conn.ask("SELECT 1")
+            with pytest.raises(QueryFailed):
+                conn.query("SELECT 1")
             callers.append(server.accept()[0])
         for caller in callers:
             caller.close()

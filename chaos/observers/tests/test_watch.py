@@ -8,7 +8,7 @@ import pytest
 from chaos.clients.tests.driving import eventually
 from chaos.events import Decision, Health, Machine
 from chaos.history import History, read
-from chaos.observers.watch import RESTORED, HealthLooks, KernelLog, MachineLoad, Watch, cpu_load, ticks
+from chaos.observers.watch import RESTORED, HealthObserver, KernelLog, MachineLoad, Watch, cpu_load, ticks
 from chaos.targets.target import Target
 
 
@@ -66,7 +66,7 @@ class FlappingTarget:
 
 
 def test_health_checks_stop_after_the_awaited_healthy_result(tmp_path: Path) -> None:
-    observer = HealthLooks(cast(Target, FlappingTarget()))
+    observer = HealthObserver(cast(Target, FlappingTarget()))
     observer.last_from = 0.0
     with History(tmp_path / "h.jsonl") as history:
         observer.observe(history, threading.Event())

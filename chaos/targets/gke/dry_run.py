@@ -23,7 +23,7 @@ from chaos.targets.gke.gke_target import GkeTarget, as_settings_error, settings_
 from chaos.targets.gke.nodes import CALL_S, SHELL_DAEMONSET, Command, CommandRunner, kubectl
 from chaos.targets.target import MARK, Fault
 from cluster.gke.plan import guard, to_remove
-from cluster.gke.run import INSIDE, Run
+from cluster.gke.run import DOWN_IN_CLUSTER, Run
 from cluster.gke.settings import GkeSettings
 from cluster.shell import Shell
 
@@ -172,10 +172,10 @@ def dry_run(args: argparse.Namespace, say: Say, experiment: Experiment | None = 
     Raises SettingsError if kube-flask did not create the cluster, and ExperimentError and TargetError as a run would.
     """
     settings = settings_of(args)
-    whose = replace(INSIDE[0], title="check who created the cluster", ask=["cluster"])
+    whose = replace(DOWN_IN_CLUSTER[0], title="check who created the cluster", ask=["cluster"])
     with as_settings_error():
         run = Run(settings, to_remove, guard)
-        for line in run.rehearsed([whose], Shell(settings.logs / "rehearsal.log")):
+        for line in run.dry_run([whose], Shell(settings.logs / "rehearsal.log")):
             say(line)
     say("#   upper-case names are placeholders; the cluster itself is not queried")
     printed = DryRunCluster(settings, say)

@@ -53,9 +53,9 @@ from chaos.targets.kubernetes import (
     workload_counts,
 )
 from chaos.targets.target import MARK, Load, TargetError, TargetFacts
-from cluster.gke.cli import made
-from cluster.gke.plan import guard, standing, to_remove
-from cluster.gke.run import INSIDE, Run
+from cluster.gke.cli import settings_from_args
+from cluster.gke.plan import guard, is_reachable, to_remove
+from cluster.gke.run import DOWN_IN_CLUSTER, Run
 from cluster.gke.settings import GkeSettings
 from cluster.gke.tool import found
 from cluster.shell import Shell, StepFailed
@@ -121,8 +121,10 @@ class GkeTarget(KubernetesTarget):
             node = clients_node(self._kube.node_infos(), self._kube.pods())
             image = self._kube.images("deployment", "pgpool")[0]
             self.has_application = health.APPLICATION in workload_counts(self._kube)
-        made = json.dumps(job(node, image, self._role))
-        create = kubectl(s, "create", "--filename=-", "--output=jsonpath={.metadata.uid}", stdin=made)
+        settings_from_args = json.dumps(job(node, image, self._role))
+        create = kubectl(
+            s, "create", "--filename=-", "--output=jsonpath={.metadata.uid}", stdin=settings_from_args
+        )
         try:
             uid = self._tool.run(replace(create, into="JOB_UID"))
         except FaultError as error:
@@ -130,7 +132,7 @@ class GkeTarget(KubernetesTarget):
                 raise
             heal = f"kube-flask chaos heal --on gke --project {s.project}"
             raise TargetError(
-                f"Another run is using {s.place} (job/{JOB} exists); wait, or if it has died: {heal}"
+                f"Another run is using {s.description} (job/{JOB} exists); wait, or if it has died: {heal}"
             ) from error
         stack.callback(self._remove)
         self._apply(helpers(image, self.facts().members, self._runner, uid.strip()))
@@ -169,7 +171,7 @@ class GkeTarget(KubernetesTarget):
 
     @cached_property
     def _facts(self) -> TargetFacts:
-        with kube_errors_as(f"The platform cannot be reached: {{}}. {self._settings.again('up')}"):
+        with kube_errors_as(f"The platform cannot be reached: {{}}. {self._settings.command_line('up')}"):
             return facts_of(self._kube.config_map("ha"), self._kube.config_map_labels("ha"))
 
     def workload_kinds(self) -> Mapping[str, str]:
@@ -204,7 +206,7 @@ class GkeTarget(KubernetesTarget):
 
     def _status(self) -> str:
         """Return the output of `ha status` from the first instance that answers. Raises TargetError."""
-        ready = {pod.name for pod in self._kube.pods("postgres") if pod.stands}
+        ready = {pod.name for pod in self._kube.pods("postgres") if pod.is_available}
         why: TargetError = FaultError("No PostgreSQL pod is Ready, so `ha status` cannot run.")
         for member in sorted(self.facts().members, key=lambda name: name not in ready):
             try:
@@ -260,8 +262,10 @@ def helpers(image: str, members: Iterable[str], runner: str, owner: str) -> dict
 
 def _made(template: str, **values: Any) -> dict[str, Any]:
     text = Template(Path(__file__).with_name(template).read_text(), undefined=StrictUndefined)
-    made: dict[str, Any] = yaml.safe_load(text.render(job=JOB, labels=LABELS, component=COMPONENT, **values))
-    return made
+    settings_from_args: dict[str, Any] = yaml.safe_load(
+        text.render(job=JOB, labels=LABELS, component=COMPONENT, **values)
+    )
+    return settings_from_args
 
 
 def clients_node(nodes: Sequence[NodeInfo], pods: Sequence[PodInfo]) -> str:
@@ -295,15 +299,15 @@ def open_gke(args: argparse.Namespace, say: Callable[[str], None]) -> GkeTarget:
     with as_settings_error():
         found()
         run = Run(settings, to_remove, guard)
-        run.glance(shell, "cluster")
+        run.query_once(shell, "cluster")
         guard("", settings, run.facts)
-        if not standing(run.facts):
+        if not is_reachable(run.facts):
             state = run.facts.cluster.status if run.facts.cluster else "not there"
-            raise StepFailed(f"{settings.place} is {state}", settings.again("up"))
-        say(f"{settings.place}; context {settings.context}")
+            raise StepFailed(f"{settings.description} is {state}", settings.command_line("up"))
+        say(f"{settings.description}; context {settings.context}")
         if args.command != "heal" and not args.yes:
             confirm(settings, input if sys.stdin.isatty() else None)
-        run.ensure(shell, INSIDE[0])
+        run.ensure(shell, DOWN_IN_CLUSTER[0])
     with kube_errors_as("{}."):
         kube = Kube(settings.kubeconfig, settings.context, settings.namespace)
     role = role_of(args.user, args.database, args.secret)
@@ -323,7 +327,7 @@ def as_settings_error() -> Iterator[None]:
 def settings_of(args: argparse.Namespace) -> GkeSettings:
     """Return the GKE settings that the options select. Raises SettingsError."""
     try:
-        return made(args)
+        return settings_from_args(args)
     except ValueError as error:
         raise SettingsError(f"{error}.") from error
 

@@ -198,7 +198,7 @@ class GkeNodes:
             self._tool.run(gcloud(s, "instances", "list", f"--filter={ours}", "--format=json"))
         ):
             return found
-        raise FaultError(f"No VM belongs to {s.place}; see `gcloud compute instances list`.")
+        raise FaultError(f"No VM belongs to {s.description}; see `gcloud compute instances list`.")
 
     def states(self) -> Mapping[str, str]:
         """Return the state of every node. Raises FaultError."""

@@ -13,7 +13,7 @@ from typing import Any
 import psycopg2
 from psycopg2.extensions import connection
 
-from chaos.clients.ledger import REPLAYED, WRITTEN, in_words
+from chaos.clients.ledger import REPLAYED, WRITTEN, one_line_error
 from chaos.deadlines import DEADLINES
 from chaos.events import BULK, Decision, Operation, Outcome
 from chaos.observers.recorder import explain, settle
@@ -112,7 +112,7 @@ def bulk_load(load: BulkLoad) -> Iterator[Callable[[Event], object]]:
     try:
         admin.clean()
     except psycopg2.Error as error:
-        raise TargetError(f"The load {admin.kind} cannot start: {in_words(error)}.") from error
+        raise TargetError(f"The load {admin.kind} cannot start: {one_line_error(error)}.") from error
     try:
         if why := load.run(before, Event()):
             raise TargetError(f"The load {admin.kind} cannot start: {why}.")
@@ -122,7 +122,7 @@ def bulk_load(load: BulkLoad) -> Iterator[Callable[[Event], object]]:
         try:
             admin.clean()
         except psycopg2.Error as error:
-            admin.history.append(Decision(f"load {admin.kind}", time.monotonic(), in_words(error)))
+            admin.history.append(Decision(f"load {admin.kind}", time.monotonic(), one_line_error(error)))
 
 
 def _wait_for_replay(admin: Superuser) -> None:

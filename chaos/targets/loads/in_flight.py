@@ -20,12 +20,12 @@ import psycopg2
 import psycopg2.errors
 from psycopg2.extensions import connection
 
-from chaos.clients.ledger import LEDGER, in_words
+from chaos.clients.ledger import LEDGER, one_line_error
 from chaos.clients.postgres import Endpoint, Login, parameters
 from chaos.events import Decision, Operation, Outcome
 from chaos.experiment import LoadKind
 from chaos.history import History
-from chaos.targets.target import TargetError, insist, wait_until
+from chaos.targets.target import TargetError, retry_call, wait_until
 
 WORKLOAD = "load@"
 """The workload name prefix of these writes. They have no fixed rate, so no downtime is measured for them."""
@@ -246,7 +246,7 @@ def ddl(client: Superuser) -> Iterator[None]:
                     try:
                         cursor.execute(statement.format(n=number))
                     except psycopg2.Error as error:
-                        client.record(value, began, "unknown", in_words(error))
+                        client.record(value, began, "unknown", one_line_error(error))
                         raise
                     client.record(value, began, "ok")
                     done[value] = check_query.format(n=number)
@@ -296,13 +296,15 @@ def under_load(client: Superuser) -> Iterator[None]:
         stack = ExitStack()
         stack.enter_context(LOADS[client.kind](client))
     except psycopg2.Error as error:
-        raise TargetError(f"The load {client.kind} cannot start: {in_words(error)}.") from error
+        raise TargetError(f"The load {client.kind} cannot start: {one_line_error(error)}.") from error
     try:
         yield
     finally:
         for after in (stack.close, client.clean):
             try:
-                insist(client.connect, psycopg2.Error, ANSWERED_S).close()
+                retry_call(client.connect, psycopg2.Error, ANSWERED_S).close()
                 after()
             except psycopg2.Error as error:
-                client.history.append(Decision(f"load {client.kind}", time.monotonic(), in_words(error)))
+                client.history.append(
+                    Decision(f"load {client.kind}", time.monotonic(), one_line_error(error))
+                )

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import psycopg2
 
-from chaos.clients.ledger import ask, in_words
+from chaos.clients.ledger import one_line_error, run_statement
 from chaos.clients.postgres import Endpoint, Login, parameters
 from chaos.events import Decision
 from chaos.experiment import PgbenchLoad
@@ -111,6 +111,6 @@ def _start(image: str, variables: Mapping[str, str], words: Sequence[str]) -> su
 def _change(primary: Sequence[Endpoint], login: Login, statement: str, *values: str) -> bool:
     """Run statements in one transaction, and return whether the last one returned the single value true."""
     try:
-        return ask(primary, login, statement, *values) == [(True,)]
+        return run_statement(primary, login, statement, *values) == [(True,)]
     except psycopg2.Error as error:
-        raise TargetError(f"The pgbench tables cannot be changed: {in_words(error)}.") from error
+        raise TargetError(f"The pgbench tables cannot be changed: {one_line_error(error)}.") from error

@@ -2,13 +2,13 @@
 
 import json
 
-from chaos.targets.kind_growth import MANAGER, Members
+from chaos.targets.kind_growth import MANAGER, InstanceScaler
 from cluster.settings import Settings
 
 
 def members_with(script, tmp_path, monkeypatch):
     monkeypatch.setattr(Settings, "kubectl", ("sh", "-c", script, "kubectl"))
-    return Members(Settings(root=tmp_path, cache=tmp_path), None, None)
+    return InstanceScaler(Settings(root=tmp_path, cache=tmp_path), None, None)
 
 
 def test_scaling_patches_the_replicas_and_gives_up_field_ownership(tmp_path, monkeypatch):

@@ -4,7 +4,7 @@ import pytest
 
 from cluster.gke import plan
 from cluster.gke.facts import Facts
-from cluster.gke.run import DOWN, INSIDE, UP, Run
+from cluster.gke.run import DOWN, DOWN_IN_CLUSTER, UP, Run
 from cluster.gke.settings import GkeSettings
 from cluster.gke.tests.examples import ALL, DISKS, NOTHING, RUNNING, SETTINGS, ZONES, made
 from cluster.shell import StepFailed
@@ -58,16 +58,16 @@ def test_down_deletes_only_our_remaining_resources(facts: Facts, expected: set[s
 
 @pytest.mark.parametrize("status", ["PROVISIONING", "ERROR", "STOPPING"])
 def test_only_a_running_cluster_with_our_label_counts_as_reachable(status: str) -> None:
-    assert plan.standing(ALL)
-    assert not plan.standing(replace(ALL, cluster=replace(RUNNING, status=status)))
-    assert not plan.standing(FOREIGN)
+    assert plan.is_reachable(ALL)
+    assert not plan.is_reachable(replace(ALL, cluster=replace(RUNNING, status=status)))
+    assert not plan.is_reachable(FOREIGN)
 
 
 def test_every_command_renders_and_names_the_project() -> None:
     def remove(s: GkeSettings, f: Facts) -> plan.Pending:
         return plan.to_remove(s, f, DISKS)
 
-    for outlines, things in ((UP, plan.to_create), ([*INSIDE, *DOWN], remove)):
+    for outlines, things in ((UP, plan.to_create), ([*DOWN_IN_CLUSTER, *DOWN], remove)):
         lines = [line for one in outlines for line in Run(SETTINGS, things, facts=EMPTY).commands(one)]
         for line in lines:
             # No command may depend on gcloud's default project.

@@ -48,7 +48,7 @@ def test_names_follow_from_project_region_and_name() -> None:
     assert SETTINGS.registry == "us-central1-docker.pkg.dev/my-shop-1234/kube-flask"
     assert SETTINGS.node_account == "kube-flask-nodes@my-shop-1234.iam.gserviceaccount.com"
     assert SETTINGS.kubectl[1:] == (f"--kubeconfig={SETTINGS.kubeconfig}", f"--context={SETTINGS.context}")
-    assert made(name="other").again("down") == (
+    assert made(name="other").command_line("down") == (
         "kube-flask down --on gke --project my-shop-1234 --region us-central1 --name other"
     )
 

@@ -35,8 +35,8 @@ def test_one_control_plane_and_one_worker_per_instance() -> None:
 
 def test_a_single_node_cluster_runs_workloads_on_the_control_plane() -> None:
     assert [n["role"] for n in config(PLAIN, SINGLE)["nodes"]] == ["control-plane"]
-    assert SINGLE.carriers == SINGLE.nodes == ("kube-flask-single-node-control-plane",)
-    assert SETTINGS.carriers == SETTINGS.nodes[1:]
+    assert SINGLE.workload_nodes == SINGLE.nodes == ("kube-flask-single-node-control-plane",)
+    assert SETTINGS.workload_nodes == SETTINGS.nodes[1:]
 
 
 @pytest.mark.parametrize("settings", [SETTINGS, SINGLE])

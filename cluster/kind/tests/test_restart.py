@@ -35,13 +35,13 @@ class Docker(Shell):
         self.containers = dict(containers)
         self.held = 0
 
-    def ask(self, command: Sequence[str | Path], **_: Any) -> str | None:
+    def try_output(self, command: Sequence[str | Path], **_: Any) -> str | None:
         return str(getattr(self, f"_{command[1]}")(*map(str, command[2:])))
 
-    need = ask  # type: ignore[assignment]
+    require_output = try_output  # type: ignore[assignment]
 
     def run(self, command: Sequence[str | Path], **_: Any) -> None:
-        self.ask(command)
+        self.try_output(command)
 
     def _lowest(self) -> str:
         used = {"172.18.0.1", *self.containers.values()}

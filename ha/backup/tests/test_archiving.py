@@ -11,7 +11,7 @@ import pytest
 from ha.backup import archiving as tested
 from ha.backup.archiving import Archiving, Poll
 from ha.backup.catalog import Backup, Stanza
-from ha.backup.pgbackrest import Tool
+from ha.backup.pgbackrest import PgBackRest
 from ha.base.process import CommandFailed
 from ha.base.tests.test_settings import backup_settings
 from ha.postgres.status import NodeStatus
@@ -22,7 +22,7 @@ from ha.tests.stand_ins import World
 FOUR, LINEAGE = Epoch(4), "20261218-210405-3f9c"
 
 
-class Noted(Tool):
+class Noted(PgBackRest):
     """A fake pgBackRest that records which files were archived."""
 
     made: list[str]
@@ -86,7 +86,7 @@ class Primary:
         self.known = [lineage]
 
     def lead(self) -> None:
-        self.voter.keep(Record(FOUR, FOUR, leading=FOUR, lineage=LINEAGE))
+        self.voter.persist(Record(FOUR, FOUR, leading=FOUR, lineage=LINEAGE))
         self.voter.leads = FOUR
         self.status = replace(self.status, role="primary")
 
@@ -264,7 +264,7 @@ def test_the_newer_lineage_of_record_and_database_counts(
     primary: Primary, recorded: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     primary.lead()
-    primary.voter.keep(Record(FOUR, FOUR, leading=FOUR, lineage=recorded))
+    primary.voter.persist(Record(FOUR, FOUR, leading=FOUR, lineage=recorded))
     primary.known = ["20200101-000000-0000"]
     primary.archiving.run_once()
     assert primary.tool.made == [recorded or "20200101-000000-0000"]

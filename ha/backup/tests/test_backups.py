@@ -80,7 +80,7 @@ def test_the_first_backup_is_full_and_immediate_and_the_next_one_waits(primary: 
     for _ in range(3):
         primary.backups.run_once()
     assert primary.calls == [f"--stanza={LINEAGE} --type=full --start-fast --no-archive-check --no-resume"]
-    told = primary.backups.told
+    told = primary.backups.status
     assert told is not None
     assert told["last"] == told["last_full"] == primary.there[0].ended
 
@@ -88,7 +88,7 @@ def test_the_first_backup_is_full_and_immediate_and_the_next_one_waits(primary: 
 @pytest.mark.parametrize("kind", ["full", "incr"])
 def test_a_manual_backup_ignores_the_schedule(primary: Primary, kind: str) -> None:
     primary.backups.run_once()
-    assert primary.backups.want(kind) is None
+    assert primary.backups.request(kind) is None
     primary.backups.run_once()
     assert primary.calls[1:] == [
         f"--stanza={LINEAGE} --type={kind} --start-fast --no-archive-check --no-resume"
@@ -99,12 +99,12 @@ def test_a_backup_counts_once_its_wal_is_archived_and_blocks_others_until_then(p
     primary.first = 11
     for _ in range(2):
         primary.backups.run_once()
-    told = primary.backups.told
+    told = primary.backups.status
     assert told is not None
     assert (told["last"], told["running"], len(primary.calls)) == (None, "full", 1)
     primary.backups.archiving.archived = Segment(11, 2)
     primary.backups.run_once()
-    told = primary.backups.told
+    told = primary.backups.status
     assert told is not None
     assert (told["last"], told["running"]) == (primary.there[0].ended, "")
     assert len(primary.calls) == 1
@@ -112,8 +112,8 @@ def test_a_backup_counts_once_its_wal_is_archived_and_blocks_others_until_then(p
 
 def test_a_new_primary_reports_its_lineage_at_once(primary: Primary) -> None:
     primary.backups.archiving.lineage = ""
-    primary.voter.keep(Record(FOUR, FOUR, leading=FOUR, lineage=LINEAGE))
-    told = primary.backups.told
+    primary.voter.persist(Record(FOUR, FOUR, leading=FOUR, lineage=LINEAGE))
+    told = primary.backups.status
     assert told is not None
     assert told["lineage"] == LINEAGE
 
@@ -144,7 +144,7 @@ def test_a_backup_whose_wal_was_dropped_is_retried_only_after_a_pause(primary: P
     for _ in range(2):
         primary.backups.run_once()
     assert len(primary.calls) == 1
-    told = primary.backups.told
+    told = primary.backups.status
     assert told is not None
     assert "had no free space" in told["error"]
 
@@ -155,7 +155,7 @@ def fail(unwanted: Callable[[], str | None]) -> None:
 
 def seen(primary: Primary) -> tuple[int, str]:
     """Return the number of backups that were made, and the reported error."""
-    told = primary.backups.told
+    told = primary.backups.status
     assert told is not None
     return len(primary.calls), told["error"]
 
@@ -170,7 +170,7 @@ def test_a_failed_backup_does_not_close_a_gap(primary: Primary) -> None:
 
 def test_a_failed_manual_backup_is_retried_and_its_error_is_cleared(world: World, primary: Primary) -> None:
     primary.backups.run_once()
-    primary.backups.want("incr")
+    primary.backups.request("incr")
     primary.ends, well = fail, primary.ends
     with pytest.raises(CommandFailed) as refused:
         primary.backups.run_once()
@@ -209,5 +209,5 @@ def test_only_a_primary_makes_backups(primary: Primary) -> None:
     primary.backups.archiving.term = None
     primary.backups.run_once()
     assert primary.calls == []
-    assert primary.backups.told is None
-    assert primary.backups.want("full") == "this instance is not primary"
+    assert primary.backups.status is None
+    assert primary.backups.request("full") == "this instance is not primary"

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from ha.backup.catalog import Backup, Stanza
-from ha.backup.pgbackrest import NEXT, SESSION, Tool, configuration
+from ha.backup.pgbackrest import NEXT, SESSION, PgBackRest, configuration
 from ha.backup.recovery_target import RecoveryPoint
 from ha.base.settings import Settings, SettingsError
 from ha.base.tests.test_settings import backup_settings
@@ -98,7 +98,7 @@ def test_without_a_passphrase_nothing_is_written(settings: Settings, tmp_path: P
 
 def test_only_the_owner_can_read_the_configuration(settings: Settings, tmp_path: Path) -> None:
     (tmp_path / "password").write_text("hidden")
-    tool = Tool(replace(settings, backup=VOLUME), tmp_path)
+    tool = PgBackRest(replace(settings, backup=VOLUME), tmp_path)
     tool.configure(LINEAGE)
     file = tool.folder / "pgbackrest.conf"
     before = file.stat()
@@ -107,7 +107,7 @@ def test_only_the_owner_can_read_the_configuration(settings: Settings, tmp_path:
     assert file.stat().st_ino == before.st_ino
 
 
-class Archive(Tool):
+class Archive(PgBackRest):
     """Segments 1 to 60 of timeline 2, stored one per second from time 1000. `dumps` holds pg_waldump's output."""
 
     def __init__(self, settings: Settings, dumps: dict[int, str]) -> None:

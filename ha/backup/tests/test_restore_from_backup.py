@@ -11,7 +11,7 @@ import pytest
 
 from ha.backup import restore_from_backup as tested
 from ha.backup.catalog import Backup, Span, Stanza
-from ha.backup.pgbackrest import Tool
+from ha.backup.pgbackrest import PgBackRest
 from ha.backup.recovery_target import RecoveryPoint
 from ha.backup.restore_from_backup import RecoveryTarget, Restoring, Unreachable, recovery_options
 from ha.base.process import CommandFailed
@@ -51,7 +51,7 @@ def test_an_unreachable_repository_is_not_the_end_of_the_archive(code: int, seen
 BACKUPS = tuple(Backup(label, True, 1000 + number) for number, label in enumerate(("old", "middle", "new")))
 
 
-class Archive(Tool):
+class Archive(PgBackRest):
     """Three backups, and all WAL since the first of them."""
 
     def configure_reader(self) -> None: ...

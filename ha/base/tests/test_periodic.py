@@ -5,7 +5,7 @@ import threading
 
 import pytest
 
-from ha.base.periodic import Every
+from ha.base.periodic import PeriodicTask
 from ha.base.process import CommandFailed, back_off_s
 
 
@@ -27,7 +27,7 @@ def test_a_failed_run_is_logged_and_retried(
             raise outcome
         return outcome
 
-    each = Every("looks", 1.0, visit, again_s=5.0)
+    each = PeriodicTask("looks", 1.0, visit, again_s=5.0)
     with caplog.at_level(logging.WARNING):
         assert [each.once() for _ in range(3)] == [5.0, 1.0, 30.0]
     assert said in caplog.text
@@ -36,7 +36,7 @@ def test_a_failed_run_is_logged_and_retried(
 def test_a_task_waits_for_its_start_event_can_be_woken_and_stops() -> None:
     visits = threading.Semaphore(0)
     after, sooner = threading.Event(), threading.Event()
-    each = Every("looks", 600.0, visits.release, after=after, sooner=sooner)
+    each = PeriodicTask("looks", 600.0, visits.release, after=after, sooner=sooner)
     each.start()
     assert not visits.acquire(timeout=0.05)
     after.set()

@@ -13,7 +13,7 @@ from cryptography.x509 import DNSName
 from cryptography.x509.verification import PolicyBuilder, Store
 
 from ha.commands.renew_certificate import SETTLED, Issued, Step, Wanted, after, next_step, renew
-from ha.net.certificate_reload import SHOWN_AFTER, TRUSTED_AFTER
+from ha.net.certificate_reload import SWITCH_AFTER, TRUSTED_AFTER
 from ha.net.kubernetes import ApiError, KubernetesApi
 from ha.net.x509 import BACKDATED
 from ha.tests.certificates import DAY, NOW
@@ -79,7 +79,7 @@ def test_a_requested_ca_rotation_takes_three_steps_with_time_for_all_pods_to_rel
     done = runs(replace(WANTED, generation=2), MINUTE, 60)
     assert [step for step, _, _ in done] == [Step.BEGIN, Step.TRUST, Step.SIGN, Step.DROP]
     assert_consecutive_secrets_trust_each_other(done)
-    assert min(b[2] - a[2] for a, b in pairwise(done)) >= SETTLED > SHOWN_AFTER - BACKDATED + TRUSTED_AFTER
+    assert min(b[2] - a[2] for a, b in pairwise(done)) >= SETTLED > SWITCH_AFTER - BACKDATED + TRUSTED_AFTER
     assert FIRST.authorities[0].certificate not in [one.certificate for one in done[-1][1].authorities]
 
 

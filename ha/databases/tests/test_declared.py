@@ -37,17 +37,17 @@ def test_the_api_server_is_preferred_and_changed_files_count_while_it_is_down(tm
     source = DeclaredSource(server, tmp_path / "ha.json")
     assert list(source.now.databases) == ["old"]
     server.files = said("new")
-    assert list(source.look().databases) == ["new"]
+    assert list(source.refresh().databases) == ["new"]
     server.files = None
-    assert list(source.look().databases) == ["new"], "the files are older"
+    assert list(source.refresh().databases) == ["new"], "the files are older"
     mount(tmp_path, "newest")
-    assert list(source.look().databases) == ["newest"]
+    assert list(source.refresh().databases) == ["newest"]
     (tmp_path / "databases.json").write_text("torn")
-    assert list(source.look().databases) == ["newest"]
+    assert list(source.refresh().databases) == ["newest"]
 
 
 def test_an_older_releases_config_map_declares_only_todo(tmp_path: Path) -> None:
-    assert DeclaredSource(Server(), tmp_path / "ha.json").look() == TODO
+    assert DeclaredSource(Server(), tmp_path / "ha.json").refresh() == TODO
     assert Declared.parse({"ha.json": "{}"}) == TODO
 
 

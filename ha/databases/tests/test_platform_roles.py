@@ -9,7 +9,7 @@ import pytest
 
 from ha.databases.platform_passwords import ROLES
 from ha.databases.platform_roles import GROUPS, Dumps, RoleFacts, due, wanted
-from ha.postgres.platform_sessions import PATIENT
+from ha.postgres.platform_sessions import NO_TIMEOUTS
 
 RIGHT = RoleFacts(
     {(role, ""): [f"{name}={value}" for name, value in wanted(role).items()] for role in ROLES},
@@ -63,7 +63,7 @@ def test_an_exporter_gets_only_the_defaults_that_it_lacks() -> None:
     own = {("exporter", ""): ["statement_timeout=3s"], ("exporter", "shop"): ["lock_timeout=1s"]}
     statements = list(due(replace(RIGHT, defaults={**RIGHT.defaults, **own}, watchers=["exporter"])))
     assert "ALTER ROLE \"exporter\" SET default_transaction_isolation = 'read committed'" in statements
-    assert len(statements) == len(PATIENT) - 1
+    assert len(statements) == len(NO_TIMEOUTS) - 1
     assert not any("statement_timeout" in each or "DATABASE" in each for each in statements)
 
 
@@ -99,7 +99,7 @@ def test_a_dump_is_distinguished_from_a_manual_change(looks: list[dict[str, str]
     dumps, found = Dumps(), set[str]()
     known = OURS | {"app": "a", "shop": "s"}
     for changes in ({}, {}, *looks, looks[-1]):
-        new = dumps.look(known | changes)
+        new = dumps.changed_roles(known | changes)
         assert not new & found, "it is told once"
         found |= new
         dumps.leave(known | changes | OURS)
@@ -107,4 +107,4 @@ def test_a_dump_is_distinguished_from_a_manual_change(looks: list[dict[str, str]
 
 
 def test_the_first_check_never_reports_a_dump() -> None:
-    assert Dumps().look(OURS | {"shop": "s"}) == set()
+    assert Dumps().changed_roles(OURS | {"shop": "s"}) == set()

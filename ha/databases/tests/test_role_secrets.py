@@ -71,7 +71,7 @@ def test_outdated_keys_are_updated_only_in_the_platforms_secrets(
     values: dict[str, bytes], ours: bool, update_keys: bool, written: list[str]
 ) -> None:
     server = Server(db_shop=(values, ours))
-    RoleSecrets(server, Secrets()).look({"shop": SHOP}, update_keys=update_keys)
+    RoleSecrets(server, Secrets()).refresh({"shop": SHOP}, update_keys=update_keys)
     assert sorted(server.written.get("db-shop", {})) == written
 
 
@@ -89,10 +89,10 @@ def test_an_invalid_secret_changes_nothing_and_is_logged_once(
 ) -> None:
     server, roles = Server(db_shop=(stored("x"), True)), {"shop": SHOP}
     secrets = RoleSecrets(server, Secrets())
-    secrets.look(roles)
+    secrets.refresh(roles)
     server.secrets["db-shop"] = ({"password": password}, True)
     for _ in range(2):
-        secrets.look(roles, update_keys=True)
+        secrets.refresh(roles, update_keys=True)
     assert secrets.passwords(roles) == {"shop": "x"}
     [line] = secrets.problems.lines
     assert says in line
@@ -105,11 +105,11 @@ def test_an_api_server_that_is_down_gets_one_request_and_passwords_are_kept() ->
     roles = {"shop": SHOP, "blog": Role("db-blog"), "todo": Role()}
     server = Server(db_shop=silent, db_blog=(stored("y"), True))
     secrets = RoleSecrets(server, Secrets(todo_password="t"), {"shop": "x"})
-    secrets.look(roles)
+    secrets.refresh(roles)
     assert (server.asked, secrets.problems.lines) == (["db-shop"], ())
     assert secrets.passwords(roles) == {"shop": "x", "todo": "t"}
     server.secrets["db-shop"] = refused
-    secrets.look(roles)
+    secrets.refresh(roles)
     assert secrets.problems.lines == ("role shop: the API server said 404; the former password stays",)
     assert secrets.passwords(roles) == {"shop": "x", "blog": "y", "todo": "t"}
 
@@ -121,7 +121,7 @@ def test_many_secrets_are_read_in_turn_and_urgent_ones_at_once() -> None:
 
     def look() -> set[str]:
         server.asked.clear()
-        secrets.look(roles)
+        secrets.refresh(roles)
         return set(server.asked)
 
     assert len(look()) == 100

@@ -28,7 +28,7 @@ class Promoting:
         self.steps: list[str] = []
         self.fails: dict[str, Exception] = {}
         self.instance = Instance(settings, Postgres, Others)
-        self.instance.voter.keep(WON)
+        self.instance.voter.persist(WON)
         self.instance.server.says = NodeStatus("postgres-1", "standby", lsn=100)  # type: ignore[attr-defined]
         monkeypatch.setattr(self.instance.server, "connect", lambda dbname: StringIO())
         monkeypatch.setattr(actions.repmgr, "promote", self._promote)
@@ -62,7 +62,7 @@ def test_a_new_primary_is_announced_only_after_its_epoch_row_is_written(promotin
         "the epoch's row, epoch None",
         "notify the others, epoch 7",
     ]
-    memory = promoting.instance.voter.memory
+    memory = promoting.instance.voter.record
     assert isinstance(memory, Record)
     assert memory.history[-1] == Term(SEVEN, 100, timeline=3)
     conf = (promoting.instance.settings.run / "kube-flask.conf").read_text()
@@ -93,7 +93,7 @@ def test_a_winner_with_outdated_synchronous_standby_names_restarts_before_its_pr
     monkeypatch.setattr(actions, "standby_floor", lambda _: {})
     monkeypatch.setattr(acts.altered, "settle", lambda refused: {})
     monkeypatch.setattr("ha.net.certificate_reload.ensure", lambda *_: None)
-    promoting.instance.voter.keep(replace(WON, sizes=((3, BOUND.floor), (5, SEVEN))))
+    promoting.instance.voter.persist(replace(WON, sizes=((3, BOUND.floor), (5, SEVEN))))
     acts.next_members = 3
     acts.promote(SEVEN)
     assert (promoting.steps, acts.resuming) == ([], True)

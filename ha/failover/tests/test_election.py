@@ -87,7 +87,7 @@ def test_a_primary_does_not_stop_for_a_candidate_that_has_withdrawn(primary: Wor
     primary.others.say["postgres-0"] = NodeStatus("postgres-0", "standby", memory=CLOSED)
     given = primary.instance.vote_handler.vote(Request(SIX))
     assert given == Silent("the candidate for epoch 6 has withdrawn")
-    assert (primary.actions.done, primary.instance.voter.memory) == ([], LEADING)
+    assert (primary.actions.done, primary.instance.voter.record) == ([], LEADING)
 
 
 @pytest.mark.parametrize(
@@ -104,7 +104,7 @@ def test_a_primary_stops_for_a_candidate_that_is_running_or_unreachable(
     primary.others.say[name] = NodeStatus(name, "standby", memory=memory)
     primary.instance.vote_handler.vote(Request(SIX))
     assert primary.actions.done == ["stop at once: it voted for epoch 6"]
-    bound = primary.instance.voter.memory
+    bound = primary.instance.voter.record
     assert isinstance(bound, Record)
     assert (bound.promise, bound.holds) == (SIX, frozenset({SIX}))
 
@@ -136,16 +136,16 @@ def test_no_peer_is_queried_while_the_vote_lock_is_held(
     voter, queried = primary.instance.voter, list[str]()
 
     def is_free() -> bool:
-        with voter.alone(0):
+        with voter.locked(0):
             return True
 
-    def now(member: Member, within_s: float) -> None:
+    def fetch_status(member: Member, within_s: float) -> None:
         # The lock is reentrant, so it must be tested from another thread.
         with ThreadPoolExecutor(1) as another:
             assert another.submit(is_free).result()
         queried.append(member.name)
 
-    monkeypatch.setattr(primary.others, "now", now)
+    monkeypatch.setattr(primary.others, "fetch_status", fetch_status)
     primary.instance.vote_handler.vote(Request(SIX))
     assert (queried, primary.postgres.up) == (["postgres-0"], False)
 
@@ -161,15 +161,15 @@ def test_a_vote_is_deferred_if_a_relevant_candidates_status_is_missing(world: Wo
 
 def test_a_stale_candidate_status_stops_no_primary(primary: World, monkeypatch: pytest.MonkeyPatch) -> None:
     voter = primary.instance.voter
-    alone = voter.alone
+    alone = voter.locked
 
     def late(within_s: float = -1) -> AbstractContextManager[None]:
         primary.sleep(0.4)
         return alone(within_s)
 
-    monkeypatch.setattr(voter, "alone", late)
+    monkeypatch.setattr(voter, "locked", late)
     assert isinstance(primary.instance.vote_handler.vote(Request(SIX)), Silent)
-    assert (primary.actions.done, voter.memory) == ([], LEADING)
+    assert (primary.actions.done, voter.record) == ([], LEADING)
 
 
 AHEAD, BEHIND = [5, 101], [5, 99]
@@ -213,7 +213,7 @@ def test_which_votes_win_an_election(
     outcome = world.instance.campaign.run("its primary has failed")
     assert outcome.epoch == leads
     assert why in outcome.why
-    memory = world.instance.voter.memory
+    memory = world.instance.voter.record
     assert isinstance(memory, Record)
     assert (memory.asking, memory.promise) == (None, 16)
     assert (memory.leading, memory.closed) == ((16, -1) if leads else (-1, 16)), (
@@ -246,7 +246,7 @@ def test_a_candidate_that_votes_for_another_one_withdraws(world: World) -> None:
     world.others.reply = reply
     outcome = world.instance.campaign.run("its primary has failed")
     assert outcome.epoch is None
-    memory = world.instance.voter.memory
+    memory = world.instance.voter.record
     assert isinstance(memory, Record)
     assert (memory.promise, memory.holds) == (18, frozenset({18}))
     assert world.actions.done == []

@@ -23,7 +23,7 @@ SIX = Epoch(7)
 
 
 def recorded(world: World) -> str:
-    memory = world.instance.voter.memory
+    memory = world.instance.voter.record
     assert isinstance(memory, Record)
     return memory.lineage
 

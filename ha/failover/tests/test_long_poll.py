@@ -11,7 +11,7 @@ from dataclasses import replace
 import pytest
 
 from ha.base import poll_interval as pace_module
-from ha.base.periodic import Every
+from ha.base.periodic import PeriodicTask
 from ha.base.poll_interval import Pace
 from ha.base.settings import Settings
 from ha.failover import peers as peers_module
@@ -90,7 +90,7 @@ def test_a_long_poll_returns_as_soon_as_the_state_changes(
         polled.result(LONG_S / 2)
         peers._sessions["postgres-0"].close()
         server.shutdown()
-    assert (peers.ask_all()["postgres-0"], ours.is_calm) == (status[0], False)
+    assert (peers.all_statuses()["postgres-0"], ours.is_calm) == (status[0], False)
 
 
 def test_a_connection_that_closes_during_a_poll_is_retried_at_once(
@@ -106,7 +106,7 @@ def test_a_connection_that_closes_during_a_poll_is_retried_at_once(
 
 def test_a_periodic_task_slows_down_while_the_cluster_is_healthy_and_wakes_at_an_event() -> None:
     pace = calm()
-    task = Every("test", 0.25, lambda: None, pace=pace, calm_s=5.0)
+    task = PeriodicTask("test", 0.25, lambda: None, pace=pace, calm_s=5.0)
     assert (task.once(), task._sooner.is_set()) == (5.0, False)
     pace.alert()
     assert (task.once(), task._sooner.is_set()) == (0.25, True)

@@ -17,7 +17,7 @@ from ha.failover.peers import PERIOD_S, Peers, Watcher
 from ha.failover.tests.test_rejoin import SETTINGS
 from ha.net.hosts_file import ABSENT
 from ha.net.http import Poller
-from ha.postgres.status import LONGEST_LOOK_S, Gone, NodeStatus
+from ha.postgres.status import MAX_POLL_GAP_S, Gone, NodeStatus
 from ha.quorum.record import Epoch
 
 
@@ -73,7 +73,7 @@ def test_an_uncached_status_request_respects_its_timeout() -> None:
         port = mute.getsockname()[1]
         settings = Settings.parse({**RAW, "agent_port": port}, Secrets(read_token="t"), me="postgres-1")
         began = time.monotonic()
-        assert Peers(settings).now(replace(settings.peers[0], host="127.0.0.1"), 0.1) is None
+        assert Peers(settings).fetch_status(replace(settings.peers[0], host="127.0.0.1"), 0.1) is None
         assert time.monotonic() - began < 1
 
 
@@ -119,9 +119,9 @@ def test_only_evidence_of_failure_ends_the_trust_in_a_primary_at_once(
 ) -> None:
     noticed: list[str] = []
     tested = watcher(noticed)
-    tested.heard(PRIMARY, HEALTHY, time.monotonic())
+    tested.observe(PRIMARY, HEALTHY, time.monotonic())
     assert (tested.assured, noticed) == (EPOCH, [])
-    tested.heard(PRIMARY, answer, time.monotonic())
+    tested.observe(PRIMARY, answer, time.monotonic())
     assert (tested.assured, noticed) == (assured, ["noticed"])
 
 
@@ -131,15 +131,15 @@ def test_time_in_which_this_agent_was_paused_does_not_count_against_the_primary(
     now = 100.0
     monkeypatch.setattr(time, "monotonic", lambda: now)
     tested = watcher([])
-    tested.heard(PRIMARY, HEALTHY, now)
+    tested.observe(PRIMARY, HEALTHY, now)
     seen = []
     for now in (101.25, 102.5, 130.0):
-        tested.heard(PRIMARY, None, now - 1)
+        tested.observe(PRIMARY, None, now - 1)
         seen.append(tested.observation)
     assert seen == [
         PrimaryObservation(PrimaryState.SILENT, 1.25),
         PrimaryObservation(PrimaryState.SILENT, 2.5),
-        PrimaryObservation(PrimaryState.SILENT, 2.5 + LONGEST_LOOK_S),
+        PrimaryObservation(PrimaryState.SILENT, 2.5 + MAX_POLL_GAP_S),
     ]
 
 
@@ -147,9 +147,9 @@ def test_a_long_poll_does_not_count_as_time_since_the_failure(monkeypatch: pytes
     now = 100.0
     monkeypatch.setattr(time, "monotonic", lambda: now)
     tested = watcher([])
-    tested.heard(PRIMARY, HEALTHY, now)
+    tested.observe(PRIMARY, HEALTHY, now)
     now = 101.0
-    tested.heard(PRIMARY, NodeStatus("postgres-2", "stopped"), now)
+    tested.observe(PRIMARY, NodeStatus("postgres-2", "stopped"), now)
     assert tested.observation == PrimaryObservation(PrimaryState.DOWN, PERIOD_S)
 
 
@@ -159,11 +159,11 @@ def test_statuses_cached_before_a_restore_are_discarded(monkeypatch: pytest.Monk
     name = peers._settings.peers[0].name
     answer = NodeStatus(name=name, role="primary")
     peers._latest[name] = (answer, time.monotonic())
-    assert peers.ask()[name] == answer
+    assert peers.voter_statuses()[name] == answer
     peers.forget()
-    assert peers.ask()[name] is None
+    assert peers.voter_statuses()[name] is None
     peers._latest[name] = (answer, time.monotonic())
-    assert peers.ask()[name] == answer
+    assert peers.voter_statuses()[name] == answer
 
 
 def test_polls_share_one_connection_and_detect_when_the_agent_exits() -> None:

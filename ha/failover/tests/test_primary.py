@@ -32,7 +32,7 @@ def ticks(world: World, primary: Primary, seconds: float) -> list[str]:
     """Run four ticks a second for so many seconds, and return the actions taken."""
     until = world.now + seconds
     while world.now <= until and world.postgres.up:
-        primary.tick(world.others.ask())
+        primary.tick(world.others.voter_statuses())
         world.sleep(0.25)
     return world.actions.done
 
@@ -73,7 +73,7 @@ def test_an_unfinished_promotion_is_finished_before_clients_are_admitted(
     world: World, primary: Primary
 ) -> None:
     world.instance.voter.leads = None
-    primary.tick(world.others.ask())
+    primary.tick(world.others.voter_statuses())
     assert world.actions.done == ["finish the promotion"]
     assert not world.actions.admission.is_open
 
@@ -84,7 +84,7 @@ def test_clients_are_admitted_once_a_standby_acknowledges(
 ) -> None:
     world.others.say["postgres-0"] = FOLLOWER
     world.actions.confirmed.standbys = confirming
-    primary.tick(world.others.ask())
+    primary.tick(world.others.voter_statuses())
     assert world.actions.admission.is_open is bool(confirming)
 
 
@@ -97,8 +97,8 @@ def test_a_forced_primary_is_not_fenced_until_the_other_instances_are_back(
     world.actions.confirmed.standbys = 1
     for name in ("postgres-0", "postgres-2"):
         world.others.say[name] = replace(FOLLOWER, name=name)
-    primary.tick(world.others.ask())
-    assert world.instance.voter.memory == LEADING
+    primary.tick(world.others.voter_statuses())
+    assert world.instance.voter.record == LEADING
     world.others.say = dict.fromkeys(world.others.say)
     world.actions.confirmed.standbys = 0
     assert len(ticks(world, primary, 20)) == 1

@@ -26,13 +26,13 @@ from ha.failover.rejoin import (
 )
 from ha.postgres.clone import Abandoned, Need
 from ha.postgres.data_directory import Volume
-from ha.postgres.disk_space import MB, Room
+from ha.postgres.disk_space import MB, DiskSpace
 from ha.postgres.status import NodeStatus, as_peer, peers_of
 from ha.postgres.wal.tests.test_wal_end import write
 from ha.postgres.wal.wal_end import partial_record
 from ha.quorum.next_action import Follow, StartElection, Stay
 from ha.quorum.record import GENESIS, NEVER, Epoch, Lost, Memory, Position, Record, Term
-from ha.quorum.timeline import Way
+from ha.quorum.timeline import RejoinMethod
 from ha.quorum.vote import Facts
 from ha.quorum.vote_record import quorum_of
 from ha.tests.stand_ins import World
@@ -52,23 +52,28 @@ MINE = Record(Epoch(0), Epoch(0), history=FIRST)
 @pytest.mark.parametrize(
     ("memory", "facts", "way"),
     [
-        pytest.param(MINE, Facts(lsn=100), Way.STREAM, id="its WAL has not diverged"),
-        pytest.param(MINE, Facts(lsn=101), Way.REWIND, id="its WAL goes beyond the fork"),
-        pytest.param(MINE, Facts(lsn=100, whole=False), Way.CLONE, id="an unfinished rewind"),
+        pytest.param(MINE, Facts(lsn=100), RejoinMethod.STREAM, id="its WAL has not diverged"),
+        pytest.param(MINE, Facts(lsn=101), RejoinMethod.REWIND, id="its WAL goes beyond the fork"),
+        pytest.param(MINE, Facts(lsn=100, whole=False), RejoinMethod.CLONE, id="an unfinished rewind"),
         pytest.param(MINE, Facts(lsn=100, replayed=False), None, id="its position is not known yet"),
         pytest.param(
-            replace(MINE, history=SECOND), Facts(replayed=False), Way.STREAM, id="rewound: it needs that WAL"
+            replace(MINE, history=SECOND),
+            Facts(replayed=False),
+            RejoinMethod.STREAM,
+            id="rewound: it needs that WAL",
         ),
         pytest.param(
-            MINE, Facts(lsn=9, replayed=False, flushed=100), Way.STREAM, id="backlog up to the fork"
+            MINE, Facts(lsn=9, replayed=False, flushed=100), RejoinMethod.STREAM, id="backlog up to the fork"
         ),
         pytest.param(
-            MINE, Facts(lsn=9, replayed=False, flushed=101), Way.REWIND, id="backlog beyond the fork"
+            MINE, Facts(lsn=9, replayed=False, flushed=101), RejoinMethod.REWIND, id="backlog beyond the fork"
         ),
         pytest.param(Lost("torn"), Facts(lsn=100), None, id="its vote record is lost"),
     ],
 )
-def test_whether_an_instance_streams_rewinds_or_clones(memory: Memory, facts: Facts, way: Way | None) -> None:
+def test_whether_an_instance_streams_rewinds_or_clones(
+    memory: Memory, facts: Facts, way: RejoinMethod | None
+) -> None:
     assert choose_rejoin_method(memory, facts, LEADER) is way
 
 
@@ -79,7 +84,7 @@ def test_a_clone_is_planned_and_retried_after_a_delay(world: World) -> None:
     answers, torn = {"postgres-2": LEADER}, Facts(whole=False)
     assert tested.follow(2, answers, torn)
     assert tested.planned is not None
-    assert world.instance.voter.memory == replace(MINE, floor=Epoch(5), promise=Epoch(5))
+    assert world.instance.voter.record == replace(MINE, floor=Epoch(5), promise=Epoch(5))
     assert world.actions.done == ["stop: clone from postgres-2"]
     tested.done(tested.planned, OSError("No space left on device"))
     assert "No space left on device" in sampler.remark
@@ -108,7 +113,7 @@ def test_a_partial_record_that_the_new_primary_lacks_is_removed_before_streaming
 
 
 def test_data_that_never_becomes_consistent_is_cloned() -> None:
-    assert choose_rejoin_method(MINE, Facts(replayed=False), LEADER, lacks_wal=True) is Way.CLONE
+    assert choose_rejoin_method(MINE, Facts(replayed=False), LEADER, lacks_wal=True) is RejoinMethod.CLONE
 
 
 def test_a_position_is_reported_only_when_all_wal_is_replayed() -> None:
@@ -191,7 +196,7 @@ def test_an_attempt_that_fails_quickly_is_retried_soon() -> None:
     assert retries.failed(Epoch(5), 100, 5) == 50
 
 
-PLAN = Plan("postgres-2", Epoch(5), LEADER.memory.history, Way.CLONE)  # type: ignore[union-attr]
+PLAN = Plan("postgres-2", Epoch(5), LEADER.memory.history, RejoinMethod.CLONE)  # type: ignore[union-attr]
 
 
 class Copying:
@@ -207,8 +212,8 @@ class Copying:
         self.fails: CommandFailed | None = None
         world.remember(BOUND)
         world.others.say["postgres-2"] = replace(LEADER, confirming=1)
-        monkeypatch.setattr(self.instance.voter, "alone", self._alone)
-        monkeypatch.setattr(self.volume, "room", lambda: Room(self.free_mb * MB, 400 * MB))
+        monkeypatch.setattr(self.instance.voter, "locked", self._alone)
+        monkeypatch.setattr(self.volume, "room", lambda: DiskSpace(self.free_mb * MB, 400 * MB))
         monkeypatch.setattr(self.volume, "old_bytes", lambda beat: 300 * MB)
         monkeypatch.setattr(rejoin, "connect_to", lambda *_, **__: nullcontext())
         monkeypatch.setattr(rejoin, "closing", lambda connection: connection)
@@ -248,7 +253,7 @@ def test_an_instance_can_vote_while_it_clones_next_to_its_old_data(copying: Copy
     copying.run()
     assert copying.during == [(False, True)]
     assert (copying.data, copying.volume.whole, copying.volume.aside.exists()) == ("new", True, True)
-    assert copying.instance.voter.memory == replace(BOUND, history=PLAN.history)
+    assert copying.instance.voter.record == replace(BOUND, history=PLAN.history)
 
 
 def test_without_free_space_the_old_data_is_deleted_first_and_no_longer_votes(copying: Copying) -> None:
@@ -258,7 +263,7 @@ def test_without_free_space_the_old_data_is_deleted_first_and_no_longer_votes(co
         copying.run()
     assert copying.during == [(False, False)]
     assert (copying.data, Volume(copying.volume.root).whole) == (None, False), "after a crash, too"
-    assert copying.instance.voter.memory == BOUND, "the vote record is kept"
+    assert copying.instance.voter.record == BOUND, "the vote record is kept"
     copying.fails = None
     copying.run()
     assert (copying.data, copying.volume.whole) == ("new", True)
@@ -309,4 +314,4 @@ def test_a_standby_with_a_backlog_stops_receiving_before_it_compares_histories(
     world.actions.upstream._in_agent = in_agent
     world.actions.upstream.backlog._since = world.now - 1
     assert not world.instance.rejoin.follow(2, {"postgres-2": LEADER}, facts)
-    assert (world.instance.voter.following, world.instance.voter.memory) == (None, MINE)
+    assert (world.instance.voter.following, world.instance.voter.record) == (None, MINE)

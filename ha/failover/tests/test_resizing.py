@@ -143,4 +143,4 @@ def test_only_a_non_voting_instance_discards_foreign_data_and_only_for_an_acknow
 def test_an_instance_that_has_never_been_voting_is_ignored(world: World) -> None:
     world.others.say = cluster("P3 S3 S3") | {"postgres-4": cluster("- - - - P5")["postgres-4"]}
     world.others.extend(5, world.others.say.pop("postgres-1").memory, 100)
-    assert list(world.others.ask()) == ["postgres-0", "postgres-2"]
+    assert list(world.others.voter_statuses()) == ["postgres-0", "postgres-2"]

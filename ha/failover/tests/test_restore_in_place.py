@@ -30,7 +30,7 @@ def test_nothing_is_moved_before_all_have_stopped(world: World, in_place_restore
     why = in_place_restore.begin(TARGET)
     assert why is not None
     assert (world.instance.volume.pgdata / "PG_VERSION").exists()
-    assert world.instance.voter.memory == BOUND
+    assert world.instance.voter.record == BOUND
 
 
 def test_the_old_data_is_kept_aside_and_the_instance_looks_new(
@@ -41,7 +41,7 @@ def test_the_old_data_is_kept_aside_and_the_instance_looks_new(
     before = time.monotonic()
     assert in_place_restore.begin(TARGET) is None
     assert world.others._since >= before
-    volume, memory = world.instance.volume, world.instance.voter.memory
+    volume, memory = world.instance.volume, world.instance.voter.record
     assert volume.empty
     assert (volume.before / "PG_VERSION").exists()
     assert isinstance(memory, Lost)

@@ -11,10 +11,10 @@ import pytest
 from ha.failover import actions, standby
 from ha.failover.election_timing import DetectionTimes
 from ha.failover.standby import NO_WAL_S, STUCK_S, Standby
-from ha.postgres.disk_space import MB, Room
+from ha.postgres.disk_space import MB, DiskSpace
 from ha.postgres.status import Gone, NodeStatus
 from ha.quorum.record import Epoch, Record, Term
-from ha.quorum.timeline import Way
+from ha.quorum.timeline import RejoinMethod
 from ha.tests.stand_ins import BOUND, FIVE, HISTORY, World
 
 SIX = Epoch(6)
@@ -46,7 +46,7 @@ def tested(world: World) -> Standby:
     world.hear("postgres-2", LEADER)
     world.others.say["postgres-0"] = OTHER
     found = Standby(world.instance)
-    found.tick(world.others.ask())
+    found.tick(world.others.voter_statuses())
     return found
 
 
@@ -56,7 +56,7 @@ def ticks(world: World, tested: Standby, seconds: float, says: NodeStatus, prima
     while world.now < until and not world.actions.done:
         world.look(says)
         world.hear("postgres-2", primary)
-        tested.tick(world.others.ask())
+        tested.tick(world.others.voter_statuses())
         world.sleep(0.05)
     return world.actions.done
 
@@ -192,7 +192,7 @@ def test_a_standby_that_is_slow_to_answer_is_not_cloned(
     monkeypatch.setattr(standby, "oldest_segment", lambda *_: 0)
     monkeypatch.setattr(standby, "awaited_segment", lambda: 0)
     monkeypatch.setattr(standby, "awaits_wal", lambda: True)
-    monkeypatch.setattr(world.actions.sampler, "look", lambda: None)
+    monkeypatch.setattr(world.actions.sampler, "query_status", lambda: None)
     assert ticks(world, tested, NO_WAL_S + 10, ME, LEADER) == []
     world.others.say["postgres-0"] = NEWER
     assert ticks(world, tested, 10, ME, Gone()) == []
@@ -201,10 +201,10 @@ def test_a_standby_that_is_slow_to_answer_is_not_cloned(
 def test_a_standby_with_a_full_volume_is_no_candidate(
     world: World, tested: Standby, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    full = Room(10 * MB, 10000 * MB)
+    full = DiskSpace(10 * MB, 10000 * MB)
     monkeypatch.setattr(world.instance.volume, "room", lambda: full)
     world.actions.sampler.measure = lambda: full
-    world.actions.sampler.gauge()
+    world.actions.sampler.measure_free_space()
     assert ticks(world, tested, 5, ME, DOWN) == []
     assert "too full for a promotion" in world.instance.once.last
 
@@ -215,9 +215,9 @@ def test_a_standby_follows_a_newer_primary_and_admits_clients_when_it_streams(
     assert world.actions.admission.is_open
     world.others.say["postgres-0"] = NEWER
     world.look(ALONE)
-    tested.tick(world.others.ask())
+    tested.tick(world.others.voter_statuses())
     voter = world.instance.voter
-    assert (voter.following, voter.memory) == (
+    assert (voter.following, voter.record) == (
         SIX,
         replace(BOUND, promise=SIX, floor=SIX, history=NEWER.memory.history),  # type: ignore[union-attr]
     )
@@ -228,7 +228,7 @@ def test_a_standby_follows_a_newer_primary_and_admits_clients_when_it_streams(
 
 def test_a_manually_promoted_standby_is_stopped_and_cloned(world: World, tested: Standby) -> None:
     world.look(replace(ME, role="primary"))
-    tested.tick(world.others.ask())
+    tested.tick(world.others.voter_statuses())
     [done] = world.actions.done
     assert done.startswith("stop at once: PostgreSQL was promoted manually")
     assert not world.instance.volume.whole
@@ -240,7 +240,7 @@ def test_an_interrupted_promotion_is_finished_unless_the_instance_voted_for_a_ne
 ) -> None:
     world.remember(replace(BOUND, leading=FIVE, promise=promise))
     world.actions.start_to_resume()
-    tested.tick(world.others.ask())
+    tested.tick(world.others.voter_statuses())
     assert world.actions.done == done
 
 
@@ -282,7 +282,7 @@ def test_a_standby_is_cloned_if_the_primary_has_removed_the_wal_that_it_needs(
     assert ticks(world, tested, 4.9, replace(ME, streaming=False), LEADER) == []
     assert ticks(world, tested, 0.5, replace(ME, streaming=False), LEADER) == done
     planned = world.instance.rejoin.planned
-    assert (planned and planned.way) == (Way.CLONE if done else None)
+    assert (planned and planned.way) == (RejoinMethod.CLONE if done else None)
 
 
 @pytest.mark.parametrize(
@@ -369,5 +369,5 @@ def test_a_standby_with_an_unreached_timeline_restarts_before_following_a_primar
     history = NEWER.memory.history if went_on else (HISTORY[0], Term(SIX, 50, 2))
     world.others.say["postgres-0"] = replace(NEWER, memory=replace(NEWER.memory, history=history))
     world.look(replace(ALONE, lsn=50))
-    tested.tick(world.others.ask())
+    tested.tick(world.others.voter_statuses())
     assert (world.instance.voter.following == SIX, bool(world.actions.done)) == (went_on, not went_on)

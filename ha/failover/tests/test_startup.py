@@ -13,7 +13,7 @@ from ha.failover.start_decision import Bootstrap
 from ha.failover.startup import MAX_FAILED_STARTS, Startup
 from ha.failover.tests.test_rejoin import LEADER, MINE
 from ha.postgres.data_directory import LocalData
-from ha.postgres.disk_space import MB, Room
+from ha.postgres.disk_space import MB, DiskSpace
 from ha.postgres.status import NodeStatus
 from ha.quorum.record import Epoch, Lost, Record, Term
 from ha.tests.stand_ins import World
@@ -32,7 +32,7 @@ class Failing:
         monkeypatch.setattr(startup, "restart_in_s", lambda deaths: 0.0)
         monkeypatch.setattr(startup, "connect_to", lambda *_: StringIO())
         monkeypatch.setattr(startup, "members_listed", lambda _: 3)
-        monkeypatch.setattr(volume, "room", lambda: Room(self.free_mb * MB, 10000 * MB))
+        monkeypatch.setattr(volume, "room", lambda: DiskSpace(self.free_mb * MB, 10000 * MB))
         monkeypatch.setattr(
             volume, "inspect", lambda: LocalData(present=True, damaged=volume.record.rewinding)
         )
@@ -89,10 +89,10 @@ def test_data_without_a_vote_record_is_marked_unusable_before_a_new_record_is_wr
 
     def keep(record: Record) -> None:
         marked.append(instance.volume.record.rewinding)
-        instance.voter.memory = record
+        instance.voter.record = record
 
-    monkeypatch.setattr(instance.voter, "keep", keep)
-    instance.voter.memory = Lost("torn")
+    monkeypatch.setattr(instance.voter, "persist", keep)
+    instance.voter.record = Lost("torn")
     failing.world.others.say = {
         "postgres-0": replace(LEADER, name="postgres-0", leads=None),
         "postgres-2": LEADER,
@@ -120,7 +120,7 @@ def test_an_empty_instance_waits_while_an_older_primary_has_another_cluster_size
     failing: Failing, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(startup, "members_listed", lambda _: 5)
-    failing.world.instance.voter.memory = Lost("none", blank=True)
+    failing.world.instance.voter.record = Lost("none", blank=True)
     failing.world.others.say = {"postgres-0": replace(LEADER, leads=None), "postgres-2": LEADER}
     assert failing.ticks(1) == []
     assert "set postgres.nodes back to 5" in failing.world.instance.once.last

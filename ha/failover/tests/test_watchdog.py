@@ -15,9 +15,9 @@ from ha.failover.watchdog import NO_PID, MissedBeats, end
 
 AGENT = """
 import sys, time
-from ha.base.periodic import Every
+from ha.base.periodic import PeriodicTask
 from ha.failover.watchdog import BEAT_S, Watchdog
-Every("watchdog", BEAT_S, Watchdog(1.0, lambda: int(sys.argv[1])).beat).start()
+PeriodicTask("watchdog", BEAT_S, Watchdog(1.0, lambda: int(sys.argv[1])).beat).start()
 time.sleep(60)
 """
 
@@ -26,7 +26,7 @@ time.sleep(60)
 def postmaster(tmp_path: Path) -> Iterator[subprocess.Popen[bytes]]:
     """A `sleep` process named postgres, which reacts to the same signals as a postmaster."""
     program = shutil.copy(shutil.which("sleep") or "", tmp_path / "postgres")
-    with subprocess.Popen([program, "60"]) as child:
+    with subprocess.Popen([program, "600"]) as child:
         yield child
         child.kill()
 

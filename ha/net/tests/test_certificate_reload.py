@@ -10,11 +10,11 @@ import pytest
 
 from ha.base.settings import Settings, SettingsError, Tls
 from ha.net import certificate_reload, tls, x509
-from ha.net.certificate_reload import SHOWN_AFTER, TRUSTED_AFTER, Certificate
+from ha.net.certificate_reload import SWITCH_AFTER, TRUSTED_AFTER, Certificate
 from ha.tests.certificates import ANOTHER, DAY, NOW, OURS, mount, names_of
 
 HOST = "postgres-0.postgres.kube-flask.svc.cluster.local"
-DUE = NOW - x509.BACKDATED + SHOWN_AFTER
+DUE = NOW - x509.BACKDATED + SWITCH_AFTER
 SECOND = timedelta(seconds=1)
 
 
@@ -56,8 +56,8 @@ def test_a_secret_that_comes_late_is_taken_at_once(settings: Settings, mounted: 
     told: list[bool] = []
     shown = Certificate(settings, HOST, lambda: told.append(True))
     mount(mounted, leaf := x509.leaf(["db.example.org"], NOW, DAY, OURS))
-    shown.look(NOW)
-    shown.look(NOW)
+    shown.check(NOW)
+    shown.check(NOW)
     assert shows(settings, leaf)
     assert told == [True]
     assert stat.S_IMODE((settings.run / "tls.key").stat().st_mode) == 0o600
@@ -67,14 +67,14 @@ def test_all_pods_switch_at_the_same_time_and_trust_both_meanwhile(strict: Setti
     mount(mounted, old := x509.leaf(names_of(strict), NOW - DAY, 2 * DAY, OURS), OURS)
     shown = Certificate(strict, HOST)
     mount(mounted, new := x509.leaf(names_of(strict), NOW, DAY, ANOTHER), ANOTHER)
-    assert shown.look(DUE - SECOND) == 1
+    assert shown.check(DUE - SECOND) == 1
     assert (shows(strict, old), trusted(strict)) == (True, [OURS, ANOTHER])
-    shown.look(DUE)
+    shown.check(DUE)
     assert (shows(strict, new), trusted(strict)) == (True, [OURS, ANOTHER])
     certificate_reload._handshake(
         shown.context, tls.client_context(ANOTHER.certificate_pem.encode()), [strict.pools]
     )
-    shown.look(DUE + TRUSTED_AFTER)
+    shown.check(DUE + TRUSTED_AFTER)
     assert trusted(strict) == [ANOTHER]
 
 
@@ -84,7 +84,7 @@ def test_a_certificate_that_expires_before_the_switch_is_replaced_at_once(
     mount(mounted, x509.leaf([HOST], NOW - DAY, DAY, OURS))
     shown = Certificate(settings, HOST)
     mount(mounted, new := x509.leaf([HOST], NOW, DAY, OURS))
-    shown.look(NOW)
+    shown.check(NOW)
     assert shows(settings, new)
 
 
@@ -115,8 +115,8 @@ def test_a_certificate_that_other_pods_would_reject_is_never_used(
     shown = Certificate(strict, HOST)
     caplog.clear()
     mount(mounted, bad, *authorities)
-    shown.look(NOW + DAY)
-    shown.look(NOW + DAY)
+    shown.check(NOW + DAY)
+    shown.check(NOW + DAY)
     assert (shows(strict, good), trusted(strict)) == (True, [OURS])
     assert caplog.text.count("cannot be used") == 1
 

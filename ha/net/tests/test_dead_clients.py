@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from ha.net.dead_clients import Vanished, unacknowledged
+from ha.net.dead_clients import DeadClients, unacknowledged
 
 HEAD = "  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode\n"
 LINE = " 0: 0A00000A:{port:04X} 0B00000A:9C40 01 {unsent:08X}:00000000 {timer}:00000A3C {times:08X} 999 0 {inode} 1\n"
@@ -43,11 +43,11 @@ def test_only_the_process_that_serves_the_dead_client_is_terminated(tmp_path: Pa
         (tmp_path / str(pid) / "fd" / "5").symlink_to(f"socket:[{inode}]")
         (tmp_path / str(pid) / "stat").write_text(f"{pid} (postgres) S 1 {pid} {pid} 0 -1 0\n")
     ended: list[int] = []
-    looks = Vanished((5432,), ended.append, tmp_path)
-    looks.look()
+    looks = DeadClients((5432,), ended.append, tmp_path)
+    looks.check()
     assert ended == [11]
     (tmp_path / "net" / "tcp").write_text(table(times=0))
-    looks.look()
+    looks.check()
     assert ended == [11]
 
 
@@ -58,11 +58,11 @@ def test_the_connections_are_read_only_after_a_retransmission(tmp_path: Path) ->
     (tmp_path / "11" / "fd" / "5").symlink_to("socket:[77]")
     (tmp_path / "11" / "stat").write_text("11 (postgres) S 1 11 11 0 -1 0\n")
     ended: list[int] = []
-    looks, counts = Vanished((5432,), ended.append, tmp_path), []
+    looks, counts = DeadClients((5432,), ended.append, tmp_path), []
     for retransmitted in (8, 8, 9):
         (tmp_path / "net" / "snmp").write_text(
             f"Ip: Forwarding\nIp: 1\nTcp: OutSegs RetransSegs\nTcp: 50 {retransmitted}\n"
         )
-        looks.look()
+        looks.check()
         counts.append(len(ended))
     assert counts == [1, 1, 2]

@@ -20,7 +20,7 @@ from ha.net.hosts_file import (
     ABSENT,
     SIZE,
     Hosts,
-    Looked,
+    LookupResult,
     Names,
     _resolver,
     dns_is_failing,
@@ -31,9 +31,9 @@ from ha.net.hosts_file import (
     resolve,
 )
 
-KNOWN = Looked("10.0.0.1")
-SILENCE = Looked(error="no name server answers", failed=True)
-GONE = Looked(error="its name does not resolve", gone=True)
+KNOWN = LookupResult("10.0.0.1")
+SILENCE = LookupResult(error="no name server answers", failed=True)
+GONE = LookupResult(error="its name does not resolve", gone=True)
 MEMBERS = [Member("postgres-0.x"), Member("postgres-1.x")]
 
 
@@ -60,12 +60,12 @@ def test_nxdomain_is_an_answer_and_a_timeout_is_not(
 
 
 @pytest.mark.parametrize(
-    ("found", "address"), [(SILENCE, "10.0.0.1"), (GONE, ""), (Looked("10.0.0.2"), "10.0.0.2")]
+    ("found", "address"), [(SILENCE, "10.0.0.1"), (GONE, ""), (LookupResult("10.0.0.2"), "10.0.0.2")]
 )
-def test_only_an_answer_takes_an_address_away(found: Looked, address: str) -> None:
+def test_only_an_answer_takes_an_address_away(found: LookupResult, address: str) -> None:
     after = merge_lookup({"a": KNOWN}, "a", found)["a"]
     assert (after.address, after.error, after.failed) == (address, found.error, found.failed)
-    assert merge_lookup({"a": after}, "a", Looked("10.0.0.3"))["a"] == Looked("10.0.0.3")
+    assert merge_lookup({"a": after}, "a", LookupResult("10.0.0.3"))["a"] == LookupResult("10.0.0.3")
 
 
 def test_a_deleted_pod_stays_gone_while_dns_is_down() -> None:
@@ -74,7 +74,7 @@ def test_a_deleted_pod_stays_gone_while_dns_is_down() -> None:
 
 
 def test_an_address_belongs_to_the_instance_for_which_it_was_found_last() -> None:
-    after = merge_lookup({"a": KNOWN, "b": Looked()}, "b", KNOWN)
+    after = merge_lookup({"a": KNOWN, "b": LookupResult()}, "b", KNOWN)
     assert (after["a"].address, after["b"].address) == ("", "10.0.0.1")
     assert merge_lookup(after, "a", SILENCE)["b"] == KNOWN, "who was not answered claims nothing"
 
@@ -84,12 +84,12 @@ def test_an_address_belongs_to_the_instance_for_which_it_was_found_last() -> Non
     [
         ([KNOWN, KNOWN], False),
         ([KNOWN, SILENCE], True),
-        ([KNOWN, Looked("10.0.0.1", began=99.1)], False),
-        ([KNOWN, Looked("10.0.0.1", began=98.9)], True),
+        ([KNOWN, LookupResult("10.0.0.1", began=99.1)], False),
+        ([KNOWN, LookupResult("10.0.0.1", began=98.9)], True),
         ([KNOWN, GONE], False),
     ],
 )
-def test_one_unanswered_name_marks_dns_as_failing(known: list[Looked], expected: bool) -> None:
+def test_one_unanswered_name_marks_dns_as_failing(known: list[LookupResult], expected: bool) -> None:
     assert dns_is_failing(known, 100) is expected
 
 
@@ -124,7 +124,7 @@ def test_a_hung_lookup_marks_dns_as_failing_and_blocks_no_other(servers: Dns) ->
     assert names.of("postgres-0").address == "10.0.0.2"
     assert len(changed) == 1, "the answer of the one was told at once"
     time.sleep(0.1)
-    assert names.doubt
+    assert names.dns_is_failing
     names.stop()
 
 
@@ -144,7 +144,7 @@ def test_dns_failures_do_not_matter_for_names_in_the_file(
         time.sleep(0.01)
     time.sleep(0.4)
     assert path.read_text().split("postgres-0.x")[0].split()[-1] == "10.0.0.4"
-    assert (names.of("postgres-1").began is not None, names.doubt) == (True, False)
+    assert (names.of("postgres-1").began is not None, names.dns_is_failing) == (True, False)
     names.stop()
 
 

@@ -16,7 +16,7 @@ import pytest
 
 from ha.base.settings import Member, Secrets, Settings
 from ha.base.tests.test_settings import parse
-from ha.net.hosts_file import ABSENT, GONE, Hosts, Looked, Names, merge_lookup
+from ha.net.hosts_file import ABSENT, GONE, Hosts, LookupResult, Names, merge_lookup
 from ha.net.http import Answer, Route, serve
 from ha.net.identity import IdentityCheck, Reply, identity_route
 from ha.net.kubernetes import ApiError
@@ -100,9 +100,9 @@ def test_a_frozen_agent_is_slow(agents: Agents, monkeypatch: pytest.MonkeyPatch)
 
 
 def test_an_unverified_address_is_not_taken_from_the_instance_that_answers_there() -> None:
-    known = {"a": Looked(OLD, verified=True), "b": Looked()}
-    assert merge_lookup(known, "b", Looked(OLD)) == {**known, "b": GONE}
-    assert merge_lookup(known, "b", Looked(OLD, verified=True))["a"] == Looked()
+    known = {"a": LookupResult(OLD, verified=True), "b": LookupResult()}
+    assert merge_lookup(known, "b", LookupResult(OLD)) == {**known, "b": GONE}
+    assert merge_lookup(known, "b", LookupResult(OLD, verified=True))["a"] == LookupResult()
 
 
 class Cluster:
@@ -134,7 +134,7 @@ class Cluster:
         self.queries += 1
         return {"status": {"podIP": self.api}} if self.api else {}
 
-    def wait_for(self, expected: Looked) -> None:
+    def wait_for(self, expected: LookupResult) -> None:
         until(lambda: replace(self.names.of(ZERO.name), began=None) == expected)
         assert Hosts(self._hosts).known[ZERO.host] == (expected.address or ABSENT)
 
@@ -161,10 +161,10 @@ def test_a_working_address_is_kept_without_lookups_or_new_connections(
     route = Route("GET", "/identity", lambda body: requests.append(body) or Answer(200, {"host": ZERO.host}))
     agents.start(OLD, replace(agents.settings, me=ZERO.name), [route])
     cluster.names.start()
-    cluster.wait_for(Looked(OLD, verified=True))
+    cluster.wait_for(LookupResult(OLD, verified=True))
     cluster.dns, before = "", (cluster.queries, len(agents.connections))
     until(lambda: len(requests) > 10)
-    assert cluster.names.of(ZERO.name) == Looked(OLD, verified=True)
+    assert cluster.names.of(ZERO.name) == LookupResult(OLD, verified=True)
     assert (cluster.queries, len(agents.connections)) == before
 
 
@@ -175,13 +175,13 @@ def test_a_replaced_pod_is_followed_while_dns_caches_its_old_address(
     monkeypatch.setattr("ha.net.identity.REPEAT_S", 60)
     kill, cluster.api = agents.instance(OLD), OLD
     cluster.names.start()
-    cluster.wait_for(Looked(OLD, verified=True))
+    cluster.wait_for(LookupResult(OLD, verified=True))
     cluster.api = ""
     kill()
     cluster.wait_for(GONE)
     cluster.api = NEW
     agents.instance(NEW)
-    cluster.wait_for(Looked(NEW, verified=True))
+    cluster.wait_for(LookupResult(NEW, verified=True))
 
 
 def test_without_the_api_a_pod_is_given_up_and_found_again_while_dns_denies_it(
@@ -189,12 +189,12 @@ def test_without_the_api_a_pod_is_given_up_and_found_again_while_dns_denies_it(
 ) -> None:
     kill = agents.instance(OLD)
     cluster.names.start()
-    cluster.wait_for(Looked(OLD, verified=True))
+    cluster.wait_for(LookupResult(OLD, verified=True))
     cluster.dns = ""
     kill()
     cluster.wait_for(GONE)
     agents.instance(OLD)
-    cluster.wait_for(Looked(OLD, verified=True))
+    cluster.wait_for(LookupResult(OLD, verified=True))
 
 
 def test_a_cached_address_at_which_another_instance_answers_is_not_used(

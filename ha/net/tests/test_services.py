@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from ha.base.tests.test_settings import parse
-from ha.net.hosts_file import GONE, Looked
+from ha.net.hosts_file import GONE, LookupResult
 from ha.net.kubernetes import ApiError
 from ha.net.pod_addresses import PodAddresses
 from ha.net.services import for_each_pool, missing_services, pool_addresses
@@ -82,13 +82,13 @@ def test_waking_the_pooler_pods_does_not_wait_for_the_api(use: Callable[[Get], N
     [
         (lambda path: {}, GONE, True),
         (forbidden, GONE, True),
-        (forbidden, Looked("10.0.0.1"), False),
-        (forbidden, Looked(failed=True), False),
+        (forbidden, LookupResult("10.0.0.1"), False),
+        (forbidden, LookupResult(failed=True), False),
         (lambda path: ENDPOINTS, GONE, False),
     ],
 )
 def test_a_missing_service_is_named(
-    use: Callable[[Get], None], monkeypatch: pytest.MonkeyPatch, get: Get, found: Looked, warns: bool
+    use: Callable[[Get], None], monkeypatch: pytest.MonkeyPatch, get: Get, found: LookupResult, warns: bool
 ) -> None:
     use(get)
     monkeypatch.setattr("ha.net.services.lookup", lambda host, patience_s: found)

@@ -106,7 +106,7 @@ def test_a_late_answer_resets_the_silence_timer(
         assert session.silent_s >= 0.04
     finally:
         os.kill(pid, signal.SIGCONT)
-    assert session.stirs_within(20)
+    assert session.has_input_within(20)
     monkeypatch.setattr(servers, "NODE_S", 0.0)
     assert session.query(HERE).error
     assert session._waiting_since != since

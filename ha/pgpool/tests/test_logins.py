@@ -16,8 +16,8 @@ from ha.databases.declared import TODO, Declared, DeclaredSource, Role
 from ha.databases.scram import ITERATIONS, verifier_of
 from ha.net.kubernetes import ApiError, KubernetesApi
 from ha.pgpool import logins as logins_module
-from ha.pgpool.logins import LET_IN, Logins
-from ha.postgres.sql import Silence
+from ha.pgpool.logins import REFUSED_AFTER_AUTHENTICATION, Logins
+from ha.postgres.sql import QueryFailed
 
 SHOP = Role("db-shop", databases=("shop",))
 
@@ -42,7 +42,7 @@ class FakeDeclared(DeclaredSource):
     def declare(self, **roles: Role) -> None:
         self._now = Declared({}, roles, {})
 
-    def look(self) -> Declared:
+    def refresh(self) -> Declared:
         return self._now
 
 
@@ -213,7 +213,7 @@ def test_files_that_cannot_be_written_are_written_the_next_time(world: World) ->
     ],
 )
 def test_errors_after_authentication_show_that_the_password_is_right(error: str, right: bool) -> None:
-    assert bool(LET_IN.search(error)) is right
+    assert bool(REFUSED_AFTER_AUTHENTICATION.search(error)) is right
 
 
 def tries(world: World, monkeypatch: pytest.MonkeyPatch, seconds: range) -> list[int]:
@@ -263,7 +263,7 @@ def test_no_login_is_attempted_if_the_verifier_does_not_match(
     def ask(question: str, user: str, **_: object) -> tuple[str]:
         users.append(user)
         if stored is None and "pool_login('shop')" in question:
-            raise Silence("no row", answered=True)
+            raise QueryFailed("no row", answered=True)
         return (verifier_of(stored or "", b"salt", 1),)
 
     monkeypatch.setattr(logins_module, "ask", ask)

@@ -18,7 +18,7 @@ from ha.pgpool.pgbouncer_process import MAX_PEER_ID, peer_id
 from ha.pgpool.status import PoolFacts
 from ha.pgpool.tests.test_api import SETTINGS
 from ha.pgpool.tests.test_reconcile import nodes
-from ha.postgres.sql import Silence
+from ha.postgres.sql import QueryFailed
 
 HERE = "127.0.0.1"
 FIRST = Upstream("postgres-0", HERE, 3)
@@ -76,7 +76,7 @@ class Console:
 
     def set_upstream(self, address: str, peers: Sequence[str]) -> None:
         if self.is_silent:
-            raise Silence("no answer in time")
+            raise QueryFailed("no answer in time")
 
     def interrupt(self) -> None:
         self.is_paused = True
@@ -186,8 +186,8 @@ def test_logins_at_a_former_primary_are_checked_until_none_is_left(pool: Pool) -
 def test_a_closed_session_pauses_at_once_and_older_facts_do_not_resume(
     pool: Pool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(pgbouncer_control.Talk, "ask", lambda *_, **__: ())
-    monkeypatch.setattr(pgbouncer_control.Talk, "stirs_within", lambda *_: True)
+    monkeypatch.setattr(pgbouncer_control.SqlSession, "ask", lambda *_, **__: ())
+    monkeypatch.setattr(pgbouncer_control.SqlSession, "has_input_within", lambda *_: True)
     before = time.monotonic()
     assert pool.port.watch()
     pool.port.follow(facts("P1@3 S1@3 S1@3"), before)

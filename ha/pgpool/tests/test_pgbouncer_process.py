@@ -14,7 +14,7 @@ from ha.base.settings import Pooled
 from ha.pgpool import pgbouncer_process
 from ha.pgpool.pgbouncer_process import Pgbouncer
 from ha.pgpool.tests.test_api import SETTINGS
-from ha.postgres.sql import Silence
+from ha.postgres.sql import QueryFailed
 
 PAUSE = b"Q\0\0\0\x0aPAUSE\0"
 RESUME_SUSPEND = b"Q\0\0\0\x0bRESUME\0Q\0\0\0\x0cSUSPEND\0"
@@ -59,7 +59,7 @@ class FakePgbouncer(Pgbouncer):
         if command != "SHOW POOLS":
             return [{"key": self.state, "value": "yes"}]
         if (rows := self.pools.pop(0) if self.pools[1:] else self.pools[0]) is None:
-            raise Silence("no answer in time")
+            raise QueryFailed("no answer in time")
         return rows
 
 
@@ -103,7 +103,7 @@ def test_the_wait_for_a_server_login_has_a_timeout(
 def test_a_console_failure_does_not_leave_pgbouncer_suspended(fake: FakePgbouncer) -> None:
     fake.interrupt()
     fake.pools = [None]
-    with pytest.raises(Silence):
+    with pytest.raises(QueryFailed):
         fake.resume()
     assert fake.state == "active"
 
@@ -127,11 +127,11 @@ def test_the_console_timeout_doubles_with_each_miss(tmp_path: Path, monkeypatch:
 
     def connect(deadline: float) -> None:
         granted.append(deadline)
-        raise Silence("no answer in time")
+        raise QueryFailed("no answer in time")
 
     monkeypatch.setattr(pgbouncer_process.time, "monotonic", lambda: 0.0)
     monkeypatch.setattr(console, "_connect", connect)
     for _ in range(5):
-        with pytest.raises(Silence):
+        with pytest.raises(QueryFailed):
             console.execute("SHOW STATE")
     assert granted == [1, 2, 4, 8, 8]

@@ -11,13 +11,13 @@ from ha.pgpool import probe
 from ha.pgpool.probe import Probe, accepts_clients
 from ha.pgpool.reconcile import SILENT_S
 from ha.pgpool.tests.test_servers import SETTINGS
-from ha.postgres.sql import Silence, Talk
+from ha.postgres.sql import QueryFailed, SqlSession
 
-SLOW = Silence("no answer in time")
+SLOW = QueryFailed("no answer in time")
 
 
-def refusal(text: str) -> Silence:
-    return Silence(f"FATAL: {text}", answered=True, ended=True)
+def refusal(text: str) -> QueryFailed:
+    return QueryFailed(f"FATAL: {text}", answered=True, ended=True)
 
 
 class Pgpool:
@@ -25,10 +25,10 @@ class Pgpool:
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
         self.now, self.connections, self.accepts = 0.0, 0, True
-        self.error: Silence | None = None
+        self.error: QueryFailed | None = None
         monkeypatch.setattr(probe, "time", SimpleNamespace(monotonic=lambda: self.now))
         monkeypatch.setattr(probe, "accepts_clients", self._connect)
-        monkeypatch.setattr(Talk, "ask", self._query)
+        monkeypatch.setattr(SqlSession, "ask", self._query)
         self.probe = Probe(SETTINGS)
 
     def _connect(self, port: int) -> bool:
@@ -59,7 +59,7 @@ class Pgpool:
 )
 def test_readiness_and_restart(
     monkeypatch: pytest.MonkeyPatch,
-    error: Silence | None,
+    error: QueryFailed | None,
     accepts: bool,
     seconds: int,
     ready: bool,

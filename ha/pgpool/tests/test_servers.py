@@ -14,14 +14,14 @@ import pytest
 
 from ha.base.settings import Secrets, Settings
 from ha.base.tests.test_settings import GROUPS
-from ha.net.hosts_file import Looked
+from ha.net.hosts_file import LookupResult
 from ha.pgpool import servers
 from ha.pgpool.pcp import Pcp
 from ha.pgpool.servers import Observer, Servers, ViewHistory, read_node, record_view
 from ha.pgpool.status import Node
 from ha.pgpool.tests.test_reconcile import view
 from ha.pgpool.wakeup import Wakeup
-from ha.postgres.sql import Silence, Talk
+from ha.postgres.sql import QueryFailed, SqlSession
 
 AT = {"postgres-0": "10.0.0.1", "postgres-1": "10.0.0.2"}
 SEEN = ViewHistory(None, dict(AT), "postgres-0")
@@ -87,11 +87,11 @@ class Addresses:
         self.gone = ""
         self.wanted = threading.Event()
 
-    def of(self, name: str) -> Looked:
+    def of(self, name: str) -> LookupResult:
         self.wanted.set()
         if name == self.gone:
-            return Looked(error="its name does not resolve", gone=True)
-        return Looked(f"10.0.0.{name[-1]}")
+            return LookupResult(error="its name does not resolve", gone=True)
+        return LookupResult(f"10.0.0.{name[-1]}")
 
 
 @pytest.fixture
@@ -106,15 +106,15 @@ def make_servers(monkeypatch: pytest.MonkeyPatch, addresses: Addresses) -> Itera
     ended = threading.Event()
 
     def make(delays: dict[str, float | None], epochs: dict[str, str] | None = None) -> Servers:
-        def ask(self: Talk, _: str, *, within_s: float, host: str, **__: Any) -> tuple[Any, ...]:
+        def ask(self: SqlSession, _: str, *, within_s: float, host: str, **__: Any) -> tuple[Any, ...]:
             name = host.split(".")[0]
             delay = delays[name]
             ended.wait(within_s if delay is None else delay)
             if delay is None:
-                raise Silence("no answer in time")
+                raise QueryFailed("no answer in time")
             return row(who=name, epoch=(epochs or {}).get(name, "5"))
 
-        monkeypatch.setattr(Talk, "ask", ask)
+        monkeypatch.setattr(SqlSession, "ask", ask)
         return Servers(SETTINGS, addresses)  # type: ignore[arg-type]
 
     yield make

@@ -130,7 +130,7 @@ class LogicalSlots:
     def _is_logical(self) -> bool:
         return LOGICAL in (self._settings.run / "kube-flask.conf").read_text()
 
-    def visit(self) -> None:
+    def run_once(self) -> None:
         """On a primary, update synchronized_standby_slots. Raises OSError."""
         leads, status = self._voter.leads, self._sampler.status
         if leads is not None and status.role == "primary" and self._is_logical:
@@ -141,7 +141,7 @@ class LogicalSlots:
         following, status = self._voter.following, self._sampler.status
         if status.role not in ("primary", "standby"):
             return
-        self._wal_limit.visit()
+        self._wal_limit.run_once()
         if status.role == "primary":
             clear_stale_xmins(self._settings, self._server)
         if following is not None and status.streaming and self._is_logical:

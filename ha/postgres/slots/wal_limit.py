@@ -76,7 +76,7 @@ class SlotWalLimit:
         with suppress(OSError):
             self._write_limit()
 
-    def visit(self) -> None:
+    def run_once(self) -> None:
         """Update the limit and the warnings of a server that answers. Raises psycopg2.Error and OSError."""
         if self._write_limit():
             self._server.reload()

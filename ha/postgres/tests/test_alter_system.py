@@ -185,13 +185,13 @@ def test_set_and_reset_are_replicated_to_other_instances(tmp_path: Path, table: 
     standby, there = member(tmp_path / "b", table, jit="on")
     assert not standby.follow(None)
     alter(here, work_mem="33MB")
-    primary.tell()
+    primary.publish()
     assert standby.follow(table.rows)
     assert altered_settings(there) == {"jit": "on", "work_mem": "33MB"}
     assert not standby.follow(table.rows)
     # The roles have swapped, and the old primary has missed a RESET.
     alter(there, jit="on")
-    standby.tell()
+    standby.publish()
     assert table.rows == {"jit": "on"}
     assert primary.follow(table.rows)
     assert altered_settings(here) == {"jit": "on"}
@@ -236,26 +236,26 @@ def test_declared_parameters_override_alter_system_while_they_are_declared(
     tmp_path: Path, table: Table, caplog: pytest.LogCaptureFixture
 ) -> None:
     altered, here = member(tmp_path / "a", table, work_mem="33MB", jit="on")
-    assert altered.outrank({"work_mem": "16MB"})
+    assert altered.apply_overrides({"work_mem": "16MB"})
     assert altered.settle(refused=False) == {"work_mem": "16MB", "jit": "on"}
     assert lines(here) == ["work_mem = '33MB'", "work_mem = '16MB'", "jit = 'on'"]
     assert "wins over ALTER SYSTEM: work_mem = '16MB'" in caplog.text
-    altered.tell()
+    altered.publish()
     assert table.rows == altered_settings(here) == {"work_mem": "33MB", "jit": "on"}
     # Another ALTER SYSTEM SET removes both lines. A RESET follows at the end.
     alter(here, work_mem="44MB")
-    assert altered.outrank({"work_mem": "16MB"})
-    assert not altered.outrank({"work_mem": "16MB"})
+    assert altered.apply_overrides({"work_mem": "16MB"})
+    assert not altered.apply_overrides({"work_mem": "16MB"})
     assert lines(here) == ["work_mem = '44MB'", "work_mem = '16MB'"]
-    assert altered.outrank({})
+    assert altered.apply_overrides({})
     assert lines(here) == ["work_mem = '44MB'"]
     alter(here)
-    assert not altered.outrank({"work_mem": "16MB"})
+    assert not altered.apply_overrides({"work_mem": "16MB"})
 
 
 def test_declared_parameters_also_override_on_a_standby_ignoring_case(tmp_path: Path, table: Table) -> None:
     altered, here = member(tmp_path / "a", table, jit="on")
-    altered.outrank({"TimeZone": "UTC"})
+    altered.apply_overrides({"TimeZone": "UTC"})
     assert altered.follow({"timezone": "Europe/Berlin"})
     assert lines(here) == ["jit = 'on'", "timezone = 'Europe/Berlin'", "timezone = 'UTC'"]
     assert altered.follow({})
@@ -269,5 +269,5 @@ def test_an_empty_state_file_or_one_with_unknown_keys_is_tolerated(
     altered, here = member(tmp_path / "a", table, work_mem="33MB")
     (here / "kube-flask.json").write_text(note)
     assert altered.settle(refused=False) == {"work_mem": "33MB"}
-    altered.tell()
+    altered.publish()
     assert table.rows == {"work_mem": "33MB"}

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from ha.base.process import CommandFailed, process
-from ha.postgres.clone import Abandoned, Need, Place, Progress, place, run_copy
+from ha.postgres.clone import Abandoned, Need, Place, StallTimer, place, run_copy
 
 
 @pytest.mark.parametrize(
@@ -29,7 +29,7 @@ def test_old_data_is_kept_if_the_clone_fits_beside_it(
 
 
 def test_stall_time_counts_from_the_last_change() -> None:
-    progress = Progress(0.0)
+    progress = StallTimer(0.0)
     assert [progress.stalled_s(count, now) for now, count in enumerate((1, 2, 2, 2, 3), start=100)] == [
         0,
         0,

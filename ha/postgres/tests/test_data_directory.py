@@ -21,7 +21,7 @@ from ha.postgres.data_directory import (
     new_tablespace_paths,
     remove_unused_tablespaces,
 )
-from ha.postgres.disk_space import Room
+from ha.postgres.disk_space import DiskSpace
 
 
 @pytest.fixture
@@ -139,7 +139,7 @@ def test_the_reserve_is_released_to_write_the_upstream_on_a_full_disk(
 ) -> None:
     """An instance can vote only after clearing its upstream, so this write must work on a full disk."""
     make_data(volume.pgdata, "17")
-    volume.reserve.keep(Room(1 << 40, 1 << 40))
+    volume.reserve.keep(DiskSpace(1 << 40, 1 << 40))
     write = Path.write_text
 
     def full(path: Path, text: str) -> int:

@@ -16,7 +16,7 @@ import pytest
 
 from ha.base.settings import Settings
 from ha.postgres import replication
-from ha.postgres.standby_queries import Reading
+from ha.postgres.standby_queries import TableLocks
 from ha.tests.local_postgres import Postgres, local_postgres
 
 
@@ -46,7 +46,7 @@ def test_a_frozen_backend_does_not_block_the_agent(
         os.kill(backend, signal.SIGSTOP)
         try:
             with pytest.raises(psycopg2.OperationalError, match=r"did not answer within 0\.2 s"):
-                pool.submit(Reading, session).result(10)
+                pool.submit(TableLocks, session).result(10)
         finally:
             os.kill(backend, signal.SIGCONT)
         assert session.closed

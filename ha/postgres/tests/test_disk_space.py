@@ -7,7 +7,15 @@ from pathlib import Path
 
 import pytest
 
-from ha.postgres.disk_space import MB, Reserve, Room, disk_space_of, has_no_room, is_outroomed, reliever
+from ha.postgres.disk_space import (
+    MB,
+    DiskSpace,
+    Reserve,
+    disk_space_of,
+    is_disk_full_error,
+    should_defer_for_space,
+    standby_with_more_space,
+)
 
 GB = 1024 * MB
 
@@ -16,15 +24,18 @@ GB = 1024 * MB
     ("size", "bound"), [(300 * MB, 128 * MB), (10 * GB, 512 * MB), (20 * GB, GB), (1000 * GB, 2 * GB)]
 )
 def test_the_threshold_is_a_clamped_fraction_of_the_volume(size: int, bound: int) -> None:
-    assert Room(bound - 1, size).is_short
-    assert not Room(bound, size).is_short
-    assert (Room(2 * bound - 1, size).is_ample, Room(2 * bound, size).is_ample) == (False, True)
-    assert (Room(3 * bound, size).is_ending, Room(3 * bound - 1, size).is_ending) == (False, True)
+    assert DiskSpace(bound - 1, size).is_short
+    assert not DiskSpace(bound, size).is_short
+    assert (DiskSpace(2 * bound - 1, size).is_ample, DiskSpace(2 * bound, size).is_ample) == (False, True)
+    assert (DiskSpace(3 * bound, size).needs_warning, DiskSpace(3 * bound - 1, size).needs_warning) == (
+        False,
+        True,
+    )
 
 
-def of(free_mb: int) -> Room:
+def of(free_mb: int) -> DiskSpace:
     """Return a volume of 10 GB, whose switchover threshold is 512 MB."""
-    return Room(free_mb * MB, 10 * GB)
+    return DiskSpace(free_mb * MB, 10 * GB)
 
 
 @pytest.mark.parametrize(
@@ -39,16 +50,16 @@ def of(free_mb: int) -> Room:
     ],
 )
 def test_a_primary_switches_over_only_to_a_standby_with_ample_space(
-    mine: Room | None, others: dict[str, Room | None], target: str | None
+    mine: DiskSpace | None, others: dict[str, DiskSpace | None], target: str | None
 ) -> None:
-    assert reliever(mine, others) == target
+    assert standby_with_more_space(mine, others) == target
 
 
 def test_two_nearly_full_instances_do_not_switch_back_and_forth() -> None:
     for free in range(0, 2048, 64):
         for other in range(0, 2048, 64):
-            there = reliever(of(free), {"other": of(other)})
-            back = reliever(of(other), {"other": of(free)})
+            there = standby_with_more_space(of(free), {"other": of(other)})
+            back = standby_with_more_space(of(other), {"other": of(free)})
             assert there is None or back is None
 
 
@@ -62,9 +73,9 @@ def test_two_nearly_full_instances_do_not_switch_back_and_forth() -> None:
     ],
 )
 def test_an_instance_low_on_space_defers_to_other_candidates(
-    mine: Room | None, others: dict[str, Room | None], outroomed: bool
+    mine: DiskSpace | None, others: dict[str, DiskSpace | None], outroomed: bool
 ) -> None:
-    assert is_outroomed(mine, others) is outroomed
+    assert should_defer_for_space(mine, others) is outroomed
 
 
 def test_the_reserve_allocates_real_blocks_and_is_released_in_two_steps(tmp_path: Path) -> None:
@@ -83,14 +94,14 @@ def test_the_reserve_allocates_real_blocks_and_is_released_in_two_steps(tmp_path
 
 
 def test_the_first_step_of_the_smallest_reserve_is_enough_for_a_promotion() -> None:
-    least = Room(0, 300 * MB).reserve
-    assert Room(least - 16 * MB, 300 * MB).can_lead
-    assert not Room(16 * MB, 300 * MB).can_lead, "what is left is for votes"
+    least = DiskSpace(0, 300 * MB).reserve
+    assert DiskSpace(least - 16 * MB, 300 * MB).can_lead
+    assert not DiskSpace(16 * MB, 300 * MB).can_lead, "what is left is for votes"
 
 
 def test_a_full_disk_is_distinguished_from_an_io_error() -> None:
-    assert has_no_room(OSError(errno.ENOSPC, "full"))
-    assert not has_no_room(OSError(errno.EIO, "broken"))
+    assert is_disk_full_error(OSError(errno.ENOSPC, "full"))
+    assert not is_disk_full_error(OSError(errno.EIO, "broken"))
 
 
 def test_free_space_and_size_are_read_from_the_file_system(tmp_path: Path) -> None:

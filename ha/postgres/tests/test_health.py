@@ -9,9 +9,9 @@ from typing import Any, cast
 
 import pytest
 
-from ha.postgres.disk_space import Room
+from ha.postgres.disk_space import DiskSpace
 from ha.postgres.health import Sampler
-from ha.postgres.sql import Silence
+from ha.postgres.sql import QueryFailed
 from ha.postgres.status import CLOSED, NodeStatus
 
 STREAMING = NodeStatus(
@@ -31,7 +31,7 @@ def sampler(meanwhile: Callable[[], None] = lambda: None) -> Sampler:
 
 def test_a_standby_that_leaves_its_primary_is_still_a_standby() -> None:
     node = sampler()
-    node.look()
+    node.query_status()
     node.move(None)
     assert (node.status.role, node.status.lsn, node.status.settled) == ("standby", 7, True)
     assert not node.status.streaming
@@ -40,22 +40,22 @@ def test_a_standby_that_leaves_its_primary_is_still_a_standby() -> None:
 
 def test_a_sample_begun_before_a_change_of_upstream_is_discarded() -> None:
     node = sampler(lambda: node.move("postgres-2"))
-    node.look()
+    node.query_status()
     assert not node.status.streaming
 
 
 def test_a_sample_begun_before_a_start_is_discarded() -> None:
     node = sampler(lambda: cast(None, node.renew()))
-    node.look()
+    node.query_status()
     assert node.status.role == "starting"
 
 
 def test_after_a_start_the_role_is_starting_until_the_next_sample() -> None:
     node = sampler()
-    node.look()
+    node.query_status()
     node.renew()
     assert node.status.role == "starting"
-    node.look()
+    node.query_status()
     assert node.status == STREAMING
 
 
@@ -82,19 +82,19 @@ def test_only_a_recovering_standby_gets_the_savepoints_note(
     refusal: str, role: str, note: str, damage: str
 ) -> None:
     def refuse() -> None:
-        raise Silence(f"connection to server failed: FATAL: {refusal}", answered=True)
+        raise QueryFailed(f"connection to server failed: FATAL: {refusal}", answered=True)
 
     node = sampler(refuse)
     node.without_session = lambda: replace(STREAMING, note=CLOSED)
-    node.look()
+    node.query_status()
     assert (node.status.role, node.status.note, node.status.damage) == (role, note, damage)
 
 
 def test_free_space_and_remarks_are_reported_in_every_state() -> None:
     node = sampler()
-    node.look()
-    node.remark, node.measure = "its last clone failed", lambda: Room(5, 10)
-    node.gauge()
+    node.query_status()
+    node.remark, node.measure = "its last clone failed", lambda: DiskSpace(5, 10)
+    node.measure_free_space()
     assert node.status == replace(STREAMING, note="its last clone failed", free_bytes=5, size_bytes=10)
     node.renew()
-    assert (node.status.role, node.status.room) == ("starting", Room(5, 10))
+    assert (node.status.role, node.status.room) == ("starting", DiskSpace(5, 10))

@@ -14,7 +14,7 @@ from ha.postgres import sql
 from ha.postgres.data_directory import Volume
 from ha.postgres.progress import POSITIONS
 from ha.postgres.server import Server
-from ha.postgres.sql import Silence, Talk
+from ha.postgres.sql import QueryFailed, SqlSession
 from ha.postgres.status_query import STATUS
 from ha.tests.local_postgres import Postgres, local_postgres
 
@@ -30,10 +30,10 @@ def postgres(new_database: Callable[[Path], None]) -> Iterator[Postgres]:
 
 def test_a_query_is_prepared_once_in_each_session(postgres: Postgres) -> None:
     address = address_of(postgres)
-    with closing(Talk()) as talk:
+    with closing(SqlSession()) as talk:
         for _ in range(2):
             assert [talk.ask(RUNS, within_s=30, **address) for _ in range(3)] == [(1,), (2,), (3,)]
-            with pytest.raises(Silence, match='"missing" does not exist'):
+            with pytest.raises(QueryFailed, match='"missing" does not exist'):
                 talk.ask("SELECT FROM missing", within_s=30, **address)
 
 
@@ -42,11 +42,11 @@ def address_of(postgres: Postgres) -> dict[str, object]:
 
 
 def test_a_late_answer_keeps_the_session_and_is_not_taken_for_the_next(postgres: Postgres) -> None:
-    with closing(Talk()) as talk, closing(postgres.connect()) as other:
+    with closing(SqlSession()) as talk, closing(postgres.connect()) as other:
         pid = talk.ask(PID, within_s=30, **address_of(postgres))
         other.cursor().execute("SELECT pg_advisory_lock(1)")
         for _ in range(2):
-            with pytest.raises(Silence, match="in time"):
+            with pytest.raises(QueryFailed, match="in time"):
                 talk.ask("SELECT pg_advisory_xact_lock(1)", within_s=0.02, **address_of(postgres))
         other.close()
         assert talk.ask(PID, within_s=30, **address_of(postgres)) == pid
@@ -55,9 +55,9 @@ def test_a_late_answer_keeps_the_session_and_is_not_taken_for_the_next(postgres:
 def test_a_login_that_takes_longer_than_each_deadline_completes(postgres: Postgres) -> None:
     slow = address_of(postgres) | {"options": "-c post_auth_delay=1"}
     answers = []
-    with closing(Talk()) as talk:
+    with closing(SqlSession()) as talk:
         for _ in range(300):
-            with suppress(Silence):
+            with suppress(QueryFailed):
                 answers.append(talk.ask("SELECT 1", within_s=0.1, **slow))
                 break
     assert answers == [(1,)]
@@ -66,9 +66,9 @@ def test_a_login_that_takes_longer_than_each_deadline_completes(postgres: Postgr
 def test_a_session_that_never_answers_is_replaced(
     postgres: Postgres, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    with closing(Talk()) as talk:
+    with closing(SqlSession()) as talk:
         pid = talk.ask(PID, within_s=30, **address_of(postgres))
-        with pytest.raises(Silence, match="in time"):
+        with pytest.raises(QueryFailed, match="in time"):
             talk.ask("SELECT pg_sleep(60)", within_s=0.02, **address_of(postgres))
         monkeypatch.setattr(sql, "SESSION_TIMEOUT_S", 0.0)
         assert talk.ask(PID, within_s=30, **address_of(postgres)) != pid
@@ -76,7 +76,7 @@ def test_a_session_that_never_answers_is_replaced(
 
 @pytest.mark.parametrize("query", [STATUS, POSITIONS], ids=["status", "positions"])
 def test_health_checks_wait_for_no_lock_on_a_shared_catalog(postgres: Postgres, query: str) -> None:
-    with closing(Talk()) as talk, closing(postgres.connect()) as other:
+    with closing(SqlSession()) as talk, closing(postgres.connect()) as other:
         talk.ask(query, within_s=30, **address_of(postgres))
         other.cursor().execute("BEGIN; LOCK pg_authid, pg_database")
         assert talk.ask(query, within_s=30, **address_of(postgres))

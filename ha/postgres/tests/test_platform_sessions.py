@@ -2,7 +2,7 @@
 
 import pytest
 
-from ha.postgres.platform_sessions import LET_IN, TURNED_AWAY, options
+from ha.postgres.platform_sessions import REFUSED_AFTER_AUTHENTICATION, REFUSED_FOR_ROLE, options
 
 
 @pytest.mark.parametrize(
@@ -33,7 +33,7 @@ def test_extra_options_override_the_pinned_ones() -> None:
     ],
 )
 def test_errors_after_successful_authentication_are_recognized(message: str, expected: bool) -> None:
-    assert (LET_IN.search(message) is not None) is expected
+    assert (REFUSED_AFTER_AUTHENTICATION.search(message) is not None) is expected
 
 
 @pytest.mark.parametrize(
@@ -49,4 +49,4 @@ def test_errors_after_successful_authentication_are_recognized(message: str, exp
     ],
 )
 def test_errors_that_refuse_only_one_role_are_recognized(message: str, expected: bool) -> None:
-    assert (TURNED_AWAY.search(message) is not None) is expected
+    assert (REFUSED_FOR_ROLE.search(message) is not None) is expected

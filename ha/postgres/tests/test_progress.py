@@ -8,8 +8,16 @@ from typing import Any, cast
 
 import pytest
 
-from ha.postgres.progress import ADVANCED_FOR_S, FORGIVING_S, PROBE, SLOW_DISK_S, Prober, Progress, Walsender
-from ha.postgres.sql import Silence
+from ha.postgres.progress import (
+    ADVANCED_FOR_S,
+    PROBE,
+    REFUSE_VOTES_S,
+    SLOW_DISK_S,
+    Prober,
+    Progress,
+    Walsender,
+)
+from ha.postgres.sql import QueryFailed
 from ha.postgres.wal.wal_names import show_lsn
 
 MEMBERS = ("postgres-0", "postgres-1", "postgres-2")
@@ -36,7 +44,10 @@ def test_a_connected_standby_that_flushes_nothing_stops_counting() -> None:
     for second in range(4):
         progress.polled(100 + second, standby(100), second)
     assert [counts(progress, now) for now in (ADVANCED_FOR_S, ADVANCED_FOR_S + 0.1)] == [(1, 1), (0, 0)]
-    assert [progress.advancing(now, FORGIVING_S) for now in (FORGIVING_S, FORGIVING_S + 0.1)] == [1, 0]
+    assert [progress.advancing(now, REFUSE_VOTES_S) for now in (REFUSE_VOTES_S, REFUSE_VOTES_S + 0.1)] == [
+        1,
+        0,
+    ]
 
 
 @pytest.mark.parametrize(
@@ -78,7 +89,7 @@ class Primary:
         if sql != PROBE:
             return show_lsn(self.flushed), [["postgres-1", "streaming", show_lsn(self.flushed), 7, None]]
         if not self.is_flushing:
-            raise Silence("no answer in time")
+            raise QueryFailed("no answer in time")
         self.probes, self.flushed = self.probes + 1, self.flushed + 8
         return (show_lsn(self.flushed),)
 

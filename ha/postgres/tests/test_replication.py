@@ -132,7 +132,7 @@ def test_two_advances_of_the_replay_prove_the_reload_over_many_calls(proc: Path)
 def test_the_replayed_lsn_is_trusted_only_if_it_comes_from_sql(
     settings: Settings, fields: dict[str, Any], lsn: int | None
 ) -> None:
-    sampler = Mock(look=lambda: NodeStatus("postgres-1", "standby", lsn=100, **fields))
+    sampler = Mock(query_status=lambda: NodeStatus("postgres-1", "standby", lsn=100, **fields))
     assert Upstream(settings, Mock(), Mock(), Mock(), sampler, Mock(), Mock())._replayed() == lsn
 
 
@@ -217,16 +217,16 @@ def test_a_password_rotation_changes_the_login_but_never_reattaches_a_detached_s
     upstream = Upstream(settings, voter, volume, Mock(), Mock(), Mock(), Mock())
     upstream.connect(primary, Epoch(3))
     [first] = volume.set_upstream.call_args.args
-    assert not upstream.has_former_login
+    assert not upstream.has_outdated_role
     (settings.run / "rotation").write_text("twins")
-    assert upstream.has_former_login
-    upstream.log_in_anew()
+    assert upstream.has_outdated_role
+    upstream.reconnect_with_current_role()
     as_twin = first["primary_conninfo"].replace("user=repmgr ", "user=repmgr.twin ")
     volume.set_upstream.assert_called_with(first | {"primary_conninfo": as_twin})
-    assert not upstream.has_former_login
+    assert not upstream.has_outdated_role
     # A vote detaches the standby after the agent has noticed the rotation, and before it takes the lock.
     (settings.run / "rotation").write_text("after")
     upstream.detach(standby=False)
     volume.reset_mock()
-    upstream.log_in_anew()
+    upstream.reconnect_with_current_role()
     volume.set_upstream.assert_not_called()

@@ -22,7 +22,7 @@ from ha.postgres.server import (
     render_config,
     upstream_settings,
 )
-from ha.postgres.sql import Silence
+from ha.postgres.sql import QueryFailed
 from ha.postgres.wal.tests.test_wal_end import write
 from ha.quorum.record import Epoch
 
@@ -83,7 +83,7 @@ def test_pg_hba_is_written_before_the_open_flag_and_the_reload(
     admission = Admission(settings, cast(Any, SimpleNamespace(reload=lambda: steps.append("reload"))))
     for is_open, word in ((False, "off"), (True, "on"), (False, "off")):
         steps.clear()
-        admission.say(Epoch(7), is_open=is_open)
+        admission.publish(Epoch(7), is_open=is_open)
         assert f"kube_flask.open = '{word}'\n" in files["kube-flask.conf"]
         assert steps.index("pg_hba.conf") < steps.index("kube-flask.conf") < steps.index("reload")
 
@@ -248,11 +248,11 @@ def test_a_failed_status_query_records_its_error(settings: Settings) -> None:
 
     class Refuses:
         def ask(self, _: str, **__: object) -> tuple[Any, ...]:
-            raise Silence(errors[0])
+            raise QueryFailed(errors[0])
 
     server = postgres.Server(settings, Volume(settings.volume), lambda: None)
     for expected in ("remaining connection slots are reserved", "no answer in time"):
-        with pytest.raises(Silence):
+        with pytest.raises(QueryFailed):
             server.status(cast("Any", Refuses()))
         assert server.refusal == expected
         errors.pop(0)

@@ -93,8 +93,8 @@ def test_a_running_instance_applies_only_parameters_that_need_no_restart(pod: Po
     pod.declared = {"max_x": "1", "work_mem": "1"}
     assert pod.start() == pod.declared
     pod.declared = {"max_x": "2", "work_mem": "it's"}
-    assert pod.parameters.look()
-    assert not pod.parameters.look()
+    assert pod.parameters.refresh()
+    assert not pod.parameters.refresh()
     assert pod.start() == pod.parameters.now == {"max_x": "1", "work_mem": "it''s"}
     assert (pod.parameters.unmet, pod.is_ready) == ("", True)
     pod.replace()
@@ -105,7 +105,7 @@ def test_a_rejected_value_keeps_its_previous_value(pod: Pod) -> None:
     pod.declared = {"work_mem": "1"}
     pod.start()
     pod.declared = {"work_mem": "bad", "ssl_x": "1"}
-    assert pod.parameters.look()
+    assert pod.parameters.refresh()
     assert pod.parameters.now == {"work_mem": "1", "ssl_x": "1"}
     assert pod.parameters.unmet == "postgres.parameters not in effect: work_mem = 'bad' (so)"
     assert pod.is_ready
@@ -114,7 +114,7 @@ def test_a_rejected_value_keeps_its_previous_value(pod: Pod) -> None:
 def test_a_running_pod_stays_ready_if_a_restart_only_value_is_invalid(pod: Pod) -> None:
     pod.start()
     pod.declared = {"shared_preload_libraries": "none"}
-    assert not pod.parameters.look()
+    assert not pod.parameters.refresh()
     assert (pod.parameters.unmet, pod.is_ready) == ("", True)
 
 
@@ -131,7 +131,7 @@ def test_the_first_replaced_pod_falls_back_and_stops_the_rollout(pod: Pod, value
     assert not pod.is_ready
     assert pod.start()["shared_preload_libraries"] == "good"
     pod.declared = {"shared_preload_libraries": "good"}
-    pod.parameters.look()
+    pod.parameters.refresh()
     assert pod.is_ready
 
 
@@ -177,7 +177,7 @@ class Instance:
 
     def start(self, *, refused: bool = False) -> Values:
         self.actions._refused = refused
-        self.actions._prefer_settings()
+        self.actions._apply_parameters()
         return self.actions.altered.settle(refused=self.actions._refused)
 
 
@@ -190,18 +190,18 @@ def instance(world: World, monkeypatch: pytest.MonkeyPatch, _fake_validation: No
 def test_a_change_causes_exactly_one_reload(instance: Instance) -> None:
     instance.start()
     instance.world.look(NodeStatus("postgres-1", "standby"))
-    instance.follow.visit()
+    instance.follow.run_once()
     assert instance.reloads == []
     instance.declare(work_mem="16MB")
     for _ in range(2):
-        instance.follow.visit()
+        instance.follow.run_once()
     assert len(instance.reloads) == 1
     assert instance.data.read_text() == "work_mem = '33MB'\nwork_mem = '16MB'\n"
     run = instance.world.instance.settings.run
     assert (run / "kube-flask.conf").read_text().endswith("work_mem = '16MB'\n")
     # ALTER SYSTEM removes both lines and writes its own.
     instance.data.write_text("work_mem = '44MB'\n")
-    instance.follow.visit()
+    instance.follow.run_once()
     assert instance.data.read_text() == "work_mem = '44MB'\nwork_mem = '16MB'\n"
     assert len(instance.reloads) == 2
 

@@ -12,7 +12,7 @@ import psycopg2.extensions
 import pytest
 
 from ha.postgres import sql
-from ha.postgres.sql import Silence, Talk, ask
+from ha.postgres.sql import QueryFailed, SqlSession, ask
 
 
 class Session:
@@ -49,7 +49,7 @@ def sessions(monkeypatch: pytest.MonkeyPatch) -> list[Session]:
 
 
 def test_one_session_serves_many_queries(sessions: list[Session]) -> None:
-    talk = Talk()
+    talk = SqlSession()
     assert [talk.ask("SELECT 1", within_s=1, host="a") for _ in range(3)] == [(1,)] * 3
     assert len(sessions) == 1
 
@@ -60,14 +60,14 @@ def test_a_one_off_query_closes_its_session(sessions: list[Session]) -> None:
 
 
 def test_a_new_address_opens_a_new_session(sessions: list[Session]) -> None:
-    talk = Talk()
+    talk = SqlSession()
     talk.ask("SELECT 1", within_s=1, host="a")
     talk.ask("SELECT 1", within_s=1, host="b")
     assert [session.closed for session in sessions] == [True, False]
 
 
 def test_a_query_on_a_closed_session_is_retried_in_a_new_one(sessions: list[Session]) -> None:
-    talk = Talk()
+    talk = SqlSession()
     talk.ask("SELECT 1", within_s=1, host="a")
     sessions[0].ended = True
     assert talk.ask("SELECT 1", within_s=1, host="a") == (1,)
@@ -77,7 +77,7 @@ def test_a_query_on_a_closed_session_is_retried_in_a_new_one(sessions: list[Sess
 def test_lost_is_set_only_if_an_established_session_cannot_be_replaced(
     sessions: list[Session], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    talk = Talk()
+    talk = SqlSession()
     talk.ask("SELECT 1", within_s=1, host="a")
     sessions[0].ended = True
 
@@ -87,7 +87,7 @@ def test_lost_is_set_only_if_an_established_session_cannot_be_replaced(
     monkeypatch.setattr(psycopg2, "connect", refuse)
     lost = []
     for _ in range(2):
-        with pytest.raises(Silence) as silence:
+        with pytest.raises(QueryFailed) as silence:
             talk.ask("SELECT 1", within_s=1, host="a")
         lost.append(silence.value.lost)
     assert lost == [True, False]
@@ -118,20 +118,20 @@ def test_an_answer_that_has_arrived_is_read_even_after_the_deadline() -> None:
         late.other.send(b"there")
         sql.wait(cast(Any, late), passed)
         assert late.steps == 0
-        with pytest.raises(Silence, match="in time"):
+        with pytest.raises(QueryFailed, match="in time"):
             sql.wait(cast(Any, silent), passed)
 
 
 def test_a_server_that_accepts_but_never_answers_times_out() -> None:
     with socket.create_server(("127.0.0.1", 0)) as server:
         began = time.monotonic()
-        with pytest.raises(Silence, match="no answer in time") as caught:
+        with pytest.raises(QueryFailed, match="no answer in time") as caught:
             ask("SELECT 1", within_s=0.3, host="127.0.0.1", port=server.getsockname()[1], user="monitor")
         assert time.monotonic() - began < 2
         assert not caught.value.answered
 
 
 def test_a_refused_connection_does_not_count_as_an_answer() -> None:
-    with pytest.raises(Silence, match="refused") as caught:
+    with pytest.raises(QueryFailed, match="refused") as caught:
         ask("SELECT 1", within_s=1, host="127.0.0.1", port=1, user="monitor")
     assert not caught.value.answered

@@ -96,8 +96,8 @@ class Standby:
 
     def look(self, role: str = "standby", *, receives: bool = True, paused: bool = False) -> None:
         self.server.says = NodeStatus("postgres-1", role, streaming=receives, paused=paused)
-        self.sampler.look()
-        self.readers.visit()
+        self.sampler.query_status()
+        self.readers.run_once()
         self._await_backends()
 
     def end(self) -> None:

@@ -108,7 +108,7 @@ def test_an_analyze_from_before_the_promotion_does_not_count(postgres: Postgres)
     server = SimpleNamespace(connect=lambda name="": postgres.connect(name or "postgres"), pids={1})
     counter = Statistics(cast(Any, server), lambda: NodeStatus("postgres-0", "primary", leads=Epoch(4)))
     query(postgres, f"{TABLES} ANALYZE one")
-    counter.visit()
+    counter.run_once()
     for _ in range(2):
         assert not counter.count(lambda: True)
         assert query(postgres, "SELECT analyze_count FROM pg_stat_user_tables WHERE relname = 'one'") == [2]

@@ -9,8 +9,8 @@ import pytest
 
 from ha.failover.fencing import should_fence
 from ha.node.api import readiness
-from ha.postgres.disk_space import Room
-from ha.postgres.status import LONGEST_LOOK_S, NodeStatus, Position, Replica, Since
+from ha.postgres.disk_space import DiskSpace
+from ha.postgres.status import MAX_POLL_GAP_S, ConditionTimer, NodeStatus, Position, Replica
 from ha.postgres.status_query import read_status
 from ha.postgres.wal.wal_names import parse_lsn, show_lsn
 from ha.quorum.record import GENESIS, Epoch
@@ -54,7 +54,7 @@ def test_a_status_survives_a_json_round_trip() -> None:
 
 def test_missing_free_space_and_unknown_keys_are_tolerated() -> None:
     reported = NodeStatus("postgres-0", "standby", memory=GENESIS, free_bytes=5, size_bytes=10)
-    assert reported.room == Room(5, 10)
+    assert reported.room == DiskSpace(5, 10)
     old = {name: value for name, value in reported.to_json().items() if not name.endswith("_bytes")}
     assert NodeStatus.from_json(old).room is None
     assert NodeStatus.from_json({**reported.to_json(), "news": 1}) == reported
@@ -135,7 +135,7 @@ def test_a_primary_is_ready_only_once_it_has_an_epoch() -> None:
 
 
 def held(monkeypatch: pytest.MonkeyPatch, polls: list[tuple[float, bool]]) -> list[float]:
-    since, reported = Since(), []
+    since, reported = ConditionTimer(), []
     for at, holds in polls:
         monkeypatch.setattr(time, "monotonic", lambda at=at: at)
         reported.append(since.update(holds))
@@ -151,7 +151,7 @@ def test_a_long_pause_of_the_agent_does_not_cause_fencing(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     unheard = held(monkeypatch, [(0.0, True), (60.0, True)])
-    assert unheard == [0.0, LONGEST_LOOK_S]
+    assert unheard == [0.0, MAX_POLL_GAP_S]
     assert not should_fence(unheard[-1])
 
 

@@ -17,7 +17,7 @@ import psycopg2.extensions
 import pytest
 
 from ha.postgres.status_from_files import (
-    NoSession,
+    StatusFromFiles,
     Wal,
     awaited_segment,
     is_at_end,
@@ -162,10 +162,14 @@ def test_the_wal_end_is_found_after_a_crash_in_a_transaction_with_many_savepoint
     flushed = _import_with_savepoints(crashed)
     (crashed.data / "standby.signal").touch()
     with crashed.runs() as postmaster:
-        deadline, found, server = time.monotonic() + 10, None, NoSession("postgres-1", crashed.data, tmp_path)
+        deadline, found, server = (
+            time.monotonic() + 10,
+            None,
+            StatusFromFiles("postgres-1", crashed.data, tmp_path),
+        )
         while found is None and time.monotonic() < deadline:
             _show_processes(postmaster, tmp_path)
-            found = server.look()
+            found = server.read()
             time.sleep(0.1)
         with pytest.raises(psycopg2.OperationalError, match="not yet accepting connections"):
             crashed.connect()

@@ -18,8 +18,8 @@ from typing import Any
 import psycopg2
 from psycopg2.extras import PhysicalReplicationConnection
 
-from ha.postgres.status import Once
-from ha.postgres.wal.wal_names import ancestors, has_left, history_name
+from ha.postgres.status import LogOnce
+from ha.postgres.wal.wal_names import ancestors, has_diverged, history_name
 from ha.postgres.wal.wal_writer import WalRange, WalWriter, next_range
 
 __all__ = ["BacklogReceiver", "LocalStandby"]
@@ -78,7 +78,7 @@ class BacklogReceiver:
         return True
 
     def _run(self) -> None:
-        once = Once()
+        once = LogOnce()
         while not self._stopped.is_set():
             try:
                 self._connect()
@@ -121,7 +121,7 @@ class BacklogReceiver:
                 missing[timeline] = text.encode()
             elif ancestors(file.read_text()) != ancestors(text):
                 raise OtherHistory(f"the local history of timeline {timeline} differs from the primary's")
-        if has_left(ancestors(text), newest, standby.timeline, standby.end):
+        if has_diverged(ancestors(text), newest, standby.timeline, standby.end):
             raise OtherHistory(f"the local WAL is not in the history of timeline {newest}")
         return next_range(ancestors(text), newest, self.flushed), missing
 

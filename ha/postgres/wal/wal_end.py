@@ -19,7 +19,7 @@ from ha.postgres.wal.wal_names import SEGMENT_BYTES, SEGMENTS_PER_LOG, segment_n
 __all__ = [
     "end_at",
     "end_of_wal",
-    "goes_on",
+    "ends_in_later_segment",
     "has_record_after",
     "partial_record",
     "received_after",
@@ -101,7 +101,7 @@ def has_record_after(pgdata: Path, lsn: int) -> bool:
     return is_begun and not partial_record(pgdata, lsn)
 
 
-def goes_on(pgdata: Path, file: Path, lsn: int) -> bool:
+def ends_in_later_segment(pgdata: Path, file: Path, lsn: int) -> bool:
     """Return whether the record after `lsn` in this file ends in a later segment."""
     pages = _continued(_begin(lsn), _length_after(pgdata, file, lsn))
     return bool(pages) and segment_of(pages[-1][0]) > segment_of(lsn)

@@ -12,7 +12,7 @@ __all__ = [
     "Ancestor",
     "Segment",
     "ancestors",
-    "has_left",
+    "has_diverged",
     "history_name",
     "parse_lsn",
     "segment_named",
@@ -86,7 +86,7 @@ def ancestors(history: str) -> tuple[Ancestor, ...]:
     return tuple(found)
 
 
-def has_left(before: Iterable[Ancestor], timeline: int, of: int, lsn: int) -> bool:
+def has_diverged(before: Iterable[Ancestor], timeline: int, of: int, lsn: int) -> bool:
     """Return whether the WAL up to `lsn` on timeline `of` has diverged from the history of `timeline`.
 
     before: the ancestors of `timeline`. If `of` is not older than `timeline`, they cannot show it, and this returns

@@ -17,7 +17,7 @@ import psycopg2
 from ha.base.settings import Settings
 from ha.postgres.health import Sampler
 from ha.postgres.server import Server
-from ha.postgres.sql import Silence, Talk
+from ha.postgres.sql import QueryFailed, SqlSession
 from ha.quorum.vote_record import Voter
 
 __all__ = ["MAX_INTERVAL_S", "WalSwitch", "Writes", "is_only_heartbeat"]
@@ -78,14 +78,14 @@ class WalSwitch:
         self._voter = voter
         self._server = server
         self._sampler = sampler
-        self._talk = Talk()
+        self._talk = SqlSession()
         self._writes: Writes | None = None
 
-    def visit(self) -> None:
+    def run_once(self) -> None:
         """Switch the WAL segment if that is due. After an error, the next call retries."""
         try:
             self._switch_if_due()
-        except (psycopg2.Error, Silence) as error:
+        except (psycopg2.Error, QueryFailed) as error:
             log.debug("WAL switch check failed, will retry: %s", str(error).strip())
 
     def _switch_if_due(self) -> None:

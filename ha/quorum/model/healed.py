@@ -12,7 +12,7 @@ from ha.quorum.model.system import System
 from ha.quorum.next_action import Follow, Reclone, Release, StartElection, StepDown, rank, why_not_follow
 from ha.quorum.record import NEVER, Epoch, Lost, Position, Record
 from ha.quorum.recovery import Unlock, may_unlock
-from ha.quorum.sizes import FEWEST, largest, merged, sizes_of
+from ha.quorum.sizes import MIN_CLUSTER_SIZE, largest, merged, sizes_of
 from ha.quorum.timeline import position
 from ha.quorum.vote import Answer, Bound, Facts, Granted, Peer, Refused, Request, answer
 
@@ -184,7 +184,7 @@ class Healed:
         instance, steps = self.instances[i], self.system.steps[i]
         if instance.asks != NO_EPOCH:
             return self._campaign(i)
-        if i >= FEWEST and self._join(i):
+        if i >= MIN_CLUSTER_SIZE and self._join(i):
             return None
         peers, quorum = self._peers(i), steps.quorum(instance)
         # Model the random back-off of rule 15, which gives others a turn between a failing candidate's attempts.

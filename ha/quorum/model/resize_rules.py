@@ -10,7 +10,7 @@ from ha.quorum.candidacy import Verdict
 from ha.quorum.model.rules import History, Rules
 from ha.quorum.next_action import NextAction
 from ha.quorum.record import Epoch, Memory, Quorum, Record, Sizes
-from ha.quorum.sizes import FEWEST, counting, merged, newest, sizes_of
+from ha.quorum.sizes import MIN_CLUSTER_SIZE, merged, newest, sizes_of, sizes_that_count
 from ha.quorum.vote import Answer, Bound, Facts, Peer, Refused, Request, Silent
 
 __all__ = ["WEAKENED"]
@@ -76,7 +76,7 @@ def _asks_its_primary(quorum: Quorum, peers: PeerRecords, lsns: Mapping[int, int
 
 
 def _asks_members(quorum: Quorum, peers: PeerRecords, lsns: Mapping[int, int]) -> Record | str:
-    members = max(n for o in range(FEWEST) for n in counting(peers[o], lsns.get(o)))
+    members = max(n for o in range(MIN_CLUSTER_SIZE) for n in sizes_that_count(peers[o], lsns.get(o)))
     return recovery.rebuilt_record(quorum, {o: record for o, record in peers.items() if o < members}, lsns)
 
 
@@ -105,7 +105,7 @@ WEAKENED: Mapping[str, Rules] = {
         lambda record: [min(record.sizes, key=lambda s: s[1])[0]]
     ),
     "the old size stops counting with the election": Rules(lead=_forgets_the_old),
-    "the old size stops counting when the new primary is followed": _elected_under(counting),
+    "the old size stops counting when the new primary is followed": _elected_under(sizes_that_count),
     "a voter accepts a candidate that lacks a size": Rules(consider=_accepts_missing_sizes),
     "a vote does not record the sizes": Rules(consider=_not_recorded),
     "a standby does not adopt its primary's sizes": Rules(follow=_sizes_not_adopted),

@@ -10,8 +10,8 @@ from ha.quorum import archivable, candidacy, next_action, recovery, timeline, vo
 from ha.quorum.candidacy import EpochState, Verdict
 from ha.quorum.next_action import NextAction
 from ha.quorum.record import NEVER, Epoch, Lost, Memory, Quorum, Record, Sizes, Term
-from ha.quorum.sizes import counting
-from ha.quorum.timeline import Way
+from ha.quorum.sizes import sizes_that_count
+from ha.quorum.timeline import RejoinMethod
 from ha.quorum.vote import Act, Answer, Bound, Facts, Refused, Request, Silent
 
 __all__ = [
@@ -27,7 +27,7 @@ Unvoted = Callable[[Quorum, Memory, Facts], Epoch | None]
 
 
 def _asked(record: Memory, lsn: int) -> int:
-    return max(counting(record, lsn), default=5)
+    return max(sizes_that_count(record, lsn), default=5)
 
 
 def _of_its_epoch(quorum: Quorum) -> Quorum:
@@ -56,16 +56,16 @@ class Rules:
     count: Callable[[Quorum, Memory, Facts, Mapping[int, Answer]], Verdict] = candidacy.count
     lead: Callable[[Memory, Facts, Epoch], Bound | Refused | Silent] = candidacy.lead
     close: Callable[[Record], Record] = candidacy.close
-    says: Callable[[Memory, Epoch], EpochState] = candidacy.says
+    says: Callable[[Memory, Epoch], EpochState] = candidacy.epoch_state
     release: Callable[[Record, Mapping[Epoch, EpochState]], Record] = next_action.release
     follow: Callable[[Memory, Epoch, History | None, Sizes], Bound | str] = next_action.follow
     restart: Callable[[Memory], Bound | Lost] = recovery.restart
     rebuild: Callable[[Quorum, Mapping[int, Memory], Mapping[int, int]], Record | str] = (
         recovery.rebuilt_record
     )
-    way_back: Callable[[History, int, History], Way] = timeline.way_back
+    way_back: Callable[[History, int, History], RejoinMethod] = timeline.rejoin_method
     decide: Callable[..., NextAction] = next_action.next_action
-    may_leave: Callable[[int, int], bool] = archivable.may_leave
+    may_leave: Callable[[int, int], bool] = archivable.may_archive
     asked: Callable[[Memory, int], int] = _asked
     standby_names: Callable[[Quorum], Quorum] = _of_its_epoch
     wal_end: Callable[[Facts], int | None] = attrgetter("wal_end")
@@ -106,14 +106,14 @@ def _by_row(history: History) -> History:
     return tuple(term._replace(after=term.after + (term.epoch > 0)) for term in history)
 
 
-def _way_by_row(mine: History, lsn: int, theirs: History) -> Way:
+def _way_by_row(mine: History, lsn: int, theirs: History) -> RejoinMethod:
     entered = tuple(term for term in mine if term.after + (term.epoch > 0) < lsn)
-    return timeline.way_back(_by_row(entered), lsn, _by_row(theirs))
+    return timeline.rejoin_method(_by_row(entered), lsn, _by_row(theirs))
 
 
-def _way_by_timeline(mine: History, lsn: int, theirs: History) -> Way:
+def _way_by_timeline(mine: History, lsn: int, theirs: History) -> RejoinMethod:
     entered = tuple(term for term in mine if term.after < lsn)
-    return timeline.way_back(_by_timeline(entered), lsn, _by_timeline(theirs))
+    return timeline.rejoin_method(_by_timeline(entered), lsn, _by_timeline(theirs))
 
 
 def _forgets_promise(record: Memory) -> Bound | Lost:
@@ -222,12 +222,12 @@ def _half_cloned() -> Rules:
 
 
 def _closed_while_led(record: Memory, epoch: Epoch) -> EpochState:
-    state = candidacy.says(record, epoch)
+    state = candidacy.epoch_state(record, epoch)
     return EpochState.CLOSED if state is EpochState.LED else state
 
 
 def _closed_while_asking(record: Memory, epoch: Epoch) -> EpochState:
-    state = candidacy.says(record, epoch)
+    state = candidacy.epoch_state(record, epoch)
     return EpochState.CLOSED if state is EpochState.OPEN else state
 
 

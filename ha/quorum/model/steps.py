@@ -12,7 +12,7 @@ from ha.quorum.model.state import BLANK, NO_EPOCH, Instance, Instances
 from ha.quorum.next_action import adopt
 from ha.quorum.record import NEVER, STRIDE, Epoch, Lost, Position, Quorum, Record, Sizes
 from ha.quorum.sizes import sizes_of
-from ha.quorum.timeline import Way, noted_timeline, written
+from ha.quorum.timeline import RejoinMethod, noted_timeline, written
 from ha.quorum.vote import Act, Bound, Facts, Granted, Request
 
 __all__ = ["Steps"]
@@ -154,14 +154,14 @@ class Steps:
         end = self.rules.wal_end(facts)
         assert end is not None
         way = self.rules.way_back(record.history, end, leader.record.history)
-        streams = instance.whole and way is Way.STREAM
+        streams = instance.whole and way is RejoinMethod.STREAM
         history = leader.record.history if streams else None
         bound = self.rules.follow(record, Epoch(leader.leads), history, sizes_of(leader.record))
         if not isinstance(bound, Bound):
             return None
         after = replace(instance, record=bound.record, upstream=leader.leads)
         if (
-            way is Way.REWIND
+            way is RejoinMethod.REWIND
             and instance.whole
             and _is_one_to_pg_rewind(record, len(instance.log), leader.record)
         ):

@@ -32,7 +32,7 @@ from ha.quorum.model.state import (
 from ha.quorum.model.steps import Steps
 from ha.quorum.next_action import Follow, Reclone
 from ha.quorum.record import Epoch, Quorum, Record, Sizes
-from ha.quorum.sizes import FEWEST, lacks, merged, sizes_of
+from ha.quorum.sizes import MIN_CLUSTER_SIZE, lacks, merged, sizes_of
 from ha.quorum.vote import Peer
 
 __all__ = [
@@ -173,7 +173,7 @@ def _symmetric_groups(config: Config) -> list[list[int]]:
     groups: dict[bool, list[int]] = {}
     for i, volume in enumerate(config.volumes):
         if i not in (0, *config.candidates) and volume is not Volume.FOREIGN:
-            groups.setdefault(config.resizable and i >= FEWEST, []).append(i)
+            groups.setdefault(config.resizable and i >= MIN_CLUSTER_SIZE, []).append(i)
     return [group for group in groups.values() if len(group) > 1]
 
 
@@ -254,7 +254,7 @@ class System:
     def _voter(self, state: State, i: int, instance: Instance, asked: dict[int, int]) -> Iterator[Step]:
         for epoch, owner in asked.items():
             candidate = state.instances[owner]
-            if owner != i and (i < FEWEST or i < self.asked(candidate)):
+            if owner != i and (i < MIN_CLUSTER_SIZE or i < self.asked(candidate)):
                 after = self.steps[i].grant(instance, epoch, sizes_of(candidate.record))
                 yield from self._maybe("grant", state, i, after, epoch)
 
@@ -315,7 +315,7 @@ class System:
 
     def _wanted(self, state: State, i: int) -> tuple[int, ...]:
         """Return the cluster sizes that a primary may have requested of this instance at any time (rule 21)."""
-        if not state.shared.budget.changes or i >= FEWEST:
+        if not state.shared.budget.changes or i >= MIN_CLUSTER_SIZE:
             return ()
         joined = not any(n.foreign or n.record == BLANK for n in state.instances)
         return (3, 5) if joined or self.rules.hasty else (3,)
@@ -351,14 +351,14 @@ class System:
         self, state: State, i: int, instance: Instance, owner: int, respondents: Respondents
     ) -> bool:
         """Return whether rule 20 lets it follow, given no other visible primary and acknowledgements of any age."""
-        if not self._resizable or max(i, owner) < FEWEST:
+        if not self._resizable or max(i, owner) < MIN_CLUSTER_SIZE:
             return True
         steps, leader = self.steps[i], state.instances[owner]
         k = self.steps[owner].quorum(leader).sync_standbys
         confirming = k if leader.leads in dict(state.shared.acked) else k - 1
         peers = [
             Peer(j, n.record, whole=n.whole, lsn=len(n.log))
-            for j, n in respondents or enumerate(state.instances[:FEWEST])
+            for j, n in respondents or enumerate(state.instances[:MIN_CLUSTER_SIZE])
             if j not in (i, owner)
         ]
         peers.append(

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from ha.quorum.archivable import may_leave, released
+from ha.quorum.archivable import may_archive, released
 
 
 @pytest.mark.parametrize(
@@ -26,5 +26,5 @@ def test_wal_is_released_up_to_the_lsn_that_enough_standbys_have_flushed(
 
 
 def test_a_file_may_be_archived_once_its_last_byte_is_released() -> None:
-    assert may_leave(20, 20)
-    assert not may_leave(20, 19)
+    assert may_archive(20, 20)
+    assert not may_archive(20, 19)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from ha.quorum.archivable import may_leave
+from ha.quorum.archivable import may_archive
 from ha.quorum.model.archive import clash, files
 from ha.quorum.model.state import Budget, Shared
 
@@ -20,10 +20,10 @@ def test_each_epoch_gets_its_own_timeline() -> None:
 
 
 def test_two_primaries_on_the_same_timeline_conflict_if_both_archive() -> None:
-    assert clash(shared(), may_leave) is None
-    assert clash(shared(e1=4), may_leave) is None
-    assert clash(shared(e2=3), may_leave) is None
-    why = clash(shared(e1=4, e2=3), may_leave)
+    assert clash(shared(), may_archive) is None
+    assert clash(shared(e1=4), may_archive) is None
+    assert clash(shared(e2=3), may_archive) is None
+    why = clash(shared(e1=4, e2=3), may_archive)
     assert why is not None
     assert why.startswith(
         "record 2 of timeline 2 is in the archive after [0, 0], and the primary of epoch 2 "

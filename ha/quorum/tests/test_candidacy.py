@@ -11,14 +11,14 @@ from ha.quorum.candidacy import (
     Verdict,
     close,
     count,
+    epoch_state,
     lead,
     next_try,
     promised_since,
-    says,
     start_election,
 )
 from ha.quorum.record import GENESIS, NEVER, Epoch, Lost, Position, Quorum, Record, Term
-from ha.quorum.timeline import Way, noted_timeline, way_back
+from ha.quorum.timeline import RejoinMethod, noted_timeline, rejoin_method
 from ha.quorum.vote import Act, Answer, Bound, Facts, Granted, Refused, Silent
 
 QUORUM = Quorum(1, 3, 1)
@@ -113,7 +113,7 @@ def test_a_followed_primary_that_sent_no_wal_is_dropped_from_the_history() -> No
     assert bound.record.history == (Term(Epoch(0), 0, 1), Term(FOUR, 100))
     # A former primary that wrote in epoch 3, on the timeline number that epoch 4 reused, must be cloned.
     theirs = noted_timeline(bound.record, 2).history
-    assert way_back(followed.history, 150, theirs) is Way.CLONE
+    assert rejoin_method(followed.history, 150, theirs) is RejoinMethod.CLONE
 
 
 def test_a_candidate_that_voted_for_a_higher_epoch_after_the_count_is_not_promoted() -> None:
@@ -148,7 +148,7 @@ LED = Record(promise=Epoch(7), leading=FOUR, closed=Epoch(7), floor=FOUR)
 def test_an_epoch_is_reported_closed_only_if_it_never_had_a_primary(
     memory: Record | Lost, epoch: Epoch, word: EpochState
 ) -> None:
-    assert says(memory, epoch) is word
+    assert epoch_state(memory, epoch) is word
 
 
 NO = {0: Refused("its primary is healthy", NEVER)}

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from ha.quorum.candidacy import EpochState, says
+from ha.quorum.candidacy import EpochState, epoch_state
 from ha.quorum.record import GENESIS, NEVER, Epoch, Lost, Position, Quorum, Record
 from ha.quorum.recovery import Unlock, all_back, may_unlock, rebuilt_record, restart
 from ha.quorum.vote import Act, Bound, Peer
@@ -62,11 +62,11 @@ def test_a_rebuilt_record_closes_own_elections_unless_a_peer_followed_one() -> N
     granter = Record(promise=Epoch(4), holds=frozenset({Epoch(4)}))
     record = rebuilt_record(Quorum(1, 3, 1), {0: granter, 2: STANDBY})
     assert isinstance(record, Record)
-    assert (says(record, Epoch(4)), record.holds) == (EpochState.CLOSED, frozenset())
+    assert (epoch_state(record, Epoch(4)), record.holds) == (EpochState.CLOSED, frozenset())
     follower = Record(promise=Epoch(4), floor=Epoch(4))
     record = rebuilt_record(Quorum(1, 3, 1), {0: granter, 2: follower})
     assert isinstance(record, Record)
-    assert (says(record, Epoch(4)), record.floor, record.leading) == (EpochState.UNKNOWN, 4, NEVER)
+    assert (epoch_state(record, Epoch(4)), record.floor, record.leading) == (EpochState.UNKNOWN, 4, NEVER)
 
 
 FOUNDER = Lost("no file", blank=True)

@@ -12,7 +12,7 @@ from ha.quorum.candidacy import count, start_election
 from ha.quorum.next_action import Follow, Reclone, StartElection, Stay, follow, next_action
 from ha.quorum.record import GENESIS, Epoch, Lost, Memory, Position, Quorum, Record, Sizes, Term
 from ha.quorum.recovery import Unlock, may_unlock, rebuilt_record
-from ha.quorum.sizes import counting, is_majority, lacks, largest, merged, newest, proposed
+from ha.quorum.sizes import is_majority, lacks, largest, merged, newest, proposed, sizes_that_count
 from ha.quorum.timeline import position
 from ha.quorum.vote import (
     Answer,
@@ -90,7 +90,7 @@ def test_the_newest_and_the_largest_size(memory: Memory, numbers: tuple[int, int
 def test_a_size_counts_until_the_data_is_from_a_newer_epoch(
     memory: Memory, lsn: int | None, numbers: tuple[int, ...]
 ) -> None:
-    assert counting(memory, lsn) == numbers
+    assert sizes_that_count(memory, lsn) == numbers
 
 
 @pytest.mark.parametrize(
@@ -180,7 +180,7 @@ def test_winning_needs_a_quorum_under_every_size_that_counts(
     me = standing(0, memory)
     answers = dict.fromkeys(voters, Granted(me.promise, position(me, AFTER), newest(me)))
     assert count(quorum(0, me), me, Facts(lsn=AFTER), answers).allowed is wins
-    assert is_majority(quorum(0, me), counting(me, AFTER), [0, *voters]) is wins
+    assert is_majority(quorum(0, me), sizes_that_count(me, AFTER), [0, *voters]) is wins
 
 
 @pytest.mark.parametrize(("memory", "wins"), [(THREE, True), (GROWING, False), (SHRUNK, False)])

@@ -2,13 +2,13 @@ import pytest
 
 from ha.quorum.record import NEVER, Epoch, Quorum, Record, Term
 from ha.quorum.timeline import (
-    Way,
+    RejoinMethod,
+    extends_history,
     fork_point,
     noted_timeline,
     opens_at_once,
     position,
-    way_back,
-    went_on,
+    rejoin_method,
     wrote_own_wal_end,
 )
 
@@ -62,23 +62,29 @@ MINE = (Term(Epoch(0), 0, 1), Term(Epoch(4), 100, 2))
 @pytest.mark.parametrize(
     ("mine", "lsn", "theirs", "way"),
     [
-        pytest.param(MINE[:1], 100, HISTORY, Way.STREAM, id="stopped where the other one began"),
-        pytest.param(MINE[:1], 101, HISTORY, Way.REWIND, id="one record more than that, on the old timeline"),
-        pytest.param(MINE, 100, HISTORY, Way.STREAM, id="followed another, and received nothing"),
-        pytest.param(MINE, 101, HISTORY, Way.CLONE, id="same timeline, other epoch"),
+        pytest.param(MINE[:1], 100, HISTORY, RejoinMethod.STREAM, id="stopped where the other one began"),
         pytest.param(
-            (MINE[0], Term(Epoch(4), 90, 3)), 95, HISTORY, Way.REWIND, id="other timeline, other epoch"
+            MINE[:1], 101, HISTORY, RejoinMethod.REWIND, id="one record more than that, on the old timeline"
         ),
-        pytest.param((MINE[0], Term(Epoch(4), 90)), 95, HISTORY, Way.CLONE, id="unknown timeline"),
-        pytest.param(HISTORY, 500, HISTORY, Way.STREAM, id="the same history"),
-        pytest.param(HISTORY[:1], 50, (HISTORY[0],), Way.STREAM, id="behind in the same term"),
-        pytest.param((), 0, HISTORY, Way.CLONE, id="nothing at all"),
+        pytest.param(MINE, 100, HISTORY, RejoinMethod.STREAM, id="followed another, and received nothing"),
+        pytest.param(MINE, 101, HISTORY, RejoinMethod.CLONE, id="same timeline, other epoch"),
+        pytest.param(
+            (MINE[0], Term(Epoch(4), 90, 3)),
+            95,
+            HISTORY,
+            RejoinMethod.REWIND,
+            id="other timeline, other epoch",
+        ),
+        pytest.param((MINE[0], Term(Epoch(4), 90)), 95, HISTORY, RejoinMethod.CLONE, id="unknown timeline"),
+        pytest.param(HISTORY, 500, HISTORY, RejoinMethod.STREAM, id="the same history"),
+        pytest.param(HISTORY[:1], 50, (HISTORY[0],), RejoinMethod.STREAM, id="behind in the same term"),
+        pytest.param((), 0, HISTORY, RejoinMethod.CLONE, id="nothing at all"),
     ],
 )
 def test_divergence_is_decided_by_epochs_and_where_they_began(
-    mine: tuple[Term, ...], lsn: int, theirs: tuple[Term, ...], way: Way
+    mine: tuple[Term, ...], lsn: int, theirs: tuple[Term, ...], way: RejoinMethod
 ) -> None:
-    assert way_back(mine, lsn, theirs) is way
+    assert rejoin_method(mine, lsn, theirs) is way
 
 
 @pytest.mark.parametrize(
@@ -93,7 +99,7 @@ def test_divergence_is_decided_by_epochs_and_where_they_began(
 def test_a_history_extends_another_only_if_it_has_all_its_terms(
     theirs: tuple[Term, ...], expected: bool
 ) -> None:
-    assert went_on(MINE, theirs) is expected
+    assert extends_history(MINE, theirs) is expected
 
 
 def test_the_fork_point_is_where_the_first_history_diverged() -> None:

@@ -13,8 +13,8 @@ PROMISE = Record(promise=Epoch(7), sizes=((3, Epoch(7)),))
 
 
 def test_a_promise_outlives_the_process(settings: Settings) -> None:
-    Voter(settings).keep(PROMISE)
-    assert Voter(settings).recall(empty=False) == PROMISE
+    Voter(settings).persist(PROMISE)
+    assert Voter(settings).load(empty=False) == PROMISE
 
 
 def mutant(settings: Settings, name: str) -> Voter:
@@ -23,9 +23,9 @@ def mutant(settings: Settings, name: str) -> Voter:
 
 def test_the_failpoint_promise_volatile_loses_only_the_promise_at_a_restart(settings: Settings) -> None:
     voter, record = mutant(settings, "promise-volatile"), replace(PROMISE, floor=Epoch(3))
-    voter.keep(replace(record, holds=frozenset({Epoch(7)})))
-    assert voter.memory == replace(record, holds=frozenset({Epoch(7)}))
-    assert Voter(settings).recall(empty=False) == replace(record, promise=Epoch(3))
+    voter.persist(replace(record, holds=frozenset({Epoch(7)})))
+    assert voter.record == replace(record, holds=frozenset({Epoch(7)}))
+    assert Voter(settings).load(empty=False) == replace(record, promise=Epoch(3))
 
 
 def test_the_failpoint_lineage_off_reports_the_lsn_without_its_epoch(settings: Settings) -> None:
@@ -35,15 +35,15 @@ def test_the_failpoint_lineage_off_reports_the_lsn_without_its_epoch(settings: S
     )
     for name, expected in (("gate-open", True), ("lineage-off", False)):
         voter, told = mutant(settings, name), []
-        for voter.memory, lsn in ((ahead, 9), (behind, 10)):
-            assert isinstance(voter.told, Record)
-            told.append(position(voter.told, lsn))
+        for voter.record, lsn in ((ahead, 9), (behind, 10)):
+            assert isinstance(voter.voting_record, Record)
+            told.append(position(voter.voting_record, lsn))
         assert (told[0] > told[1]) is expected
 
 
 def test_a_missing_record_beside_data_counts_as_lost_not_blank(settings: Settings) -> None:
     for empty in (True, False):
-        memory = Voter(settings).recall(empty=empty)
+        memory = Voter(settings).load(empty=empty)
         assert isinstance(memory, Lost)
         assert memory.blank is empty
 
@@ -53,12 +53,12 @@ def test_the_lock_serialises_decisions(settings: Settings) -> None:
 
     def second() -> None:
         try:
-            with voter.alone(0.01):
+            with voter.locked(0.01):
                 pass
         except Busy:
             refused.set()
 
-    with voter.alone():
+    with voter.locked():
         other = threading.Thread(target=second)
         other.start()
         other.join()
@@ -69,10 +69,10 @@ def test_the_failpoint_lock_off_disables_the_lock(settings: Settings) -> None:
     voter, entered = mutant(settings, "lock-off"), threading.Event()
 
     def second() -> None:
-        with voter.alone(0.01):
+        with voter.locked(0.01):
             entered.set()
 
-    with voter.alone():
+    with voter.locked():
         other = threading.Thread(target=second)
         other.start()
         other.join()
@@ -88,7 +88,7 @@ def test_stopping_postgresql_clears_the_role(settings: Settings) -> None:
 
 def test_a_primary_keeps_its_own_cluster_size_after_voting_for_another(settings: Settings) -> None:
     voter = Voter(settings)
-    voter.keep(Record(Epoch(18), Epoch(4), sizes=((3, Epoch(4)), (5, Epoch(18)))))
+    voter.persist(Record(Epoch(18), Epoch(4), sizes=((3, Epoch(4)), (5, Epoch(18)))))
     assert voter.quorum.sync_standbys == 2
     assert [voter.owner(Epoch(epoch)).ordinal for epoch in (4, 18)] == [1, 3], "4 is an older agent's"
     voter.leads = Epoch(4)

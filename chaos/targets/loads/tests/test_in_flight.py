@@ -15,7 +15,7 @@ from chaos.history import History, read
 from chaos.targets.loads import in_flight
 from chaos.targets.loads.bulk import BULK_LOADS
 from chaos.targets.loads.in_flight import LOADS, Superuser, under_load
-from chaos.targets.target import TargetError, insist
+from chaos.targets.target import TargetError, retry_call
 
 CHECKPOINTER = "SELECT pid FROM pg_stat_activity WHERE backend_type = 'checkpointer'"
 RECOVERED_S = 20.0
@@ -41,7 +41,7 @@ def crash(postgres: Postgres) -> None:
         if postgres.query(CHECKPOINTER) in ([], [(pid,)]):
             raise psycopg2.OperationalError("it has not noticed yet")
 
-    insist(is_back, psycopg2.Error, RECOVERED_S, every_s=0.02)
+    retry_call(is_back, psycopg2.Error, RECOVERED_S, every_s=0.02)
 
 
 def client(postgres: Postgres, history: History, kind: LoadKind) -> Superuser:

@@ -87,8 +87,8 @@ class Slots(LogicalSlots):
     def look(self, role: str, *streaming: str, receives: bool = False) -> None:
         replicas = tuple(Replica(name, "streaming", "quorum", 0) for name in streaming)
         self.server.says = NodeStatus("postgres-1", role, replicas=replicas, streaming=receives)
-        self.sampler.look()
-        self.visit()
+        self.sampler.query_status()
+        self.run_once()
 
     @property
     def config(self) -> str:
@@ -152,7 +152,7 @@ def test_a_standby_maintains_its_slot_copies_and_warns_of_missing_ones(
 ) -> None:
     slots, copies = Slots(settings, wal_level), Copies()
     monkeypatch.setattr(slots, "_copies", copies)
-    monkeypatch.setattr(slots._wal_limit, "visit", lambda: None)
+    monkeypatch.setattr(slots._wal_limit, "run_once", lambda: None)
     leading: list[str] = []
     monkeypatch.setattr(logical_slots, "clear_stale_xmins", lambda *_: leading.append("a primary"))
     slots.look("standby", receives=True)

@@ -9,7 +9,7 @@ import pytest
 
 from ha.base.settings import Settings
 from ha.postgres.data_directory import Volume
-from ha.postgres.disk_space import Room
+from ha.postgres.disk_space import DiskSpace
 from ha.postgres.slots import wal_limit
 from ha.postgres.slots.wal_limit import GB, SlotWalLimit, allowed, idle_slots
 from ha.tests.stand_ins import Postgres
@@ -37,7 +37,7 @@ def test_retained_wal_counts_as_available_space(settings: Settings, monkeypatch:
     segments = settings.volume / "pgdata" / "pg_wal"
     os.makedirs(segments)
     free = [9 * GB]
-    monkeypatch.setattr(wal_limit, "disk_space_of", lambda _: Room(free[0], 10 * GB))
+    monkeypatch.setattr(wal_limit, "disk_space_of", lambda _: DiskSpace(free[0], 10 * GB))
     reloads = []
 
     class Server(Postgres):
@@ -54,10 +54,10 @@ def test_retained_wal_counts_as_available_space(settings: Settings, monkeypatch:
     for number in range(192):
         (segments / f"{number:024X}").touch()
     free[0] -= 3 * GB
-    slots.visit()
+    slots.run_once()
     assert not reloads
     free[0] -= 4 * GB
-    slots.visit()
+    slots.run_once()
     assert config.read_text() == "max_slot_wal_keep_size = '2048MB'\n"
     assert len(reloads) == 1
 

@@ -7,7 +7,14 @@ from pathlib import Path
 
 import pytest
 
-from ha.postgres.wal.wal_end import end_at, goes_on, partial_record, received_after, segment_of, segments
+from ha.postgres.wal.wal_end import (
+    end_at,
+    ends_in_later_segment,
+    partial_record,
+    received_after,
+    segment_of,
+    segments,
+)
 
 PAGE, SEGMENT = 8192, 16 << 20
 
@@ -131,7 +138,7 @@ def test_only_the_partial_record_is_zeroed(pgdata: Path) -> None:
 def test_a_record_that_ends_in_a_later_segment_is_detected(pgdata: Path, length: int, further: bool) -> None:
     """Page headers count toward the record's extent."""
     write(pgdata, BEGIN, length, BEGIN + 104)
-    assert goes_on(pgdata, file(pgdata, 0), BEGIN) is further
+    assert ends_in_later_segment(pgdata, file(pgdata, 0), BEGIN) is further
 
 
 def test_an_lsn_maps_to_its_segment_number() -> None:
