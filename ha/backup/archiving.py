@@ -335,8 +335,8 @@ class Archiving:
         if (
             wanted > KEPT
             and not pushing
-            and status.room
-            and status.room.free * 100 < status.room.size * MIN_FREE_PERCENT
+            and status.disk_space
+            and status.disk_space.free * 100 < status.disk_space.size * MIN_FREE_PERCENT
         ):
             self._give_up()
         elif wanted != self._kept:

@@ -197,9 +197,9 @@ class Restoring:
     def _copy(self, stanza: Stanza, backup: Backup) -> None:
         volume = self._volume
         volume.clear_incoming(self._beat)
-        room = volume.room()
-        if room is not None and backup.size > room.free:
-            needed, free = backup.size // MB, room.free // MB
+        space = volume.disk_space()
+        if space is not None and backup.size > space.free:
+            needed, free = backup.size // MB, space.free // MB
             raise Unreachable(f"{backup.label} needs {needed} MB, and this volume has {free} MB: enlarge it")
         log.info("decision restore %s of %s", backup.label, stanza.lineage)
         volume.incoming.mkdir(mode=0o700)
@@ -216,20 +216,20 @@ class Restoring:
             (data / name).unlink(missing_ok=True)
         (data / "recovery.signal").touch()
         point_at_config(data, self._settings.run)
-        room = standby_floor(data)
+        limits = standby_floor(data)
         while True:
-            render_config(self._settings, room)
+            render_config(self._settings, limits)
             try:
                 return self._finish(stanza, wanted, timeline)
             except CommandFailed:
                 # The source may have raised limits such as max_connections after the backup. The replay has written the
                 # new values to pg_control, so retry with those.
-                if (wider := widest(room, standby_floor(data))) == room:
+                if (wider := widest(limits, standby_floor(data))) == limits:
                     raise
             log.info(
                 "the source raised its limits after the backup, so the replay continues with those limits"
             )
-            room = wider
+            limits = wider
 
     def _finish(self, stanza: Stanza, wanted: RecoveryPoint, timeline: str) -> None:
         """Attempt the replay once, with the limits that are configured now."""

@@ -78,7 +78,7 @@ class Instance:
         self.pace.wakes(self.wake)
         self.peers = peers(settings, self.watcher.observe, self.wake.set, self.pace)
         self.write_check = WriteCheck(settings.volume)
-        self.actions.sampler.measure = self.volume.room
+        self.actions.sampler.measure = self.volume.disk_space
         if settings.backup.on:
             self.actions.restoring = Restoring(settings, self.volume, self.heartbeat.beat, self.ending)
         self.backups = Backups(

@@ -309,7 +309,7 @@ class Resync:
         self._volume.clear_incoming(self._actions.beat)
         with closing(connect_to(self._settings, self._settings.member(plan.primary), STALLED_S)) as source:
             with beating(self._actions.beat):
-                needed, space = need(source), self._volume.room()
+                needed, space = need(source), self._volume.disk_space()
             if space is None:
                 return
             old = self._volume.old_bytes(self._actions.beat)

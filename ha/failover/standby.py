@@ -243,22 +243,22 @@ class Standby:
     def _low_space_penalty(self, me: NodeStatus, answers: Answers) -> int:
         """Return how many ranks this standby drops for low disk space, which would force another switchover."""
         spaces = {
-            name: status.room
+            name: status.disk_space
             for name, status in self._instance.of_voters(answers).items()
             if status and status.role == "standby"
         }
-        return len(spaces) if should_defer_for_space(me.room, spaces) else 0
+        return len(spaces) if should_defer_for_space(me.disk_space, spaces) else 0
 
     def _has_space_to_promote(self, me: NodeStatus) -> bool:
         """Return whether there is enough free space for a promotion.
 
         On a full volume this releases the first part of the disk reserve. The rest is kept for writing the vote record.
         """
-        if me.room is None or not me.room.is_full:
+        if me.disk_space is None or not me.disk_space.is_full:
             return True
         volume = self._instance.volume
         volume.reserve.spend()
-        space = volume.room()
+        space = volume.disk_space()
         return space is None or space.can_lead
 
     def _is_connected(self, me: NodeStatus, observation: PrimaryObservation) -> bool:
@@ -342,7 +342,7 @@ class Standby:
         instance, voter = self._instance, self._instance.voter
         epoch = voter.following
         missing_s = self._not_streaming.update(epoch is not None and not me.streaming)
-        if missing_s >= FULL_S and me.room is not None and me.room.is_full:
+        if missing_s >= FULL_S and me.disk_space is not None and me.disk_space.is_full:
             # There is no space for the next segment, which may hold the very DROP TABLE that frees space everywhere.
             instance.volume.reserve.spend()
         primary = next((a for a in answers.values() if a and a.leads == epoch), None)

@@ -216,11 +216,11 @@ class Startup:
             log.warning("the volume is full: released %d MB of the disk reserve", freed // MB)
 
     def _is_full(self) -> bool:
-        space = self._instance.volume.room()
+        space = self._instance.volume.disk_space()
         return space is not None and space.is_full
 
     def _has_space_to_promote(self) -> bool:
-        space = self._instance.volume.room()
+        space = self._instance.volume.disk_space()
         return space is None or space.can_lead
 
     def _can_elect(self, answers: Answers) -> bool:

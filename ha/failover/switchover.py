@@ -76,7 +76,11 @@ class Resize:
 
 def _low_on_space(answers: Answers) -> list[str]:
     """Return the instances that are so low on disk space that they would soon need another switchover."""
-    return [name for name, status in answers.items() if status and status.room and status.room.is_short]
+    return [
+        name
+        for name, status in answers.items()
+        if status and status.disk_space and status.disk_space.is_short
+    ]
 
 
 def with_higher_limits(answers: Answers) -> list[str]:
@@ -207,7 +211,7 @@ class Switchover:
 
         This runs before both checkpoints, since clients keep writing between them.
         """
-        space, reserve = self._volume.room(), self._volume.reserve
+        space, reserve = self._volume.disk_space(), self._volume.reserve
         if space and space.is_full and (freed := reserve.spend() or reserve.spend(last=True)):
             log.warning("the volume is full: released %d MB of the disk reserve", freed // MB)
 
@@ -274,15 +278,17 @@ class DiskSpaceGuard:
 
     def check(self, me: NodeStatus, answers: Answers) -> None:
         """Start a switchover if one is due. Called at every tick of a primary."""
-        still_full = self._full.update(me.room is not None and me.room.is_full) >= STILL_FULL_S
+        still_full = self._full.update(me.disk_space is not None and me.disk_space.is_full) >= STILL_FULL_S
         not_before = self._not_before if still_full else max(self._not_before, self._cooldown_until)
         streaming = {replica.name for replica in me.replicas if replica.state == "streaming"}
-        spaces = {name: status.room for name, status in answers.items() if status and name in streaming}
-        target = standby_with_more_space(me.room, spaces)
-        if target is None or me.leads is None or me.room is None or time.monotonic() < not_before:
+        spaces = {name: status.disk_space for name, status in answers.items() if status and name in streaming}
+        target = standby_with_more_space(me.disk_space, spaces)
+        if target is None or me.leads is None or me.disk_space is None or time.monotonic() < not_before:
             return
         self._not_before = time.monotonic() + FULL_RETRY_S
-        log.warning("decision hand over to %s: %d MB are left on this volume", target, me.room.free // MB)
+        log.warning(
+            "decision hand over to %s: %d MB are left on this volume", target, me.disk_space.free // MB
+        )
         threading.Thread(target=self._switch_over, args=(target,), name="relief", daemon=True).start()
 
     def _switch_over(self, target: str) -> None:

@@ -196,7 +196,7 @@ class Endpoints:
             observation := self._instance.watcher.observation, followed := self._instance.voter.following
         ):
             return Answer(409, f"this instance follows epoch {followed}: {observation.state.value}")
-        if (space := self._instance.status().room) is not None and space.is_full:
+        if (space := self._instance.status().disk_space) is not None and space.is_full:
             return Answer(409, "the volume of this instance is full")
         if (
             left := self._instance.back_off.left_s(
@@ -366,9 +366,9 @@ def families(
         "login_seconds", "How long a new login takes, or how long the pending one has taken.", me.login_s
     )
     yield _gauge("damaged", "1 while this instance cannot open its databases.", bool(me.damage))
-    if me.room is not None:
-        yield _gauge("volume_free_bytes", "Free space on the data volume.", me.room.free)
-        yield _gauge("volume_size_bytes", "Size of the data volume's file system.", me.room.size)
+    if me.disk_space is not None:
+        yield _gauge("volume_free_bytes", "Free space on the data volume.", me.disk_space.free)
+        yield _gauge("volume_size_bytes", "Size of the data volume's file system.", me.disk_space.size)
     held = len(me.memory.holds) if isinstance(me.memory, Record) else -1
     yield _gauge(
         "open_holds",

@@ -124,16 +124,16 @@ class Volume:
         self._write(lambda: self._file.write(json.dumps(asdict(record))))
         self._known = record
 
-    def room(self) -> DiskSpace | None:
+    def disk_space(self) -> DiskSpace | None:
         """Return the free space and size, or None if unknown. If the volume is locked, refill the reserve file."""
         try:
-            room = disk_space_of(self.root)
+            space = disk_space_of(self.root)
             if self._lock is not None:
-                self.reserve.keep(room)
+                self.reserve.keep(space)
         except OSError as error:
             log.debug("cannot check free space: %s", error)
             return None
-        return room
+        return space
 
     def _write(self, write: Callable[[], None]) -> None:
         """Run a write that a start or a vote needs. If the disk is full, delete the reserve file and retry.

@@ -86,13 +86,15 @@ def standby_with_more_space(mine: DiskSpace | None, others: Mapping[str, DiskSpa
     """Return the standby to switch over to if the primary is low on space: the one with the most, if it has enough."""
     if mine is None or not mine.is_short:
         return None
-    able = {name: room.free for name, room in others.items() if room is not None and room.is_ample}
+    able = {name: space.free for name, space in others.items() if space is not None and space.is_ample}
     return max(able, key=lambda name: (able[name], name), default=None)
 
 
 def should_defer_for_space(mine: DiskSpace | None, others: Mapping[str, DiskSpace | None]) -> bool:
     """Return whether this instance is low on space and another is not. The other should then be the candidate."""
-    return mine is not None and mine.is_short and any(room and not room.is_short for room in others.values())
+    return (
+        mine is not None and mine.is_short and any(space and not space.is_short for space in others.values())
+    )
 
 
 def is_disk_full_error(error: OSError) -> bool:
@@ -115,14 +117,14 @@ class Reserve:
         """The bytes that the reserve holds now."""
         return self._path.stat().st_size if self._path.exists() else 0
 
-    def keep(self, room: DiskSpace) -> None:
+    def keep(self, space: DiskSpace) -> None:
         """Refill the reserve if free space then stays above the switchover threshold. Raises OSError."""
-        missing = room.reserve - self.size
-        if missing <= 0 or room.free < room.bound + missing:
+        missing = space.reserve - self.size
+        if missing <= 0 or space.free < space.bound + missing:
             return
         file = os.open(self._path, os.O_WRONLY | os.O_CREAT, 0o666)
         try:
-            os.posix_fallocate(file, 0, room.reserve)
+            os.posix_fallocate(file, 0, space.reserve)
         finally:
             os.close(file)
 

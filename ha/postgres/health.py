@@ -36,7 +36,7 @@ class Sampler:
         self._on_demand_lock = threading.Lock()
         self.measure: Callable[[], DiskSpace | None] = lambda: None
         """Measures the volume's free space; the sampler's owner sets it."""
-        self._room: DiskSpace | None = None
+        self._space: DiskSpace | None = None
         self.without_session: Callable[[], NodeStatus | None] = lambda: None
         """Reads the status of a PostgreSQL that has refused a session; the sampler's owner sets it."""
         self.remark = ""
@@ -51,11 +51,11 @@ class Sampler:
     @property
     def status(self) -> NodeStatus:
         """The latest status, with the volume's free space as of the last second."""
-        seen, room = self._seen, self._room
+        seen, space = self._seen, self._space
         note = "; ".join(part for part in (seen.note, self.remark, self.unmet) if part)
-        if room is None:
+        if space is None:
             return seen if note == seen.note else replace(seen, note=note)
-        return replace(seen, note=note, free_bytes=room.free, size_bytes=room.size)
+        return replace(seen, note=note, free_bytes=space.free, size_bytes=space.size)
 
     @property
     def is_silent(self) -> bool:
@@ -135,7 +135,7 @@ class Sampler:
 
     def measure_free_space(self) -> None:
         """Measure the volume's free space now."""
-        self._room = self.measure()
+        self._space = self.measure()
 
     def sample(self) -> None:
         """Poll PostgreSQL, if it runs."""

@@ -132,7 +132,7 @@ class NodeStatus:
         return Position(self.timeline, self.lsn)
 
     @property
-    def room(self) -> DiskSpace | None:
+    def disk_space(self) -> DiskSpace | None:
         """The free space and size of the instance's volume; None if it does not report them."""
         return (
             None

@@ -39,10 +39,10 @@ always possible, because a promise never forbids a higher epoch.
 
 The function that implements each rule:
 
-  1 record.Store, recovery.rebuilt_record    9 candidacy.close, says
+  1 record.Store, recovery.rebuilt_record    9 candidacy.close, epoch_state
   2 record.Epoch.above                      10 next_action.release
   3 record.Position, timeline.position      11 next_action.follow
-  4 vote.answer                             12 timeline.way_back
+  4 vote.answer                             12 timeline.rejoin_method
   5 6 vote.consider                         13 recovery.restart
   7 candidacy.count                         14 next_action.may_take_over
   8 candidacy.lead                          15 next_action.next_action

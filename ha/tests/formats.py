@@ -75,23 +75,23 @@ ANSWERS = (
 def write(folder: Path) -> None:
     """Write vote.json as on a volume, and the bodies of /status and /vote."""
     Store(folder / "vote.json", QUORUM).write(RECORD)
-    told = {
+    messages = {
         "statuses": [status.to_json() for status in STATUSES],
         "requests": [request_to_json(request) for request in REQUESTS],
         "answers": [answer_to_json(answer) for answer in ANSWERS],
     }
-    (folder / "told.json").write_text(json.dumps(told))
+    (folder / "messages.json").write_text(json.dumps(messages))
 
 
 def understood(folder: Path) -> list[str]:
     """Return one line per file and message in the folder. Raises ValueError for one that cannot be parsed."""
-    told = json.loads((folder / "told.json").read_text())
-    statuses = [NodeStatus.from_json(raw) for raw in told["statuses"]]
+    messages = json.loads((folder / "messages.json").read_text())
+    statuses = [NodeStatus.from_json(raw) for raw in messages["statuses"]]
     return [
         f"vote.json: {_memory(Store(folder / 'vote.json', QUORUM).read())}",
         *(f"{s.name} {s.role} {s.lsn} {s.leads} {len(s.replicas)}: {_memory(s.memory)}" for s in statuses),
-        *(f"request {r.epoch} {r.handoff}" for r in map(request_from_json, told["requests"])),
-        *(f"answer {_answer(a)}" for a in map(answer_from_json, told["answers"])),
+        *(f"request {r.epoch} {r.handoff}" for r in map(request_from_json, messages["requests"])),
+        *(f"answer {_answer(a)}" for a in map(answer_from_json, messages["answers"])),
     ]
 
 
@@ -131,9 +131,9 @@ def main(words: Sequence[str]) -> str:
     """Run the command, and return its output."""
     verb, folder = words[0], Path(words[1])
     if verb == "settings":
-        told = Settings.load(folder / "ha.json", folder, "postgres-1")
-        hosts = [member.host for member in told.members]
-        return f"{hosts} {told.sync_standbys} {told.postgres.max_connections}"
+        messages = Settings.load(folder / "ha.json", folder, "postgres-1")
+        hosts = [member.host for member in messages.members]
+        return f"{hosts} {messages.sync_standbys} {messages.postgres.max_connections}"
     if verb == "rewrite":
         return rewrite(folder, int(words[2]))
     if verb == "epochs":

@@ -167,7 +167,7 @@ class World:
         self.others.say[name] = said if isinstance(said, NodeStatus) else None
         self.instance.watcher.observe(self.instance.settings.member(name), said, self.now)
 
-    def look(self, says: NodeStatus) -> None:
+    def observe(self, says: NodeStatus) -> None:
         """Record a new status of the local PostgreSQL."""
         self.postgres.says = says
         self.actions.sampler.query_status()

@@ -10,7 +10,7 @@ from pathlib import Path
 from ha.base.tests.test_settings import RAW, backup_settings
 from ha.quorum.record import GENESIS, Record, Store
 from ha.tests.formats import QUORUM, RECORD
-from ha.tests.test_two_versions import told, trees
+from ha.tests.test_two_versions import run_formats, trees
 
 __all__ = ["trees"]
 LINEAGE = "20261218-210405-3f9c"
@@ -28,12 +28,14 @@ def test_the_lineage_is_kept(tmp_path: Path) -> None:
 
 
 def test_the_release_reads_a_record_with_a_lineage(trees: Mapping[str, Path], tmp_path: Path) -> None:
-    without = told(trees, "today", "write", tmp_path)
+    without = run_formats(trees, "today", "write", tmp_path)
     Store(tmp_path / "vote.json", QUORUM).write(WITH)
-    assert told(trees, "release", "read", tmp_path) == without
+    assert run_formats(trees, "release", "read", tmp_path) == without
 
 
 def test_the_release_starts_with_settings_for_backups(trees: Mapping[str, Path], tmp_path: Path) -> None:
     raw = {**RAW, "backup": asdict(backup_settings("volume", host="backup", lineage=LINEAGE))}
     (tmp_path / "ha.json").write_text(json.dumps(raw))
-    assert told(trees, "release", "settings", tmp_path) == told(trees, "today", "settings", tmp_path)
+    assert run_formats(trees, "release", "settings", tmp_path) == run_formats(
+        trees, "today", "settings", tmp_path
+    )

@@ -33,7 +33,7 @@ def trees(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFacto
     return {"release": folder, "today": TODAY}
 
 
-def told(trees: Mapping[str, Path], version: str, *words: str | Path) -> str:
+def run_formats(trees: Mapping[str, Path], version: str, *words: str | Path) -> str:
     """Run formats.py with one version's code: today's in this process, a release's in a subprocess."""
     if version == "today":
         return formats.main([str(word) for word in words]) + "\n"
@@ -52,10 +52,10 @@ def told(trees: Mapping[str, Path], version: str, *words: str | Path) -> str:
 def test_each_version_reads_what_the_other_writes(
     trees: Mapping[str, Path], tmp_path: Path, writer: str, reader: str
 ) -> None:
-    meant = told(trees, writer, "write", tmp_path)
+    meant = run_formats(trees, writer, "write", tmp_path)
     assert meant.startswith("vote.json: 8 7 [8] 4 [(0, 0, 1)")
-    assert told(trees, reader, "read", tmp_path) == meant
-    for bodies in json.loads((tmp_path / "told.json").read_text()).values():
+    assert run_formats(trees, reader, "read", tmp_path) == meant
+    for bodies in json.loads((tmp_path / "run_formats.json").read_text()).values():
         assert ('"sizes"' in json.dumps(bodies)) is (trees[writer] / "ha/quorum/sizes.py").exists()
 
 
@@ -65,7 +65,7 @@ def test_after_a_resize_the_release_reads_the_record_and_keeps_the_size(
 ) -> None:
     store = Store(tmp_path / "vote.json", formats.QUORUM)
     store.write(replace(formats.RECORD, sizes=((3, Epoch(0)), (5, Epoch(8)))))
-    assert told(trees, "release", "rewrite", tmp_path, "5").startswith("8 7 [8] 4")
+    assert run_formats(trees, "release", "rewrite", tmp_path, "5").startswith("8 7 [8] 4")
     assert "sizes" not in (tmp_path / "vote.json").read_text()
     assert store.read() == replace(formats.RECORD, sizes=((5, Epoch(8)),))
 
@@ -77,7 +77,7 @@ def test_during_a_resize_the_release_treats_the_record_as_lost(
 ) -> None:
     record = replace(formats.RECORD, sizes=((3, Epoch(7)), (5, Epoch(8))))
     Store(tmp_path / "vote.json", formats.QUORUM).write(record)
-    read = told(trees, "release", "rewrite", tmp_path, members)
+    read = run_formats(trees, "release", "rewrite", tmp_path, members)
     assert read.startswith("lost")
     assert "of 0 members" in read
 
@@ -87,7 +87,7 @@ def test_two_instances_never_take_one_epoch_whatever_their_versions(
     trees: Mapping[str, Path], tmp_path: Path, members: int
 ) -> None:
     for version in trees:
-        taken = json.loads(told(trees, version, "epochs", tmp_path, str(members)))
+        taken = json.loads(run_formats(trees, version, "epochs", tmp_path, str(members)))
         assert [{epoch % members for epoch in own} for own in taken] == [{o} for o in range(members)]
 
 
@@ -101,4 +101,4 @@ def test_an_agent_starts_with_the_settings_of_the_other(
     (tmp_path / "ha.json").write_text(text)
     raw = json.loads(text)
     meant = f"{raw['members']} {raw['sync_standbys']} {raw['postgres']['max_connections']}\n"
-    assert told(trees, reader, "settings", tmp_path) == meant
+    assert run_formats(trees, reader, "settings", tmp_path) == meant

@@ -37,8 +37,8 @@ def test_an_incomplete_read_back_loses_nothing() -> None:
 
 
 def test_a_lost_write_names_the_instances_that_lack_it() -> None:
-    told = indexed(op("v", 3, server="a"), holds("v", members="b"), holds(members="a"))
-    assert lost(told)[0].examples == ("v (w, acknowledged at +3.000 s by a) is not on a",)
+    history = indexed(op("v", 3, server="a"), holds("v", members="b"), holds(members="a"))
+    assert lost(history)[0].examples == ("v (w, acknowledged at +3.000 s by a) is not on a",)
 
 
 def test_rows_of_the_todos_are_looked_for_among_the_todos() -> None:
@@ -76,14 +76,14 @@ def test_a_row_that_was_read_must_not_be_lost() -> None:
 
 
 def test_a_second_read_back_replaces_the_first() -> None:
-    told = indexed(op("v", 1), holds("v"), holds("v"))
-    assert duplicated(told) == lost(told) == []
+    history = indexed(op("v", 1), holds("v"), holds("v"))
+    assert duplicated(history) == lost(history) == []
 
 
 def test_a_read_back_in_parts_is_joined() -> None:
     parts = [Present(m, "ledger", 9, (v,), last) for m in "ab" for v, last in (("v", False), ("w", True))]
-    told = indexed(op("v", 1), op("w", 1), parts)
-    assert lost(told) == convergence(told) == []
+    history = indexed(op("v", 1), op("w", 1), parts)
+    assert lost(history) == convergence(history) == []
 
 
 def test_instances_that_differ_are_named() -> None:

@@ -13,26 +13,26 @@ SILENT = Sample("a", 6, 1, "silent")
 
 
 def test_a_write_missing_on_the_newest_primary_names_its_server_and_time() -> None:
-    told = indexed(OLD, NEW, op("bad", 6, server="a"), holds("first", "new"))
-    [found] = outside_newest_history(told)
+    history = indexed(OLD, NEW, op("bad", 6, server="a"), holds("first", "new"))
+    [found] = outside_newest_history(history)
     assert found.what.endswith("in the history of b, the newest primary that acknowledged")
     assert found.examples == ("bad (w) acknowledged by a, 1.500 s after the first of b",)
 
 
 def test_a_late_acknowledgement_of_what_the_newest_history_has_is_harmless() -> None:
-    told = indexed(
+    history = indexed(
         OLD, NEW, op("late", 9, server="a", sent=1.9), holds("first", "new", "late"), bounds={"deposed": 1}
     )
-    assert outside_newest_history(told) == []
-    assert deposed_answer(told) == ([], {"deposed_s": 0})
+    assert outside_newest_history(history) == []
+    assert deposed_answer(history) == ([], {"deposed_s": 0})
 
 
 def test_an_instance_that_was_promoted_and_never_acknowledged_is_not_the_newest() -> None:
     silent = [standby("a", 4.9), primary("a", 5, timeline=3)]
-    told = indexed(
+    history = indexed(
         OLD, NEW, silent, op("b", 6, server="b"), holds("first", members="a"), holds("b", members="b")
     )
-    [found] = outside_newest_history(told)
+    [found] = outside_newest_history(history)
     assert " of b," in found.what
 
 
@@ -56,8 +56,8 @@ def test_an_epoch_ranks_above_a_timeline() -> None:
 )
 def test_which_primary_counts_when_terms_are_equal(one: Event, other: Event, outside: str) -> None:
     writes = [op("x", 5, server="a"), op("y", 6, server="b")]
-    told = indexed(one, other, writes, holds("x", members="a"), holds("y", members="b"))
-    [found] = outside_newest_history(told)
+    history = indexed(one, other, writes, holds("x", members="a"), holds("y", members="b"))
+    [found] = outside_newest_history(history)
     assert [example[:1] for example in found.examples] == [outside]
 
 
@@ -103,10 +103,10 @@ def test_a_read_counts_as_deposed_only_if_its_server_was_primary_around_it(
 
 
 def test_a_standby_may_answer_reads() -> None:
-    told = indexed(
+    history = indexed(
         OLD, standby("b", 1.1), primary("a", 1.2), read("x", 1.3, True, server="b"), bounds={"deposed": 0}
     )
-    assert deposed_answer(told) == ([], {})
+    assert deposed_answer(history) == ([], {})
 
 
 def test_without_a_fault_the_promotion_is_what_counts() -> None:
@@ -129,8 +129,8 @@ def test_a_primary_is_not_deposed_while_a_standby_acknowledges(
 ) -> None:
     # With 30 % packet loss, it can take 14 s until another instance is promoted.
     events = [primary("a", 1), *fault(2), *confirmed, primary("b", 14.5, timeline=2), primary("a", 15)]
-    told = HistoryIndex([replace(RUN, sync_standbys=standbys, bounds={"deposed": 5}), *events])
-    found, figures = deposed_answer(told)
+    history = HistoryIndex([replace(RUN, sync_standbys=standbys, bounds={"deposed": 5}), *events])
+    found, figures = deposed_answer(history)
     assert figures["deposed_s"] == pytest.approx(took)
     assert bool(found) == (took > 5)
 

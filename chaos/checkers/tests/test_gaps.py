@@ -33,25 +33,25 @@ def test_without_a_fault_the_longest_silence_of_all_counts() -> None:
 
 
 def test_an_answer_that_is_no_acknowledgement_does_not_shorten_the_gap() -> None:
-    told = indexed(acks(1, 5), op("x", 2, "unknown"), op("y", 3, "fail"), fault(1.5), END)
-    assert gaps(told, "write_gap")[1]["write_gap.w"] == 4
+    history = indexed(acks(1, 5), op("x", 2, "unknown"), op("y", 3, "fail"), fault(1.5), END)
+    assert gaps(history, "write_gap")[1]["write_gap.w"] == 4
 
 
 def test_a_silence_that_lasts_until_the_clients_stop_counts_too() -> None:
-    told = indexed(acks(1, 2), op("x", 9, "fail"), fault(1.5), END)
-    assert gaps(told, "write_gap")[1]["write_gap.w"] == 7
+    history = indexed(acks(1, 2), op("x", 9, "fail"), fault(1.5), END)
+    assert gaps(history, "write_gap")[1]["write_gap.w"] == 7
 
 
 def test_a_client_that_is_not_served_after_the_heal_has_infinite_downtime() -> None:
-    told = indexed(acks(1, 2.1), op("x", 9, "fail", sent=8), fault(2, healed=7), END)
-    found, figures = gaps(told, "write_gap")
+    history = indexed(acks(1, 2.1), op("x", 9, "fail", sent=8), fault(2, healed=7), END)
+    found, figures = gaps(history, "write_gap")
     assert figures["write_gap.w"] == math.inf
     assert found[0].examples == ("w: nothing was acknowledged any more after +0.100 s",)
 
 
 def test_downtime_ends_with_the_last_attempt_if_none_follows_the_heal() -> None:
-    told = indexed(acks(1, 3), op("x", 6.5, "fail", sent=6), fault(2, healed=7), END)
-    assert gaps(told, "write_gap")[1]["write_gap.w"] == 3.5
+    history = indexed(acks(1, 3), op("x", 6.5, "fail", sent=6), fault(2, healed=7), END)
+    assert gaps(history, "write_gap")[1]["write_gap.w"] == 3.5
 
 
 @pytest.mark.parametrize(

@@ -54,12 +54,12 @@ class Primary:
 
     def __init__(self, world: World, monkeypatch: pytest.MonkeyPatch) -> None:
         settings = replace(world.instance.settings, backup=backup_settings("volume"))
-        self.voter, self.told = world.instance.voter, dict[str, NodeStatus | None]()
+        self.voter, self.answers = world.instance.voter, dict[str, NodeStatus | None]()
         self.known: list[str] = []
         self.beats = 0
         self.status = NodeStatus("postgres-1", "standby", lsn=5 * SEGMENT_BYTES + 500)
         self.archiving = Archiving(
-            settings, self.voter, world.postgres, lambda: self.told, lambda: self.status
+            settings, self.voter, world.postgres, lambda: self.answers, lambda: self.status
         )
         self.archiving.tool = self.tool = Noted(settings)
         self.tool.made, self.tool.pushed = [], []
@@ -230,12 +230,12 @@ def test_a_gap_before_the_last_backup_does_not_block_the_next_primary(primary: P
 
 def test_every_instance_keeps_exactly_the_unarchived_wal(primary: Primary) -> None:
     leader = NodeStatus("postgres-2", "primary", leads=Epoch(2), archived=Segment(4, 2).name)
-    primary.told = {"postgres-2": leader, "postgres-0": None}
+    primary.answers = {"postgres-2": leader, "postgres-0": None}
     primary.archiving.run_once()
     assert primary.kept == ""
     primary.status = replace(primary.status, received=35 * SEGMENT_BYTES)
     assert primary.kept == "wal_keep_size = '768MB'"
-    primary.told = {"postgres-2": replace(leader, archived=Segment(34, 2).name)}
+    primary.answers = {"postgres-2": replace(leader, archived=Segment(34, 2).name)}
     primary.archiving.run_once()
     assert primary.kept == "wal_keep_size = '256MB'"
 

@@ -80,9 +80,9 @@ def test_the_first_backup_is_full_and_immediate_and_the_next_one_waits(primary: 
     for _ in range(3):
         primary.backups.run_once()
     assert primary.calls == [f"--stanza={LINEAGE} --type=full --start-fast --no-archive-check --no-resume"]
-    told = primary.backups.status
-    assert told is not None
-    assert told["last"] == told["last_full"] == primary.there[0].ended
+    reported = primary.backups.status
+    assert reported is not None
+    assert reported["last"] == reported["last_full"] == primary.there[0].ended
 
 
 @pytest.mark.parametrize("kind", ["full", "incr"])
@@ -99,23 +99,23 @@ def test_a_backup_counts_once_its_wal_is_archived_and_blocks_others_until_then(p
     primary.first = 11
     for _ in range(2):
         primary.backups.run_once()
-    told = primary.backups.status
-    assert told is not None
-    assert (told["last"], told["running"], len(primary.calls)) == (None, "full", 1)
+    reported = primary.backups.status
+    assert reported is not None
+    assert (reported["last"], reported["running"], len(primary.calls)) == (None, "full", 1)
     primary.backups.archiving.archived = Segment(11, 2)
     primary.backups.run_once()
-    told = primary.backups.status
-    assert told is not None
-    assert (told["last"], told["running"]) == (primary.there[0].ended, "")
+    reported = primary.backups.status
+    assert reported is not None
+    assert (reported["last"], reported["running"]) == (primary.there[0].ended, "")
     assert len(primary.calls) == 1
 
 
 def test_a_new_primary_reports_its_lineage_at_once(primary: Primary) -> None:
     primary.backups.archiving.lineage = ""
     primary.voter.persist(Record(FOUR, FOUR, leading=FOUR, lineage=LINEAGE))
-    told = primary.backups.status
-    assert told is not None
-    assert told["lineage"] == LINEAGE
+    reported = primary.backups.status
+    assert reported is not None
+    assert reported["lineage"] == LINEAGE
 
 
 def test_a_backup_that_ended_on_an_abandoned_branch_is_made_again(primary: Primary) -> None:
@@ -144,9 +144,9 @@ def test_a_backup_whose_wal_was_dropped_is_retried_only_after_a_pause(primary: P
     for _ in range(2):
         primary.backups.run_once()
     assert len(primary.calls) == 1
-    told = primary.backups.status
-    assert told is not None
-    assert "had no free space" in told["error"]
+    reported = primary.backups.status
+    assert reported is not None
+    assert "had no free space" in reported["error"]
 
 
 def fail(unwanted: Callable[[], str | None]) -> None:
@@ -155,9 +155,9 @@ def fail(unwanted: Callable[[], str | None]) -> None:
 
 def seen(primary: Primary) -> tuple[int, str]:
     """Return the number of backups that were made, and the reported error."""
-    told = primary.backups.status
-    assert told is not None
-    return len(primary.calls), told["error"]
+    reported = primary.backups.status
+    assert reported is not None
+    return len(primary.calls), reported["error"]
 
 
 def test_a_failed_backup_does_not_close_a_gap(primary: Primary) -> None:

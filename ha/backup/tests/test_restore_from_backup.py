@@ -118,7 +118,7 @@ def test_an_unusable_backup_falls_back_to_the_previous_one(
 
 
 @pytest.mark.parametrize(
-    ("told", "seen", "succeeds"),
+    ("limits", "seen", "succeeds"),
     [
         pytest.param([0, 7], [0, 7], True, id="the WAL says that there was room for more"),
         pytest.param([0, 7, 3], [0, 7], False, id="and less again"),
@@ -126,10 +126,10 @@ def test_an_unusable_backup_falls_back_to_the_previous_one(
     ],
 )
 def test_a_replay_adopts_limits_that_the_source_raised_after_the_backup(
-    world: World, monkeypatch: pytest.MonkeyPatch, told: list[int], seen: list[int], succeeds: bool
+    world: World, monkeypatch: pytest.MonkeyPatch, limits: list[int], seen: list[int], succeeds: bool
 ) -> None:
     """Otherwise every attempt would fail with "maximum number of prepared transactions reached"."""
-    instance, floors, given = world.instance, iter(told), list[int]()
+    instance, floors, given = world.instance, iter(limits), list[int]()
     restoring = Restoring(instance.settings, instance.volume, lambda: None, instance.ending)
     instance.volume.incoming.mkdir()
     last = [0]

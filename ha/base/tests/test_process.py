@@ -87,10 +87,10 @@ BUSY = """
 import os, signal, threading, time
 from ha.base.process import on_termination
 
-wake, told = threading.Event(), []
+wake, received = threading.Event(), []
 
 def end(which):
-    told.append(which.name)
+    received.append(which.name)
     wake.set()
 
 def fire():
@@ -104,7 +104,7 @@ fired.start()
 while fired.is_alive():
     wake.clear()
     wake.wait(0.0002)
-print(set(told), len(told) > 1000)
+print(set(received), len(received) > 1000)
 """
 
 
@@ -119,7 +119,7 @@ import signal, sys, threading
 from ha.base.process import on_termination
 
 ending = threading.Event()
-on_termination(lambda told: (print(told.name, flush=True), ending.set()))
+on_termination(lambda received: (print(received.name, flush=True), ending.set()))
 print("ready", flush=True)
 ending.wait(30)
 """

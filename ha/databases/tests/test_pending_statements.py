@@ -180,13 +180,13 @@ def test_an_older_releases_todo_database_is_left_unchanged() -> None:
 
 
 @pytest.mark.parametrize(
-    ("locale", "has", "told"),
+    ("locale", "has", "refusals"),
     [("", "C.UTF-8", 0), ("de_DE.utf8", "de_DE.UTF-8", 0), ("de_DE.UTF-8", "en_US.UTF-8", 1)],
 )
-def test_another_locale_is_refused(locale: str, has: str, told: int) -> None:
+def test_another_locale_is_refused(locale: str, has: str, refusals: int) -> None:
     declared = replace(SHOP, databases={"shop": Database("shop", locale=locale)})
     lines = refused(declared, replace(DONE, databases={"shop": DatabaseFacts(21, "shop", has)}))
-    assert len(lines) == told
+    assert len(lines) == refusals
 
 
 @pytest.mark.parametrize(

@@ -53,7 +53,9 @@ def prepare(world: World, record: Record) -> None:
     if record is PRIMARY:
         world.actions.run_as_primary()
         world.actions.confirmed.standbys = 0
-    world.look(NodeStatus("postgres-1", "primary" if record is PRIMARY else "standby", lsn=100, settled=True))
+    world.observe(
+        NodeStatus("postgres-1", "primary" if record is PRIMARY else "standby", lsn=100, settled=True)
+    )
 
 
 @pytest.mark.parametrize(

@@ -79,7 +79,7 @@ def primary(world: World) -> World:
     world.remember(LEADING)
     world.actions.run_as_primary()
     world.actions.confirmed.standbys = 0
-    world.look(NodeStatus("postgres-1", "primary"))
+    world.observe(NodeStatus("postgres-1", "primary"))
     return world
 
 
@@ -119,7 +119,7 @@ def test_a_primary_with_acknowledging_standbys_refuses_to_vote(primary: World, c
 
 def test_a_standby_votes_with_its_position_and_briefly_refuses_other_candidates(world: World) -> None:
     world.remember(BOUND)
-    world.look(ME)
+    world.observe(ME)
     world.others.say["postgres-0"] = NodeStatus("postgres-0", "standby", memory=STANDING)
     vote_handler = world.instance.vote_handler
     assert vote_handler.vote(Request(SIX)) == Granted(SIX, Position(FIVE, 100))
@@ -152,7 +152,7 @@ def test_no_peer_is_queried_while_the_vote_lock_is_held(
 
 def test_a_vote_is_deferred_if_a_relevant_candidates_status_is_missing(world: World) -> None:
     world.remember(BOUND)
-    world.look(ME)
+    world.observe(ME)
     vote_handler = world.instance.vote_handler
     vote_handler.vote(Request(SIX))
     given = vote_handler._vote(Request(Epoch(8)), {})
@@ -208,7 +208,7 @@ def test_which_votes_win_an_election(
     world: World, first: Any, second: Any, leads: int | None, why: str
 ) -> None:
     world.remember(BOUND)
-    world.look(ME)
+    world.observe(ME)
     world.others.reply = replies(first, second)
     outcome = world.instance.campaign.run("its primary has failed")
     assert outcome.epoch == leads
@@ -224,7 +224,7 @@ def test_which_votes_win_an_election(
 
 def test_a_candidate_refused_for_a_low_epoch_retries_with_a_higher_one(world: World) -> None:
     world.remember(BOUND)
-    world.look(ME)
+    world.observe(ME)
 
     def reply(name: str, body: Any) -> Any:
         if body["epoch"] < 20:
@@ -237,7 +237,7 @@ def test_a_candidate_refused_for_a_low_epoch_retries_with_a_higher_one(world: Wo
 
 def test_a_candidate_that_votes_for_another_one_withdraws(world: World) -> None:
     world.remember(BOUND)
-    world.look(ME)
+    world.observe(ME)
 
     def reply(name: str, body: Any) -> Any:
         world.instance.vote_handler.vote(Request(Epoch(18)))
@@ -254,13 +254,13 @@ def test_a_candidate_that_votes_for_another_one_withdraws(world: World) -> None:
 
 def test_a_forced_election_needs_fewer_votes(world: World) -> None:
     world.remember(BOUND)
-    world.look(ME)
+    world.observe(ME)
     assert world.instance.campaign.run("forced by `ha unlock`", forced=1).epoch == 16
 
 
 def test_an_epoch_won_for_repmgrd_is_abandoned_if_repmgrd_does_not_promote(world: World) -> None:
     world.remember(BOUND)
-    world.look(ME)
+    world.observe(ME)
     world.others.reply = replies(BEHIND, BEHIND)
     campaign = world.instance.campaign
     assert (campaign.win("repmgrd has lost contact with the primary").epoch, campaign.won()) == (16, 16)

@@ -24,7 +24,7 @@ def primary(world: World) -> Primary:
     world.remember(LEADING)
     world.actions.run_as_primary()
     world.instance.voter.leads = FOUR
-    world.look(NodeStatus("postgres-1", "primary", lsn=100, settled=True))
+    world.observe(NodeStatus("postgres-1", "primary", lsn=100, settled=True))
     return Primary(world.instance, Fencing(world.instance))
 
 

@@ -213,7 +213,7 @@ class Copying:
         world.remember(BOUND)
         world.others.say["postgres-2"] = replace(LEADER, confirming=1)
         monkeypatch.setattr(self.instance.voter, "locked", self._alone)
-        monkeypatch.setattr(self.volume, "room", lambda: DiskSpace(self.free_mb * MB, 400 * MB))
+        monkeypatch.setattr(self.volume, "disk_space", lambda: DiskSpace(self.free_mb * MB, 400 * MB))
         monkeypatch.setattr(self.volume, "old_bytes", lambda beat: 300 * MB)
         monkeypatch.setattr(rejoin, "connect_to", lambda *_, **__: nullcontext())
         monkeypatch.setattr(rejoin, "closing", lambda connection: connection)

@@ -42,7 +42,7 @@ def tested(world: World) -> Standby:
     world.remember(BOUND)
     world.instance.voter.following = FIVE
     world.others.reply = lambda name, body: {"granted": body["epoch"], "position": [5, 100]}
-    world.look(ME)
+    world.observe(ME)
     world.hear("postgres-2", LEADER)
     world.others.say["postgres-0"] = OTHER
     found = Standby(world.instance)
@@ -54,7 +54,7 @@ def ticks(world: World, tested: Standby, seconds: float, says: NodeStatus, prima
     """Tick for so many seconds with this local status and this status of the primary, and return the actions taken."""
     until = world.now + seconds
     while world.now < until and not world.actions.done:
-        world.look(says)
+        world.observe(says)
         world.hear("postgres-2", primary)
         tested.tick(world.others.voter_statuses())
         world.sleep(0.05)
@@ -202,7 +202,7 @@ def test_a_standby_with_a_full_volume_is_no_candidate(
     world: World, tested: Standby, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     full = DiskSpace(10 * MB, 10000 * MB)
-    monkeypatch.setattr(world.instance.volume, "room", lambda: full)
+    monkeypatch.setattr(world.instance.volume, "disk_space", lambda: full)
     world.actions.sampler.measure = lambda: full
     world.actions.sampler.measure_free_space()
     assert ticks(world, tested, 5, ME, DOWN) == []
@@ -214,7 +214,7 @@ def test_a_standby_follows_a_newer_primary_and_admits_clients_when_it_streams(
 ) -> None:
     assert world.actions.admission.is_open
     world.others.say["postgres-0"] = NEWER
-    world.look(ALONE)
+    world.observe(ALONE)
     tested.tick(world.others.voter_statuses())
     voter = world.instance.voter
     assert (voter.following, voter.record) == (
@@ -227,7 +227,7 @@ def test_a_standby_follows_a_newer_primary_and_admits_clients_when_it_streams(
 
 
 def test_a_manually_promoted_standby_is_stopped_and_cloned(world: World, tested: Standby) -> None:
-    world.look(replace(ME, role="primary"))
+    world.observe(replace(ME, role="primary"))
     tested.tick(world.others.voter_statuses())
     [done] = world.actions.done
     assert done.startswith("stop at once: PostgreSQL was promoted manually")
@@ -368,6 +368,6 @@ def test_a_standby_with_an_unreached_timeline_restarts_before_following_a_primar
     assert isinstance(NEWER.memory, Record)
     history = NEWER.memory.history if went_on else (HISTORY[0], Term(SIX, 50, 2))
     world.others.say["postgres-0"] = replace(NEWER, memory=replace(NEWER.memory, history=history))
-    world.look(replace(ALONE, lsn=50))
+    world.observe(replace(ALONE, lsn=50))
     tested.tick(world.others.voter_statuses())
     assert (world.instance.voter.following == SIX, bool(world.actions.done)) == (went_on, not went_on)

@@ -32,7 +32,7 @@ class Failing:
         monkeypatch.setattr(startup, "restart_in_s", lambda deaths: 0.0)
         monkeypatch.setattr(startup, "connect_to", lambda *_: StringIO())
         monkeypatch.setattr(startup, "members_listed", lambda _: 3)
-        monkeypatch.setattr(volume, "room", lambda: DiskSpace(self.free_mb * MB, 10000 * MB))
+        monkeypatch.setattr(volume, "disk_space", lambda: DiskSpace(self.free_mb * MB, 10000 * MB))
         monkeypatch.setattr(
             volume, "inspect", lambda: LocalData(present=True, damaged=volume.record.rewinding)
         )

@@ -71,9 +71,9 @@ def test_the_server_listens_on_ipv6_too_if_the_kernel_has_it(monkeypatch: pytest
 @pytest.mark.parametrize(("sent", "status"), [("ключ ą🔑", 200), ("ключ ą", 401)])
 def test_a_token_may_contain_non_ascii_characters(sent: str, status: int) -> None:
     accepted = Accepted(Secrets(peer_token="ключ ą🔑"), "peer_token")
-    with serve(0, [Route("POST", "/told", lambda body: Answer(200, body), accepted)], "127.0.0.1") as server:
+    with serve(0, [Route("POST", "/echo", lambda body: Answer(200, body), accepted)], "127.0.0.1") as server:
         settings = Settings.parse({**RAW, "agent_port": server.server_port}, Secrets(peer_token=sent), "p-1")
-        assert call("POST", settings, "127.0.0.1", "told", 5, {"x": 1}).status_code == status
+        assert call("POST", settings, "127.0.0.1", "echo", 5, {"x": 1}).status_code == status
         server.shutdown()
 
 
@@ -82,10 +82,10 @@ def test_the_client_ignores_proxy_settings_and_picks_the_right_token(
     monkeypatch: pytest.MonkeyPatch, order: object, token: str
 ) -> None:
     monkeypatch.setenv("http_proxy", "http://127.0.0.1:1")
-    with serve(0, [Route("POST", "/told", lambda body: Answer(200, body), token)], "127.0.0.1") as server:
+    with serve(0, [Route("POST", "/echo", lambda body: Answer(200, body), token)], "127.0.0.1") as server:
         secrets = Secrets(read_token="reads", peer_token="orders")
         settings = Settings.parse({**RAW, "agent_port": server.server_port}, secrets, me="postgres-1")
-        assert call("POST", settings, "127.0.0.1", "told", 5, order).json() == order
+        assert call("POST", settings, "127.0.0.1", "echo", 5, order).json() == order
         server.shutdown()
 
 
@@ -93,9 +93,9 @@ def test_a_request_is_repeated_with_the_previous_token_during_a_rotation(tmp_pat
     secrets = mounted(tmp_path, peer_token="old")
     (tmp_path / "peer-token").write_text("new")
     secrets.renew()
-    with serve(0, [Route("POST", "/told", lambda body: Answer(200, body), "old")], "127.0.0.1") as server:
+    with serve(0, [Route("POST", "/echo", lambda body: Answer(200, body), "old")], "127.0.0.1") as server:
         settings = Settings.parse({**RAW, "agent_port": server.server_port}, secrets, me="postgres-1")
-        assert call("POST", settings, "127.0.0.1", "told", 5, {"x": 1}).json() == {"x": 1}
+        assert call("POST", settings, "127.0.0.1", "echo", 5, {"x": 1}).json() == {"x": 1}
         server.shutdown()
 
 

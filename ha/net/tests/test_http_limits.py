@@ -33,7 +33,7 @@ def rest(client: socket.socket) -> str:
     return b"".join(iter(lambda: client.recv(65536), b"")).decode()
 
 
-def told(port: int, *sent: bytes) -> str:
+def exchange(port: int, *sent: bytes) -> str:
     with socket.create_connection(("127.0.0.1", port), timeout=PATIENCE_S) as client:
         for part in sent:
             client.sendall(part)
@@ -78,19 +78,19 @@ def test_each_length_is_taken_or_refused(
     port: int, headers: bytes, status: str, capfd: pytest.CaptureFixture[str]
 ) -> None:
     body = b'"x"' if b"3" in headers and status == "200" else b""
-    assert statuses(told(port, POST, b"Connection: close\r\n", headers, b"\r\n\r\n", body)) == [status]
+    assert statuses(exchange(port, POST, b"Connection: close\r\n", headers, b"\r\n\r\n", body)) == [status]
     assert capfd.readouterr().err == ""
 
 
 @pytest.mark.parametrize("length", [b"-1", b"200000"])
 def test_a_client_that_sends_too_much_still_gets_the_error(port: int, length: bytes) -> None:
-    answer = told(port, POST, b"Content-Length: ", length, b"\r\n\r\n", b"1" * 200_000)
+    answer = exchange(port, POST, b"Content-Length: ", length, b"\r\n\r\n", b"1" * 200_000)
     assert "Content-Length must be" in answer or "65536 bytes at most" in answer
 
 
 def test_a_body_may_be_as_long_as_the_limit(port: int) -> None:
     body = b'"' + b"x" * (MAX_BODY - 2) + b'"'
-    answer = told(port, POST, b"Connection: close\r\nContent-Length: %d\r\n\r\n" % MAX_BODY, body)
+    answer = exchange(port, POST, b"Connection: close\r\nContent-Length: %d\r\n\r\n" % MAX_BODY, body)
     assert answer.endswith(f"\n{MAX_BODY - 2}\n")
 
 
@@ -102,7 +102,7 @@ def test_an_unreadable_body_gets_an_error(
     port: int, body: bytes, status: str, capfd: pytest.CaptureFixture[str]
 ) -> None:
     sent = POST + b"Connection: close\r\nContent-Length: %d\r\n\r\n" % len(body) + body
-    assert statuses(told(port, sent)) == [status]
+    assert statuses(exchange(port, sent)) == [status]
     assert capfd.readouterr().err == ""
 
 
@@ -111,7 +111,7 @@ def test_a_refused_request_leaves_nothing_that_counts_as_the_next(port: int) -> 
     length = b"Content-Length: %d\r\n\r\n" % len(hidden)
     refused = [b"POST /locked HTTP/1.1\r\n" + length + hidden, b"POST /none HTTP/1.1\r\n" + length + hidden]
     last = b"GET /open HTTP/1.1\r\nConnection: close\r\n\r\n"
-    assert statuses(told(port, *refused, last)) == ["401", "404", "200"]
+    assert statuses(exchange(port, *refused, last)) == ["401", "404", "200"]
 
 
 def test_half_a_body_is_not_taken_for_the_whole(port: int) -> None:

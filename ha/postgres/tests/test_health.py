@@ -97,4 +97,4 @@ def test_free_space_and_remarks_are_reported_in_every_state() -> None:
     node.measure_free_space()
     assert node.status == replace(STREAMING, note="its last clone failed", free_bytes=5, size_bytes=10)
     node.renew()
-    assert (node.status.role, node.status.room) == ("starting", DiskSpace(5, 10))
+    assert (node.status.role, node.status.disk_space) == ("starting", DiskSpace(5, 10))

@@ -189,7 +189,7 @@ def instance(world: World, monkeypatch: pytest.MonkeyPatch, _fake_validation: No
 
 def test_a_change_causes_exactly_one_reload(instance: Instance) -> None:
     instance.start()
-    instance.world.look(NodeStatus("postgres-1", "standby"))
+    instance.world.observe(NodeStatus("postgres-1", "standby"))
     instance.follow.run_once()
     assert instance.reloads == []
     instance.declare(work_mem="16MB")

@@ -54,9 +54,9 @@ def test_a_status_survives_a_json_round_trip() -> None:
 
 def test_missing_free_space_and_unknown_keys_are_tolerated() -> None:
     reported = NodeStatus("postgres-0", "standby", memory=GENESIS, free_bytes=5, size_bytes=10)
-    assert reported.room == DiskSpace(5, 10)
+    assert reported.disk_space == DiskSpace(5, 10)
     old = {name: value for name, value in reported.to_json().items() if not name.endswith("_bytes")}
-    assert NodeStatus.from_json(old).room is None
+    assert NodeStatus.from_json(old).disk_space is None
     assert NodeStatus.from_json({**reported.to_json(), "news": 1}) == reported
 
 
