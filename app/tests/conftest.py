@@ -91,7 +91,7 @@ def empty(request: pytest.FixtureRequest, tmp_path: Path) -> Settings:
 
 @pytest.fixture(scope="session")
 def on_sqlite(tmp_path_factory: pytest.TempPathFactory) -> Callable[[], Flask]:
-    """Return the application on a file of SQLite, with empty tables."""
+    """Return the application on an SQLite file, with empty tables."""
     empty, used = (tmp_path_factory.mktemp("sqlite") / name for name in ("empty.sqlite3", "todo.sqlite3"))
     app = create_app(Settings(url=make_url(f"sqlite:///{used}")))
     engine(app).dispose()

@@ -61,7 +61,7 @@ def server() -> Iterator[NameServer]:
     server.socket.close()
 
 
-def test_a_name_has_all_its_addresses(server: NameServer) -> None:
+def test_a_name_resolves_to_all_its_addresses(server: NameServer) -> None:
     assert sorted(Addresses(HOST, server.resolver()).lookup()) == ["10.0.0.5", "10.0.0.6"]
 
 

@@ -46,7 +46,7 @@ def test_patch_changes_only_what_it_names(client: FlaskClient) -> None:
     assert client.get(f"{URL}/1").get_json() == todo | {"done": True}
 
 
-def test_deleted_is_gone(client: FlaskClient) -> None:
+def test_a_deleted_todo_is_gone(client: FlaskClient) -> None:
     create(client, title="Buy milk")
     assert client.delete(f"{URL}/1").status_code == 204
     assert client.get(f"{URL}/1").status_code == 404
@@ -94,7 +94,7 @@ def test_bad_values_get_an_error_message(client: FlaskClient, values: dict[str, 
 
 
 @pytest.mark.parametrize("values", [{}, {"title": ""}, {"title": None}, {"done": None}, {"x": 1}])
-def test_a_bad_change_changes_nothing(client: FlaskClient, values: dict[str, Any]) -> None:
+def test_an_invalid_update_changes_nothing(client: FlaskClient, values: dict[str, Any]) -> None:
     todo = create(client, title="Buy milk")
     assert client.patch(f"{URL}/1", json=values).status_code == 400
     assert client.get(f"{URL}/1").get_json() == todo
@@ -151,7 +151,7 @@ def test_a_wrong_method_lists_the_allowed_ones(client: FlaskClient) -> None:
     assert answer.get_json()["error"]
 
 
-def test_the_document_names_every_route(app: Flask) -> None:
+def test_the_openapi_document_lists_every_route(app: Flask) -> None:
     reported = {
         (path, method)
         for path, item in document()["paths"].items()

@@ -80,7 +80,7 @@ def look(members: Mapping[str, Any], pools: Sequence[Any] = POOLS) -> Picture:
 @pytest.mark.parametrize(
     ("members", "pools", "roles", "message"),
     [
-        pytest.param(WELL, POOLS, "primary standby standby", HEALTHY, id="well"),
+        pytest.param(WELL, POOLS, "primary standby standby", HEALTHY, id="healthy"),
         pytest.param(
             WAITING | {"postgres-0": None},
             POOLS,
@@ -100,21 +100,21 @@ def look(members: Mapping[str, Any], pools: Sequence[Any] = POOLS) -> Picture:
             POOLS,
             "gone primary standby",
             "postgres-1 is primary and is waiting for its standbys.",
-            id="not confirmed yet",
+            id="no standby acknowledges yet",
         ),
         pytest.param(
             WAITING | {"postgres-0": None, "postgres-1": leader("postgres-1", "postgres-2", epoch=7)},
             POOLS,
             "gone primary standby",
             "postgres-1 is primary. The poolers are switching to it.",
-            id="pools believe in the old one",
+            id="poolers still use the old primary",
         ),
         pytest.param(
             WELL | {"postgres-1": leader("postgres-1", "postgres-2", epoch=7)},
             (pool("aaaaa", "postgres-0"), pool("bbbbb", "postgres-1")),
             "deposed primary standby",
             "postgres-1 is primary. Writes succeed. Not every pod has rejoined yet.",
-            id="two say that they lead",
+            id="two instances claim to be primary",
         ),
         pytest.param(
             WELL | {"postgres-2": None}, POOLS, "primary standby standby", HEALTHY,
@@ -125,16 +125,19 @@ def look(members: Mapping[str, Any], pools: Sequence[Any] = POOLS) -> Picture:
             POOLS,
             "primary standby starting",
             "postgres-0 is primary. Writes succeed. Not every pod has rejoined yet.",
-            id="one comes back",
+            id="a standby is rejoining",
         ),
         pytest.param(
             {"postgres-2": WAITING["postgres-2"]}, (), "gone gone standby",
-            "Too few instances are left to elect a primary.", id="too few",
+            "Too few instances are left to elect a primary.", id="no quorum",
         ),
-        pytest.param({}, (), "gone gone gone", "No instance answers.", id="nobody"),
-        pytest.param(dict.fromkeys(NAMES, HOSTILE), (None,), "gone gone gone", "No instance answers.", id="nonsense"),
+        pytest.param({}, (), "gone gone gone", "No instance answers.", id="no agent answers"),
         pytest.param(
-            {"postgres-0": WELL["postgres-1"]}, (), "gone gone gone", "No instance answers.", id="somebody else answers"
+            dict.fromkeys(NAMES, HOSTILE), (None,), "gone gone gone", "No instance answers.", id="malformed answers"
+        ),
+        pytest.param(
+            {"postgres-0": WELL["postgres-1"]}, (), "gone gone gone", "No instance answers.",
+            id="another instance answers at the address",
         ),
     ],
 )  # fmt: skip

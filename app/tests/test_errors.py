@@ -81,7 +81,7 @@ def test_reads_also_discard_a_connection_to_a_standby(
     assert len(opened) == 2
 
 
-def test_a_connection_that_died_idle_is_not_noticed(client: FlaskClient, app: Flask) -> None:
+def test_a_connection_that_died_while_idle_causes_no_error(client: FlaskClient, app: Flask) -> None:
     assert client.get("/api/todos").status_code == 200
     engine = app.extensions["db"].kw["bind"]
     if engine.dialect.name == "postgresql":
@@ -118,7 +118,7 @@ def test_an_unexpected_error_of_the_database_is_503_and_logged_whole(
 SECRET = "my secret wish"
 NULL = "INSERT INTO todos (title, text, done, pub_date) VALUES (:wish, :wish, NULL, NULL)"
 NO_NUMBER = "SELECT abs(CAST(:wish AS bigint) - 9223372036854775807 - 1)"
-"""SQLite treats it as 0, and then refuses the result."""
+"""A cast of text to a number. SQLite casts it to 0, and then fails with an integer overflow."""
 MISTAKEN = "SELEC :wish"
 
 

@@ -58,7 +58,7 @@ def who(engine: Engine) -> str:
         return str(error.orig)
 
 
-def test_each_new_connection_has_the_password_of_the_file_or_the_former(
+def test_a_new_connection_uses_the_current_or_the_previous_password(
     server: str, change: Callable[[str], None], tmp_path: Path
 ) -> None:
     file = tmp_path / "todo-password"

@@ -51,7 +51,7 @@ def test_editing_shows_and_changes_the_todo(client: FlaskClient) -> None:
     assert "Changes saved." in page
 
 
-def test_done_sent_twice_is_done_once(client: FlaskClient) -> None:
+def test_marking_a_todo_as_done_is_idempotent(client: FlaskClient) -> None:
     add(client, "Buy milk")
     for _ in range(2):
         page = client.post("/1/done", data={"done": "1"}, follow_redirects=True).text
@@ -66,7 +66,7 @@ def test_done_requires_a_valid_state(client: FlaskClient) -> None:
     assert "must be 1 or 0" in client.post("/1/done").text
 
 
-def test_deleting_asks_first(client: FlaskClient) -> None:
+def test_deleting_needs_a_confirmation(client: FlaskClient) -> None:
     add(client, "Buy milk")
     assert "Delete this todo?" in client.get("/1/delete").text
     page = client.post("/1/delete", follow_redirects=True).text
@@ -74,7 +74,7 @@ def test_deleting_asks_first(client: FlaskClient) -> None:
     assert "Buy milk" not in page
 
 
-def test_the_filters_and_their_numbers(client: FlaskClient) -> None:
+def test_the_filters_select_and_count_todos(client: FlaskClient) -> None:
     add(client, "Buy milk")
     add(client, "Sleep")
     client.post("/1/done", data={"done": "1"})

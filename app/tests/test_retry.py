@@ -38,7 +38,7 @@ def hidden(page: str) -> str:
     return str(key)
 
 
-def test_a_key_is_served_once_and_answered_as_before(client: FlaskClient) -> None:
+def test_a_repeated_idempotency_key_gets_the_stored_response(client: FlaskClient) -> None:
     first, again = (client.post(URL, json=MILK, headers=KEY) for _ in range(2))
     assert (again.status_code, again.location, again.get_json()) == (201, first.location, first.get_json())
     assert stored(client.application) == 1
@@ -93,7 +93,7 @@ def lost() -> OperationalError:
     return OperationalError("COMMIT", None, Lost("server closed the connection"), connection_invalidated=True)
 
 
-def test_a_commit_whose_answer_was_lost_is_not_done_again(
+def test_a_commit_whose_response_was_lost_is_not_repeated(
     client: FlaskClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     commit, lose = db._commit, [True]
@@ -109,7 +109,7 @@ def test_a_commit_whose_answer_was_lost_is_not_done_again(
     assert stored(client.application) == 1
 
 
-def test_a_request_waits_until_there_is_a_database_again(
+def test_a_request_waits_until_the_database_is_back(
     client: FlaskClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     execute, back_at = Session.execute, time.monotonic() + 0.4

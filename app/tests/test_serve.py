@@ -152,5 +152,5 @@ def test_idle_connections_outlast_those_of_any_usual_proxy() -> None:
     assert Settings.from_env({}).keepalive_s > 600
 
 
-def test_it_listens_by_both_families_where_the_kernel_has_both() -> None:
+def test_the_server_listens_on_ipv4_and_ipv6_if_the_kernel_has_both() -> None:
     assert Settings.from_env({}).listen == ("[::]:8000" if socket.has_dualstack_ipv6() else "0.0.0.0:8000")

@@ -36,7 +36,7 @@ def test_numbers_and_addresses_are_read() -> None:
     assert Settings.from_env({"TODO_DSN": DSN}).url.password is None
 
 
-def test_what_kubernetes_sets_for_a_service_named_todo_is_no_setting() -> None:
+def test_kubernetes_service_variables_are_not_mistaken_for_settings() -> None:
     assert (
         Settings.from_env({"TODO_PORT": "tcp://10.0.0.1:80", "TODO_SERVICE_HOST": "10.0.0.1"}) == Settings()
     )

@@ -30,7 +30,7 @@ def test_a_client_that_never_ends_its_request_holds_no_thread(monkeypatch: pytes
         assert made().handle(Connection(ours)) == b""
 
 
-def test_a_connection_that_waits_for_its_next_request_stays(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_idle_keepalive_connection_stays_open(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(ThreadWorker, "handle", lambda _, conn: conn.sock.recv(1))
     ours, theirs = socket.socketpair()
     with ours, theirs:

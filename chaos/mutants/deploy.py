@@ -159,7 +159,7 @@ class Platform:
         return primaries, [node["name"] for node in nodes if node["name"] not in primaries]
 
     def _until(self, find_problem: Callable[[Mapping[str, Any]], str]) -> dict[str, Any]:
-        """Poll `ha status --json` until `wrong` finds no problem, and return that status. Raises StepFailed."""
+        """Poll `ha status --json` until `find_problem` finds none, and return that status. Raises StepFailed."""
 
         def probe() -> dict[str, Any]:
             output = self._kubectl.try_run("exec", NODES, "--", "sh", "-c", STATUS, timeout_s=20) or ""

@@ -59,7 +59,7 @@ class Backups:
         self._read_at = 0.0
         self._proven: int | None = None
         self._asked, self._hurries = "", False
-        """The type of a requested backup until it is made, and whether the request is new and skips the back-off."""
+        """`_asked`: the type of a requested backup until it is made. `_hurries`: skip the back-off once for it."""
         self._running = ""
         self._error = ""
         self._failures, self._not_before = 0, 0.0

@@ -176,7 +176,7 @@ def spans(stanza: Stanza, archived: Collection[Segment]) -> list[Span]:
 
 
 def unbroken_since(stanza: Stanza, archived: Collection[Segment]) -> int | None:
-    """Return the end time of the oldest backup without a later gap. The newest one's WAL may still be on its way."""
+    """Return the end time of the oldest backup without a later WAL gap. The newest one counts even without its WAL."""
     if stanza.newest is None:
         return None
     runs = _runs(archived)

@@ -334,7 +334,7 @@ class PgBackRest:
         return False
 
     def _sound(self, stanza: Stanza, timeline: int) -> Stanza:
-        """Leave out the backups that end on a lost branch. timeline: that of the newest history file, or 0."""
+        """Leave out the backups that end on an abandoned branch. timeline: that of the newest history file, or 0."""
         if not timeline:
             return stanza
         history = self._run("repo-get", f"{_archive(stanza)}/{history_name(timeline)}")
@@ -376,7 +376,7 @@ class PgBackRest:
         """Delete a whole stanza permanently."""
         self._run("stop", lineage=lineage)
         try:
-            # Without --force, pgBackRest refuses because a server runs in that folder. It is of another lineage.
+            # Without --force, pgBackRest refuses because PostgreSQL runs in that folder, although with another lineage.
             data = f"--pg1-path={self._settings.volume / 'pgdata'}"
             self._run("--force", data, "stanza-delete", lineage=lineage)
         finally:

@@ -52,7 +52,7 @@ log = logging.getLogger("ha.restore")
 POLL_S = 0.5
 PROGRESS_EVERY_S = 30.0
 LOGIN_S = 120
-"""The timeout of a login after the replay, whose checkpoint saturates the disk. A miss fails the whole restore."""
+"""The timeout of a login after the replay, whose checkpoint saturates the disk. Exceeding it fails the restore."""
 STOP_S = 600.0
 """The timeout of the stop after the replay, which writes a checkpoint."""
 TOO_EARLY = "recovery ended before configured recovery target was reached"
@@ -154,7 +154,7 @@ class Restoring:
 
     @property
     def target(self) -> RecoveryTarget | None:
-        """What is to be restored; None where the data begins with initdb."""
+        """The lineage and target to restore, or None if the cluster starts with initdb."""
         try:
             return RecoveryTarget(**json.loads((self._volume.root / TARGET).read_text()))
         except FileNotFoundError:

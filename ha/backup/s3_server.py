@@ -174,7 +174,7 @@ def _removed(folder: Path) -> bool:
 
 
 class Handler(BaseHTTPRequestHandler):
-    """One connection; `folder` and `keys` are set by the server."""
+    """Handles one connection. The server sets `folder` and `keys`."""
 
     protocol_version = "HTTP/1.1"
     timeout = IDLE_S
@@ -325,7 +325,7 @@ class Handler(BaseHTTPRequestHandler):
         self._respond(200, tag=f'"{digest.hexdigest()}"')
 
     def _read(self, most: int) -> bytes:
-        """Read at most so many bytes of the rest of the body. Raises ConnectionError when it ends too soon."""
+        """Read a limited part of the remaining body. Raises ConnectionError if the body ends too soon."""
         block = self.rfile.read(min(most, self._left))
         if self._left and not block:
             raise ConnectionResetError("the request ended within its body")
@@ -406,12 +406,12 @@ class Server(ThreadingHTTPServer):
         ), address
 
     def server_bind(self) -> None:
-        """Bind the socket, for IPv4 too where it is IPv6."""
+        """Bind the socket. An IPv6 socket accepts IPv4 too."""
         if self.address_family == socket.AF_INET6:
             self.socket.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)
         super().server_bind()
 
     def handle_error(self, request: Any, client_address: Any) -> None:
-        """Report any error but that of a client that has gone."""
+        """Report every error except that a client has disconnected."""
         if not isinstance(sys.exception(), ConnectionError | TimeoutError | ssl.SSLError):
             super().handle_error(request, client_address)

@@ -18,7 +18,7 @@ LONGEST_SECRET = 1000
 """The longest value in bytes. pgpool takes no longer password, and a token must fit into an HTTP header."""
 TOKENS = ("read_token", "peer_token")
 SETTLED = Path("/tmp/settled-tokens")
-"""Lists the fingerprints of tokens that every pod is known to have. `kube-flask rotate` has it written."""
+"""The file with the fingerprints of the tokens that every pod is known to have. Written during `kube-flask rotate`."""
 
 
 class SettingsError(ValueError):

@@ -70,7 +70,7 @@ LEAVE = """
 SELECT pg_terminate_backend(pid) FROM pg_stat_activity
 WHERE datname IN ('postgres', 'template1') AND application_name = 'ha'
 """
-"""Makes the agent's sessions reconnect to its own database. In these two they would block DROP DATABASE."""
+"""Makes the agent's sessions leave `postgres` and `template1`, where they would block DROP DATABASE."""
 GUARD = """
 CREATE OR REPLACE FUNCTION kube_flask.leave_out() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END'
 """

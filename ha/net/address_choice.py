@@ -12,7 +12,7 @@ __all__ = ["Choice", "Hint", "choose"]
 
 @dataclass(frozen=True)
 class Hint:
-    """What the Kubernetes API or DNS says; an empty address means that there is no such pod.
+    """A pod's address according to the Kubernetes API or DNS. An empty address means that there is no such pod.
 
     cached: it is from DNS, and may be 30 s old.
     """
@@ -34,8 +34,9 @@ def choose(
 ) -> Choice | None:
     """Return the address to use, or None if there is no evidence for a change.
 
-    current, reply: the address in use, if any, and what checking it gave. hint: None if neither source answered.
-    former: addresses that were given up, the latest last. check: asks who answers at another address.
+    current, reply: the address in use, if any, and the result of checking it. hint: None if neither the API nor DNS
+    answered. former: addresses that were given up, the latest last. check: tests whether the instance answers at
+    another address.
     """
     offered = hint.address if hint and hint.address != current else ""
     at_offered = check(offered) if offered else Reply.NONE
@@ -45,11 +46,11 @@ def choose(
     if is_cached:
         if reply is Reply.SLOW:
             return Choice(current)
-        # The instance may be back at its last address, which DNS denies while the Service is missing.
+        # The instance may be back at its last address. DNS would not show that while the Service is missing.
         last = former[-1] if former else ""
         if last not in ("", current, offered) and check(last) is Reply.RIGHT:
             return Choice(last, verified=True)
-    # Name servers with different caches answer in turns: an address that was given up needs proof to come back.
+    # Name servers with different caches answer in turns, so DNS alone must not bring back a former address.
     if offered and at_offered is not Reply.OTHER and not (is_cached and offered in former):
         return Choice(offered)
     if reply is Reply.SLOW:

@@ -44,7 +44,7 @@ __all__ = ["ABSENT", "TRY_S", "Hosts", "LookupResult", "Names", "addresses", "lo
 log = logging.getLogger("ha.dns")
 
 PERIOD_S = 0.5
-"""Between two lookups of an instance that does not answer."""
+"""The interval between two lookups of an instance that does not answer."""
 UNEXPECTED_S = 1.0
 API_S = 0.25
 """How long a lookup waits for the Kubernetes API before it asks DNS."""

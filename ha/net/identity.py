@@ -23,10 +23,10 @@ __all__ = ["IdentityCheck", "Reply", "identity_route"]
 
 PATH = "/identity"
 CONNECT_S = 0.5
-"""For the TCP handshake, which the kernel completes however slow the agent is."""
+"""The timeout of the TCP handshake, which the kernel completes however slow the agent is."""
 ANSWER_S = 2.0
 REPEAT_S = 4.0
-"""Between two requests on an open connection; an agent closes one that is idle for 5 s."""
+"""The interval between requests on an open connection. An agent closes a connection that is idle for 5 s."""
 
 
 class Reply(Enum):
@@ -67,14 +67,14 @@ class _Monitored(Connection, _Tcp):
 
 
 class IdentityCheck:
-    """Checks addresses for one instance, and keeps the last successful connection open. For one thread."""
+    """Checks addresses for one instance, and keeps the last successful connection open. Not thread-safe."""
 
     def __init__(self, settings: Settings, member: Member) -> None:
         self._settings, self._member = settings, member
         self._open: _Monitored | None = None
 
     def check(self, address: str) -> Reply:
-        """Ask who answers at this address."""
+        """Check whether the expected instance answers at this address."""
         kept = self._open
         if kept and kept.host == address and kept.sock and self._reply(kept) is Reply.RIGHT:
             return Reply.RIGHT
@@ -119,7 +119,7 @@ class IdentityCheck:
             return Reply.NONE
 
     def _status(self, connection: _Monitored) -> tuple[int, bytes]:
-        """Ask an agent of an earlier release for its status. That of another platform refuses the token."""
+        """Identify an agent of an earlier release by its /status. Another platform's agent refuses the token."""
         status, body = int(HTTPStatus.UNAUTHORIZED), b""
         for token in self._settings.secrets.known("read_token"):
             status, body = self._get(connection, "/status", {"Authorization": bearer(token)})
@@ -128,7 +128,7 @@ class IdentityCheck:
         return status, body
 
     def _get(self, connection: _Monitored, path: str, headers: dict[str, str]) -> tuple[int, bytes]:
-        # By this header the platform's other agents see that the request is not for them.
+        # The Host header names the expected instance, so that the platform's other agents reject the request.
         host = {"Host": f"{self._member.host}:{self._settings.agent_port}"}
         connection.request("GET", path, headers=host | headers)
         response = connection.getresponse()

@@ -1,4 +1,4 @@
-"""Read the addresses of the platform's pods from the Kubernetes API, which has no cache as name servers do.
+"""Read the addresses of the platform's pods from the Kubernetes API, whose answers, unlike DNS's, are not cached.
 
 Every query has a short deadline, after which the caller uses DNS: no failover depends on the API server.
 """
@@ -57,7 +57,7 @@ class _Request(threading.Thread):
 
 
 class PodAddresses:
-    """Queries for any thread; each returns None if the API server refuses, or does not answer in time.
+    """Thread-safe address queries. Each returns None if the API server refuses, or does not answer in time.
 
     get: returns the object at a path, empty if there is none, and raises ApiError.
     """
@@ -78,7 +78,7 @@ class PodAddresses:
 
     def of_service(self, name: str, within_s: float) -> list[str] | None:
         """Return the addresses behind a Service; none if it does not exist."""
-        # Not its EndpointSlices: they have generated names, so that a Role could not be limited to them.
+        # Read Endpoints, because EndpointSlices have generated names, to which an RBAC Role cannot be limited.
         endpoints = self._read(f"endpoints/{name}", within_s)
         if endpoints is None:
             return None

@@ -43,7 +43,7 @@ def _resolved(settings: Settings) -> list[str]:
 
 
 def missing_services(answering: Sequence[Member]) -> list[str]:
-    """Return a warning for each Service under which DNS denies the names of all these running instances."""
+    """Return a warning for each Service under which none of these running instances has a DNS record."""
     hosts: dict[str, list[str]] = {}
     for member in answering:
         _, *domain = member.host.split(".")
@@ -53,6 +53,6 @@ def missing_services(answering: Sequence[Member]) -> list[str]:
         f"the names under the Service {service} do not resolve, although its instances answer: "
         f"check it (kubectl get service {service}) and apply the manifests again"
         for service, names in hosts.items()
-        # Where the Service has endpoints, a denial is an old one from a cache.
+        # If the Service has endpoints, a negative DNS answer is only an outdated one from a cache.
         if not PODS.of_service(service, API_S) and all(lookup(name, TRY_S).gone for name in names)
     ]

@@ -159,7 +159,7 @@ def next_try(verdict: Verdict, answers: Mapping[int, Answer], candidate_s: float
     if not verdict.lost:
         return Next.WAIT if candidate_s < (YIELD_AFTER_S if verdict.behind else WAIT_FOR_S) else Next.GIVE_UP
     if verdict.ended or candidate_s >= RETRY_FOR_S:
-        # If it has voted for another candidate, that one may be about to win, and a higher epoch would depose it.
+        # This instance may have voted for another candidate, which a higher epoch would depose if it wins.
         return Next.GIVE_UP
     refused = [a for a in answers.values() if isinstance(a, Refused)]
     # Do not retry if another instance is primary or about to be promoted: follow that one instead.

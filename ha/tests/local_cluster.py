@@ -1,4 +1,4 @@
-"""Three real PostgreSQL servers on Unix sockets. postgres-1 runs under the real agent's parts, without its threads."""
+"""Three real PostgreSQL servers on Unix sockets. The real agent's code manages postgres-1, but starts no threads."""
 
 from __future__ import annotations
 

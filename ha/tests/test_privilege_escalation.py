@@ -75,7 +75,7 @@ class FixedSource(DeclaredSource):
 
 @dataclass
 class Platform:
-    """A primary with the database `shop`, and the agent's ways into it."""
+    """A primary with the database `shop`, and the agent's functions that connect to it."""
 
     postgres: Postgres
     settings: Settings

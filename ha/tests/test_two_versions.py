@@ -83,7 +83,7 @@ def test_during_a_resize_the_release_treats_the_record_as_lost(
 
 
 @pytest.mark.parametrize("members", [3, 5])
-def test_two_instances_never_take_one_epoch_whatever_their_versions(
+def test_two_instances_never_use_the_same_epoch_whatever_their_versions(
     trees: Mapping[str, Path], tmp_path: Path, members: int
 ) -> None:
     for version in trees:
@@ -92,7 +92,7 @@ def test_two_instances_never_take_one_epoch_whatever_their_versions(
 
 
 @pytest.mark.parametrize(("writer", "reader"), [("release", "today"), ("today", "release")])
-def test_an_agent_starts_with_the_settings_of_the_other(
+def test_an_agent_starts_with_the_settings_of_the_other_version(
     trees: Mapping[str, Path], tmp_path: Path, writer: str, reader: str
 ) -> None:
     texts = [file.read_text() for file in (trees[writer] / "dist").iterdir()]

@@ -41,7 +41,7 @@ def test_a_lost_write_names_the_instances_that_lack_it() -> None:
     assert lost(history)[0].examples == ("v (w, acknowledged at +3.000 s by a) is not on a",)
 
 
-def test_rows_of_the_todos_are_looked_for_among_the_todos() -> None:
+def test_todo_writes_are_checked_against_the_todos_table() -> None:
     write = op("v", 1, workload="todos")
     assert lost(indexed(write, holds("v", of="todos"))) == []
     assert lost(indexed(write, holds("v"), holds(of="todos"))) != []
@@ -92,11 +92,11 @@ def test_instances_that_differ_are_named() -> None:
 
 
 @pytest.mark.parametrize(("one", "other"), ["ab", "ba"])
-def test_it_does_not_matter_which_instance_has_more(one: str, other: str) -> None:
+def test_divergence_is_found_whichever_instance_has_the_extra_row(one: str, other: str) -> None:
     assert len(convergence(indexed(holds("v", members=one), holds(members=other)))) == 1
 
 
-def test_all_are_counted_and_the_first_are_shown() -> None:
+def test_all_violations_are_counted_and_the_earliest_are_shown() -> None:
     [found] = lost(indexed([op(f"v{number}", 9 - number / 10) for number in range(9)], holds()))
     assert found.count == 9
     assert [example[:2] for example in found.examples] == [f"v{number}" for number in (8, 7, 6, 5, 4)]

@@ -19,7 +19,7 @@ def test_a_write_missing_on_the_newest_primary_names_its_server_and_time() -> No
     assert found.examples == ("bad (w) acknowledged by a, 1.500 s after the first of b",)
 
 
-def test_a_late_acknowledgement_of_what_the_newest_history_has_is_harmless() -> None:
+def test_a_late_acknowledgement_is_harmless_if_the_newest_primary_has_the_write() -> None:
     history = indexed(
         OLD, NEW, op("late", 9, server="a", sent=1.9), holds("first", "new", "late"), bounds={"deposed": 1}
     )
@@ -61,7 +61,7 @@ def test_which_primary_counts_when_terms_are_equal(one: Event, other: Event, out
     assert [example[:1] for example in found.examples] == [outside]
 
 
-def test_a_second_primary_of_the_same_term_is_one_too_many() -> None:
+def test_a_second_primary_in_the_same_term_is_reported() -> None:
     assert deposed_answer(indexed(primary("a", 1), primary("b", 5)))[1] == {"deposed_s": 4}
 
 
@@ -78,7 +78,7 @@ def test_a_second_primary_of_the_same_term_is_one_too_many() -> None:
         (acks(5)[0], 0),  # the server is unknown
     ],
 )
-def test_what_a_deposed_primary_answers_counts_from_the_fault(answer: Event, took: float) -> None:
+def test_a_deposed_primarys_answers_are_timed_from_the_fault(answer: Event, took: float) -> None:
     for bound, seen in ((took + 0.1, False), (took - 0.1, took > 0)):
         found, figures = deposed_answer(indexed(OLD, NEW, answer, bounds={"deposed": bound}))
         assert bool(found) == seen
@@ -109,7 +109,7 @@ def test_a_standby_may_answer_reads() -> None:
     assert deposed_answer(history) == ([], {})
 
 
-def test_without_a_fault_the_promotion_is_what_counts() -> None:
+def test_without_a_fault_answers_are_timed_from_the_promotion() -> None:
     _, figures = deposed_answer(indexed(primary("a", 1), NEW, primary("a", 5.5)))
     assert figures == {"deposed_s": 1.5}
 

@@ -51,7 +51,7 @@ def test_without_expected_pods_the_count_is_not_checked() -> None:
         ([asked(1, 201, 3)], 0),
         ([asked(1, 429, 2)], 0),
         ([asked(1, 201, 2)], 1),
-        ([asked(1, 201, 3), asked(1 + SETTLED_S / 2, 201, 2)], 0),  # the budget does not know yet
+        ([asked(1, 201, 3), asked(1 + SETTLED_S / 2, 201, 2)], 0),  # the budget's status lags the pods
         ([asked(1, 201, 2), asked(1 + SETTLED_S / 2, 201, 3)], 0),  # or the pod was ready when it was decided
         ([asked(1, 201, 3), asked(1.2, 429, 2), asked(1 + SETTLED_S / 2, 201, 2)], 0),
         ([asked(1, 429, 2), asked(3, 201, 2), asked(6, 201, 3)], 0),  # samples are rare on a busy machine
@@ -65,5 +65,5 @@ def test_an_eviction_is_allowed_only_while_all_pods_are_ready(events: list[Event
     assert sum(found.count for found in eviction(indexed(events, expected_pods=3))) == count
 
 
-def test_a_drain_evicts_others_too() -> None:
+def test_evictions_of_other_pods_than_instances_are_ignored() -> None:
     assert eviction(indexed(Eviction("coredns-1", 1, 201, False, 0), asked(2, 429, 2), expected_pods=3)) == []

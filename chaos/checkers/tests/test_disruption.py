@@ -58,7 +58,7 @@ def test_only_sessions_that_the_platform_closed_count(
     assert len(ended_session(indexed(replace(op("v", 1, "fail"), error=error), bounds=bounds))) == found
 
 
-def test_a_bound_on_sessions_without_a_patient_client_proves_nothing() -> None:
+def test_a_session_bound_without_a_long_lived_client_invalidates_the_run() -> None:
     events = good(Random(1), 0)
     bound(events, ended_sessions=0)
     assert judge(events).invalid_because == (

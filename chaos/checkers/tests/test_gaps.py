@@ -19,14 +19,14 @@ END = well(50)
         ((1, 2), 2.5, math.inf, math.inf),  # nothing was acknowledged any more
     ],
 )
-def test_the_gap_is_the_longest_silence_that_ends_after_the_fault(
+def test_downtime_is_the_longest_gap_that_ends_after_the_fault(
     times: tuple[float, ...], fault_at: float, gap: float, rto: float
 ) -> None:
     _, figures = gaps(indexed(acks(*times), fault(fault_at), END), "write_gap")
     assert figures == {"write_gap.w": gap, "rto.w": rto}
 
 
-def test_without_a_fault_the_longest_silence_of_all_counts() -> None:
+def test_without_a_fault_the_longest_gap_counts() -> None:
     found, figures = gaps(indexed(acks(1, 2, 6, 7), END, bounds={"write_gap": 3}), "write_gap")
     assert figures == {"write_gap.w": 4}
     assert found[0].examples == ("w: 4.000 s from +2.000 s on, at most 3 s are allowed",)
@@ -37,7 +37,7 @@ def test_an_answer_that_is_no_acknowledgement_does_not_shorten_the_gap() -> None
     assert gaps(history, "write_gap")[1]["write_gap.w"] == 4
 
 
-def test_a_silence_that_lasts_until_the_clients_stop_counts_too() -> None:
+def test_a_gap_that_lasts_until_the_clients_stop_counts_too() -> None:
     history = indexed(acks(1, 2), op("x", 9, "fail"), fault(1.5), END)
     assert gaps(history, "write_gap")[1]["write_gap.w"] == 7
 
@@ -69,7 +69,7 @@ def test_downtime_ends_with_the_last_attempt_if_none_follows_the_heal() -> None:
         ),  # seen healthy only before the heal
     ],
 )
-def test_only_a_gap_with_one_fault_in_it_is_judged(events: list[Event], judged: bool) -> None:
+def test_downtime_is_bounded_only_if_faults_do_not_overlap(events: list[Event], judged: bool) -> None:
     found, _ = gaps(
         indexed(acks(1, 9, 10, 30), events, bounds={"write_gap": 7, "write_gap.w": 21}), "write_gap"
     )
@@ -151,7 +151,7 @@ def test_phases_are_measured_only_for_a_single_fault(events: list[object]) -> No
     assert figures(*events) == {}
 
 
-def test_of_two_winners_the_one_that_stayed_counts() -> None:
+def test_of_two_election_winners_the_last_one_is_timed() -> None:
     again = Decision("c", 15.5, LED.text)
     assert figures(fault(10), LED, again)["until.confirmed"] == 5.5
 

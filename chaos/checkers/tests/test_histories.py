@@ -20,7 +20,7 @@ EXPECTED = {
 }
 
 
-def test_every_file_has_its_verdict_here() -> None:
+def test_every_stored_history_has_an_expected_verdict() -> None:
     assert {path.stem for path in FOLDER.glob("*.jsonl")} == EXPECTED.keys()
 
 

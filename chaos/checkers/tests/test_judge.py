@@ -16,11 +16,11 @@ from chaos.events import Budget, Event, FaultMark, Health, Machine, Operation, P
 
 RANDOMS = st.integers(0, 10_000).map(Random)
 FEW = max(1, settings().max_examples // 3)
-"""The number of histories for each planted violation."""
+"""The number of random histories that are tested with each deliberately inserted violation."""
 
 
 @given(RANDOMS, st.integers(0, 3))
-def test_a_system_that_keeps_its_promises_passes(rng: Random, failovers: int) -> None:
+def test_a_history_without_violations_passes(rng: Random, failovers: int) -> None:
     verdict = judge(good(rng, failovers))
     assert verdict.invalid_because == ()
     assert verdict.findings == ()
@@ -30,7 +30,9 @@ def test_a_system_that_keeps_its_promises_passes(rng: Random, failovers: int) ->
 @pytest.mark.parametrize("plant", PLANTS, ids=lambda plant: plant.__name__)
 @settings(max_examples=FEW)
 @given(RANDOMS, st.integers(1, 3))
-def test_a_broken_promise_is_found_by_its_checkers_alone(plant: Plant, rng: Random, failovers: int) -> None:
+def test_a_violation_is_reported_by_exactly_the_expected_checkers(
+    plant: Plant, rng: Random, failovers: int
+) -> None:
     events = good(rng, failovers)
     plant(rng, events)
     verdict = judge(events)
@@ -38,7 +40,7 @@ def test_a_broken_promise_is_found_by_its_checkers_alone(plant: Plant, rng: Rand
     assert {found.checker for found in verdict.findings} == PLANTS[plant]
 
 
-def test_every_checker_finds_one_of_them() -> None:
+def test_every_checker_has_a_planted_violation() -> None:
     assert set().union(*PLANTS.values()) == set(CHECKERS)
 
 
@@ -137,7 +139,7 @@ def test_an_instance_that_never_recovers_fails_the_run_instead_of_invalidating_i
     assert {found.checker for found in verdict.findings} == {"health"}
 
 
-def test_an_empty_history_proves_nothing() -> None:
+def test_an_empty_history_is_invalid() -> None:
     assert judge([]).invalid_because[0].startswith("The history has no run event")
     assert judge([]).to_json()["run"]["experiment"] == "unknown"
 

@@ -31,14 +31,14 @@ def test_writes_during_the_call_may_be_restored_or_not(values: set[str]) -> None
     assert restored(ALL, CALL, values) == []
 
 
-def test_what_was_acknowledged_before_must_be_there() -> None:
+def test_writes_acknowledged_before_the_target_must_be_restored() -> None:
     [found] = restored(ALL, CALL, {"across"})
     assert found.examples == ("before, acknowledged 0.100 s before",)
     assert found.what == "the restored cluster lacks acknowledged writes"
 
 
 @pytest.mark.parametrize("outcome", ["ok", "unknown"])
-def test_what_began_after_must_not_be_there(outcome: Outcome) -> None:
+def test_writes_begun_after_the_target_must_not_be_restored(outcome: Outcome) -> None:
     [found] = restored([BEFORE, op("after", 10.6, 10.7, outcome)], CALL, {"before", "after"})
     assert found.examples == ("after, begun 0.100 s after",)
 

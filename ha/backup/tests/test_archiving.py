@@ -123,7 +123,7 @@ def test_nothing_is_archived_before_a_standby_has_acknowledged_the_epoch(primary
     assert primary.tool.pushed == []
 
 
-def test_nothing_is_archived_while_clients_come_back_after_a_failover(
+def test_nothing_is_archived_while_clients_reconnect_after_a_failover(
     world: World, primary: Primary, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(tested, "CALM_S", 10)
@@ -161,7 +161,7 @@ def test_an_import_that_is_faster_than_the_archive_gets_heartbeats(
     assert primary.beats - before >= 32 * 3 // (tested.BEAT_AFTER + 3)
 
 
-def test_a_backup_counts_when_the_archive_has_its_end(primary: Primary) -> None:
+def test_a_backup_is_restorable_once_its_last_segment_is_archived(primary: Primary) -> None:
     opened(primary)
     assert primary.archiving.has(Backup("x", True, 0, first=4, last=5))
     assert not primary.archiving.has(Backup("x", True, 0, first=5, last=6))
@@ -188,7 +188,7 @@ def test_an_existing_stanza_is_not_created_again(primary: Primary) -> None:
     assert primary.archiving.found == primary.tool.there
 
 
-def test_an_archive_that_could_not_be_read_at_first_gets_no_hole(
+def test_an_archive_that_was_unreadable_at_first_gets_no_gap(
     primary: Primary, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     there, primary.tool.there = primary.tool.there, Stanza(LINEAGE, why="timeout")
@@ -260,7 +260,7 @@ def test_a_former_primary_forgets_its_stanza(primary: Primary) -> None:
 
 
 @pytest.mark.parametrize("recorded", [LINEAGE, ""])
-def test_the_newer_lineage_of_record_and_database_counts(
+def test_the_newer_lineage_of_vote_record_and_database_is_used(
     primary: Primary, recorded: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     primary.lead()

@@ -108,14 +108,16 @@ def test_malformed_info_output_is_refused(text: str) -> None:
     [
         pytest.param(RecoveryPoint(), [INCREMENTAL, FULL], id="latest"),
         pytest.param(at(6000), [INCREMENTAL, FULL], id="after the last backup"),
-        pytest.param(at(5100), [INCREMENTAL, FULL], id="its very end"),
+        pytest.param(at(5100), [INCREMENTAL, FULL], id="exactly at the end of the last backup"),
         pytest.param(at(5099), [FULL], id="before the last backup was complete"),
         pytest.param(
-            RecoveryPoint(name="here"), [INCREMENTAL, FULL], id="nobody knows when the name was given"
+            RecoveryPoint(name="here"), [INCREMENTAL, FULL], id="a restore point, whose time is unknown"
         ),
     ],
 )
-def test_the_backup_to_begin_with(wanted: RecoveryPoint, chosen: list[Backup]) -> None:
+def test_the_newest_backup_before_the_target_is_tried_first(
+    wanted: RecoveryPoint, chosen: list[Backup]
+) -> None:
     assert choose(STANZA, wanted, WHOLE) == chosen
 
 
@@ -151,7 +153,7 @@ def test_a_backup_counts_once_its_wal_is_archived() -> None:
     assert [span.backups for span in spans(stanza, wal(3, 4, 5, 6, 7, 8))] == [stanza.backups]
 
 
-def test_lost_wal_leaves_two_spans_and_a_backup_without_its_own_is_in_none() -> None:
+def test_a_wal_gap_splits_the_spans_and_excludes_a_backup_without_its_wal() -> None:
     stanza = Stanza(LINEAGE, (backup(1000, 3), backup(4000, 8), backup(6000, 12)))
     before, after = spans(stanza, wal(3, 4, 5, 12, 13, 14))
     assert (before.backups, after.backups) == (stanza.backups[:1], stanza.backups[2:])
@@ -165,7 +167,7 @@ def test_lost_wal_leaves_two_spans_and_a_backup_without_its_own_is_in_none() -> 
     assert choose(stanza, RecoveryPoint(name="here"), of) == [stanza.backups[2], stanza.backups[0]]
 
 
-def test_a_segment_in_which_a_timeline_began_is_no_hole() -> None:
+def test_a_timeline_switch_within_a_segment_is_no_gap() -> None:
     [span] = spans(Stanza(LINEAGE, (backup(1000, 3),)), [*wal(3, 4), Segment(4, 2), Segment(5, 2)])
     assert span.wal == (Segment(3, 1), Segment(4, 2), Segment(5, 2))
 
@@ -177,13 +179,13 @@ BEFORE = (Ancestor(1, 0x5000000), Ancestor(3, 0x9000000))
 @pytest.mark.parametrize(
     ("timeline", "stop", "counts"),
     [
-        pytest.param(1, 0x5000000, True, id="up to where the next one has left it"),
-        pytest.param(1, 0x5000050, False, id="after that: by a primary that was cut off"),
-        pytest.param(2, 0x5000000, False, id="by one whose timeline nobody has gone on from"),
-        pytest.param(3, 0x6000000, True, id="a later one"),
-        pytest.param(4, 0xB000000, True, id="the present one"),
-        pytest.param(5, 0xB000000, True, id="one whose history is not there yet"),
-        pytest.param(0, 0, True, id="it is not said where"),
+        pytest.param(1, 0x5000000, True, id="ends at the fork"),
+        pytest.param(1, 0x5000050, False, id="ends after the fork"),
+        pytest.param(2, 0x5000000, False, id="on a timeline that is no ancestor"),
+        pytest.param(3, 0x6000000, True, id="on a later ancestor"),
+        pytest.param(4, 0xB000000, True, id="on the current timeline"),
+        pytest.param(5, 0xB000000, True, id="on a timeline without a history file yet"),
+        pytest.param(0, 0, True, id="its end is unknown"),
     ],
 )
 def test_a_backup_that_ends_on_an_abandoned_branch_is_excluded(
@@ -202,10 +204,10 @@ def test_fewer_segments_are_searched_further_from_the_end() -> None:
 @pytest.mark.parametrize(
     ("archived", "since"),
     [
-        pytest.param(wal(3, 4, 5, 6, 7, 8), 1000, id="no hole"),
-        pytest.param(wal(3, 4, 5, 6), 1000, id="the WAL of the newest comes next"),
-        pytest.param(wal(3, 4, 7, 8, 9), 6000, id="a hole between them"),
-        pytest.param(wal(3, 4), 6000, id="a hole that the newest one mends in a moment"),
+        pytest.param(wal(3, 4, 5, 6, 7, 8), 1000, id="no gap"),
+        pytest.param(wal(3, 4, 5, 6), 1000, id="the newest backup's WAL is archived next"),
+        pytest.param(wal(3, 4, 7, 8, 9), 6000, id="a gap between the backups"),
+        pytest.param(wal(3, 4), 6000, id="a gap, and the newest backup's WAL is pending"),
         pytest.param([], 6000, id="nothing is archived yet"),
     ],
 )
@@ -213,7 +215,7 @@ def test_the_start_of_gapless_recovery(archived: list[Segment], since: int) -> N
     assert unbroken_since(Stanza(LINEAGE, (backup(1000, 3), backup(6000, 7))), archived) == since
 
 
-def test_the_last_transaction_of_a_segment() -> None:
+def test_the_last_transaction_time_is_parsed_from_pg_waldump() -> None:
     dump = """
 rmgr: Transaction len (rec/tot):     34/    34, tx:        741, lsn: 0/040000A0, prev 0/04000060, desc: COMMIT 2026-12-20 13:18:19.474940 UTC
 rmgr: Transaction len (rec/tot):     46/    46, tx:        742, lsn: 0/040000D0, prev 0/040000A0, desc: ABORT 2026-12-20 13:18:20.100000 UTC; subxacts: 7
@@ -238,7 +240,7 @@ HOUR = 3600
 @pytest.mark.parametrize(
     ("stanza", "now", "broken", "kind"),
     [
-        pytest.param(Stanza(LINEAGE), 0, False, "full", id="there is none"),
+        pytest.param(Stanza(LINEAGE), 0, False, "full", id="no backup yet"),
         pytest.param(STANZA, 5100 + 23 * HOUR, False, None, id="too early"),
         pytest.param(STANZA, 5100 + 24 * HOUR, False, "incr", id="a day later"),
         pytest.param(STANZA, 5100, True, "incr", id="WAL was lost"),

@@ -63,7 +63,7 @@ ERROR: [057]: unable to execute query 'select lsn::text as lsn,
         ("ERROR: [104]: something:\n", "ERROR: [104]: something"),
     ],
 )
-def test_the_cause_and_not_the_first_line(said: str, cause: str) -> None:
+def test_the_message_names_the_cause_instead_of_the_first_line(said: str, cause: str) -> None:
     assert failed(CommandFailed(["pgbackrest"], 1, said)).startswith(cause)
     assert "\n" not in failed(CommandFailed(["pgbackrest"], 1, said))
 

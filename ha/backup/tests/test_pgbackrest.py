@@ -40,7 +40,9 @@ def test_everything_is_encrypted_and_only_the_agent_archives(settings: Settings,
     assert not any("async" in option for option in said)
 
 
-def test_the_volumes_keys_follow_from_the_passphrase(settings: Settings, tmp_path: Path) -> None:
+def test_the_built_in_s3_servers_keys_are_derived_from_the_passphrase(
+    settings: Settings, tmp_path: Path
+) -> None:
     said = written(settings, VOLUME, tmp_path)
     assert (said["repo1-type"], said["repo1-s3-uri-style"], said["repo1-storage-port"]) == (
         "s3",
@@ -147,7 +149,7 @@ def stanza(*stops: int) -> Stanza:
     return Stanza(LINEAGE, tuple(made), "17-1")
 
 
-def test_an_import_in_one_transaction_hides_no_moment_before_it(settings: Settings) -> None:
+def test_a_target_before_a_long_import_transaction_is_reachable(settings: Settings) -> None:
     """Nothing committed in segments 20 to 60."""
     archive = Archive(settings, {number: commit(999 + number) for number in range(1, 20)})
     [span] = archive.spans(stanza(1), at(1010))

@@ -17,18 +17,18 @@ BEFORE = (
 
 
 @pytest.mark.parametrize(("number", "timeline"), [(1, 1), (2, 1), (3, 3), (4, 3), (5, 4), (9, 4)])
-def test_of_which_timeline_a_segment_is(number: int, timeline: int) -> None:
+def test_a_segment_number_maps_to_its_timeline(number: int, timeline: int) -> None:
     assert segment_at(number, BEFORE, 4) == Segment(number, timeline)
 
 
-def test_beyond_a_false_fork_segments_are_those_of_the_present_timeline() -> None:
+def test_a_fork_that_replay_never_reached_is_ignored() -> None:
     """The history file says that timeline 2 began at the end of segment 9, but that 3 forked from 2 in segment 5."""
     before = ancestors("1\t0/9FFFFFF\tx\n2\t0/5000100\tx\n")
     assert [segment_at(number, before, 3).timeline for number in range(3, 8)] == [1, 1, 3, 3, 3]
 
 
 @pytest.mark.parametrize(("archived", "missing"), [(1, [2, 3, 4]), (3, [4]), (4, [])])
-def test_the_histories_since_the_last_archived_timeline(archived: int, missing: list[int]) -> None:
+def test_history_files_after_the_last_archived_timeline_are_pushed(archived: int, missing: list[int]) -> None:
     assert histories(archived, BEFORE, 4) == [f"{each:08X}.history" for each in missing]
 
 
@@ -50,7 +50,7 @@ def test_wal_keep_size_covers_the_backlog_and_rarely_changes() -> None:
     assert kept(now, 1) == KEPT
 
 
-def test_names_are_read_as_they_are_written() -> None:
+def test_segment_names_round_trip() -> None:
     assert segment_named("0000000200000001000000FF") == Segment(0x1FF, 2)
     assert Segment(0x1FF, 2).name == "0000000200000001000000FF"
     assert segment_named("000000020000000100000052.partial") is None

@@ -36,7 +36,7 @@ READ, NO_ZONE = "is read as 2026-12-22", "No zone was given, so UTC is taken."
         ("Tue, 22 Dec 2026 16:04:05 +0100", "15:04:05", READ),
     ],
 )
-def test_a_time(text: str, meant: str, note: str) -> None:
+def test_a_time_is_parsed(text: str, meant: str, note: str) -> None:
     found = parse_point(text, NOW)
     assert found.spoken == f"2026-12-22 {meant} UTC"
     assert note in found.note
@@ -45,7 +45,7 @@ def test_a_time(text: str, meant: str, note: str) -> None:
     assert datetime.fromisoformat(str(found)) == found.at == parse_point(str(found)).at
 
 
-def test_a_time_without_a_day_is_the_last_one() -> None:
+def test_a_time_without_a_date_is_its_most_recent_occurrence() -> None:
     assert parse_point("15:31", NOW).spoken == "2026-12-21 15:31:00 UTC"
     assert parse_point("23:30 +09:00", NOW).spoken == "2026-12-22 14:30:00 UTC"
 
@@ -101,7 +101,7 @@ def test_an_invalid_time_is_refused(text: str) -> None:
         *("vor dem Löschen", "release 2026-12"),
     ],
 )
-def test_everything_else_is_a_name(name: str) -> None:
+def test_any_other_text_is_a_restore_point(name: str) -> None:
     assert parse_point(name, NOW) == RecoveryPoint(name=name)
 
 

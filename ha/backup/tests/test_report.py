@@ -31,7 +31,7 @@ def nodes(**changes: Any) -> list[dict[str, Any]]:
 @pytest.mark.parametrize(
     ("seconds", "said"), [(-1, "0 s"), (119, "119 s"), (120, "2 min"), (7200, "2 h"), (200000, "2 d")]
 )
-def test_ages(seconds: float, said: str) -> None:
+def test_an_age_is_shown_in_a_suitable_unit(seconds: float, said: str) -> None:
     assert age(seconds) == said
 
 
@@ -46,11 +46,11 @@ def test_ages(seconds: float, said: str) -> None:
         ({"last": None}, "backups: none yet"),
     ],
 )
-def test_the_line_below_the_table(changes: dict[str, Any], said: str) -> None:
+def test_the_backup_line_of_ha_status(changes: dict[str, Any], said: str) -> None:
     assert line(nodes(**changes), NOW) == said
 
 
-def test_without_backups_nothing_is_said() -> None:
+def test_without_backups_nothing_is_reported() -> None:
     assert line(nodes()[:1], NOW) is None
     assert warnings(nodes()[:1], DAILY, NOW) == []
     assert list(families(None, NOW)) == []
@@ -67,7 +67,7 @@ def test_without_backups_nothing_is_said() -> None:
         ({"damaged": ["F"]}, "backup F has damaged pages"),
     ],
 )
-def test_warnings(changes: dict[str, Any], says: str) -> None:
+def test_backup_problems_give_warnings(changes: dict[str, Any], says: str) -> None:
     [said] = warnings(nodes(**changes), DAILY, NOW)
     assert said.startswith(says)
 
@@ -76,7 +76,7 @@ def test_healthy_backups_give_no_warning() -> None:
     assert warnings(nodes(), DAILY, NOW) == []
 
 
-def test_figures_for_prometheus() -> None:
+def test_the_backup_metrics() -> None:
     samples = {(s.name, s.labels.get("type")): s.value for f in families(WELL, NOW) for s in f.samples}
     assert samples["kube_flask_backup_age_seconds", "any"] == 3 * 3600
     assert samples["kube_flask_restore_proven_age_seconds", None] == 86400

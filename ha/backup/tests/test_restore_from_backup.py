@@ -31,7 +31,9 @@ AT = datetime(2026, 12, 20, 13, 3, tzinfo=UTC)
         (RecoveryPoint(name="here"), {"recovery_target_name": "here"}),
     ],
 )
-def test_the_target_of_the_replay(wanted: RecoveryPoint, target: dict[str, str]) -> None:
+def test_the_recovery_target_becomes_postgresql_settings(
+    wanted: RecoveryPoint, target: dict[str, str]
+) -> None:
     options = recovery_options("fetch", wanted, "7")
     assert options["recovery_target_timeline"] == "7"
     assert {
@@ -120,9 +122,9 @@ def test_an_unusable_backup_falls_back_to_the_previous_one(
 @pytest.mark.parametrize(
     ("limits", "seen", "succeeds"),
     [
-        pytest.param([0, 7], [0, 7], True, id="the WAL says that there was room for more"),
-        pytest.param([0, 7, 3], [0, 7], False, id="and less again"),
-        pytest.param([5, 5], [5], False, id="that is not what it lacks"),
+        pytest.param([0, 7], [0, 7], True, id="the source raised the limit"),
+        pytest.param([0, 7, 3], [0, 7], False, id="the source raised and then lowered the limit"),
+        pytest.param([5, 5], [5], False, id="the limit is unchanged, so no retry"),
     ],
 )
 def test_a_replay_adopts_limits_that_the_source_raised_after_the_backup(

@@ -84,7 +84,7 @@ def client(port: int) -> Iterator[Client]:
         yield client
 
 
-def test_an_object_comes_back_as_it_was_put_whole_and_in_parts(client: Client) -> None:
+def test_an_object_can_be_read_whole_and_in_ranges(client: Client) -> None:
     data = bytes(range(256)) * 9000
     assert client.ask("PUT", "/backup/a b/ü.zst", data)[0] == 200
     assert client.ask("GET", "/backup/a b/ü.zst") == (200, data)
@@ -95,7 +95,7 @@ def test_an_object_comes_back_as_it_was_put_whole_and_in_parts(client: Client) -
     assert client.ask("GET", "/backup/empty") == (200, b"")
 
 
-def test_what_is_not_there_is_404(client: Client) -> None:
+def test_a_missing_object_gets_404(client: Client) -> None:
     for path in ("/backup/none", "/backup", "/backup/a%00b"):
         status = client.ask("HEAD", path)[0]
         assert status in (400, 404)
@@ -113,7 +113,7 @@ def test_a_list_shows_one_level_or_all(client: Client) -> None:
     assert client.ask("GET", "/lists/", query="list-type=2&prefix=none%2F")[1].count(b"<Key>") == 0
 
 
-def test_what_is_deleted_leaves_no_empty_folder(client: Client) -> None:
+def test_a_deleted_object_leaves_no_empty_folder(client: Client) -> None:
     for name in ("x/y/1", "x/y/2", "x/3"):
         client.ask("PUT", f"/gone/{name}", b"x")
     order = b"<Delete><Quiet>true</Quiet><Object><Key>x/y/1</Key></Object><Object><Key>x/y/2</Key></Object></Delete>"
@@ -124,7 +124,7 @@ def test_what_is_deleted_leaves_no_empty_folder(client: Client) -> None:
     assert client.ask("DELETE", "/gone/x/3")[0] == 204
 
 
-def test_an_upload_in_parts_is_one_object_in_the_end(client: Client) -> None:
+def test_a_multipart_upload_becomes_one_object(client: Client) -> None:
     begun = client.ask("POST", "/backup/large", query="uploads=")[1].decode()
     upload = begun.partition("<UploadId>")[2].partition("<")[0]
     for number, part in ((2, b"world"), (1, b"hello ")):
@@ -163,7 +163,7 @@ def test_the_connection_is_kept_alive_while_a_slow_disk_joins_the_parts(
     assert (status, b"<ETag>" in body, STORE_FULL.encode() in body) == (200, not is_full, is_full)
 
 
-def test_a_body_that_changed_on_its_way_is_refused(client: Client) -> None:
+def test_a_body_that_was_altered_in_transit_is_refused(client: Client) -> None:
     assert client.ask("PUT", "/backup/torn", b"what came", claim=b"what was sent")[0] == 400
     assert client.ask("GET", "/backup/torn")[0] == 404
 
@@ -189,7 +189,7 @@ def test_requests_without_the_keys_are_refused(port: int) -> None:
 
 
 @pytest.mark.parametrize("path", ["/backup/../x", "/backup/a//b", "/.parts/x", "/backup/./x"])
-def test_nothing_outside_of_its_folder_can_be_named(client: Client, path: str) -> None:
+def test_paths_outside_the_servers_folder_are_refused(client: Client, path: str) -> None:
     assert client.ask("PUT", path, b"x")[0] == 400
 
 
@@ -213,7 +213,7 @@ def test_signatures_match_amazons_examples() -> None:
 
 
 @pytest.mark.parametrize("length", ["-1", "abc", "1_0"])
-def test_a_length_that_is_no_whole_number_is_refused_unread(port: int, length: str) -> None:
+def test_an_invalid_content_length_is_refused_without_reading_the_body(port: int, length: str) -> None:
     with closing(Client(port)) as client:
         client.connection.request("PUT", "/backup/a", headers={"Content-Length": length})
         answer = client.connection.getresponse()

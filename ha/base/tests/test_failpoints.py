@@ -64,14 +64,14 @@ def test_without_synchronous_replication_only_that_setting_changes(tmp_path: Pat
     assert changed == "synchronous_standby_names = ''"
 
 
-def test_an_agent_without_its_reconciler_does_nothing() -> None:
+def test_reconciler_off_suppresses_pgpool_corrections() -> None:
     facts = PoolFacts(view("p s s"), nodes("S2 P2 S2"))
     since = remember({}, facts, 0)
     assert reconcile(facts, since, History(), 9).do == "detach"
     assert reconcile(facts, since, History(), 9, Failpoints({"reconciler-off": True})).do == "nothing"
 
 
-def test_a_late_reconciler_does_the_same_later() -> None:
+def test_reconciler_late_delays_pgpool_corrections() -> None:
     facts = PoolFacts(view("p s s"), nodes("S2 P2 S2"))
     since, late = remember({}, facts, 0), Failpoints({"reconciler-late": 20})
     assert [reconcile(facts, since, History(), at, late).do for at in (19.9, 20)] == ["nothing", "detach"]

@@ -45,7 +45,7 @@ def test_a_child_that_ignores_the_signal_is_killed() -> None:
         assert child.returncode == -signal.SIGKILL
 
 
-def test_a_child_is_known_while_it_runs_and_forgotten_with_its_code() -> None:
+def test_a_child_is_tracked_until_its_exit_code_is_collected() -> None:
     child = Child(lambda: None)
     assert (child.running, child.pids, child.forget()) == (False, set(), None)
     process = child._spawn([sys.executable, "-c", "raise SystemExit(3)"])
@@ -64,7 +64,7 @@ def test_a_stopped_child_is_forgotten() -> None:
     assert (process.returncode, child.running, child.pids) == (-signal.SIGTERM, False, set())
 
 
-def test_an_orphan_is_reaped_at_the_second_scan_and_an_own_child_never() -> None:
+def test_an_orphan_is_reaped_at_the_second_scan_and_an_owned_child_never() -> None:
     mine, orphan = os.fork(), 0
     if mine == 0:
         os._exit(0)

@@ -55,7 +55,7 @@ def pool(name: str = "pgpool-a", down: int | None = None, **changed: Any) -> dic
 NODES = [node(0), node(1), node(2)]
 
 
-def test_healthy() -> None:
+def test_the_status_of_a_healthy_cluster() -> None:
     assert find_problems(NODES, [pool(), pool("pgpool-b")]) == []
 
 

@@ -147,7 +147,14 @@ def test_a_manually_granted_membership_is_not_revoked() -> None:
         ("new", PLAIN, PLAIN, True),
         ("", PLAIN, PLAIN, None),
     ],
-    ids=["adopted", "first", "of a former release", "changed by a person", "changed Secret", "unknown"],
+    ids=[
+        "matching verifier",
+        "no password yet",
+        "too few iterations",
+        "changed by a person",
+        "changed Secret",
+        "password not read yet",
+    ],
 )
 def test_a_changed_secret_is_followed_and_nothing_else_sets_a_password(
     password: str, verifier: str | None, noted: str | None, given: bool | None

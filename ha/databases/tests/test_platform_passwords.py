@@ -38,7 +38,7 @@ PROHIBITED = (
     ("password", "verifier"),
     [("plain", PLAIN), ("\ufb01 \u2460\u00a0x\u00adz", NORMALIZED), ("\u06271", PROHIBITED)],
 )
-def test_a_password_is_known_by_its_verifier(password: str, verifier: str) -> None:
+def test_a_password_is_checked_against_its_verifier(password: str, verifier: str) -> None:
     assert fits_verifier(password, verifier, ITERATIONS)
     assert not fits_verifier(f"{password}x", verifier)
 
@@ -185,7 +185,7 @@ def test_correct_roles_are_not_altered(roles: dict[str, Any], written: list[str]
     assert sorted(set(database.written)) == written
 
 
-def test_the_former_password_is_kept_in_a_moment_without_sessions(tmp_path: Path) -> None:
+def test_the_previous_password_is_kept_even_while_no_client_is_logged_in(tmp_path: Path) -> None:
     names = [f"{name}_password" for name in Database().roles]
     secrets = mounted(tmp_path, **{name: getattr(SECRETS, name) for name in names})
     mounted(tmp_path, **dict.fromkeys(names, "new"))

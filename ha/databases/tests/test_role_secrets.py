@@ -65,7 +65,14 @@ def test_a_password_is_encoded_in_a_url_and_literal_elsewhere() -> None:
         ({"password": b"x"}, True, True, ["PGPASSWORD", "uri", "user"]),
         ({"password": b"x"}, False, True, []),
     ],
-    ids=["fits", "does not fit", "of the user's own", "not the primary", "keys of a later release", "bare"],
+    ids=[
+        "up to date",
+        "outdated",
+        "the user's Secret",
+        "not the primary",
+        "keys of a later release",
+        "the user's Secret with only a password",
+    ],
 )
 def test_outdated_keys_are_updated_only_in_the_platforms_secrets(
     values: dict[str, bytes], ours: bool, update_keys: bool, written: list[str]

@@ -68,10 +68,10 @@ ALONE = replace(ME, streaming=False, receiving_from=None)
     ("primary", "other", "says", "not_within_s", "within_s"),
     [
         pytest.param(LEADER, OTHER, ME, 60, None, id="its primary is healthy"),
-        pytest.param(DOWN, OTHER, ME, 0, 0.2, id="PostgreSQL is down there"),
+        pytest.param(DOWN, OTHER, ME, 0, 0.2, id="PostgreSQL is down on the primary"),
         pytest.param(DOWN, AHEAD, ME, 0.9, 1.3, id="the other one is ahead and goes first"),
         pytest.param(DOWN, STANDS, ME, 5.9, 6.3, id="the other one is a candidate already"),
-        pytest.param(DOWN, None, ME, 0, 0.2, id="the agent there lives, and can vote"),
+        pytest.param(DOWN, None, ME, 0, 0.2, id="only the primary's agent can vote"),
         pytest.param(SWITCHOVER, OTHER, ME, 5.8, 6.3, id="switchover to the other standby"),
         pytest.param(Gone(), OTHER, ALONE, 0.2, 0.5, id="the pod is gone"),
         pytest.param(None, OTHER, ALONE, 0.9, 1.3, id="the connection has ended and the agent is silent"),
@@ -247,8 +247,10 @@ def test_an_interrupted_promotion_is_finished_unless_the_instance_voted_for_a_ne
 @pytest.mark.parametrize(
     ("primary", "received", "done"),
     [
-        pytest.param(DOWN, 101 + (8 << 20), "stop: it keeps rereading a long partial", id="a long one"),
-        pytest.param(DOWN, 101 + 8192, "promote 16", id="a short one"),
+        pytest.param(
+            DOWN, 101 + (8 << 20), "stop: it keeps rereading a long partial", id="a long partial record"
+        ),
+        pytest.param(DOWN, 101 + 8192, "promote 16", id="a short partial record"),
         pytest.param(LEADER, 101 + (8 << 20), None, id="its primary will send the rest"),
     ],
 )

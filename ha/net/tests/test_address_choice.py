@@ -43,6 +43,6 @@ CASES: dict[str, tuple[str, Reply, Hint | None, dict[str, Reply], Choice | None]
 
 
 @pytest.mark.parametrize("case", CASES)
-def test_choice(case: str) -> None:
+def test_the_address_is_chosen_from_the_reply_and_the_lookup(case: str) -> None:
     current, reply, hint, replies, expected = CASES[case]
     assert choose(current, reply, hint, ["old"], lambda address: replies.get(address, NONE)) == expected

@@ -52,7 +52,7 @@ def test_without_a_secret_a_self_signed_certificate_is_created_once(
     assert metric.samples[0].value > 3649 * 86400
 
 
-def test_a_secret_that_comes_late_is_taken_at_once(settings: Settings, mounted: Path) -> None:
+def test_a_secret_that_appears_later_is_used_at_once(settings: Settings, mounted: Path) -> None:
     told: list[bool] = []
     shown = Certificate(settings, HOST, lambda: told.append(True))
     mount(mounted, leaf := x509.leaf(["db.example.org"], NOW, DAY, OURS))

@@ -62,7 +62,7 @@ def test_nxdomain_is_an_answer_and_a_timeout_is_not(
 @pytest.mark.parametrize(
     ("found", "address"), [(SILENCE, "10.0.0.1"), (GONE, ""), (LookupResult("10.0.0.2"), "10.0.0.2")]
 )
-def test_only_an_answer_takes_an_address_away(found: LookupResult, address: str) -> None:
+def test_only_a_negative_answer_removes_an_address(found: LookupResult, address: str) -> None:
     after = merge_lookup({"a": KNOWN}, "a", found)["a"]
     assert (after.address, after.error, after.failed) == (address, found.error, found.failed)
     assert merge_lookup({"a": after}, "a", LookupResult("10.0.0.3"))["a"] == LookupResult("10.0.0.3")
@@ -173,7 +173,7 @@ def test_a_connection_to_a_deleted_pod_is_refused_at_once(tmp_path: Path) -> Non
         client.connect((ABSENT, 5432))
 
 
-def test_an_address_is_not_looked_up() -> None:
+def test_an_ip_address_is_not_looked_up() -> None:
     assert resolve("10.0.0.7", 0.25) == "10.0.0.7"
 
 
@@ -236,7 +236,7 @@ def test_the_pods_own_name_and_address_are_not_written_again() -> None:
 
 
 @pytest.mark.parametrize("base", ["", BASE, BASE + "#" * SIZE + "\n", "x" * (SIZE - 1) + "\n"])
-def test_another_address_changes_neither_length_nor_place(base: str) -> None:
+def test_a_changed_address_keeps_the_file_length_and_line_offsets(base: str) -> None:
     longest = "2001:0db8:85a3:0000:0000:8a2e:0370:7334"
     made = [render_hosts(base, {ZERO: address, ONE: "10.0.0.2"}) for address in ("", "10.0.0.1", longest)]
     assert {len(content) % SIZE for content in made} == {0}
@@ -267,7 +267,7 @@ def test_nothing_is_written_when_nothing_changed(path: Path) -> None:
     assert path.read_text() == "somebody else's\n"
 
 
-def test_the_next_container_of_the_pod_knows_what_the_last_one_wrote(path: Path) -> None:
+def test_a_restarted_container_reads_the_addresses_from_the_file(path: Path) -> None:
     Hosts(path).put(ADDRESSES)
     assert Hosts(path).known == ADDRESSES
 

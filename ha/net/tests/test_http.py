@@ -40,7 +40,9 @@ def url() -> Iterator[str]:
         ("/none", None, 404),
     ],
 )
-def test_paths_and_tokens(url: str, path: str, token: str | None, status: int) -> None:
+def test_requests_are_routed_by_path_and_checked_for_their_token(
+    url: str, path: str, token: str | None, status: int
+) -> None:
     headers = {} if token is None else {"Authorization": f"Bearer {token}"}
     assert requests.get(url + path, headers=headers, timeout=60).status_code == status
 

@@ -74,7 +74,7 @@ def statuses(answer: str) -> list[str]:
     ],
     ids=lambda value: str(value)[:50],
 )
-def test_each_length_is_taken_or_refused(
+def test_content_length_is_validated(
     port: int, headers: bytes, status: str, capfd: pytest.CaptureFixture[str]
 ) -> None:
     body = b'"x"' if b"3" in headers and status == "200" else b""
@@ -106,7 +106,7 @@ def test_an_unreadable_body_gets_an_error(
     assert capfd.readouterr().err == ""
 
 
-def test_a_refused_request_leaves_nothing_that_counts_as_the_next(port: int) -> None:
+def test_the_body_of_a_refused_request_is_not_parsed_as_the_next_request(port: int) -> None:
     hidden = b"GET /open HTTP/1.1\r\n\r\n"
     length = b"Content-Length: %d\r\n\r\n" % len(hidden)
     refused = [b"POST /locked HTTP/1.1\r\n" + length + hidden, b"POST /none HTTP/1.1\r\n" + length + hidden]
@@ -114,7 +114,7 @@ def test_a_refused_request_leaves_nothing_that_counts_as_the_next(port: int) -> 
     assert statuses(exchange(port, *refused, last)) == ["401", "404", "200"]
 
 
-def test_half_a_body_is_not_taken_for_the_whole(port: int) -> None:
+def test_a_truncated_body_is_refused(port: int) -> None:
     with socket.create_connection(("127.0.0.1", port), timeout=PATIENCE_S) as client:
         client.sendall(POST + b"Content-Length: 3\r\n\r\n12")
         client.shutdown(socket.SHUT_WR)
@@ -153,7 +153,7 @@ def test_an_endless_request_is_closed(
         ended.set()
 
 
-def test_what_arrived_while_this_process_was_stopped_is_read(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_bytes_that_arrived_while_the_server_was_paused_are_read(monkeypatch: pytest.MonkeyPatch) -> None:
     ours, theirs = socket.socketpair()
     with ours, theirs:
         received = http_limits.Incoming(ours)

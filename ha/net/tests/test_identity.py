@@ -87,13 +87,15 @@ def test_only_the_right_instance_of_this_platform_counts(agents: Agents) -> None
 
 
 @pytest.mark.parametrize(("token", "expected"), [("t", Reply.RIGHT), ("another platform's", Reply.NONE)])
-def test_an_earlier_release_is_known_by_its_status(agents: Agents, token: str, expected: Reply) -> None:
+def test_an_agent_of_an_earlier_release_is_identified_by_its_status(
+    agents: Agents, token: str, expected: Reply
+) -> None:
     status = Route("GET", "/status", lambda _: Answer(200, {"name": ZERO.name}), token)
     agents.start(OLD, replace(agents.settings, me=ZERO.name), [status])
     assert agents.reply(OLD) is expected
 
 
-def test_a_frozen_agent_is_slow(agents: Agents, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_frozen_agent_is_reported_as_slow(agents: Agents, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("ha.net.identity.ANSWER_S", 0.05)
     with socket.create_server((OLD, agents.settings.agent_port)):
         assert agents.reply(OLD) is Reply.SLOW
@@ -184,7 +186,7 @@ def test_a_replaced_pod_is_followed_while_dns_caches_its_old_address(
     cluster.wait_for(LookupResult(NEW, verified=True))
 
 
-def test_without_the_api_a_pod_is_given_up_and_found_again_while_dns_denies_it(
+def test_without_the_api_a_pod_is_given_up_and_found_again_despite_nxdomain(
     agents: Agents, cluster: Cluster
 ) -> None:
     kill = agents.instance(OLD)

@@ -1,4 +1,4 @@
-"""Addresses from the Kubernetes API, DNS in its place, and the warning about a missing Service."""
+"""Pod addresses from the Kubernetes API, the fallback to DNS, and the warning about a missing Service."""
 
 from __future__ import annotations
 

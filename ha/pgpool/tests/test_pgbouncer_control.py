@@ -53,7 +53,9 @@ def facts(words: str, **first: Any) -> PoolFacts:
         (facts("? ? ?"), "held", None),
     ],
 )
-def test_where_transactions_go(seen: PoolFacts, state: str, wanted: str | None) -> None:
+def test_the_server_to_which_pgbouncer_sends_transactions(
+    seen: PoolFacts, state: str, wanted: str | None
+) -> None:
     found = next_upstream(seen, FIRST, held="held" in state, doubted="doubted" in state)
     assert (found and f"{found.name} {found.epoch}") == wanted
 

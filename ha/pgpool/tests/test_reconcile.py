@@ -124,7 +124,7 @@ TABLE = [
 
 
 @pytest.mark.parametrize(("case", "seen", "answers", "seconds", "done"), TABLE, ids=[row[0] for row in TABLE])
-def test_rule(case: str, seen: str, answers: str, seconds: float, done: str) -> None:
+def test_each_rule_chooses_its_action(case: str, seen: str, answers: str, seconds: float, done: str) -> None:
     action = after(seconds, PoolFacts(view(seen), nodes(answers)))
     assert f"{action.do} {action.node}".strip() == done
     assert case.startswith(f"{action.rule}:")

@@ -57,7 +57,7 @@ def test_a_primary_or_an_unfinished_clone_starts_no_election(facts: Facts) -> No
 @pytest.mark.parametrize(
     ("answers", "allowed", "lost"),
     [
-        pytest.param({0: granted(100)}, True, False, id="two of three, equally far"),
+        pytest.param({0: granted(100)}, True, False, id="two of three at the same position"),
         pytest.param({0: granted(100), 2: Silent("replays")}, True, False, id="silence is no refusal"),
         pytest.param({}, False, False, id="alone"),
         pytest.param({0: Silent("stops"), 2: Silent("replays")}, False, False, id="silence is no vote"),
@@ -65,12 +65,24 @@ def test_a_primary_or_an_unfinished_clone_starts_no_election(facts: Facts) -> No
         pytest.param(
             {0: granted(101), 2: granted(100)}, True, False, id="enough without the one that is ahead"
         ),
-        pytest.param({0: granted(101), 2: Silent("detaches")}, False, False, id="the other may be enough"),
-        pytest.param({0: granted(101), 2: Silent("", heard=False)}, False, True, id="the other says nothing"),
+        pytest.param(
+            {0: granted(101), 2: Silent("detaches")},
+            False,
+            False,
+            id="one voter is ahead and the other is undecided",
+        ),
+        pytest.param(
+            {0: granted(101), 2: Silent("", heard=False)},
+            False,
+            True,
+            id="one voter is ahead and the other is unreachable",
+        ),
         pytest.param({0: granted(101), 2: granted(101)}, False, True, id="both are ahead"),
         pytest.param({0: granted(1, epoch=3)}, False, True, id="a voter has a newer epoch's record"),
         pytest.param({0: granted(100), 2: Refused("no", FOUR)}, False, True, id="one refused"),
-        pytest.param({0: Granted(Epoch(1), Position(Epoch(0), 1))}, False, False, id="a vote for another"),
+        pytest.param(
+            {0: Granted(Epoch(1), Position(Epoch(0), 1))}, False, False, id="a vote for another epoch"
+        ),
     ],
 )
 def test_winning_needs_enough_voters_that_are_not_ahead_and_no_refusal(

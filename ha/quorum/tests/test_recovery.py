@@ -16,12 +16,16 @@ STANDBY = Record(promise=Epoch(3), floor=Epoch(3))
     ("record", "in_place"),
     [
         pytest.param(GENESIS, True, id="a primary that promised nothing since"),
-        pytest.param(Record(promise=Epoch(4), leading=Epoch(0), floor=Epoch(0)), False, id="a deposed one"),
         pytest.param(
-            Record(promise=Epoch(3), leading=Epoch(0), floor=Epoch(3)), False, id="one that followed"
+            Record(promise=Epoch(4), leading=Epoch(0), floor=Epoch(0)), False, id="a deposed primary"
+        ),
+        pytest.param(
+            Record(promise=Epoch(3), leading=Epoch(0), floor=Epoch(3)),
+            False,
+            id="a former primary that has followed another",
         ),
         pytest.param(STANDBY, False, id="a standby"),
-        pytest.param(Record(), False, id="one that never did anything"),
+        pytest.param(Record(), False, id="an empty record"),
     ],
 )
 def test_only_a_primary_without_a_higher_promise_may_resume(record: Record, in_place: bool) -> None:
@@ -81,7 +85,7 @@ def test_empty_instances_of_a_new_cluster_do_not_wait_for_each_other() -> None:
 @pytest.mark.parametrize(
     "peers",
     [
-        pytest.param({0: GENESIS, 2: Lost("torn")}, id="a record that was there"),
+        pytest.param({0: GENESIS, 2: Lost("torn")}, id="a damaged record"),
         pytest.param({0: STANDBY, 2: FOUNDER}, id="after an election, an empty peer's votes are unknown"),
         pytest.param({0: FOUNDER, 2: FOUNDER}, id="all peers are empty"),
     ],

@@ -26,9 +26,15 @@ def test_the_epoch_of_a_record_is_known_before_the_row_that_names_it() -> None:
     [
         pytest.param([Term(Epoch(3), 0), Term(Epoch(7), 100)], False, id="it was a standby"),
         pytest.param([Term(Epoch(4), 0), Term(Epoch(7), 100)], True, id="it was the last primary"),
-        pytest.param([Term(Epoch(4), 0), Term(Epoch(6), 50), Term(Epoch(7), 100)], False, id="long ago"),
         pytest.param(
-            [Term(Epoch(3), 0), Term(Epoch(4), 100), Term(Epoch(7), 100)], False, id="wrote nothing"
+            [Term(Epoch(4), 0), Term(Epoch(6), 50), Term(Epoch(7), 100)],
+            False,
+            id="it was primary in an earlier epoch",
+        ),
+        pytest.param(
+            [Term(Epoch(3), 0), Term(Epoch(4), 100), Term(Epoch(7), 100)],
+            False,
+            id="it was the last primary but wrote nothing",
         ),
         pytest.param([Term(Epoch(7), 0)], True, id="unknown"),
     ],
@@ -62,10 +68,10 @@ MINE = (Term(Epoch(0), 0, 1), Term(Epoch(4), 100, 2))
 @pytest.mark.parametrize(
     ("mine", "lsn", "theirs", "way"),
     [
-        pytest.param(MINE[:1], 100, HISTORY, RejoinMethod.STREAM, id="stopped where the other one began"),
         pytest.param(
-            MINE[:1], 101, HISTORY, RejoinMethod.REWIND, id="one record more than that, on the old timeline"
+            MINE[:1], 100, HISTORY, RejoinMethod.STREAM, id="its WAL ends where the new epoch begins"
         ),
+        pytest.param(MINE[:1], 101, HISTORY, RejoinMethod.REWIND, id="its WAL goes beyond the fork"),
         pytest.param(MINE, 100, HISTORY, RejoinMethod.STREAM, id="followed another, and received nothing"),
         pytest.param(MINE, 101, HISTORY, RejoinMethod.CLONE, id="same timeline, other epoch"),
         pytest.param(
@@ -78,7 +84,7 @@ MINE = (Term(Epoch(0), 0, 1), Term(Epoch(4), 100, 2))
         pytest.param((MINE[0], Term(Epoch(4), 90)), 95, HISTORY, RejoinMethod.CLONE, id="unknown timeline"),
         pytest.param(HISTORY, 500, HISTORY, RejoinMethod.STREAM, id="the same history"),
         pytest.param(HISTORY[:1], 50, (HISTORY[0],), RejoinMethod.STREAM, id="behind in the same term"),
-        pytest.param((), 0, HISTORY, RejoinMethod.CLONE, id="nothing at all"),
+        pytest.param((), 0, HISTORY, RejoinMethod.CLONE, id="no history"),
     ],
 )
 def test_divergence_is_decided_by_epochs_and_where_they_began(
@@ -90,10 +96,10 @@ def test_divergence_is_decided_by_epochs_and_where_they_began(
 @pytest.mark.parametrize(
     ("theirs", "expected"),
     [
-        pytest.param((*MINE, Term(Epoch(8), 120, 3)), True, id="its next primary"),
+        pytest.param((*MINE, Term(Epoch(8), 120, 3)), True, id="the same history with one more term"),
         pytest.param((MINE[0], Term(Epoch(4), 100)), True, id="same term, timeline was unknown"),
-        pytest.param(HISTORY, False, id="another one from the same parent"),
-        pytest.param(MINE[:1], False, id="one that never heard of it"),
+        pytest.param(HISTORY, False, id="a sibling history"),
+        pytest.param(MINE[:1], False, id="a history without the last term"),
     ],
 )
 def test_a_history_extends_another_only_if_it_has_all_its_terms(

@@ -19,13 +19,13 @@ from ha.tests.stand_ins import Postgres
     ("room", "now", "expected"),
     [
         pytest.param(9 * GB, 0, 4 * GB, id="a volume of 10 GB"),
-        pytest.param(500 * GB, 0, 128 * GB, id="a large one"),
+        pytest.param(500 * GB, 0, 128 * GB, id="a large volume"),
         pytest.param(GB // 2, 0, GB, id="a full volume still gets the minimum"),
         pytest.param(GB // 2, GB, GB, id="the minimum is kept"),
-        pytest.param(11 * GB, 4 * GB, 4 * GB, id="a little more"),
+        pytest.param(11 * GB, 4 * GB, 4 * GB, id="a little more space"),
         pytest.param(23 * GB, 4 * GB, 4 * GB, id="just below the next change"),
-        pytest.param(24 * GB, 4 * GB, 8 * GB, id="much more"),
-        pytest.param(7 * GB, 4 * GB, 2 * GB, id="less"),
+        pytest.param(24 * GB, 4 * GB, 8 * GB, id="much more space"),
+        pytest.param(7 * GB, 4 * GB, 2 * GB, id="less space"),
     ],
 )
 def test_slots_may_use_half_of_the_available_space(room: int, now: int, expected: int) -> None:

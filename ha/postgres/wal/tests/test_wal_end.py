@@ -73,7 +73,7 @@ TWO_PAGES = 104 + 2 * (PAGE - 24)
         pytest.param(
             TWO_PAGES + PAGE - 39, SEGMENT + PAGE, True, id="the longer header leaves one byte missing"
         ),
-        pytest.param(3 * SEGMENT, 3 * SEGMENT, True, id="a long one"),
+        pytest.param(3 * SEGMENT, 3 * SEGMENT, True, id="a record of several segments"),
         pytest.param(0, SEGMENT, False, id="nothing has arrived yet"),
     ],
 )
