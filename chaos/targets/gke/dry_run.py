@@ -175,7 +175,7 @@ def dry_run(args: argparse.Namespace, say: Say, experiment: Experiment | None = 
     whose = replace(DOWN_IN_CLUSTER[0], title="check who created the cluster", ask=["cluster"])
     with as_settings_error():
         run = Run(settings, to_remove, guard)
-        for line in run.dry_run([whose], Shell(settings.logs / "rehearsal.log")):
+        for line in run.dry_run([whose], Shell(settings.logs / "dry-run.log")):
             say(line)
     say("#   upper-case names are placeholders; the cluster itself is not queried")
     printed = DryRunCluster(settings, say)

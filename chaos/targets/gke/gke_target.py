@@ -16,6 +16,7 @@ from functools import cached_property
 from pathlib import Path
 from typing import Any
 
+import requests
 import yaml
 from jinja2 import StrictUndefined, Template
 
@@ -121,10 +122,8 @@ class GkeTarget(KubernetesTarget):
             node = clients_node(self._kube.node_infos(), self._kube.pods())
             image = self._kube.images("deployment", "pgpool")[0]
             self.has_application = health.APPLICATION in workload_counts(self._kube)
-        settings_from_args = json.dumps(job(node, image, self._role))
-        create = kubectl(
-            s, "create", "--filename=-", "--output=jsonpath={.metadata.uid}", stdin=settings_from_args
-        )
+        manifest = json.dumps(job(node, image, self._role))
+        create = kubectl(s, "create", "--filename=-", "--output=jsonpath={.metadata.uid}", stdin=manifest)
         try:
             uid = self._tool.run(replace(create, into="JOB_UID"))
         except FaultError as error:
@@ -262,10 +261,10 @@ def helpers(image: str, members: Iterable[str], runner: str, owner: str) -> dict
 
 def _made(template: str, **values: Any) -> dict[str, Any]:
     text = Template(Path(__file__).with_name(template).read_text(), undefined=StrictUndefined)
-    settings_from_args: dict[str, Any] = yaml.safe_load(
+    manifest: dict[str, Any] = yaml.safe_load(
         text.render(job=JOB, labels=LABELS, component=COMPONENT, **values)
     )
-    return settings_from_args
+    return manifest
 
 
 def clients_node(nodes: Sequence[NodeInfo], pods: Sequence[PodInfo]) -> str:
@@ -284,9 +283,19 @@ def clients_node(nodes: Sequence[NodeInfo], pods: Sequence[PodInfo]) -> str:
 
 def packed(root: Path) -> str:
     """Return the shell command that writes the clients' source code to stdout as a tar archive."""
-    words = ("tar", "--create", f"--directory={root}", "--exclude=tests", "--exclude=__pycache__", "chaos")
-    # The only module outside chaos/ that the clients import.
-    return shlex.join((*words, "cluster/waiting.py"))
+    tar = ("tar", "--create", "--exclude=tests", "--exclude=__pycache__")
+    sources = (f"--directory={root}", "chaos", "cluster/waiting.py")
+    # The clients run in the pgpool image, which has no `requests`. These packages are pure Python.
+    site_packages = Path(requests.__file__).parents[1]
+    libraries = (
+        f"--directory={site_packages}",
+        "requests",
+        "urllib3",
+        "idna",
+        "certifi",
+        "charset_normalizer",
+    )
+    return shlex.join((*tar, "--exclude=*.so", *sources, *libraries))
 
 
 def open_gke(args: argparse.Namespace, say: Callable[[str], None]) -> GkeTarget:

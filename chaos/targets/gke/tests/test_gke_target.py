@@ -8,6 +8,7 @@ import sys
 from pathlib import Path
 from typing import Any
 
+import psycopg2
 import pytest
 
 from chaos.events import Operation, dump
@@ -209,19 +210,18 @@ def test_printed_command_stores_its_output_in_a_variable() -> None:
 
 def test_packed_source_imports_without_the_hosts_libraries(tmp_path: Path) -> None:
     subprocess.run(f"{packed(ROOT)} | tar x", shell=True, cwd=tmp_path, check=True)
-    blocked = (
-        "import sys; sys.modules.update(dict.fromkeys(['tenacity', 'lightkube', 'pydantic', 'yaml', 'rich']))"
-    )
+    assert not list(tmp_path.glob("chaos/**/tests"))
+    # -S hides this environment's packages. Of the image's packages, the clients may use only psycopg2.
+    for installed in Path(psycopg2.__file__).parents[1].glob("psycopg2*"):
+        (tmp_path / installed.name).symlink_to(installed)
     needed = (
         "chaos.targets.clients_in_pod, chaos.targets.clients, chaos.observers.watch, chaos.clients.generator"
     )
-    code = f"{blocked}; import {needed}"
     done = subprocess.run(
-        [sys.executable, "-c", code], cwd=tmp_path, capture_output=True, text=True, check=False
+        [sys.executable, "-ES", "-W", "error", "-c", f"import {needed}"],
+        cwd=tmp_path,
+        capture_output=True,
+        text=True,
+        check=False,
     )
     assert done.returncode == 0, done.stderr
-    assert not list(tmp_path.glob("chaos/**/tests"))
-    # -S hides the installed project, so every module must come from the archive.
-    subprocess.run(
-        [sys.executable, "-ES", "-c", "import chaos.targets.clients_in_pod"], cwd=tmp_path, check=True
-    )
