@@ -275,7 +275,7 @@ def test_the_dashboard_offers_the_namespace(prometheus: Prometheus, settings: Se
 def test_the_dashboard_shows_a_failover_under_writers(
     prometheus: Prometheus, target: KindTarget, settings: Settings
 ) -> None:
-    """Also draws build/dashboard.png, the picture used in the manual."""
+    """Also draws the dashboard to build/dashboard.png."""
     todo, old = target.access.clients.addresses.todo, primary(target)
 
     def work(writers: Writers) -> None:

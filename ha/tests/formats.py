@@ -131,9 +131,9 @@ def main(words: Sequence[str]) -> str:
     """Run the command, and return its output."""
     verb, folder = words[0], Path(words[1])
     if verb == "settings":
-        messages = Settings.load(folder / "ha.json", folder, "postgres-1")
-        hosts = [member.host for member in messages.members]
-        return f"{hosts} {messages.sync_standbys} {messages.postgres.max_connections}"
+        settings = Settings.load(folder / "ha.json", folder, "postgres-1")
+        hosts = [member.host for member in settings.members]
+        return f"{hosts} {settings.sync_standbys} {settings.postgres.max_connections}"
     if verb == "rewrite":
         return rewrite(folder, int(words[2]))
     if verb == "epochs":

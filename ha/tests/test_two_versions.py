@@ -55,7 +55,7 @@ def test_each_version_reads_what_the_other_writes(
     meant = run_formats(trees, writer, "write", tmp_path)
     assert meant.startswith("vote.json: 8 7 [8] 4 [(0, 0, 1)")
     assert run_formats(trees, reader, "read", tmp_path) == meant
-    for bodies in json.loads((tmp_path / "run_formats.json").read_text()).values():
+    for bodies in json.loads((tmp_path / "messages.json").read_text()).values():
         assert ('"sizes"' in json.dumps(bodies)) is (trees[writer] / "ha/quorum/sizes.py").exists()
 
 
