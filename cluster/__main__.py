@@ -14,7 +14,7 @@ from rich.console import Console
 
 from cluster.gke import cli as gke
 from cluster.images import builder, packages, publish
-from cluster.kind import down, status, up
+from cluster.kind import down, status, up_steps
 from cluster.offline import sources
 from cluster.operations import grow_volumes, rotate_passwords
 from cluster.settings import IMAGE_SOURCES, PRESETS, Settings, cache_dir, for_preset
@@ -58,7 +58,7 @@ def _define_up(command: argparse.ArgumentParser) -> None:
     command.add_argument(
         "--until",
         metavar="STEP",
-        help=f"stop after this step. On kind: {', '.join(up.STEP_NAMES)}. On GKE: {', '.join(gke.STEP_NAMES)}",
+        help=f"stop after this step. On kind: {', '.join(up_steps.STEP_NAMES)}. On GKE: {', '.join(gke.STEP_NAMES)}",
     )
     gke.add_up_options(command)
 
@@ -276,7 +276,7 @@ def _images(args: argparse.Namespace, settings: Settings, console: Console) -> i
 
 
 def _up(settings: Settings, console: Console) -> int:
-    steps = selected(up.steps(settings, sources.choose(settings)), settings.until)
+    steps = selected(up_steps.steps(settings, sources.choose(settings)), settings.until)
     if not run_steps(steps, settings.logs, console):
         return 1
     if settings.until is None:

@@ -10,7 +10,7 @@ from cluster.images import publish
 from cluster.shell import StepFailed
 
 Pending = Mapping[str, Sequence[object]]
-"""Maps a command's key in commands.yaml to the items to run it for. An empty list skips the command."""
+"""Maps a command's key in create_and_delete_cluster.yaml to the items to run it for. No items skip the command."""
 APIS = ("artifactregistry", "compute", "container", "iam")
 NODE_ROLE = "roles/container.defaultNodeServiceAccount"
 READER = "roles/artifactregistry.reader"

@@ -1,4 +1,4 @@
-"""Executes the steps in commands.yaml. Each step runs its queries, its checks, and the commands still needed."""
+"""Executes the steps in create_and_delete_cluster.yaml: their queries, checks, and the commands still needed."""
 
 import json
 import shlex
@@ -17,14 +17,16 @@ from cluster.manifests import folder
 from cluster.shell import Shell, StepFailed
 from cluster.steps import Step
 
-COMMANDS: Mapping[str, Any] = yaml.safe_load(Path(__file__).with_name("commands.yaml").read_text())
+COMMANDS: Mapping[str, Any] = yaml.safe_load(
+    Path(__file__).with_name("create_and_delete_cluster.yaml").read_text()
+)
 REQUIRED_QUERIES = frozenset({"account", "project_state"})
 """If one of these queries fails, all others would fail too, each slowly. So a dry run stops there."""
 
 
 @dataclass(frozen=True)
 class Outline:
-    """A step as defined in commands.yaml."""
+    """A step as defined in create_and_delete_cluster.yaml."""
 
     name: str
     title: str
@@ -42,7 +44,7 @@ UP, DOWN_IN_CLUSTER, DOWN = (
 
 
 def filled(line: str, s: GkeSettings, it: object = None) -> str:
-    """Fill in a command template from commands.yaml, and return it quoted for a shell."""
+    """Fill in a command template from create_and_delete_cluster.yaml, and return it quoted for a shell."""
     placeholders = {
         "there": f"--location={s.region}",
         "project": f"--project={s.project}",

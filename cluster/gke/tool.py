@@ -1,4 +1,4 @@
-"""Runs the command lines from commands.yaml with progress reports and retries, and logs their output."""
+"""Runs gcloud and kubectl command lines with progress reports and retries, and logs their output."""
 
 import os
 import re

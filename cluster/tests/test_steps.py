@@ -8,7 +8,7 @@ import pytest
 from rich.console import Console
 
 from cluster.__main__ import exclusive_lock, parser
-from cluster.kind import up
+from cluster.kind import up_steps
 from cluster.offline.sources import Source
 from cluster.settings import Settings, cache_dir
 from cluster.shell import Shell, StepFailed, short
@@ -25,7 +25,9 @@ def screen(steps: list[Step], logs: Path) -> tuple[bool, str]:
 
 def test_up_runs_its_steps_in_the_order_that_help_lists(tmp_path: Path) -> None:
     settings = Settings(root=tmp_path, cache=tmp_path)
-    assert [s.name for s in up.steps(settings, Source("build", "x"))] == list(up.STEP_NAMES) == NAMES
+    assert (
+        [s.name for s in up_steps.steps(settings, Source("build", "x"))] == list(up_steps.STEP_NAMES) == NAMES
+    )
 
 
 @pytest.mark.parametrize(("until", "count"), [(None, 2), ("a", 1), ("b", 2)])

@@ -17,10 +17,10 @@ from datetime import UTC, datetime
 
 import psycopg2
 
+from ha.backup.archive_position import KEPT, end_of, histories, kept, segment_at
 from ha.backup.catalog import Backup, Stanza, sound
 from ha.backup.lineage import mint, newest
 from ha.backup.pgbackrest import PgBackRest, failed
-from ha.backup.pushes import KEPT, end_of, histories, kept, segment_at
 from ha.base.atomic_file import put
 from ha.base.process import CommandFailed, back_off_s
 from ha.base.settings import Settings, SettingsError

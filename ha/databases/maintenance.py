@@ -10,7 +10,7 @@ import psycopg2.extensions
 
 from ha.base import twin_logins
 from ha.base.settings import Settings
-from ha.databases.apply import Databases
+from ha.databases.create_and_alter import Databases
 from ha.databases.platform_passwords import Passwords
 from ha.databases.platform_roles import PlatformRoles
 from ha.postgres import repmgr

@@ -9,7 +9,7 @@ from ha.backup.backups import Backups
 from ha.backup.restore_from_backup import Restoring
 from ha.base.process import Heartbeat
 from ha.base.settings import Member, Settings
-from ha.databases.apply import Databases
+from ha.databases.create_and_alter import Databases
 from ha.databases.declared import DeclaredSource
 from ha.databases.role_secrets import RoleSecrets
 from ha.failover.actions import Actions

@@ -23,7 +23,7 @@ from ha.pgpool.api import routes
 from ha.pgpool.config import write
 from ha.pgpool.logins import Logins
 from ha.pgpool.pcp import PcpError
-from ha.pgpool.pool import Pool
+from ha.pgpool.pooler_state import Pool
 from ha.pgpool.reconcile import PERIOD_S, Action, History, decide, pause_s, remember, troubled
 from ha.pgpool.status import PoolFacts
 

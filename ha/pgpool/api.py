@@ -14,7 +14,7 @@ from ha.net.certificate_reload import expiry
 from ha.net.http import PREFIX, Answer, Route, metrics_text, registry
 from ha.pgpool.children import Usage
 from ha.pgpool.pgbouncer_control import PooledPort
-from ha.pgpool.pool import Pool
+from ha.pgpool.pooler_state import Pool
 from ha.pgpool.status import PoolFacts, view_primary
 from ha.postgres.sql import QueryFailed
 

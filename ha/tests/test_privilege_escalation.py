@@ -18,7 +18,7 @@ import pytest
 
 from ha.base.settings import Settings
 from ha.commands import restore_test
-from ha.databases.apply import Databases
+from ha.databases.create_and_alter import Databases
 from ha.databases.declared import Database, Declared, DeclaredSource
 from ha.databases.extensions import create_extension
 from ha.databases.pending_statements import IMPORT, Change, Item, Statement

@@ -13,9 +13,9 @@ import psycopg2.extensions
 import pytest
 
 from ha.base.settings import Secrets
-from ha.databases import apply as databases
+from ha.databases import create_and_alter as databases
 from ha.databases import pending_statements
-from ha.databases.apply import Databases
+from ha.databases.create_and_alter import Databases
 from ha.databases.declared import Database, Declared, DeclaredSource, Role
 from ha.databases.platform_roles import ensure_tables
 from ha.databases.role_secrets import RoleSecrets
