@@ -19,7 +19,7 @@ log = logging.getLogger("ha.presence")
 AWAY = "kube-flask/away"
 """The annotation that lists the voting instances that are down; empty if there are none."""
 SETTLED_S = 5.0
-"""How long an instance must be down before it is listed. During a failover the API call would compete for CPU."""
+"""How long an instance must be down before it is listed. An earlier API call would take CPU from the failover."""
 RETRY_S = 10.0
 """The retry delay after the API server has rejected the annotation."""
 
@@ -62,7 +62,7 @@ class AbsenceAnnotation:
         try:
             self._pods.annotate(self._me, {AWAY: now})
         except ApiError as error:
-            # The RBAC Role may still be that of an earlier release.
+            # The pod's RBAC Role may still be that of an earlier release, which does not allow this patch.
             if self._refused != str(error):
                 log.warning(
                     "cannot annotate this pod, so a rollout may delete it while another instance is down: %s",

@@ -1,4 +1,10 @@
-"""Carry out the agent's decisions: start, stop and promote PostgreSQL, and stop it from receiving WAL."""
+"""Carry out the agent's decisions: start, stop and promote PostgreSQL, and stop it from receiving WAL.
+
+An epoch is the number of one election, and of its winner's term as primary. The vote record is the file in which an
+instance stores its votes and the primaries that it has followed. The epoch's row is the row that a new primary first
+writes to `kube_flask.epochs`. The vote lock serializes votes with every change to PostgreSQL and to the stored election
+state.
+"""
 
 from __future__ import annotations
 
@@ -112,7 +118,10 @@ class Actions:
 
     @property
     def resuming(self) -> bool:
-        """Whether PostgreSQL was started to resume as primary and awaits promotion. A newer vote ends that."""
+        """Whether PostgreSQL was started to resume as primary and awaits promotion.
+
+        This becomes false once the instance votes for a newer epoch.
+        """
         memory = self._voter.record
         may_lead = isinstance(memory, Record) and memory.promise == memory.leading
         return self._resuming and self._server.running and may_lead
@@ -262,8 +271,8 @@ class Actions:
         self._as_primary = True
         self._resuming = False
         try:
-            # Publish the epoch in PostgreSQL. The pooler agents may rely on it from now on: every older primary is
-            # outdated.
+            # Publish the epoch in PostgreSQL, where the agents of the pooler pods read it. From now on they may treat
+            # every older primary as outdated.
             self.admission.publish(epoch, is_open=is_open)
             # Slots can be created on a standby, so create them while repmgr is starting.
             repmgr.promote(self._settings, self._server, self.beat, lambda: self._prepare(epoch))
@@ -294,7 +303,10 @@ class Actions:
             log.warning("could not publish the latest ALTER SYSTEM settings: %s", str(error).strip())
 
     def finish_promotion(self) -> None:
-        """Write the epoch's row after the promotion, and only then announce the new primary. Raises psycopg2.Error."""
+        """After the promotion, write the epoch's row to `kube_flask.epochs`, and only then announce the new primary.
+
+        Raises psycopg2.Error.
+        """
         memory = self._voter.record
         assert isinstance(memory, Record)
         epoch = memory.leading
@@ -314,7 +326,7 @@ class Actions:
         log.info("decision lead %s on timeline %d", epoch, now.timeline)
 
     def status(self) -> NodeStatus:
-        """Return the last sample of PostgreSQL."""
+        """Return the most recently polled status of PostgreSQL."""
         return self.sampler.status
 
     def _apply_parameters(self) -> None:

@@ -69,7 +69,10 @@ class Decisions(logging.Handler):
 
 
 class History:
-    """Reads and writes history.json. It is outside PGDATA, so a clone does not copy it and other releases ignore it."""
+    """Reads and writes history.json.
+
+    The file is outside PGDATA, so a clone does not copy it. Releases that do not know the file ignore it.
+    """
 
     def __init__(self, volume: Path, failovers: Failovers, decisions: Decisions) -> None:
         self._file, self._failovers, self._decisions = volume / FILE, failovers, decisions

@@ -1,4 +1,8 @@
-"""Both sides of an election: a candidate requests votes, and a voter answers (failover.md, rules 2 and 4 to 9)."""
+"""Both sides of an election: a candidate requests votes, and a voter answers (failover.md, rules 2 and 4 to 9).
+
+An epoch is the number of one election, and of its winner's term as primary. The vote lock serializes votes with every
+change to PostgreSQL and to the stored election state.
+"""
 
 from __future__ import annotations
 
@@ -44,7 +48,7 @@ VOTE_TIMEOUT_S = 2.0
 a machine with threefold overload that takes up to 2.1 s. A candidate does not wait for votes that it does not need, so
 a long timeout costs nothing."""
 UNCLAIMED_S = 10.0
-"""How long an epoch won for repmgrd stays open for repmgrd's promote_command."""
+"""After this instance wins an election that repmgrd requested, how long it waits for repmgrd's promote_command."""
 RETRY_S = 0.05
 """The delay before a vote request is repeated to a voter that answered "not yet". It grows by this much each time, or
 the requests would keep that voter's machine busy."""
@@ -124,20 +128,23 @@ class Campaign:
             if not isinstance(bound, Bound):
                 return ElectionResult(None, bound.why)
             self._voter.persist(self._with_new_lineage(bound.record) if forced else bound.record)
-            # The failpoint comes after the record: other instances leave a recorded winner alone for longer than the
-            # failpoint delays it.
+            # This test failpoint delays the promotion only after the win is recorded. Other instances then see the win,
+            # and hold back their own elections for longer than the delay lasts.
             self._failpoints.hold("hold-before-promote", self._actions.beat)
             self._actions.promote(epoch)
             return ElectionResult(epoch, f"promoted as primary of {epoch}")
 
     def _with_new_lineage(self, record: Record) -> Record:
-        """Give the record a new lineage: the WAL archive may hold WAL that only the missing instances had."""
+        """Start a new lineage (a separate history in the backup repository) after a forced promotion.
+
+        The old lineage's WAL archive may hold WAL that only the missing instances had.
+        """
         if not self._settings.backup.on:
             return record
         return replace(record, lineage=mint(datetime.now(UTC), [record.lineage]))
 
     def close_unclaimed(self) -> None:
-        """Abandon an epoch that was won for repmgrd if repmgrd has not promoted in time. Called at every tick."""
+        """Give up an election that repmgrd requested, if repmgrd has not promoted in time. Called at every tick."""
         if time.monotonic() - self._won_at < UNCLAIMED_S or not self._running.acquire(blocking=False):
             return
         try:
@@ -173,7 +180,8 @@ class Campaign:
                 # On promotion PostgreSQL would write an unreached timeline into the history of its new one.
                 if why_not := self._actions.stop_if_timeline_unreached():
                     return ElectionResult(None, f"this instance must restart first: {why_not}")
-                # Record the candidacy without querying PostgreSQL first: once it is visible, others do not compete.
+                # Record the candidacy without querying PostgreSQL first. The sooner other instances see the candidacy,
+                # the less likely they are to start competing elections.
                 bound = start_election(
                     self._voter.quorum, self._voter.record, self._actions.last_facts(), seen, sizes, members
                 )
@@ -200,7 +208,7 @@ class Campaign:
             time.sleep(RETRY_S)
 
     def _voters(self, record: Record) -> tuple[Member, ...]:
-        """Return the other voting instances, for the largest cluster size that must elect (failover.md, rule 19).
+        """Return the other voting instances, for the largest cluster size that needs a quorum (failover.md, rule 19).
 
         A cached LSN is safe here: an older LSN gives more voters, never fewer.
         """
@@ -326,7 +334,7 @@ class VoteHandler:
         return given
 
     def _vote(self, request: Request, statuses: Mapping[Epoch, NodeStatus | None]) -> Answer:
-        """Decide under the vote lock. statuses: the current status of the candidate of each relevant epoch."""
+        """Decide on the vote under the vote lock. statuses: the candidate's status for each epoch in `_depends_on`."""
         voter, actions = self._voter, self._actions
         if not statuses.keys() >= self._depends_on(request):
             return Silent("this vote now depends on the status of another candidate")
@@ -347,7 +355,11 @@ class VoteHandler:
         return answer(voter.voting_record, actions.facts(), request.epoch)
 
     def _depends_on(self, request: Request) -> set[Epoch]:
-        """Return the epochs whose candidates must be queried: the last one voted for, and one that stops a primary."""
+        """Return the epochs whose candidates must be queried before this vote.
+
+        These are the epoch of another candidate that this instance has just voted for, and the requested epoch if the
+        vote would stop PostgreSQL as primary here.
+        """
         held, decided = self._recent_rival(request.epoch), self._consider(request, None)
         stops = isinstance(decided, Bound) and Act.STOP_PRIMARY in decided.acts
         return ({held} if held is not None else set()) | ({request.epoch} if stops else set())

@@ -15,6 +15,8 @@ rules aim at one candidate at a time:
 9. `is_settling`: a new primary is not deposed before its standbys have had time to connect.
 10. `is_election_under_way`: a switchover does not turn to a second standby while the first may still win.
 11. `is_repmgrd_mistaken`: repmgrd may not depose a primary that the agent can still see.
+
+An epoch is the number of one election, and of its winner's term as primary.
 """
 
 from __future__ import annotations
@@ -63,26 +65,31 @@ RANK_S = 1.0
 DOWN_S = 0.05
 """The delay before an election when the primary's own agent reports that PostgreSQL is down, which is conclusive."""
 GONE_S = 0.3
-"""The delay, one more poll, when replication has ended and the primary's agent refuses connections. The agent is PID 1
-of PostgreSQL's container, so both have exited."""
+"""The delay before an election when replication has ended and the primary's agent refuses connections.
+
+It allows one more poll. The agent is PID 1 of PostgreSQL's container, so both have exited.
+"""
 CUT_S = 1.0
-"""The delay, a few more polls, when replication has ended and the agent times out. Overload can cause that, too."""
+"""The delay before an election when replication has ended and requests to the primary's agent time out.
+
+It allows a few more polls, because overload can cause the same symptoms.
+"""
 SWITCHOVER_S = 6.0
 """The delay while the primary runs a switchover. It outlasts one attempt (a vote and a promotion), because a second
 candidate would depose the first. If the attempt fails or the agent exits, another state and its delay apply."""
 NO_PRIMARY_S = 1.5
-"""The delay when this instance has seen no primary yet: in a cold start the others may be moments behind."""
+"""The delay before an election when no primary has been seen yet. In a cold start the others may still be starting."""
 CANDIDACY_S = 6.0
 """How long an election (2 to 4 s) and a promotion may take."""
 PROMOTING_S = 20.0
-"""How long a winner's promotion may take under load. Another candidate would make it step down again."""
+"""How long a winner's promotion may take under load. Other instances wait, as an election would depose the winner."""
 BACK_OFF_S = (0.3, 1.0)
 """The range of the delay after a lost election, doubled by each further consecutive loss."""
 MAX_DOUBLINGS = 4
 ELECTING_S = 2.0
-"""How long a voter stays with a candidate that may or may not have won: an election takes 0.1 to 2 s."""
+"""How long a voter refuses other candidates while its own candidate's result is open. An election takes 0.1 to 2 s."""
 STICKY_S = PROMOTING_S
-"""How long a voter stays with a candidate that has won."""
+"""How long a voter refuses other candidates while its own candidate has won and is being promoted."""
 
 
 class PrimaryState(Enum):
@@ -110,7 +117,10 @@ class PrimaryObservation:
 
 
 def progressing_standbys(primary: NodeStatus) -> int:
-    """Return to how many standbys a primary's replication makes progress. An older agent reports only `confirming`."""
+    """Return the number of standbys to which a primary's replication makes progress.
+
+    An agent of an older release reports only `confirming`, the number of standbys that acknowledge commits.
+    """
     return max(primary.confirming, primary.advancing)
 
 
@@ -200,7 +210,7 @@ def would_lose(quorum: Quorum, followed: Epoch | None, peers: Mapping[str, NodeS
 def is_disqualified(damage: str, peers: Mapping[str, NodeStatus | None]) -> bool:
     """Return whether an instance must not be a candidate because its databases are damaged and another's may not be.
 
-    If all are damaged, one of them may still be able to serve the other databases.
+    If all instances are damaged, any may be a candidate: it may still be able to serve its undamaged databases.
     """
     others = [peer for peer in peers.values() if peer and peer.whole]
     return bool(damage) and not (others and all(peer.damage for peer in others))

@@ -2,6 +2,8 @@
 
 Every agent also stores the failovers that the others report, because the winner may be gone by the time an operator
 reads them. decision_log.py saves them on the volume.
+
+An epoch is the number of one election, and of its winner's term as primary.
 """
 
 from __future__ import annotations
@@ -24,7 +26,10 @@ log = logging.getLogger("ha.failovers")
 MAX_ENTRIES = 10
 TIMEOUT_S = 1.0
 FETCH_EVERY_S = 4.0
-"""An agent closes a connection that is idle for 5 s, and a new one costs a TLS handshake."""
+"""How often to fetch the peers' failovers.
+
+An agent closes a connection that is idle for 5 s, and a new one would cost a TLS handshake.
+"""
 
 
 @dataclass(frozen=True)
@@ -68,7 +73,11 @@ class Failovers:
         self._pollers: dict[Member, Poller] = {}
         self.known: tuple[Failover, ...] = ()
         self._since = 0.0
-        """When epoch numbering last restarted (Unix time), or 0. The lineage is no substitute: it needs backups on."""
+        """When the epoch numbers last restarted, as after a restore (Unix time), or 0. Older failovers are dropped.
+
+        The ID of the cluster's history in the backup repository cannot replace this time: it exists only with backups
+        on.
+        """
 
     def to_json(self) -> dict[str, Any]:
         """Return the body of GET /failovers."""
@@ -83,7 +92,10 @@ class Failovers:
         self._merge(reported, since if 0 < since <= time.time() else 0.0)
 
     def restart_epochs(self) -> None:
-        """Drop all failovers when epochs restart at 0, or they would sort above new ones. `since` informs peers."""
+        """Drop all failovers when epoch numbers restart at 0, or the old failovers would sort above new ones.
+
+        Peers drop theirs when they read the new `since` time from GET /failovers.
+        """
         self._merge((), time.time())
 
     def forget(self) -> None:

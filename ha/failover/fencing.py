@@ -4,6 +4,9 @@ A primary stops when it is deposed (a newer epoch has a primary, or its standbys
 isolated from its standbys and from the majority of agents, or when it accepts no new connections. It could get no
 commit acknowledged after a failover anyway, but it would serve stale reads. If the agent itself hangs, watchdog.py
 stops the primary. See docs/design/failover.md, "Fencing".
+
+An epoch is the number of one election, and of its winner's term as primary. The vote lock serializes votes with every
+change to PostgreSQL and to the stored election state.
 """
 
 from __future__ import annotations
@@ -96,8 +99,8 @@ class Fencing:
     def _why_deposed_or_isolated(self, peers: list[Peer], confirming: int, isolated_s: float) -> str | None:
         instance = self._instance
         needed = instance.voter.quorum.sync_standbys
-        # A standby that has voted for a higher epoch may be released in a moment, so missing acknowledgements count
-        # only after the time of an election. A newer primary stops this one at once.
+        # A standby that has voted for a higher epoch stops acknowledging, but resumes if that candidate gives up. So
+        # missing acknowledgements count only once an election would be over. A newer primary stops this one at once.
         unconfirmed_s = self._unconfirmed.update(confirming < needed)
         fenced = not instance.settings.failpoints.on("fence-off")
         counted = confirming if fenced and unconfirmed_s >= CANDIDACY_S else needed

@@ -1,4 +1,7 @@
-"""Create and connect the components of one instance's agent. The main loop and the HTTP endpoints share them."""
+"""Create and connect the components of one instance's agent. The main loop and the HTTP endpoints share them.
+
+A tick is one iteration of the agent's main loop.
+"""
 
 from __future__ import annotations
 
@@ -144,7 +147,7 @@ class Instance:
             wake_peers(self.settings.resized(self.voter.quorum.members))
 
     def _followed(self) -> tuple[Member, Epoch] | None:
-        """Return the primary that this standby is configured to stream from, and its epoch."""
+        """Return the primary that this standby is configured to stream from, and that primary's epoch."""
         epoch = self.voter.following
         if epoch is None:
             return None

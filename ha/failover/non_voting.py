@@ -2,6 +2,9 @@
 
 The primary keeps replication slots for those that the settings list. A non-voting instance that starts on the volume of
 an earlier cluster is cloned.
+
+An epoch is the number of one election, and of its winner's term as primary. The vote record is the file in which an
+instance stores its votes and the primaries that it has followed.
 """
 
 from __future__ import annotations
@@ -34,8 +37,8 @@ def why_foreign(member: Member, me: NodeStatus, primary: NodeStatus) -> str | No
         return "its data has another system identifier"
     if mine.history and mine.history[:1] != theirs.history[:1]:
         return "its data is from before a restore"
-    # An empty lineage is normal in the current epoch: it is assigned seconds after backups begin, and copied while the
-    # instance streams.
+    # The lineage names the cluster's history in the backup repository. It may be empty on an instance that follows the
+    # current primary: the primary assigns it seconds after backups begin, and a streaming instance copies it later.
     if mine.lineage != theirs.lineage and (mine.lineage or mine.floor != primary.leads):
         return "its data is from another lineage"
     # A read replica that cannot follow may simply be cloned: no election relies on its vote record.

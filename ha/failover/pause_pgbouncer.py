@@ -25,7 +25,7 @@ __all__ = ["PgBouncerPause"]
 
 log = logging.getLogger("ha.handoff")
 GIVE_UP_S = 12.0
-"""After this time the last attempt begins. The switchover aborts the transactions that outlast that attempt."""
+"""After this many seconds, the last attempt to pause begins. The switchover aborts transactions that outlast it."""
 FIRST_S, LONGEST_S = 0.5, 2.0
 """How long one attempt waits for open transactions to finish. Each attempt doubles it, up to the maximum."""
 BETWEEN_ATTEMPTS_S = 0.3
@@ -72,7 +72,10 @@ class PgBouncerPause:
                     self._call_all("POST", "hold", pools, TIMEOUT_S)
 
     def _find(self) -> set[str]:
-        """Return the pooler pods' addresses. Also use their agents' sessions, because a drain may have evicted DNS."""
+        """Return the pooler pods' addresses, from DNS and from their agents' sessions in pg_stat_activity.
+
+        DNS alone is not enough, because a node drain may have evicted the DNS pods.
+        """
         named = pool_addresses(self._settings)
         return {*named, *(address for (address,) in self._query(POOLS))}
 

@@ -1,6 +1,8 @@
 """Communicate with the other instances' agents: poll their status, send requests, and watch the followed primary.
 
 Each peer is polled in its own thread, so that an unresponsive one delays no other. A status of None means no response.
+
+An epoch is the number of one election, and of its winner's term as primary.
 """
 
 from __future__ import annotations
@@ -28,7 +30,7 @@ __all__ = ["PERIOD_S", "Heard", "Peers", "Watcher", "wake_others", "wake_peers"]
 log = logging.getLogger("ha.peers")
 PERIOD_S = 0.25
 UNEXPECTED_S = 60.0
-"""The poll interval for an ordinal that is neither voting nor configured. `extend` cuts the wait short."""
+"""The poll interval for an ordinal that neither votes nor is in the settings. `Peers.extend` ends the wait early."""
 TIMEOUT_S = 1.0
 WAKE_S = 0.5
 FRESH_S = 2.25
@@ -156,7 +158,8 @@ class Peers:
             return Gone() if any(word in str(error) for word in GONE_WORDS) else None
         except ValueError as error:
             log.debug("%s sent an invalid response: %s", member.name, error)
-            # Another pod may have this IP address by now, and a persistent connection would stay with that pod.
+            # Reconnect next time: another pod may have taken over this IP address, and an open connection would keep
+            # reaching that pod.
             session.close()
             return None
 
@@ -190,7 +193,10 @@ class Watcher:
         self._notice = notice
         self._state = PrimaryState.NO_PRIMARY
         self._no_progress = self._unheard = (0.0, time.monotonic())
-        """The seconds without progress, and without a response as primary; each with the time of its last poll."""
+        """Two timers: the seconds without replication progress, and since the peer last answered as primary.
+
+        Each is paired with the time of the last poll.
+        """
         self._assured: tuple[Epoch, float] | None = None
 
     @property

@@ -1,4 +1,7 @@
-"""The main loop's tick on a primary: finish the promotion, admit clients, and step down if fencing says so."""
+"""The main loop's tick on a primary: finish the promotion, admit clients, and step down if fencing says so.
+
+A tick is one iteration of the agent's main loop.
+"""
 
 from __future__ import annotations
 

@@ -3,6 +3,10 @@
 See failover.md, rules 11 and 12. A clone may take hours, and an election may need this instance's vote meanwhile. So
 the clone runs without the vote lock. If the primary fails while the old data is still here, the clone is abandoned and
 the instance votes with its old data.
+
+The vote record is the file in which an instance stores its votes and the primaries that it has followed. The vote lock
+serializes votes with every change to PostgreSQL and to the stored election state. An epoch is the number of one
+election, and of its winner's term as primary.
 """
 
 from __future__ import annotations
@@ -45,7 +49,10 @@ __all__ = ["NotEnoughSpace", "Plan", "Rejoin", "Resync", "Retries", "choose_rejo
 
 log = logging.getLogger("ha.node")
 ALONE_S = 2.0
-"""After this long without acknowledging standbys, the primary may have to be replaced by an election."""
+"""After this long without acknowledging standbys, the primary may have to be replaced by an election.
+
+That election may need the vote of an instance that is being cloned.
+"""
 UNLED_S = 10.0
 """A clone is abandoned after this long without a primary, which is longer than any poll takes. Usually the copy fails
 by itself when its primary does."""
@@ -276,7 +283,7 @@ class Resync:
             self._ran_out = "No space left" in error.output
             raise
         self._ran_out = False
-        # Delete the data that an earlier clone set aside. That can take long, so do it without the vote lock.
+        # Delete the old data directory that a clone has set aside. That can take long, so do it without the vote lock.
         self._volume.drop_aside(self._actions.beat)
         while not self._adopt(plan):
             self._actions.beat()

@@ -3,6 +3,8 @@
 `synchronous_standby_names` is on PostgreSQL's command line, where ALTER SYSTEM cannot change it. So the primary
 announces the new number first, and its standbys restart one at a time with the new list while the others acknowledge
 commits. That only saves time: a winner whose list does not match its epoch restarts before it is promoted (actions.py).
+
+An epoch is the number of one election, and of its winner's term as primary.
 """
 
 from __future__ import annotations
@@ -24,11 +26,17 @@ __all__ = ["Plan", "Resizing", "is_needed", "is_restart_due", "plan"]
 
 log = logging.getLogger("ha.resizing")
 LAG_BYTES = 16 << 20
-"""A new instance may lag by one segment: a fast shutdown waits until every standby has all WAL, and so do writers."""
+"""How far a new instance may lag before the switchover: one WAL segment.
+
+The primary's fast shutdown waits until every standby has all WAL, and writes are down for that time.
+"""
 READY_S = 2.0
 """How long a plan must be unchanged before it runs. The poolers need a second to stop sending reads to a standby."""
 BOUND_S = 10.0
-"""A new instance's open vote for a higher epoch is released within this time, unless that candidate is gone."""
+"""How long to wait for a new instance that cannot follow the primary because it voted for a higher epoch.
+
+Its candidate gives up within this time, unless that candidate has failed. After that a switchover starts a newer epoch.
+"""
 RETRY_S = 30.0
 """The delay after a failed switchover, because each attempt briefly stops PostgreSQL."""
 
@@ -75,7 +83,10 @@ def plan(now: Settings, wanted: Settings, me: NodeStatus, answers: Answers) -> P
 
 
 def _wait_for_newcomer(newcomer: Member, me: NodeStatus, answers: Answers, successor: str | None) -> Plan:
-    """Explain why a new instance is not streaming. If it has voted for a higher epoch, plan a switchover above that."""
+    """Explain why a new instance is not streaming, and plan a switchover if only that can help.
+
+    An instance that has voted for a higher epoch than the primary's can follow only the primary of a newer epoch.
+    """
     status = answers.get(newcomer.name)
     if status is None:
         return Plan(f"{newcomer.name} does not respond yet; see `kubectl describe pod {newcomer.name}`")

@@ -1,4 +1,7 @@
-"""The main loop's tick on a standby: follow a primary, start an election when due, and repair stalled replication."""
+"""The main loop's tick on a standby: follow a primary, start an election when due, and repair stalled replication.
+
+A tick is one iteration of the agent's main loop.
+"""
 
 from __future__ import annotations
 
@@ -34,27 +37,34 @@ __all__ = ["STUCK_S", "Standby", "oldest_segment"]
 
 log = logging.getLogger("ha.node")
 MISSING_WAL_S = 5.0
-"""A standby that cannot stream for this long may need WAL that its primary has removed. It checks that before it would
-start an election for lack of progress (`DetectionTimes.no_progress_s`), because it may be the cause itself."""
+"""After this long without streaming, a standby checks whether the primary has removed the WAL that it needs.
+
+This is shorter than the wait before an election for lack of progress (`DetectionTimes.no_progress_s`), because the
+standby itself may be the reason why replication makes no progress.
+"""
 NO_WAL_S = 60.0
 """A standby is cloned when no WAL has arrived for this long, for whatever reason, although the primary accepts
 connections. A walreceiver retries ten times a second. The old data is kept until the clone streams."""
 LASTING_S = 5.0
-"""A walreceiver that has streamed for this long without interruption works, even if its primary writes nothing."""
+"""A walreceiver counts as working once it has streamed for this long, even if the primary has written no WAL."""
 FULL_S = 1.0
 DAMAGED_S = 3.0
 """A standby is cloned when every login for this long has found its databases damaged."""
 INCONSISTENT_S = 5.0
-"""A standby that is not consistent yet lacks WAL if it has received none for this long: several times
-wal_retrieve_retry_interval."""
+"""How long a standby that has not reached consistency may receive no WAL before that WAL counts as missing.
+
+This is several times wal_retrieve_retry_interval.
+"""
 REREAD_BYTES = 1 << 20
 """A partial record up to this size does no harm: PostgreSQL rereads it in a few milliseconds, ten times a second
 (wal_retrieve_retry_interval)."""
 STUCK_S = 30.0
 """Replay counts as stuck after this long. No record should take longer, and a query delays replay by only a second."""
 OUTDATED_S = 2.0
-"""The delay before a restart for another number of voting instances. By then the primary has reported whether another
-standby is down."""
+"""How long a standby waits before it restarts to apply a new number of voting instances.
+
+By then the primary has reported whether another standby is down.
+"""
 BACKLOG_S = 1.0
 """The agent receives WAL itself if replay has kept the walreceiver from starting for this long while commits wait."""
 NOW_S = 0.3
@@ -223,9 +233,9 @@ class Standby:
         return left <= 0
 
     def _observe_primary(self, me: NodeStatus) -> PrimaryObservation:
-        """Return the primary's state. A lack of progress counts only while this standby could accept WAL.
+        """Return the primary's state. A lack of replication progress counts only while this standby could accept WAL.
 
-        Otherwise the cause may be here, and this standby would be no better as primary.
+        Otherwise this standby may be the cause of the stall, and it would be no better as primary.
         """
         observation = self._instance.watcher.observation
         is_stalled = observation.state is PrimaryState.NO_PROGRESS
@@ -241,7 +251,10 @@ class Standby:
         return is_disk_quick and (me.streaming or me.settled)
 
     def _low_space_penalty(self, me: NodeStatus, answers: Answers) -> int:
-        """Return how many ranks this standby drops for low disk space, which would force another switchover."""
+        """Return how many places this standby moves back in the order of candidates because it is low on disk space.
+
+        As primary it would soon have to switch over again.
+        """
         spaces = {
             name: status.disk_space
             for name, status in self._instance.of_voters(answers).items()
@@ -252,7 +265,8 @@ class Standby:
     def _has_space_to_promote(self, me: NodeStatus) -> bool:
         """Return whether there is enough free space for a promotion.
 
-        On a full volume this releases the first part of the disk reserve. The rest is kept for writing the vote record.
+        On a full volume, this first releases part of the space that the agent preallocated for emergencies. The rest
+        stays allocated, so that the agent can still record its votes.
         """
         if me.disk_space is None or not me.disk_space.is_full:
             return True
@@ -264,7 +278,7 @@ class Standby:
     def _is_connected(self, me: NodeStatus, observation: PrimaryObservation) -> bool:
         """Return whether the replication connection to the primary is still open.
 
-        If the primary is unreachable, the last sample is too old, so this checks for a walreceiver process.
+        If the primary is unreachable, the cached status may be outdated. Then a walreceiver process must exist, too.
         """
         is_there = observation.state not in (PrimaryState.GONE, PrimaryState.SILENT)
         return me.streaming and (is_there or bool(receivers()))
@@ -298,7 +312,10 @@ class Standby:
         self._failures += 1
 
     def _admit_clients(self, me: NodeStatus) -> None:
-        """Admit clients once this standby streams from the newest primary. Then it shows no rows that may be lost."""
+        """Admit clients once this standby streams from the newest primary.
+
+        Before that, the standby could show rows that the failover has discarded.
+        """
         voter, admission = self._instance.voter, self._instance.actions.admission
         epoch = voter.following
         if epoch is None or not me.streaming or admission.is_open:
@@ -331,8 +348,8 @@ class Standby:
     def _gets_wal(self, me: NodeStatus, epoch: Epoch) -> bool:
         """Return whether new WAL has arrived since the last tick, or streaming has been stable.
 
-        Streaming at this instant proves little: so does, briefly, each attempt that fails at a timeline fork or a
-        removed segment.
+        The state "streaming" alone is not enough. A walreceiver also shows it briefly in each attempt that fails at a
+        timeline fork or at a removed segment.
         """
         before, self._received = self._received, max(self._received, (epoch, me.received))
         return self._streaming.update(me.streaming) >= LASTING_S or self._received > before
@@ -343,7 +360,8 @@ class Standby:
         epoch = voter.following
         missing_s = self._not_streaming.update(epoch is not None and not me.streaming)
         if missing_s >= FULL_S and me.disk_space is not None and me.disk_space.is_full:
-            # There is no space for the next segment, which may hold the very DROP TABLE that frees space everywhere.
+            # Release part of the space preallocated for emergencies, so that the next WAL segment fits. That segment
+            # may contain a DROP TABLE that frees space.
             instance.volume.reserve.spend()
         primary = next((a for a in answers.values() if a and a.leads == epoch), None)
         next_segment = segment_of(me.lsn) if me.settled else awaited_segment()

@@ -13,8 +13,10 @@ from ha.quorum.recovery import restart
 __all__ = ["Bootstrap", "Resume", "Start", "StartStandby", "Wait", "decide_start"]
 
 ELECTION_GRACE_S = 4.0
-"""How long a primary whose PostgreSQL exited stays down if its standbys can elect a successor without it: three times
-as long as an election and a promotion take. After that it resumes as primary."""
+"""How long a primary whose PostgreSQL exited stays down, so that its standbys can elect a successor.
+
+This is three times as long as an election and a promotion take. Without a successor by then, it resumes as primary.
+"""
 
 
 @dataclass(frozen=True)

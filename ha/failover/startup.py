@@ -1,4 +1,8 @@
-"""The main loop's tick while PostgreSQL is down: report why it exited, rewind or clone if necessary, and start it."""
+"""The main loop's tick while PostgreSQL is down: report why it exited, rewind or clone if necessary, and start it.
+
+The vote lock serializes votes with every change to PostgreSQL and to the stored election state. A tick is one iteration
+of the agent's main loop.
+"""
 
 from __future__ import annotations
 
@@ -107,8 +111,8 @@ class Startup:
     def _is_data_unusable(self) -> bool:
         """Whether PostgreSQL keeps exiting on this data, so that a clone must replace it.
 
-        This happens only once: if the clone does not start either, the data is not the cause. Nor is it on a full
-        volume, where a clone would not fit anyway.
+        The data is replaced only once: if the clone does not start either, the data is not the cause. The data is not
+        replaced on a full volume, which explains the exits and has no space for a clone.
         """
         return self._failed_starts >= MAX_FAILED_STARTS and not self._replaced and not self._was_disk_full
 
@@ -174,7 +178,8 @@ class Startup:
             and self._was_disk_full
             and (self._can_elect(answers) or not self._has_space_to_promote())
         ):
-            # As primary it would crash again at the next WAL segment. As a standby it can vote for one with free space.
+            # As primary, PostgreSQL would crash again at the next WAL segment. As a standby, this instance can vote for
+            # a candidate that has free space.
             decision = StartStandby(decision.record)
         if isinstance(decision, Wait):
             return instance.once.say(f"waiting: {decision.why}")
@@ -209,7 +214,7 @@ class Startup:
         self._instance.once.last, self._started = "", time.monotonic()
 
     def _check_disk_full(self) -> None:
-        """Record whether PostgreSQL exited for lack of disk space, and if so release the disk reserve."""
+        """Record whether PostgreSQL exited on a full volume. If so, release space preallocated for emergencies."""
         volume = self._instance.volume
         self._was_disk_full = self._is_full()
         if self._was_disk_full and (freed := volume.reserve.spend() or volume.reserve.spend(last=True)):

@@ -7,6 +7,9 @@ failover, has no effect.
 
 The wait for low CPU load is for drains. A drain evicts all pods of a node at once, so their replacements start just
 when the switchover would run, and each of its steps would wait for a CPU. The primary serves clients during that wait.
+
+An epoch is the number of one election, and of its winner's term as primary. The vote lock serializes votes with every
+change to PostgreSQL and to the stored election state.
 """
 
 from __future__ import annotations
@@ -50,10 +53,16 @@ log = logging.getLogger("ha.handoff")
 FULL_RETRY_S = 30.0
 """The delay after a failed switchover for lack of disk space, because each attempt briefly stops PostgreSQL."""
 FULL_COOLDOWN_S = 600.0
-"""The delay after a successful one. A query that fills the primary's volume with temporary files, and frees them when
-it ends, must not cause one switchover after another."""
+"""The delay after a successful switchover for lack of disk space.
+
+A recurring query may fill the primary's volume with temporary files and free them when it ends. Such a query must not
+cause one switchover after another.
+"""
 STILL_FULL_S = 20.0
-"""A volume that stays full for this long overrides that delay: such a query would have failed and freed its files."""
+"""A volume that stays full for this long overrides FULL_COOLDOWN_S.
+
+If temporary files had filled it, their query would have failed and freed them by then.
+"""
 TAKE_OVER_S = 6.0
 """The timeout of one attempt: the standby's election (2 s at most) and its promotion."""
 TRY_FOR_S = 8.0
@@ -207,9 +216,9 @@ class Switchover:
         return None if streaming else "no standby streams from this instance"
 
     def _release_reserve(self) -> None:
-        """Release the disk reserve if the volume is full, because a checkpoint without free space crashes PostgreSQL.
+        """On a full volume, release space preallocated for emergencies. A checkpoint would otherwise crash PostgreSQL.
 
-        This runs before both checkpoints, since clients keep writing between them.
+        This runs before the explicit checkpoint and again before the shutdown checkpoint, since clients keep writing.
         """
         space, reserve = self._volume.disk_space(), self._volume.reserve
         if space and space.is_full and (freed := reserve.spend() or reserve.spend(last=True)):

@@ -36,5 +36,5 @@ def decide_unlock(
     decided = may_unlock(quorum, as_peer(mine, quorum.ordinal), others, given_up)
     if isinstance(decided, Unlock):
         return decided
-    # The quorum code speaks of ordinals; show the operator pod names.
+    # The messages from ha.quorum name instances by ordinal. Show the operator pod names instead.
     return re.sub(r"ordinal (\d+)", lambda match: settings.member_at(int(match[1])).name, decided)

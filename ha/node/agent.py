@@ -1,6 +1,9 @@
 """The instance agent, PID 1 of the postgres image: its startup, main loop and shutdown.
 
 Each tick of the loop runs the handler for PostgreSQL's current state: down, standby or primary.
+
+The vote record is the file in which an instance stores its votes and the primaries that it has followed. The vote lock
+serializes votes with every change to PostgreSQL and to the stored election state.
 """
 
 from __future__ import annotations
@@ -45,12 +48,16 @@ SCALE_DOWN_S = 45.0
 """During a scale-down, how long a removed voting instance keeps running until the primary no longer needs it. The
 pod's grace period is longer."""
 LINGER_S = 5.0
-"""How long the removed instance's pod then delays its exit. Cleaning up two pods would take CPU just when the poolers
-restart."""
+"""How long an instance that a scale-down removed delays its exit once the primary no longer needs it.
+
+Kubernetes' cleanup of the two removed pods would otherwise take CPU just when the pooler pods restart.
+"""
 SWITCHOVER_RETRY_S = 0.25
 SERVED_WITHIN_S = 2.0
-"""How long a terminating primary waits for its successor's first standby. Clients wait for that standby, and
-Kubernetes' cleanup of an exited pod would slow it down."""
+"""How long a terminating former primary waits until the new primary has a synchronous standby.
+
+Commits wait for that standby, and Kubernetes' cleanup of an exited pod would take CPU from it.
+"""
 
 
 class Agent:
@@ -170,7 +177,10 @@ class Agent:
                     self._compare_with(one)
 
     def _compare_with(self, primary: NodeStatus) -> None:
-        """Discard the vote record and data if they are from another cluster; else copy this primary's lineage."""
+        """Discard the local vote record and data if they are from another cluster than this primary's.
+
+        Otherwise copy the primary's lineage, the name of the cluster's history in the backup repository.
+        """
         instance, voter = self._instance, self._instance.voter
         with voter.locked():
             me = instance.status()

@@ -1,4 +1,7 @@
-"""The agent's HTTP API: probes, metrics, status and votes for other agents, `ha` commands and repmgrd's hooks."""
+"""The agent's HTTP API: probes, metrics, status and votes for other agents, `ha` commands and repmgrd's hooks.
+
+An epoch is the number of one election, and of its winner's term as primary.
+"""
 
 from __future__ import annotations
 
@@ -35,9 +38,12 @@ __all__ = ["families", "force_promotion", "readiness", "routes"]
 
 log = logging.getLogger("ha.node")
 HEARTBEAT_LIMIT_S = 20.0
-"""The loop sends a heartbeat at every tick and during long commands. No single blocking call takes 20 s."""
+"""The liveness probe fails when the main loop has sent no heartbeat for this long.
+
+The loop sends one at every iteration and during long commands. No single blocking call takes 20 s.
+"""
 DISK_LIMIT_S = 300.0
-"""The limit while the agent waits for its disk, as when it writes the vote record during a checkpoint."""
+"""The heartbeat limit while the agent waits for its disk, as when it writes the vote record during a checkpoint."""
 FOLLOW_S = 12.0
 """How long POST /follow waits for the loop to follow the new primary; below repmgrd's standby_follow_timeout (15 s)."""
 POLL_S = 0.2

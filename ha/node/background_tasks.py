@@ -33,14 +33,14 @@ from ha.postgres.wal.wal_switch import WalSwitch
 __all__ = ["BackgroundTasks"]
 
 WATCH_S = 10.0
-"""How long to wait on the startup process and walreceiver before their pids are looked up again."""
+"""How long to wait for the startup process or the walreceiver to exit, before their pids are looked up again."""
 
 
 class BackgroundTasks:
-    """Lists every periodic task with its period in seconds. Only the updater of /etc/hosts is started by the agent.
+    """Lists the periodic tasks with their periods in seconds. The agent creates one more, which updates /etc/hosts.
 
-    owns_volume: set when the agent holds the volume's lock and has read the vote record. Most tasks wait for it, or
-    for PostgreSQL's first start. A task's name is also the name of its logger, `ha.NAME`.
+    owns_volume: set when the agent holds the volume's lock and has read the vote record. Most tasks wait for that
+    event, or for PostgreSQL's first start. A task's name is also the name of its logger, `ha.NAME`.
     """
 
     def __init__(self, instance: Instance, fencing: Fencing, owns_volume: threading.Event) -> None:
@@ -129,7 +129,8 @@ class BackgroundTasks:
             ),
             PeriodicTask("parameters", 1.0, follow.run_once, after=started),
             PeriodicTask("queries", 0.25, queries.poll, after=started, pace=pace),
-            # After a failed standby's connection has closed, logical replication consumers wait for up to this period.
+            # Keep this period short: after a failed standby's connection has closed, logical replication consumers
+            # stall until the next run.
             PeriodicTask("slots", 0.5, slots.run_once, after=started, pace=pace),
             PeriodicTask("slots", 10.0, slots.keep, after=started),
         ]
@@ -179,7 +180,10 @@ class BackgroundTasks:
             self._instance.write_check.run()
 
     def _other_voters(self) -> Answers:
-        """Return the statuses of the other voting instances, if this one votes: it must stay up while one is down."""
+        """Return the statuses of the other voting instances, or none if this instance does not vote.
+
+        Only a voting instance must be protected from a rollout while another voting instance is down.
+        """
         instance = self._instance
         return instance.of_voters(instance.peers.voter_statuses()) if instance.voter.is_member else {}
 

@@ -1,6 +1,11 @@
 """The candidate's side of an election: start, count the votes, then promote or give up.
 
 Each attempt has its own epoch, which ends either promoted or permanently closed (failover.md, rules 2, 7 to 9 and 19).
+
+An epoch is the number of one election, and of its winner's term as primary. The vote record is the file in which an
+instance stores its votes and the primaries that it has followed. A hold is a vote in an election that may still be won;
+it forbids the voter to follow an older primary. N is the number of voting instances (the cluster size), and k the
+number of standbys that must acknowledge a commit.
 """
 
 from __future__ import annotations
@@ -33,13 +38,16 @@ __all__ = [
 RETRY_FOR_S = 2.0
 """How long a refused candidate retries with new epochs (rule 6).
 
-This is longer than a voter relies on its primary's last report of progress.
+A voter refuses for a short time after its primary last reported replication progress. The retries outlast that time.
 """
 WAIT_FOR_S = 4.0
 """How long a candidate waits for votes if none was refused. A former primary must first restart as a standby."""
 
 YIELD_AFTER_S = 1.5
-"""How long a candidate that is behind one voter waits for undecided voters. They stop receiving WAL within 1 s."""
+"""How long a candidate waits for undecided voters once one voter has reported more WAL than the candidate has.
+
+A voter needs up to 1 s to stop receiving WAL before it can vote.
+"""
 
 
 def start_election(
@@ -186,7 +194,8 @@ def lead(record: Memory, facts: Facts, epoch: Epoch, *, forced: bool = False) ->
         return Silent(record.why)
     if record.promise != epoch or record.asking != epoch:
         return Refused(f"this instance has since promised epoch {record.promise}", record.highest)
-    # The holds can be dropped: none is above the promise, so the new floor forbids everything that they did.
+    # Drop the holds (votes in elections that may still be won). None is for an epoch above this one, so the new floor
+    # (the oldest epoch that this instance may follow) already forbids every primary that they forbade.
     updated = replace(
         record,
         asking=None,
@@ -200,7 +209,7 @@ def lead(record: Memory, facts: Facts, epoch: Epoch, *, forced: bool = False) ->
 
 
 def close(record: Record) -> Record:
-    """Return the record with the open election given up. Store it before reporting that to any peer (rule 9)."""
+    """Return the record with the open election given up. Store the record before any peer learns of it (rule 9)."""
     return record.without_candidacy()
 
 
@@ -214,7 +223,10 @@ class EpochState(Enum):
 
 
 def epoch_state(record: Memory, epoch: Epoch) -> EpochState:
-    """Return the state of one of this instance's own epochs (rule 9). Only CLOSED releases its voters."""
+    """Return the state of one of this instance's own epochs (rule 9).
+
+    Only CLOSED allows the instances that voted for the epoch to follow an older primary again.
+    """
     if isinstance(record, Lost):
         return EpochState.UNKNOWN
     if epoch <= record.leading:

@@ -1,6 +1,10 @@
 """Decide what an instance does next, and which primary it may follow (failover.md, rules 10, 11, 15 and 20).
 
 The agent calls `next_action` in every iteration of its loop and carries out the result.
+
+An epoch is the number of one election, and of its winner's term as primary. The vote record is the file in which an
+instance stores its votes and the primaries that it has followed. A hold is a vote in an election that may still be won;
+it forbids the voter to follow an older primary.
 """
 
 from __future__ import annotations
@@ -114,7 +118,8 @@ def next_action(
 def _why_not_yet(quorum: Quorum, leader: Peer) -> str | None:
     """Return why a non-voting instance must wait before it follows this primary, or None (rule 20).
 
-    It follows last. Otherwise it could be the only instance with the new primary's first WAL record.
+    The voting standbys must follow first. Otherwise a non-voting instance could be the only standby that has the new
+    primary's first WAL record.
     """
     theirs = quorum.resized(newest(leader.memory) or quorum.members)
     if quorum.ordinal < theirs.members or leader.confirming >= theirs.sync_standbys:

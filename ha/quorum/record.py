@@ -31,16 +31,16 @@ __all__ = [
 ]
 
 STRIDE = 15
-"""The distance between two epochs of one instance.
+"""The distance between two successive epochs of one instance.
 
-It is a multiple of 3 and 5, so an epoch modulo either cluster size gives the owner's ordinal. Agents of older releases,
-whose stride is their cluster size, therefore compute the same owner.
+It is a multiple of 3 and 5, so an epoch modulo either cluster size gives the ordinal of the epoch's candidate. Agents
+of older releases space their epochs by the cluster size, and therefore compute the same ordinal.
 """
 
 
 @dataclass(frozen=True)
 class Quorum:
-    """An instance's ordinal, the number of voting instances (N), and of standbys that must acknowledge (k).
+    """An instance's ordinal, the number of voting instances (N), and how many standbys must acknowledge a commit (k).
 
     The values come from the vote record, never from repmgr.nodes, which may be stale.
     """
@@ -288,8 +288,9 @@ class Store:
     def _seat(self, record: Record) -> Quorum:
         """Return the quorum to store in the `seat` key.
 
-        While two cluster sizes count, it has 0 members, so that an agent of an older release treats the record as lost.
-        That agent would otherwise drop `sizes` with its next write, and then hold elections under one size only.
+        During a resize, elections need a quorum under two cluster sizes. The stored quorum then has 0 members, so that
+        an agent of an older release treats the record as lost. That agent would otherwise drop `sizes` with its next
+        write, and then hold elections under one size only.
         """
         numbers = [members for members, epoch in record.sizes if epoch >= record.floor]
         return self._quorum.resized(0 if len(numbers) > 1 else next(iter(numbers), self._quorum.members))

@@ -1,4 +1,10 @@
-"""Recover from a restart, a lost vote record, or a lost quorum (failover.md, rules 13, 1 and 16)."""
+"""Recover from a restart, a lost vote record, or a lost quorum (failover.md, rules 13, 1 and 16).
+
+An epoch is the number of one election, and of its winner's term as primary. The vote record is the file in which an
+instance stores its votes and the primaries that it has followed. A hold is a vote in an election that may still be won;
+it forbids the voter to follow an older primary. A cluster size, the number of voting instances, counts if an election
+needs a quorum of that size; during a resize two sizes count.
+"""
 
 from __future__ import annotations
 
@@ -70,7 +76,7 @@ def rebuilt_record(
     promise = max(record.highest for record in records.values())
     stride = max(members, *map(largest, records.values()))
     own = {epoch for epoch in holds if epoch.owner(stride) == quorum.ordinal}
-    # Close its own forgotten elections, unless one of them may have produced a primary that a peer followed.
+    # Mark this instance's forgotten elections as given up, unless one may have produced a primary that a peer followed.
     closed = max(own, default=NEVER) if all(epoch > floor for epoch in own) else NEVER
     return Record(
         promise=promise,
@@ -86,9 +92,12 @@ class Unlock:
     """The plan for a forced promotion without a quorum. Both fields are sorted ordinals."""
 
     voters: tuple[int, ...]
-    """The instances that will vote in the new epoch, this one included."""
+    """The instances that will vote in the new epoch, including the one to be promoted."""
     absent: tuple[int, ...]
-    """Instances that are unreachable, cannot vote, or are ahead but ineligible. WAL that only they have is lost."""
+    """Instances that are unreachable, cannot vote, or have more WAL but may not be candidates.
+
+    WAL that only these instances have is lost.
+    """
 
 
 def may_unlock(
@@ -156,7 +165,7 @@ def _why_wait(quorum: Quorum, numbers: Sequence[int], heard: Sequence[Peer]) -> 
 
 
 def _sizes_after_refusals(me: Peer, peers: Sequence[Peer]) -> Sizes:
-    """Return the sizes that this instance would know as a candidate, after its voters' refusals (rule 18)."""
+    """Return the cluster sizes that this instance would know as a candidate, once refusals reported them (rule 18)."""
     sizes, asked = sizes_of(me.memory), 0
     while (members := max(_counting_for(me, sizes), default=0)) > asked:
         asked = members
@@ -180,9 +189,9 @@ def _proposed_by(quorum: Quorum, peer: Peer, sizes: Sizes) -> int | None:
 
 
 def all_back(quorum: Quorum, peers: Sequence[Peer]) -> bool:
-    """Return whether every other voting instance has a record again, which ends the exception for `ha unlock`.
+    """Return whether every other voting instance has a vote record again after `ha unlock`.
 
-    From then on, an instance that loses its record must again hear from all the others.
+    Until then, a lost record may be rebuilt without an answer from every voting instance. Afterwards it may not.
     """
     members = [peer for peer in peers if peer.ordinal < quorum.members]
     return sum(isinstance(peer.memory, Record) for peer in members) == quorum.members - 1

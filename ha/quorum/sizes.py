@@ -2,6 +2,9 @@
 
 N belongs to an epoch and changes only through an election. A record's `sizes` map each N to the newest epoch that has
 it. A record without sizes comes from an agent of an older release, whose cluster has never been resized.
+
+An epoch is the number of one election, and of its winner's term as primary. The vote record is the file in which an
+instance stores its votes and the primaries that it has followed.
 """
 
 from __future__ import annotations
@@ -56,8 +59,8 @@ def largest_known(quorum: Quorum, record: Memory, peers: Mapping[int, Memory]) -
 def sizes_that_count(record: Memory, lsn: int | None = None) -> tuple[int, ...]:
     """Return the cluster sizes under which this instance needs a quorum to win (rule 19).
 
-    These are the sizes of all epochs that are not older than its data. Without an LSN, the record's floor stands in for
-    the epoch of the data, which gives the sizes that count in any case.
+    These are the sizes of all epochs that are not older than the epoch that wrote its last WAL record. Without an LSN,
+    the newest epoch in which it was or followed a primary is used instead. That gives the sizes that apply at any LSN.
     """
     if not isinstance(record, Record):
         return ()

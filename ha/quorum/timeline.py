@@ -3,6 +3,9 @@
 `next_action.follow` and `candidacy.lead` store the LSN at which an epoch begins before any of its WAL can arrive. So
 the epoch of every flushed record is known, even if the primary crashed before it wrote the epoch's row in
 `kube_flask.epochs`.
+
+An epoch is the number of one election, and of its winner's term as primary. The epoch's row is the row that a new
+primary first writes to `kube_flask.epochs`.
 """
 
 from __future__ import annotations
@@ -40,7 +43,7 @@ class RejoinMethod(Enum):
 
 
 def written(history: Sequence[Term], lsn: int) -> tuple[Term, ...]:
-    """Return the terms that wrote WAL up to `lsn`. An instance may have followed a primary and received nothing."""
+    """Return the terms that wrote WAL up to `lsn`, without those from whose primary no WAL was received."""
     return tuple(term for term in history if term.after < lsn)
 
 
@@ -71,7 +74,8 @@ def opens_at_once(record: Record, quorum: Quorum, *, resuming: bool) -> bool:
     """Return whether a new primary may accept clients before its standbys have acknowledged its WAL.
 
     It must wait if its WAL ends with its own earlier writes. After the restart these are visible, but they can still be
-    lost until standbys have them (I6). `ha unlock` skips the wait, and warns the operator.
+    lost until standbys have them, and a client must never read a row that is lost later (invariant I6). `ha unlock`
+    skips the wait, and warns the operator.
     """
     return record.is_forced or not (resuming or wrote_own_wal_end(record, quorum))
 

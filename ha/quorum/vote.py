@@ -1,6 +1,10 @@
 """The voter's side of an election, and the JSON of requests and answers (failover.md, rules 4 to 6, 18 and 20).
 
 `consider` decides whether to vote. `answer` reports the WAL position once the voter has stopped receiving.
+
+The epoch's row is the row that a new primary first writes to `kube_flask.epochs`. An epoch is the number of one
+election, and of its winner's term as primary. The record (vote record) is the file in which an instance stores its
+votes.
 """
 
 from __future__ import annotations
@@ -134,7 +138,7 @@ class Bound:
 
 @dataclass(frozen=True)
 class Granted:
-    """A vote. The voter's position cannot advance for as long as the vote binds it.
+    """A vote. The voter receives no WAL from an older primary while this election is open, so its position is fixed.
 
     size: the cluster size that the voter recorded for this epoch; 0 from an agent of an older release.
     """
@@ -202,7 +206,8 @@ def _sizes_to_record(record: Record, lsn: int, request: Request) -> Sizes | Refu
         if len(record.sizes) > 1:
             return Silent("the candidate's agent is too old to know that the cluster size has changed")
         return tuple((members, request.epoch) for members, _ in record.sizes)
-    # A vote for a removed instance would make its cluster size count again, although its pod may be terminating.
+    # Refuse a candidate that a scale-down has removed. A vote for it would make elections need a quorum of the old,
+    # larger cluster again, although the removed pods may be terminating.
     if request.epoch.owner(STRIDE) >= max(sizes_that_count(record, lsn), default=STRIDE):
         return Refused("the candidate is not a voting instance at any current cluster size", record.highest)
     if lacks(request.sizes, record.sizes):
@@ -215,7 +220,7 @@ def _sizes_to_record(record: Record, lsn: int, request: Request) -> Sizes | Refu
 
 
 def _why_no_election(quorum: Quorum, facts: Facts, request: Request) -> str | None:
-    """Return why no election is needed, or None (rule 6). A switchover overrides the reasons of a standby."""
+    """Return why no election is needed, or None (rule 6). A switchover request overrides a standby's objections."""
     if facts.primary and facts.confirming >= quorum.sync_standbys:
         return f"this instance is primary, and {facts.confirming} standbys acknowledge its commits"
     if facts.primary and facts.settling:

@@ -1,4 +1,10 @@
-"""An instance's vote record in memory, the lock that guards every decision, and its current role."""
+"""An instance's vote record in memory, the lock that guards every decision, and its current role.
+
+An epoch is the number of one election, and of its winner's term as primary. The vote record is the file in which an
+instance stores its votes and the primaries that it has followed. The epoch's row is the row that a new primary first
+writes to `kube_flask.epochs`. N is the number of voting instances, and k the number of standbys that must acknowledge a
+commit.
+"""
 
 from __future__ import annotations
 
@@ -43,7 +49,10 @@ class Voter:
         self.following: Epoch | None = None
         self.handing_over = False
         self.started_with = settings
-        """The settings behind PostgreSQL's synchronous_standby_names; on a primary, those of its epoch (rule 17)."""
+        """The settings from which PostgreSQL's synchronous_standby_names was built.
+
+        On a primary, they have the cluster size of its epoch (rule 17).
+        """
 
     @property
     def quorum(self) -> Quorum:
@@ -75,7 +84,8 @@ class Voter:
     def voting_record(self) -> Memory:
         """The record from which elections compute positions: the real one, unless a failpoint hides its history."""
         if self._failpoints.on("lineage-off") and isinstance(self.record, Record):
-            # Without a history, every past cluster size would count and no election could be won.
+            # The failpoint hides which epoch wrote the WAL. An election would then need a quorum under every past
+            # cluster size, and could not be won. So keep only the newest size.
             sizes = sorted(self.record.sizes, key=lambda size: size[1])[-1:]
             return replace(self.record, history=LSN_ONLY, sizes=tuple(sizes))
         return self.record

@@ -1,4 +1,7 @@
-"""The agent stores each decision's record and then performs its `acts`, in the order that the model checker assumes."""
+"""The agent stores each decision's vote record first, and then performs the decision's steps (`acts`) in order.
+
+The model checker assumes this order.
+"""
 
 from __future__ import annotations
 

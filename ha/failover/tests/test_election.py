@@ -177,7 +177,10 @@ TAKEN = {"refused": "this node is primary with 1 standbys confirming", "seen": 5
 
 
 def replies(*each: Any) -> Callable[[str, Any], Any]:
-    """Return the replies of postgres-0 and postgres-2 to a vote request. A WAL position stands for a vote."""
+    """Return a function that gives the replies of postgres-0 and postgres-2 to a vote request.
+
+    A WAL position in `each` means a granted vote with that position.
+    """
 
     def reply(name: str, body: Any) -> Any:
         reply_or_position = each[0 if name == "postgres-0" else 1]

@@ -1,4 +1,7 @@
-"""How the backup lineage passes to standbys and when it changes, and PostgreSQL's archive settings."""
+"""How the backup lineage passes to standbys and when it changes, and PostgreSQL's archive settings.
+
+A lineage is one unbroken history of the cluster in the backup repository.
+"""
 
 from __future__ import annotations
 

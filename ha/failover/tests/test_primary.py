@@ -1,4 +1,7 @@
-"""What a primary does in a tick, depending on the peers' statuses and how long they last."""
+"""What a primary does in a tick, depending on the peers' statuses and on how long those statuses persist.
+
+A tick is one iteration of the agent's main loop.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Rejoining: when a clone is abandoned for an election, when it is retried, and what happens to the old data."""
+"""Rejoining: when a clone is abandoned for an election, when it is retried, and what happens to the old data.
+
+An epoch is the number of one election, and of its winner's term as primary. The vote lock serializes votes with every
+change to PostgreSQL and to the stored election state.
+"""
 
 from __future__ import annotations
 
@@ -78,7 +82,7 @@ def test_whether_an_instance_streams_rewinds_or_clones(
 
 
 def test_a_clone_is_planned_and_retried_after_a_delay(world: World) -> None:
-    """During the delay PostgreSQL can run on the old data and vote."""
+    """During the retry delay, PostgreSQL can run on the old data, so the instance can still vote."""
     world.remember(MINE)
     tested, sampler = world.instance.rejoin, world.actions.sampler
     answers, torn = {"postgres-2": LEADER}, Facts(whole=False)
@@ -287,7 +291,7 @@ def test_after_a_clone_runs_out_of_space_the_next_one_replaces_the_old_data(copy
 def test_a_finished_clone_waits_for_the_candidate_that_this_instance_voted_for(
     copying: Copying, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The instance voted for epoch 7 meanwhile. Once that has a primary, the clone is outdated and is dropped."""
+    """The instance voted for epoch 7 during the clone. Once epoch 7 has a primary, the outdated clone is dropped."""
     copying.world.remember(ASKED)
 
     def led(_: float) -> None:

@@ -1,4 +1,4 @@
-"""`ha restore` on one instance: its data is set aside only after the stop step, and it then looks new."""
+"""`ha restore` on one instance: the data is set aside only after PostgreSQL has stopped. The volume then looks new."""
 
 from __future__ import annotations
 

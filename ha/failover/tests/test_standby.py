@@ -1,4 +1,7 @@
-"""What a standby does in a tick, depending on the statuses of its primary and the other standby."""
+"""What a standby does in a tick, depending on the statuses of its primary and the other standby.
+
+A tick is one iteration of the agent's main loop.
+"""
 
 from __future__ import annotations
 

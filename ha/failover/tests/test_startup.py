@@ -84,7 +84,10 @@ def test_a_full_volume_is_no_reason_to_clone(failing: Failing) -> None:
 def test_data_without_a_vote_record_is_marked_unusable_before_a_new_record_is_written(
     failing: Failing, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Otherwise, if the clone fails, the old data would vote with a record that does not describe it."""
+    """The old data is marked as unusable before the rebuilt vote record is stored.
+
+    Otherwise, if the clone fails, the instance would vote with a record that does not describe its data.
+    """
     instance, marked = failing.world.instance, []
 
     def keep(record: Record) -> None:

@@ -3,6 +3,9 @@
 `python -m ha.quorum.model` explores the same configurations as the unit tests, and `--deep` larger ones. `--weak`
 weakens one rule at a time and prints how that loses a write. The images and the wheel do not contain this package.
 
+An epoch is the number of one election. A hold is a vote in an election that may still be won. A record is the file in
+which an instance stores its votes. A size is a number of voting instances.
+
 The model simplifies the following, without hiding any failure:
 
 - Message loss, delay and reordering are not separate events. A sent message stays available, and its receiver may act
@@ -16,7 +19,7 @@ The model simplifies the following, without hiding any failure:
   before the promotion detects a vote that the candidate has cast meanwhile.
 - Only open elections request votes, and a hold ends as soon as its epoch is closed. Late requests and late releases
   would only rule out steps. A stopped primary that does nothing else is like a paused one.
-- A write is acknowledged as soon as k standbys have flushed it while its primary runs (system.py).
+- A write is acknowledged as soon as enough standbys have flushed it while its primary runs (system.py).
 - Replay lags behind the flushed WAL only in configurations with `slow_replay`, and the lag survives a crash.
 - A WAL file is archived as soon as that is allowed (archive.py).
 - Ordinals 0 to 2 may propose another cluster size at any time, because a primary's request may arrive late. They

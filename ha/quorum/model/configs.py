@@ -118,7 +118,10 @@ WEAK: Mapping[str, Config] = {**dict(_weak()), **resize_configs.WEAK}
 
 
 def same_bounds() -> list[Config]:
-    """Return the bounds of WEAK with the real rules. These must pass, or a counterexample could be a model bug."""
+    """Return the configurations of WEAK, with the real rules in place of the weakened ones.
+
+    These must pass. Otherwise a counterexample for a weakened rule could be a bug in the model.
+    """
     weak = (*WEAK.values(), *resize_configs.WEAK_LIVENESS.values())
     names = {replace(config, name="", rules=REAL): config.name for config in weak}
     return [replace(config, name=f"real rules: {name}") for config, name in names.items()]

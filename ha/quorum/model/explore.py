@@ -99,7 +99,10 @@ def _prefix(system: System) -> Trace:
 
 
 def _trace(system: System, way: Trace, parents: dict[State, State | None], end: State) -> Trace:
-    """Replay the path to `end`, so that instances keep their ordinals although the search swaps symmetric ones."""
+    """Return the steps that lead to `end`.
+
+    The search swaps interchangeable instances. The path is replayed so that each instance keeps one ordinal throughout.
+    """
     path = [end]
     while (parent := parents[path[-1]]) is not None:
         path.append(parent)

@@ -1,4 +1,7 @@
-"""Check liveness: from any state, the cluster must elect a primary once all agents run and all messages arrive."""
+"""Check liveness: from any state, the cluster must elect a primary once all agents run and all messages arrive.
+
+An epoch is the number of one election, and of its winner's term as primary.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +22,7 @@ from ha.quorum.vote import Answer, Bound, Facts, Granted, Peer, Refused, Request
 __all__ = ["Healed", "dead_end", "recovers", "stuck"]
 
 ROUNDS = 40
-"""More than enough for two elections per instance. A cluster that needs longer counts as stuck."""
+"""The limit on loop iterations per agent: enough for two elections each. A slower cluster counts as stuck."""
 TRIES = 4
 """How many epochs a refused candidate has time to try."""
 
@@ -67,7 +70,7 @@ def dead_end(system: System, state: State) -> str | None:
 
 
 def _unfinished(state: State) -> set[int]:
-    """Return the ordinals with incomplete data, except instances that have never had a vote."""
+    """Return the ordinals with incomplete data, except those that have never been voting instances."""
     members = max(largest(n.record) for n in state.instances if not n.foreign)
     return {i for i in range(members) if not state.instances[i].whole}
 
@@ -129,10 +132,11 @@ class Healed:
         return self._quiet > 0
 
     def is_healthy(self) -> bool:
-        """Return whether there is a primary and all others stream from it; k suffice if an instance is dead.
+        """Return whether there is a primary and all other instances stream from it.
 
-        With five instances, one may keep a hold on an epoch that only the dead instance could close. It stays detached
-        until a switchover starts a newer epoch.
+        If an instance is dead, the number of standbys that a commit needs is enough. With five instances, a survivor
+        may have voted in an election that only the dead candidate could give up. That survivor receives no WAL until a
+        switchover starts a newer epoch.
         """
         leader = self._leader()
         if leader is None:
@@ -187,7 +191,7 @@ class Healed:
         if i >= MIN_CLUSTER_SIZE and self._join(i):
             return None
         peers, quorum = self._peers(i), steps.quorum(instance)
-        # Model the random back-off of rule 15, which gives others a turn between a failing candidate's attempts.
+        # Model the random back-off of rule 15, which lets other instances run between a failing candidate's attempts.
         pause = self._failed[i]
         due = i not in self.mute and self._quiet > pause
         due = due and self._quiet > pause + rank(quorum, self._position(instance), peers)
@@ -209,7 +213,7 @@ class Healed:
                 self._stream(i)
 
     def _join(self, i: int) -> bool:
-        """Unblock a non-voting instance that cannot follow the primary, as the agents do. Return whether it acted."""
+        """Unblock a non-voting instance that cannot follow the primary, as real agents do. Return True after a step."""
         instance, leader = self.instances[i], self._leader()
         if leader is None or i < leader.members or not self._is_confirmed(leader):
             return False

@@ -67,7 +67,7 @@ def _any_candidate(quorum: Quorum, record: Memory, facts: Facts, request: Reques
 
 
 def _former_members(quorum: Quorum, record: Memory, facts: Facts, request: Request) -> Considered:
-    # With LSN 0, every cluster size in the record counts.
+    # Weaken the vote: with LSN 0, the voter treats every cluster size that it has ever recorded as still in force.
     return vote.consider(quorum, record, replace(facts, lsn=0), request)
 
 

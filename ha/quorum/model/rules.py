@@ -1,4 +1,8 @@
-"""The decision functions that the model calls, and weakened versions for which it must find counterexamples."""
+"""The decision functions that the model calls, and weakened versions for which it must find counterexamples.
+
+An epoch is the number of one election, and of its winner's term as primary. The vote record is the file in which an
+instance stores its votes and the primaries that it has followed.
+"""
 
 from __future__ import annotations
 
@@ -102,7 +106,8 @@ def _by_timeline(history: History) -> History:
 
 
 def _by_row(history: History) -> History:
-    # The epoch's row is the second record of a term, so the first record is attributed to the previous term.
+    # Pretend that an epoch begins at its row in `kube_flask.epochs`, which is a new primary's second WAL record. The
+    # first WAL record is then wrongly attributed to the previous epoch.
     return tuple(term._replace(after=term.after + (term.epoch > 0)) for term in history)
 
 
@@ -154,7 +159,7 @@ def _one_hold(quorum: Quorum, record: Memory, facts: Facts, request: Request) ->
 
 
 def _overwritten(quorum: Quorum, record: Memory, facts: Facts, request: Request) -> Bound | Refused | Silent:
-    """Vote, but lose the new record, as if a concurrent earlier decision had overwritten it."""
+    """Vote, but keep the old vote record, as if a concurrent decision had overwritten the new one."""
     bound = vote.consider(quorum, record, facts, request)
     return replace(bound, record=record) if isinstance(bound, Bound) and isinstance(record, Record) else bound
 
@@ -193,7 +198,7 @@ def _stays_candidate(
 
 
 def _unpromised(record: Memory) -> Memory:
-    """Return the record as seen by a candidate that ignores every epoch but its own."""
+    """Return the vote record as if this candidate had voted only for itself, and for no other candidate."""
     if not isinstance(record, Record) or record.asking is None:
         return record
     return replace(record, promise=record.asking, holds=frozenset({record.asking}))

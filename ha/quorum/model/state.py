@@ -1,4 +1,8 @@
-"""The model's configuration, its state, and the invariants that must hold in every state."""
+"""The model's configuration, its state, and the invariants that must hold in every state.
+
+An epoch is the number of one election, and of its winner's term as primary. The epoch's row is the row that a new
+primary first writes to `kube_flask.epochs`.
+"""
 
 from __future__ import annotations
 
@@ -29,7 +33,10 @@ __all__ = [
 
 
 Log = tuple[int, ...]
-"""The epoch that wrote each flushed record; ~epoch marks the end-of-recovery record before the epoch's row."""
+"""An instance's WAL: for each flushed record, the epoch that wrote it.
+
+~epoch marks a new primary's end-of-recovery record, which precedes its row in `kube_flask.epochs`.
+"""
 NO_EPOCH = -1
 BLANK = Lost("its volume is empty", blank=True)
 EARLIER = Epoch(903)
@@ -75,8 +82,9 @@ class Instance:
     def __post_init__(self) -> None:
         """Compute the derived fields.
 
-        leads, asks: its epoch as primary or candidate, or NO_EPOCH. plain: `Steps.forget` has nothing to remove.
-        members: the newest cluster size. foreign: its volume is from an earlier cluster.
+        leads, asks: the instance's epoch as primary or as candidate, or NO_EPOCH. plain: `Steps.forget` has no outdated
+        message to remove from this state. members: the newest cluster size. foreign: the volume is from an earlier
+        cluster.
         """
         record = self.record if isinstance(self.record, Record) else Record()
         tidy = record.closed == NEVER and (record.leading == NEVER or record.promise == record.leading)
@@ -99,7 +107,10 @@ class Instances:
         self._streams: dict[tuple[Any, ...], int] = {}
 
     def intern(self, instance: Instance) -> Instance:
-        """Return the shared object for this state. `stream` identifies the fields that acknowledgements depend on."""
+        """Return the one shared object for this state.
+
+        A new object gets a `stream` number, which is equal for states that have the same effect on acknowledged writes.
+        """
         key = (
             instance.record,
             instance.log,
@@ -146,7 +157,7 @@ Label = tuple[str, int, int]
 
 
 class Budget(NamedTuple):
-    """The remaining budget of each kind of event. changes: how many elections may change the cluster size."""
+    """How many more events of each kind may happen. changes: how many elections may change the cluster size."""
 
     elections: int = 0
     writes: int = 0

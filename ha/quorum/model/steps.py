@@ -1,4 +1,9 @@
-"""The state transitions of a single instance. The real decision functions determine which are allowed."""
+"""The state transitions of a single instance. The real decision functions determine which are allowed.
+
+An epoch is the number of one election, and of its winner's term as primary. A hold is a vote in an election that may
+still be won; it forbids the voter to follow an older primary. The epoch's row is the row that a new primary first
+writes to `kube_flask.epochs`.
+"""
 
 from __future__ import annotations
 
@@ -38,7 +43,7 @@ def cached(
 
 
 def _is_one_to_pg_rewind(mine: Record, lsn: int, theirs: Record) -> bool:
-    """Return whether pg_rewind would do nothing, because both servers are on the same timeline number."""
+    """Return whether pg_rewind would do nothing, because both instances are on the same timeline number."""
     return written(mine.history, lsn)[-1].timeline == theirs.history[-1].timeline
 
 
@@ -56,11 +61,14 @@ class Steps:
         self.known: dict[tuple[Any, ...], Instance | None] = {}
 
     def quorum(self, instance: Instance) -> Quorum:
-        """Return the quorum that its agent would use: that of the newest recorded epoch, else of the settings."""
+        """Return the quorum that the instance's agent would use: from the newest recorded epoch, else the settings."""
         return self._first.resized(instance.members or self._first.members)
 
     def facts(self, instance: Instance) -> Facts:
-        """Return the facts that its agent would see. Reports of progress are omitted, which allows the most steps."""
+        """Return the facts that the instance's agent would see.
+
+        The primary's reports of replication progress are omitted: they only make voters refuse, which rules out steps.
+        """
         receiving, end = instance.upstream != NO_EPOCH, len(instance.log)
         return Facts(
             instance.primary,
@@ -83,7 +91,7 @@ class Steps:
 
     @cached
     def grant(self, instance: Instance, epoch: int, sizes: Sizes) -> Instance | None:
-        """Record a vote, detach and answer. This is one step, as no other instance can observe the states between."""
+        """Record a vote, stop receiving WAL and answer. This is one step: no peer can observe the states between."""
         request = Request(Epoch(epoch), sizes=sizes)
         bound = self.rules.consider(self.quorum(instance), instance.record, self.facts(instance), request)
         if not isinstance(bound, Bound):
@@ -140,7 +148,7 @@ class Steps:
     def follow(
         self, instance: Instance, leader: Instance, peers: tuple[tuple[int, Instance], ...]
     ) -> Instance | None:
-        """Follow a primary. If the WAL has diverged, the data is incomplete until `finish`."""
+        """Follow a primary. If the WAL has diverged, the data is incomplete until `finish` ends the rewind or clone."""
         assert isinstance(leader.record, Record)
         record = instance.record
         if isinstance(record, Lost):

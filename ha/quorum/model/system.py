@@ -3,6 +3,10 @@
 The network may lose, delay or reorder any message, also in one direction only: a sent message stays available, and its
 receiver may act on it now, later or never. A paused or dead instance takes no steps, and a crash loses whatever is not
 on disk. There are no clocks: every timeout and back-off may expire at any time, so all timings are covered.
+
+An epoch is the number of one election, and of its winner's term as primary. The vote record is the file in which an
+instance stores its votes and the primaries that it has followed. k is the number of standbys that must acknowledge a
+commit.
 """
 
 from __future__ import annotations
@@ -83,7 +87,11 @@ class Tracker:
     def _update_shared(
         self, shared: Shared, cost: Budget, i: int, resumes: Sequence[int], instances: Sequence[Instance]
     ) -> tuple[Shared, Streaming]:
-        """Return the new `Shared` and, per instance, whether its upstream and which acknowledgements still matter."""
+        """Return the new `Shared`, and which replication state of each instance can still affect later steps.
+
+        For each instance the second value has a flag and a set. The flag is true if its upstream may still send WAL.
+        The set has the epochs in which its flush report may still cause a write to be acknowledged.
+        """
         budget = Budget(*(have - spent for have, spent in zip(shared.budget, cost, strict=True)))
         histories = dict(shared.histories)
         histories.update((n.leads, n.log) for n in instances if n.primary)
@@ -115,7 +123,7 @@ class Tracker:
         return self.intern(Shared(*fields)), streaming
 
     def _drop_lost(self, instances: Sequence[Instance], lost: int, histories: dict[int, Log]) -> None:
-        """Drop the histories of a lost volume's epochs that no instance ever followed."""
+        """Drop the WAL histories that vanish with a lost volume: those of its epochs that no instance ever followed."""
         floor = max(n.record.floor for n in instances if isinstance(n.record, Record) and not n.foreign)
         for epoch in [e for e in histories if e % self._size == lost and floor < e != EARLIER]:
             del histories[epoch]
@@ -129,13 +137,13 @@ class Tracker:
             quorum = self._config.rules.standby_names(steps.quorum(primary))
             epoch, k, members = primary.leads, quorum.sync_standbys, instances[: quorum.members]
             confirmed = sorted((lsn for n in members for e, lsn in n.flushed if e == epoch), reverse=True)
-            # An end-of-recovery record, or a record of an older epoch, is not a write by a client of this primary.
+            # Count only writes by this primary's clients: not its end-of-recovery record, nor WAL of an older epoch.
             if len(confirmed) >= k and histories[epoch][confirmed[k - 1] - 1] == epoch:
                 acked[epoch] = max(acked.get(epoch, 0), confirmed[k - 1])
         return acked
 
     def _release(self, instances: tuple[Instance, ...]) -> tuple[Instance, ...]:
-        """Release each hold as soon as its epoch is closed. Keeping it longer would only rule out steps."""
+        """Release each voter as soon as its candidate has given up. A later release would only rule out steps."""
         says = self._config.rules.says
         after = list(instances)
         for i, instance in enumerate(instances):
@@ -169,7 +177,7 @@ FREE = Budget()
 
 
 def _symmetric_groups(config: Config) -> list[list[int]]:
-    """Return the groups of interchangeable instances: they own no epoch, and vote at the same cluster sizes."""
+    """Return the groups of interchangeable instances: never primary or candidate, and voting at the same sizes."""
     groups: dict[bool, list[int]] = {}
     for i, volume in enumerate(config.volumes):
         if i not in (0, *config.candidates) and volume is not Volume.FOREIGN:
@@ -186,7 +194,7 @@ class System:
         self.instances = Instances()
         self._resizable = config.resizable
         size = len(config.volumes)
-        # In the settings, every instance of the model is a voting instance.
+        # The settings list every instance of the model as voting. The vote records decide which ones really vote.
         quorums = [Quorum(i, config.members, config.sync_standbys).resized(size) for i in range(size)]
         self.steps = [Steps(config.rules, quorum, self.instances, split=config.split) for quorum in quorums]
         self._tracker = Tracker(config, self.steps)
@@ -234,7 +242,7 @@ class System:
         return state._replace(instances=tuple(instances))
 
     def asked(self, candidate: Instance) -> int:
-        """Return the number below which this candidate requests a vote from every ordinal."""
+        """Return N such that this candidate requests votes from the ordinals 0 to N-1."""
         return self.rules.asked(candidate.record, len(candidate.log)) if self._resizable else len(self.steps)
 
     def _candidate(self, state: State, i: int, instance: Instance) -> Iterator[Step]:
@@ -282,7 +290,8 @@ class System:
 
     def _standby(self, state: State, i: int, instance: Instance, led: dict[int, int]) -> Iterator[Step]:
         steps, budget = self.steps[i], state.shared.budget
-        # A primary must stop before it takes a standby's step. Stopping alone needs no step: it is like a pause.
+        # A primary must stop before it takes a standby's step. Stopping is not a step of its own, because to the other
+        # instances a stopped primary looks like a paused one.
         instance = steps.step_down(instance) or instance
         if budget.elections and i in self.config.candidates:
             yield from self._elections(state, i, instance)
@@ -321,7 +330,7 @@ class System:
         return (3, 5) if joined or self.rules.hasty else (3,)
 
     def _learned_sizes(self, state: State, candidate: Instance) -> list[Sizes]:
-        """Return the sizes that a candidate may have learned from refusals: none, one voter's, or all voters'."""
+        """Return the cluster sizes that a candidate may have learned from refused votes: none, one voter's, or all."""
         if not self._resizable:
             return [()]
         known = dict.fromkeys(sizes_of(n.record) for n in state.instances[: self.asked(candidate)])
@@ -342,7 +351,10 @@ class System:
                 yield from self._maybe("follow", state, i, after, leader.leads)
 
     def _respondents(self, state: State, running: tuple[int, int]) -> Iterator[Respondents]:
-        """Yield each set of peers that may answer after a record is lost. 3 and 4 may be gone, unless candidates."""
+        """Yield each set of peers that may answer an instance that has lost its vote record.
+
+        Ordinals 3 and 4 may have been removed, unless they are candidates or listed in `running`.
+        """
         for gone in ((), (3,), (4,), (3, 4)) if self._resizable else ((),):
             if all(j not in running and state.instances[j].asks == NO_EPOCH for j in gone):
                 yield tuple((j, n) for j, n in enumerate(state.instances) if j not in gone)
@@ -350,7 +362,11 @@ class System:
     def _may_follow(
         self, state: State, i: int, instance: Instance, owner: int, respondents: Respondents
     ) -> bool:
-        """Return whether rule 20 lets it follow, given no other visible primary and acknowledgements of any age."""
+        """Return whether rule 20 lets instance `i` follow the primary `owner`.
+
+        That rule makes a non-voting instance wait until the primary has enough synchronous standbys. The model assumes
+        that `i` sees no other primary, and that any past acknowledgement in this epoch shows enough standbys.
+        """
         if not self._resizable or max(i, owner) < MIN_CLUSTER_SIZE:
             return True
         steps, leader = self.steps[i], state.instances[owner]

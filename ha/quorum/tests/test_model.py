@@ -78,7 +78,8 @@ def test_unlock_is_needed_when_one_instance_is_mute_and_another_is_gone(
     )
     system = System(UNIT[0])
     state = system.start()
-    # If the primary survives, it resumes and the mute instance is cloned from it.
+    # If the primary survives, it resumes. The mute instance, which cannot report its WAL position, is then cloned from
+    # the primary.
     assert {way for way, why in stuck(system, state) if why} == {
         "instance 0 is mute, and 1 is gone",
         "instance 2 is mute, and 0 is gone",
