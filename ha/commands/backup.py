@@ -1,4 +1,7 @@
-"""`ha backup` takes a backup now; `ha backups` lists the backups or deletes those of a former lineage."""
+"""`ha backup` takes a backup now; `ha backups` lists the backups or deletes those of a former lineage.
+
+A lineage is one continuous history of the cluster in the backup repository. A restore or `ha unlock` starts a new one.
+"""
 
 from __future__ import annotations
 
@@ -48,7 +51,8 @@ def backup(settings: Settings, *, full: bool) -> int:
 def backups(settings: Settings) -> int:
     """Print each lineage in the backup repository with its backups. Raises SettingsError."""
     tool = reader(settings)
-    # Archive the latest WAL first, so that the listed range ends now and can be restored into another cluster, too.
+    # Archive the latest WAL first. The listed time range then reaches the present, and another cluster can restore up
+    # to the present, too.
     primary = primary_among([dict(node) for node in collect(settings).nodes])
     late = catch_up(settings, primary, stalled_s=STALLED_S)
     try:

@@ -25,9 +25,12 @@ __all__ = ["Issued", "Step", "Wanted", "after", "main", "next_step"]
 
 CA_VALIDITY = timedelta(days=3650)
 SETTLED = timedelta(minutes=4, seconds=30)
-"""After this time all pods present a new certificate and trust its CA bundle (ha/net/certificate_reload.py)."""
+"""Pods present a new certificate and trust its CA bundle within this time (ha/net/certificate_reload.py)."""
 CLOCK_SKEW = timedelta(hours=1)
-"""A CA that is valid within this time is kept: clients may have copied it, and this node's clock may be behind."""
+"""A CA whose validity starts at most this far in the future is kept.
+
+This node's clock may be behind, and clients may already have copied that CA.
+"""
 KEY = re.compile(rb"-----BEGIN PRIVATE KEY-----.*?-----END PRIVATE KEY-----", re.DOTALL)
 CONFLICT = 409
 
@@ -45,7 +48,10 @@ class Step(Enum):
 
 @dataclass(frozen=True)
 class Wanted:
-    """The settings for the certificate. life: its validity period. generation: changing it requests a new CA."""
+    """The settings for the certificate.
+
+    life: its validity period. generation: a number that the operator changes to request a new CA.
+    """
 
     names: tuple[str, ...]
     life: timedelta
@@ -78,10 +84,14 @@ class Issued:
 
 
 def next_step(issued: Issued | None, wanted: Wanted, now: datetime) -> Step:
-    """Choose the step. Rotation of an expiring CA advances only at renewals, so that clients have time to update."""
+    """Choose the step that this run takes.
+
+    The rotation of an expiring CA advances by only one step per certificate renewal, so that clients have time to get
+    the new CA.
+    """
     if issued is None or issued.signer is None or issued.signer.certificate.not_valid_after_utc <= now:
         return Step.BEGIN
-    # The certificate was issued on a node whose clock was ahead.
+    # A certificate that is not valid yet was issued on a node whose clock was ahead.
     if issued.leaf.not_valid_before_utc > now:
         return Step.BEGIN if _is_from_the_future(issued.signer, now) else Step.RENEW
     made = issued.leaf.not_valid_before_utc + x509.BACKDATED

@@ -1,4 +1,7 @@
-"""`ha restore`: point-in-time recovery of the whole cluster, in place. The old data is kept until `--done`."""
+"""`ha restore`: point-in-time recovery of the whole cluster, in place. The old data is kept until `--done`.
+
+A lineage is one continuous history of the cluster in the backup repository. A restore or `ha unlock` starts a new one.
+"""
 
 from __future__ import annotations
 
@@ -85,7 +88,10 @@ def _confirm_target(
 
 
 def _affected_instances(settings: Settings) -> list[dict[str, Any]]:
-    """Return the status of all voting instances and reachable read replicas. The other replicas are cloned later."""
+    """Return the status of all voting instances and of the reachable read replicas.
+
+    An unreachable read replica is left out, because it is cloned from the restored cluster later.
+    """
     nodes = collect(settings).nodes
     return [dict(one) for one in nodes if "error" not in one or not settings.member(one["name"]).is_reader]
 
@@ -99,7 +105,8 @@ def _find_backups(
     """
     if wanted.at and wanted.at > datetime.now(UTC):
         raise RestoreRefused(f"{wanted.spoken} is in the future")
-    # A restore point is usually recent, and the search for a missing one reads all WAL. So archive first.
+    # Archive first if the target is a restore point. It is usually recent, and the search for one that is not archived
+    # yet would read the whole WAL archive.
     why = archive_all() if wanted.name else ""
     chosen = _choose_backups(tool, lineage, wanted)
     if wanted.at and isinstance(chosen, str):
@@ -124,7 +131,7 @@ def _choose_backups(tool: PgBackRest, lineage: str, wanted: RecoveryPoint) -> li
 
 def _warning(cluster: str, lineage: str, wanted: RecoveryPoint) -> str:
     """Return the warning that the operator must read before confirming."""
-    # Do not repeat the time if the note has just stated it.
+    # Do not repeat the target time if `wanted.note`, which is printed first, already states it.
     when = "then" if wanted.spoken in wanted.note else f"at {wanted.spoken}"
     note = f"{wanted.note}\n" if wanted.note else ""
     return (

@@ -31,7 +31,10 @@ __all__ = ["main"]
 log = logging.getLogger("ha.prove")
 LIMIT_S = 10.0
 CHECK_S = 24 * 3600.0
-"""pg_amcheck is idle while the server checks one table or index, however large. This is the deadline of the Job."""
+"""How long pg_amcheck may do no I/O. It equals the deadline of the whole Job.
+
+The limit is so long because pg_amcheck is idle while the server checks one table or index, however large.
+"""
 DATABASES = "SELECT datname FROM pg_database WHERE datallowconn AND datconnlimit <> -2"
 """The databases that `pg_amcheck --all` checks."""
 HEARTBEAT = "SELECT extract(epoch FROM at) FROM kube_flask.heartbeat"
@@ -63,9 +66,10 @@ class RestoreTest:
 
 
 def _secure_amcheck(connect: Connect) -> None:
-    """Move amcheck to pg_catalog in each database of the restored copy that has it.
+    """Move the extension amcheck to pg_catalog in each restored database where it is installed.
 
-    pg_amcheck calls its functions as a superuser. In a user's schema it would prefer that user's overloads.
+    pg_amcheck calls the extension's functions as a superuser. If they were in a user's schema, that user could define
+    overloads that would be called instead.
     """
     with closing(connect(HOME)) as session, session.cursor() as cursor:
         cursor.execute(DATABASES)

@@ -111,7 +111,7 @@ def pool_follows(settings: Settings, stage: str) -> str:
 
 
 def pool_takes(settings: Settings, user: str, password: str, database: str, acts_as: str) -> str:
-    """Check that pgpool has loaded the password, and only then try a login, which pgpool would otherwise reject."""
+    """Check that pgpool has loaded the password, and then try a login. pgpool would reject an earlier login."""
     from ha.pgpool.agent import RUN
     from ha.pgpool.config import has_password
     from ha.pgpool.process import has_read_its_files

@@ -140,7 +140,7 @@ def _instance_problems(node: AgentStatus, primaries: Sequence[str]) -> list[str]
 
 
 def is_closed(node: AgentStatus) -> bool:
-    """Return whether a standby streams but accepts no connections yet. The poolers rightly leave it out."""
+    """Return whether a standby streams but accepts no connections yet. Pooler pods are expected to mark it down."""
     return bool(node.get("streaming")) and CLOSED in str(node.get("note"))
 
 
@@ -154,7 +154,7 @@ def _pooler_problems(pool: AgentStatus, nodes: Sequence[AgentStatus], primaries:
     elif primaries and pool["primary"] not in primaries:
         why.append(f"pooler {name} wrongly uses {pool['primary']} as the primary")
     elif pool.get("truth") not in (None, pool["primary"]):
-        # With two primaries, trust the pooler agent's finding (`truth`) on which one is newer.
+        # If two instances claim to be primary, `truth` names the one that the pooler agent has found to be newer.
         why.append(f"pooler {name} uses {pool['primary']} as the primary instead of {pool['truth']}")
     backends = {backend["name"]: backend for backend in pool.get("backends", ())}
     errors = {node["name"]: node.get("error") for node in (pool.get("facts") or {}).get("nodes", ())}
@@ -236,9 +236,10 @@ def collect(settings: Settings) -> Report:
 
 
 def current_settings(settings: Settings, nodes: Sequence[AgentStatus]) -> Settings:
-    """Return the settings, resized to the instances that the agents report as configured or still voting.
+    """Return the settings with the current number of instances, as the agents report it.
 
-    The mounted ha.json cannot be relied on for that: it may be a minute out of date.
+    That number includes instances that are being removed but whose votes still count. The mounted settings file
+    (ha.json) cannot be relied on for it, because the file may be a minute out of date.
     """
     reporting = [node for node in nodes if "wanted" in node]
     reporting = [node for node in reporting if node["leads"] is not None] or reporting
@@ -377,6 +378,6 @@ def _decisions_of(settings: Settings, node: Member) -> list[dict[str, str]] | No
 
 
 def primary_among(nodes: list[dict[str, object]]) -> str | None:
-    """Return the name of the primary with the highest epoch, or None if there is no primary."""
+    """Return the name of the most recently elected primary (the highest epoch), or None if there is no primary."""
     led = [(epoch, str(node["name"])) for node in nodes if isinstance(epoch := node.get("leads"), int)]
     return max(led)[1] if led else None

@@ -38,7 +38,7 @@ def read_records(responses: Mapping[str, AgentStatus]) -> dict[str, NodeStatus |
 def render_records(
     statuses: Mapping[str, NodeStatus | None], responses: Mapping[str, AgentStatus], console: Console
 ) -> None:
-    """Print each instance's vote record and WAL position."""
+    """Print each instance's WAL position and vote record (the election state that it keeps on its volume)."""
     table = Table(
         "Instance", "Role", "Promised epoch", "Last primary's epoch", "Open votes", "Timeline, LSN", "Note"
     )

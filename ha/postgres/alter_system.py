@@ -7,6 +7,9 @@ the last table content it saw in a state file inside PGDATA, so that a clone get
 The kube-flask setting `postgres.parameters` (the "declared" parameters) overrides ALTER SYSTEM. The declared value is
 written as a second line in postgresql.auto.conf: PostgreSQL uses the last line, and the next ALTER SYSTEM of that
 parameter removes both.
+
+"Limits" are the parameters, such as max_connections, that must not be lower on a standby than on its primary. The vote
+lock is the agent's mutex that keeps this instance's state from changing while it votes in an election.
 """
 
 from __future__ import annotations
@@ -75,10 +78,13 @@ ARCHIVING = ("archive_mode", "archive_command", "archive_library", "archive_time
 SLOT_SYNC = {"sync_replication_slots": "on", "hot_standby_feedback": "on"}
 """Also passed on the command line if wal_level is logical: without them, logical slots do not survive a failover."""
 READ_AT_START = ("postmaster", "sighup")
-"""The contexts of the parameters that can keep PostgreSQL from starting."""
+"""A parameter can keep PostgreSQL from starting only if its context (see pg_settings) is one of these."""
 STATE_FILE = "kube-flask.json"
 OLD_DEFAULTS = {"default_text_search_config": "pg_catalog.simple"}
-"""Defaults for data from an older release, which has no state file: its text search vectors were built with them."""
+"""Defaults for a data directory from an older kube-flask release, recognized by its missing state file.
+
+The text search vectors in such data were built with these values.
+"""
 TABLE = """
 CREATE SCHEMA IF NOT EXISTS kube_flask;
 CREATE TABLE IF NOT EXISTS kube_flask.parameters (name text PRIMARY KEY, setting text NOT NULL);
@@ -154,20 +160,21 @@ def read_at_start() -> set[str]:
 
 
 def standby_floor(pgdata: Path) -> dict[str, int]:
-    """Return the minimum limits to start this data as a standby: those of its primary, as recorded in pg_control."""
+    """Return the lowest limits with which this data can start as a standby: its primary's, as stored in pg_control."""
     control = read_control(pgdata)
     return {name: int(control[f"{word} setting"]) for name, word in STANDBY_LIMITS.items()}
 
 
 def sizes(settings: Settings, floor: Mapping[str, int], wanted: Values) -> dict[str, int]:
-    """Return the limits to start PostgreSQL with: for each, the highest of the default, `wanted` and `floor`.
+    """Return the limits, such as max_connections, to start PostgreSQL with.
 
-    `floor` holds the primary's limits. PostgreSQL refuses to start a standby with lower ones, so lowering a limit takes
-    effect only in a new cluster.
+    Each is the highest of the default, the requested value (`wanted`) and the primary's value (`floor`). PostgreSQL
+    refuses to start a standby with lower limits than its primary's, so lowering a limit takes effect only in a new
+    cluster.
     """
     members = len(settings.members)
     least = {
-        # The configured number assumes three instances. The agent of each additional instance connects too.
+        # The configured max_connections assumes three instances. Add connections for the agent of each further one.
         "max_connections": settings.postgres.max_connections + 2 * max(0, members - 3),
         "max_worker_processes": 8,
         "max_wal_senders": members + 7,
@@ -224,7 +231,7 @@ class AlterSystem:
         self._pgdata = pgdata
         self._connect = connect
         self._tried: Values | None = None
-        """The settings of the last start, until PostgreSQL has answered a query."""
+        """The settings used for the last start. They are cleared once PostgreSQL has answered a query."""
         self._publishing = threading.Lock()
         self._declared: Values = {}
 
@@ -235,8 +242,9 @@ class AlterSystem:
     def settle(self, *, refused: bool) -> Values:
         """Return the parameters for the next start: those of ALTER SYSTEM, overridden by the declared ones.
 
-        If the last start failed (`refused`), revert the changes since the last successful start that can have caused
-        it. Otherwise a missing library, or more memory than the pod has, would take down one instance after another.
+        If the last start failed (`refused`), revert each change since the last successful start that can have caused
+        the failure. Otherwise a missing library, or more memory than the pod has, would take down one instance after
+        another.
         """
         state, now = self._state, altered_settings(self._pgdata)
         if state is None:

@@ -1,6 +1,8 @@
 """Create the data directory with initdb, or clone it with pg_basebackup. Both are safe to interrupt.
 
 The `beat` callbacks are the agent's heartbeat, which keeps the liveness probe passing during long operations.
+
+An epoch is the numbered term of one elected primary.
 """
 
 from __future__ import annotations
@@ -183,8 +185,8 @@ def fetch(
 def _await_release(source: psycopg2.extensions.connection, slot: str, beat: Callable[[], None]) -> None:
     """Wait until the primary has removed the slot from synchronized_standby_slots.
 
-    pg_basebackup advances the slot, which would release changes to logical consumers. But an unfinished clone cannot
-    vote, so those changes could be lost in a failover.
+    pg_basebackup advances the slot, so the primary would send changes to logical consumers as if this standby had them.
+    But an unfinished clone takes no part in elections, so a failover could lose changes that consumers have received.
     """
     deadline = time.monotonic() + RELEASED_S
     while is_awaited(source, slot):
@@ -195,7 +197,10 @@ def _await_release(source: psycopg2.extensions.connection, slot: str, beat: Call
 
 
 def adopt(volume: Volume) -> None:
-    """Make the finished clone PGDATA. It stays marked as unfinished until the caller has recorded its history."""
+    """Make the finished clone PGDATA.
+
+    The data stays marked as unusable until the caller has recorded which primaries wrote its WAL.
+    """
     volume.note(rewinding=True)
     volume.adopt_incoming()
 

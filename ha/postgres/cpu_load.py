@@ -10,16 +10,19 @@ from pathlib import Path
 __all__ = ["Cores", "await_calm", "busy_share", "cores", "is_calm"]
 
 CALM_WITHIN_S = 12.0
-"""The longest wait. Evicted pods keep two slow cores busy for 6 to 10 s, which slows down a switchover."""
+"""The longest wait for low load. Evicted pods keep two slow cores busy for 6 to 10 s, which slows a switchover."""
 SAMPLE_EVERY_S = 0.3
-"""With 2 cores this is 60 of the kernel's ticks (10 ms each), so that one tick is less than 2 %."""
+"""The sampling interval. On 2 cores it spans 60 kernel ticks of 10 ms, so one tick is an error of less than 2 %."""
 CALM_BELOW = 0.8
 """The CPU utilization below which a switchover is fast. kube-flask under client load uses 0.5 to 0.65."""
 CALM_SAMPLES = 5
-"""The load must be low for 1.5 s: Kubernetes takes a second to clean up a pod's container, network and Services."""
+"""This many samples (1.5 s) must be low: Kubernetes needs 1 s to clean up a pod's container, network and Services."""
 STAT = Path("/proc/stat")
 IDLE_FIELDS = slice(3, 5)
-"""idle and iowait (proc(5)); guest times, fields 8 and 9, are part of user and nice already."""
+"""The positions of idle and iowait in /proc/stat (proc(5)).
+
+ALL_FIELDS leaves out the guest times (fields 8 and 9), because user and nice already include them.
+"""
 ALL_FIELDS = slice(0, 8)
 
 

@@ -39,7 +39,10 @@ SERVER_PROCESSES = {
 }
 """The first word in the titles of the PostgreSQL processes that other processes wait for (ps_status.c)."""
 AGENT_ROLES = {"postgres", "repmgr", "monitor", twin("repmgr"), twin("monitor"), AGENT}
-"""The roles of health check sessions. `postgres` can log in only over the socket, so it is the agent or an operator."""
+"""The roles that health checks log in as. Their backends keep the priority of PostgreSQL's own processes.
+
+`postgres` is included because it can log in only over the Unix socket, which only the agent and operators use.
+"""
 
 
 def is_for_clients(title: str, cluster: str) -> bool | None:

@@ -1,4 +1,9 @@
-"""Manage PGDATA and the rest of the volume: the lock file, the "unfinished" mark, clones and tablespaces."""
+"""Manage PGDATA and the rest of the volume: the lock file, the "unfinished" mark, clones and tablespaces.
+
+Data is marked as "unfinished" while a rewind or clone is in progress, so that data from an interrupted one is never
+used. The reserve file is disk space preallocated for emergencies. The vote record is the election state that the agent
+keeps on the volume. The `beat` callbacks keep the liveness probe passing during long operations.
+"""
 
 from __future__ import annotations
 
@@ -125,7 +130,7 @@ class Volume:
         self._known = record
 
     def disk_space(self) -> DiskSpace | None:
-        """Return the free space and size, or None if unknown. If the volume is locked, refill the reserve file."""
+        """Return the free space and size, or None if unknown. If this agent holds the lock, refill the reserve file."""
         try:
             space = disk_space_of(self.root)
             if self._lock is not None:
@@ -136,9 +141,9 @@ class Volume:
         return space
 
     def _write(self, write: Callable[[], None]) -> None:
-        """Run a write that a start or a vote needs. If the disk is full, delete the reserve file and retry.
+        """Run a write that is needed to start PostgreSQL or to vote in an election. Raises OSError.
 
-        Raises OSError.
+        If the disk is full, delete the reserve file and retry.
         """
         try:
             write()
@@ -168,7 +173,10 @@ class Volume:
             discard_data(self.aside, beat, live=self.pgdata)
 
     def set_aside(self, beat: Callable[[], None] = lambda: None) -> None:
-        """Move PGDATA to pgdata.before and reset the volume's other state. Idempotent. Raises OSError."""
+        """Move PGDATA to pgdata.before for a restore. Idempotent. Raises OSError.
+
+        pgdata.aside, the "unfinished" mark and the vote record are removed.
+        """
         if self.pgdata.exists():
             self.drop_before(beat)
             self.pgdata.rename(self.before)
@@ -248,7 +256,7 @@ class Volume:
     def make_standby(self) -> None:
         """Configure the data to start as a standby without an upstream.
 
-        The agents' slots from this instance's time as primary are removed: a walreceiver of that old epoch could
+        The agents' slots from this instance's time as primary are removed, because a standby from that time could
         reconnect through them. Users' slots are kept, because this instance may be elected primary again.
         """
         (self.pgdata / "standby.signal").touch()
@@ -306,7 +314,10 @@ def read_control(pgdata: Path) -> dict[str, str]:
 
 @functools.lru_cache(maxsize=1)
 def _control(pgdata: Path, content: bytes) -> dict[str, str]:
-    """Run pg_controldata, cached by file content: while PostgreSQL is stopped, it is needed several times a second."""
+    """Run pg_controldata. The result is cached by pg_control's content.
+
+    The agent needs it several times a second while PostgreSQL is stopped.
+    """
     output = run(["pg_controldata", str(pgdata)], timeout_s=10, env={"LC_ALL": "C"})
     return dict(re.findall(r"^([^:]+):\s+(.*)$", output, re.MULTILINE))
 

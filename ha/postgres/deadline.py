@@ -18,7 +18,10 @@ import psycopg2.extensions
 __all__ = ["GRACE_S", "cursor_with_deadline"]
 
 GRACE_S = 1.0
-"""Added to statement_timeout, so that a backend that still runs reports its own timeout and keeps the session."""
+"""The client-side deadline is this much longer than statement_timeout.
+
+A backend that is not frozen then reports its own timeout first, and the session stays open.
+"""
 
 
 def cursor_with_deadline(seconds: float) -> type[psycopg2.extensions.cursor]:

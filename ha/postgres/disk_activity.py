@@ -22,9 +22,9 @@ log = logging.getLogger("ha.disk")
 SECTOR_BYTES = 512
 WINDOW_S = 2.0
 LEAST_BYTES_PER_S = 128 * 1024
-"""A disk that writes less is stalled: a file system's journal alone may write a few blocks now and then."""
+"""A disk that writes less counts as stalled. It is not 0, since the file system's journal alone writes a little."""
 QUICK_S = 1.0
-"""A standby whose disk needs longer for one small fsync would be no better as primary."""
+"""The time limit for one small fsync. A standby whose disk is slower would be no better than the current primary."""
 CURRENT_S = 3.0
 """How long the result of a write check stays valid."""
 
@@ -69,7 +69,7 @@ class WriteCheck:
 
     @property
     def is_quick(self) -> bool:
-        """Whether a check of the last seconds was quick, and no later one was slow."""
+        """Whether the latest check met QUICK_S and began at most CURRENT_S seconds ago."""
         return time.monotonic() - self._quick_at <= CURRENT_S
 
     def run(self) -> None:

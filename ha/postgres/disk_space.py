@@ -1,4 +1,9 @@
-"""Define the free space thresholds, choose a standby with more space, and keep a reserve file for a full disk."""
+"""Define the free space thresholds, choose a standby with more space, and keep a reserve file for a full disk.
+
+A primary whose free space falls below the switchover threshold switches over to a standby with more. The reserve file
+is space that is preallocated, and released when the disk is full. A standby needs a little space to vote in elections,
+because it records its votes on disk.
+"""
 
 from __future__ import annotations
 
@@ -25,12 +30,13 @@ PROMOTION_BYTES = 20 * MB
 SHORT_BYTES = (128 * MB, 2048 * MB)
 SHORT_PART = 20
 """The switchover threshold is 1/20 of the volume's size, clamped to SHORT_BYTES.
-It must cover a checkpoint and a switchover of 1 to 20 s, during which clients keep writing.
+
+That much space must last for a checkpoint and a switchover of 1 to 20 s, during which clients keep writing.
 """
 RESERVE_BYTES = (48 * MB, 64 * MB)
 RESERVE_PART = 64
 LAST_BYTES = 16 * MB
-"""The part of the reserve that is held back so that a standby can still start and vote."""
+"""The part of the reserve file that is released last, so that a standby can still start and vote."""
 
 
 @dataclass(frozen=True)
@@ -52,7 +58,7 @@ class DiskSpace:
 
     @property
     def can_lead(self) -> bool:
-        """Whether a primary could start here. If all volumes are full, it still serves reads and DROP TABLE."""
+        """Whether there is enough space for a promotion. A nearly full primary still serves reads and DROP TABLE."""
         return self.free >= PROMOTION_BYTES
 
     @property
@@ -62,7 +68,10 @@ class DiskSpace:
 
     @property
     def is_ample(self) -> bool:
-        """Whether this volume suits a switchover target. Twice the threshold prevents switching back and forth."""
+        """Whether this volume has enough free space to be the target of a switchover.
+
+        Requiring twice the threshold prevents switching back and forth.
+        """
         return self.free >= 2 * self.bound
 
     @property
@@ -83,7 +92,10 @@ def disk_space_of(folder: Path) -> DiskSpace:
 
 
 def standby_with_more_space(mine: DiskSpace | None, others: Mapping[str, DiskSpace | None]) -> str | None:
-    """Return the standby to switch over to if the primary is low on space: the one with the most, if it has enough."""
+    """Return the standby to switch over to if the primary is low on space, or else None.
+
+    The standby with the most free space is chosen, provided that it has twice the switchover threshold.
+    """
     if mine is None or not mine.is_short:
         return None
     able = {name: space.free for name, space in others.items() if space is not None and space.is_ample}
@@ -91,7 +103,7 @@ def standby_with_more_space(mine: DiskSpace | None, others: Mapping[str, DiskSpa
 
 
 def should_defer_for_space(mine: DiskSpace | None, others: Mapping[str, DiskSpace | None]) -> bool:
-    """Return whether this instance is low on space and another is not. The other should then be the candidate."""
+    """Return whether this instance is low on space and another is not. The other should then start the election."""
     return (
         mine is not None and mine.is_short and any(space and not space.is_short for space in others.values())
     )
@@ -118,7 +130,7 @@ class Reserve:
         return self._path.stat().st_size if self._path.exists() else 0
 
     def keep(self, space: DiskSpace) -> None:
-        """Refill the reserve if free space then stays above the switchover threshold. Raises OSError."""
+        """Refill the reserve file, unless that would take free space below the switchover threshold. Raises OSError."""
         missing = space.reserve - self.size
         if missing <= 0 or space.free < space.bound + missing:
             return
@@ -129,7 +141,7 @@ class Reserve:
             os.close(file)
 
     def spend(self, *, last: bool = False) -> int:
-        """Release the first step of the reserve, or all of it if `last`. Return the bytes freed. Raises OSError."""
+        """Shrink the reserve file to LAST_BYTES, or delete it if `last`. Return the bytes freed. Raises OSError."""
         held, kept = self.size, 0 if last else LAST_BYTES
         if held <= kept:
             return 0

@@ -1,4 +1,7 @@
-"""Poll the local PostgreSQL for its status, in a separate thread, so that a hung PostgreSQL blocks nothing else."""
+"""Poll the local PostgreSQL for its status, in a separate thread, so that a hung PostgreSQL blocks nothing else.
+
+A sample is the result of one poll. The upstream is the instance that a standby streams from.
+"""
 
 from __future__ import annotations
 
@@ -42,7 +45,7 @@ class Sampler:
         self.remark = ""
         """A note for the operator that is shown in every state of this instance."""
         self.unmet = ""
-        """Which of the platform's `postgres.parameters` are not in effect here."""
+        """A note that lists the values of the setting `postgres.parameters` that are not in effect here."""
 
     def idle(self, role: str, note: str, upstream: str | None = None) -> None:
         """Set the role and the note to report while PostgreSQL does not run or does not answer."""
@@ -65,7 +68,7 @@ class Sampler:
 
     @property
     def _seen(self) -> NodeStatus:
-        """The last sample, or the idle status when there is no recent one."""
+        """The last sample, or the status set with `idle` when there is no recent sample."""
         if self._server.running and time.monotonic() - self._taken < STALE_S:
             return self._latest
         if self._server.running:
@@ -76,7 +79,7 @@ class Sampler:
     def query_status(self) -> NodeStatus | None:
         """Query PostgreSQL now, and return its status, or None when it does not answer within 2 s.
 
-        The session stays open, so that a failover waits for no login.
+        The session stays open, so that a failover does not have to wait for a login.
         """
         try:
             with self._on_demand_lock:
@@ -89,9 +92,10 @@ class Sampler:
         return now
 
     def _query(self, talk: SqlSession) -> NodeStatus:
-        """Query the status with SQL, or else read it from PostgreSQL's files. Raises Silence if both fail.
+        """Query the status with SQL, or else read it from PostgreSQL's files. Raises QueryFailed if both fail.
 
-        The WAL of a standby with damaged databases is still valid, so it can vote. Its status names the damage.
+        The WAL of a standby with damaged databases is still valid, so that standby can vote in elections. Its status
+        names the damage.
         """
         try:
             return self._server.status(talk)
@@ -122,8 +126,8 @@ class Sampler:
     def move(self, upstream: str | None) -> None:
         """Record the new upstream (or None), and keep the rest of the last sample until the next one.
 
-        Discarding the sample would report the role "starting". The instance could then not vote for a while, and during
-        a switchover the old primary would restart while the promotion is in progress.
+        Discarding the sample would make this instance report the role "starting", in which it cannot vote in elections.
+        During a switchover, that role would also make the old primary restart while the promotion is in progress.
         """
         self._latest = replace(self._latest, streaming=False, receiving_from=upstream)
         self._changed = time.monotonic()

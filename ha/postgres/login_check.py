@@ -27,18 +27,21 @@ RETRY_S = 0.5
 WAIT_S = 2.0
 """How long one check waits. The next check goes on waiting for the same login."""
 SLOW_LOGIN_S = 5.0
-"""An instance whose logins take longer would be no better primary. The alert has the same threshold."""
+"""A standby whose logins take longer would be no better as primary. The slow-login alert has the same threshold."""
 NO_LOGIN_S = 20.0
-"""How long a postmaster may ignore or refuse every connection."""
+"""How long a postmaster may ignore or refuse every connection before the primary steps down."""
 BLOCKED_S = 60.0
-"""How long every login may hang after the postmaster has accepted its connection."""
+"""How long logins may hang, although the postmaster accepts connections, before the primary steps down."""
 SSL_REQUEST = struct.pack("!II", 8, 80877103)
 MISSING = """
 SELECT pg_is_in_recovery(), string_agg(datname, ', ' ORDER BY datname) FROM pg_database
 WHERE dattablespace = 1663 AND datconnlimit <> -2
 AND (pg_stat_file('base/' || oid || '/PG_VERSION', true)).size IS NULL
 """
-"""Finds databases in pg_default (1663) without a directory. DROP DATABASE sets the limit -2 before it removes one."""
+"""Finds the databases in the tablespace pg_default (OID 1663) whose directory is missing.
+
+Databases with datconnlimit -2 are skipped, because DROP DATABASE sets that value before it removes the directory.
+"""
 
 
 @dataclass(frozen=True)
@@ -92,7 +95,7 @@ class LoginCheck:
         self._talk = SqlSession(prepares=False)
         self._postmaster: set[int] = set()
         self.is_due = threading.Event()
-        """Set when PostgreSQL has started, so that damage is known before the first election."""
+        """Set when PostgreSQL has started, to trigger a check that finds damaged databases before any election."""
         self._reset()
 
     def _reset(self) -> None:
@@ -136,7 +139,8 @@ class LoginCheck:
         try:
             is_standby, missing = self._server.ask(self._talk, MISSING, WAIT_S)
         except QueryFailed as silence:
-            # A server without a free connection slot answers at once, and serves the sessions that it has.
+            # A server that only lacks a free connection slot counts as healthy: it answers at once, and still serves
+            # its existing sessions.
             if not FULL.search(str(silence)):
                 self._note_failure(silence)
                 return RETRY_S

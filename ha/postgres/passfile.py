@@ -36,7 +36,10 @@ def log_in_with(settings: Settings, password: str) -> None:
 
 
 def keep_passfile(settings: Settings) -> None:
-    """Write the Secret's current password, unless the file has a known previous one that instances may still need."""
+    """Write the Secret's current password into the password file.
+
+    If the file holds a known previous password, that one is kept, because the instances may still expect it.
+    """
     written, secrets = _passfile(settings.run), settings.secrets
     chosen = (each for each in secrets.known("repmgr_password") if written.startswith(passfile_line(each)))
     log_in_with(settings, next(chosen, secrets.repmgr_password))

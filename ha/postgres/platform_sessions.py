@@ -24,7 +24,7 @@ __all__ = [
 HOME = "repmgr"
 """kube-flask's own database. `postgres` belongs to the users, who may close, rename or drop it."""
 AGENT = "kube_flask.agent"
-"""A fallback superuser, in case `postgres` cannot log in. A role in the settings cannot have this name."""
+"""A fallback superuser, in case `postgres` cannot log in. Users cannot declare a role with this name."""
 NO_TIMEOUTS = {
     "statement_timeout": "0",
     "lock_timeout": "0",
@@ -52,7 +52,8 @@ PINNED_PARAMETERS = NO_TIMEOUTS | {
     "standard_conforming_strings": "on",
     "transform_null_equals": "off",
     "client_min_messages": "notice",
-    # A dump turns this off, which is how kube-flask's event triggers recognize a session that loads one.
+    # A pg_dump script turns this off, and kube-flask's event triggers use that to recognize a session that loads a
+    # dump. kube-flask's own sessions must not look like one.
     "check_function_bodies": "on",
 }
 """The pinned parameters that any role may set."""
@@ -69,7 +70,7 @@ SUPERUSER_PARAMETERS = PINNED_PARAMETERS | {
     "log_transaction_sample_rate": "0",
     "log_min_error_statement": "panic",
     "log_duration": "off",
-    # Keep them out of pg_stat_statements too, which the role `monitor` can read.
+    # Keep password verifiers out of pg_stat_statements too, which the role `monitor` can read.
     "pg_stat_statements.track_utility": "off",
 }
 """The pinned parameters for a superuser's session."""

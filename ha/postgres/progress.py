@@ -35,22 +35,24 @@ CALM_POLL_S = 0.5
 ADVANCED_FOR_S = 1.5
 """How long a standby counts as advancing after its flush LSN last moved. Two polls in a row may see no change."""
 REFUSE_VOTES_S = 3.0
-"""How long after a standby's last advance the primary refuses to vote.
+"""For this long after a standby's flush LSN last advanced, the primary refuses to vote for a candidate.
 
-A primary that votes stops at once, and a standby that has not yet heard of this primary also requests votes. Refusing
-is always safe.
+A primary that votes must stop at once. That would be needless if the candidate is only a standby that has not yet heard
+of this primary. Refusing a vote never endangers data.
 """
 SLOW_DISK_S = 120.0
 """How long a WAL flush may wait behind other writes to the same disk. A checkpoint fsyncs files of up to 1 GB, which
 takes 40 s at 25 MB/s."""
 BUSY_FOR_S = 1.0
-"""How long the observation of a busy disk counts."""
+"""For this long after the primary's disk was seen to be busy, all connected standbys count as advancing."""
 QUERY_S = 1.0
 PROBE_S = 0.2
 """How long one poll waits for the probe's flush. The next poll goes on waiting."""
 RUN_AHEAD_AT = (1, 2)
-"""For the failpoint long-branch: switch WAL segments after this many consecutive polls without an acknowledgement.
-That is before the primary fences itself, and it produces more WAL than all other writers of an experiment.
+"""For the test failpoint long-branch: switch WAL segments after this many polls in a row without an acknowledgement.
+
+These polls come before the primary fences (stops) itself. The switches advance the WAL further than all clients of a
+chaos experiment do.
 """
 PROBE = "SELECT pg_logical_emit_message(false, 'kube-flask', '', true)"
 POSITIONS = f"""
@@ -138,7 +140,7 @@ class Prober:
         self._postmaster: set[int] = set()
         self._progress: Progress | None = None
         self._known_end = 0
-        """Where the WAL ended at the last poll, its probe included."""
+        """The end of the WAL at the last poll, including that poll's probe record."""
         self._unacknowledged_polls: int | None = None
         self.walsenders: tuple[Walsender, ...] = ()
         """All walsenders as of the last poll, also those of read replicas and backups."""
@@ -149,7 +151,7 @@ class Prober:
 
     @property
     def confirming(self) -> int:
-        """The standbys that acknowledge commits; 0 while this instance is not primary."""
+        """The number of standbys that acknowledge commits; 0 while this instance is not primary."""
         return progress.acknowledging(time.monotonic()) if (progress := self._current) else 0
 
     def advancing(self, within_s: float = ADVANCED_FOR_S) -> int:
@@ -190,9 +192,10 @@ class Prober:
             raise
 
     def _run_ahead(self, confirming: int) -> None:
-        """Switch WAL segments for the failpoint long-branch, once standbys have stopped acknowledging.
+        """Switch WAL segments for the test failpoint long-branch, once standbys have stopped acknowledging.
 
-        Nothing is switched before the first acknowledgement, or a new primary's first standbys would get that WAL too.
+        The failpoint is meant to produce WAL that no standby has. So nothing is switched before the first
+        acknowledgement: standbys that are still connecting to a new primary would receive that WAL.
         """
         if confirming:
             self._unacknowledged_polls = 0

@@ -1,4 +1,12 @@
-"""Set this standby's upstream, reliably stop it from receiving WAL, and manage the agents' replication slots."""
+"""Set this standby's upstream, reliably stop it from receiving WAL, and manage the agents' replication slots.
+
+The upstream is the primary that this standby streams from. A standby must stop receiving WAL before it votes in an
+election. An epoch is the numbered term of one elected primary. The vote lock is the agent's mutex that keeps this
+instance's state from changing while it votes in an election.
+
+PostgreSQL starts no walreceiver while it still has WAL in pg_wal to replay (a replay backlog). During that time the
+agent receives WAL itself, with a BacklogReceiver.
+"""
 
 from __future__ import annotations
 
@@ -53,10 +61,16 @@ DETACH_S = 0.45
 """How long to wait for the walreceiver to exit. It is less than a candidate's timeout for a vote request."""
 POLL_S = 0.01
 QUERY_EVERY = 5
-"""Query the replay LSN on every fifth poll. An idle startup process has reloaded before the first query."""
+"""Query the replay LSN on every fifth poll.
+
+An idle startup process reloads its configuration sooner than that, so it needs no query at all.
+"""
 SIGHUP_BIT = 1 << (signal.SIGHUP - 1)
 AWAIT_RECYCLING = "SELECT 1 FROM pg_control_system()"
-"""Waits for ControlFileLock, which PostgreSQL holds from finding a free segment name until it has used that name."""
+"""A query that waits until any recycling of a WAL segment in progress has finished.
+
+It needs ControlFileLock, which PostgreSQL holds from finding a free segment name until it has used that name.
+"""
 REFUSED = "authentication failed"
 """Part of PostgreSQL's error for a wrong password. psycopg2 provides no SQLSTATE for failed logins."""
 
@@ -91,7 +105,7 @@ class Upstream:
         self._receiver: BacklogReceiver | None = None
         self._in_agent = False
         self._agent_flushed = 0
-        """How far stopped BacklogReceivers have filled pg_wal since PostgreSQL started."""
+        """The LSN up to which the agent's earlier, now stopped, BacklogReceivers wrote since PostgreSQL started."""
         self.backlog = ReplayBacklog(volume.pgdata, sampler.query_status)
 
     @property
@@ -187,7 +201,8 @@ class Upstream:
 
     def _replayed(self) -> int | None:
         status = self._sampler.query_status()
-        # A status read from files holds the received LSN, not the replayed one, so it cannot prove a reload.
+        # A status that was read from files instead of with SQL holds the received LSN, not the replayed one. So it
+        # cannot show that the startup process has reloaded its configuration.
         return None if status is None or status.note == CLOSED or status.damage else status.lsn
 
     def connect(self, primary: Member, epoch: Epoch) -> None:
@@ -196,7 +211,8 @@ class Upstream:
         self.backlog.forget()
         self._voter.following = epoch
         self._set(primary, epoch)
-        # Reload only once for the epoch and the upstream: each reload makes every backend reread its configuration.
+        # `publish` reloads if the epoch has changed. Avoid a second reload for the upstream, because each reload makes
+        # every backend reread its configuration.
         if not self._admission.publish(epoch):
             self._server.reload()
         self._changed()
@@ -215,7 +231,8 @@ class Upstream:
             self._server.reload()
 
     def _set(self, primary: Member, epoch: Epoch) -> None:
-        # Read the role first: if it changes before the write, the settings are simply written again later.
+        # Read the login role first. If a password rotation changes it before the write, `has_outdated_role` becomes
+        # true and the settings are written again later.
         user = twin_logins.user(self._settings.secrets, "repmgr")
         self._volume.set_upstream(upstream_settings(self._settings, primary, epoch))
         self._user = user
@@ -232,10 +249,10 @@ def startup_process(proc: Path = Path("/proc")) -> int | None:
 
 
 def awaits_wal(proc: Path = Path("/proc")) -> bool:
-    """Return whether the startup process is sleeping. If it is at every poll, it is waiting for WAL.
+    """Return whether the startup process is sleeping. If it sleeps at every poll, it is waiting for WAL.
 
     This needs no session. During replay the process is running or waiting for the disk (proc(5): state D). Its title is
-    not enough: it shows a missing segment, but not an incomplete one.
+    not enough: the title shows a wait for a missing segment, but not for the rest of an incomplete one.
     """
     replayer = startup_process(proc)
     found = process(replayer, proc) if replayer is not None else None
@@ -277,7 +294,8 @@ class ReceiverShutdown:
         if (replayer := startup_process(self._proc)) is not None:
             yield from self._await_reload(replayer)
         while left := receivers(self._proc):
-            # A startup process with a backlog would stop the walreceiver only at its next segment.
+            # Terminate the walreceiver directly. A startup process that still has WAL to replay would stop it only on
+            # reaching the next segment.
             for pid in left:
                 self._kill(pid, signal.SIGTERM)
             yield
@@ -285,8 +303,9 @@ class ReceiverShutdown:
     def _await_reload(self, replayer: int) -> Iterator[None]:
         """Yield until the startup process has reread the configuration.
 
-        After a SIGHUP it does so before it waits for WAL again, and before each record (HandleStartupProcInterrupts).
-        One record may have been under way, so the replayed LSN has to advance twice.
+        After a SIGHUP the process does so before it waits for WAL again, and before each record
+        (HandleStartupProcInterrupts). One record may already have been in progress when the signal arrived, so only a
+        second advance of the replayed LSN proves the reload.
         """
         # The postmaster forwards its SIGHUP at an unknown time. Send one directly, so that its delivery can be
         # observed.

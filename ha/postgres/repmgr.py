@@ -34,8 +34,10 @@ BIN = "/usr/lib/postgresql/17/bin"
 COMMAND_LIMIT_S = 40.0
 """Longer than repmgr's own promote_check_timeout (30 s)."""
 PROMOTED_S = 300.0
-"""How long a promotion may take after repmgr has given up. It needs several fsyncs, and an instance whose promotion
-completes after this time is cloned."""
+"""How long a promotion may take after repmgr has given up. A promotion needs several fsyncs, which can be slow.
+
+If the promotion completes even later, the instance's data is replaced with a new clone.
+"""
 QUERY_TIMEOUT_S = 1.0
 RESTART_EVERY_S = 3.0
 """The minimum interval between starts of repmgrd, which exits while its upstream is unreachable."""
@@ -67,7 +69,8 @@ def promote(
     def command() -> None:
         try:
             # repmgr first connects to every instance to check for a primary, and each unreachable one costs 1 s. The
-            # election has already settled that, so PGHOSTADDR directs all those connections to this server.
+            # agents' election has made that check unnecessary, so PGHOSTADDR directs all those connections to this
+            # server.
             _repmgr(settings, "standby", "promote", PGHOSTADDR="127.0.0.1")
         except CommandFailed as error:
             failed.append(error)
@@ -167,7 +170,10 @@ class Repmgrd(Child):
         self._user = ""
 
     def follow(self, user: str, registered: Callable[[], set[str]]) -> None:
-        """Stop repmgrd for a restart once all of repmgr.nodes uses a new login role: it reads those rows only once."""
+        """Stop repmgrd once all rows of repmgr.nodes name a new login role. `keep` then starts it again.
+
+        The restart is needed because repmgrd reads those rows only once.
+        """
         if user != self._user and registered() == {user}:
             self.stop()
             self._user = user

@@ -1,4 +1,8 @@
-"""Rewind a diverged data directory with pg_rewind, so that it can follow the primary. Safe to interrupt."""
+"""Rewind a diverged data directory with pg_rewind, so that it can follow the primary. Safe to interrupt.
+
+Data is marked as "unfinished" while a rewind or clone is in progress, so that data from an interrupted one is never
+used.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +25,7 @@ __all__ = ["preserved_wal", "rewind"]
 
 log = logging.getLogger("ha.provision")
 RECOVERY_S = 3600.0
-"""The stall timeout for pg_rewind, which is idle while it waits for crash recovery in single-user mode."""
+"""How long pg_rewind may do no I/O. It is idle while it waits for crash recovery in single-user mode."""
 NOTHING_DONE = "no rewind required"
 DIVERGED = re.compile(r"diverged at WAL location (\S+) on")
 
@@ -54,9 +58,10 @@ def rewind(
 
 @contextmanager
 def preserved_wal(volume: Volume, fork: int | None) -> Iterator[None]:
-    """Restore the local WAL segments from before the fork, which pg_rewind deletes if the primary lacks them.
+    """Keep the local WAL segments from before `fork`, the LSN of divergence, across a run of pg_rewind.
 
-    Replay after a rewind begins at the last common checkpoint, and the primary may have removed that WAL (pg_rewind.c).
+    pg_rewind deletes segments that the primary lacks (pg_rewind.c). But replay after a rewind begins at the last common
+    checkpoint, and the primary may already have removed that WAL.
     """
     wal, kept = volume.pgdata / "pg_wal", volume.incoming
     volume.clear_incoming()

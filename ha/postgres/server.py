@@ -1,4 +1,9 @@
-"""Run one PostgreSQL as the agent's child: write its configuration files, start and stop it, read its status."""
+"""Run one PostgreSQL as the agent's child: write its configuration files, start and stop it, read its status.
+
+An epoch is the numbered term of one elected primary. The run folder (`settings.run`) holds the generated configuration
+files and the Unix socket. "Limits" are the parameters, such as max_connections, that must not be lower on a standby
+than on its primary.
+"""
 
 from __future__ import annotations
 
@@ -59,11 +64,14 @@ log = logging.getLogger("ha.server")
 T = TypeVar("T")
 INCLUDE = "include_if_exists = '{run}/kube-flask.conf'\n"
 FAST_STOP_S = 45.0
-"""A fast shutdown waits for walsenders to send all WAL. The pod's termination grace period is longer than this."""
+"""The timeout of a fast shutdown, which waits for walsenders to send all WAL. The pod's grace period is longer."""
 STOPPING = "stopping.conf"
-"""Overrides parameters during a fast stop; kube-flask.conf includes it from the run folder."""
+"""A file that overrides parameters during a fast shutdown; kube-flask.conf includes it from the run folder."""
 ORPHANS_S = 2.0
-"""Backends notice the death of their postmaster at once unless they are paused or in an uninterruptible call."""
+"""How long to wait for backends to exit after their postmaster has died, before they are killed.
+
+They exit at once unless they are paused or in an uninterruptible system call.
+"""
 LOGIN_S = 10
 """The timeout of a login over the socket. A busy machine needs seconds; the liveness probe allows twice as long."""
 OPTIONS = options()
@@ -82,7 +90,10 @@ template1 comes last, because a session in it blocks CREATE DATABASE.
 ROLE_REFUSED = re.compile(r'role ".*" (?:does not exist|is not permitted to log in)|authentication failed')
 DATABASE_REFUSED = re.compile(r'database ".*" (?:does not exist|is not currently accepting connections)')
 FALLBACK_LOGIN_S = 10.0
-"""After this long, the first of LOGINS is tried again, because the primary's agent repairs that role and database."""
+"""How long a fallback login is used before the first of LOGINS is tried again.
+
+The primary's agent repairs that login's role and database, so the login may work again by then.
+"""
 CONSUMER = re.compile(r"walsender \S+ \S.* (\S+\(\d+\)|\[local\])( |$)")
 """Matches the title of a logical walsender, the only kind that names a database between user and address."""
 _RENDERING = threading.Lock()
@@ -160,7 +171,8 @@ def render_config(
         "is_open": is_open,
         "agent": AGENT,
     }
-    # pg_hba.conf first: a reload between the two must not show kube_flask.open = 'on' while clients are rejected.
+    # Write pg_hba.conf first. Otherwise a reload between the writes could make PostgreSQL report kube_flask.open = 'on'
+    # (clients are accepted) while pg_hba.conf still rejects them.
     for name in ("pg_hba.conf", "kube-flask.conf", "pg_ident.conf"):
         put(run / name, fill(name, **values))
     keep_passfile(settings)
@@ -232,7 +244,8 @@ class Server(Child):
         """Send SIGKILL to all PostgreSQL processes. Any thread may call this; the main loop then notices the exit.
 
         Even an immediate shutdown first writes to the volume, so on a stalled disk it would keep the port open. The
-        backends are killed first: one that notices its postmaster's death makes its unacknowledged commit visible.
+        backends are killed before the postmaster: a backend that notices the postmaster's death stops waiting for the
+        standbys, which makes its unacknowledged commit visible.
         """
         for pid in sorted(orphans(), key=lambda pid: pid in self.pids):
             send(pid, signal.SIGKILL)
@@ -250,7 +263,7 @@ class Server(Child):
             if is_logical_walsender(title):
                 send(pid, signal.SIGTERM)
             elif " walsender " in title:
-                # A postmaster that is shutting down passes no SIGHUP on.
+                # Signal the walsender directly, because a postmaster that is shutting down does not forward SIGHUP.
                 send(pid, signal.SIGHUP)
 
     def _await_orphans(self) -> None:
@@ -353,11 +366,11 @@ class Server(Child):
             self._child.send_signal(signal.SIGHUP)
 
     def ask(self, talk: SqlSession, sql: str, within_s: float) -> tuple[Any, ...]:
-        """Run a query as a superuser in that session, and return its first row. Raises Silence."""
+        """Run a query as a superuser in that session, and return its first row. Raises QueryFailed."""
         return self._log_in(lambda address: talk.ask(sql, within_s=within_s, **address))
 
     def status(self, talk: SqlSession) -> NodeStatus:
-        """Query the running server's status. Raises Silence after STATUS_TIMEOUT_S at the latest."""
+        """Query the running server's status. Raises QueryFailed after STATUS_TIMEOUT_S at the latest."""
         try:
             row = self.ask(talk, STATUS, STATUS_TIMEOUT_S)
         except QueryFailed as silence:
@@ -414,7 +427,7 @@ class Admission:
         return self._written[1]
 
     def prefer(self, declared: Values) -> None:
-        """Set the platform's `postgres.parameters` for the next `reset`."""
+        """Store the values of the setting `postgres.parameters` for the next `reset`."""
         self._declared = declared
 
     def resize(self, members: int) -> None:
@@ -428,7 +441,7 @@ class Admission:
         render_config(self._settings, floor, self._wanted, self._declared)
 
     def take(self, declared: Values) -> bool:
-        """Write the platform's `postgres.parameters` if they changed, and return whether PostgreSQL must reload."""
+        """Write the setting `postgres.parameters` if it has changed, and return whether PostgreSQL must reload."""
         if declared == self._declared:
             return False
         self._write(self._written, declared)
@@ -447,7 +460,7 @@ class Admission:
         return any(need > has[name] for name, need in floor.items())
 
     def publish(self, epoch: Epoch, *, is_open: bool | None = None) -> bool:
-        """Write the epoch and `is_open` (None: unchanged), and reload if either changed. Return whether it did."""
+        """Write the epoch and `is_open` (None: unchanged). If either has changed, reload and return True."""
         is_open = self.is_open if is_open is None else is_open
         if (epoch, is_open) == self._written:
             return False

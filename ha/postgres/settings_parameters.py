@@ -3,6 +3,8 @@
 Most changes are applied with a reload. Parameters that need a restart keep their values until the StatefulSet replaces
 the pod. If PostgreSQL rejects a value or does not start with it, the last working value is used. If the pod was
 replaced for that value, it does not become ready, which stops the rollout before it reaches the other instances.
+
+The "declared" parameters are those that `postgres.parameters` currently lists.
 """
 
 from __future__ import annotations
@@ -28,7 +30,8 @@ __all__ = ["FollowSettings", "Parameters", "effective_values", "problems"]
 log = logging.getLogger("ha.parameters")
 ATTEMPTS = 3
 """After this many unsuccessful starts a value counts as rejected, even if PostgreSQL was never seen to exit.
-With too much memory configured, the whole container is killed, including the agent.
+
+The agent cannot always see the exit: with too much memory configured, the whole container is killed, agent included.
 """
 LIBRARIES = Path("/usr/lib/postgresql/17/lib")
 PRELOADING = ("shared_preload_libraries", "session_preload_libraries")
@@ -115,7 +118,7 @@ class Parameters:
         self._seen: Values | None = None
         self._problems: Mapping[str, str] = {}
         self._rejected: dict[str, str | None] = {}
-        """The values that this agent's PostgreSQL did not start with; None for a parameter that was left out."""
+        """The values with which PostgreSQL failed to start; None if it failed after the parameter was removed."""
         self._at_start: Values | None = None
         self._now: Values = {}
         self._known: StartHistory | None = None
@@ -243,7 +246,7 @@ class Parameters:
 
 
 class FollowSettings:
-    """Applies changed `postgres.parameters` to a running PostgreSQL; no start and no failover waits for it."""
+    """Applies changed `postgres.parameters` to a running PostgreSQL. Starts and failovers never wait for this."""
 
     def __init__(
         self,

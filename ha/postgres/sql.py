@@ -23,7 +23,7 @@ LISTED = "regexp_count(current_setting('synchronous_standby_names'), '-[0-9]')"
 WALSENDERS = """(
 SELECT *, (SELECT application_name FROM pg_stat_get_activity(sender.pid)) AS application_name
 FROM pg_stat_get_wal_senders() AS sender) AS walsenders"""
-"""For health checks, in place of pg_stat_replication. That view joins pg_authid, so it waits for locks and disks."""
+"""A substitute for pg_stat_replication in health checks. That view joins pg_authid, so locks or a disk can block it."""
 FULL = re.compile(r"too many clients already|remaining connection slots are reserved")
 """Matches the errors of a healthy server that has no free connection slot for this role."""
 _PREPARED: WeakKeyDictionary[psycopg2.extensions.connection, dict[str, str]] = WeakKeyDictionary()
@@ -56,7 +56,7 @@ def prepared(session: psycopg2.extensions.connection, query: str) -> str:
 
 
 def ask(sql: str, *, within_s: float, **dsn: Any) -> tuple[Any, ...]:
-    """Run one query in a new session, and return its first row. Raises Silence.
+    """Run one query in a new session, and return its first row. Raises QueryFailed.
 
     Pass `hostaddr`, or an IP address as `host`: libpq's name lookup blocks and ignores the deadline.
     """
@@ -95,7 +95,7 @@ class SqlSession:
         return self._session is not None and any(select.select([self._session], [], [], seconds))
 
     def ask(self, sql: str, *, within_s: float, **dsn: Any) -> tuple[Any, ...]:
-        """Run a query and return its first row, never the late answer to an earlier one. Raises Silence."""
+        """Run a query and return its first row, never the late answer to an earlier one. Raises QueryFailed."""
         deadline = time.monotonic() + within_s
         is_overdue = (
             self._pending_since is not None and time.monotonic() - self._pending_since > SESSION_TIMEOUT_S
@@ -132,7 +132,7 @@ class SqlSession:
         return row
 
     def _complete(self, session: psycopg2.extensions.connection, deadline: float) -> None:
-        """Wait for the pending login or query, if there is one. Raises psycopg2.Error and Silence."""
+        """Wait for the pending login or query, if there is one. Raises psycopg2.Error and QueryFailed."""
         self._pending_since = self._pending_since or time.monotonic()
         try:
             wait(session, deadline)
@@ -160,7 +160,7 @@ def _silence(error: psycopg2.Error) -> QueryFailed:
 
 
 def wait(connection: psycopg2.extensions.connection, deadline: float) -> None:
-    """Poll until the pending operation is done. Raises Silence at the deadline.
+    """Poll until the pending operation is done. Raises QueryFailed at the deadline.
 
     Data that has already arrived is read even after the deadline, so that a CPU-starved agent does not blame the
     server.

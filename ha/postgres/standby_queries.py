@@ -38,7 +38,10 @@ __all__ = ["StandbyQueries", "TableLocks", "max_block_s"]
 
 log = logging.getLogger("ha.readers")
 BUSY_S = 0.25
-"""The poll interval while tables are locked on the primary or replay is behind. A schema change may wait this long."""
+"""The poll interval while this agent holds table locks on the primary, or while replay is behind.
+
+A schema change on the primary may have to wait this long for those locks to be released.
+"""
 READING_EVERY_S = 1.0
 QUERY_TIMEOUT_S = 2.0
 MAX_BLOCK_S = 35.0
@@ -50,9 +53,15 @@ BEHIND_BYTES = 64 << 20
 Less is replayed in a second or two, which an election can tolerate.
 """
 AWAITED_S = 60.0
-"""How long to take no locks in a database after a session waited for one: a migration's next step follows soon."""
+"""How long to take no locks in a database after a session had to wait for one of them.
+
+That session is probably a schema migration, whose next step follows soon.
+"""
 RENEW_S = 60.0
-"""How long a table stays locked on the primary after its last reader here has gone, while others are still read."""
+"""The minimum age at which a locking session on the primary is replaced, to unlock tables that are no longer read.
+
+If no table of its database is read here any more, the session is closed at once.
+"""
 TABLES = 500
 """The most tables to lock per database, most updated first. Each takes an entry in the primary's lock table."""
 BLOCKERS_AND_TABLES = """
@@ -64,7 +73,10 @@ SELECT (SELECT wait_event_type FROM pg_stat_activity WHERE backend_type = 'start
           AND usename NOT IN ('repmgr', 'repmgr.twin') AND coalesce(clock_timestamp() - xact_start > '0.5 s', true)
           GROUP BY datname) AS readers)
 """
-"""Finds what blocks replay, and the tables that long transactions read. Without track_activities all count as long."""
+"""Finds what blocks replay, and the tables that long transactions read.
+
+With track_activities off a transaction's start time is unknown, so every transaction counts as long.
+"""
 TERMINATE_BLOCKERS = """
 SELECT pg_terminate_backend(reader.pid) FROM pg_stat_activity AS reader, pg_stat_activity AS replay
 WHERE replay.backend_type = 'startup' AND reader.backend_type = 'client backend' AND reader.pid <> pg_backend_pid()
@@ -81,7 +93,10 @@ OR starts_with(state, 'idle in transaction') AND clock_timestamp() - state_chang
 """
 OLD_EVERY_S = 60.0
 NO_PRIMARY_S = 3.0
-"""After this long without a primary, it is not a mere reconnect, and an election may be waiting for this standby."""
+"""After this long without a primary, paused replay is resumed, because an election may be waiting for this standby.
+
+A shorter gap may be only a reconnect.
+"""
 LIMITS = "SELECT name, setting::int FROM pg_settings WHERE name = ANY (%s)"
 RESUME = "SELECT pg_wal_replay_resume()"
 BEGIN = """
@@ -201,7 +216,11 @@ class StandbyQueries:
             self._release(dbname)
 
     def _resume(self) -> None:
-        """Resume replay if a user paused it. After a pause for too low limits, resuming would shut PostgreSQL down."""
+        """Resume replay if a user paused it.
+
+        PostgreSQL also pauses replay by itself if a limit such as max_connections is lower than the primary's. That
+        pause is left alone, because resuming would shut PostgreSQL down.
+        """
         floor = standby_floor(self.settings.volume / "pgdata")
         if all(has >= floor[name] for name, has in self.server.query(LIMITS, (list(floor),))):
             log.warning("resumed the replay, which was paused: an election may need this standby")
@@ -228,7 +247,7 @@ class StandbyQueries:
             if old is not None and (old.tables <= wanted or now - old.began < RENEW_S):
                 old.read(wanted)
                 continue
-            # Take the new locks before closing the old session, so that VACUUM finds no gap.
+            # Take the new locks before closing the old session, so that the tables are never unlocked for VACUUM.
             with ExitStack() as unless_read:
                 session = connect_to(self.settings, primary, QUERY_TIMEOUT_S, dbname)
                 unless_read.callback(session.close)

@@ -3,6 +3,8 @@
 Standbys replay the planner's statistics, but not the counts of changed and dead rows that trigger autovacuum
 (https://www.postgresql.org/docs/17/monitoring-stats.html). Without ANALYZE, autovacuum would skip a large table until
 as many rows have changed again.
+
+A round is one pass over all databases that analyzes the tables not yet analyzed since the promotion.
 """
 
 from __future__ import annotations
@@ -85,7 +87,7 @@ class Statistics:
         self._status = status
         self._plan = AnalyzeSchedule()
         self._promoted_at = 0.0
-        """Unix seconds."""
+        """When this instance was first seen as primary, in Unix seconds."""
 
     def run_once(self) -> None:
         """On a primary, run a round if one is due."""

@@ -1,4 +1,8 @@
-"""Define the status that instances report to each other, and measure for how long a condition has held."""
+"""Define the status that instances report to each other, and measure for how long a condition has held.
+
+An epoch is the numbered term of one elected primary. The vote record is the election state that an instance keeps on
+its volume.
+"""
 
 from __future__ import annotations
 
@@ -69,7 +73,7 @@ UNREAD = Lost("the agent has just started")
 
 @dataclass(frozen=True)
 class NodeStatus:
-    """The status that one instance reports about itself. An epoch is the numbered term of one primary.
+    """The status that one instance reports about itself.
 
     Attributes:
         role: `empty` (no data), `starting` (PostgreSQL does not answer yet), `stopped`, `standby` or `primary`.
@@ -83,9 +87,9 @@ class NodeStatus:
         whole: no clone or rewind is unfinished.
         confirming: the number of standbys that acknowledge this primary's commits.
         handing_over: a switchover away from this instance is under way.
-        assured: the epoch of the followed primary, if that has just reported progress.
+        assured: the epoch of the followed primary, if that primary has just reported replication progress.
         free_bytes: the volume's free space; None, like `size_bytes`, if it is unknown.
-        limits: the parameters that a standby must not have lower than its primary, always in the same order.
+        limits: the parameter values that a standby must not have lower than its primary, always in the same order.
         archived: the segment up to which a primary's WAL is in the archive.
         started_with: the number of voting instances in synchronous_standby_names; an older agent reports 0.
         resizing_to: the number of voting instances after the next switchover.
@@ -128,7 +132,7 @@ class NodeStatus:
 
     @property
     def position(self) -> Position:
-        """The instance's timeline and LSN. They are comparable only between settled instances."""
+        """The timeline and LSN. Compare them only between instances that have replayed all their WAL."""
         return Position(self.timeline, self.lsn)
 
     @property
@@ -192,13 +196,13 @@ def as_peer(status: NodeStatus, ordinal: int) -> Peer:
 
 @dataclass(frozen=True)
 class Gone:
-    """The connection to an instance's agent was refused: its node or next pod is up, but the agent is not running."""
+    """Means that an instance's agent refused the connection: its address is reachable, but no agent runs there."""
 
 
 Answers = Mapping[str, NodeStatus | None]
 """The latest status of every other instance by name; None if it did not answer."""
 MAX_POLL_GAP_S = 1.5
-"""The most time that counts between two polls. It exceeds a request's timeout plus the poll interval."""
+"""The most time that ConditionTimer counts between two polls. It exceeds a request's timeout plus the poll interval."""
 
 
 class ConditionTimer:

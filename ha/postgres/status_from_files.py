@@ -108,7 +108,7 @@ class StatusFromFiles:
         self._ends = ConditionTimer()
         self._read: tuple[int, Wal] | None = None
         self._end = sys.maxsize
-        """The end of the WAL, as of the last time that the startup process waited."""
+        """The end of the WAL, as found the last time that the startup process was waiting for more WAL."""
 
     def read(self) -> NodeStatus | None:
         """Return the standby's status, or None while it replays and when the server is no standby."""
@@ -117,7 +117,8 @@ class StatusFromFiles:
                 wal = Wal(newest_timeline(self._pgdata), received, received)
                 return status_from_wal(self._name, wal, streams=True, upstream=self._upstream())
             if awaits_wal(self._proc):
-                # Find the end only while replay is idle. Otherwise it would slow every start, even during a failover.
+                # Search for the end of the WAL only while replay is idle. Otherwise the search would slow down every
+                # start of PostgreSQL, even during a failover.
                 self._end = self._wal().end
             if self._ends.update(is_at_end(self._end, self._proc)) < STEADY_S:
                 return None
@@ -140,7 +141,10 @@ class StatusFromFiles:
         return upstream_name(match[1]) if match else None
 
     def _wal(self) -> Wal:
-        """Return the WAL's extent, cached until a file changes: without a primary it is needed many times a second."""
+        """Return the WAL's extent. It is cached until a file changes.
+
+        While there is no primary, the agent needs it many times a second.
+        """
         files = [self._pgdata / "global" / "pg_control", *(self._pgdata / "pg_wal").iterdir()]
         changed = max(file.stat().st_mtime_ns for file in files)
         if self._read is None or self._read[0] != changed:

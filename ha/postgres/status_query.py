@@ -24,12 +24,18 @@ SELECT pg_is_in_recovery(), pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn(),
                 coalesce(pg_wal_lsn_diff(pg_current_wal_lsn(), replay_lsn), 0)::bigint))
             FROM {WALSENDERS}) END
 """
-"""On a primary or a streaming standby this reads shared memory only. pg_control_system() and its relatives would wait
-for a lock that is held during an fsync, and so make a slow disk look like a hung PostgreSQL."""
+"""The status query. On a primary or a streaming standby it reads only shared memory.
+
+It avoids pg_control_system() and similar functions. They wait for a lock that is held during an fsync, which would make
+a slow disk look like a hung PostgreSQL.
+"""
 REPLAYED_ALL = {"RecoveryWalStream", "RecoveryRetrieveRetryInterval"}
 """The startup process's wait events once it has replayed everything in pg_wal (PostgreSQL 17, xlogrecovery.c)."""
 PAUSED = "RecoveryPause"
-"""Its wait event after pg_wal_replay_pause(), or when a limit such as max_connections is lower than the primary's."""
+"""The startup process's wait event while replay is paused.
+
+Replay pauses after pg_wal_replay_pause(), or when a limit such as max_connections is lower than the primary's.
+"""
 
 
 def read_status(name: str, row: tuple[Any, ...]) -> NodeStatus:

@@ -1,4 +1,7 @@
-"""Keep a running PostgreSQL's ALTER SYSTEM settings and locales up to date."""
+"""Keep a running PostgreSQL's ALTER SYSTEM settings and locales up to date.
+
+The vote lock is the agent's mutex that keeps this instance's state from changing while it votes in an election.
+"""
 
 from __future__ import annotations
 
@@ -13,8 +16,10 @@ __all__ = ["Upkeep", "widen_locales"]
 
 log = logging.getLogger("ha.maintenance")
 STANDBY_S = 5.0
-"""The poll interval on a standby, where each poll is a query. A promotion reads the settings once more anyway.
-A primary can poll more often, because it only reads two small files.
+"""The poll interval on a standby, where each poll is a query.
+
+It can be long, because a promotion reads the settings once more anyway. A primary can poll more often, because it only
+reads two small files.
 """
 LOCALE = "en_US.UTF-8"
 DATABASES = """
@@ -25,15 +30,18 @@ ALLOW = "ALTER DATABASE template0 ALLOW_CONNECTIONS %s"
 IMPORT = "SELECT pg_import_system_collations('pg_catalog')"
 PRISTINE = "SELECT NOT EXISTS (SELECT FROM pg_class WHERE oid >= 16384)"
 """Finds out whether the database has no user objects (FirstNormalObjectId, transam.h).
-Changing the locale would corrupt the order of their indexes.
+
+Only then may its locale change, because the change would corrupt the order of users' indexes.
 """
 ADOPT = """
 UPDATE pg_database SET datlocprovider = 'c', datlocale = NULL, datcollate = %s, datctype = %s,
  datcollversion = (SELECT collversion FROM pg_collation WHERE collname = 'en_US.utf8' AND datname = 'template1')
 WHERE datname = ANY (%s)
 """
-"""Sets the templates' locale. template0 gets no collation version, as after initdb.
-With one, it could not be the template for a database with another locale.
+"""Sets the locale of the template databases.
+
+template0 gets no collation version, as after initdb. With a version, it could not be the template for a database with
+another locale.
 """
 
 

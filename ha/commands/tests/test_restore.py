@@ -141,7 +141,7 @@ def test_recent_wal_is_archived_first(agents: Agents, cluster: Settings, name: s
 def test_a_target_that_is_already_archived_does_not_wait_for_archiving(
     agents: Agents, cluster: Settings
 ) -> None:
-    """A bulk import may have written more WAL than can be archived in minutes."""
+    """Waiting could take long: a bulk import may have written more WAL than can be archived in minutes."""
     agents.lead()
     assert restore(cluster, "1970-01-01 01:00:00 UTC", "", prompt=lambda _: "no") == 1
     assert agents.catches_up == 0

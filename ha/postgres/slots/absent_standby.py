@@ -48,7 +48,7 @@ SELECT pg_drop_replication_slot(aside.slot_name) FROM pg_replication_slots AS as
 JOIN pg_replication_slots AS slot ON aside.slot_name = slot.slot_name || '_aside'
 WHERE slot.restart_lsn IS NOT NULL AND NOT aside.active AND slot.slot_name ~ %s
 """
-"""Drops the temporary copy on the next run, once the recreated slot retains WAL again."""
+"""Drops a slot's temporary copy (`<slot>_aside`) at the next check, once the recreated slot retains WAL again."""
 Query = Callable[[str, tuple[object, ...]], Sequence[tuple[str, ...]]]
 
 

@@ -13,10 +13,12 @@ PostgreSQL starts with the nonexistent slot, and every slot belongs to one epoch
 instance that cannot vote, so a clone waits until its slot has left the list (`is_awaited`).
 
 **Each standby has a copy of each slot.** Obstacles to synchronization are removed once the standby follows another
-primary (slot_copies.py). Until then it might be reelected, and would need the slots from its time as primary.
+primary (slot_copies.py). Until then a former primary might be reelected, and would need its own slots again.
 
 **None of this delays a failover.** It runs in separate threads without the vote lock, and changes no parameter that an
 election depends on.
+
+The vote lock is the agent's mutex that keeps this instance's state from changing while it votes in an election.
 """
 
 from __future__ import annotations
@@ -54,7 +56,7 @@ log = logging.getLogger("ha.logical_slots")
 NO_STANDBY = "no_standby_yet"
 """The name of a slot that never exists. It is also the default in kube-flask.conf."""
 FILE = "consumers.conf"
-"""In the run folder; kube-flask.conf includes it where WAL is logical."""
+"""The file that sets synchronized_standby_slots. kube-flask.conf includes it if wal_level is logical."""
 LOGICAL = "wal_level = logical\n"
 LIBRARIES = Path("/usr/lib/postgresql/17/lib")
 DECODES = b"_PG_output_plugin_init"
@@ -109,9 +111,9 @@ class LogicalSlots:
         self._written = NO_STANDBY
 
     def begin(self) -> None:
-        """Before a start, make consumers wait, as no standby streams yet. A promotion then needs no reload for that.
+        """Before PostgreSQL starts, list only the nonexistent slot, so that consumers wait until standbys stream.
 
-        Raises OSError and CommandFailed.
+        Doing this now saves a reload at promotion. Raises OSError and CommandFailed.
         """
         self._write(NO_STANDBY)
         self._wal_limit.begin()

@@ -74,8 +74,9 @@ def needed_repairs(mine: Iterable[Slot], theirs: Iterable[Slot]) -> Repairs:
     wanted = {slot.name: slot for slot in theirs if slot.failover and slot.is_good}
     copies = {name: slot for name, slot in here.items() if slot.is_copy and slot.is_good}
     return Repairs(
-        # A `failover` slot cannot be created on a standby, so it is a leftover. Any other slot may have a consumer that
-        # decodes on this standby, and is dropped only if it conflicts and is inactive.
+        # A `failover` slot cannot be created on a standby, so one that is not a synchronized copy is left over from
+        # this instance's time as primary. Any other slot may have a consumer that decodes on this standby. It is
+        # dropped only if it is inactive and has the name of one of the primary's failover slots.
         dropped=tuple(
             slot
             for slot in here.values()

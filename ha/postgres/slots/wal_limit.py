@@ -20,7 +20,7 @@ from ha.postgres.wal.wal_names import SEGMENT_BYTES
 __all__ = ["SlotWalLimit", "allowed", "idle_slots"]
 
 FILE = "slot-room.conf"
-"""In the run folder; kube-flask.conf includes it."""
+"""The file that sets max_slot_wal_keep_size. kube-flask.conf includes it."""
 GB = 1 << 30
 MIN_LIMIT = GB
 """The minimum limit. With less, a standby whose pod is replaced under heavy load would need a new clone."""
@@ -37,9 +37,10 @@ WHERE NOT active AND NOT temporary AND NOT (synced AND pg_is_in_recovery()) AND 
 
 
 def allowed(available: int, now: int) -> int:
-    """Return how many bytes of WAL slots may retain. room: free bytes plus the size of pg_wal; now: the current limit.
+    """Return how many bytes of WAL the slots may retain.
 
-    Each change needs a reload, so the limit is a power of two and is kept while it is roughly right.
+    available: the free bytes plus the size of pg_wal. now: the current limit. Each change needs a reload, so the limit
+    is a power of two and is kept while it is roughly right.
     """
     half = available // 2
     if now <= half < 3 * now or now == MIN_LIMIT > half:
@@ -71,13 +72,13 @@ class SlotWalLimit:
         """The latest warnings of `idle_slots`."""
 
     def begin(self) -> None:
-        """Write the limit before PostgreSQL starts, which then need not reload for it."""
+        """Write the limit before PostgreSQL starts, so that no reload is needed to apply it."""
         self._allowed = 0
         with suppress(OSError):
             self._write_limit()
 
     def run_once(self) -> None:
-        """Update the limit and the warnings of a server that answers. Raises psycopg2.Error and OSError."""
+        """Update the limit and the warnings. PostgreSQL must be running. Raises psycopg2.Error and OSError."""
         if self._write_limit():
             self._server.reload()
         self.idle = tuple(idle_slots(self._settings.me, self._server.poll(IDLE, (f"^{OWN_SLOT}$",))))

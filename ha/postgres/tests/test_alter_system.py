@@ -189,7 +189,7 @@ def test_set_and_reset_are_replicated_to_other_instances(tmp_path: Path, table: 
     assert standby.follow(table.rows)
     assert altered_settings(there) == {"jit": "on", "work_mem": "33MB"}
     assert not standby.follow(table.rows)
-    # The roles have swapped, and the old primary has missed a RESET.
+    # After a switchover, work_mem is reset on the new primary. The old primary must apply that RESET.
     alter(there, jit="on")
     standby.publish()
     assert table.rows == {"jit": "on"}
@@ -242,7 +242,7 @@ def test_declared_parameters_override_alter_system_while_they_are_declared(
     assert "wins over ALTER SYSTEM: work_mem = '16MB'" in caplog.text
     altered.publish()
     assert table.rows == altered_settings(here) == {"work_mem": "33MB", "jit": "on"}
-    # Another ALTER SYSTEM SET removes both lines. A RESET follows at the end.
+    # A second ALTER SYSTEM SET removes both work_mem lines: the earlier value and its override.
     alter(here, work_mem="44MB")
     assert altered.apply_overrides({"work_mem": "16MB"})
     assert not altered.apply_overrides({"work_mem": "16MB"})

@@ -137,7 +137,7 @@ def test_data_is_removed_only_after_it_is_marked_as_unfinished(volume: Volume) -
 def test_the_reserve_is_released_to_write_the_upstream_on_a_full_disk(
     volume: Volume, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """An instance can vote only after clearing its upstream, so this write must work on a full disk."""
+    """An instance can vote in an election only after clearing primary_conninfo, so that must work on a full disk."""
     make_data(volume.pgdata, "17")
     volume.reserve.keep(DiskSpace(1 << 40, 1 << 40))
     write = Path.write_text

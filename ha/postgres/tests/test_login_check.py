@@ -71,7 +71,7 @@ def postgres(new_database: Callable[[Path], None]) -> Iterator[Postgres]:
 
 @pytest.fixture
 def check(postgres: Postgres, settings: Settings, monkeypatch: pytest.MonkeyPatch) -> Iterator[LoginCheck]:
-    # The session's parameters are those of PostgreSQL 17, and this machine may have an older one.
+    # Send no session options: some exist only in PostgreSQL 17, and this machine may have an older version.
     monkeypatch.setattr("ha.postgres.server.OPTIONS", "")
     there = replace(settings, run=postgres.folder, port=postgres.port)
     found = LoginCheck(Running(there, Volume(settings.volume), lambda: None))

@@ -71,7 +71,10 @@ def test_a_server_without_a_startup_process_is_not_waiting_for_wal(tmp_path: Pat
 
 
 class Kernel:
-    """Delivers signals. After a SIGHUP the startup process is in `state`; None means that it never stops running."""
+    """A fake kernel that delivers signals.
+
+    state: the startup process's state after a SIGHUP; None means that the process never goes to sleep.
+    """
 
     def __init__(self, proc: Path, *, state: str | None = "S", stops: bool = True) -> None:
         self.proc, self.state, self.stops = proc, state, stops
@@ -224,7 +227,8 @@ def test_a_password_rotation_changes_the_login_but_never_reattaches_a_detached_s
     as_twin = first["primary_conninfo"].replace("user=repmgr ", "user=repmgr.twin ")
     volume.set_upstream.assert_called_with(first | {"primary_conninfo": as_twin})
     assert not upstream.has_outdated_role
-    # A vote detaches the standby after the agent has noticed the rotation, and before it takes the lock.
+    # The agent has noticed a password rotation. Before it can take the lock and reconnect, a vote in an election
+    # detaches the standby from its primary.
     (settings.run / "rotation").write_text("after")
     upstream.detach(standby=False)
     volume.reset_mock()

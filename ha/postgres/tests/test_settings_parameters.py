@@ -199,7 +199,7 @@ def test_a_change_causes_exactly_one_reload(instance: Instance) -> None:
     assert instance.data.read_text() == "work_mem = '33MB'\nwork_mem = '16MB'\n"
     run = instance.world.instance.settings.run
     assert (run / "kube-flask.conf").read_text().endswith("work_mem = '16MB'\n")
-    # ALTER SYSTEM removes both lines and writes its own.
+    # ALTER SYSTEM removes both work_mem lines (its earlier value and the agent's override), and writes a new one.
     instance.data.write_text("work_mem = '44MB'\n")
     instance.follow.run_once()
     assert instance.data.read_text() == "work_mem = '44MB'\nwork_mem = '16MB'\n"

@@ -1,6 +1,7 @@
 """Tests for protecting long standby queries from VACUUM, and for terminating those that block replay.
 
-One real server acts as both standby and primary, so a mirrored lock shows up as a second lock on the same table.
+The agent locks on the primary the tables that are read on the standby. Here one real server plays both roles, so the
+agent's lock shows up as a second lock on the same table.
 """
 
 from __future__ import annotations

@@ -2,7 +2,8 @@
 
 PostgreSQL starts a walreceiver only after it has replayed all of pg_wal. Until then a new primary may have no
 synchronous standby, and its commits wait. This receiver does the walreceiver's job meanwhile, with the same login and
-replication slot. It writes straight into pg_wal, so a restart, a vote and an older agent all find what it acknowledged.
+replication slot. It writes straight into pg_wal, so the acknowledged WAL is found after a restart, in an election, and
+by an agent of an older release.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ __all__ = ["BacklogReceiver", "LocalStandby"]
 
 RETRY_S = 0.1
 IDLE_S = 0.05
-"""The longest wait for WAL. A stopped receiver may keep the slot from the walreceiver for this long."""
+"""The longest wait for a message. After `stop`, the receiver may hold the slot this long, blocking the walreceiver."""
 STATUS_S = 1
 """The interval between status updates, equal to wal_receiver_status_interval."""
 
@@ -95,7 +96,8 @@ class BacklogReceiver:
         with closing(session):
             cursor = session.cursor()
             wal, histories = self._plan(cursor)
-            # The slot exists only on the primary of the followed epoch. Nothing is written before it has sent WAL.
+            # The slot exists only on the elected primary that this standby follows, so any other server fails here.
+            # Nothing is written to pg_wal before the primary has sent WAL.
             cursor.start_replication(
                 slot_name=upstream["primary_slot_name"],
                 start_lsn=wal.start,
@@ -126,7 +128,11 @@ class BacklogReceiver:
         return next_range(ancestors(text), newest, self.flushed), missing
 
     def _stream(self, cursor: Any, writer: WalWriter) -> None:
-        """Flush each message before the next read: on a keepalive psycopg2 acknowledges all that it has returned."""
+        """Write the streamed WAL until the range is complete or the receiver is stopped.
+
+        Each message is flushed before the next read, because psycopg2 answers a keepalive by acknowledging all the
+        messages that it has returned so far.
+        """
         while not writer.is_done and not self._stopped.is_set():
             message = cursor.read_message()
             if message is None:

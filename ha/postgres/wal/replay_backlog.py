@@ -1,4 +1,8 @@
-"""Find the end of the WAL that a standby has flushed and not replayed yet (docs/design/failover.md, rule 4)."""
+"""Find the end of the WAL that a standby has flushed and not replayed yet (docs/design/failover.md, rule 4).
+
+That WAL is the backlog. The vote lock is the agent's mutex that keeps this instance's state from changing while it
+votes in an election.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +19,10 @@ __all__ = ["ReplayBacklog"]
 
 log = logging.getLogger("ha.sampler")
 LASTING_S = 0.25
-"""A backlog counts after this long. A healthy standby replays its last records sooner than pg_waldump reads them."""
+"""Unreplayed WAL counts as a backlog only after this long.
+
+A healthy standby replays its last records in less time than pg_waldump would need to read them.
+"""
 
 
 class ReplayBacklog:
@@ -28,7 +35,7 @@ class ReplayBacklog:
         self._end: int | None = None
 
     def forget(self) -> None:
-        """Discard what is known: the upstream changes or PostgreSQL restarts, so the WAL may change."""
+        """Discard the cached backlog. Call this when the upstream changes or PostgreSQL restarts, as WAL may change."""
         self._since = self._end = None
 
     @property
@@ -69,6 +76,7 @@ class ReplayBacklog:
         except (CommandFailed, OSError) as error:
             log.debug("the end of the WAL was not found: %s", error)
             return None
-        # A restartpoint may have removed segments during the search, but only those that are replayed.
+        # A restartpoint may have removed replayed segments during the search, which would make the end too low. So
+        # check that replay has not passed the end that was found.
         after = self._look()
         return (timeline, end) if after is not None and after.in_recovery and after.lsn <= end else None

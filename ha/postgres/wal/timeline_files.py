@@ -1,8 +1,8 @@
 """Find and remove the history files of timelines that the local data never reached.
 
 A walreceiver fetches its primary's history file as soon as it connects (walreceiver.c), and never fetches it again. If
-that primary fails before it has sent any WAL, PostgreSQL still treats its timeline as the latest. It would record that
-timeline as its parent after a promotion, and search the wrong timeline for the next primary's WAL.
+that primary fails before it has sent any WAL, PostgreSQL still treats its timeline as the latest. The standby
+would record that timeline as its parent after a promotion, and search the wrong timeline for the next primary's WAL.
 """
 
 from __future__ import annotations

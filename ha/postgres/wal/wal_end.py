@@ -31,9 +31,9 @@ PAGE_BYTES = 8192
 PAGE_HEADER = struct.Struct("<HHIQI")
 """XLogPageHeaderData: magic number, flags, timeline, page address, remaining length of a continued record."""
 CONTINUES = 1
-"""XLP_FIRST_IS_CONTRECORD"""
+"""XLP_FIRST_IS_CONTRECORD: the flag of a page that begins with the continuation of a record."""
 HEADER_BYTES, FIRST_HEADER_BYTES = 24, 40
-"""The size of a page's header, and of the first page's in a segment."""
+"""The size of an ordinary page header, and of the longer header on a segment's first page."""
 RECORD = struct.Struct("<IIQ")
 """The start of XLogRecord: total length, transaction id, LSN of the previous record."""
 ALIGNED = 8
@@ -56,7 +56,7 @@ def end_of_wal(pgdata: Path, known: int) -> tuple[int, int]:
     last = segment_of(known)
     while _headers(pgdata, (last + 1) * SEGMENT_BYTES):
         last += 1
-    # Without an end pg_waldump waits 5 s for a next segment that is missing.
+    # Pass --end, or pg_waldump would wait 5 s for the next segment, which does not exist.
     limit = f"--end={show_lsn((last + 1) * SEGMENT_BYTES)}"
     while True:
         start = max(last * SEGMENT_BYTES, known)
@@ -66,13 +66,14 @@ def end_of_wal(pgdata: Path, known: int) -> tuple[int, int]:
         try:
             output = run(command, timeout_s=READ_S, env={"LC_ALL": "C"})
         except CommandFailed as error:
-            # It usually ends with an error: there is no further record.
+            # pg_waldump normally exits with an error when it finds no further record. Its output is still valid.
             output = error.output
         if match := READ.search(output):
             return timeline, (int(match[1], 16) << 32) + int(match[2], 16)
         if start == known:
             raise CommandFailed(command, 1, output)
-        # One record may fill the last segments.
+        # pg_waldump found no complete record that starts in this segment. One long record may span the last segments,
+        # so search again from the previous segment.
         last -= 1
 
 
@@ -88,8 +89,9 @@ def received_after(pgdata: Path, lsn: int) -> int:
 def partial_record(pgdata: Path, lsn: int) -> list[Path]:
     """Return the files in which a partial record follows `lsn`, the end of the previous record.
 
-    If there are any, nothing more can be replayed. Pages of all timelines count. A page that does not continue the
-    record shows that the primary abandoned the record and wrote on. More WAL may then follow, so the result is empty.
+    If there are any, nothing more can be replayed. The pages of all timelines are checked. A page that does not
+    continue the record shows that the primary abandoned the record and wrote new WAL in its place. Complete records may
+    then follow, so the result is empty.
     """
     begun = {file: length for file in _files(pgdata, lsn) if (length := _length_after(pgdata, file, lsn))}
     return list(begun) if all(_is_partial(pgdata, lsn, length) for length in begun.values()) else []
@@ -140,7 +142,8 @@ def _length_after(pgdata: Path, file: Path, lsn: int) -> int:
     length, _, before = _record(file, begin)
     if not length or _page(file, begin - begin % PAGE_BYTES) is None:
         return 0
-    # The pointer cannot be checked after a segment switch, which leaves a gap, or if it lies on the next page.
+    # The pointer to the previous record cannot be checked in two cases: after a segment switch, which leaves a gap
+    # between the records, and when the pointer lies on the next page.
     follows = lsn % SEGMENT_BYTES == 0 or PAGE_BYTES - begin % PAGE_BYTES < RECORD.size
     follows = follows or any(_end(before, _record(old, before)[0]) == lsn for old in _files(pgdata, before))
     return length if follows else 0
@@ -192,7 +195,7 @@ def _page(file: Path, lsn: int) -> tuple[int, int] | None:
 
 
 def _read(file: Path, lsn: int, size: int) -> bytes:
-    """Read bytes at `lsn`; return none where the file is gone, as PostgreSQL removes and renames segments."""
+    """Read bytes at `lsn`. The result is empty if the file is gone, since PostgreSQL removes and renames segments."""
     try:
         with file.open("rb") as segment:
             segment.seek(lsn % SEGMENT_BYTES)

@@ -89,8 +89,8 @@ def ancestors(history: str) -> tuple[Ancestor, ...]:
 def has_diverged(before: Iterable[Ancestor], timeline: int, of: int, lsn: int) -> bool:
     """Return whether the WAL up to `lsn` on timeline `of` has diverged from the history of `timeline`.
 
-    before: the ancestors of `timeline`. If `of` is not older than `timeline`, they cannot show it, and this returns
-    False.
+    before: the ancestors of `timeline`. They say nothing about a timeline that is not older than `timeline`, so the
+    result is False for such an `of`.
     """
     until = {each.timeline: each.until for each in before}
     return of < timeline and until.get(of, 0) < lsn

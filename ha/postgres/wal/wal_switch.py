@@ -3,6 +3,9 @@
 archive_timeout alone would also switch for the agents' own probe records. An idle cluster would then produce 16 MB a
 minute, on each instance and in each inactive slot. So the agent switches at the configured interval only while clients
 write, and at growing intervals afterwards.
+
+A probe record is a WAL record that the agent writes to check that replication makes progress. The heartbeat is a small
+transaction that the agent commits periodically. Neither counts as a client's write.
 """
 
 from __future__ import annotations

@@ -1,6 +1,8 @@
 """Write streamed WAL into the pg_wal of a running standby, in the files in which PostgreSQL looks for it.
 
 A crash at any point leaves a pg_wal that PostgreSQL replays up to at least `WalWriter.flushed`.
+
+A draft is a segment file under a temporary name, which PostgreSQL does not read.
 """
 
 from __future__ import annotations
@@ -17,9 +19,9 @@ from ha.postgres.wal.wal_names import SEGMENT_BYTES, Ancestor, Segment, history_
 __all__ = ["WalRange", "WalWriter", "next_range"]
 
 FIRST_RECORD_BYTES = 128
-"""A timeline's end-of-recovery record ends within so many bytes, a page header included."""
+"""A new timeline's first record (end-of-recovery) ends within this many bytes, including a possible page header."""
 DRAFT, HISTORY_DRAFT = "xlogtemp.agent", "xlogtemp.agent-history"
-"""PostgreSQL removes files with this prefix after a crash."""
+"""The names of files that are still being written. PostgreSQL removes `xlogtemp.*` files after a crash."""
 
 
 class WalRange(NamedTuple):
@@ -130,13 +132,17 @@ class WalWriter:
             with suppress(FileExistsError):
                 os.link(self._pg_wal / DRAFT, self._segment)
             (self._pg_wal / DRAFT).unlink()
-        # A restartpoint that has just found this name free renames an old segment over it (InstallXLogFileSegment).
+        # A restartpoint that has just found this name free may still rename an old segment over the new file
+        # (InstallXLogFileSegment). Wait for that rename before opening the file.
         self._await_recycling()
         sync_folder(self._pg_wal)
         return os.open(self._segment, os.O_WRONLY)
 
     def _begin_timeline(self) -> None:
-        """Install the history files, then the draft. After a crash in between, the next start removes those files."""
+        """Install the history files, and then give the draft segment its real name.
+
+        After a crash between the two steps, the agent removes the history files before the next start.
+        """
         for timeline, content in sorted(self._histories.items()):
             if timeline <= self._wal.timeline:
                 with open(self._pg_wal / HISTORY_DRAFT, "wb", opener=_private) as draft:

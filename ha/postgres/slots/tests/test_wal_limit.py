@@ -33,7 +33,7 @@ def test_slots_may_use_half_of_the_available_space(room: int, now: int, expected
 
 
 def test_retained_wal_counts_as_available_space(settings: Settings, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Otherwise the limit would shrink as a slot approaches it."""
+    """If only free space counted, the limit would shrink as a slot retains more WAL."""
     segments = settings.volume / "pgdata" / "pg_wal"
     os.makedirs(segments)
     free = [9 * GB]
