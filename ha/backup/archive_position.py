@@ -1,4 +1,4 @@
-"""Decide which WAL a primary archives. It continues where the archive ends, whichever instance wrote that.
+"""Decide which WAL a primary archives. It continues where the archive ends, even if another instance wrote that end.
 
 Segments are archived in order, so the archive has a gap only where WAL was lost. After a gap, archiving continues with
 the segment in which a later backup begins. The archive itself thus always shows where to continue.
@@ -16,7 +16,7 @@ __all__ = ["KEPT", "end_of", "histories", "kept", "segment_at"]
 KEPT = 16
 """The number of segments that PostgreSQL keeps by default (wal_keep_size in kube-flask.conf)."""
 AHEAD = 8
-"""The most segments that are written before the next poll."""
+"""The most segments that PostgreSQL is expected to write before the agent's next poll. They are kept as a margin."""
 
 
 def segment_at(number: int, before: Sequence[Ancestor], timeline: int) -> Segment:
@@ -31,7 +31,7 @@ def histories(archived: int, before: Sequence[Ancestor], timeline: int) -> list[
 
 
 def end_of(stanza: Stanza, begun: Segment) -> Segment:
-    """Return the archive's last segment; a new archive ends before `begun`, the first segment of this epoch."""
+    """Return the archive's last segment, or for an empty archive the one before `begun`, the primary's first one."""
     return stanza.last or Segment(begun.number - 1, begun.timeline)
 
 

@@ -3,7 +3,9 @@
 PostgreSQL's own archiver would delay every switchover. With `archive_mode` on, a primary that shuts down fills its last
 segment and waits until the standbys have all 16 MB of it.
 
-This code takes the vote's lock only to record the lineage, and no failover waits for it.
+An epoch is one primary's term of office. A lineage is one continuous history of a cluster, and has its own pgBackRest
+stanza. The vote record is the file in which an agent stores its election state. This code locks the vote record only to
+store the lineage there, so no failover waits for archiving.
 """
 
 from __future__ import annotations
@@ -47,7 +49,7 @@ __all__ = ["ArchiveTerm", "Archiving"]
 log = logging.getLogger("ha.archive")
 POLL_S = 2.0
 CALM_S = 10.0
-"""The pause after a failover, when pgBackRest would take CPU from reconnecting clients. The WAL is kept meanwhile."""
+"""How long a new primary waits before it archives, so that pgBackRest takes no CPU from reconnecting clients."""
 PATIENCE_S = 20.0
 AGAIN_S, MAX_PAUSE_S = 5.0, 60.0
 """The first and the longest pause of the exponential back-off after a failure."""
@@ -118,11 +120,11 @@ class Archiving:
         self.is_open = False
         """Whether the standbys have acknowledged this epoch's first write, so that its WAL may be archived."""
         self.found: Stanza | None = None
-        """What was in the stanza when this epoch began."""
+        """What was in the stanza when this primary first read it in the current epoch."""
         self.archived: Segment | None = None
         """The last segment in the archive. A standby learns it from the primary's status."""
         self._named = 0
-        """The last timeline whose history is in the archive."""
+        """The last timeline whose history file is in the archive."""
         self._is_lost = False
         """Whether the segment after the last archived one is gone."""
         self._backed_up = 0
@@ -136,7 +138,7 @@ class Archiving:
         self._beaten, self._beaten_in = float("-inf"), 0
 
     def prepare(self) -> None:
-        """Remove the wal_keep_size that a former agent has set, before PostgreSQL starts."""
+        """Before PostgreSQL starts, remove the wal_keep_size that an earlier agent process has set."""
         (self._settings.run / FILE).unlink(missing_ok=True)
 
     @property
@@ -146,7 +148,7 @@ class Archiving:
 
     @property
     def broken(self) -> bool:
-        """Whether WAL since the last backup is gone, so that a new one is needed."""
+        """Whether WAL written since the last backup was lost before archiving, so that a new backup is needed."""
         return self._is_lost and (self.archived is None or self._backed_up <= self.archived.number + 1)
 
     def backing_up(self) -> None:
@@ -204,7 +206,7 @@ class Archiving:
         up_to = released(poll.flushed.values(), listed.sync_standbys, poll.lsn)
         if self._settings.failpoints.on("archive-gate-open"):
             up_to = poll.lsn
-        # Until its first write is acknowledged, this epoch may still be replaced by another.
+        # Until the standbys acknowledge this primary's first write, a later primary may lack its timeline.
         self.is_open = self.is_open or may_archive(self.term.begun, up_to)
         if self.is_open:
             self._push_all(self.term, up_to)
@@ -240,7 +242,7 @@ class Archiving:
         # Run stanza-create only if needed, because each pgBackRest call takes CPU from clients after a failover.
         if self.found.why or not self.found.archive:
             self.tool.create(lineage)
-            # The archive may have been unreadable a moment ago, and may already have segments.
+            # The first read may have failed only temporarily, so read again: the archive may already have segments.
             self.found = self._read_stanza(lineage, term)
         self._resume(term, self.found)
         log.info("decision archive into %s, after %s", lineage, self.archived.name if self.archived else "-")
@@ -259,7 +261,7 @@ class Archiving:
         self._backed_up = stanza.newest.first if stanza.newest else 0
 
     def _note(self, epoch: Epoch, lineage: str, known: list[str]) -> None:
-        """Store the lineage in the vote record, and in the database because older agents drop it from the record."""
+        """Store the lineage in the vote record, and also in the database, as older releases drop it from the record."""
         with self._voter.locked():
             memory = self._voter.record
             if self._voter.leads == epoch and isinstance(memory, Record) and memory.lineage != lineage:
@@ -293,14 +295,17 @@ class Archiving:
                 self._beat()
 
     def _push(self, segment: Segment) -> bool:
-        """Archive a segment, and return whether its file still exists afterwards. PostgreSQL recycles old ones."""
+        """Archive a segment, and return whether its file still exists, because PostgreSQL may have recycled it."""
         file = self._wal / segment.name
         if file.exists():
             self.tool.push(self.lineage, file)
         return file.exists()
 
     def _beat(self) -> None:
-        """Commit a heartbeat if one is due, so that any time can be a recovery target, even when idle or importing."""
+        """Commit a heartbeat transaction if one is due.
+
+        Recovery finds a target time only by commit records, and an idle database or a long import writes none.
+        """
         now, present = time.monotonic(), self._present
         is_due = now - self._beaten >= self._settings.backup.lose_at_most_s
         if is_due or present - self._beaten_in >= BEAT_AFTER:
@@ -318,7 +323,7 @@ class Archiving:
         """How many segments PostgreSQL must not remove yet."""
         present = self._present
         if self._is_lost:
-            # After a gap, older segments are useless. Only a running backup needs those since its start.
+            # After a gap, the older segments are useless. Keep only those written since a running backup began.
             return present - self._backing_up if self._backing_up else 0
         self._seen = self._seen or present
         return max(present - (self.archived.number + 1 if self.archived else self._seen), 0)

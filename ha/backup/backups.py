@@ -1,4 +1,7 @@
-"""Make scheduled and requested backups from the primary's agent, and report their state."""
+"""Make scheduled and requested backups from the primary's agent, and report their state.
+
+A lineage is one continuous history of a cluster. Each lineage has its own pgBackRest stanza.
+"""
 
 from __future__ import annotations
 
@@ -32,7 +35,7 @@ KINDS = ("full", "incr")
 AGAIN_S, MAX_PAUSE_S = 60.0, 3600.0
 """The first and the longest pause after a failure."""
 READ_EVERY_S = 3600.0
-"""How often the list of backups is read again. Only the primary changes it, so this can be rare."""
+"""How often the list of backups is read again. Reads can be rare, because only the primary changes the list."""
 NO_SPACE = "the last backup is unusable, because the volume had no free space for the WAL written during it"
 LAST = "SELECT extract(epoch FROM max(at))::bigint FROM kube_flask.restore_tests"
 PROVE = "INSERT INTO kube_flask.restore_tests (lineage, behind_s, took_s) VALUES (%s, %s, %s)"
@@ -59,7 +62,7 @@ class Backups:
         self._read_at = 0.0
         self._proven: int | None = None
         self._asked, self._hurries = "", False
-        """`_asked`: the type of a requested backup until it is made. `_hurries`: skip the back-off once for it."""
+        """`_asked` is the type of a requested backup that is still to be made. `_hurries` skips one back-off for it."""
         self._running = ""
         self._error = ""
         self._failures, self._not_before = 0, 0.0
@@ -90,7 +93,7 @@ class Backups:
         memory = self._voter.record
         newest, full = (stanza.newest, stanza.newest_full) if stanza else (None, None)
         return {
-            # The vote record has the lineage long before the repository is first read.
+            # Until the repository has been read, take the lineage from the agent's stored election state.
             "lineage": archiving.lineage or (memory.lineage if isinstance(memory, Record) else ""),
             "backlog": archiving.backlog,
             "broken": archiving.broken,
@@ -106,7 +109,7 @@ class Backups:
 
     @property
     def _complete(self) -> Stanza | None:
-        """The stanza without backups whose last WAL is not archived yet, and could be lost with this primary."""
+        """The stanza without the backups whose last WAL is unarchived. They would be useless if this primary failed."""
         stanza = self._stanza
         return stanza and replace(stanza, backups=tuple(filter(self.archiving.has, stanza.backups)))
 
@@ -143,7 +146,7 @@ class Backups:
         # A due full backup outranks a request, because an incremental backup needs a full one as its base.
         kind = self._asked if self._asked and kind != "full" else kind
         if kind:
-            # Do not wait for a checkpoint with the first backup, because nothing can be restored without it.
+            # The first backup forces a checkpoint instead of waiting for one: until it exists, nothing can be restored.
             self._make(term, kind, now=bool(self._asked) or not complete.backups)
         else:
             # No backup is due, so an earlier failure came from reading the repository, which has now succeeded.

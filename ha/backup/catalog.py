@@ -1,4 +1,7 @@
-"""Describe what the archive holds, and choose the backup from which a recovery target is reached."""
+"""Describe what the archive holds, and choose the backup from which a recovery target is reached.
+
+A lineage is one continuous history of a cluster. Each lineage has its own pgBackRest stanza.
+"""
 
 from __future__ import annotations
 
@@ -33,7 +36,10 @@ COMMIT = re.compile(r"\b(?:COMMIT|ABORT)\b\D*(\d{4}-\d\d-\d\d \d\d:\d\d:\d\d(?:\
 """Matches the end of a transaction in a line of pg_waldump whose time zone is UTC."""
 HISTORY = re.compile(r"([0-9A-F]{8})\.history")
 LOOK_BACK = 16
-"""This many of the last segments are all searched for a commit. It exceeds the distance between two heartbeats."""
+"""The search for a commit reads every one of this many last segments.
+
+The primary commits a heartbeat transaction at shorter distances than this, so the search normally ends there.
+"""
 
 
 @dataclass(frozen=True)
@@ -44,7 +50,7 @@ class Backup:
     - size, stored: the bytes of the databases, and the bytes that this backup added to the repository.
     - damaged: pgBackRest found pages with checksum errors.
     - first, last: the numbers of the WAL segments that it needs to become consistent.
-    - timeline, stop: where it ended, which a replay must pass through; 0 if unknown.
+    - timeline, stop: the timeline and LSN at which it ended, or 0 if unknown. A replay must pass through that point.
     """
 
     label: str
@@ -142,7 +148,7 @@ def sound(stanza: Stanza, before: Sequence[Ancestor], timeline: int) -> Stanza:
 
 @dataclass(frozen=True)
 class Span:
-    """Backups with gapless WAL from the first of them on, oldest first. A gap in the archive ends a span.
+    """A stretch of archived WAL without a gap, and the backups that lie within it, oldest first.
 
     `wal` lists its segments, and `ends` is the time of the last commit in them, or None if there is none.
     """
@@ -176,7 +182,10 @@ def spans(stanza: Stanza, archived: Collection[Segment]) -> list[Span]:
 
 
 def unbroken_since(stanza: Stanza, archived: Collection[Segment]) -> int | None:
-    """Return the end time of the oldest backup without a later WAL gap. The newest one counts even without its WAL."""
+    """Return the end time of the oldest backup after which the archive has no gap, or None without a backup.
+
+    The newest backup always qualifies, even if its WAL is not archived yet.
+    """
     if stanza.newest is None:
         return None
     runs = _runs(archived)
@@ -186,7 +195,10 @@ def unbroken_since(stanza: Stanza, archived: Collection[Segment]) -> int | None:
 
 
 def _runs(archived: Collection[Segment]) -> list[list[Segment]]:
-    """Group segments into runs without a gap. Of two with the same number, the later timeline's file has both."""
+    """Group segments into runs without a gap.
+
+    Of two segments with the same number, the later timeline's is used, because it also has the WAL before the fork.
+    """
     newest = {each.number: each for each in sorted(archived, key=lambda each: each.timeline)}
     runs: list[list[Segment]] = []
     for number in sorted(newest):
@@ -216,8 +228,8 @@ def committed(dump: str) -> datetime | None:
 def search_distances(count: int) -> Iterator[int]:
     """Yield which of `count` segments to search for a commit, as distances from the end.
 
-    All of the last ones are searched, and ever fewer before them, because an import in one transaction may have filled
-    thousands.
+    All of the last segments are searched. Further back the steps grow, because an import in one transaction may have
+    filled thousands of segments without a commit.
     """
     back = 1
     while back <= count:
@@ -233,8 +245,9 @@ def newest_history(names: Iterable[str]) -> int:
 def target_timeline(names: Iterable[str]) -> str:
     """Return recovery_target_timeline: the newest timeline that has a history file in the archive.
 
-    `latest` would not do: PostgreSQL counts upwards and stops at the first missing number, and a primary that was never
-    acknowledged leaves such a gap. A lineage's first timeline has no history file, so it is requested as `current`.
+    `latest` would not do, because PostgreSQL counts upwards and stops at the first missing number. A number is missing
+    if a primary was replaced before it could archive. A lineage's first timeline has no history file, so it is
+    requested as `current`.
     """
     return str(newest_history(names) or "current")
 
@@ -242,7 +255,7 @@ def target_timeline(names: Iterable[str]) -> str:
 def choose(stanza: Stanza, wanted: RecoveryPoint, of: Sequence[Span]) -> list[Backup] | str:
     """Return the backups to start from, the best first, or an error message that says what can be restored instead.
 
-    The later ones are fallbacks, for an unusable backup or a restore point that lies before the first one.
+    The further entries are older backups. They are tried if the best is unusable, or ends after a named restore point.
     """
     if stanza.why:
         return f"{stanza.lineage} cannot be read: {stanza.why}"

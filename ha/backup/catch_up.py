@@ -22,7 +22,7 @@ __all__ = ["STALLED_S", "catch_up", "unarchived_segments"]
 STALLED_S = 75.0
 """How long to wait without a newly archived segment. The archiver retries a failed repository within a minute."""
 STALLED_WITH_ERROR_S = 15.0
-"""The shorter limit when the primary reports an error: only its next attempt is worth waiting for."""
+"""The shorter limit that applies while the primary reports an archiving error. It allows for one more attempt."""
 POLL_EVERY_S, REPORT_EVERY_S = 0.5, 10.0
 TIMEOUT_S = 2.0
 SWITCH = "SELECT pg_switch_wal()::text"

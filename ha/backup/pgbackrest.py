@@ -1,6 +1,9 @@
 """Call pgBackRest, and write the configuration that it reads.
 
-Its commands are as of 2.55 (https://pgbackrest.org/command.html).
+The commands are those of pgBackRest 2.55 (https://pgbackrest.org/command.html).
+
+A lineage is one continuous history of a cluster, and has its own stanza. A span is a stretch of archived WAL without a
+gap, together with the backups that lie within it.
 """
 
 from __future__ import annotations
@@ -55,9 +58,9 @@ __all__ = [
 ]
 
 MOUNTED = Path("/etc/kube-flask/backup")
-"""Where synth mounts the passphrase and the credentials of the backup repository."""
+"""Where the pod's manifest mounts the passphrase and the credentials of the backup repository."""
 PUBLIC_CAS = "/etc/ssl/certs"
-"""Filled by Debian's package ca-certificates."""
+"""The folder of the public CA certificates, which Debian's package ca-certificates installs."""
 PASSPHRASE = "password"
 FOLDER = "pgbackrest"
 """pgBackRest's folder inside the run folder."""
@@ -66,13 +69,16 @@ SILENT_S = 20
 SECONDS = 120
 """The timeout of every command but backups and restores; pgBackRest gives up by itself before that."""
 COPIES = 8
-"""The number of parallel processes of a restore. The instance serves no clients during it."""
+"""The number of parallel processes of a restore. It can be high, because the instance serves no clients meanwhile."""
 AWAY = "[invalid]"
 """The stanza name that `pgbackrest info` reports when it cannot reach the repository."""
 NEXT = 3
-"""How many segments after a target time are searched first for a commit. One of them has at least a heartbeat."""
+"""How many segments after a target time are searched first for a commit.
+
+The primary commits a heartbeat transaction regularly, so one of these segments normally has a commit.
+"""
 SESSION = {"PGOPTIONS": options()}
-"""Session options that lift users' timeouts, for programs that wait for a checkpoint or read every table."""
+"""Session options that disable the timeouts set by users, for programs that await a checkpoint or read every table."""
 READERS = 4
 """The number of threads that read archived WAL in parallel. They mostly wait for the repository."""
 BATCH = 4 * READERS
@@ -190,7 +196,7 @@ def _trusted_cas(settings: Settings, mounted: Path) -> dict[str, str]:
     if settings.backup.kind == "volume":
         if settings.tls.mode == "require" and settings.store_is_ours:
             return {"repo1-storage-ca-file": str(ca_file(settings))}
-        # Another platform's repository has another CA. It only receives encrypted data.
+        # Another kube-flask installation's repository has an unknown CA. Skip verification, as the data is encrypted.
         return {"repo1-storage-verify-tls": "n"}
     if not (own := mounted / "ca.crt").exists():
         return {}
@@ -207,7 +213,8 @@ def _needed(mounted: Path, name: str) -> str:
 class PgBackRest:
     """Runs pgBackRest with this instance's configuration. Methods raise CommandFailed, OSError and SettingsError.
 
-    `beat` is called while a command runs, which takes a minute if the repository does not answer.
+    `beat` is called repeatedly while a command runs, because a command takes a minute if the repository does not
+    answer.
     """
 
     def __init__(
@@ -241,7 +248,7 @@ class PgBackRest:
         return run(self.command(*words, lineage=lineage), timeout_s=SECONDS, beat=self._beat, env=SESSION)
 
     def create(self, lineage: str) -> None:
-        """Create the stanza, or check it where it exists. Needs the primary."""
+        """Create the stanza, or check it if it exists. This works only on the primary."""
         self._run("stanza-create", lineage=lineage)
 
     def backup(self, lineage: str, kind: str, *, now: bool) -> list[str]:
@@ -250,8 +257,9 @@ class PgBackRest:
         With `now` it forces a checkpoint, which causes I/O. Otherwise it waits up to 5 minutes for the next one.
         """
         fast = "--start-fast" if now else "--no-start-fast"
-        # No archive check: it would wait for PostgreSQL's own archiver. No resume: pgBackRest compares only sizes and
-        # timestamps, and another instance's files with the same ones may have other content.
+        # The archive check is off, because it would wait for PostgreSQL's own archiver, which is not used. Resuming is
+        # off, because pgBackRest compares only sizes and timestamps. Another instance's files may match in both and
+        # still have other content.
         words = (f"--type={kind}", fast, "--no-archive-check", "--no-resume", "backup")
         return ["nice", "-n", "15", *self.command(*words, lineage=lineage)]
 
@@ -334,7 +342,7 @@ class PgBackRest:
         return False
 
     def _sound(self, stanza: Stanza, timeline: int) -> Stanza:
-        """Leave out the backups that end on an abandoned branch. timeline: that of the newest history file, or 0."""
+        """Leave out the backups that end on an abandoned branch. `timeline` is the newest history file's, or 0."""
         if not timeline:
             return stanza
         history = self._run("repo-get", f"{_archive(stanza)}/{history_name(timeline)}")
@@ -376,7 +384,7 @@ class PgBackRest:
         """Delete a whole stanza permanently."""
         self._run("stop", lineage=lineage)
         try:
-            # Without --force, pgBackRest refuses because PostgreSQL runs in that folder, although with another lineage.
+            # Without --force, pgBackRest refuses while any PostgreSQL runs in that folder, even one of another lineage.
             data = f"--pg1-path={self._settings.volume / 'pgdata'}"
             self._run("--force", data, "stanza-delete", lineage=lineage)
         finally:

@@ -10,7 +10,7 @@ __all__ = ["EXAMPLE", "RecoveryPoint", "parse_point", "shown"]
 
 EXAMPLE = "2026-12-20 14:02:59 UTC"
 DATE = re.compile(r"\d{4}-\d\d-\d\d(?!\d)")
-"""A text that begins like this is a time or an error, never a restore point."""
+"""Matches a leading date. A text that begins with one is parsed as a time or refused, and is never a restore point."""
 ZONE = re.compile(
     r"(?P<before>.*\d:\d\d.*?) ?(?P<zone>\b(?:UTC|GMT)|(?<=\d)Z|[+-]\d\d(?::?\d\d)?)(?P<after>(?: \d{4})?)",
     re.I,

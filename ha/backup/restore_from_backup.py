@@ -1,7 +1,9 @@
 """Create a cluster's first data from a backup (the setting `restore`) instead of with initdb.
 
-The restore runs in a folder beside PGDATA and replaces it in the last step, so it can be interrupted and started again
-at any point. An unreachable recovery target is refused before anything is copied.
+The restore runs in a folder beside PGDATA and replaces PGDATA in the last step, so it can be interrupted and started
+again at any point. An unreachable recovery target is refused before anything is copied.
+
+The source is the cluster that was backed up. A lineage is one continuous history of a cluster, and names its backups.
 """
 
 from __future__ import annotations
@@ -52,9 +54,12 @@ log = logging.getLogger("ha.restore")
 POLL_S = 0.5
 PROGRESS_EVERY_S = 30.0
 LOGIN_S = 120
-"""The timeout of a login after the replay, whose checkpoint saturates the disk. Exceeding it fails the restore."""
+"""The timeout of a login after the replay. It is long, because a checkpoint then saturates the disk.
+
+A login that times out fails the restore.
+"""
 STOP_S = 600.0
-"""The timeout of the stop after the replay, which writes a checkpoint."""
+"""The timeout for stopping PostgreSQL after the replay. It is long, because the shutdown writes a checkpoint."""
 TOO_EARLY = "recovery ended before configured recovery target was reached"
 USELESS = (
     "WAL ends before end of online backup",
@@ -76,7 +81,7 @@ DELETE FROM repmgr.nodes;
 INSERT INTO kube_flask.lineages (lineage, origin) VALUES (%s, %s);
 SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots
 """
-"""Detaches the restored data from its source cluster, whose epochs, instances and slots it still contains."""
+"""Detaches the restored data from its source: removes the source's election history, repmgr nodes and slots."""
 KNOWN = "SELECT lineage FROM kube_flask.lineages"
 
 
@@ -93,7 +98,7 @@ class RecoveryTarget:
 
 
 def keep_target(volume: Volume, target: RecoveryTarget) -> None:
-    """Store an operator's target, so that it outlives a restart of the agent and outranks the settings.
+    """Store the recovery target that an operator chose. It survives a restart of the agent, and overrides the settings.
 
     Raises OSError.
     """
@@ -124,7 +129,7 @@ def recovery_options(fetch: str, wanted: RecoveryPoint, timeline: str) -> dict[s
 
 
 def widest(one: Mapping[str, int], other: Mapping[str, int]) -> dict[str, int]:
-    """Return the larger number of each setting."""
+    """Return the larger of the two values for each setting."""
     return {name: max(one.get(name, 0), value) for name, value in other.items()}
 
 
@@ -232,7 +237,7 @@ class Restoring:
             limits = wider
 
     def _finish(self, stanza: Stanza, wanted: RecoveryPoint, timeline: str) -> None:
-        """Attempt the replay once, with the limits that are configured now."""
+        """Attempt the replay once, with the limits (such as max_connections) that are configured now."""
         data = self._volume.incoming
         fetch = self.tool.fetch(stanza.lineage, data)
         with self._server(recovery_options(fetch, wanted, timeline)) as (folder, connect):
@@ -240,7 +245,8 @@ class Restoring:
                 cursor.execute(KNOWN)
                 lineage = mint(datetime.now(UTC), [name for (name,) in cursor.fetchall()])
                 cursor.execute(OWN, (lineage, f"{stanza.lineage} at {wanted}"))
-                # postgresql.auto.conf is as old as the backup, whereas the table was replayed up to the target.
+                # Take the ALTER SYSTEM settings from the agents' table of parameters, which was replayed up to the
+                # target. postgresql.auto.conf is only as recent as the backup.
                 AlterSystem(data, connect).follow(read_table(session))
             if str(wanted) == "latest" and self._ends_early(stanza, connect):
                 log.error("the archive of %s has a hole: later changes cannot be restored", stanza.lineage)
@@ -253,7 +259,7 @@ class Restoring:
             )
 
     def _ends_early(self, stanza: Stanza, connect: Connect) -> bool:
-        """Return whether the replay has ended before the last segment: PostgreSQL takes a missing one for the end."""
+        """Return whether the replay ended before the archive's last segment, as it silently does at a missing one."""
         with closing(connect(HOME)) as session, session.cursor() as cursor:
             cursor.execute("SELECT substr(pg_walfile_name(pg_current_wal_lsn()), 1, 8)")
             [(timeline,)] = cursor.fetchall()

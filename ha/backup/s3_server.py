@@ -1,8 +1,10 @@
 """`ha store`: a minimal S3 server that keeps backups on a volume, so that all kinds of repository work alike.
 
 The primary's agent runs pgBackRest, which can back up from there only to object storage. With pgBackRest's own
-repository host, the backup would have to start on that host, which would need access to every instance. Each object is
-a file that is complete and on disk before its upload is answered. pgBackRest has already encrypted it.
+repository host, the backup would have to start on that host, which would need access to every instance.
+
+Each object is a file that is complete and on disk before its upload is answered. The server does not encrypt, because
+pgBackRest has already done so.
 
 Only the operations that pgBackRest uses exist: https://docs.aws.amazon.com/AmazonS3/latest/API/API_Operations.html
 """
@@ -47,7 +49,7 @@ MAX_XML = 16 << 20
 IDLE_S = 120
 """The idle timeout is long, because pgBackRest keeps its connections open while it reads the database."""
 KEEPALIVE_S = 5.0
-"""The longest silence while the parts of an upload are joined. pgBackRest's io-timeout is 20 s."""
+"""The longest time without sending a byte while an upload's parts are joined. pgBackRest gives up after 20 s."""
 XML_DECLARATION = '<?xml version="1.0" encoding="UTF-8"?>'
 PARTS = ".parts"
 """The folder beside the buckets for uploads in progress. No bucket's name begins with a dot."""
@@ -100,7 +102,7 @@ class Folder:
                 Path(file.name).unlink(missing_ok=True)
 
     def keep(self, file: IO[bytes], path: Path) -> None:
-        """Move a draft to `path`, and return only when it is on disk there."""
+        """Move a temporary file from `draft` to `path`, and return only when it is on disk there."""
         file.flush()
         os.fsync(file.fileno())
         made = [folder for folder in path.parents if not folder.exists()]
@@ -178,7 +180,7 @@ class Handler(BaseHTTPRequestHandler):
 
     protocol_version = "HTTP/1.1"
     timeout = IDLE_S
-    # Buffer the response and disable Nagle's algorithm, or its second half would wait 40 ms for a delayed ACK.
+    # Buffer the response and disable Nagle's algorithm. Otherwise the body would wait 40 ms for the headers' ACK.
     wbufsize = -1
     disable_nagle_algorithm = True
     folder: Folder
@@ -211,7 +213,7 @@ class Handler(BaseHTTPRequestHandler):
                 raise
             log.error("%s %s: %s", self.command, self.path, error)
             if is_disk_full_error(error):
-                # Not a 5xx status: pgBackRest would retry for minutes, and then report only the number.
+                # Avoid a 5xx status: pgBackRest would retry for minutes, and then report only the status code.
                 return self._respond(413, f"<Error><Code>{STORE_FULL}</Code></Error>")
             self._respond(
                 500, f"<Error><Code>InternalError</Code><Message>{escape(str(error))}</Message></Error>"

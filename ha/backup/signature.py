@@ -1,4 +1,4 @@
-"""Check AWS Signature Version 4 as a server does: who sent a request, and that nothing of it was changed.
+"""Check AWS Signature Version 4 as a server does: who sent a request, and that the request was not altered.
 
 https://docs.aws.amazon.com/IAM/latest/UserGuide/reference_sigv-create-signed-request.html
 """

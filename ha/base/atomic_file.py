@@ -9,7 +9,7 @@ from pathlib import Path
 __all__ = ["AtomicFile", "put", "sync_folder"]
 
 LEAST_BYTES = 8192
-"""The smallest reservation: two disk blocks, which hold the vote record after two hundred failovers."""
+"""The smallest size of the spare file: two disk blocks, enough for an agent's election state after 200 failovers."""
 
 
 def put(file: Path, text: str | bytes) -> None:
@@ -66,7 +66,8 @@ class AtomicFile:
     def _claim(self) -> None:
         """Move the spare file back to its usual name. After a crash it may have either of two names.
 
-        A spare with two links is also the present content, and must never be overwritten.
+        A spare file with two hard links is the same file as the present content, so it is unlinked and never
+        overwritten.
         """
         for spare in (self._former, self._next):
             if spare.exists() and spare.stat().st_nlink > 1:

@@ -96,7 +96,8 @@ class Secrets:
         The last entry is the present value without surrounding blanks, which is how release 0.1.0 reads it.
         """
         if name in TOKENS:
-            # Pooler agents and commands do not call `renew`, and other agents may no longer accept the old token.
+            # Reread the file here, because the other agents may no longer accept the old token. The pooler pods' agents
+            # and the `ha` commands never call `renew` themselves.
             self.renew(name)
         return self._known(name)
 
@@ -174,7 +175,7 @@ def bearer(token: str) -> str:
 
 
 class Accepted:
-    """Checks a request's token against the present one, and those that are still or already valid in a rotation."""
+    """Checks a request's token against the present token and, during a rotation, the previous and the next one."""
 
     def __init__(self, secrets: Secrets, name: str) -> None:
         self._secrets = secrets
@@ -189,6 +190,6 @@ class Accepted:
     def _tokens(self) -> Iterator[str]:
         yield from self._secrets.known(self._name)
         # During a rotation the Secret also has the next token, and later the previous one. A pod that has just started
-        # knows them only from there.
+        # has no earlier values in memory, and learns that token only from the Secret.
         if other := self._secrets.in_rotation(f"other_{self._name}").strip():
             yield other

@@ -44,7 +44,7 @@ FAILPOINTS: Mapping[str, Failpoint] = {
         Failpoint("sync-off", "instance: a write is acknowledged before any standby has it"),
         Failpoint("sync-of-three", "instance: one standby's acknowledgement suffices among five instances"),
         Failpoint("newcomers-confirm", "instance: acknowledgements of non-voting instances count"),
-        # At most 15 s: with repmgr's own promotion (40 s), the delay must fit into the 60 s of repmgrd's hook.
+        # At most 15 s, because repmgrd's hook has 60 s for this delay and for repmgr's own promotion (40 s).
         Failpoint("hold-before-promote", "instance: delay between winning an election and the promotion", 15),
         Failpoint("hold-before-follow", "instance: delay before the choice of a primary is recorded", 15),
         Failpoint("long-branch", "instance: a primary without acknowledgements writes two more WAL segments"),

@@ -22,7 +22,7 @@ class PeriodicTask:
     - after: an event that must be set before the first run.
     - sooner: an event that ends the current pause.
     - again_s: the pause after a failure, if it differs from `period_s`.
-    - pace: while it reports a healthy, quiet cluster, the pause is at least `calm_s`.
+    - pace: tracks whether the cluster is healthy and quiet. While it is, the pause is at least `calm_s`.
     """
 
     def __init__(

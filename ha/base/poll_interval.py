@@ -1,7 +1,9 @@
 """Poll rarely while the cluster is healthy, and often from the moment that anything happens.
 
-An idle agent spends its CPU time on polls. A failover is not slower for rare ones, because failures arrive as events:
-a process exits, a connection closes, or another agent sends a request or answers a long poll.
+An idle agent spends its CPU time on polls. Rare polls do not slow a failover down, because failures arrive as events: a
+process exits, a connection closes, or another agent sends a request or answers a long poll.
+
+The agent is "calm" when there has been no such event for ALERT_S seconds.
 """
 
 from __future__ import annotations
@@ -31,7 +33,7 @@ class Pace:
         return time.monotonic() >= self._alert_until
 
     def wakes(self, sleeper: threading.Event) -> None:
-        """Set this event whenever a calm period ends."""
+        """Register a task's wake-up event, which is set whenever the agent stops being calm."""
         self._sleepers.append(sleeper)
 
     def alert(self) -> None:
@@ -43,10 +45,10 @@ class Pace:
             sleeper.set()
 
     def pause_s(self, alert_s: float, calm_s: float = CALM_PERIOD_S) -> float:
-        """Return the pause of a task that would pause for `alert_s` during a failover."""
+        """Return a task's next pause: `alert_s` after a recent event, and at least `calm_s` while the agent is calm."""
         return max(alert_s, calm_s) if self.is_calm else alert_s
 
     def hold(self) -> None:
-        """Wait for one calm period, or until the calm ends."""
+        """Wait for CALM_PERIOD_S seconds, but only for as long as the agent is calm."""
         with self._changed:
             self._changed.wait_for(lambda: not self.is_calm, CALM_PERIOD_S)

@@ -1,4 +1,7 @@
-"""Process handling for an agent that is PID 1: run commands, stop children, reap orphans, and handle SIGTERM."""
+"""Process handling for an agent that is PID 1: run commands, stop children, reap orphans, and handle SIGTERM.
+
+`beat` is a callback that reports progress during a long wait, so that the liveness probe does not fail meanwhile.
+"""
 
 from __future__ import annotations
 
@@ -73,7 +76,7 @@ def back_off_s(failures: int, first_s: float, most_s: float) -> float:
 
 
 def restart_in_s(deaths: int) -> float:
-    """Return the delay before restarting a program that has crashed `deaths` times in a row. The first is 0."""
+    """Return the delay before restarting a program that has crashed `deaths` times in a row; 0 after one crash."""
     return back_off_s(deaths - 1, 0.5, PAUSE_MAX_S)
 
 
@@ -164,7 +167,7 @@ def ends(child: subprocess.Popen[Any], within_s: float) -> bool:
 
 
 def on_exit(pid: int, call: Callable[[], None]) -> None:
-    """Call this in a separate thread as soon as the process has exited. The process is not reaped."""
+    """Run `call` in a separate thread as soon as the process has exited. The process is not reaped."""
 
     def wait() -> None:
         await_exit([pid], None)
@@ -218,7 +221,7 @@ def send(pid: int, sig: int) -> None:
 
 
 def end_group(group: int) -> None:
-    """SIGKILL a process group and wait until all have exited, because a killed process may still finish a write."""
+    """SIGKILL a process group and wait until it is empty, because a killed process may still finish a write."""
     deadline = time.monotonic() + KILLED_S
     while running := [pid for pid, state, *_ in processes() if state != "Z" and _group(pid) == group]:
         if time.monotonic() >= deadline:

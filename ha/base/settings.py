@@ -1,6 +1,7 @@
 """The agents' settings, read from ha.json, the mounted Secret and the pod's name.
 
-All defaults are in synth. A key may be missing from ha.json only where that means "off".
+All defaults are in synth, the program that generates the manifests and ha.json. A key may be missing from ha.json only
+where that means "off".
 """
 
 from __future__ import annotations
@@ -39,7 +40,7 @@ FIRST_NODE_ID = 1000
 """repmgr's node_id of ordinal 0; repmgr wants ids above 0 and they must never change."""
 MAX_VOTERS, MAX_READ_REPLICAS = 5, 4
 READER = "-reader"
-"""The suffix that the read replicas' StatefulSet and Service add to the name of the voting instances' ones."""
+"""The read replicas' StatefulSet and Service are named like those of the voting instances, plus this suffix."""
 TLS_MODES = ("disable", "prefer", "require")
 RETIRED = {
     "timing.child_nodes_disconnect_s",
@@ -77,7 +78,7 @@ class Member:
 
 @dataclass(frozen=True)
 class Postgres:
-    """Sizes of the server, derived by synth from the number of clients and the memory limit."""
+    """PostgreSQL's connection limit and shared_buffers. synth derives them from the client count and memory limit."""
 
     max_connections: int
     shared_buffers_mb: int
@@ -85,7 +86,7 @@ class Postgres:
 
 @dataclass(frozen=True)
 class Timing:
-    """Detection timings in seconds, from the timing profile."""
+    """The timings of failure detection in seconds. `profile` names the preset from which they come."""
 
     profile: str
     monitor_interval_s: int
@@ -95,7 +96,7 @@ class Timing:
     election_rerun_s: int
     wal_sender_timeout_s: int
     primary_visibility_consensus: bool = False
-    """Optional, because releases up to 0.8 write it only when it is on."""
+    """This key is optional, because releases up to 0.8 write it only when it is on."""
 
 
 @dataclass(frozen=True)
@@ -159,8 +160,8 @@ NO_BACKUPS = Backup("none", "", 0, "", "", 0, 0, 0, 0, 0)
 class Settings:
     """An agent's complete configuration.
 
-    `members`, `sync_standbys` and `readers` are the desired values. The number of voting instances that is in effect is
-    in the vote record.
+    `members`, `sync_standbys` and `readers` are the desired values. The number of voting instances that is in effect
+    may differ, and is stored with the agent's election state (ha.quorum.record).
     """
 
     me: str
@@ -189,7 +190,7 @@ class Settings:
 
     @property
     def store_is_ours(self) -> bool:
-        """Whether the backup repository is a pod of this platform, which presents the platform's certificate."""
+        """Whether the backup repository is a pod of this installation, and so presents the same TLS certificate."""
         return (
             self.backup.kind == "volume"
             and self.backup.host.partition(".")[2] == self.pools.partition(".")[2]

@@ -18,5 +18,5 @@ TEMPLATES = Environment(
 
 
 def fill(name: str, **values: Any) -> str:
-    """Return `name` filled in. Raises jinja2.UndefinedError for a value it needs and was not given."""
+    """Render the template `name`. Raises jinja2.UndefinedError if the template needs a value that was not given."""
     return TEMPLATES.get_template(f"{name}.j2").render(values)

@@ -1,8 +1,10 @@
 """Choose the role with which the platform logs in: its usual one, or a temporary twin during `kube-flask rotate`.
 
+A twin is a second login role that acts as the usual role, and has a password of its own.
+
 PostgreSQL stores one password per role, and pods see a changed Secret at different times. So the rotation moves all
-logins to twin roles, changes the passwords while they are unused, and moves the logins back. The Secret records the
-current stage, so a pod needs no state of its own.
+logins to twin roles, changes the usual roles' passwords while those are unused, and moves the logins back. The Secret
+records the current stage, so a pod needs no state of its own.
 """
 
 from __future__ import annotations

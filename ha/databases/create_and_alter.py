@@ -40,9 +40,15 @@ __all__ = ["Databases"]
 log = logging.getLogger("ha.databases")
 CHECK_EVERY_S = 5.0
 ROUNDS = 5
-"""The most rounds in one run: roles, two levels of objects that depend on them, and a check that nothing is left."""
+"""The most passes over the catalog in one run, because some changes become possible only after others.
+
+The passes cover the roles, two levels of objects that depend on them, and a check that nothing is left.
+"""
 RESTORED_S = 60.0
-"""How long a dropped role or database is not recreated, because `pg_restore --clean --create` is about to do so."""
+"""How long the agent waits before it recreates a dropped role or database.
+
+`pg_restore --clean --create` may have dropped the object, and may be about to create it again.
+"""
 AGAIN_S, RARELY_S = 5.0, 300.0
 LIMITS = "SET statement_timeout = '60s'; SET lock_timeout = '5s'"
 """Some extensions take long to create. The lock timeout is short, because a waiting statement blocks others."""
@@ -103,7 +109,7 @@ class Databases:
         self._problems = Problems()
         self._dumped: set[str] = set()
         self.own_trouble = ""
-        """The reason why the platform's own roles are not in order, or "" if they are."""
+        """The reason why the platform's own roles may lack a privilege or a password, or "" if there is none."""
         self.begins = threading.Event()
         """Set when this instance becomes primary, so that the settings are read again at once."""
 
@@ -124,14 +130,14 @@ class Databases:
         declared = self._source.refresh()
         leads = self._leads
         if leads != self._refreshed_in:
-            # Passwords that were read in an earlier epoch may be outdated, and must not be applied again.
+            # The primary has changed. Reread all Secrets, so that no password cached before then is applied again.
             self._secrets.hurry(declared.roles)
             self._refreshed_in = leads
         if leads is not None:
             self._secrets.refresh(declared.roles, update_keys=True)
 
     def follow(self, me: NodeStatus) -> None:
-        """On the primary, apply pending changes at once after a change, else every few seconds. Never raises."""
+        """On the primary, apply what is pending: at once if the settings changed, else periodically. Never raises."""
         leads = me.leads if me.role == "primary" else None
         if leads != self._leads:
             self._leads, self._wanted, self._lost = leads, None, {}
@@ -164,7 +170,7 @@ class Databases:
         if self._dumped:
             with session.cursor() as cursor:
                 cursor.execute(FORGET_ROLES, (list(self._dumped),))
-            # No client uses a password that came with a dump, so there is no grace period.
+            # No client uses a password that came with a dump, so replace it without the usual grace period.
             self._changed |= {name: (passwords.get(name, ""), float("-inf")) for name in self._dumped}
             self._dumped = set()
 
@@ -204,7 +210,10 @@ class Databases:
         return True
 
     def _is_in_grace_period(self, session: Session, step: Change, seen: Catalog) -> bool:
-        """Return whether a new password must wait. While the role has sessions, its clients get a minute to read it."""
+        """Return whether a new password must wait.
+
+        If the role has sessions, its clients get a grace period of one minute to read the new password from the Secret.
+        """
         name, password = step.item.name, step.password
         if not password or seen.roles[name].verifier is None:
             return False

@@ -135,7 +135,8 @@ class DeclaredSource:
             self._now = _parsed(tuple(self.api.config_map(CONFIG_MAP).items()))
         except (ApiError, ValueError) as error:
             log.debug("the mounted files are used: %s", error)
-            # Use the files only once they change: until then they may be older than the API server's last answer.
+            # Use the mounted files only once they change. Until then they may be older than the API server's last
+            # answer.
             if self._read is not None and self._read != former:
                 self._now = self._read
         return self._now

@@ -29,7 +29,10 @@ SELECT nspname FROM pg_namespace
 WHERE nspname = 'public' OR nspowner = (SELECT datdba FROM pg_database WHERE datname = current_database())
 ORDER BY nspname <> 'public', oid LIMIT 1
 """
-"""`public`, else the first schema of the database's owner. A search_path that users have set does not count."""
+"""Selects the schema for a new extension: `public`, else the first schema of the database's owner.
+
+A search_path that users have set is ignored.
+"""
 USERS_CODE = """
 SELECT pg_describe_object(catalog, object, 0) FROM (
   SELECT tableoid, oid, pronamespace, proowner FROM pg_proc WHERE prorettype <> 'trigger'::regtype
@@ -41,7 +44,7 @@ WHERE owner NOT IN (SELECT oid FROM pg_roles WHERE rolsuper) AND namespace IN (
   UNION SELECT extnamespace FROM pg_extension WHERE extname = ANY (%s))
 ORDER BY 1 LIMIT 1
 """
-"""A function, operator or domain of an ordinary role, in the given schema or in those of the given extensions."""
+"""Finds a function, operator or domain that a non-superuser owns, in the given schema or the given extensions' ones."""
 Cursor = psycopg2.extensions.cursor
 
 

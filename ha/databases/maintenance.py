@@ -31,8 +31,8 @@ UNFINISHED = (
 class Maintenance:
     """Maintains the passwords, databases, roles, repmgr's metadata and repmgrd.
 
-    It runs without the vote's lock, because it changes nothing that a vote depends on and may block on an instance that
-    is down.
+    It runs without the lock that guards elections, because it changes nothing that a vote depends on. It may also block
+    on an instance that is down, which would delay an election if it held the lock.
     """
 
     def __init__(
@@ -60,7 +60,7 @@ class Maintenance:
 
     @property
     def pids(self) -> set[int]:
-        """repmgrd's pid, which the Reaper must not wait for."""
+        """repmgrd's pid. The code that reaps orphaned processes must leave it alone."""
         return self._repmgrd.pids
 
     def stop(self) -> None:

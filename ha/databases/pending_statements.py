@@ -2,6 +2,8 @@
 
 Only what has changed in the settings since it was last applied is altered, so manual changes made with SQL stay.
 Nothing is dropped, and objects that the settings do not name are left alone.
+
+`todo` is the example application's database. Older releases created it before databases could be declared.
 """
 
 from __future__ import annotations
@@ -38,14 +40,15 @@ IMPORT = "SELECT pg_import_system_collations('pg_catalog')"
 CLOSE = "REVOKE CONNECT ON DATABASE {} FROM PUBLIC"
 TODO = "todo"
 fits = lru_cache(maxsize=1024)(fits_verifier)
-"""Cached, as the same few passwords are checked every few seconds, and each check takes milliseconds."""
+"""`fits_verifier` with a cache. The same passwords are checked every few seconds, and a check takes milliseconds."""
 
 
 class Item(NamedTuple):
     """One unit that is applied and then recorded in kube_flask.applied.
 
-    The kinds for a role are `role`, `password`, `member` (of the group `part`) and `twin`. The kinds for a database are
-    `database`, `closed` (to PUBLIC), `user` (the role `part` may connect) and `extension` (named `part`).
+    The kinds for a role are `role`, `password`, `member` (of the group `part`) and `twin` (its sessions act as another
+    role). The kinds for a database are `database`, `closed` (to PUBLIC), `user` (the role `part` may connect) and
+    `extension` (named `part`).
     """
 
     kind: str
@@ -139,7 +142,10 @@ def lost(seen: Catalog) -> set[Item]:
 def due(
     declared: Declared, passwords: Mapping[str, str], seen: Catalog, restoring: Collection[Item] = ()
 ) -> list[Change]:
-    """Return the changes that can be applied now, except for the items in `restoring`. More may follow them."""
+    """Return the changes that can be applied now, except for the items in `restoring`.
+
+    Applying them may make further changes possible, so the caller calls this again.
+    """
     steps: list[Change] = []
     for name, role in declared.roles.items():
         if Item("role", name) not in restoring:

@@ -11,7 +11,7 @@ SELECT rolname, rolpassword FROM pg_authid
 WHERE rolname = who AND rolcanlogin AND NOT rolsuper AND rolpassword IS NOT NULL
 AND coalesce(rolvaliduntil > now(), true)
 """
-"""Superusers are excluded, so that the password of `monitor` does not reveal their verifiers."""
+"""The function's body. It omits superusers, so that a client that logs in as `monitor` cannot read their verifiers."""
 IS_KEPT = """
 SELECT FROM pg_proc WHERE oid = to_regprocedure('kube_flask.pool_login(name)') AND prosrc = %s
 AND has_schema_privilege('monitor', pronamespace, 'USAGE')
@@ -24,7 +24,7 @@ REVOKE ALL ON FUNCTION kube_flask.pool_login(name) FROM PUBLIC;
 GRANT USAGE ON SCHEMA kube_flask TO monitor;
 GRANT EXECUTE ON FUNCTION kube_flask.pool_login(name) TO monitor
 """
-"""One transaction, so that PUBLIC can never execute the function."""
+"""These statements run as one transaction, so that PUBLIC can never execute the function."""
 
 
 def keep_pool_login(cursor: psycopg2.extensions.cursor) -> None:

@@ -46,13 +46,14 @@ class Passwords:
 
     Each pod's files change at a different time, and a pod that has just started knows only the new password, while
     PostgreSQL accepts only one. The instances' own password changes at once. The password that other pods use changes
-    after a grace period, or at once while they log in as twin roles.
+    after a grace period. It changes at once during `kube-flask rotate`, when those pods log in as temporary "twin"
+    roles.
 
     Only one thread may use this object. Its callbacks are:
 
     - query: runs a query on the local PostgreSQL.
-    - give: sets the passwords, optionally sparing the clients', and returns whether all are set.
-    - log_in: opens a session on another instance, to find out which password that accepts.
+    - give: sets the passwords, and returns whether all are set. Given True, it keeps those that other pods still use.
+    - log_in: opens a session on another instance, to find out which password that instance accepts.
     """
 
     def __init__(
@@ -75,7 +76,7 @@ class Passwords:
         wanted = me.leads, replace(self._settings.secrets)
         if self._wanted != wanted:
             self._wanted, self._since, self._given = wanted, time.monotonic(), False
-        # Once all passwords are set, a different one came from SQL or a dump, and gets no grace period.
+        # Once all passwords have been set, any other password came from SQL or a dump, and is replaced at once.
         patient = not self._given and time.monotonic() - self._since < CLIENTS_S
         patient = patient and not twin_logins.are_used(self._settings.secrets)
         self._given = self._give(patient) or self._given
@@ -105,7 +106,10 @@ ROLES = {
 CLIENTS = ["monitor"]
 """The roles that log in from pods other than the instances."""
 QUICK = ("repmgr", "monitor")
-"""The roles whose logins must be cheap. `postgres` is not among them, because people use it with any driver."""
+"""The roles whose logins must take little CPU time, and whose verifiers therefore have few SCRAM iterations.
+
+`postgres` is not among them, because people use it with any driver, and some drivers refuse such verifiers.
+"""
 KNOWN = """
 SELECT rolname, rolpassword, array_remove(ARRAY[CASE WHEN rolsuper THEN 'SUPERUSER' END,
        CASE WHEN rolreplication THEN 'REPLICATION' END, CASE WHEN rolcanlogin THEN 'LOGIN' END,
@@ -158,9 +162,9 @@ def set_roles(
 
 
 def _is_former(secrets: Secrets, role: str, verifier: str) -> bool:
-    """Return whether the verifier is of a password that the Secret has had.
+    """Return whether the verifier belongs to a password that the Secret has had, which clients may thus still use.
 
-    Open sessions would not show this reliably, because the poolers close their sessions to a slow server.
+    Open sessions would not show that use reliably, because the poolers close their sessions to a slow server.
     """
     return any(fits_verifier(password, verifier) for password in secrets.known(f"{role}_password"))
 
@@ -175,8 +179,8 @@ def _is_used(connection: psycopg2.extensions.connection, role: str) -> bool:
 QUICK_ITERATIONS = 1
 """The SCRAM iterations for the roles in QUICK.
 
-The usual number would cost each login 10 to 30 ms of CPU. Iterations protect passwords that people choose, and these
-are 48 random characters.
+The usual number would cost each login 10 to 30 ms of CPU. Iterations protect weak passwords that people choose, whereas
+these roles' passwords are 48 random characters.
 """
 VERIFIER = re.compile(r"SCRAM-SHA-256\$(\d+):([^$]+)\$.+")
 

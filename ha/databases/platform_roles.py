@@ -1,7 +1,7 @@
 """On the primary, restore the roles, privileges, defaults and database that the platform's own sessions need.
 
 Users restore dumps that name these roles, revoke privileges from PUBLIC, and set timeouts for all roles. They do not
-mean to affect the platform, but each of these could stop replication, the poolers' checks or the backups.
+mean to affect the platform, but each of these actions could stop replication, the poolers' checks or the backups.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ __all__ = ["Dumps", "PlatformRoles", "RoleFacts", "due", "ensure_roles"]
 
 log = logging.getLogger("ha.roles")
 SHARED_WITH_PEOPLE = ("postgres",)
-"""Roles that people use too. They get the timeouts that backups need, but keep the usual search path and triggers."""
+"""Roles that people use too. Their timeouts are off for backups, but their search path and triggers stay as usual."""
 FOR_PROGRAMS = {"search_path": "pg_catalog, pg_temp", "event_triggers": "off", "check_function_bodies": "on"}
 """Defaults for the roles that only programs use, because pgpool's checks and repmgr set none themselves."""
 GROUPS = ("pg_monitor", "pg_use_reserved_connections")
@@ -65,12 +65,12 @@ AND NOT has_function_privilege('monitor', p.oid, 'EXECUTE')
 AND NOT EXISTS (SELECT FROM pg_init_privs WHERE classoid = 'pg_proc'::regclass AND objoid = p.oid)
 HAVING count(*) > 0
 """
-"""Generates the GRANTs for what PUBLIC may do on a new server and `monitor` can no longer do in this database."""
+"""Generates GRANTs that give `monitor` back the default privileges of PUBLIC that were revoked in this database."""
 LEAVE = """
 SELECT pg_terminate_backend(pid) FROM pg_stat_activity
 WHERE datname IN ('postgres', 'template1') AND application_name = 'ha'
 """
-"""Makes the agent's sessions leave `postgres` and `template1`, where they would block DROP DATABASE."""
+"""Terminates the agent's sessions in `postgres` and `template1`, where they would block DROP DATABASE."""
 GUARD = """
 CREATE OR REPLACE FUNCTION kube_flask.leave_out() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END'
 """
@@ -188,7 +188,8 @@ class Dumps:
         before = self._seen[0] if self._seen and (is_dumped or self._was_dumped) else {}
         self._seen, self._was_dumped = [*self._seen[-1:], now], is_dumped
         changed = {role for role in before if before[role] != now.get(role) and role not in ROLES}
-        # The roles that the previous call returned have had their passwords restored since, which is no new change.
+        # The agent has since reset the passwords of the roles that the previous call returned. Do not mistake that
+        # reset for another change by the dump.
         logged, self._logged = self._logged, changed
         return changed - logged
 
@@ -198,7 +199,7 @@ class Dumps:
 
 
 class PlatformRoles:
-    """Checks the platform's roles in one session that stays open, so that it can still repair blocked logins.
+    """Checks and repairs the platform's roles. Its session stays open, so a repair works even if logins are blocked.
 
     `take_back` is called with the other roles whose passwords a dump has changed.
     """

@@ -33,4 +33,7 @@ TABLES = {
     "kube_flask.lineages": ARCHIVE,
     "kube_flask.restore_tests": RESTORE_TESTS,
 }
-"""All of the agents' tables. They are created up front, or a restored dump would create them with foreign rows."""
+"""All of the agents' tables.
+
+They are created before they are needed. Otherwise a restored dump would create them, with another cluster's rows.
+"""

@@ -20,9 +20,10 @@ __all__ = ["Problems", "RoleSecrets", "filled", "outdated"]
 log = logging.getLogger("ha.declared")
 KEY = "password"
 AT_ONCE, TURNS = 10, 6
-"""Each run rereads at least 10 Secrets, and every Secret at least every sixth run.
+"""Each refresh rereads at least 10 Secrets, and every Secret is reread at least at every sixth refresh.
 
-That is every half minute, so the poolers know a new password before the primary's one-minute grace period ends.
+Six refreshes take half a minute. The primary waits a minute before it sets a new password of a role that has sessions,
+so the poolers know the password by then.
 """
 
 
@@ -108,7 +109,7 @@ class RoleSecrets:
 
 
 def outdated(keys: Mapping[str, str], values: Mapping[str, bytes], password: str) -> dict[str, str]:
-    """Return the derived keys of a Secret that no longer match its password, with their correct values.
+    """Return the derived keys of a Secret (such as a URL) that no longer match its password, with their correct values.
 
     The password itself is never returned, because a user may be changing it at this moment.
     """

@@ -1,4 +1,4 @@
-"""Normalise passwords by SASLprep (RFC 4013), as PostgreSQL and its clients do before hashing and pgpool does not."""
+"""Normalise passwords by SASLprep (RFC 4013). PostgreSQL and its clients do so before hashing, but pgpool does not."""
 
 from __future__ import annotations
 
@@ -34,7 +34,10 @@ def prepare(password: str) -> str:
 
 
 def _mixes_directions(text: str) -> bool:
-    """Return whether right-to-left letters come with others, or not at both ends."""
+    """Return whether right-to-left text breaks SASLprep's rule for bidirectional text.
+
+    Such text must begin and end with a right-to-left letter, and must have no left-to-right letter.
+    """
     if not any(stringprep.in_table_d1(c) for c in text):
         return False
     ends = stringprep.in_table_d1(text[0]) and stringprep.in_table_d1(text[-1])

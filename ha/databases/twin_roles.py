@@ -1,4 +1,8 @@
-"""Create the temporary twin roles of a password rotation while the Secret has their passwords, then drop them."""
+"""Create the temporary twin roles of a password rotation while the Secret has their passwords, then drop them.
+
+A twin is a second login role that acts as the usual role. Programs log in as the twin while the usual role's password
+is changed.
+"""
 
 from __future__ import annotations
 
@@ -42,7 +46,7 @@ def keep_twins(
         twin = f'"{twin_logins.twin(role)}"'
         with session.cursor() as cursor:
             if not password:
-                # Disable it first, because DROP ROLE fails if it has been granted anything.
+                # Disable the twin first, so that it cannot log in if DROP ROLE fails because it was granted something.
                 cursor.execute(f"ALTER ROLE {twin} NOLOGIN NOSUPERUSER PASSWORD NULL")
                 cursor.execute(f"DROP ROLE {twin}")
                 log.info("the role %s is dropped", twin)

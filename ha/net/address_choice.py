@@ -14,7 +14,7 @@ __all__ = ["Choice", "Hint", "choose"]
 class Hint:
     """A pod's address according to the Kubernetes API or DNS. An empty address means that there is no such pod.
 
-    cached: it is from DNS, and may be 30 s old.
+    `cached` is true if the address is from DNS, and so may be 30 s old.
     """
 
     address: str
@@ -23,7 +23,7 @@ class Hint:
 
 @dataclass(frozen=True)
 class Choice:
-    """The address to use; empty if the pod is gone. verified: the instance has just answered there."""
+    """The address to use, which is empty if the pod is gone. `verified` means the instance has just answered there."""
 
     address: str
     verified: bool = False
@@ -34,9 +34,10 @@ def choose(
 ) -> Choice | None:
     """Return the address to use, or None if there is no evidence for a change.
 
-    current, reply: the address in use, if any, and the result of checking it. hint: None if neither the API nor DNS
-    answered. former: addresses that were given up, the latest last. check: tests whether the instance answers at
-    another address.
+    - current, reply: the address in use, if any, and the result of checking it.
+    - hint: the address according to the Kubernetes API or DNS, or None if neither answered.
+    - former: the addresses that were given up, the latest last.
+    - check: tests whether the instance answers at another address.
     """
     offered = hint.address if hint and hint.address != current else ""
     at_offered = check(offered) if offered else Reply.NONE
@@ -46,7 +47,7 @@ def choose(
     if is_cached:
         if reply is Reply.SLOW:
             return Choice(current)
-        # The instance may be back at its last address. DNS would not show that while the Service is missing.
+        # The instance may be back at its previous address. DNS would not show that if the Service was deleted.
         last = former[-1] if former else ""
         if last not in ("", current, offered) and check(last) is Reply.RIGHT:
             return Choice(last, verified=True)

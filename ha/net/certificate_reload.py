@@ -88,7 +88,7 @@ class Certificate:
         return wait_s
 
     def _follow(self, now: datetime) -> float:
-        # Resolve the link once: the kubelet replaces all files atomically by switching it.
+        # Resolve the symlink only once, so that all files are of one version. The kubelet updates them by switching it.
         mounted = (tls.MOUNTED / CERTIFICATE).resolve().parent
         new, old = files(mounted), files(self._run)
         if not new[0] or new == old:
@@ -159,7 +159,8 @@ def _server_context(folder: Path) -> ssl.SSLContext:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     # An empty password makes an encrypted key fail instead of prompting for a passphrase.
     context.load_cert_chain(folder / CERTIFICATE, folder / KEY, password="")
-    # Sessions are never resumed, and a client that polls the socket would mistake a ticket for a response.
+    # Send no TLS session tickets. They are never used, and a client that polls the socket would take one for a
+    # response.
     context.num_tickets = 0
     return context
 

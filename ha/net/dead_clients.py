@@ -51,7 +51,8 @@ class DeadClients:
 
     def check(self) -> None:
         """Terminate the sessions whose clients are dead. Raises OSError."""
-        # Reading the table of connections walks the kernel's whole hash table, which takes milliseconds.
+        # Skip the table of connections unless something was retransmitted. Reading that table walks the kernel's whole
+        # hash table, which takes milliseconds.
         before, self._retransmitted = self._retransmitted, _retransmitted(self._proc)
         if before is not None and before == self._retransmitted:
             return

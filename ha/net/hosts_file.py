@@ -1,7 +1,7 @@
 """Keep the instances' addresses in the pod's own /etc/hosts, so that no failover waits for DNS.
 
-When a node dies, the name server on it remains an endpoint of the DNS Service for 40 s. A walreceiver that is blocked
-in a lookup cannot be stopped, so its instance could not vote.
+When a node dies, the name server on it remains an endpoint of the DNS Service for 40 s. An instance must stop its
+walreceiver before it votes in an election, and a walreceiver that is blocked in a lookup cannot be stopped.
 
 While the right instance answers at its known address, the agent keeps that address and looks nothing up. Otherwise it
 queries the Kubernetes API, or DNS if the API does not answer, and verifies the result. It uses dnspython, which sends
@@ -10,7 +10,7 @@ server.
 
 All other processes in the pod (the walreceiver, repmgrd, pgpool, libpq and Python) use the file. The image's
 nsswitch.conf says `hosts: files dns`, and glibc reads /etc/hosts for every lookup. The kubelet does not manage the file
-if a container has its own mount at that path, so synth mounts a copy there for the agent to write.
+if a container has its own mount at that path, so the pod's manifest mounts a copy there for the agent to write.
 """
 
 from __future__ import annotations
@@ -144,8 +144,8 @@ _is_address = cache(dns.inet.is_address)
 def _first_attempt(resolver: dns.resolver.Resolver, host: str) -> str:
     """Query the first name server for an IPv4 address, and return "" for any other answer.
 
-    This is a fast path. Building and parsing messages is most of a lookup's cost, and they differ only in their IDs, so
-    both are cached.
+    This is a fast path. Building and parsing messages is most of a lookup's cost. Repeated messages differ only in
+    their IDs, so both the built queries and the parsed responses are cached.
     """
     server, query_id = str(resolver.nameservers[0]), os.urandom(2)
     with socket.socket(socket.AF_INET6 if ":" in server else socket.AF_INET, socket.SOCK_DGRAM) as udp:
@@ -335,7 +335,7 @@ class Names:
         reply = check(current) if current else Reply.NONE
         if reply is Reply.RIGHT:
             return LookupResult(current, verified=True)
-        # Only an address in use can delay a failover; without one the API gets more time.
+        # Wait longer for the API if no address is known. Only an outdated address in use can delay a failover.
         address = self._pods.of_pod(member.name, API_S if current else 2 * API_S)
         found = self._ask_dns(member) if address is None else LookupResult(address)
         hint = None if found.failed else Hint(found.address, cached=address is None)

@@ -166,7 +166,7 @@ class _Handler(BaseHTTPRequestHandler):
         given = self.headers.get("Authorization", "")
         if callable(route.token):
             return route.token(given)
-        # An empty token must lock the path, never open it.
+        # An empty configured token must refuse every request instead of admitting them all.
         return bool(route.token) and hmac.compare_digest(given.encode(), f"Bearer {route.token}".encode())
 
     def _answer(self, answer: Answer) -> None:
@@ -244,7 +244,7 @@ def serve(
 
 
 class _ScrapeCollector(Collector):
-    """Builds the metrics at each scrape. Values that a loop sets would be stale exactly when that loop hangs."""
+    """Builds the metrics at each scrape. Values set by a background loop would go stale when that loop hangs."""
 
     def __init__(self, families: Callable[[], Iterable[Metric]]) -> None:
         self._families = families

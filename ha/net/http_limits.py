@@ -42,7 +42,7 @@ def body_length(headers: Message) -> int:
     digits = lengths[0].strip(" \t")
     if len(lengths) > 1 or not re.fullmatch("[0-9]+", digits):
         raise RequestRefused(HTTPStatus.BAD_REQUEST, "Content-Length must be one whole number")
-    # int() refuses thousands of digits.
+    # Check the number of digits first, because int() raises an error for thousands of them.
     if len(digits.lstrip("0")) > len(str(MAX_BODY)) or int(digits) > MAX_BODY:
         raise RequestRefused(
             HTTPStatus.REQUEST_ENTITY_TOO_LARGE, f"the body may have {MAX_BODY} bytes at most"
@@ -87,7 +87,7 @@ class Incoming(io.RawIOBase):
         return size
 
     def close_gracefully(self) -> None:
-        """Close gracefully by draining the input. With unread bytes, the kernel would reset and drop the response."""
+        """Drain the input before closing. With unread bytes, the kernel would send a reset and drop the response."""
         until, left = time.monotonic() + PARTING_S, 4 * MAX_BODY
         with suppress(OSError):
             self._connection.shutdown(socket.SHUT_WR)

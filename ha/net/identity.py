@@ -1,7 +1,8 @@
 """Check which instance answers at an address, and notice at once when it stops answering there.
 
-The connection on which an instance has named itself stays open. The kernel closes it when the agent exits, and TCP
-keepalive when the node is unreachable, so a working address costs no DNS query and no handshake.
+The connection on which an instance has identified itself stays open. The kernel closes it when that instance's agent
+exits, and TCP keepalive closes it when the node is unreachable. So a working address costs no DNS query and no
+handshake.
 """
 
 from __future__ import annotations
@@ -41,7 +42,7 @@ class Reply(Enum):
 def identity_route(settings: Settings) -> Route:
     """Return the route at which an agent gives its full host name, which includes the platform's namespace.
 
-    It needs no token, so that a caller sends none to an address that may be another pod's.
+    The route needs no token, so that a caller does not have to send its token to an address that may be another pod's.
     """
     return Route("GET", PATH, lambda _: Answer(200, {"host": settings.self_member.host}))
 
@@ -58,7 +59,7 @@ class _Tcp(HTTPConnection):
         self.sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
         for option in (socket.TCP_NODELAY, socket.TCP_KEEPIDLE, socket.TCP_KEEPINTVL, socket.TCP_KEEPCNT):
             self.sock.setsockopt(socket.IPPROTO_TCP, option, 1)
-        # Keepalive sends no probe while a request is unacknowledged.
+        # Keepalive sends no probe while a request is unacknowledged, so that case needs its own timeout.
         self.sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, 1000)
 
 
@@ -119,7 +120,7 @@ class IdentityCheck:
             return Reply.NONE
 
     def _status(self, connection: _Monitored) -> tuple[int, bytes]:
-        """Identify an agent of an earlier release by its /status. Another platform's agent refuses the token."""
+        """Identify an agent of an earlier release by its /status. Another installation's agent refuses our token."""
         status, body = int(HTTPStatus.UNAUTHORIZED), b""
         for token in self._settings.secrets.known("read_token"):
             status, body = self._get(connection, "/status", {"Authorization": bearer(token)})

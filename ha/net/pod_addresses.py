@@ -91,7 +91,7 @@ class PodAddresses:
             if request is None or time.monotonic() - request.ended > FRESH_S:
                 request = self._requests[path] = _Request(lambda: self._fetch(path))
                 request.start()
-        # A request that is already overdue delays no further caller.
+        # The deadline counts from the request's start, so later callers do not wait for one that is already overdue.
         request.join(max(0.0, request.began + within_s - time.monotonic()))
         with self._lock:
             if request.is_alive():
@@ -111,4 +111,4 @@ class PodAddresses:
 
 
 PODS = PodAddresses()
-"""Shared by the whole process, which then needs one connection."""
+"""The one client that the whole process shares, so that it needs only one connection to the API server."""

@@ -17,7 +17,7 @@ from ha.base.settings import Settings
 __all__ = ["CA_FILE", "MOUNTED", "Connection", "ca_file", "client_context", "keywords"]
 
 MOUNTED = Path("/etc/kube-flask/tls")
-"""Where synth mounts the Secret with the certificate."""
+"""Where the pod's manifest mounts the Secret with the certificate."""
 CA_FILE = "ca.crt"
 
 
@@ -36,7 +36,7 @@ def keywords(settings: Settings) -> dict[str, str]:
 
 @lru_cache(maxsize=2)
 def client_context(trusted: bytes | None) -> ssl.SSLContext:
-    """Return a context that verifies against the CAs in `trusted`, or nothing if that is None. Raises OSError."""
+    """Return a context that verifies against the CAs in `trusted`. With None it does not verify. Raises OSError."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     if trusted is None:
         context.check_hostname, context.verify_mode = False, ssl.CERT_NONE

@@ -16,12 +16,12 @@ __all__ = ["BACKDATED", "Pair", "leaf", "new_ca"]
 BACKDATED = timedelta(minutes=1)
 """A certificate's validity starts this long before its creation, because the nodes' clocks may differ."""
 COMMON_NAME_MAX = 64
-"""RFC 5280, ub-common-name. Clients go by the subjectAltName, which has no such limit."""
+"""The longest common name (RFC 5280, ub-common-name). Clients check the subjectAltName, which has no such limit."""
 
 
 @dataclass(frozen=True)
 class Pair:
-    """A certificate and its key, on the curve P-256: a handshake costs a fraction of one with RSA."""
+    """A certificate and its key. The key is on the curve P-256, whose handshakes take far less CPU than RSA's."""
 
     certificate: x509.Certificate
     key: ec.EllipticCurvePrivateKey

@@ -57,7 +57,7 @@ STATUSES = [
     for role in ROLES
     for memory in MEMORIES
 ]
-# The last requests are built from JSON, so that they have `sizes` only in the releases that know it.
+# The last requests are built from JSON, because the Request class of older releases has no field `sizes`.
 REQUESTS = (
     Request(Epoch(8)),
     Request(Epoch(8), handoff=Epoch(7)),
@@ -96,7 +96,7 @@ def understood(folder: Path) -> list[str]:
 
 
 def rewrite(folder: Path, members: int) -> str:
-    """Read the record and write it again, unless it is lost; return what was read."""
+    """Read vote.json and write it again, unless it was read as `Lost`. Return what was read."""
     store = Store(folder / "vote.json", Quorum(1, members, members // 2))
     memory = store.read()
     if isinstance(memory, Record):
@@ -105,7 +105,7 @@ def rewrite(folder: Path, members: int) -> str:
 
 
 def epochs(members: int) -> list[list[int]]:
-    """Return, for each ordinal, the next epoch that it would use after each of the first hundred."""
+    """Return, for each instance, the epoch (election number) that it would propose after each of the epochs 0 to 99."""
     quorums = [Quorum(ordinal, members, members // 2) for ordinal in range(members)]
     return [[Epoch.above([Epoch(known)], quorum) for known in range(100)] for quorum in quorums]
 

@@ -37,7 +37,7 @@ from ha.tests.stand_ins import Others
 
 WITHIN_S = 20
 USER = "postgres" if os.getuid() == 0 else None
-"""PostgreSQL refuses to run as root."""
+"""The user that runs the servers if the tests run as root, because PostgreSQL refuses to run as root."""
 CONFIG = """
 listen_addresses = ''
 fsync = off
@@ -165,7 +165,7 @@ class Cluster:
         self.tick_until(lambda: self.actions.status().streaming and self.slow.sql("SELECT to_regclass('t')"))
 
     def stream(self, standby: Postgres, primary: Postgres) -> None:
-        """Configure a standby that has no agent; it must be stopped."""
+        """Configure a stopped standby that has no agent to stream from `primary`."""
         upstream = f"host={primary.folder} user=postgres application_name={standby.folder.name}"
         (standby.data / "standby.signal").touch()
         (standby.data / "postgresql.auto.conf").write_text(f"primary_conninfo = '{upstream}'\n")
@@ -208,7 +208,7 @@ class Cluster:
         return granted
 
     def tick_until(self, true: Callable[[], Any]) -> None:
-        """Run the agent's loop of postgres-1."""
+        """Run the main loop of postgres-1's agent until `true` returns a true value."""
 
         def tick() -> Any:
             assert self.leader is not None

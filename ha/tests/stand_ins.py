@@ -27,14 +27,14 @@ from ha.postgres.status import Gone, NodeStatus
 from ha.quorum.record import Epoch, Record, Term
 
 FIVE = Epoch(5)
-"""The epoch in which postgres-2 is primary."""
+"""The epoch (a primary's term of office) in which postgres-2 is primary."""
 HISTORY = (Term(Epoch(0), 0, timeline=1), Term(FIVE, 50, timeline=2))
 BOUND = Record(FIVE, FIVE, history=HISTORY)
-"""The vote record of a standby that follows that primary."""
+"""The stored election state of a standby that follows postgres-2 in that epoch."""
 
 
 class Postgres(Server):
-    """A running PostgreSQL whose status is `says`."""
+    """A fake running PostgreSQL. It reports the status that the test puts into `says`."""
 
     says: NodeStatus
     up = True

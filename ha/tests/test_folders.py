@@ -1,4 +1,4 @@
-"""Each folder of ha/ uses only those below it, so that one can be read without those above."""
+"""The folders of ha/ are layers. Each imports only from lower layers, so it can be read without the higher ones."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """No superuser session of the platform runs a user's code.
 
-A database owner plants functions that log who calls them. Then everything that enters users' databases runs, with the
-platform's own connection code, and the server's log is read.
+A database owner plants functions that log who calls them. The test then runs every task of the platform that connects
+to users' databases, with the platform's own connection code. The server's log shows which functions ran as which role.
 """
 
 from __future__ import annotations
@@ -187,7 +187,7 @@ def test_no_superuser_session_runs_a_users_code(platform: Platform) -> None:
         task(platform)
         calls |= {(task.__name__, place, role) for place, role in platform.calls()}
     assert {call for call in calls if call[2] != "shop"} == set()
-    # ANALYZE and amcheck switch to the table's owner. These calls also show that the functions do report.
+    # ANALYZE and amcheck switch to the table's owner. Their calls also prove that the planted functions do log.
     assert {("analyze", "index", "shop"), ("run_the_restore_test", "index", "shop")} <= calls
 
 

@@ -18,7 +18,7 @@ from ha.tests import formats
 TODAY = Path(__file__).parents[2]
 
 WITHOUT_SIZES = pytest.mark.parametrize("trees", [SECOND, FIRST], ids=["second", "first"], indirect=True)
-"""For tests of releases whose vote record has no numbers of instances."""
+"""Runs a test with the releases whose vote record (vote.json) does not store the number of instances."""
 
 
 @pytest.fixture(scope="module", params=[COMMIT, SECOND, FIRST], ids=["newest", "second", "first"])

@@ -13,7 +13,7 @@ BEFORE = (
     Ancestor(2, 3 * SEGMENT_BYTES + 400),
     Ancestor(3, 5 * SEGMENT_BYTES),
 )
-"""Timelines 2 and 3 begin within segment 3, timeline 4 with segment 5."""
+"""The ancestors of timeline 4. Timelines 2 and 3 begin within segment 3, and timeline 4 begins with segment 5."""
 
 
 @pytest.mark.parametrize(("number", "timeline"), [(1, 1), (2, 1), (3, 3), (4, 3), (5, 4), (9, 4)])

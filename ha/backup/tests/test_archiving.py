@@ -45,7 +45,7 @@ class Noted(PgBackRest):
 
 
 def names(*segments: tuple[int, int]) -> list[str]:
-    """Return the archived segments as timeline and number."""
+    """Return the file names of these segments, each given as (timeline, number)."""
     return [Segment(number, timeline).name for timeline, number in segments]
 
 
@@ -145,7 +145,7 @@ def test_archiving_continues_where_the_archive_ends_along_its_own_history(primar
 def test_an_import_that_is_faster_than_the_archive_gets_heartbeats(
     primary: Primary, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Without heartbeats, no time during or just before the import could be a recovery target."""
+    """Without heartbeat commits, no time during or just before a long import could be a recovery target."""
     opened(primary)
     before, push = primary.beats, primary.tool.push
 

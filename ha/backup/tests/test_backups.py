@@ -67,7 +67,7 @@ class Primary:
         return ""
 
     def lose_wal(self) -> None:
-        """Return the ancestry of a timeline that forked after segment 10."""
+        """Simulate that WAL was lost before it was archived."""
         self.backups.archiving._is_lost = True
 
 

@@ -1,4 +1,4 @@
-"""Each lineage of a cluster gets a unique name that sorts by time."""
+"""Each lineage (one continuous history of a cluster) gets a unique name that sorts by time."""
 
 from __future__ import annotations
 

@@ -150,7 +150,7 @@ def stanza(*stops: int) -> Stanza:
 
 
 def test_a_target_before_a_long_import_transaction_is_reachable(settings: Settings) -> None:
-    """Nothing committed in segments 20 to 60."""
+    """Segments 20 to 60 have no commit, as during an import in one transaction."""
     archive = Archive(settings, {number: commit(999 + number) for number in range(1, 20)})
     [span] = archive.spans(stanza(1), at(1010))
     assert span.ends is not None

@@ -76,7 +76,7 @@ def test_a_time_without_a_date_is_its_most_recent_occurrence() -> None:
             "15:04 CET",
             "22 Dec 2026",
         ),
-        # It was a Tuesday.
+        # The weekday is wrong: this date is a Tuesday.
         "Mon Dec 22 15:04:05 UTC 2026",
         *("now", "yesterday", "yesterday 15:04", "5 minutes ago", "an hour ago", "3pm"),
     ],

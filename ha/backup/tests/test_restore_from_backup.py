@@ -1,4 +1,4 @@
-"""Restoring a new cluster from another lineage, with stand-ins. e2e/test_restore.py runs a real restore."""
+"""Restoring a new cluster from another's backups, with stand-ins. e2e/test_restore.py runs a real restore."""
 
 from __future__ import annotations
 
@@ -130,7 +130,7 @@ def test_an_unusable_backup_falls_back_to_the_previous_one(
 def test_a_replay_adopts_limits_that_the_source_raised_after_the_backup(
     world: World, monkeypatch: pytest.MonkeyPatch, limits: list[int], seen: list[int], succeeds: bool
 ) -> None:
-    """Otherwise every attempt would fail with "maximum number of prepared transactions reached"."""
+    """With the backup's lower limit, every replay would fail: "maximum number of prepared transactions reached"."""
     instance, floors, given = world.instance, iter(limits), list[int]()
     restoring = Restoring(instance.settings, instance.volume, lambda: None, instance.ending)
     instance.volume.incoming.mkdir()

@@ -43,7 +43,7 @@ RAW: dict[str, Any] = {
 
 
 def backup_settings(kind: str, **changes: Any) -> Backup:
-    """Return the group `backup` with a daily schedule."""
+    """Return the `backup` settings with a daily schedule."""
     daily = {"every_h": 24, "full_every_d": 7, "keep_d": 14, "lose_at_most_s": 60, "test_every_d": 7}
     return replace(NO_BACKUPS, **{"kind": kind, "port": 443, **daily, **changes})
 

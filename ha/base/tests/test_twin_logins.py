@@ -1,4 +1,4 @@
-"""The login that the programs of an instance and of a pooler pod use in each stage of a rotation."""
+"""Which role an instance and a pooler pod log in as in each stage of a password rotation: the usual one or its twin."""
 
 from __future__ import annotations
 

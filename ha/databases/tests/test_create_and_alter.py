@@ -207,7 +207,7 @@ ROWS = {
     "kube_flask.lineages": "('7')",
     "kube_flask.restore_tests": "(now(), '7')",
 }
-"""Rows for every table, including those that the agents need only later and a dump would otherwise create."""
+"""A row for each of the agents' tables, including the tables that a dump would create if they did not exist yet."""
 MAY = "SELECT has_function_privilege('monitor', 'pg_is_in_recovery()', 'EXECUTE'),"
 MAY_NOT = "has_function_privilege('monitor', 'pg_read_file(text)', 'EXECUTE')"
 

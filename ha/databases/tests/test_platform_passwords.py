@@ -169,10 +169,10 @@ def _encrypt(monkeypatch: pytest.MonkeyPatch) -> None:
     [
         ({}, []),
         ({"monitor": (PLAIN, REPMGR)}, ["monitor"]),
-        # As releases up to 0.8.3 left it. Java's and Go's drivers refuse such a verifier.
+        # Releases up to 0.8.3 gave `postgres` a verifier with few iterations, which Java's and Go's drivers refuse.
         ({"postgres": (CHEAP, REPMGR)}, ["postgres"]),
         ({"repmgr": (None, REPMGR)}, ["repmgr"]),
-        # As a restored dump of another server's roles leaves them.
+        # A restored dump of another server's roles has removed attributes from these roles.
         ({"repmgr": (CHEAP, [each for each in REPMGR if each != "REPLICATION"])}, ["repmgr"]),
         ({"postgres": (PLAIN, ["SUPERUSER"])}, ["postgres"]),
         ({"monitor": (CHEAP, ["LOGIN", "CONNECTION LIMIT -1"])}, ["monitor"]),

@@ -20,7 +20,7 @@ RIGHT = RoleFacts(
 
 
 def changed(role: str, *values: str, database: str = "") -> RoleFacts:
-    """Return the correct facts, with these values added to a role's defaults."""
+    """Return a catalog state that needs no repair, except that these values are set in one role's defaults."""
     names = tuple(value.split("=")[0] for value in values)
     kept = [value for value in RIGHT.defaults.get((role, database), ()) if not value.startswith(names)]
     return replace(RIGHT, defaults={**RIGHT.defaults, (role, database): [*kept, *values]})
@@ -37,7 +37,7 @@ def database(name: str, *facts: object) -> RoleFacts:
         (changed("postgres", "statement_timeout=30s"), ["ALTER ROLE postgres SET statement_timeout = '0'"]),
         (changed("monitor", "search_path=app"), ["ALTER ROLE monitor SET search_path = pg_catalog, pg_temp"]),
         (changed("repmgr", "event_triggers=on"), ["ALTER ROLE repmgr SET event_triggers = 'off'"]),
-        # People use this role too.
+        # People use `postgres` too, so the agent leaves these settings alone.
         (changed("postgres", "search_path=app", "event_triggers=on", "work_mem=64MB"), []),
         (
             changed("monitor", "lock_timeout=1s", "work_mem=1MB", database='a "b"'),
@@ -51,7 +51,7 @@ def database(name: str, *facts: object) -> RoleFacts:
         ),
         (database("repmgr", True, 5, True), ["ALTER DATABASE repmgr CONNECTION LIMIT -1"]),
         (database("repmgr", False, -1, True), ["ALTER DATABASE repmgr ALLOW_CONNECTIONS true"]),
-        # This database belongs to the users, who may close it.
+        # The database `postgres` belongs to the users, who may block connections to it.
         (database("postgres", False, 5, True), []),
     ],
 )

@@ -41,7 +41,7 @@ class Server(KubernetesApi):
 
 
 def stored(password: str, of: str | None = None) -> dict[str, bytes]:
-    """Return a Secret with this password, whose derived keys belong to another password."""
+    """Return a Secret with this password. Its derived keys are computed from the password `of`, if that is given."""
     told = {key: text.encode() for key, text in filled(KEYS, of or password).items()}
     return told | {"password": password.encode()}
 

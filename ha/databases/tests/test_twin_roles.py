@@ -1,4 +1,4 @@
-"""On a real PostgreSQL, twin roles are created and dropped as their keys appear in the Secret and leave it."""
+"""On a real PostgreSQL: twin roles (temporary logins for a password rotation) exist while the Secret has their keys."""
 
 from __future__ import annotations
 

@@ -42,7 +42,7 @@ class Agents(ExitStack):
     def start(
         self, address: str, settings: Settings, routes: list[Route] | None = None
     ) -> Callable[[], None]:
-        """Return a function that closes the server's sockets, as the exit of its process would."""
+        """Start a server, and return a function that closes its sockets, as the exit of its process would."""
         others = [one.host for one in settings.peers]
         server = serve(self.settings.agent_port, routes or [identity_route(settings)], address, others)
         accepted: list[socket.socket] = []
@@ -173,7 +173,7 @@ def test_a_working_address_is_kept_without_lookups_or_new_connections(
 def test_a_replaced_pod_is_followed_while_dns_caches_its_old_address(
     agents: Agents, cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    # Only the closed connection can end this wait in time.
+    # Make the periodic check so rare that only the closed connection can reveal the agent's exit in time.
     monkeypatch.setattr("ha.net.identity.REPEAT_S", 60)
     kill, cluster.api = agents.instance(OLD), OLD
     cluster.names.start()
