@@ -1,4 +1,7 @@
-"""The subcommands and options of `kube-flask chaos`, and the rules for which options may be combined."""
+"""The subcommands and options of `kube-flask chaos`, and the rules for which options may be combined.
+
+The target is the system under test. A history is the log of all events of one run.
+"""
 
 from __future__ import annotations
 

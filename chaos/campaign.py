@@ -1,4 +1,8 @@
-"""Repeated runs: a series of one experiment that can be resumed later, or a soak test with random faults."""
+"""Repeated runs: a series of one experiment that can be resumed later, or a soak test with random faults.
+
+A history is the log of all events of one run. A run is invalid if it proves nothing, for example because the machine
+was too busy.
+"""
 
 from __future__ import annotations
 
@@ -52,7 +56,7 @@ class Campaign:
         return [run for run in runs if run.series == self.series and run.valid]
 
     def save(self, path: Path, verdict: Verdict) -> None:
-        """Write the verdict next to its history and append the run to the results file, which makes it count."""
+        """Write the verdict next to its history, and add the run to the results file so that the series counts it."""
         raw = verdict.to_json()
         verdict_path(path).write_text(json.dumps(raw, indent=2) + "\n")
         add([of_verdict(raw, path)], self.lines)
@@ -83,7 +87,7 @@ class Campaign:
 SOAK, SINGLE = "soak", "single-faults"
 """The experiment names that a soak test records: with overlapping faults, and with one fault at a time."""
 BASE = "node-cut"
-"""A soak test borrows this experiment's workloads and bounds, the loosest of any single fault."""
+"""A soak test uses this experiment's workloads and downtime limits, which are the loosest of any single fault."""
 
 
 @dataclass(frozen=True)

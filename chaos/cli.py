@@ -1,4 +1,7 @@
-"""`kube-flask chaos`: runs one subcommand and turns its result into an exit code."""
+"""`kube-flask chaos`: runs one subcommand and turns its result into an exit code.
+
+The target is the system under test. A history is the log of all events of one run. To heal a fault is to undo it.
+"""
 
 from __future__ import annotations
 
@@ -49,7 +52,10 @@ from kube_flask.typed import typed
 
 INTERRUPTED = 130
 PGBENCH_CLIENTS = {"fast": (8, 64), "": (64,)}
-"""Default numbers of pgbench clients, by timing profile. `fast` has the shortest timeouts, so it is tested more."""
+"""Default numbers of pgbench clients, by timing profile (a named set of failover timeouts).
+
+The profile `fast` has the shortest timeouts, so it is tested under two loads. The key "" is for all other profiles.
+"""
 
 
 @dataclass(frozen=True)

@@ -3,6 +3,9 @@
 The first group are timeouts: how long the suite waits before it gives up. The second group are downtime limits, which
 experiment files refer to by name in `bounds`. Every single run must meet its limits on any machine. The stricter
 targets for the median and p95 of many runs are in the experiment files.
+
+To heal a fault is to undo it. A recorder is a script that samples an instance, and tries to write to it, from inside
+its container.
 """
 
 from __future__ import annotations
@@ -23,7 +26,7 @@ class Deadlines:
     first_writes: float = 20
     """Until a writer on a healthy cluster has had one second's worth of writes acknowledged."""
     served: float = 120
-    """Until every workload succeeds, at the start and after the last heal. Redundancy may take until `healthy`."""
+    """Until every workload succeeds, at the start and after the last heal. Standbys may need longer: see `healthy`."""
     drained: float = 120
     """For `kubectl drain`, including the grace period of the node's pods."""
     aimed: float = 20

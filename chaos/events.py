@@ -2,6 +2,9 @@
 
 All times are seconds on the monotonic clock of the chaos process. Timestamps from other machines are converted before
 they are written. A history starts with a `Run`. `Present` and `Health` events follow the last heal.
+
+A history is the log of all events of one run. To heal a fault is to undo it. A recorder is a script that samples an
+instance, and tries to write to it, from inside its container.
 """
 
 from __future__ import annotations
@@ -125,7 +128,7 @@ class FaultMark:
     action: Literal["inject", "heal"]
     at: float
     on: str = ""
-    """The resolved name of what was hit: `postgres-1`, `kube-flask-worker2`, `postgres-0>postgres-1`."""
+    """The pod, node or link that the fault hit: `postgres-1`, `kube-flask-worker2`, `postgres-0>postgres-1`."""
 
 
 @dataclass(frozen=True, slots=True)

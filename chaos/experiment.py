@@ -1,4 +1,7 @@
-"""The experiment file format: a promise, the client workloads, the faults, and the allowed downtime."""
+"""The experiment file format: the guarantee under test, the client workloads, the faults, and the allowed downtime.
+
+A workload is one stream of client operations. To heal a fault is to undo it.
+"""
 
 from __future__ import annotations
 
@@ -17,8 +20,10 @@ from chaos.events import PATIENT
 
 FOLDER = Path(__file__).parent / "experiments"
 SHARE_TESTED = 0.15
-"""The fraction of an experiment's clients that tests run. Most clients log in for each operation, so all of them would
-saturate two cores and measure the machine. Published measurements come from `python -m chaos run` instead.
+"""The fraction of an experiment's clients that tests run.
+
+Most clients log in for each operation. Running all of them would saturate two cores, so the results would reflect the
+machine instead of the database. Published measurements come from `python -m chaos run`, not from tests.
 """
 BOUNDS = re.compile(
     r"(?P<gap>write_gap|read_gap)(\.(?P<workload>.+))?|redundancy|deposed|promotions|failovers|ended_sessions"
@@ -33,7 +38,7 @@ NEED_LOOP_DEVICES = frozenset({"disk-slow", "disk-stalled", "disk-failed", "powe
 KIND_ONLY = NEED_LOOP_DEVICES | {"logins-slow", "login-storm"}
 """Faults that only the kind target supports. Listed here because `--dsn` must work without a Kubernetes client."""
 COUNTED = ("promotions", "failovers", "ended_sessions")
-"""The bounds that are counts, and may be 0."""
+"""The keys of `bounds` that limit a count instead of a duration. Their limit may be 0."""
 KNOWN_DEADLINES = asdict(DEADLINES)
 SOME_DEADLINES = "spared, promoted, cut_off or healthy"
 # Error messages quote each field's description after "it must be".

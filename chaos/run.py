@@ -1,4 +1,8 @@
-"""One run of an experiment: start clients, inject and heal faults, wait for recovery, read back and check."""
+"""One run of an experiment: start clients, inject and heal faults, wait for recovery, read back and check.
+
+The target is the system under test. A history is the log of all events of one run. To heal a fault is to undo it. A
+recorder is a script that samples an instance, and tries to write to it, from inside its container.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,9 @@
-"""Check for split brain: only the newest primary answers, and a deposed one stops in time."""
+"""Check for split brain: only the newest primary answers, and a deposed one stops in time.
+
+A primary is deposed once another instance has become primary in a higher term. A term is the pair of epoch and
+PostgreSQL timeline. The epoch is a counter that the cluster raises for each new primary. A recorder is a script that
+samples an instance, and tries to write to it, from inside its container.
+"""
 
 from __future__ import annotations
 
@@ -63,9 +68,9 @@ def outside_newest_history(history: HistoryIndex) -> list[Finding]:
 def deposed_answer(history: HistoryIndex) -> tuple[list[Finding], dict[str, float]]:
     """Find answers that an instance gave as primary after another one had become primary in a higher term.
 
-    They are allowed for `bounds["deposed"]` seconds after the last fault before that promotion, or after the promotion
-    if there was no fault. Time during which the instance's node was frozen does not count. The figure `deposed_s` is
-    the longest such time, and is absent without a promotion.
+    Such answers are allowed for `bounds["deposed"]` seconds after the last fault before that promotion, or after the
+    promotion if there was no fault. Time during which the instance's node was frozen does not count. The measurement
+    `deposed_s` is the longest time that a deposed primary kept answering. It is absent without a promotion.
     """
     primaries, frozen = Primaries(history), _frozen(history)
     bound, longest, violations = history.run.bounds.get("deposed", math.inf), 0.0, []

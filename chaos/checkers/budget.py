@@ -11,7 +11,7 @@ from chaos.events import Budget
 VOLUNTARY = frozenset({"node-drained"})
 """Faults that use the eviction API and must respect the budget. All other faults may violate it."""
 GROWTH = frozenset({"members-added", "member-pending"})
-"""Faults during which there are more pods."""
+"""Faults that scale the cluster up, so that the budget may expect more pods than usual."""
 BLIND = "api-server-stopped"
 """The fault during which a budget's status is not updated.
 
@@ -19,7 +19,7 @@ The controllers are down together with the API server, and return up to half a m
 API decides on a stale status, which no manifest can prevent.
 """
 SETTLED_S = 1.0
-"""A budget's status lags its pods, so an eviction within this time of all pods being ready may be allowed."""
+"""A budget's status lags behind its pods. An eviction is excused if all pods were ready within this many seconds."""
 
 
 def budget(history: HistoryIndex) -> list[Finding]:
@@ -55,8 +55,9 @@ def _is_empty(sample: Budget, broken: Sequence[Presence], members: Sequence[str]
 def eviction(history: HistoryIndex) -> list[Finding]:
     """Find evictions of instances that were allowed although another instance's pod was not ready.
 
-    An eviction next to a sample in which all pods were ready is excused, because the missing pod may have returned
-    before the decision. So is any eviction while the budget's status is not updated.
+    An eviction is excused if all pods were ready at the previous or the next eviction request, because the missing pod
+    may have been ready when the API server decided. Evictions are also excused while the budget's status is not
+    updated.
     """
     blind = [f for f in presences(history.faults, history.healths) if f.name == BLIND]
     expected = history.run.expected_pods

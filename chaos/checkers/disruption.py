@@ -1,4 +1,7 @@
-"""Disruption that the fault did not require: failovers, ended sessions, and failed statements of a bulk load."""
+"""Disruption that the fault did not require: failovers, ended sessions, and failed statements of a bulk load.
+
+The epoch is a counter that the cluster raises for each new primary. `bounds` are the limits that the experiment sets.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Measure write and read downtime, latencies, the phases of a failover, and the time to full redundancy."""
+"""Measure write and read downtime, latencies, the phases of a failover, and the time to full redundancy.
+
+A workload is one stream of client operations. To heal a fault is to undo it. The epoch is a counter that the cluster
+raises for each new primary.
+"""
 
 from __future__ import annotations
 
@@ -25,8 +29,8 @@ from chaos.events import Decision, FaultMark, Operation, Read
 LATE_S = 0.05
 """The most by which the load generator may start operations late, at the 99th percentile.
 
-Measured downtime can be wrong by as much, and this is a tenth of the shortest target (0.5 s). On an idle machine the
-generator is less than 0.01 s late.
+A late start distorts the measured downtime by the same amount. This limit is a tenth of the shortest downtime target
+(0.5 s). On an idle machine the generator is less than 0.01 s late.
 """
 Gap = Literal["write_gap", "read_gap"]
 
@@ -233,7 +237,10 @@ def phases(history: HistoryIndex) -> tuple[list[Finding], dict[str, float]]:
 
 
 def _agreed(history: HistoryIndex, primary: str, promoted: float) -> Collection[float]:
-    """Return when each pooler first routed to the new primary. One that did so only after the heal was hit itself."""
+    """Return when each pooler first routed to the new primary.
+
+    A pooler that did so only after the fault was healed is left out, because the fault had hit that pooler too.
+    """
     healed = min(
         (mark.at for mark in history.faults if mark.action == "heal" and mark.at > promoted), default=math.inf
     )

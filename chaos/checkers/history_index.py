@@ -1,4 +1,7 @@
-"""Index a history's events for the checkers, and work out when each fault was present."""
+"""Index a history's events for the checkers, and work out when each fault was present.
+
+A history is the log of all events of one run. To heal a fault is to undo it.
+"""
 
 from __future__ import annotations
 
@@ -29,7 +32,7 @@ NOBODY = Run("", "unknown", "unknown", (), 0, "unknown", "", 0.0)
 PHASES = "ha.phases: phases of "
 """The prefix of the log line in which an agent reports its failover's phases."""
 ENDS = ("ha.node WARNING: decision step down: ", "ha.watchdog WARNING: decision end primary: ")
-"""The prefixes of the log lines for a primary that its agent, or the watchdog of a hung agent, stops."""
+"""The prefixes of the lines that are logged when a primary is stopped by its agent, or by a hung agent's watchdog."""
 ELECTION = ": decision stand "
 """Part of the line that an agent logs when it starts an election."""
 
@@ -43,7 +46,7 @@ class Rows:
     """One entry for every occurrence beyond the first."""
     complete: bool = False
     at: float = 0.0
-    """When its first part was read."""
+    """When the first chunk of these rows was read."""
 
 
 class HistoryIndex:
@@ -99,7 +102,7 @@ class HistoryIndex:
     def _add_rows(self, part: Present) -> None:
         key = (part.member, part.of)
         rows = self.rows.get(key)
-        # A new read from the start replaces an earlier complete one.
+        # If the rows are read a second time, the new read replaces the earlier complete one.
         if rows is None or rows.complete:
             rows = self.rows[key] = Rows(at=part.at)
         for value in part.values:

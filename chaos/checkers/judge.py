@@ -1,4 +1,7 @@
-"""Run all checkers on a history, and decide whether the run is valid."""
+"""Run all checkers on a history, and decide whether the run is valid.
+
+A history is the log of all events of one run. Each checker tests one guarantee against it.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Work out from the samples which instance was primary when, and in which term."""
+"""Work out from the samples which instance was primary when, and in which term.
+
+A term is the pair of epoch and PostgreSQL timeline. The epoch is a counter that the cluster raises for each new
+primary. A primary is deposed once another instance has become primary in a higher term.
+"""
 
 from __future__ import annotations
 
@@ -83,11 +87,11 @@ class Primaries:
         return newest.member != primary.member and self.term(primary) <= newest.term
 
     def is_from_deposed(self, attempt: Operation | Read) -> bool:
-        """Return whether an instance answered as primary a request sent after another one was seen as primary.
+        """Return whether an instance answered a request as primary although another one had already replaced it.
 
-        Answers to earlier requests are fine. The gaps between samples need care: an instance that is next seen as
-        primary in a higher term had already been promoted, and a read that was answered just before its instance is
-        seen as a standby came from that standby.
+        Only requests sent after the other instance was seen as primary count. Two cases between samples are excused. If
+        the instance is next seen as primary in a higher term, it had already been promoted again. If it is seen as a
+        standby just after it answered a read, it answered as that standby.
         """
         newest = self.at(attempt.sent)
         if newest is None or newest.member == attempt.server or attempt.server not in self._of:
@@ -103,7 +107,7 @@ class Primaries:
         return bool(was and was.role == "primary" and not (then and then.role == "standby"))
 
     def deposed_since(self, member: str, moment: float) -> float | None:
-        """Return when a deposed primary's time to stop answering began, or None if it was not deposed.
+        """Return the time from which a deposed primary's deadline to stop answering counts, or None if not deposed.
 
         That is the last fault while it was primary and before its successor's promotion, or else that promotion. A
         lossy link may take long to cut a primary off, so a write that a standby still acknowledged after the fault
@@ -137,7 +141,7 @@ class Primaries:
         for term in sorted({term for term, _ in self._claims}, reverse=True):
             in_term = []
             for member in (m for m in self._history.run.members if (term, m) in self._claims):
-                # It may have become primary right after the previous sample.
+                # The instance may have become primary right after the previous sample, so count writes from then on.
                 seen = bisect_left(self._of[member], self._claims[term, member], key=AT)
                 begin = self._of[member][seen - 1].at if seen else -math.inf
                 own = [op.completed for op in self._acknowledged[member] if op.completed > begin]

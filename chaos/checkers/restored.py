@@ -1,8 +1,8 @@
 """Check a point-in-time recovery against the clients' history, without relying on synchronized clocks.
 
-The restore point is set by a call. Writes that were acknowledged before the call began must be in the restored cluster,
-and writes that began after it returned must not. Writes in between may or may not be. For a target time, the call is
-the reading of the clock, widened by that clock's possible error.
+An SQL call sets the recovery target. Writes that were acknowledged before the call began must be in the restored
+cluster, and writes that began after it returned must not. Writes in between may or may not be. If the target is a time,
+the call is the query that reads the clock, and its interval is widened by that clock's possible error.
 """
 
 from __future__ import annotations

@@ -2,6 +2,8 @@
 
 When the clients run on the runner's machine, the generator gets its own process. In the runner's process, any thread
 that waits for a CPU while it holds the GIL would delay the clients.
+
+The runner is the process that runs the experiment. A history is the log of all events of one run.
 """
 
 from __future__ import annotations
@@ -161,8 +163,8 @@ class Generator:
         return dict(self._counts)
 
     def __enter__(self) -> Generator:
-        # A full garbage collection over all imported modules would delay operations by more than is allowed. The
-        # objects are never unfrozen, because the process exits when the clients stop.
+        # Exclude the existing objects from garbage collection: a full collection over all imported modules would start
+        # operations too late. They are never unfrozen, because the process exits when the clients stop.
         gc.collect()
         gc.freeze()
         self._loop = asyncio.new_event_loop()
@@ -196,7 +198,7 @@ class Generator:
     def _raise_priority(self) -> None:
         """Give all threads real-time priority, and repeat this periodically to cover new threads."""
         prefer_threads()
-        # Blocking attempts run in new threads, and Thread.start() waits until they run, so they must inherit it.
+        # New threads must inherit the priority: blocking attempts run in them, and Thread.start() waits until they run.
         prefer_thread(inherited=True)
         self._loop.call_later(PRIORITY_REFRESH_S, self._raise_priority)
 
@@ -285,7 +287,7 @@ class LocalLoad:
 
     def counts(self) -> Mapping[str, int]:
         """Return the acknowledged operations by workload. Thread-safe. Raises TargetError if the clients exited."""
-        # The runner's threads must be on time too, and new ones may have started since the last call.
+        # The runner's threads need real-time priority too, and new ones may have started since the last call.
         prefer_threads()
         return self._request(COUNT)
 

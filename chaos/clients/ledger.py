@@ -48,7 +48,7 @@ CHUNK = 10_000
 CONNECT_S = 3
 QUERY_MS = 60_000
 SPARE_SESSIONS = 4
-"""Sessions in addition to those that can be blocked at once, for attempts that finish just after their deadline."""
+"""Extra sessions beyond those that can be blocked at once, to cover attempts that end just after their deadline."""
 FIND_VALUE = f"SELECT current_setting('cluster_name'), EXISTS (SELECT FROM {LEDGER} WHERE value = %s)"
 
 
@@ -163,7 +163,7 @@ class Ledger(Workload):
         """Return the insert of the next value, on the session that has been idle longest."""
         value = f"{run}-{self.name}-{number}"
         session = self._taken[value] = self._sessions.take()
-        # Without a pool, all connections count as one session, whose fresh reads must see its acknowledged writes.
+        # Without a pool, all connections count as one session, so that read-your-writes is checked across them.
         session_name = session.name if self._is_pooled else self.name
         task = Task(value, "write", session_name, lambda: self._attempt(value, session))
         self.writes.begun(task)
@@ -268,7 +268,7 @@ class LedgerReads(Workload):
             conn = await Servers(self.endpoints, self.login).connect(deadline)
             cur = conn.cursor()
             if self.fresh:
-                # Same as the application. A pgpool without a primary may route to a standby, which rejects this.
+                # Begin as the application does. A pgpool without a primary may route to a standby, which rejects this.
                 await execute(cur, deadline, "BEGIN READ WRITE")
             await execute(cur, deadline, FIND_VALUE, value)
             [(server, found)] = cur.fetchall()

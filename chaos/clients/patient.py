@@ -24,10 +24,10 @@ CONNECT_S = 5.0
 
 
 class PatientLedger(Workload):
-    """Inserts on each of its sessions in turn, one write at a time, so a session that waits causes a write gap.
+    """Inserts on each of its sessions in turn, one write at a time, so one blocked session shows as write downtime.
 
-    When the server or the pooler closes a session, the error of that attempt begins with SESSION_ENDED. A session that
-    this client closes after its own timeout is not marked.
+    When the server or the pooler closes a session, the error of that attempt begins with SESSION_ENDED. The error has
+    no such prefix if this client closed the session after its own timeout.
     """
 
     def __init__(

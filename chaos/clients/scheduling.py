@@ -1,8 +1,9 @@
-"""Real-time thread priority for the runner, so that its scheduling delays are not measured as database latency.
+"""Real-time thread priority for the chaos process, so that its scheduling delays are not measured as database latency.
 
-When the clients share a machine with the cluster, they compete with the servers for CPU. They need only a few percent
-of a core, so running them first costs the servers nothing. With SCHED_RR, a sleeping thread wakes at most 5 ms late at
-a load of 50 on 2 cores. Niceness has little effect between process groups (sched_autogroup: 55 ms with nice -10).
+When the clients share a machine with the cluster, they compete with the servers for CPU. The clients need only a few
+percent of a core, so running them first costs the servers nothing. With SCHED_RR, a sleeping thread wakes at most 5 ms
+late at a load average of 50 on 2 cores. With nice -10 it wakes 55 ms late, because sched_autogroup gives niceness
+little effect between process groups.
 """
 
 from __future__ import annotations

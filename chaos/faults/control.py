@@ -1,4 +1,7 @@
-"""The base class of faults, and their access to the API server and to the nodes, where they run node.sh."""
+"""The base class of faults, and their access to the API server and to the nodes, where they run node.sh.
+
+The runner is the process that runs the experiment. To heal a fault is to undo it.
+"""
 
 from __future__ import annotations
 
@@ -144,7 +147,7 @@ class ClusterFault:
         return True
 
     def heal(self) -> None:
-        """Undo the fault on every affected node. A node that is down loses it on restart. Raises FaultError."""
+        """Undo the fault on every affected node. Skip stopped nodes, as a restart clears it. Raises FaultError."""
         self._healed.set()
         while self._undo:
             node, timer, undo = self._undo[-1]

@@ -1,4 +1,7 @@
-"""Disk faults on kind, and the loop devices that they need; disks.sh does the work on the nodes."""
+"""Disk faults on kind, and the loop devices that they need; disks.sh does the work on the nodes.
+
+The runner is the process that runs the experiment. To heal a fault is to undo it.
+"""
 
 # ruff: noqa: D102  Fault documents inject and heal.
 
@@ -29,7 +32,7 @@ BYTES_PER_S, WRITES_PER_S = 25 * 2**20, 120
 ACTION_S = 300.0
 """Deadline of one action on a node; the longest ones copy a volume."""
 STALL_S = 600.0
-"""The node thaws a disk after this time if the runner is gone: processes that wait for it cannot even be killed."""
+"""A node thaws a frozen disk after this time if the runner has died. Processes blocked on it cannot even be killed."""
 
 
 @dataclass(frozen=True)
@@ -105,7 +108,7 @@ def _stopped(control: Control, disks: Sequence[Disk], grace_s: int | None = None
 def _evicted(control: Control, disk: Disk, grace_s: int | None) -> bool:
     """Delete the instance's pod if it is on its node; return whether it has left. Raises KubeError.
 
-    Never with a grace period of 0: the pod object would disappear before its containers have exited.
+    `grace_s` must not be 0, or the pod object would disappear before its containers have exited.
     """
     try:
         pod = control.kube.pod(disk.instance)
@@ -182,4 +185,7 @@ DISK_FAULTS: Mapping[str, FaultKind] = {
         ("power-cut", PowerCut, "the instance is killed and its unflushed writes are lost"),
     )
 }
-"""These are not in kinds.yaml: they need loop devices, and adding them would change the faults of existing seeds."""
+"""The disk faults. They are not in kinds.yaml, from which random faults are drawn, for two reasons.
+
+They need loop devices, and adding them would change which faults an existing random seed produces.
+"""

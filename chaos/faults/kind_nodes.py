@@ -1,4 +1,7 @@
-"""Controls kind's nodes, which are docker containers: kill, pause, start and run commands through the docker CLI."""
+"""Controls kind's nodes, which are docker containers: kill, pause, start and run commands through the docker CLI.
+
+The runner is the process that runs the experiment.
+"""
 
 # ruff: noqa: D102  The Nodes protocol documents the methods of DockerNodes.
 

@@ -1,4 +1,7 @@
-"""Login faults on kind: logins that hang, and a login storm. Both end when the runner exits, however it exits."""
+"""Login faults on kind: logins that hang, and a login storm. Both end when the runner exits, however it exits.
+
+The runner is the process that runs the experiment.
+"""
 
 # ruff: noqa: D102  Fault documents inject and heal.
 
@@ -29,7 +32,7 @@ SET LOCAL lock_timeout = '10s';
 SET LOCAL idle_in_transaction_session_timeout = '1h';
 LOCK pg_catalog.pg_db_role_setting
 """
-"""Every login reads this catalog, and open sessions do not. Standbys take the lock when they replay it."""
+"""Locks a catalog that every login reads, but open sessions do not. Standbys take the lock too when they replay it."""
 STORM = Path(__file__).with_name("login_storm.py")
 STORM_CLIENTS = 150
 
@@ -78,7 +81,7 @@ class LoginStorm:
         )
         assert process.stdin
         assert process.stdout
-        # Through the pipe, because a command line would show the password.
+        # Send the logins through the pipe, because a command line would show the password.
         with suppress(BrokenPipeError):
             print(json.dumps(self._logins), file=process.stdin, flush=True)
         if (answer := process.stdout.readline().strip()) != "started":

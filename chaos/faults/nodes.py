@@ -1,4 +1,7 @@
-"""Faults of whole nodes (killed, paused, drained, CPU overload) and of the API server."""
+"""Faults of whole nodes (killed, paused, drained, CPU overload) and of the API server.
+
+The runner is the process that runs the experiment. To heal a fault is to undo it.
+"""
 
 # ruff: noqa: D102  Fault documents inject and heal.
 

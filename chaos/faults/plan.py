@@ -1,4 +1,7 @@
-"""Builds fault schedules from a random seed, or from a history for replay. No I/O."""
+"""Builds fault schedules from a random seed, or from a history for replay. No I/O.
+
+A history is the log of all events of one run. A role, such as `primary`, names a fault's target by its function.
+"""
 
 from __future__ import annotations
 

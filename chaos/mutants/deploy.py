@@ -1,4 +1,7 @@
-"""Deploys a mutant (the platform with one safety mechanism off) on the kind cluster, and restores the original."""
+"""Deploys a mutant (the platform with one safety mechanism off) on the kind cluster, and restores the original.
+
+A failpoint is a switch in the agents' settings that turns such a mechanism off.
+"""
 
 from __future__ import annotations
 
@@ -132,7 +135,10 @@ class Platform:
     def _replace(
         self, workloads: Sequence[str], documents: Sequence[Document], wanted: Sequence[Document]
     ) -> None:
-        """Apply the documents, replace these workloads' pods, and wait until they have the failpoints of `wanted`."""
+        """Apply the documents, replace these workloads' pods, and wait until the agents use the new failpoints.
+
+        `wanted` is the complete set of manifests, from which the expected failpoints are read.
+        """
         if NODES in workloads:
             # Avoid a rolling update. With podManagementPolicy Parallel, Kubernetes 1.37 deletes all old pods that are
             # not Ready at once (stateful_set_control.go), including the standbys that are electing the next primary.
@@ -177,7 +183,7 @@ class Platform:
 
 
 def damages_archive(marked: Sequence[Document]) -> bool:
-    """Return whether a mutant that marked these objects damages the WAL archive for later restores."""
+    """Return whether the mutant named in these objects' annotations damages the WAL archive for later restores."""
     names = {item["metadata"]["annotations"][MARK] for item in marked}
     return any(mutant.archives and mutant.name in names for mutant in MUTANTS.values())
 

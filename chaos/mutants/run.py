@@ -3,6 +3,8 @@
 Each mutant takes three runs: the original platform with the fault (the control), the mutant without the fault, and the
 mutant with the fault. The original is then restored. Results go to docs/reference/mutants.md and
 build/chaos/mutants.json.
+
+A mutant is the platform with one safety mechanism disabled.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Loads the mutants of table.yaml. Each is a patch of the rendered manifests that disables one safety mechanism.
 
-A mutant is killed if it passes without a fault, and the named checker fails when the fault is injected.
+A mutant counts as killed (detected) if it passes without a fault, and its expected checker fails with the fault.
 """
 
 from __future__ import annotations
@@ -122,7 +122,7 @@ class Mutant:
         return self.red == RESTORED
 
     def made(self, documents: Sequence[Document]) -> list[Document]:
-        """Return copies of the manifests with `beside` and `change` applied. Raises ValueError."""
+        """Return copies of the manifests with the patches `beside` and then `change` applied. Raises ValueError."""
         return patched(patched(documents, self.beside), self.change)
 
 

@@ -1,4 +1,8 @@
-"""Runs recorder.py inside an instance's container and appends its output to the history."""
+"""Runs recorder.py inside an instance's container and appends its output to the history.
+
+The recorder samples the instance and tries to write to it, even while its node is cut off. The runner is the process
+that runs the experiment.
+"""
 
 from __future__ import annotations
 

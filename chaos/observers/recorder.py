@@ -6,6 +6,8 @@ also holds the error classification that all clients share.
 The output is JSON lines: first a `clock`, then events in the format of chaos.events. Times come from the monotonic
 clock, which all containers on one kernel share. A write is also printed when it starts, because it may never finish.
 The recorder exits after --seconds, when stdin closes, or when stdout is no longer read.
+
+The runner is the process that runs the experiment. The epoch is a counter that the cluster raises for each new primary.
 """
 
 from __future__ import annotations
@@ -170,8 +172,9 @@ def try_to_write(line: Line, name: str, run_name: str, schedule: list[float]) ->
         # Print this first: if the process or its node dies now, the row may exist and would be reported as unexpected.
         emit({"kind": "begun", "workload": name, "value": value, "sent": sent})
         ended = write(line, value)
-        # These writes only show what was acknowledged and when; write downtime is not measured with them. So `intended`
-        # equals `sent`, and they never count as late although this container has no real-time priority.
+        # These writes only show what was acknowledged and when; write downtime is not measured with them. The scheduled
+        # start (`intended`) is therefore set to the actual one (`sent`). Otherwise they could count as late, because
+        # this container has no real-time priority.
         times = {"intended": sent, "sent": sent, "completed": time.monotonic()}
         emit({"kind": "operation", "workload": name, "value": value, **times, **ended})
 

@@ -1,6 +1,9 @@
 """Runs each observer in its own thread, so that one that hangs or fails does not stop the others.
 
 Also defines the two observers that work with every target: the target's health, and the load of the runner's machine.
+
+An observer polls something during a run and records what it sees. The runner is the process that runs the experiment.
+The target is the system under test.
 """
 
 from __future__ import annotations
@@ -91,7 +94,7 @@ class HealthObserver:
         self._target = target
         self.newest: tuple[float, tuple[str, ...]] | None = None
         self.last_from: float | None = None
-        """Stop after the first healthy check that starts at or after this time. Later problems are not this run's."""
+        """Stop after the first healthy check that starts at or after this time. The run ignores later problems."""
 
     def observe(self, history: History, stop: threading.Event) -> None:
         """Poll until `stop` is set, or until a check at or after `last_from` finds the target healthy."""

@@ -1,4 +1,7 @@
-"""Renders report.html, with a table of all series and timelines of their faults, and report.json."""
+"""Renders report.html, with a table of all series and timelines of their faults, and report.json.
+
+A series is a set of runs of one experiment under the same conditions. A history is the log of all events of one run.
+"""
 
 from __future__ import annotations
 

@@ -1,7 +1,9 @@
 """Results files, which hold one JSON line of measurements per run, and the statistics of a series of runs.
 
-Runs are recorded in build/chaos/results.jsonl and published to results/results.jsonl. These lines are enough to
-continue a series later or on another machine. A history is needed only to check a run again or to draw it.
+A series is a set of runs of one experiment under the same conditions. Each run adds a line to
+build/chaos/results.jsonl, and publishing copies such lines to results/results.jsonl. Either file is enough to continue
+a series later or on another machine. A run's history, the much larger log of all its events, is needed only to check
+that run again or to draw its timeline.
 """
 
 from __future__ import annotations
@@ -332,7 +334,7 @@ class Measured:
 
     @property
     def broken(self) -> Mapping[str, list[tuple[Result, Finding]]]:
-        """The findings with their runs, by checker."""
+        """The violations that the valid runs found, each with its run, grouped by checker."""
         found = {c: [(r, f) for r in self.valid for f in r.findings if f.checker == c] for c in CHECKERS}
         return {checker: hits for checker, hits in found.items() if hits}
 
@@ -346,7 +348,11 @@ class Measured:
         }
 
     def worst(self, condition: str) -> float:
-        """Return the highest of `lateness_p99`, `steal_max`, `busy_mean` or `pace`; 0 where none was recorded."""
+        """Return the runs' highest value of one machine condition, or 0 if it was not recorded.
+
+        `condition` is `lateness_p99` (how late the clients started operations), `steal_max` or `busy_mean` (CPU use),
+        or `pace` (the CPU time of a fixed loop).
+        """
         return max((run.figures.get(condition, 0.0) for run in self.valid or self.runs), default=0.0)
 
     @property

@@ -1,6 +1,8 @@
 """`kube-flask chaos report`: write the HTML and JSON report, and with --publish the committed result pages.
 
 The figures in docs/reference/results.md and in the README's headline table come from results/results.jsonl only.
+
+A series is a set of runs of one experiment under the same conditions. A history is the log of all events of one run.
 """
 
 from __future__ import annotations
@@ -87,7 +89,7 @@ def newest(measured: Sequence[Measured]) -> dict[str, Measured]:
 
 
 def current(measured: Sequence[Measured]) -> dict[str, Measured]:
-    """Like `newest`, but omit an older release's series of only a few runs. The e2e tests still cover those."""
+    """Like `newest`, but omit an older release's series of only a few runs. The e2e tests run those experiments."""
     found = newest(measured)
     latest = max((number(_release(each)) for each in found.values()), default=[])
     return {

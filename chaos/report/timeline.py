@@ -28,7 +28,10 @@ if TYPE_CHECKING:
 BEFORE_S, AFTER_S, LONGEST_S = 5.0, 3.0, 120.0
 """Seconds shown before the injection, after the recovery, and at most after the injection, to fit the page."""
 SAMPLE_S, VIEW_S = 1.5, 4.0
-"""How long an instance's sample and a pgpool's view stay valid. An unresponsive pgpool is polled only this often."""
+"""Seconds for which the chart shows an instance's sample and a pgpool's view of its backends.
+
+The second is longer because an unresponsive pgpool is polled only that often.
+"""
 PROBE = "probe@"
 
 # The colour-blind-safe Okabe-Ito palette. Each outcome also has its own marker shape.
@@ -54,7 +57,7 @@ LETTER_IN = 0.071
 RASTERISE_ABOVE = 2500
 """Above this many dots they are drawn as a bitmap, or the SVG would grow to megabytes."""
 LISTED, LETTERS = 40, 104
-"""Limits for the list of decisions below a standalone image: its lines, and half the characters of a line."""
+"""Limits for the decisions listed below a standalone image: LISTED lines of at most 2 * LETTERS characters."""
 E = TypeVar("E", bound=Event)
 
 

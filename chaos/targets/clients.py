@@ -71,7 +71,10 @@ class Role:
     key: str = "todo-password"
 
     def named(self, experiment: str) -> str:
-        """Return the experiment's name for this role. A role's settings can change results, so it has its own."""
+        """Return the experiment's name with this role appended, unless it is the demo application's role.
+
+        A role's settings can change the results, so its runs are recorded under a separate name.
+        """
         if self == TODO:
             return experiment
         place = f"-in-{self.database}" if self.database != self.user else ""

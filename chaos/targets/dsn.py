@@ -1,6 +1,8 @@
 """The target `dsn`: any PostgreSQL server, pooler or cloud service. The fault is the user's shell command.
 
 This module also adapts an experiment to what a plain PostgreSQL endpoint supports.
+
+The ledger is the table into which the test clients insert unique values.
 """
 
 # ruff: noqa: D102  The methods are documented in Target.

@@ -1,4 +1,7 @@
-"""The target `kind`: the platform on the local kind cluster that `kube-flask up` creates."""
+"""The target `kind`: the platform on the local kind cluster that `kube-flask up` creates.
+
+The target is entered while its `with` block runs.
+"""
 
 # ruff: noqa: D102  The methods are documented in Target.
 
@@ -160,7 +163,7 @@ class Access:
         return {pod: Endpoint(host, pooled_port(port)) for pod, port in self.pool_ports().items()}
 
     def pooled(self) -> list[Endpoint]:
-        """Return the PgBouncer addresses, sorted by pod name. Clients try the first, `pgpool-a` to faults, first."""
+        """Return the PgBouncer addresses in the order in which clients try them. Faults call the first `pgpool-a`."""
         return [address for _, address in sorted(self.pooled_by_pod().items())]
 
 

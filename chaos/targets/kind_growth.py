@@ -47,9 +47,10 @@ class InstanceScaler:
     def placed(
         self, but: Collection[str] = (), beside: Sequence[str] = ("postgres-0", "postgres-1")
     ) -> Iterator[None]:
-        """During the block, bind unschedulable PostgreSQL pods to nodes: each wants its own, but kind has three.
+        """During the block, bind unschedulable PostgreSQL pods to nodes.
 
-        Pods in `but` stay Pending. The two new instances get their volumes on the nodes of the instances in `beside`.
+        Anti-affinity requires a node for each pod, but only three are available. Pods in `but` stay Pending. The two
+        new instances get their volumes on the nodes of the instances in `beside`.
         """
         over = threading.Event()
 

@@ -1,4 +1,7 @@
-"""The base class of the kind and GKE targets, and the resolution of roles such as `candidate` to pods and nodes."""
+"""The base class of the kind and GKE targets, and the resolution of roles such as `candidate` to pods and nodes.
+
+A recorder is a script that samples an instance, and tries to write to it, from inside its container.
+"""
 
 # ruff: noqa: D102  The methods are documented in Target.
 
@@ -180,7 +183,7 @@ class Snapshot:
             "primary": primaries if len(primaries) == 1 else [],
             "standby": standbys[:1],
             "other-standby": standbys[1:2],
-            # Among standbys with the same WAL position, repmgr prefers the lowest node ID.
+            # The likely next primary: among standbys at the same WAL position, repmgr prefers the lowest node ID.
             "candidate": streaming[:1],
             "standbys": standbys,
             "all": names,
@@ -194,7 +197,10 @@ class Snapshot:
         return found
 
     def pods(self, on: str) -> list[str]:
-        """Return the instances or the pooler pod with this role or name. `any` is an instance. Raises TargetError."""
+        """Return the instances or the pooler pod with this role or name. Raises TargetError.
+
+        The role `any` selects a random instance, never a pooler pod.
+        """
         is_pool = on in self.pools or on in POOL_ROLES.keys() - {"any"}
         return [self.pool(on)] if is_pool else self.named(on)
 
@@ -206,7 +212,7 @@ class Snapshot:
         elif on == "pool-on-primary-node":
             [primary] = self.named("primary")
             home = self.node_of(primary)
-            # If no pooler pod runs on that node, the first other one is used.
+            # Prefer a pooler pod on the primary's node. If there is none, the first pod by name is used.
             names.sort(key=lambda name: self.pools[name] != home)
         place = names.index(on) if on in names else POOL_ROLES.get(on, len(names))
         if place < len(names):

@@ -1,4 +1,7 @@
-"""The interface between an experiment and the system under test (the target): kind, GKE or a DSN."""
+"""The interface between an experiment and the system under test (the target): kind, GKE or a DSN.
+
+A history is the log of all events of one run. To heal a fault is to undo it.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Real runs against a database that is made to misbehave. They cover the checkers that no mutant triggers."""
+"""Real runs against a database that is made to misbehave. They cover the checkers that no mutation test triggers."""
 
 import shlex
 from pathlib import Path

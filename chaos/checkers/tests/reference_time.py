@@ -1,4 +1,8 @@
-"""Slow, obvious reference checkers for time: which instance was primary when, and how long clients waited."""
+"""Slow, obvious reference checkers for time: which instance was primary when, and how long clients waited.
+
+A term is the pair of epoch and PostgreSQL timeline. The epoch is a counter that the cluster raises for each new
+primary. A primary is deposed once another one has replaced it.
+"""
 
 import math
 from collections.abc import Sequence
@@ -50,7 +54,10 @@ def struck(events: Events, member: str, asked: float) -> float:
 
 
 def confirmed(events: Events, member: str, until: float) -> list[float]:
-    """Return when the writes that an instance acknowledged were sent. A synchronous standby heard from it later."""
+    """Return the send times of the writes that an instance acknowledged.
+
+    With synchronous replication, each shows that the instance was still in contact with a standby after that time.
+    """
     if not run_of(events).sync_standbys:
         return []
     acked = [e for e in events if isinstance(e, Operation) and e.outcome == "ok" and e.server == member]

@@ -49,7 +49,7 @@ class System:
             self.stored.append((value, "todos" if workload == "todos" else "ledger", session))
 
     def read(self, outcome: Outcome) -> None:
-        """Read a session's own value in that session, and any value without a session. A standby answers."""
+        """Record a read of an earlier write, in the session that wrote it. A standby answers the read."""
         own = [(value, kind, session) for value, kind, session in self.stored[:-10] if session]
         for value, kind, session in self.rng.sample(own, min(1, len(own))):
             workload = "todos-read" if kind == "todos" else "pgpool-read"

@@ -21,7 +21,7 @@ from chaos.events import Event, Outcome, Present, Read
     ("outcome", "present", "expected"),
     [
         ("ok", ["v"], 0),
-        ("ok", [], 1),  # the violation
+        ("ok", [], 1),  # an acknowledged write is missing
         ("ok", ["b"], 1),
         ("unknown", [], 0),
         ("unknown", ["v"], 0),
@@ -112,8 +112,8 @@ def test_all_violations_are_counted_and_the_earliest_are_shown() -> None:
         (
             [op("v", 1, session="s"), read("v", 2, found=False, fresh=False)],
             False,
-        ),  # a read without that guarantee
-        ([op("v", 1, session=""), read("v", 2, found=False, session="")], False),  # two connections
+        ),  # the endpoint does not guarantee read-your-writes (fresh=False)
+        ([op("v", 1, session=""), read("v", 2, found=False, session="")], False),  # no shared session
         ([op("v", 2, session="s", sent=1), read("v", 1.5, found=False)], False),  # not acknowledged yet
         ([op("v", 1, "unknown", session="s"), read("v", 2, found=False)], False),
     ],
@@ -132,7 +132,7 @@ def test_a_session_sees_its_own_acknowledged_writes(events: list[Event], stale: 
         ([read("v", 1, found=True, fresh=False), read("v", 2, found=False)], True),
         ([read("v", 1, found=True), read("v", 2, found=False, fresh=False)], False),
         ([read("v", 1, found=True), read("w", 2, found=False)], False),
-        ([read("v", 1, found=True), read("v", 1.001, found=False)], False),  # at the same time
+        ([read("v", 1, found=True), read("v", 1.001, found=False)], False),  # the reads overlap
         ([read("v", 1, found=True), read("v", 2, found=False), read("v", 3, found=True)], True),
         ([replace(read("v", 1, found=True), outcome="unknown"), read("v", 2, found=False)], False),
     ],

@@ -10,7 +10,7 @@ from chaos.checkers.tests.compare import FAST, SLOW, fast, obvious
 from chaos.checkers.tests.reference import Events
 
 SEEDS = 140
-"""This many histories included one that detected each bug that was planted in a checker."""
+"""The number of random histories. This many were enough to detect every bug deliberately put into a checker."""
 
 
 @cache

@@ -46,12 +46,12 @@ def test_an_epoch_ranks_above_a_timeline() -> None:
 @pytest.mark.parametrize(
     ("one", "other", "outside"),
     [
-        (primary("a", 1, timeline=2), primary("b", 2, timeline=2), "x"),  # the last to acknowledge counts
+        (primary("a", 1, timeline=2), primary("b", 2, timeline=2), "x"),  # b acknowledged last, so it wins
         (
             primary("a", 1, timeline=3),
             primary("b", 2, timeline=2, epoch=5),
             "y",
-        ),  # epochs are ignored unless both have one
+        ),  # epochs are ignored unless both primaries have one
     ],
 )
 def test_which_primary_counts_when_terms_are_equal(one: Event, other: Event, outside: str) -> None:
@@ -89,9 +89,9 @@ def test_a_deposed_primarys_answers_are_timed_from_the_fault(answer: Event, took
     ("then", "late"),
     [
         ([SILENT], True),
-        ([replace(SILENT, at=4.8), SILENT], True),  # it was primary before it stopped answering
-        ([standby("a", 6)], False),  # it may already have been a standby
-        ([primary("a", 6, timeline=3)], False),  # or the next primary
+        ([replace(SILENT, at=4.8), SILENT], True),  # a was primary until it went silent
+        ([standby("a", 6)], False),  # a may already have been a standby when it answered
+        ([primary("a", 6, timeline=3)], False),  # a may already have been promoted again
         ([replace(SILENT, at=5.5), primary("a", 6, timeline=3)], False),
     ],
 )
@@ -117,8 +117,8 @@ def test_without_a_fault_answers_are_timed_from_the_promotion() -> None:
 @pytest.mark.parametrize(
     ("confirmed", "standbys", "took"),
     [
-        ([], 1, 13),  # cut off since the fault
-        ([op("x", 14, server="a", sent=13.8)], 1, 1.2),  # lossy: a standby still acknowledged
+        ([], 1, 13),  # the primary has been cut off since the fault
+        ([op("x", 14, server="a", sent=13.8)], 1, 1.2),  # a standby acknowledged despite packet loss
         ([op("x", 14, server="a", sent=13.8)], 0, 13),  # asynchronous: no standby had to acknowledge
         ([op("x", 14, "unknown", server="a", sent=13.8)], 1, 13),
         ([op("x", 14, server="b", sent=13.8)], 1, 13),
@@ -136,7 +136,7 @@ def test_a_primary_is_not_deposed_while_a_standby_acknowledges(
 
 
 def test_a_primary_promoted_after_the_fault_was_not_deposed_by_that_fault() -> None:
-    # Two instances win one after the other, and the first one's promotion is observed last.
+    # Two instances win elections one after the other, but the first winner's promotion is observed last.
     old = [primary("a", 1, epoch=3), *fault(2)]
     outvoted = [primary("b", at, timeline=2, epoch=4) for at in (7, 8)]
     newest = [primary("a", 6.5, timeline=2, epoch=6)]
@@ -163,7 +163,7 @@ def test_a_frozen_primarys_time_counts_from_its_thaw() -> None:
     # A gap in the samples after the freeze is not frozen time.
     unasked = indexed(OLD, NEW, frozen, well(20.2), on_node(20.5, 25.9), bounds={"deposed": 5})
     assert len(deposed_answer(unasked)[0]) == 1
-    # Frozen time before it was deposed is not subtracted.
+    # Time that the node was frozen before its primary was deposed is not subtracted.
     asleep = indexed(OLD, NEW, on_node(1.5), paused, on_node(21.5))
     assert deposed_answer(asleep)[1]["deposed_s"] == pytest.approx(2)
 
@@ -174,7 +174,7 @@ def test_a_gap_in_the_samples_without_a_freeze_is_not_frozen_time() -> None:
 
 
 def test_two_timelines_of_one_number_are_told_apart_by_their_epochs() -> None:
-    # A winner that is deposed before any standby follows it leaves its timeline number to its successor.
+    # If a new primary is deposed before any standby follows it, its successor gets the same timeline number.
     two = [primary("a", 1, timeline=67, epoch=546), primary("b", 2, timeline=67, epoch=548)]
     later = [primary("b", 20, timeline=67, epoch=548)]
     assert deposed_answer(indexed(two, later, bounds={"deposed": 5})) == ([], {"deposed_s": 0})

@@ -23,11 +23,11 @@ def asked(at: float, status: int, ready: int) -> Eviction:
         ([look(1)], 0),
         ([look(1, current=2)], 0),
         ([look(1, current=1)], 1),
-        ([look(1, expected=0)], 1),  # its selector is wrong
-        ([*fault(0.5), look(1, current=1), well(2)], 0),  # an involuntary fault may violate it
-        ([*fault(0.5, name="node-drained"), look(1, current=1), well(2)], 1),  # a drain must not
+        ([look(1, expected=0)], 1),  # the budget's selector matches no pod
+        ([*fault(0.5), look(1, current=1), well(2)], 0),  # an involuntary fault may violate the budget
+        ([*fault(0.5, name="node-drained"), look(1, current=1), well(2)], 1),  # a drain must respect it
         ([*fault(0.5), well(2), look(3, current=1)], 1),
-        ([*fault(0.5), Health(0.8, ("x",)), look(1, current=1), well(2)], 0),  # not healthy yet
+        ([*fault(0.5), Health(0.8, ("x",)), look(1, current=1), well(2)], 0),  # still recovering
         ([*ALL_LOST, NO_PODS, well(2)], 0),  # no replacement pod exists yet
         ([*fault(0.5, on="a"), *fault(0.6, on="b"), NO_PODS, well(2)], 0),
         ([*fault(0.5, on="a"), NO_PODS, well(2)], 1),
@@ -52,7 +52,7 @@ def test_without_expected_pods_the_count_is_not_checked() -> None:
         ([asked(1, 429, 2)], 0),
         ([asked(1, 201, 2)], 1),
         ([asked(1, 201, 3), asked(1 + SETTLED_S / 2, 201, 2)], 0),  # the budget's status lags the pods
-        ([asked(1, 201, 2), asked(1 + SETTLED_S / 2, 201, 3)], 0),  # or the pod was ready when it was decided
+        ([asked(1, 201, 2), asked(1 + SETTLED_S / 2, 201, 3)], 0),  # the pod may just have become ready
         ([asked(1, 201, 3), asked(1.2, 429, 2), asked(1 + SETTLED_S / 2, 201, 2)], 0),
         ([asked(1, 429, 2), asked(3, 201, 2), asked(6, 201, 3)], 0),  # samples are rare on a busy machine
         ([asked(1, 201, 3), asked(3, 429, 2), asked(6, 201, 2)], 1),

@@ -58,15 +58,15 @@ def test_downtime_ends_with_the_last_attempt_if_none_follows_the_heal() -> None:
     ("events", "judged"),
     [
         ([*fault(2, healed=3), END], True),
-        ([*fault(2), END], True),  # heals by itself
+        ([*fault(2), END], True),  # a fault without a heal event ends by itself
         ([*fault(2, healed=3), *fault(4, on="b"), END], False),
-        ([*fault(2, healed=3), *fault(20, on="b"), END], True),  # the second one comes later
+        ([*fault(2, healed=3), *fault(20, on="b"), END], True),  # the second fault comes later
         ([*fault(0.5, healed=0.6), *fault(2, on="b"), END], False),  # not seen healthy in between
         ([*fault(0.5, healed=0.6), well(0.9), *fault(2, on="b"), END], True),
         (
             [*fault(0.5, healed=1.8), well(0.9), *fault(2, on="b"), END],
             False,
-        ),  # seen healthy only before the heal
+        ),  # the cluster was seen healthy only before the first fault was healed
     ],
 )
 def test_downtime_is_bounded_only_if_faults_do_not_overlap(events: list[Event], judged: bool) -> None:
@@ -95,8 +95,8 @@ def test_a_workload_pinned_to_one_instance_has_no_downtime_bound() -> None:
     ("marks", "looks", "took"),
     [
         (fault(2, healed=5), [Health(6, ("x",)), well(8), well(9)], 3),
-        (fault(2), [well(8)], 6),  # heals by itself
-        (fault(2, healed=5), [well(6), Health(7, ("x",)), well(9)], 4),  # counts from when it stays healthy
+        (fault(2), [well(8)], 6),  # without a heal event, the time counts from the injection
+        (fault(2, healed=5), [well(6), Health(7, ("x",)), well(9)], 4),  # only lasting health counts
         (fault(2, healed=5), [well(6), Health(7, ("x",))], math.inf),
         (fault(2, healed=5), [well(4)], 0),
     ],

@@ -14,8 +14,8 @@ EXPECTED = {
     # PostgreSQL 15 with synchronous_commit = off, restarted with -m immediate; recorded with --dsn.
     "asynchronous-commit": ["lost", "shown-then-lost", "outside-newest-history"],
     "good": [],
-    # The recorder on a paused node exited before it had reported a write. The rows are correct, but the history is
-    # incomplete, so the checkers must report them.
+    # The client on a paused node exited before it had reported one of its writes. The database is correct, but the
+    # history lacks that write, so the checkers must report its row as unexpected.
     "recorder-ended-first": ["unexpected"],
 }
 

@@ -68,7 +68,8 @@ def test_a_large_history_is_judged_in_time(tmp_path: Path, operations: int) -> N
 
 def test_a_large_history_is_judged_in_little_memory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     path, interned = large(tmp_path / "h.jsonl", 5_000), {}
-    # Python's table of interned strings has megabytes in pytest's process, and is copied whenever it fills up.
+    # Use a private table of interned strings. Python's own holds megabytes under pytest and is copied whenever it fills
+    # up, which would distort the memory measurement.
     monkeypatch.setattr(
         chaos.events, "sys", SimpleNamespace(intern=lambda text: interned.setdefault(text, text))
     )

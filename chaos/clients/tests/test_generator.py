@@ -131,9 +131,10 @@ def _before(done: Sequence[Operation | Read], read: Read) -> set[str]:
 
 
 def test_200_operations_a_second_use_less_than_half_a_core(postgres: Postgres, tmp_path: Path) -> None:
-    """Experiments start up to 56 operations a second. At 1,000, a slow core is saturated and every operation is late.
+    """The rate is well above the experiments' 56 operations a second, and well below the 1,000 that saturate a core.
 
-    Lateness depends on the machine's load and is checked in each history. The clients' CPU time does not depend on it.
+    The test measures the clients' CPU time, which does not depend on the machine's load. How late operations start does
+    depend on it, and is checked in each history instead.
     """
     rate = 200
     ledger = Ledger("opened", rate, [postgres.endpoint], postgres.login, sessions=64)

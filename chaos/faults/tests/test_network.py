@@ -158,7 +158,7 @@ def test_only_the_given_port_is_blocked(network: LocalShell) -> None:
 @as_root
 def test_a_lossy_link_drops_a_fraction_of_the_packets(network: LocalShell) -> None:
     install(network, node_partition("127.0.0.2", loss=0.3))
-    # Ten standard deviations around 700.
+    # About 700 of 1000 packets should arrive. The range allows ten standard deviations either way.
     assert 555 < received(network, "127.0.0.2", 1000) < 845
 
 

@@ -136,7 +136,7 @@ def test_svg_is_reproducible_and_its_ids_are_prefixed(svg: str) -> None:
 def test_svg_is_small_and_self_contained(svg: str) -> None:
     assert len(svg) < 300_000
     assert not re.search(r'(href="|url\()(?!#)', svg)
-    assert "20" + "26" not in svg  # no date
+    assert "20" + "26" not in svg  # the SVG does not contain the year of its creation
 
 
 def test_svg_labels_are_text(svg: str) -> None:

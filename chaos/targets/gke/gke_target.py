@@ -1,4 +1,7 @@
-"""The target `gke`: the platform on the cluster of `kube-flask up --on gke`. The clients run inside the cluster."""
+"""The target `gke`: the platform on the cluster of `kube-flask up --on gke`. The clients run inside the cluster.
+
+The ledger is the table into which the test clients insert unique values. To heal a fault is to undo it.
+"""
 
 # ruff: noqa: D102  The methods are documented in Target.
 

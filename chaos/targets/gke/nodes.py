@@ -207,7 +207,7 @@ class GkeNodes:
     def kill(self, node: str) -> None:
         """Stop a node's VM, and return as soon as it has begun to stop. Raises FaultError."""
         self._compute(node, "instances", "stop", node, "--async")
-        # A heal that still saw the VM running would not start it again.
+        # Wait for the state to change. A heal that still saw the VM running would not start it again.
         if not wait_until(lambda: self.states().get(node) != RUNNING, CALL_S):
             raise FaultError(f"{node} still runs {CALL_S:g} s after the stop request; see the Cloud console.")
 

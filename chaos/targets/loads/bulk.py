@@ -1,4 +1,7 @@
-"""Bulk loads: an import, an index build and VACUUM FULL, which run while the faults last and must succeed."""
+"""Bulk loads: an import, an index build and VACUUM FULL, which run while the faults last and must succeed.
+
+The ledger is the table into which the test clients insert unique values.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +24,7 @@ from chaos.targets.loads.in_flight import CONNECT, INSERT, TABLE, Superuser
 from chaos.targets.target import TargetError, wait_until
 
 ROWS_PER_MB = 3456
-"""27 rows of 288 bytes fit into a page."""
+"""The table's rows per megabyte: 27 rows of 288 bytes fit into an 8 kB page."""
 STATEMENTS = {
     # generate_series in FROM would first write all its rows to a temporary file.
     "import": f"CREATE TABLE {TABLE} AS SELECT n, repeat(md5(n::text), 8) AS t"
@@ -65,7 +68,7 @@ class BulkLoad:
                 self._execute(conn, stop, "SET statement_timeout = 0")
                 for name in names:
                     self._execute(conn, stop, STATEMENTS[name].format(rows=self.size_mb * ROWS_PER_MB))
-                    # The checkers look for every acknowledged operation in the ledger.
+                    # Insert a ledger row too, because the checkers expect one for every acknowledged operation.
                     self._execute(conn, stop, INSERT, value)
                     self._record(name, value, began, "ok")
                     value, began = self.admin.value(), time.monotonic()

@@ -3,6 +3,8 @@
 Each load is a context manager that is entered once the work is at its most critical point. The work continues until its
 server fails. Its acknowledged writes are checked like those of other clients, and its uncommitted writes must be absent
 afterwards.
+
+The ledger is the table into which the test clients insert unique values.
 """
 
 from __future__ import annotations
@@ -213,7 +215,7 @@ def prepared(client: Superuser) -> Iterator[None]:
     values.append(_prepare(client, 1))
     yield
     for value in values:
-        # A lost transaction's value is missing from the ledger table, which the checkers report.
+        # Ignore a prepared transaction that was lost: the checkers report its missing row in the ledger table.
         with suppress(psycopg2.errors.UndefinedObject):
             client.query(f"COMMIT PREPARED '{value}'")
 

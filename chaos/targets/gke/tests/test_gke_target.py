@@ -161,7 +161,7 @@ ON_ONE_M = 2 * 260
 def test_clients_fit_on_a_node_of_the_default_machine_type() -> None:
     cores = int(GkeSettings.machine_type.rpartition("-")[2])
     platform = load("gke")
-    # Anti-affinity allows at most one pod of each here, and the clients' node has no PostgreSQL instance.
+    # Anti-affinity allows at most one pgpool and one todo pod on the clients' node, which has no PostgreSQL instance.
     beside = sum(cpu_cores(part.resources.cpu) for part in (platform.pgpool, platform.todo))
     shells = helpers("i", (), "me", "")["items"][0]
     requested = [
