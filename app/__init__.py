@@ -35,8 +35,8 @@ def create_app(settings: Settings | None = None) -> Flask:
     app.config["SEND_FILE_MAX_AGE_DEFAULT"] = 60
     app.json.sort_keys = False  # type: ignore[attr-defined]
     if engine.dialect.name == "sqlite":
-        # Migrate SQLite here, so that a first try needs no second command. On PostgreSQL a Job migrates once for all
-        # replicas, which then start without importing Alembic.
+        # Migrate SQLite here, so that trying the application out needs no separate `migrate` command. On PostgreSQL a
+        # Job migrates once for all replicas, which then start without importing Alembic.
         from app.migrate import upgrade
 
         upgrade(engine)

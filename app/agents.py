@@ -1,7 +1,8 @@
-"""Poll the platform's agents for the /cluster page, once a second while the page has visitors.
+"""Poll the agents for the /cluster page, once a second while the page has visitors.
 
-The number of visitors does not change the load on the agents. Nothing here uses the database, and a request waits only
-for the first poll.
+An agent is the kube-flask process that supervises a PostgreSQL instance or a pooler pod and reports its state over
+HTTP. The number of visitors does not change the load on the agents. Nothing here uses the database, and a request waits
+only for the first poll.
 """
 
 from __future__ import annotations
@@ -150,7 +151,7 @@ def _query(agent: Agent, path: str, address: str, token: str, tls: Tls) -> Any:
 
 
 def _bearer(file: str) -> str:
-    """Return the Authorization header. If the token is unreadable, the agents refuse and are shown as down."""
+    """Return the Authorization header. Without a readable token, the agents refuse the poll and appear as down."""
     try:
         # The agents compare the token as UTF-8 bytes, and http.client encodes headers as latin-1.
         return f"Bearer {Path(file).read_text('utf-8').strip()}".encode().decode("latin-1")

@@ -1,7 +1,7 @@
 """The /cluster page: the primary, its standbys, where each pooler pod sends writes, and the last failovers.
 
-The page is public. Only numbers, known state names and the configured instance names are taken from the agents'
-answers.
+The data comes from the agents, the processes that supervise each PostgreSQL instance and each pooler pod. The page is
+public, so only numbers, known state names and the configured instance names are taken from their answers.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ SHOWN = 5
 POOLS = 2
 """The minimum number of pooler pods. Those missing from DNS are shown as down."""
 NO_EPOCH = -1
-"""Stands for "no epoch", and is lower than every real one."""
+"""Stands for an unknown epoch (the number of a primary's election), and is lower than every real one."""
 PHASES = {
     "stood": "detect",
     "won": "elect",
@@ -321,5 +321,6 @@ def show() -> ResponseReturnValue:
     """Show the cluster's current state, without using the database."""
     live = "pause" not in request.args
     page: Page = current_app.extensions["cluster"]
-    # Name the URL: a browser at the anchor #main would otherwise only scroll, and not reload.
+    # Name the URL in the Refresh header. Without it, a browser whose address ends in #main would only scroll to that
+    # anchor, and not reload.
     return page.html(live=live), {"Refresh": f"{REFRESH_S}; url={url_for('cluster.show')}"} if live else {}

@@ -50,9 +50,9 @@ POOL_RECYCLE_S = 300
 BEGINS, KNOWN = "begins", "known"
 """Keys of `connection.info`: the next statement must begin a transaction; the server's last known WAL position."""
 BEGIN = "BEGIN READ WRITE; "
-"""Also used for reads, because a standby refuses it.
+"""Begins every transaction on the primary, even one that only reads, because a standby refuses this statement.
 
-A pgpool that has just lost the primary may route to a standby, which would return stale data.
+A pgpool that has just lost the primary may route to a standby, which would otherwise return stale data.
 """
 COMMIT = "COMMIT; "
 
@@ -96,7 +96,7 @@ def make_reader(settings: Settings) -> Engine | None:
 def _pool(settings: Settings, url: URL, size: int, **options: Any) -> Engine:
     return create_engine(
         url,
-        # Errors are logged, and statement parameters contain users' text.
+        # Keep statement parameters out of error messages: errors are logged, and the parameters contain users' text.
         hide_parameters=True,
         pool_size=size,
         # A login costs more than most requests, so keep every connection open.

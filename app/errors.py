@@ -23,7 +23,7 @@ from app.todos import Invalid
 __all__ = ["RETRY", "init_app", "report"]
 
 RETRY = {"Retry-After": "1"}
-"""Sent with every 503, because a failover takes only seconds."""
+"""The header sent with every 503. The delay is short because a failover takes only seconds."""
 UNKNOWN = "The connection to the database was lost. Check whether your change was saved before you try again."
 EXPECTED = (OperationalError, InterfaceError, TimeoutError, NotSupportedError)
 """Errors that a failover causes, logged in one line each. NotSupportedError is a standby refusing BEGIN READ WRITE."""
@@ -86,7 +86,7 @@ def _reused(error: Reused) -> ResponseReturnValue:
 def _http(error: HTTPException) -> ResponseReturnValue:
     # Flask answers redirects itself, so this is an error and has a code.
     response, status = error.get_response(), error.code or 500
-    # Keep our own text (abort(404, "…")), but replace Werkzeug's default paragraph.
+    # Keep a description that this application passed to abort(), but replace Werkzeug's default paragraph.
     own = error.description if error.description != type(error).description else None
     text = own or MESSAGES.get(status, error.name + ".")
     allowed = {"Allow": response.headers["Allow"]} if "Allow" in response.headers else {}

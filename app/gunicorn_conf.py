@@ -12,8 +12,8 @@ from app.settings import Settings
 settings = Settings.from_env()
 
 wsgi_app = "app:create_app()"
-# Import once instead of in every worker. During a node drain, new pods start on the same CPUs that the switchover
-# needs.
+# Import the application once instead of in every worker, to save CPU. During a node drain, new pods start while
+# PostgreSQL's switchover needs the same CPUs.
 preload_app = True
 bind = [settings.listen]
 if settings.metrics_port:

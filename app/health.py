@@ -21,7 +21,7 @@ TEXT = {"Content-Type": "text/plain; charset=utf-8"}
 
 @bp.get("/healthz")
 def healthz() -> ResponseReturnValue:
-    """Answer without using the database, because restarting this process would not repair it."""
+    """Answer without using the database, because restarting this process would not repair a database outage."""
     return "ok\n", TEXT
 
 

@@ -41,7 +41,10 @@ class Password:
         return self._known
 
     def login(self, user: str | None) -> tuple[str | None, Sequence[str | None]]:
-        """Return the user and the passwords to try. During `kube-flask rotate` that is the role's temporary twin."""
+        """Return the user to log in as, and the passwords to try.
+
+        While `kube-flask rotate` changes the role's password, the user is `ROLE.twin`, a temporary second login.
+        """
         if self._file:
             folder = Path(self._file).parent
             with suppress(OSError, SettingsError):
@@ -79,8 +82,8 @@ def log_in(engine: Engine, settings: Settings, pooled_port: int = 0) -> None:
             try:
                 return _try_passwords(dialect, args, {**options, "port": pooled_port}, known)
             except psycopg2.OperationalError as error:
-                # Fall back, because pooler pods of older releases have no PgBouncer port. A timeout is no reason to: it
-                # means that PgBouncer is waiting for a primary.
+                # Fall back to the URL's port, because pooler pods of older releases have no PgBouncer port. Do not fall
+                # back after a timeout, which means that PgBouncer is waiting for a primary.
                 if TIMED_OUT in str(error):
                     raise
         return _try_passwords(dialect, args, options, known)

@@ -79,7 +79,7 @@ def _serve(app: Flask, numbers: Metrics, port: str) -> None:
 
     @app.get("/metrics")
     def metrics() -> Response:
-        # The application's main port is public.
+        # Serve the metrics only on the metrics port, because the application's main port is public.
         if request.environ.get("SERVER_PORT") != port:
             abort(404)
         return Response(numbers.text(), content_type="text/plain; version=0.0.4; charset=utf-8")

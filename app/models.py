@@ -32,7 +32,7 @@ class Utc(TypeDecorator[datetime]):
 
 
 class Base(DeclarativeBase):
-    """Names its constraints, so that later migrations can refer to them."""
+    """The base class of the tables. It gives constraints predictable names, so that migrations can refer to them."""
 
     metadata = MetaData(naming_convention={"pk": "pk_%(table_name)s", "ix": "ix_%(column_0_label)s"})
 
@@ -68,7 +68,7 @@ class Outcome(Base):
 
     key: Mapped[str] = mapped_column(String(KEY_LENGTH), primary_key=True)
     asked: Mapped[str] = mapped_column(String(64))
-    """SHA-256 of the request, to detect a key that is reused for a different one."""
+    """SHA-256 of the request, to detect an idempotency key that is reused for a different request."""
     answer: Mapped[str] = mapped_column(Text)
     """The result as JSON."""
     tries: Mapped[int]

@@ -24,7 +24,8 @@ bp = Blueprint("pages", __name__)
 PAGE = 20
 SHOW = {"all": None, "open": False, "done": True}
 COOKIE = "notice"
-# The cookie holds a key of this table and no text: it needs no signature, so replicas share no secret.
+# The notice shown after a change. Its cookie holds only a key of this dict, never text. The cookie therefore needs no
+# signature, and the replicas need no shared signing secret.
 NOTICES = {
     "added": "Todo added.",
     "saved": "Changes saved.",
@@ -139,8 +140,8 @@ def _store(todo_id: int | None, notice: str) -> ResponseReturnValue:
         # The user went back in the browser and sent the same form with other values.
         return _form(todo_id, values, trouble=AGAIN), 422
     except SQLAlchemyError as error:
-        # Show the form again, so that the user's input is not lost. Keep the key, because the write may have been
-        # saved.
+        # Show the form again, so that the user's input is not lost. Keep the idempotency key: the write may have been
+        # saved, and resending the form must not apply it twice.
         return _form(todo_id, values, trouble=report(error), key=key), 503, RETRY
     return _back(notice) if found else abort(404, ABSENT)
 

@@ -52,7 +52,8 @@ class Standbys:
     def _read_if_current(
         self, connection: Connection, seen: WalPosition, work: Callable[[Session], Result]
     ) -> tuple[Result, WalPosition] | None:
-        # A connection stays with one standby, whose position only advances. The cached position often suffices.
+        # A connection stays with one standby, whose WAL position only advances. If the position cached on the
+        # connection is already new enough, the standby need not be queried for it.
         known: WalPosition | None = connection.info.get(KNOWN)
         if known is None or not known.includes(seen):
             known = connection.info[KNOWN] = position(connection)
@@ -60,7 +61,8 @@ class Standbys:
                 return None
         with current_app.extensions["db"](bind=connection) as session:
             result = work(session)
-        # The standby may have replayed more in the meantime, and the client may now have seen that.
+        # Query the position again, because the read may have returned rows that the standby replayed after the last
+        # check.
         connection.info[KNOWN] = position(connection)
         return result, connection.info[KNOWN]
 

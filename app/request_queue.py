@@ -22,7 +22,7 @@ When requests are slow, the sample is limited to this many seconds of work per c
 before too many requests are queued.
 """
 RECOVERY_S = 30.0
-"""For this long after an outage, a long expected wait refuses no request: the database is slow until it catches up."""
+"""For this long after an outage, no request is refused for a long expected wait: the database is catching up."""
 
 
 def pause_s(tries: int) -> float:
@@ -85,7 +85,10 @@ class Queue:
         self._healed_at = time.monotonic() + RECOVERY_S
 
     def answered_in(self, epoch: int) -> None:
-        """Record the epoch of the primary that answered. A new one reveals a failover that PgBouncer has hidden."""
+        """Record the epoch (election number) of the primary that answered.
+
+        A new epoch reveals a failover that caused no error here, because PgBouncer held the transactions meanwhile.
+        """
         if self._epoch not in (None, epoch):
             self.record_outage()
         self._epoch = epoch
@@ -94,6 +97,6 @@ class Queue:
         """Estimate how long a new request would wait."""
         if time.monotonic() < self._healed_at:
             return 0.0
-        # Ignore the slowest request of each slot, which an outage may have held up.
+        # Ignore the slowest requests, as many as there are slots: an outage may have held up one in each slot.
         usual = sorted(self._recent)[: -self._slots]
         return len(self._waiting) / self._slots * sum(usual) / max(1, len(usual))

@@ -42,7 +42,7 @@ INSERT_OUTCOME = text(
 ).bindparams(bindparam("at", type_=Outcome.at.type))
 """Written as SQL text, because building it with SQLAlchemy for every write would be slow."""
 REFUSED = "authenti"
-"""Part of every wrong-password message. Retrying would not help with those."""
+"""Part of every wrong-password error message. Such an error is not retried, because a retry would not help."""
 
 
 class Reused(ValueError):

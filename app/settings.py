@@ -30,7 +30,7 @@ class SettingsError(ValueError):
 
 
 class Agent(NamedTuple):
-    """The display name and the address of one of the platform's agents."""
+    """The display name and address of an agent, the process that supervises a PostgreSQL instance or a pooler pod."""
 
     name: str
     host: str
@@ -69,7 +69,7 @@ class Settings:
     proxy may send a request into a connection that is just closing, and answer 502.
     """
     pool_size: int = 6
-    """Database connections per worker. replicas * workers * pool_size must fit into one pooler pod (32)."""
+    """Database connections per worker. replicas * workers * pool_size must not exceed one pooler pod's limit (32)."""
     drain_s: int = 8
     """Seconds between SIGTERM and the last accepted request, during which Kubernetes removes the pod's endpoint."""
     deadline_s: int = 20
@@ -81,7 +81,7 @@ class Settings:
     cluster_members: tuple[Agent, ...] = ()
     """The instances that /cluster shows, as `postgres-0=HOST:8008,postgres-1=HOST:8008`. Empty disables the page."""
     cluster_pools: tuple[Agent, ...] = ()
-    """The same for the pooler pods. Each address of a host counts as one pod."""
+    """The pooler pods that /cluster shows, in the format of `cluster_members`. Each address of a host is one pod."""
     cluster_token_file: str = ""
     """The file with the agents' read-only token. It is read again for each poll."""
 
@@ -135,7 +135,8 @@ def _url(environ: Mapping[str, str]) -> URL:
     dsn, password_file = environ.get("TODO_DSN", ""), environ.get("TODO_PASSWORD_FILE", "")
     if not dsn:
         if password_file:
-            # A lost TODO_DSN must not turn a pod into one that keeps its todos in its own SQLite file.
+            # Refuse to start: a pod whose TODO_DSN is missing by mistake would silently store todos in its own SQLite
+            # file.
             raise SettingsError("TODO_PASSWORD_FILE is set but TODO_DSN is not; set both or neither.")
         return SQLITE
     try:

@@ -20,7 +20,7 @@ class Tls:
 
     @classmethod
     def of(cls, url: URL) -> Tls:
-        """Read both from a database URL. Without `sslmode`, TLS is disabled."""
+        """Read `sslmode` and `sslrootcert` from a database URL. Without `sslmode`, TLS is disabled."""
         return cls(str(url.query.get("sslmode", cls.mode)), str(url.query.get("sslrootcert", "")))
 
     def connect(self, connection: HTTPConnection, name: str) -> None:

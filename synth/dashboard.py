@@ -71,7 +71,8 @@ PHASES = {
     "total": "total",
 }
 """Maps the names of failover phases on the demo application's /cluster page to the values of the label `phase`."""
-# An instance keeps reporting the last failover that it won, so select only the one with the latest epoch.
+# An instance keeps reporting the last failover that promoted it. Select only the most recent failover, which has the
+# highest epoch (election number).
 WON_LAST = "kube_flask_failover_epoch == scalar(max(kube_flask_epoch))"
 BACKUP_NOTE = "Reported only by the primary, and only if backups are enabled."
 NO_TODOS = ("no todo application", PLAIN)

@@ -53,7 +53,7 @@ def write(settings: Settings, out: Path) -> list[str]:
 
 
 def _is_ours(file: Path) -> bool:
-    """Return whether synth wrote this file. Both name and content must match, as other cdk8s apps may share either."""
+    """Return whether synth wrote this file. Check name and content, as another cdk8s app's file may match in one."""
     from synth.constructs.charts import CHARTS
     from synth.constructs.metadata import PLATFORM
 

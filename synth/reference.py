@@ -39,7 +39,7 @@ such as `--set postgres.nodes=5`. Dependent values are derived automatically: pg
 PodDisruptionBudgets and connection limits. Invalid settings are rejected with an error message that names the fix.
 """
 TEST_ONLY = ("failpoints", "timing.allow_unsafe")
-"""Settings and groups that are accepted but left off the page, like the timing profile `bitnami`."""
+"""Settings and groups that are accepted but left off the page. The timing profile `bitnami` is left off too."""
 NUMBERS = {"postgres.nodes": "3 or 5", "todo.node_port": "0, or 30000 to 32767"}
 """The valid values of settings whose type does not describe them."""
 

@@ -211,7 +211,7 @@ def test_malformed_failovers_are_skipped(reported: Any) -> None:
 
 
 class Platform:
-    """Fake agents on loopback. An agent without an answer accepts the connection and never responds."""
+    """Fake agents (the status APIs of the database pods) on loopback. One that is given no answer never responds."""
 
     def __init__(self, folder: Path) -> None:
         self.asked: Counter[str] = Counter()

@@ -1,4 +1,4 @@
-"""A standby serves a read only if it has everything the client has seen. One server plays both roles here."""
+"""A standby serves a read only if it has everything the client has seen. One server acts as primary and standby."""
 
 from __future__ import annotations
 

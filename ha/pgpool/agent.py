@@ -1,4 +1,8 @@
-"""The pooler agent's loop: keep pgpool and PgBouncer running, query the instances, decide and act."""
+"""The pooler agent's loop: keep pgpool and PgBouncer running, query the instances, decide and act.
+
+One pass of the loop is a round. It collects the facts: the state of each PostgreSQL instance, and pgpool's view (its
+list of backends with their status and role). It then corrects pgpool if the two differ.
+"""
 
 from __future__ import annotations
 
@@ -39,7 +43,7 @@ REQUEST_CHILDREN_S = 3.0
 UNSETTLED_S = 5.0
 """After an event or an action, rounds are frequent for this long, and each reads pgpool's view and sockets."""
 IDLE_S = 10.0
-"""The period of tasks that an event starts whenever they have work."""
+"""The fallback period of background tasks that an event normally wakes as soon as they have work."""
 PASSWORDS_S = 2.0
 """The interval between checks of the Secrets, and of whether the instances accept a changed password."""
 FIRST_PASSWORDS_S = 2.0
@@ -96,7 +100,8 @@ class Agent:
                 sooner=self._new_passwords,
                 again_s=0.5,
             ).start()
-            # In its own thread, so that a busy PgBouncer and a busy pgpool do not delay each other's failover.
+            # Update PgBouncer in its own thread, so that a busy PgBouncer and a busy pgpool do not delay each other's
+            # switch to a new primary.
             PeriodicTask("pooled", IDLE_S, self._update_pgbouncer, sooner=self._new_facts).start()
         self._passwords_checked.wait(FIRST_PASSWORDS_S)
         self._write()
@@ -144,7 +149,7 @@ class Agent:
         if pool.pooled and pool.pooled.pgbouncer.running:
             pids |= pool.pooled.pgbouncer.pids
         while (left_s := until - time.monotonic()) > 0 and pool.pgpool.running:
-            # Only once pgpool has the right primary: until then each new child process would just wait.
+            # Request child processes only once pgpool has the right primary. Until then each new one would just wait.
             if pool.facts.agrees and time.monotonic() < self._request_children_until:
                 pool.pgpool.request_children()
                 left_s = min(left_s, POLL_S)
@@ -247,7 +252,7 @@ class Agent:
                 pool.pgpool.reload()
             case "end-pcp":
                 pool.pgpool.kill_pcp()
-                # Give the new PCP process the full timeout.
+                # Restart the timer for an unanswered control port, so that the new PCP process gets the full timeout.
                 pool.since.pop("no view", None)
             case "end-children":
                 pool.pgpool.kill_children(action.pids)

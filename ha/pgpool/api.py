@@ -1,4 +1,7 @@
-"""The pooler agent's HTTP routes: kubelet probes, status, metrics, wake-up, and pausing PgBouncer."""
+"""The pooler agent's HTTP routes: kubelet probes, status, metrics, wake-up, and pausing PgBouncer.
+
+A round is one pass of the agent's loop, which queries the PostgreSQL instances and corrects pgpool's routing.
+"""
 
 from __future__ import annotations
 
@@ -21,12 +24,16 @@ from ha.postgres.sql import QueryFailed
 __all__ = ["families", "routes"]
 
 STUCK_S = 30.0
-"""The liveness limit. It exceeds the slowest normal round: PCP 2 s, instances 1.2 s, restart 4 s, action 2 s."""
+"""The liveness probe fails if the loop has been stuck for this long.
+
+The slowest normal round is shorter: 2 s for pgpool's control port, 1.2 s for the instances, 4 s for a restart and 2 s
+for an action.
+"""
 POOL = f"{PREFIX}pool_"
 
 
 def routes(pool: Pool, token: str | Callable[[str], bool]) -> list[Route]:
-    """Return the agent's routes. token: the read token, which is the only token that pooler pods have."""
+    """Return the agent's routes. token: the read-only API token, which is the only token that pooler pods have."""
     probe = pool.observer.probe
     shown = registry(
         lambda: chain(

@@ -49,7 +49,7 @@ FREE = ("wait for connection request", "wait for accept lock")
 LOGGING_IN = "accept connection"
 """The process title of a child whose client has not logged in yet."""
 MONITOR = ("monitor ", "monitor.twin ")
-"""A session's process title starts with its user. These users have reserved children."""
+"""How the process title of a monitoring session starts: with its user. pgpool reserves children for these users."""
 INTERNAL_WAITS = ("semtimedop", "nanosleep", "futex")
 """Parts of the kernel's wait channel names (wchan) for a lock, a timer or another process.
 
@@ -59,7 +59,7 @@ A child waits for the network in select(2), poll(2) or read(2) instead. wchan re
 ESTABLISHED, SYN_SENT, CLOSE_WAIT = 0x01, 0x02, 0x08
 """TCP states from include/net/tcp_states.h: open, connecting, and closed by the peer."""
 STUCK_S = 1.0
-"""Equal to pgpool's connect_timeout, which its children ignore.
+"""A child counts as stuck after this long. The value equals pgpool's connect_timeout, which its children ignore.
 
 A connect normally takes a millisecond. So does reading a client's query, unless the previous one is still running.
 """
@@ -67,9 +67,9 @@ A connect normally takes a millisecond. So does reading a client's query, unless
 SLEEP = "hrtimer_nanosleep"
 """The wait channel of a process in sleep(3) (wchan in proc(5)). It reads "0" if the kernel hides it."""
 CHECKS = 10
-"""How often to check for sleeping children: a third of the 30 tries after which a child stops waiting for a failover.
+"""How many times to check for sleeping children after a failover.
 
-pgpool calls that limit MAX_FAILOVER_WAIT.
+This is a third of the 30 tries (MAX_FAILOVER_WAIT) after which a child stops waiting for the failover by itself.
 """
 CHECK_EVERY_S = 0.05
 
@@ -265,7 +265,7 @@ class StuckSessions:
 
 
 def find_sleeping(children: Iterable[int], proc: Path = PROC) -> list[int]:
-    """Return the client children that are in sleep(3). In any other wait a signal could do harm."""
+    """Return the client children that are in sleep(3). Only those are safe to wake with a signal."""
     found = []
     for pid in client_children(children, proc):
         with contextlib.suppress(OSError):

@@ -55,7 +55,7 @@ def check(key: str, password: str) -> None:
 
 
 def own_passwords(secrets: Secrets) -> dict[str, str]:
-    """Return the pooler's own logins: `monitor`, and its twin role, which stands in during a password rotation."""
+    """Return the pooler's own passwords by role: `monitor`, and its twin, a second login used during a rotation."""
     of_twin = twin_logins.password(secrets, "monitor")
     return {
         "monitor": secrets.monitor_password,
@@ -120,10 +120,10 @@ def render(
 
 
 def _line(user: str, password: str, verifier: str | None) -> str:
-    """Return a line of pool_passwd: the password for backend logins, then the verifier for client logins.
+    """Return a line of pool_passwd: the password for backend logins, then the SCRAM verifier for client logins.
 
-    Without a verifier, pgpool generates one for each login. It then refuses PgBouncer's `auth_query`, which has the
-    instances' verifier.
+    Without a verifier, pgpool generates one with a new salt for each login. A login through PgBouncer's `auth_query`
+    relies on the verifier stored in PostgreSQL, so pgpool would refuse it.
     """
     fields = [user, f"TEXT{prepare(password)}", *([user, verifier] if verifier else [])]
     return ":".join(map(_escape, fields)) + "\n"

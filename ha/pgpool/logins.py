@@ -1,4 +1,8 @@
-"""Keep the roles and passwords that pgpool knows in step with the settings, the Secrets and PostgreSQL."""
+"""Keep the roles and passwords that pgpool knows in step with the settings, the Secrets and PostgreSQL.
+
+`monitor` is the role with which the pooler itself logs in. Its twin is a second login, used while the password of
+`monitor` is being rotated.
+"""
 
 from __future__ import annotations
 
@@ -45,9 +49,10 @@ every login with pgpool's old password fails.
 DEFAULT_DATABASE = "postgres"
 REFUSED = "password authentication failed"
 SPARE, SPARE_EVERY_S, SPARE_HELD_S = 4, 25.0, 0.3
-"""PgBouncer's spare sessions before the password of `monitor` changes: their number, interval and query duration.
+"""Before the password of `monitor` changes, PgBouncer is made to open spare `auth_query` sessions.
 
-PgBouncer closes idle sessions after 60 s.
+These are their number, the interval between openings, and how long a query occupies each session. The opening is
+repeated because PgBouncer closes idle sessions after 60 s.
 """
 
 
@@ -75,7 +80,7 @@ class Logins:
         self._unusable = Problems()
         self._refused_by_pgpool = set[str]()
         self._refused: dict[str, tuple[str, float]] = {}
-        """By role: the Secret's password, which was replaced with SQL, and when to check it again."""
+        """By role whose password was changed with SQL: the Secret's outdated password, and when to try it again."""
         self._tried: dict[str, tuple[str, int, float]] = {}
         """By role: a password that no instance has accepted yet, how often it was refused, and when to try it again."""
         self._check_at = self._spare_at = 0.0
@@ -83,7 +88,7 @@ class Logins:
         self._twin = ("", False)
         """As last written to pgpool's files: the password of `monitor`'s twin role, and whether the twin is in use."""
         self.reads = Accepted(self._mounted, "read_token")
-        """The read tokens that this agent's /status and /metrics accept."""
+        """The read-only API tokens that this agent's /status and /metrics accept."""
 
     @property
     def _is_pending(self) -> bool:
@@ -103,7 +108,7 @@ class Logins:
         write: writes the passwords in use to those files.
         """
         self._mounted.renew()
-        # A client that was refused may have a newer Secret, so read that Secret again now.
+        # A client that pgpool refused may already have a newer password, so read its role's Secret again now.
         self._secrets.hurry(self._refused_by_pgpool.copy())
         if time.monotonic() >= self._check_at:
             self._secrets.refresh(self._declared.refresh().roles)

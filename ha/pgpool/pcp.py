@@ -1,8 +1,8 @@
 """A client for pgpool's control port (PCP): read the status of the backends, and attach or detach one.
 
 The protocol is that of pgpool's pcp_* commands (4.6.1, src/libs/pcp/pcp.c): a type letter, a 4-byte length that
-includes itself, and NUL-terminated text. Each of those commands starts a process here and in pgpool, and one round
-would need six of them. This client needs one connection.
+includes itself, and NUL-terminated text. Each of those commands starts a process here and in pgpool, and one pass of
+the agent's loop would need six commands. This client needs one connection.
 """
 
 from __future__ import annotations

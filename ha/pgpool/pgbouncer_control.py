@@ -1,7 +1,10 @@
 """Point PgBouncer at the primary, and hold (pause) its clients' new transactions while there is no primary.
 
-Before a switchover the primary's agent requests the hold (ha/failover/pause_pgbouncer.py). After a failure this module
-starts it by itself.
+Before a switchover, the agent that supervises the primary requests the hold (ha/failover/pause_pgbouncer.py). After a
+primary failure, this module starts the hold by itself.
+
+A round is one pass of the pooler agent's loop, and its facts are the instances' answers in that pass. An epoch is the
+number of an election; a higher epoch means a newer primary.
 """
 
 from __future__ import annotations
@@ -35,9 +38,9 @@ HOLD_REQUEST_S = 1.0
 SILENT_S = 15.0
 """Restart PgBouncer, which closes all its sessions, if its console commands have failed for this long."""
 BUSY_S = 120.0
-"""The same limit for a PgBouncer that is using the CPU. It has a single thread, which a burst of logins can occupy."""
+"""Replaces SILENT_S while PgBouncer is using the CPU. It has a single thread, which a burst of logins can occupy."""
 QUIET_S, LAST_S = 3.0, 2.0
-"""At shutdown: how long to wait for a moment without transactions, and then, paused, for the running ones."""
+"""At shutdown: how long to wait for a moment without transactions, and how long to wait for them after PAUSE."""
 LOGIN_S = 2.0
 WATCH_S = 1.0
 POLL_S = 0.01
@@ -45,7 +48,7 @@ POLL_S = 0.01
 
 @dataclass(frozen=True)
 class Upstream:
-    """A primary in one epoch. The same instance in another epoch has none of its earlier sessions."""
+    """A primary in one epoch. An instance that is elected again counts as new, because its old sessions are gone."""
 
     name: str
     address: str
@@ -61,14 +64,15 @@ def next_upstream(facts: PoolFacts, now: Upstream | None, *, held: bool, doubted
     """
     if (truth := facts.truth) is not None:
         found = Upstream(truth.name, truth.address, truth.epoch)
-        # PgBouncer remembers a refused login, and fails the next clients for it.
+        # Wait until the primary accepts clients. PgBouncer remembers a refused server login, and then rejects the next
+        # clients too.
         return found if truth.is_open and not (doubted and found == now) else None
     if now is None or doubted or any(node.epoch > now.epoch for node in facts.nodes):
         return None
     node = facts.node(now.name)
     if node.refuses or node.full:
         return now
-    # A PAUSE closes working server sessions, so a late answer alone is no reason for one.
+    # Do not pause only because the primary answers late: PAUSE would close server sessions that still work.
     has_failed = not node.error or node.gone or facts.is_lost_by_standbys(now.name)
     return None if has_failed or held else now
 
@@ -156,7 +160,8 @@ class PooledPort:
 
     def _serve(self, wanted: Upstream) -> None:
         if wanted != self.upstream and not self.is_held:
-            # Pause first: the change interrupts logins to the old primary, which PgBouncer counts as failed.
+            # Pause before changing the address. The change interrupts logins to the old primary, and an unpaused
+            # PgBouncer would count those as failed and reject clients.
             self._pause_after_loss(f"{wanted.name} is primary in a new epoch")
         self.pgbouncer.set_upstream(wanted.address, self._peers)
         if wanted != self.upstream:
@@ -195,7 +200,7 @@ class PooledPort:
         except QueryFailed as silence:
             log.debug("cannot open the watch session with %s: %s", upstream, silence)
         if self._watched is None:
-            # A slow login may be pending, and its answer must not be taken for the end of the session.
+            # Do not watch the socket yet: the answer to a slow, pending login would look like the end of the session.
             time.sleep(WATCH_S)
             return False
         if not self._watch.has_input_within(WATCH_S):

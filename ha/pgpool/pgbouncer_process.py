@@ -39,7 +39,10 @@ CONSOLE_S, CONSOLE_MAX_S = 1.0, 8.0
 """The console's timeout doubles with each miss, so that a busy PgBouncer can still be sent to a new primary."""
 STOP_S = 2.0
 FIRST_LOGINS_S = 2.0
-"""After a primary failure: how long clients stay suspended while PgBouncer logs in. Below its suspend_timeout."""
+"""After a primary failure: how long clients stay suspended while PgBouncer logs in to the new primary.
+
+The value must stay below PgBouncer's suspend_timeout.
+"""
 POLL_S = 0.005
 MAX_PEER_ID = 16383
 SPARE_FILES = 1000
@@ -180,7 +183,10 @@ class Pgbouncer(Child):
         return {"key": state, "value": "yes"} in self.execute("SHOW STATE")
 
     def _signal(self, sig: signal.Signals, state: str) -> None:
-        """Signal PgBouncer and wait for this state. Skip this until it has answered once and so has its handlers."""
+        """Signal PgBouncer and wait for this state.
+
+        Do nothing until PgBouncer has answered once, because it may not have installed its signal handlers before that.
+        """
         if self._child is not None and self._has_answered:
             self._child.send_signal(sig)
             self._await(state)

@@ -1,4 +1,8 @@
-"""The state of one pooler pod. The agent's loop writes it, and the HTTP threads read it."""
+"""The state of one pooler pod. The agent's loop writes it, and the HTTP threads read it.
+
+A round is one pass of that loop. It compares pgpool's view (its list of backends) with the instances' own answers. A
+symptom is a problem that a round has found, and a numbered rule in reconcile.py names the action that corrects it.
+"""
 
 from __future__ import annotations
 

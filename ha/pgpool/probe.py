@@ -22,19 +22,25 @@ __all__ = ["Probe", "accepts_clients"]
 
 PERIOD_S = 2.0
 TIMEOUT_S = 2.0
-"""For the query, and again for a new connection. A query that takes longer stays pending and counts as slow."""
+"""The timeout of the query, and separately of a new connection. A slower query stays pending and counts as slow."""
 FRESH_S = 7.0
-"""Readiness expires after this time. It exceeds one period plus both timeouts."""
+"""The pod is ready for this long after a successful probe. That exceeds the probe interval plus both timeouts."""
 ACCEPT_PERIOD_S = 10.0
-"""Between two new connections while the query works."""
+"""The interval between checks that pgpool accepts a new connection, while the query works."""
 ACCEPT_PATIENCE_S = 60.0
-"""How long pgpool may accept no client while its open sessions work. It accepts none during an attach, which logs in
-to every instance, and a restart would terminate those sessions."""
+"""How long pgpool may accept no client, while its open sessions work, before it counts as hung.
+
+pgpool accepts no client while it attaches a backend, because it then logs in to every instance. Restarting pgpool for
+that would terminate the working sessions.
+"""
 GSSENC_REQUEST = struct.pack("!ii", 8, 80877104)
 
 
 def accepts_clients(port: int) -> bool:
-    """Return whether a child of pgpool answers a new connection. It declines GSSAPI encryption with one byte."""
+    """Return whether a child of pgpool answers a new connection.
+
+    The check requests GSSAPI encryption, which pgpool declines with one byte and without contacting PostgreSQL.
+    """
     try:
         with socket.create_connection(("127.0.0.1", port), timeout=TIMEOUT_S) as connection:
             connection.sendall(GSSENC_REQUEST)
@@ -76,7 +82,10 @@ class Probe:
         self._stopped = True
 
     def reconnect(self) -> None:
-        """Open a new session next time: one that began before pgpool knew its role occupies a client's slot."""
+        """Make the next probe open a new session.
+
+        A session that began before pgpool knew the probe's role occupies an ordinary client's slot, not a reserved one.
+        """
         self._is_outdated = True
 
     def run_once(self) -> None:
@@ -111,7 +120,8 @@ class Probe:
                 sslmode="disable",
             )
         except QueryFailed as error:
-            # A server that has no connection slot for this role still serves other clients.
+            # If PostgreSQL refused only this role or had no slot for it, the probe passes: other clients are still
+            # served.
             if not (REFUSED_AFTER_AUTHENTICATION.search(str(error)) or FULL.search(str(error))):
                 self.last = str(error)[:200]
                 return "failed" if error.ended else "slow"

@@ -27,11 +27,14 @@ PID_FILE = "pgpool.pid"
 READ = "files-read"
 """A marker file whose modification time is the last time that pgpool was started or reloaded."""
 NICE_INCREMENT = 5
-"""pgpool's nice(1) increment. Hundreds of busy child processes must not delay the agent's view of a new primary."""
+"""pgpool's nice(1) increment. Hundreds of busy children must not keep the agent from noticing a new primary."""
 FAST_STOP_S = 3.0
-"""SIGINT stops pgpool within about 2 s, even while it is stuck searching for a primary."""
+"""How long to wait for a fast shutdown. SIGINT stops pgpool within about 2 s, even during a search for a primary."""
 PCP_NOISE = re.compile(rb" pcp_\w+ pid \d+: LOG:  (forked new pcp worker|PCP process with pid)")
-"""Lines that every PCP request causes. They are filtered here, because no log level hides LOG but keeps ERROR."""
+"""Log lines that every request to pgpool's control port (PCP) causes.
+
+They are filtered here, because no log level hides LOG but keeps ERROR.
+"""
 DONE = re.compile(rb"=== (Failover|Failback) done\.")
 """pgpool logs this when its child processes may continue after a failover (exec_child_restart in pgpool_main.c)."""
 REFUSED = re.compile(rb"(LOG|ERROR|FATAL): +sorry, too many clients already", re.IGNORECASE)
@@ -190,7 +193,7 @@ class Pgpool(Child):
 
 
 def has_read_its_files(run: Path) -> bool:
-    """Return whether pgpool was started or reloaded after pool_passwd, the last file that matters, was written."""
+    """Return whether pgpool was started or reloaded after pool_passwd was last written."""
     return (run / READ).stat().st_mtime_ns >= (run / "pool_passwd").stat().st_mtime_ns
 
 

@@ -1,5 +1,9 @@
 """Decide how to correct pgpool when its view of the backends differs from the instances' state. Pure functions.
 
+pgpool's view is its list of backends with their status and role. A round is one pass of the pooler agent's loop, which
+reads that view and queries every instance. An epoch is the number of an election. A primary is deposed once another
+instance reports a higher epoch.
+
 The log and the metric kube_flask_pool_actions_total refer to the rules by number:
 
  1. pgpool uses a deposed primary, for writes or for reads: detach it.
@@ -54,36 +58,52 @@ __all__ = ["Action", "History", "Symptom", "decide", "pause_s", "remember", "sym
 View = tuple[Backend, ...]
 
 PRIMARY_DOWN_S = 3.0
-"""Rule 2: when to restart. The attach may be queued behind pgpool's own search, which a restart ends within 2 s."""
+"""Rule 2: restart pgpool if the primary is still marked down after this long.
+
+The attach may be queued behind pgpool's own search for a primary, which a restart ends within 2 s.
+"""
 SEARCH_STEP_S = 1.5
-"""Rule 3: time for a running search to find the new primary. Its next step comes within 1 s and takes under 0.5 s."""
+"""Rule 3: time for pgpool's running search to find the new primary. It retries within 1 s, and takes under 0.5 s."""
 NO_PRIMARY_S = 4.0
-"""Rule 3: when to restart. By then an attach or detach has taken effect, even after pgpool's pause of 1 s."""
+"""Rule 3: restart pgpool if it has no primary for this long.
+
+By then an attach or detach has taken effect, even after the pause of 1 s that pgpool makes after each failover.
+"""
 STANDBY_DOWN_S = 2.0
-"""Wait for another round before using a standby again: detaching an unstable one terminates its readers' sessions."""
+"""Rule 4: how long a standby must stream before it is attached again.
+
+An unstable standby would soon be detached again, which terminates the sessions that read from it.
+"""
 LEFT_BEHIND_S = 10.0
 """After this time a lagging standby gets no new sessions, and one that neither streams nor replays is detached."""
 STALLED_S = 60.0
-"""For a standby that streams but does not replay. A slow disk or a conflicting query stops replay for a while."""
+"""Detach a standby that streams but replays nothing for this long. A slow disk or a query may stall replay briefly."""
 SILENT_S = 15.0
-"""Rule 5: longer than a failover needs to restart all child processes, and than every timeout in pgpool.conf."""
+"""Rule 5: restart pgpool if SQL through it hangs for this long.
+
+That is longer than a failover needs to restart all child processes, and than every timeout in pgpool.conf.
+"""
 FIND_PRIMARY_S = 3.0
 """A pgpool that hung because there was no primary gets this long to find the new one by itself."""
 PCP_S = 5.0
-"""Longer than one timeout of a PCP call, plus the second in which a failover replaces the PCP process."""
+"""Rule 5: kill the PCP process if it does not answer for this long.
+
+That is longer than one timeout of a PCP call, plus the second in which a failover replaces the PCP process.
+"""
 DISCONNECTED_S = 2.5
 """A standby that has sent nothing for this long, and has also lost its replication connection, is frozen or cut off."""
 SLOW_S = 10.0
-"""The silence after which a standby that may still replicate is detached. Its readers have waited as long."""
+"""Detach a standby that may still replicate if it has not answered for this long. Its clients have waited as long."""
 RESTARTING_S = 3.0
 """Without a primary, a standby that is down gets this long to return: it may be the next primary."""
 LOST_S = 10.0
-"""Rule 13: longer than a failover. A detach without a successor starts pgpool's search for a primary.
+"""Rule 13: detach a failed primary that has no successor after this long, which exceeds a normal failover.
 
-During that search pgpool accepts no client, not even for reads, and it finds the successor up to 1 s late.
+The detach starts pgpool's search for a primary. During that search pgpool accepts no client, not even for reads, and it
+finds the successor up to 1 s late.
 """
 UNREACHABLE_S = 30.0
-"""For a primary that is down as seen from this pod, while standbys still stream from it."""
+"""Rule 13: how long to wait before detaching a primary that this pod cannot reach while standbys stream from it."""
 
 IDLE_PERIOD_S = 2.0
 """The interval between rounds while all is healthy. A closed session, a promotion or a process exit cuts it short."""
@@ -156,7 +176,10 @@ def symptoms(facts: PoolFacts) -> Iterator[Symptom]:
 
 
 def _sql_hangs(facts: PoolFacts) -> Iterator[Symptom]:
-    """Rule 5: SQL hangs. If all connection slots are in use, only the probe waits, and a restart would do harm."""
+    """Rule 5: restart pgpool if SQL hangs, unless all its connection slots are in use.
+
+    A full pgpool still serves its clients and only keeps the agent's probe query waiting, so a restart would do harm.
+    """
     if facts.silent_s >= SILENT_S - FIND_PRIMARY_S and not facts.full:
         why = f"SQL through pgpool has hung for {facts.silent_s:.0f} s"
         yield Symptom("pgpool silent", FIND_PRIMARY_S, Action("restart", why, rule=5))
@@ -179,7 +202,7 @@ def _stuck(facts: PoolFacts) -> Iterator[Symptom]:
 
 
 def _without_primary(view: View, facts: PoolFacts) -> Iterator[Symptom]:
-    """Rules 8 and 13 while no primary answers. If no instance answers, silence alone detaches none of them."""
+    """Rules 8 and 13, while no primary answers. If no instance answers at all, none is detached for silence alone."""
     believed = view_primary(view)
     others_answer = any(not node.error for node in facts.nodes)
     for backend in view:
@@ -260,7 +283,8 @@ def _primary(view: View, truth: Node, facts: PoolFacts) -> Iterator[Symptom]:
         yield Symptom("no primary for long", NO_PRIMARY_S, Action("restart", why, rule=3))
         yield from _start_search(view, truth, facts, why)
     elif name in facts.moved:
-        # After a detach pgpool would search for a primary, and serve no client, until the next attach is allowed.
+        # Restart instead of detaching. After a detach pgpool would search for a primary, and serve no client, until the
+        # next attach is allowed.
         why = f"{name} has a new address and sessions still use the old one"
         yield Symptom(f"{name} moved", 0, Action("restart", why, rule=10))
 
@@ -298,7 +322,7 @@ def _other_backends(view: View, truth: Node, facts: PoolFacts) -> Iterator[Sympt
         if backend.attached and node.in_recovery and not streams:
             why = f"{node.name} is behind {truth.name} and replays no WAL, but still serves reads"
             after_s = STALLED_S if node.streaming and node.upstream == truth.name else LEFT_BEHIND_S
-            # The position is part of the name, so that any progress restarts the timer.
+            # The replay position is part of the symptom's name, so that any progress restarts the symptom's timer.
             name = f"{node.name} left behind at {node.replayed}"
             yield Symptom(name, after_s, _on("detach", backend, why, 7))
         if backend.attached and facts.is_growing(node):

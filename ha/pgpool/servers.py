@@ -1,4 +1,8 @@
-"""Collect the facts of a round: each instance's state, over a session that stays open, and pgpool's view of them."""
+"""Collect the facts of a round: each instance's state, over a session that stays open, and pgpool's view of them.
+
+A round is one pass of the pooler agent's loop. pgpool's view is its list of backends with their status and role. An
+epoch is the number of an election; a higher epoch means a newer primary.
+"""
 
 from __future__ import annotations
 
@@ -36,11 +40,14 @@ Waiting a full ROUND_S for a dead one would keep the poolers from following a pr
 SLICE_S = 0.05
 """How often a round checks whether it can stop waiting for answers."""
 QUIET_S = 6.0
-"""Only a probe that has been silent for this long is a reason to check whether pgpool is full."""
+"""Check whether pgpool is full only after the probe query through pgpool has had no answer for this long."""
 VIEW_S = 10.0
-"""How often pgpool's view is read while nothing happens. Each read forks a process, and only this agent changes it."""
+"""How often pgpool's view is read while nothing happens.
+
+Reading it rarely is safe, because only this agent changes the view. Each read makes pgpool fork a process.
+"""
 SEARCH_EXTRA_S = 2.0
-"""Margin on pgpool's search timeout: the search ends up to one step late, and that step may take a second."""
+"""Margin on pgpool's search_primary_node_timeout: its last attempt may start late and take a second."""
 
 # This query must not wait for a slow disk. So it reads no table, and does not call pg_control_checkpoint(), whose lock
 # is held during an fsync. A standby that receives no WAL therefore reports no timeline. Each CASE avoids
@@ -164,7 +171,8 @@ class InstanceSession(SqlSession):
         except QueryFailed as error:
             return self._failed(error)
         node = replace(read_node(name, row), address=address)
-        # If another instance answers at this address, this one has left it.
+        # If a different instance answers at this address, the expected instance has left the address and counts as
+        # down.
         self._waiting_since, self.is_down = None, bool(node.error)
         return replace(node, gone=self.is_down)
 
@@ -173,7 +181,8 @@ class InstanceSession(SqlSession):
         refuses, full = bool(REFUSED_FOR_ROLE.search(text)), bool(FULL.search(text))
         if refuses or full:
             self._waiting_since = None
-        # A connection attempt that times out may have met a full listen queue. It counts only after a lost session.
+        # A connect timeout alone may only mean that the server's listen queue is full. It marks the instance as
+        # unreachable only if the previous session was lost too.
         is_unreachable = not error.ended and self.descriptor is None and (error.lost or self.is_down)
         self.is_down = is_unreachable or bool(DOWN.search(text))
         return Node(self._member.name, error=text[:200], gone=self.is_down, refuses=refuses, full=full)
@@ -231,9 +240,9 @@ class Servers:
     def _is_over(self, queries: Mapping[str, Future[Node]], elapsed_s: float) -> bool:
         """Return whether the round can stop waiting for answers.
 
-        It does not wait for a deleted pod, because that pod's readers would hang until the end of the round. It waits
-        for no instance once a primary with a new epoch has answered: waiting for the dead predecessor would cost
-        clients a second, and the next round would see a still newer primary.
+        The round does not wait for a deleted pod, because sessions that read from that pod would hang until the round
+        ends. It also stops as soon as a primary with a new epoch has answered. Waiting for the dead predecessor would
+        cost clients a second, and if an even newer primary exists, the next round finds it.
         """
         silent = {n for n, future in queries.items() if not future.done() and not self._names.of(n).gone}
         known = [future.result() for future in queries.values() if future.done()]
@@ -267,7 +276,12 @@ class Servers:
 
 @dataclass(frozen=True)
 class ViewHistory:
-    """From earlier views: since when pgpool has no primary, each backend's address when attached, and its primary."""
+    """What the agent remembers from pgpool's earlier views.
+
+    leaderless_since: when pgpool was first seen without a primary.
+    addresses: each attached backend's address at the time it was attached.
+    believed: the backend that pgpool takes for the primary.
+    """
 
     leaderless_since: float | None = None
     addresses: Mapping[str, str] = field(default_factory=dict)

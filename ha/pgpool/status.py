@@ -1,4 +1,8 @@
-"""The facts of one round: pgpool's view, each instance's own answer, and which instance is really the primary."""
+"""The facts of one round: pgpool's view, each instance's own answer, and which instance is really the primary.
+
+A round is one pass of the pooler agent's loop. pgpool's view is its list of backends, read over its control port (PCP).
+An epoch is the number of an election; a higher epoch means a newer primary.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +16,7 @@ __all__ = ["UNKNOWN_EPOCH", "Backend", "Node", "PoolFacts", "view_primary"]
 UNKNOWN_EPOCH = -1
 """Lower than every election epoch; those begin at 0."""
 ATTACHED = ("up", "waiting")
-"""pgpool sends sessions to both; `waiting` is `up` before the first connection."""
+"""The statuses of a backend that pgpool sends sessions to. `waiting` means `up`, but not yet connected to."""
 
 
 @dataclass(frozen=True)
@@ -123,7 +127,7 @@ class PoolFacts:
 
     @property
     def truth(self) -> Node | None:
-        """The actual primary: the one with the newest epoch and timeline of all answers. None if there are 0 or 2.
+        """The actual primary: the one with the newest epoch and timeline of all answers. None unless exactly one is.
 
         A primary whose epoch or timeline is older than a standby's is deposed, even if its successor does not answer.
         """
@@ -139,14 +143,21 @@ class PoolFacts:
 
     @property
     def present_members(self) -> int:
-        """The number of voting instances according to the primary; five if a standby streams from an unknown one."""
+        """The number of voting instances, as the primary reports it.
+
+        Without a primary, a standby that streams from an instance unknown here shows that the cluster has grown to
+        five.
+        """
         if self.truth is not None:
             return self.truth.members or self.members
         asked = {"", *(node.name for node in self.nodes)}
         return MAX_VOTERS if any(node.upstream not in asked for node in self.nodes) else self.members
 
     def is_growing(self, node: Node) -> bool:
-        """Return whether this standby has restarted for a larger cluster, where it could show unacknowledged rows."""
+        """Return whether this standby is already configured for more voting instances than pgpool is.
+
+        With five instances, a standby may show rows that a failover could still lose, so it must not serve reads.
+        """
         return node.members > self.members and bool(node.in_recovery) and node in self.nodes[: self.members]
 
     def is_lost_by_standbys(self, name: str) -> bool:
@@ -184,7 +195,8 @@ class PoolFacts:
     def to_json(self) -> dict[str, Any]:
         """Return the facts as JSON, for the log and /status."""
         truth = self.truth
-        # `held` and `renewing` described pgpool's health check. They stay for clients that read these keys.
+        # `held` and `renewing` described pgpool's health check, which is now off. They stay, with constant values, for
+        # clients that read these keys.
         return {**asdict(self), "held": (), "renewing": False, "truth": truth.name if truth else None}
 
 

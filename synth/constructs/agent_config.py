@@ -74,7 +74,7 @@ def _split(timing: Timing) -> tuple[dict[str, Any], dict[str, Any]]:
 
 def read_at_start(settings: Settings, component: str) -> dict[str, str]:
     """Return the part of the ConfigMap that a component reads only at startup. A change restarts its pods."""
-    # Only the pooler pods read `pooled`, so changing it restarts no PostgreSQL instance.
+    # Only the pooler pods read `pooled` (PgBouncer's settings), so changing it restarts no PostgreSQL instance.
     reloaded = ("members", "sync_standbys", *(() if component == "pgpool" else ("readers", "pooled")))
     at_start = {key: value for key, value in ha_json(settings).items() if key not in reloaded}
     files = {"ha.json": json.dumps(at_start, indent=2) + "\n"}

@@ -1,4 +1,4 @@
-"""The pod template shared by the PostgreSQL and pooler pods, each of which is run by an agent."""
+"""The pod template shared by the PostgreSQL and pooler pods. Their main process is kube-flask's agent."""
 
 from __future__ import annotations
 
@@ -69,7 +69,8 @@ def agent_pod(
         config_volume(agent_config.CONFIG_MAP),
         # Keys that are added later, such as the demo application's password, must not keep the pod from starting.
         secret_volume(settings, secret_keys, optional_keys),
-        # The pooler's agent caches passwords on disk here, in case its node restarts before the API server does.
+        # In a pooler pod this volume is on disk, not in memory. The agent caches passwords in it, so that it can start
+        # after a node reboot while the API server is still down.
         empty_dir("run", "16Mi", memory=component != "pgpool"),
         tmp_volume(),
         empty_dir("shm", shm_size),

@@ -30,7 +30,7 @@ def secret_name(settings: Settings) -> str:
 
 
 def keys(settings: Settings) -> dict[str, dict[str, str]]:
-    """Return the key templates of the passphrase Secret by its name, for the create-secret Job.
+    """Return the passphrase Secret's name, mapped to templates of its keys, for the Job that creates the Secrets.
 
     The result is empty when existing backups are used, because a newly generated passphrase could not decrypt them.
     """

@@ -24,8 +24,10 @@ MINUTE = 43
 """The minute of the hourly run. It avoids the full hour, when many other CronJobs start."""
 SHORT_LIVED_MIN = 180
 """A certificate valid for fewer minutes than this can expire between two hourly runs.
-Reverting the settings restores the hourly schedule but finds the earlier Job already finished, so nothing would renew
-the certificate in time. The issuer of such a certificate therefore deletes the finished Jobs.
+
+If the user then goes back to a long validity, the CronJob becomes hourly again. The Job for those settings still exists
+as finished and would not run again, so nothing would renew the short-lived certificate in time. The issuer of a
+short-lived certificate therefore deletes the finished Jobs.
 """
 
 

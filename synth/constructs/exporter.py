@@ -59,8 +59,9 @@ CONNECTION = {"application_name": EXPORTER, "connect_timeout": "2"}
 SESSION = (
     r"-c statement_timeout=5s -c idle_session_timeout=0 -c default_transaction_isolation=read\ committed"
 )
-"""Overrides global parameters: the session must survive between scrapes, and a standby cannot run serializable
-transactions.
+"""Session options that override the server's parameters.
+
+The session must not time out between scrapes, and a standby cannot run serializable transactions.
 """
 TWIN_PASSWORD_FILE = f"{SECRETS_DIR}/{rotation_keys.twin_password(EXPORTER)}"
 START = f"""if grep -qs ^twins {SECRETS_DIR}/{rotation_keys.STAGE} && [ -e {TWIN_PASSWORD_FILE} ]; then
@@ -71,7 +72,8 @@ case "$DATA_SOURCE_PASS" in *" "*)
 esac
 exec "$0" "$@"
 """
-"""The start script. It logs in as the twin role during a password rotation.
+"""The exporter's start script. During a password rotation it uses the twin role, a temporary second login.
+
 It also rejects a password with a space, because exporter 0.17.1 would fail and write the password to its log.
 """
 SAME_PASSWORD = f'printf %s "$DATA_SOURCE_PASS" | cmp -s - {SECRETS_DIR}/password'

@@ -1,4 +1,4 @@
-"""The headless Services, which give the pods their DNS_CONFIG names."""
+"""The headless Services, which give the pods their DNS names."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ __all__ = ["add_headless_service"]
 
 
 def add_headless_service(chart: Chart, settings: Settings, component: str, ports: Mapping[str, int]) -> None:
-    """Add a headless Service whose DNS_CONFIG records include pods that are not ready."""
+    """Add a headless Service whose DNS records include pods that are not ready."""
     spec = k8s.ServiceSpec(
         cluster_ip="None",
         publish_not_ready_addresses=True,

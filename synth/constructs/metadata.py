@@ -41,7 +41,7 @@ def _unversioned_labels(settings: Settings, component: str) -> dict[str, str]:
     """Return the recommended labels except the version, which would restart every pod at each release."""
     return selector_labels(component) | {
         "app.kubernetes.io/component": component,
-        # A namespace holds only one deployment, so its name identifies the instance.
+        # A namespace holds only one kube-flask deployment, so the namespace's name serves as the `instance` label.
         "app.kubernetes.io/instance": settings.namespace,
         "app.kubernetes.io/managed-by": "kube-flask",
     }

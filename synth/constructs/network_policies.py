@@ -1,9 +1,10 @@
 """NetworkPolicies for incoming connections to kube-flask's pods. Egress is not restricted.
 
-By default only the Job pods get a policy, which has no rules. Any other policy could cause harm: it closes all unlisted
-ports of its pods, and its rules reopen what the user's own policies have closed. That includes the `backup` pod: it
-serves deployments in namespaces that are unknown here, and a rule that matched only their labels would admit any pod
-with those labels.
+By default only the Job pods get a policy, which admits no connections. A policy for any other pod could cause harm: it
+closes all unlisted ports, and its rules reopen what the user's own policies have closed.
+
+The `backup` pod is no exception. It serves deployments in namespaces that are unknown here, so a rule could match its
+clients only by their labels, and any pod with those labels would be admitted.
 """
 
 from __future__ import annotations

@@ -70,7 +70,7 @@ def _deployment(settings: Settings) -> k8s.DeploymentSpec:
         replicas=settings.pgpool.replicas,
         min_ready_seconds=settings.pgpool.min_ready_s,
         selector=selector(NAME),
-        # max_connections allows for exactly one surge pod.
+        # PostgreSQL's max_connections is sized for exactly one extra pooler pod during a rollout.
         strategy=ROLLING_UPDATE,
         template=agent_pod(
             settings,

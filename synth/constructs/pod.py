@@ -29,8 +29,8 @@ POD_NAME = k8s.EnvVar(
     name="POD_NAME",
     value_from=k8s.EnvVarSource(field_ref=k8s.ObjectFieldSelector(field_path="metadata.name")),
 )
-# All host names in the configuration are fully qualified, so skip the search domains. A dead DNS server delays a lookup
-# by 1 s instead of 5 s.
+# All host names in the configuration are fully qualified, so skip the search domains. With the shorter timeout, a dead
+# DNS server delays a lookup by 1 s instead of 5 s.
 DNS_CONFIG = k8s.PodDnsConfig(
     options=[
         k8s.PodDnsConfigOption(name="ndots", value="1"),

@@ -29,8 +29,10 @@ NAME, READERS = "postgres", "postgres-reader"
 MIN_READY_S = 5
 """A rollout restarts the next instance only after the previous one has been streaming for this long."""
 UNREADY_AFTER_S = 15
-"""Longer than a switchover or failover, so that standbys stay ready while they wait for the new primary.
-During a rollout, the StatefulSet controller of Kubernetes 1.37 immediately deletes every old pod that is not ready.
+"""An instance turns unready only after failing its readiness probe for this long.
+
+That exceeds a switchover or failover, so standbys stay ready while they wait for the new primary. They must, because
+during a rollout the StatefulSet controller of Kubernetes 1.37 immediately deletes every old pod that is not ready.
 """
 SECRET_KEYS = ("postgres-password", "repmgr-password", "monitor-password", "read-token", "peer-token")
 """The keys of kube-flask's Secret that an instance requires. The demo application's password is optional."""
@@ -38,7 +40,8 @@ SECRET_KEYS = ("postgres-password", "repmgr-password", "monitor-password", "read
 
 def add_postgres(chart: Chart, settings: Settings) -> None:
     """Add all objects of the PostgreSQL instances, and those for backups and the exporter."""
-    # The agent patches a role's Secret to update the derived keys when the password changes.
+    # The agent needs `patch`: when a role's password changes, it updates the keys of the role's Secret that contain the
+    # password, such as connection URLs.
     add_agent_service_account(chart, settings, NAME, ["get", "patch"], settings.backup.identity)
     config_meta = with_policy_metadata(
         object_metadata(settings, agent_config.CONFIG_MAP, "kube-flask"), settings

@@ -28,7 +28,7 @@ def twin_password(role: str) -> str:
 
 
 def other(token: str) -> str:
-    """Return the key that holds a token's next value before the switch, and its previous value afterwards."""
+    """Return the key with an API token's second valid value: the new one before the switch, the old one after it."""
     return f"other-{token}"
 
 

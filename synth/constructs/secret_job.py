@@ -55,7 +55,7 @@ def add_secret_job(chart: Chart, settings: Settings) -> None:
 
 
 def _other_secrets(settings: Settings) -> dict[str, dict[str, str]]:
-    """Return the key templates of the role and backup Secrets that the Job creates, by name."""
+    """Return the role and backup Secrets that the Job creates: each name, mapped to templates of the Secret's keys."""
     return secrets(settings) | backup_config.keys(settings)
 
 

@@ -40,7 +40,7 @@ GRACEFUL_S = 30
 MIN_READY_S = 5
 """A rollout terminates an old pod only after its replacement has been ready for this long."""
 MIGRATION_BACKOFF_LIMIT = 60
-"""Each attempt waits 5 minutes for the database, so with back-off the Job gives up after about 10 hours."""
+"""The migration Job's retries. Each waits 5 minutes for the database, so the Job gives up after about 10 hours."""
 
 
 def keys(settings: Settings) -> tuple[str, ...]:

@@ -42,7 +42,7 @@ PGBOUNCER_MB = 10
 POOLED_CLIENT_KB = 31
 """Memory of one PgBouncer client with TLS, which most clients use by default (measured)."""
 FEW_POOLED_CLIENTS = 100
-"""This many PgBouncer clients fit wherever pgpool fits, because CHILD_MB and POOL_AGENT_MB have that much slack."""
+"""The lowest limit of PgBouncer clients. They always fit in memory: CHILD_MB and POOL_AGENT_MB include the margin."""
 
 
 def quorum(nodes: int) -> int:
@@ -76,7 +76,8 @@ def max_connections(nodes: int, pools: int, children: int) -> int:
     per_pool = (children + RESERVED) * MAX_POOL + PROBES_PER_POOL
     wanted = (pools + 1) * per_pool + REPMGR + 3 * AGENT_PER_NODE + RESERVE
     more = (nodes - 3) * AGENT_PER_NODE
-    # ha.json has the value for three instances, and the agents add the rest, so they configure at least this.
+    # The agents take the rounded value for three instances from their configuration, and add `more`. Never return a
+    # higher value than they arrive at.
     return min(-(-wanted // 10) * 10 + more, -(-(wanted + more) // 10) * 10)
 
 

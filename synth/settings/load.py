@@ -25,13 +25,13 @@ from synth.settings.value_types import MEANING
 __all__ = ["RETIRED", "UsageError", "load", "meaning", "settings_of"]
 
 PRESET = "preset "
-"""The prefix of the source of a preset's values."""
+"""The prefix of the source label that error messages show for a preset's values."""
 PROFILE = "timing profile"
-"""The source of values that come from a timing profile."""
+"""The source label of values that come from a timing profile."""
 OTHER_NAMESPACE = "another namespace"
-"""The source of defaults that apply only outside the default namespace."""
+"""The source label of defaults that apply only outside the default namespace."""
 MEMORY_LIMIT = "the pooler's memory limit"
-"""The source of a value that is derived from a pooler pod's memory limit."""
+"""The source label of a value that is derived from a pooler pod's memory limit."""
 POOLED_CLIENTS = "pgpool.pooled_clients"
 RETIRED = {
     "timing.child_nodes_disconnect_s": "the agent fences an isolated primary with its own timeouts",
@@ -130,8 +130,8 @@ def load(
         given = _flatten({"timing": PROFILES[profile.value]}, PROFILE) | given
     namespace = given.get("namespace")
     if namespace and namespace.value != Settings.namespace:
-        # A NodePort is cluster-wide, and the deployment in the default namespace may be using the default port.
-        # With 0, an existing Service keeps its port.
+        # A NodePort is cluster-wide, and the deployment in the default namespace may be using the default port. With 0,
+        # Kubernetes picks a free port, and an existing Service keeps the port that it has.
         given = {"todo.node_port": SourcedValue(0, OTHER_NAMESPACE)} | given
     for name in sorted(RETIRED.keys() & given.keys()):
         say(f"{given[name].source}: {name} is ignored: {RETIRED[name]}; remove it")
@@ -187,7 +187,7 @@ def _raise_memory_limits(given: Mapping[str, SourcedValue]) -> dict[str, Sourced
 
 
 def _with_pooled_clients(given: Mapping[str, SourcedValue], say: Callable[[str], object]) -> Settings:
-    """Build the settings with the default `pooled_clients`, lowered to what fits so that a default never fails."""
+    """Build the settings. If the default `pooled_clients` exceeds the pooler's memory, lower it instead of failing."""
     minimal = _build({**given, POOLED_CLIENTS: SourcedValue(derive.FEW_POOLED_CLIENTS, MEMORY_LIMIT)})
     default, limit = Pgpool.pooled_clients, minimal.pgpool.resources.memory_limit
     clients = min(default, minimal.room_for_pooled_clients)

@@ -32,7 +32,7 @@ class Monitoring:
 
     @property
     def databases(self) -> dict[str, Database]:
-        """The exporter's database. pg_stat_statements covers all databases but is read in one with the extension."""
+        """The exporter's own database. pg_stat_statements is installed there, and reports on all databases."""
         return {EXPORTER: Database(extensions=("pg_stat_statements",))} if self.exporter else {}
 
     def beside(self, logins: Iterable[Login]) -> tuple[Login, ...]:

@@ -250,7 +250,7 @@ def integer_value(parameters: Values, name: str, usual: int = 0) -> int:
 
 
 def require_minimums(parameters: Values, nodes: int, connections: int) -> None:
-    """Raise SettingsError if a parameter is below kube-flask's minimum. `connections` is that of max_connections."""
+    """Raise SettingsError if a parameter is below kube-flask's minimum. `connections`: the least max_connections."""
     needed = {
         "max_connections": (connections, "derived from pgpool.clients_per_s"),
         "max_worker_processes": (8, "for replication and parallel queries"),
@@ -301,7 +301,7 @@ def normalized(parameters: Values) -> dict[str, str]:
 
 
 def read_at_start(parameters: Values) -> dict[str, str]:
-    """Return the parameters whose change requires a restart. Unlisted ones of a preloaded library are assumed to."""
+    """Return the parameters whose change requires a restart. A preloaded library's unknown parameters count too."""
     loaded, table = libraries(parameters, PRELOADING[:1]), known()
 
     def restarts(name: str) -> bool:

@@ -14,9 +14,10 @@ SMALL: dict[str, Any] = {
         "shared_buffers_mb": 64,
         "resources": {"cpu": "200m", "memory": "192Mi", "memory_limit": "2Gi"},
     },
-    # A rollout of two pooler pods then keeps an old one for 30 s (2 x 10 s, and 10 s of draining), as long as DNS may
-    # cache the old addresses. pgpool restarts every idle child after a failover: 2 x 200 of them kept 2 cores busy for
-    # 5 s (measured on kind).
+    # With these values, a rollout of two pooler pods keeps an old pod for 30 s (2 x 10 s, and 10 s of draining). That
+    # is as long as DNS may cache the old addresses.
+    # The number of pgpool's children is kept low, because pgpool restarts every idle child after a failover. Restarting
+    # 2 x 200 children kept 2 cores busy for 5 s (measured on kind).
     "pgpool": {
         "min_ready_s": 10,
         "clients_per_s": 5,

@@ -128,7 +128,8 @@ class Timing:
             f"is {self.wal_sender_timeout_s}, but a standby reports every {STATUS_S} s, so one late report would "
             f"disconnect it; choose {2 * STATUS_S} or more",
         )
-        # A standby that saw the primary less than two monitor intervals ago would cancel every election.
+        # repmgrd cancels an election if a standby saw the primary less than two monitor intervals ago. Failure
+        # detection must take longer than that, or every election would be cancelled.
         yield (
             not self.primary_visibility_consensus or self.patience_s >= 2 * self.monitor_interval_s,
             "primary_visibility_consensus",

@@ -11,7 +11,7 @@ from synth.tests.platform import VARIANTS, Platform
 
 @pytest.fixture(scope="session")
 def variant(tmp_path_factory: pytest.TempPathFactory) -> Callable[[str], Platform]:
-    """Synthesize each variant once per test run, shared between the xdist workers."""
+    """Return a function that synthesizes a variant (a named set of settings), once for all xdist workers."""
     base = tmp_path_factory.getbasetemp()
     shared = base.parent if "PYTEST_XDIST_WORKER" in os.environ else base
     return cache(lambda name: Platform.of(name, shared / f"variant-{name}"))

@@ -22,7 +22,7 @@ def with_exporter(tmp_path_factory: pytest.TempPathFactory) -> Platform:
 
 
 def test_the_exporter_is_disabled_by_default(release: Platform) -> None:
-    # The instances always mount this key, so that enabling the exporter does not restart them.
+    # The instances always mount `exporter-twin-password`, so that enabling the exporter does not restart them.
     texts = (
         text.replace("exporter-twin-password", "")
         for name, text in release.files.items()

@@ -1,4 +1,4 @@
-"""Availability and security properties of the manifests, and the consistency of their objects, for each variant."""
+"""Availability, security and consistency of the manifests, checked for each variant (a named set of settings)."""
 
 from __future__ import annotations
 
@@ -120,7 +120,8 @@ def test_a_paused_pod_is_killed_after_30_s_and_not_before(platform: Platform, na
 def test_readiness_probes_have_their_own_path_and_suitable_thresholds(platform: Platform, name: str) -> None:
     probe = platform.pod(name).container["readinessProbe"]
     assert probe["httpGet"]["path"] == "/readyz"
-    # Readiness drives the instances' rollouts. The application's must not empty its Service during a failover.
+    # A rollout of the instances depends on their readiness probes. The application's probe must tolerate a failover, or
+    # its Service would lose all endpoints.
     leaves_after_s = probe["periodSeconds"] * probe["failureThreshold"]
     if name == "postgres":
         # A rollout immediately deletes every old pod that is not ready, so standbys must stay ready during a
@@ -366,8 +367,8 @@ def test_the_stateful_set_names_a_headless_service(platform: Platform) -> None:
     for doc in platform.of_kind("StatefulSet"):
         service = platform.one("Service", doc["spec"]["serviceName"])["spec"]
         assert service["clusterIP"] == "None"
-        # Instances must resolve before they are ready, to hold elections. The backup repository is useful only when
-        # ready.
+        # The instances' DNS names must resolve before the pods are ready, so that they can hold elections. The backup
+        # repository is useful only when ready.
         assert service.get("publishNotReadyAddresses", False) is (doc["metadata"]["name"] == "postgres")
 
 

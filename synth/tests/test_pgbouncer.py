@@ -31,7 +31,7 @@ POOLED = {
     "DATABASE_URL_POOLED": URI,
     "JDBC_URL_POOLED": JDBC_URI,
 }
-"""The PgBouncer keys of the role shop in the variant `elsewhere`, with the password a/b."""
+"""The expected PgBouncer keys in the Secret of the role `shop` (password `a/b`), for the settings `elsewhere`."""
 
 
 @pytest.mark.parametrize("preset", [None, *PRESETS])

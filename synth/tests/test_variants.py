@@ -196,7 +196,7 @@ def test_on_gke_load_balancer_health_checks_remove_a_failed_node(variant: Varian
 @pytest.mark.parametrize("pods", [("postgres", "pgpool"), ("pgpool", "todo", "todo")])
 def test_on_gke_the_pods_fit_the_default_machine_type(variant: Variant, pods: tuple[str, ...]) -> None:
     requested = {p.name: p.container["resources"]["requests"] for p in variant("gke").pods}
-    # A node has 4 GiB per core. GKE and Kubernetes reserve a quarter of the memory and up to 375m of CPU.
+    # A node has 4 GiB of memory per core. GKE and Kubernetes reserve a quarter of the memory and up to 375m of CPU.
     cores = int(GkeSettings.machine_type.rpartition("-")[2])
     assert sum(cpu_cores(requested[name]["cpu"]) for name in pods) <= cores - 0.375
     assert sum(memory_mb(requested[name]["memory"]) for name in pods) <= cores * 3 * 1024

@@ -25,7 +25,7 @@ OLD = Secrets(monitor_password="m1", todo_password="t1", pcp_password="p1", read
 
 
 class Rounds:
-    """Runs an agent's rounds without a pgpool, and records its calls to pgpool."""
+    """Runs passes (rounds) of an agent's loop without a pgpool, and records the agent's calls to pgpool."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch, run: Path) -> None:
         self.agent = Agent(replace(SETTINGS, secrets=replace(OLD)), run)
@@ -84,7 +84,8 @@ def test_a_terminating_pooler_keeps_serving_while_it_is_unready(
     monkeypatch.setattr(agent_module, "decide", decide)
     rounds.agent.run(stop)
     assert rounds.calls == ["stop"]
-    # Rounds continue, because the primary may change just now, and the pod is unready during them.
+    # After the stop signal the pod reports unready, but its loop keeps running, because the primary may change during
+    # the shutdown.
     assert seen[0] == (False, True)
     assert set(seen[1:]) == {(True, False)}
 

@@ -25,7 +25,10 @@ FIRST = Upstream("postgres-0", HERE, 3)
 
 
 def facts(words: str, **first: Any) -> PoolFacts:
-    """Build facts with `nodes`. All standbys stream from postgres-0, and `first` overrides its fields."""
+    """Build the instances' answers from `words`, in the notation of the helper `nodes`.
+
+    All standbys stream from postgres-0, and `first` overrides fields of postgres-0's answer.
+    """
     found = [replace(node, address=HERE, upstream="postgres-0") for node in nodes(words)]
     return PoolFacts(None, (replace(found[0], **first), *found[1:]))
 
@@ -106,7 +109,7 @@ class Console:
 
 
 class Pool:
-    """A PooledPort that uses postgres-0, whose fake agent requests a hold of `hold_s` seconds."""
+    """A PooledPort whose primary is postgres-0. That instance's fake agent asks to pause PgBouncer for `hold_s`."""
 
     def __init__(self, run: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         self.hold_s: float | None = None
@@ -123,7 +126,7 @@ class Pool:
         self.sees("P1@3 S1@3 S1@3")
 
     def sees(self, words: str) -> list[str]:
-        """Run one round and return all commands so far."""
+        """Pass these instance states to the PooledPort, and return all commands that PgBouncer has received so far."""
         self.port.follow(facts(words), time.monotonic())
         return self.console.done
 

@@ -141,7 +141,7 @@ def test_a_killed_main_process_is_started_again_without_its_old_children(
     eventually(lambda: not pgpool.running)
     child = (tmp_path / "child").read_text()
     pgpool.ensure_running(1, ["up", "up"])
-    # The child has its signal by now. The agent reaps orphans only as PID 1, so here it may remain a zombie.
+    # The child has been signalled by now. It may remain a zombie, because the agent reaps orphans only as PID 1.
     eventually(lambda: not (Path("/proc") / child.strip() / "fd/0").exists())
     assert pgpool.running
     assert pgpool.pids != {old}

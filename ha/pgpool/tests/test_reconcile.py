@@ -1,4 +1,4 @@
-"""The reconciler's rules: given these facts for this long, expect this action."""
+"""The rules that correct pgpool: each case gives pgpool's and the instances' state, a duration, and the action."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def nodes(words: str) -> tuple[Node, ...]:
 
 
 def upstream_of(standby: str, states: list[tuple[str, str]]) -> str:
-    """Return the primary with this standby's history, or else the first instance that does not answer."""
+    """Return the primary with this standby's timeline and epoch, or else the first instance that does not answer."""
     same = [name for name, word in states if word == f"P{standby[1:]}"]
     return [*same, *(name for name, word in states if len(word) == 1), NAMES[0]][0]
 

@@ -33,7 +33,7 @@ NO_PRUNING = {
 
 
 def _is_copy(settings: Settings) -> bool:
-    """Return whether this deployment uses another one's backup volume. Such a restored copy is disposable."""
+    """Return whether this deployment is a disposable copy, restored from another deployment's backup volume."""
     return bool(settings.backup.namespace)
 
 

@@ -39,7 +39,10 @@ ALLOWED = " || ".join(
         ("there", "variables.mine"),
     )
 )
-"""An update that keeps the annotation is allowed, because controllers write to objects of an earlier deployment."""
+"""CEL: the object or the Namespace has no annotation, both have the same, or an update leaves it unchanged.
+
+The last case lets controllers keep updating objects that remain from an earlier deployment.
+"""
 MESSAGE = (
     "'the namespace already has a kube-flask deployment, whose cluster/secret is ' + variables.there + ' and not ' + "
     "variables.mine + '; choose another namespace, or set cluster and secret to the existing values'"

@@ -38,7 +38,8 @@ MESSAGE = (
 
 def add_rollout_policy(chart: Chart, settings: Settings) -> None:
     """Add the policy, and the agents' permission to write the annotation, which a namespace admin cannot grant."""
-    # Always cover five pods: when scaling down to three, the other two must clear their annotation to be deleted.
+    # Always cover five pods. When the cluster shrinks to three, the two surplus pods must still be able to clear their
+    # annotation, or the policy would deny their deletion.
     names = [f"postgres-{ordinal}" for ordinal in range(5)]
     annotate = k8s.PolicyRule(
         api_groups=[""], resources=["pods/status"], resource_names=names, verbs=["patch"]
