@@ -23,9 +23,10 @@ POLL_S = 1.0
 SHOW_EVERY_S = 15.0
 SIZE_JSONPATH = "{.spec.volumeClaimTemplates[0].spec.resources.requests.storage}"
 APPLY: Mapping[Preset, tuple[str, ...]] = {
-    # The chaos suite's mutants also modify these objects, and this apply must override their changes.
+    # The chaos suite modifies these objects when it deploys a deliberately broken variant. This apply must override
+    # those changes.
     "kind": ("apply", "--server-side", "--force-conflicts"),
-    # Client-side apply, which users may also run on a cluster of their own.
+    # This preset uses client-side apply, which users may also run on a cluster of their own.
     "single-node": ("apply",),
 }
 

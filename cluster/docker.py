@@ -199,7 +199,7 @@ def _remove_stale_pid_file(pid_file: Path) -> None:
 
 
 def _block_stray_routes(shell: Shell, settings: Settings) -> None:
-    """Add unreachable routes, so that packets for pod and Service addresses that leak from a node fail here."""
+    """Mark the pod and Service subnets as unreachable on the host, so that packets leaking from a node stop here."""
     if sys.platform != "linux" or os.geteuid() != 0:
         return
     for subnet in (settings.service_subnet, settings.pod_subnet):

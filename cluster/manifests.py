@@ -1,4 +1,4 @@
-"""Generates this cluster's manifests with synth, and reads facts back from them."""
+"""Generates this cluster's manifests with synth (the project's cdk8s app), and reads values back from them."""
 
 import re
 import shutil

@@ -1,4 +1,7 @@
-"""Settings of one `kube-flask` cluster command, read once from the command line and the environment."""
+"""Settings of one `kube-flask` cluster command, read once from the command line and the environment.
+
+synth is the project's cdk8s app, which generates the Kubernetes manifests.
+"""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
@@ -9,7 +12,7 @@ ImageSource = Literal["auto", "pull", "build"]
 IMAGE_SOURCES: tuple[ImageSource, ...] = get_args(ImageSource)
 Preset = Literal["kind", "single-node"]
 PRESETS: tuple[Preset, ...] = get_args(Preset)
-"""The synth presets for which `up` can create a kind cluster."""
+"""The presets (named sets of defaults for synth, the manifest generator) for which `up` can create a kind cluster."""
 
 
 @dataclass(frozen=True)
@@ -40,7 +43,7 @@ class Settings:
     """Name of the kind cluster. The kubectl context is this name with the prefix `kind-`."""
     namespace: str = "kube-flask"
     workers: int = 3
-    """One per PostgreSQL instance, because of their anti-affinity. With 0, all pods run on the control plane."""
+    """One worker per PostgreSQL instance, because of their anti-affinity. With 0, the control plane runs all pods."""
     host_port: int = 8080
     """Port of the todo application on 127.0.0.1."""
     node_port: int = 30080

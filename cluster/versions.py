@@ -3,7 +3,7 @@
 import re
 
 KIND = "0.33.0"
-"""kind, built from `cluster/go/kind` unless a `kind` on PATH is at least this new."""
+"""The version of kind. It is built from `cluster/go/kind` unless a `kind` on PATH is at least this new."""
 
 KUBERNETES = "1.37.2"
 """Kubernetes version of the locally built node image (the Go module k8s.io/kubernetes)."""

@@ -124,11 +124,11 @@ def next_step(
 ) -> ReplaceStep | None:
     """Return the next step in replacing the StatefulSet with one of this volume size, or None when finished.
 
-    `live` is the current StatefulSet and `saved` the copy in the ConfigMap. The result depends only on these, so the
-    replacement resumes after an interruption or a concurrent apply.
+    `live` is the current StatefulSet, and `saved` is the copy that `kube-flask grow` keeps in a ConfigMap meanwhile.
+    The result depends only on these, so the replacement resumes after an interruption or a concurrent apply.
 
     Raises:
-        LookupError: neither exists, or another client is deleting the StatefulSet.
+        LookupError: neither `live` nor `saved` exists, or another client is deleting the StatefulSet.
 
     """
     if live is None:

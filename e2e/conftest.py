@@ -1,4 +1,9 @@
-"""Fixtures and hooks: connect to the cluster, record and check client histories, save logs of failed tests."""
+"""Fixtures and hooks: connect to the cluster, record and check client histories, save logs of failed tests.
+
+The platform is the kube-flask installation under test. A pooler is a pod that runs pgpool and PgBouncer. An experiment
+is a fault scenario of the chaos suite, and a checker verifies one guarantee against the history that the experiment's
+clients recorded.
+"""
 
 import os
 import shutil
@@ -27,12 +32,13 @@ ROOT = Path(__file__).parent.parent
 BUILD = ROOT / "build"
 LOGS = BUILD / "e2e-logs"
 REPORTED_FIGURES = "gap", "rto", "redundancy", "lateness", "steal", "acknowledged"
-"""A figure of a chaos verdict goes into the test report if its name contains one of these words."""
+"""A measurement from a chaos experiment goes into the test report if its name contains one of these words."""
 LATE_FIXTURES = "versions", "recorded", "writers", "held"
-"""Tests that use these fixtures run late, and the first fixture listed runs last.
+"""Tests that use these fixtures run after all others. The earlier a fixture is listed, the later its tests run.
 
-Tests that reinstall the platform run last, and tests that inject faults before them. Before those run the tests that
-fill a pooler, because pgpool then keeps a hundred child processes for two minutes.
+Tests that fill a pooler's connection slots come first among them, then tests that inject faults, then tests that
+reinstall the platform. Filling a pooler disturbs other tests, because pgpool then keeps a hundred child processes for
+two minutes.
 """
 MULTI_NODE = pytest.mark.only_on("kind")
 """Marks tests that break a Kubernetes node or the network between nodes, and so need a multi-node cluster."""
@@ -40,7 +46,7 @@ TARGET = pytest.StashKey[KindTarget]()
 REPORTS = pytest.StashKey[list[pytest.TestReport]]()
 Measured = Callable[[str, object], None]
 Recorded = Callable[..., AbstractContextManager[Recording]]
-"""Takes an experiment or its name, followed by the names of checkers whose findings the test expects."""
+"""The type of the `recorded` fixture. It takes an experiment or its name, then the checkers expected to fail."""
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -88,7 +94,7 @@ def kubectl(settings: Settings) -> Kubectl:
 
 @pytest.fixture(scope="session")
 def _cluster(settings: Settings) -> Iterator[None]:
-    """Create and later delete the cluster for the single-node preset. Other presets use that of `make up`."""
+    """Create and later delete the cluster for the single-node preset. Other presets use the cluster of `make up`."""
     with ExitStack() as stack:
         if settings.preset == "single-node":
             try:

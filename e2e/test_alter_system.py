@@ -19,7 +19,7 @@ INCREASES = {
     "max_prepared_transactions": 3,
     "max_locks_per_transaction": 16,
 }
-"""The increase for each parameter that must be at least as high on a standby as on the primary."""
+"""How much the test raises each parameter. All of them must be at least as high on a standby as on the primary."""
 REPLAYS = "SELECT wait_event <> 'RecoveryPause' FROM pg_stat_activity WHERE backend_type = 'startup'"
 
 

@@ -49,7 +49,7 @@ def history(kubectl: Kubectl, instance: str) -> tuple[list[Any], list[Any]]:
 def test_blackout_during_an_import_with_savepoints(
     target: KindTarget, kubectl: Kubectl, recorded: Recorded
 ) -> None:
-    """Also checks that the recent failovers and decisions are still listed afterwards."""
+    """Besides recovery, check that the failover history and the agents' decision log survive the outage."""
     members = target.facts().members
     with recorded(BLACKOUT) as live, ThreadPoolExecutor(1) as meanwhile:
         before = meanwhile.submit(history, kubectl, members[0])

@@ -1,4 +1,7 @@
-"""A standby replaces a primary from which it received no WAL. Both use one timeline ID but are not confused."""
+"""A standby replaces a primary from which it received no WAL.
+
+Both primaries end up with the same timeline ID. The cluster must still tell their WAL histories apart.
+"""
 
 import pytest
 

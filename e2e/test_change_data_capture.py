@@ -21,7 +21,10 @@ from e2e.support.waiting import TRANSIENT_ERRORS, eventually
 NAME = "e2e_changes"
 """The name of the slot and of its dedicated database. A logical slot decodes one database."""
 ABANDONED = "e2e_gone"
-"""The slot of the consumer that stops. It reads until a switchover, so that a standby's copy ends up ahead of it."""
+"""The slot of the consumer that stops.
+
+That consumer reads until a switchover, so that a standby's copy of the slot ends up ahead of the original.
+"""
 BATCH = 10
 PAUSE_S = 1.0
 ARRIVES_S = 15
@@ -151,7 +154,7 @@ def wait_copied(target: KindTarget, kubectl: Kubectl, consumer: Consumer) -> Non
 def switch_over_and_check_slots(
     target: KindTarget, kubectl: Kubectl, live: Recording, consumer: Consumer
 ) -> None:
-    """Switch over, which stops the second consumer. Check that the former primary syncs the first one's slot."""
+    """Run a switchover, which stops the second consumer. Check that the old primary syncs the first consumer's slot."""
     old = primary(target).name
     with ThreadPoolExecutor(1) as gone:
         reading = gone.submit(psql, kubectl, old, ADVANCE_FOREVER)

@@ -22,7 +22,10 @@ INSTANCE_CREDENTIALS = "postgres-password", "repmgr-password", "peer-token"
 """Credentials that only the PostgreSQL instances use, so changing them affects neither pgpool nor the tests."""
 SPECIAL_CHARACTERS = " :\\'\"%@/ż"
 PROPAGATED_S = 360
-"""90 s for the kubelets to update the files, 60 s for clients to reload them, and a rollout of three instances."""
+"""Timeout for a changed Secret to take effect.
+
+It allows 90 s for the kubelets to update the files, 60 s for clients to reload them, and a rollout of three instances.
+"""
 
 
 def members(target: KindTarget) -> tuple[str, ...]:

@@ -46,7 +46,8 @@ def test_a_standby_is_cloned_in_place_of_its_old_data(
     with small_volume(target, kubectl, standby, spare_mb=150):
         assert free_mb(kubectl, standby) < size_mb
         with recorded("standbys-restarted") as live:
-            # A standby that is promoted without an election gets cloned again.
+            # Trigger a clone by promoting the standby by hand. A standby that is promoted without an election gets
+            # cloned again.
             psql(kubectl, standby, "SELECT pg_promote(false)")
             eventually(
                 lambda: kubectl("logs", standby, "--container=postgres"),

@@ -10,7 +10,7 @@ from e2e.conftest import Recorded
 from e2e.support.platform import assert_no_primary, primary
 
 ALONE_S = 20
-"""Long enough for a lone instance to promote itself, if it wrongly would."""
+"""How long a lone instance is watched: long enough for a wrong self-promotion to show."""
 FIRST, NEXT, LAST = 0, 1, 2
 
 pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]

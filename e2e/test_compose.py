@@ -80,7 +80,7 @@ def test_the_documented_compose_commands_work(stack: Stack) -> None:
     )
     wait = [command for command in until_down if "/readyz" in command]
     outputs = stack.typist.run(until_down)
-    # The last command restarted the database.
+    # Wait for the database, because the last command restarted it.
     stack.typist.run(wait)
     [rows] = (output for command, output in outputs.items() if "SELECT" in command)
     assert TITLE in rows

@@ -1,4 +1,8 @@
-"""Declared databases and roles are created by an apply and isolated from each other. Passwords follow the Secrets."""
+"""Declared databases and roles are created by an apply and isolated from each other. Passwords follow the Secrets.
+
+A declared database or role is one that is listed in the settings. The agent is the kube-flask process that manages
+PostgreSQL in each database pod. A pooler is a pod that runs pgpool and PgBouncer.
+"""
 
 from __future__ import annotations
 
@@ -138,7 +142,8 @@ def drop_declared(target: KindTarget, kubectl: Kubectl, before: Path, more: Path
     listed = ", ".join(f"'{name}'" for name in ROLES)
     drops = [f"DROP DATABASE IF EXISTS {name} WITH (FORCE)" for name in APPLICATIONS]
     psql(kubectl, primary_name, *drops, *(f"DROP ROLE IF EXISTS {name}" for name in ROLES))
-    # Otherwise the agent treats a later declaration of these names as lost objects, and waits a minute to create them.
+    # Delete the agent's record that it created these names. Otherwise, when they are declared again, the agent treats
+    # them as lost objects and waits a minute before it creates them.
     psql(kubectl, primary_name, f"DELETE FROM kube_flask.applied WHERE name IN ({listed})", database="repmgr")
 
 

@@ -24,7 +24,7 @@ from e2e.support.writers import Writers
 
 CACHE_S = 30.0
 PROPAGATED_S = 10.0
-"""Well below the DNS cache time, but long enough for a `kubectl exec` into each pod."""
+"""Timeout for an address change to reach the pods: well below the DNS cache time, but enough to exec into each pod."""
 
 
 @contextmanager

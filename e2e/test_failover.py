@@ -67,7 +67,7 @@ def test_failover_during_an_import_in_which_a_standby_restarted(
     standby = next(instance for instance in target.facts().members if instance != old.name)
     with recorded("pod-lost") as live, target.under_load("savepoints", live.run, live.history):
         live.inject("pod-lost", standby)
-        # The restarted standby accepts no logins until the import ends, so query the primary.
+        # Query the primary, because the restarted standby accepts no logins until the `savepoints` load has ended.
         probe = partial(psql, kubectl, old.name, STREAMS.format(standby))
         eventually(probe, lambda seen: seen == ["0"], within=DEADLINES.promoted)
         eventually(probe, lambda seen: seen == ["1"], within=DEADLINES.healthy)

@@ -14,7 +14,7 @@ from e2e.support.waiting import eventually
 
 SPARE_MB = 400
 FLOOD = "SELECT count(pg_logical_emit_message(false, 'flood', repeat('x', 10000000), true)) FROM generate_series(1, 60)"
-"""600 MB of WAL."""
+"""A statement that writes 600 MB of WAL."""
 
 
 def test_status_reports_free_space(target: KindTarget, kubectl: Kubectl) -> None:
@@ -59,7 +59,7 @@ def test_freeing_space_on_one_of_all_full_volumes_restores_a_primary(
         with suppress(Refused):
             psql(kubectl, primary(target).name, "SET synchronous_commit = local", FLOOD)
         free_space(kubectl, members[1])
-        # That instance becomes primary, through either an election or a switchover.
+        # The only instance with free space becomes primary, through either an election or a switchover.
         eventually(
             lambda: [server.name for server in primaries(target)],
             lambda names: names == [members[1]],

@@ -1,4 +1,8 @@
-"""Cluster-wide settings, and roles restored from another server's dump, break neither the platform nor its clients."""
+"""Cluster-wide settings, and roles restored from another server's dump, break neither the platform nor its clients.
+
+The platform is the kube-flask installation under test. The agent is the kube-flask process that manages PostgreSQL in
+each database pod.
+"""
 
 from __future__ import annotations
 

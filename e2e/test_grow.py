@@ -98,8 +98,8 @@ def test_volumes_grow_while_clients_write(
     target: KindTarget, settings: Settings, kubectl: Kubectl, recorded: Recorded, larger: str, tmp_path: Path
 ) -> None:
     before = pods(kubectl)
-    # Expect findings from the budget checker: while the StatefulSet is deleted, the PodDisruptionBudget counts no pods
-    # and allows no evictions (disruption.go in Kubernetes).
+    # The history check `budget`, which watches the PodDisruptionBudget, is expected to fail. While the StatefulSet is
+    # deleted, the budget counts no pods and allows no evictions (disruption.go in Kubernetes).
     with recorded("quiet", "budget"), expanding(kubectl, claims(kubectl)[0].storage_class):
         with grow(settings, larger) as running:
 

@@ -1,4 +1,7 @@
-"""Idle clients that use all of a pooler's connection slots keep their sessions. New clients are refused at once."""
+"""Idle clients that use all of a pooler's connection slots keep their sessions. New clients are refused at once.
+
+A pooler is a pod that runs pgpool and PgBouncer.
+"""
 
 import json
 import socket
@@ -17,7 +20,7 @@ from e2e.support.kubectl import Kubectl, Refused
 from e2e.support.platform import CONNECT_S, primary, wait_healthy
 
 IDLE_S = 25
-"""An agent that mistook a full pgpool for a hung one would restart it within 20 s."""
+"""How long the clients stay idle. An agent that mistook a full pgpool for a hung one would restart it within 20 s."""
 FULL = "sorry, too many clients already"
 SECRET = "/etc/kube-flask/secrets/todo-password"
 SESSION = "SELECT pg_backend_pid(), pg_is_in_recovery()"

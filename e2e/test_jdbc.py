@@ -15,7 +15,7 @@ from e2e.support.kubectl import Kubectl
 
 PROGRAM = Path(__file__).parent / "jdbc" / "Sessions.java"
 OLD, NEW = "42.7.3", "42.7.7"
-"""The older version rejects SCRAM with fewer than 4096 iterations."""
+"""The driver versions to test. The older one rejects SCRAM with fewer than 4096 iterations."""
 DOWNLOAD_S, RUN_S = 600, 60
 TOOLS = ("java", "mvn")
 

@@ -1,6 +1,8 @@
 """Keeps 5,000 connections open on PgBouncer while 50 clients write, and compares direct, pgpool and PgBouncer access.
 
 Like all clients of this suite, they use no TLS. Latency and CPU time depend on the machine, so they are only recorded.
+
+A pooler is a pod that runs pgpool and PgBouncer.
 """
 
 import os
@@ -82,7 +84,8 @@ def measure_writes(target: KindTarget, kubectl: Kubectl, endpoints: Sequence[End
         after = pgbouncer(kubectl, pods)[0], cpu_seconds(kubectl, *pods)
         assert writers.failed() == []
         assert writers.lost() == set()
-    # Count transactions over an interval as long as that between the two CPU readings of a pod.
+    # Each pod's two CPU readings are `sampling_s + SECONDS` apart, so count the transactions of an equally long
+    # interval.
     waits = [one.waited for one in writers.attempts(since=began) if one.ended < began + sampling_s + SECONDS]
     return {
         "transactions": len(waits),

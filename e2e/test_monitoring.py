@@ -303,7 +303,8 @@ def test_a_changed_password_reaches_the_exporters(
 ) -> None:
     change = {"stringData": {"password": f"an/other@{time.time()}"}}
     kubectl("patch", "secret", f"db-{EXPORTER}", f"--patch={json.dumps(change)}")
-    # The kubelet takes up to 90 s to update the file. pg_replication_is_replica is exported only after a new login.
+    # Wait for exporters that have restarted and report pg_replication_is_replica, which requires a successful login.
+    # The kubelet takes up to 90 s to update the password file.
     restarted = f"pg_replication_is_replica and on (pod) process_start_time_seconds > {time.time() - 2}"
     eventually(lambda: prometheus.pods(restarted), lambda found: found == exporters, within=4 * SOON_S)
 
@@ -311,7 +312,7 @@ def test_a_changed_password_reaches_the_exporters(
 def test_an_alert_fires_only_when_no_standby_acknowledges_writes(
     prometheus: Prometheus, target: KindTarget, kubectl: Kubectl
 ) -> None:
-    # A new cluster may have no backup yet.
+    # Allow the NoBackup alert, because a new cluster may have no backup yet.
     eventually(prometheus.fired, lambda fired: fired <= {"NoBackup"}, within=2 * SOON_S)
     standbys = set(target.facts().members) - {primary(target).name}
     kubectl("delete", "pod", *standbys, "--grace-period=0", "--force")

@@ -144,7 +144,7 @@ def probe_pods(home: str, ours: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def ends(kubectl: Kubectl, server: str) -> tuple[dict[str, Pod], dict[str, Pod]]:
-    """Return the source and the destination pods. They differ for workloads with more than one pod."""
+    """Return the probes' source and destination pods. For a workload with several pods, the two are different pods."""
     callers = {pod["metadata"]["name"]: pod for pod in kubectl.get("pods", "--all-namespaces", MARKED)}
     called = {"job": callers["job"]}
     for kind in ("postgres", "pgpool", "todo", "backup"):
@@ -181,7 +181,7 @@ def wait_reachable(kubectl: Kubectl, server: str, reaches: Mapping[str, set[str]
 
 
 def strict(entrance: str) -> list[str]:
-    """Return the strictest settings. The test clients use NodePorts, so they have the node's address `entrance`."""
+    """Return the strictest settings that admit the test clients, which arrive from the node address `entrance`."""
     return [
         "network.policies=all",
         f"network.clients=network-clients,{entrance}/32",
@@ -205,7 +205,7 @@ def test_only_permitted_clients_connect_and_failover_still_works(
     apply()
     expect(dict.fromkeys(STRICT, PORTS))
     with enforced(settings, kubectl, target.access.control):
-        # The default policies block only the Job's port.
+        # The default policies block only the port of the probe pod `job`.
         expect(dict.fromkeys(STRICT, SERVED))
 
         apply(*strict(target.access.clients.addresses.pool.host))

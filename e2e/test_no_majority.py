@@ -11,7 +11,7 @@ from e2e.support.kubectl import Kubectl, Refused
 from e2e.support.platform import assert_no_primary, primaries, primary
 
 ALONE_S = 30
-"""Much longer than the slowest failover with a majority."""
+"""How long the last instance is watched for a wrong promotion: much longer than the slowest normal failover."""
 
 pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
 
@@ -46,7 +46,7 @@ def test_ha_unlock_promotes_the_last_instance(
         with pytest.raises(Refused, match="so there is nothing to unlock"):
             kubectl(*unlock, "--yes")
         lost = [live.inject("node-killed", standby)]
-        # From now on, every acknowledged write is also on the instance that will survive.
+        # With one standby left, every write acknowledged from now on is also on that standby, which will survive.
         live.wait_steady(DEADLINES.served)
         lost.append(live.inject("node-killed", old))
         assert_no_primary(target, ALONE_S / 2)

@@ -1,4 +1,7 @@
-"""To a client with default settings, pgpool behaves like a single PostgreSQL server."""
+"""To a client with default settings, pgpool behaves like a single PostgreSQL server.
+
+A pooler is a pod that runs pgpool and PgBouncer.
+"""
 
 import base64
 import json
@@ -33,7 +36,7 @@ MIN_ITERATIONS = 4096
 """The SCRAM iteration count that RFC 7677 recommends and JDBC drivers before 42.7.4 require."""
 CANCEL_AFTER_S = 0.5
 CANCELS = 12
-"""Each cancel request is a new connection to the Service, so about half reach the pooler without the session."""
+"""The number of cancel requests. Each is a new connection to the Service, so about half reach the wrong pooler pod."""
 APART_S = 0.2
 """Delay between two fragments of a message, so that pgpool reads them separately."""
 HEADER = 5
@@ -199,7 +202,7 @@ def test_a_fragmented_message_is_reassembled(target: KindTarget, begun: int) -> 
 
 def test_discard_all_restores_the_clients_application_name(target: KindTarget) -> None:
     for number in range(CALLS):
-        # Client-side connection pools do this whenever a connection is returned.
+        # Client-side connection pools run DISCARD ALL whenever a connection is returned.
         with session(target, application_name=f"client {number}") as cursor:
             cursor.execute("DISCARD ALL")
             assert fetch_value(cursor, "SHOW application_name") == f"client {number}"

@@ -2,6 +2,8 @@
 
 The star imports make pytest collect those tests, with their fixtures, in this module too. Tests that replace pooler
 pods are left out, because a pod's log disappears with it. So are tests that measure speed or fill all connection slots.
+
+A pooler is a pod that runs pgpool and PgBouncer.
 """
 
 import json

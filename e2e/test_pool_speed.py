@@ -1,6 +1,8 @@
 """Measures pgpool's overhead with pgbench. Run it alone with `make e2e-full ARGS='-k pool_speed'`.
 
 The limits are on CPU time, because throughput relative to a direct connection depends on the number of free cores.
+
+A pooler is a pod that runs pgpool and PgBouncer.
 """
 
 import shlex

@@ -1,4 +1,7 @@
-"""Mutation tests for the PgBouncer port: disable each safeguard, and check that its test fails as expected."""
+"""Mutation tests for the PgBouncer port: disable each safeguard, and check that its test fails as expected.
+
+A pooler is a pod that runs pgpool and PgBouncer.
+"""
 
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
@@ -26,7 +29,10 @@ ENDED = "terminating connection|server closed the connection|server conn crashed
 
 @dataclass(frozen=True)
 class Safeguard:
-    """A safeguard: the workload that gets the failpoint, the test that must fail, and a pattern for its error."""
+    """A safeguard that a failpoint (a test-only switch) can disable.
+
+    The fields name the workload that gets the failpoint, the test that must then fail, and a pattern for its error.
+    """
 
     pods: str
     test: Callable[..., None]

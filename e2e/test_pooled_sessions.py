@@ -1,4 +1,7 @@
-"""Transaction pooling on the PgBouncer port (pgpool:6432): session state, authentication and query cancellation."""
+"""Transaction pooling on the PgBouncer port (pgpool:6432): session state, authentication and query cancellation.
+
+A pooler is a pod that runs pgpool and PgBouncer.
+"""
 
 import json
 import select
@@ -42,7 +45,7 @@ REFUSED = "authentication failed"
 ROLE, PASSWORD, OTHER = "walter o'pooled", " :\\'\"%@/ż", "another one"
 CANCEL = struct.pack("!ii", 16, 80877102)
 KEY = b"K" + struct.pack("!i", 12)
-"""The headers of a CancelRequest, and of the BackendKeyData message whose eight bytes the request repeats."""
+"""CANCEL is the header of a CancelRequest. KEY is that of BackendKeyData, which carries the eight-byte cancel key."""
 SLEEP_S = 10
 PROPAGATED_S = 240
 """Timeout for a password change, which takes up to three minutes while sessions are open."""
@@ -295,7 +298,8 @@ def test_open_sessions_survive_a_password_change_and_a_switchover(
     sessions = [shop(endpoint, password=before) for endpoint in endpoints]
     assert [execute(session, WHO) for session in sessions] == [[("shop", False)]] * len(endpoints)
     kubectl("patch", "secret", "db-shop", "--patch", json.dumps({"stringData": {"password": OTHER}}))
-    # Poll the pgpool port. A login through PgBouncer would refresh its credentials, which is the agent's job here.
+    # Poll the pgpool port. A login through PgBouncer would make PgBouncer refresh its credentials, and would hide
+    # whether the agent refreshes them.
     for pool in pgpool_endpoints(target):
         eventually(partial(shop, pool, password=OTHER), bool, within=PROPAGATED_S)
     switch_over(target, kubectl)

@@ -17,7 +17,7 @@ INSERT = f"INSERT INTO {LEDGER} (value) VALUES (%s) RETURNING pg_is_in_recovery(
 
 @pytest.fixture(params=["read-write-split", "todo-ro"])
 def split_session(target: KindTarget, request: pytest.FixtureRequest) -> Iterator[psycopg2.extensions.cursor]:
-    """A session in autocommit mode, under each of the two names that turn splitting on."""
+    """Yield an autocommit cursor, once for each application_name that turns read/write splitting on."""
     [pgpool] = target.access.clients.pgpool
     with closing(log_in(target, pgpool, request.param)) as connection, connection.cursor() as cursor:
         yield cursor

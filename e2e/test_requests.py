@@ -45,7 +45,7 @@ AT_ONCE_S = 2
 
 
 def with_workloads(name: str, rates: dict[str, float]) -> Experiment:
-    """Load an experiment with other workloads and without its database bounds, which other tests check."""
+    """Load a chaos experiment with these workloads and without its limits for the database, which other tests check."""
     return load(name).model_copy(update={"workloads": rates, "bounds": {}, "targets": {}})
 
 
@@ -112,7 +112,8 @@ def _slow(target: KindTarget, kubectl: Kubectl) -> Iterator[None]:
 @pytest.mark.full
 @pytest.mark.usefixtures("_slow")
 def test_requests_beyond_capacity_are_refused_immediately(recorded: Recorded, measured: Measured) -> None:
-    # The application sheds no load shortly after a database outage, which an earlier test may have caused.
+    # Wait, because an earlier test may have caused a database outage. For a while after an outage, the application does
+    # not reject excess requests.
     time.sleep(RECOVERY_S)
     with recorded(with_workloads("quiet", TOO_MANY)) as live:
         live.hold(TOO_MANY_S)

@@ -34,7 +34,7 @@ def test_a_rolling_restart_of_all_workloads_loses_no_writes(
     target: KindTarget, kubectl: Kubectl, recorded: Recorded
 ) -> None:
     before = pods(target)
-    # A rollout must meet the same bounds as draining one node after another.
+    # Check the rollout against the limits of the `drain` experiment, which drains one node after another.
     with recorded("drain") as live:
         for kind, name in WORKLOADS:
             kubectl("rollout", "restart", f"{kind}/{name}")

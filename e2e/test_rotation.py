@@ -240,7 +240,7 @@ def kill_primary(target: KindTarget, kubectl: Kubectl, old: str) -> tuple[float,
         [instance for instance in target.access.clients.members if instance != old],
     )
     target.fault("pod-lost", old).inject()
-    # Query from inside the pods, without a password, because that of `monitor` changes during this time.
+    # Query from inside the pods, which needs no password. The password of the role `monitor` is being rotated.
     followers = "SELECT application_name FROM pg_stat_replication WHERE state = 'streaming'"
     eventually(
         lambda: [name for other in others for name in psql(kubectl, other, followers)],
@@ -300,7 +300,7 @@ def assert_only_new_credentials_work(target: KindTarget, kubectl: Kubectl, forme
 
 
 def rotate_application_role(target: KindTarget, settings: Settings, application: Application) -> Login:
-    """Move the application to the twin role, check that the old role's sessions close, and return the old login."""
+    """Move the application to its second role, check that the old role's sessions close, and return the old login."""
     former, routes = application.login, application.routes
     rotate(settings, "--role", OWNER)
     application.restart(login_of(target, CURRENT))
@@ -318,7 +318,10 @@ def rotate_application_role(target: KindTarget, settings: Settings, application:
 
 @pytest.fixture(scope="module")
 def shop(target: KindTarget, kubectl: Kubectl, settings: Settings) -> Iterator[None]:
-    """Declare a database whose owner has a twin role, and enable the exporters. Rotated passwords are not undone."""
+    """Declare a database whose owner has a twin (a second role to alternate with), and enable the exporters.
+
+    Rotated passwords are not restored afterwards.
+    """
     with ExitStack() as stack:
         stack.callback(drop_declared, target, kubectl, [EXPORTER], [EXPORTER])
         own = stack.enter_context(declared(target, kubectl, settings, WANTED, APPLY))

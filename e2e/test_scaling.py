@@ -41,7 +41,7 @@ WRITERS = load("drain").model_copy(
 )
 """The drain experiment, limited to workloads that can reach a primary on any pod, including new ones."""
 MORE_PODS = "budget"
-"""The checker whose findings are expected here, because it assumes exactly three pods."""
+"""The history check that is expected to fail here, because it assumes exactly three pods."""
 FIVE, READERS, NO_READERS = "postgres.nodes=5", "postgres.readers=2", "postgres.readers=0"
 SLOTS = "SELECT count(*) FROM pg_replication_slots WHERE slot_name LIKE 'node%'"
 ROWS = "SELECT count(*) FROM repmgr.nodes WHERE active"
@@ -148,7 +148,8 @@ def test_scaling_from_three_to_five_instances_and_back(
             platform.check(5)
         eventually(lambda: instances_on_page(settings), lambda seen: len(seen) == 5, within=DEADLINES.served)
         for pool in pgpool_endpoints(target):
-            # With five instances, reads go to the primary: a write on just one standby is not acknowledged yet.
+            # With five instances, reads go to the primary. A commit needs more than one standby, so a single standby
+            # could show a write that is not acknowledged yet.
             assert query(target, pool, "todo-ro", "SELECT pg_is_in_recovery()") == [(False,)]
         moments.append(time.monotonic())
         platform.apply(platform.usual)
@@ -248,7 +249,8 @@ def test_volumes_of_an_earlier_cluster_are_cloned(
         for folder, number in ((five, 5), (platform.usual, 3)):
             platform.apply(folder)
             platform.wait_for(number)
-        # The restored cluster restarts at epoch 0, far below the epoch recorded on the two leftover volumes.
+        # The epoch numbers the elections. A restore resets it to 0, far below the epoch recorded on the volumes that
+        # the two removed instances left behind.
         kubectl("exec", "postgres-0", "--", "sh", "-c", "echo kube-flask | ha restore --at latest")
         platform.primary(lambda primary: primary["leads"] == 0)
         platform.wait_for(3)
@@ -278,7 +280,7 @@ def test_read_replicas_serve_reads_but_neither_vote_nor_acknowledge(
     assert serving() == readers | set(target.facts().members) - {primary}
     states = "SELECT sync_state FROM pg_stat_replication WHERE application_name LIKE '%reader%'"
     assert psql(kubectl, primary, states, ROWS, database="repmgr") == ["async", "async", "3"]
-    # Cut off from the voting standbys, the primary still reaches read replicas. They must not keep it primary.
+    # Cut off from the voting standbys, the primary still reaches the read replicas. It must step down anyway.
     with recorded(WRITERS.without(["pgpool-read"])) as live:
         cut = live.inject("members-cut", "primary<>standbys")
         wait_new_primary(target, Server(primary))

@@ -1,4 +1,7 @@
-"""A second platform is accepted in another namespace and refused in the same one. Deleting manifests keeps data."""
+"""A second platform is accepted in another namespace and refused in the same one. Deleting manifests keeps data.
+
+A platform is one installation of kube-flask.
+"""
 
 import os
 import subprocess

@@ -48,7 +48,7 @@ def slow_replay(kubectl: Kubectl, pod: str) -> Iterator[None]:
 
 @contextmanager
 def cordoned(kubectl: Kubectl, pod: str) -> Iterator[None]:
-    """Keep a pod from coming back once it is deleted: its volume is on this node."""
+    """Cordon a pod's node, so that the pod stays down once deleted. Its volume ties it to that node."""
     node = kubectl("get", "pod", pod, "--output=jsonpath={.spec.nodeName}").strip()
     kubectl("cordon", node)
     try:
@@ -67,7 +67,8 @@ def test_replay_lag_on_one_standby_does_not_block_a_failover(target: KindTarget,
             lambda backlogs: backlogs[0] == 0 and backlogs[1] >= 50,
             within=DEADLINES.served,
         )
-        # The slow standby must not have flushed more by chance. It reconnects only after its replay.
+        # Disconnect the slow standby and write more, so that the other standby is certain to have more WAL and wins the
+        # election. The slow standby reconnects only after it has replayed its backlog.
         psql(kubectl, old.name, DISCONNECT.format(slow), *WRITE)
         began = time.monotonic()
         kubectl("delete", "pod", old.name, "--grace-period=0", "--force")

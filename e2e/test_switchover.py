@@ -1,4 +1,7 @@
-"""PgBouncer sessions (pgpool:6432) get no error in a switchover, and lose only in-flight transactions in a failover."""
+"""PgBouncer sessions (pgpool:6432) get no error in a switchover, and lose only in-flight transactions in a failover.
+
+A pooler is a pod that runs pgpool and PgBouncer.
+"""
 
 import os
 import re
@@ -38,10 +41,10 @@ from e2e.test_postgres_parameters import ROLLOUT_S, Apply, apply, parameter_valu
 SESSIONS = 200
 DRAINS = 20
 WAIT_S = 3.0
-"""The limit for the 95th percentile of each drain's longest transaction latency."""
+"""The latency limit for drains. Each drain has a slowest transaction, and their 95th percentile must meet the limit."""
 FINISHES_S, TOO_LONG_S = 5, 60
 LOW_LOAD_LINE = "before the switchover"
-"""Part of the line that the primary logs after waiting for low load, just before it pauses the poolers."""
+"""Part of a log line. Before a switchover, the primary waits for low load, logs this line, and pauses PgBouncer."""
 NOTICED_S = 1.0
 """Time for the poolers to detect a failed primary and start queueing transactions."""
 LEFT_BEHIND_S = 5.0
@@ -87,7 +90,7 @@ def assert_no_client_errors(writers: Writers, measured: Measured) -> None:
 
 
 def not_in_flight(writers: Writers, lost: float, noticed: float) -> list[Attempt]:
-    """Return the failures not caused by being in flight: those that ended before `lost` or began after `noticed`."""
+    """Return the failed writes that were not in flight between the fault (`lost`) and its detection (`noticed`)."""
     return [one for one in writers.failed() if one.ended < lost or one.began > noticed]
 
 
@@ -153,7 +156,8 @@ def test_a_switchover_waits_for_a_transaction_without_client_errors(
     with slow.cursor() as cursor, ThreadPoolExecutor() as threads:
         cursor.execute(f"BEGIN; {INSERT}", ("slow",))
         switchover = threads.submit(switch_over, target, kubectl)
-        # Start the delay only now. Otherwise the transaction could end while the primary still waits for low load.
+        # Start the sleep only when the poolers are about to be paused. Before that, the primary waits for low load, and
+        # the transaction could end during that wait.
         wait_until_pausing(target, old, began, switchover)
         cursor.execute(f"SELECT pg_sleep({FINISHES_S})")
         cursor.execute("COMMIT")

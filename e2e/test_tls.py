@@ -170,7 +170,7 @@ def test_a_running_platform_can_switch_to_require(
     tmp_path: Path,
     measured: Measured,
 ) -> None:
-    # A rollout must meet the same bounds as draining one node after another.
+    # Check the rollout against the limits of the `drain` experiment, which drains one node after another.
     with recorded(with_http_writers("drain")) as live:
         apply("tls.mode=require")
         live.wait_steady()

@@ -1,4 +1,7 @@
-"""A new primary fails before any standby follows it. The next one reuses its timeline ID, but they are not confused."""
+"""A new primary fails before any standby follows it, so the next primary reuses its timeline ID.
+
+The cluster must still tell the WAL histories of the two primaries apart.
+"""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Upgrades an earlier release while clients write. No write is lost, and write downtime stays within a drain's."""
+"""Upgrades an earlier release while clients write. No write is lost, and write downtime meets a node drain's limit."""
 
 from collections.abc import Iterator
 from dataclasses import dataclass

@@ -68,7 +68,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
 def missing_packages(extra: str) -> list[str]:
     """Return the packages of an optional dependency group that are not installed."""
     if not _installed("kube-flask"):
-        # Running from a checkout, whose virtual environment has every extra.
+        # The command runs from a checkout, whose virtual environment has all optional dependencies.
         return []
     wanted = [
         text for text in metadata.requires("kube-flask") or () if re.search(rf"extra == .{extra}\W", text)

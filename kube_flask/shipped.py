@@ -34,7 +34,7 @@ HERE = f"{PROGRAM}/shipped.py"
 SOURCE = (".gitignore", "LICENSE", "README.md", "pyproject.toml")
 """The additional files that an sdist needs to build a wheel."""
 MODEL_CHECKER = "ha/quorum/model/"
-"""Only for development: nothing imports it at run time."""
+"""The model checker is left out of the package, because it is a development tool that nothing imports at run time."""
 
 
 class Shipped(BuildHookInterface[Any]):
@@ -55,10 +55,10 @@ class Shipped(BuildHookInterface[Any]):
 
 
 def tracked(root: Path, parts: tuple[str, ...]) -> list[str]:
-    """Return the files below these parts that git tracks, without tests and the model checker.
+    """Return the files below the paths in `parts` that git tracks, without tests and the model checker.
 
-    A tree without `.git` is an sdist or a downloaded archive, and started with tracked files only. There, .gitignore
-    excludes what was generated since, such as `.venv` and compiled files.
+    A tree without `.git` is an sdist or a downloaded archive, so it originally held only tracked files. In such a tree,
+    .gitignore excludes what was generated since, such as `.venv` and compiled files.
     """
     if (root / ".git").exists():
         # safe.directory lets git read a checkout that another user owns, as in a container.

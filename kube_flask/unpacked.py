@@ -26,7 +26,7 @@ def folder(environment: Mapping[str, str] = os.environ) -> Path:
     `up` writes builds and downloads next to the sources, so it works on a copy and never on the installed package.
     """
     if not PACKAGED.is_dir():
-        # A checkout, or an editable install of one.
+        # The command runs from a checkout or an editable install, so the sources are used in place.
         return PACKAGED.parent.parent
     base = environment.get("XDG_CACHE_HOME")
     programs = (Path(base) if base else Path.home() / ".cache") / "kube-flask" / "program"

@@ -1,4 +1,7 @@
-"""The current state of the Google Cloud project and the cluster, parsed from gcloud's and kubectl's JSON output."""
+"""The current state of the Google Cloud project and the cluster, parsed from gcloud's and kubectl's JSON output.
+
+"Our label" is the label that `kube-flask up` puts on every resource that it creates.
+"""
 
 import json
 import re
@@ -11,14 +14,17 @@ from cluster.gke.settings import DISK_LABEL, LABEL, ZONE, GkeSettings
 DRIVER = "pd.csi.storage.gke.io"
 """The CSI driver of persistent disks; its volume handles are projects/P/zones/Z/disks/NAME."""
 CLAIM = "kubernetes.io/created-for/pvc/"
-"""Key prefix in the JSON that the CSI driver writes into a disk's description, naming the disk's claim."""
+"""The CSI driver names a disk's claim in the disk's JSON description, under keys with this prefix."""
 BOOT = "goog-gke-node"
 """GKE's label on boot disks. The node pool label cannot identify them, because data volumes have it too."""
 
 
 @dataclass(frozen=True)
 class Cluster:
-    """A GKE cluster from `clusters list`. `ours`: it has our label. `about` describes its nodes and version."""
+    """A GKE cluster from `clusters list`.
+
+    `ours` is true if the cluster has the label that `up` sets. `about` describes its nodes and version.
+    """
 
     status: str
     ours: bool
@@ -43,7 +49,10 @@ class Disk:
 
 @dataclass(frozen=True)
 class Facts:
-    """Everything that a plan depends on. A field that has not been queried has the value of an empty project."""
+    """The cloud state from which `up` and `down` plan their commands.
+
+    Until a field has been queried, it has the value that an empty project would give.
+    """
 
     wanted: Mapping[str, str] = field(default_factory=dict)
     """The images that this checkout needs: target → reference with a content-hash tag."""
@@ -53,14 +62,14 @@ class Facts:
     zones: tuple[str, ...] = ()
     """The region's zones whose status is UP."""
     quota: Mapping[str, float] = field(default_factory=dict)
-    """The remaining amount of each regional quota. `cpus` holds the same for the project-wide quotas."""
+    """The remaining amount of each regional quota. The field `cpus` holds the remaining project-wide quotas."""
     cpus: Mapping[str, float] = field(default_factory=dict)
     repository: bool | None = None
     """Whether the Artifact Registry repository named after the cluster has our label; None if it does not exist."""
     node_account: bool | None = None
     """Whether the nodes' service account has our label; None if it does not exist."""
     roles: frozenset[str] = frozenset()
-    """That account's IAM roles in the project. `readers` holds its roles on the repository."""
+    """The project-level IAM roles of the nodes' service account. `readers` holds its roles on the repository."""
     readers: frozenset[str] = frozenset()
     cluster: Cluster | None = None
     operation: str = ""

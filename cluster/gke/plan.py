@@ -1,4 +1,7 @@
-"""Pure functions that decide which resources to create or delete, and when to stop with an error."""
+"""Pure functions that decide which resources to create or delete, and when to stop with an error.
+
+"Our label" is the label that `kube-flask up` puts on every resource that it creates.
+"""
 
 import math
 from collections.abc import Iterator, Mapping, Sequence
@@ -108,7 +111,7 @@ def quota_shortfall(s: GkeSettings, f: Facts, *, upgrade: bool, private: bool) -
         "SSD_TOTAL_GB": nodes * s.disk_gb + VOLUMES_GB,
         "IN_USE_ADDRESSES": 1 if private else nodes + 1,
     }
-    # Take only this one from the project-wide quotas: the others have the same names as the regional ones.
+    # Of the project-wide quotas, take only the CPU quota: the others have the same names as the regional ones.
     left = {**f.quota, GLOBAL_CPUS: f.cpus.get(GLOBAL_CPUS, math.inf)}
     lacking = (name for name, need in needed.items() if left.get(name, need) < need)
     return ", ".join(f"{name}: {needed[name]} needed, {left[name]:g} left" for name in lacking)

@@ -67,7 +67,8 @@ def down(
     plan.guard("", s, run.facts)
     steps = [*(DOWN_IN_CLUSTER if plan.is_reachable(run.facts) else ()), *DOWN]
     if plan.is_reachable(run.facts):
-        # If `up` was interrupted before it labelled the disks, only Kubernetes knows about them.
+        # Fetch the kubeconfig and list the volumes. If `up` was interrupted before it labelled the disks, only
+        # Kubernetes knows about them.
         run.ensure(shell, DOWN_IN_CLUSTER[0])
         run.query(shell, "volumes")
     if dry:

@@ -21,7 +21,7 @@ COMMANDS: Mapping[str, Any] = yaml.safe_load(
     Path(__file__).with_name("create_and_delete_cluster.yaml").read_text()
 )
 REQUIRED_QUERIES = frozenset({"account", "project_state"})
-"""If one of these queries fails, all others would fail too, each slowly. So a dry run stops there."""
+"""A dry run stops if one of these queries fails, because all other queries would then fail too, each slowly."""
 
 
 @dataclass(frozen=True)
@@ -50,7 +50,7 @@ def filled(line: str, s: GkeSettings, it: object = None) -> str:
         "project": f"--project={s.project}",
         "json": f"--format=json --project={s.project}",
         "member": f"--member=serviceAccount:{s.node_account}",
-        # Without this, gcloud edits the user's kubeconfig and switches its current context.
+        # Give gcloud a separate kubeconfig. Otherwise it edits the user's kubeconfig and switches the current context.
         "own": f"env {shlex.quote(f'KUBECONFIG={s.kubeconfig}')}",
         "kubectl": shlex.join(s.kubectl),
         "python": shlex.quote(sys.executable),
@@ -61,7 +61,7 @@ def filled(line: str, s: GkeSettings, it: object = None) -> str:
 
 @dataclass
 class Run:
-    """One run of `up` or `down`. Its facts accumulate from step to step."""
+    """One run of `up` or `down`. `facts` accumulates the results of each step's queries."""
 
     settings: GkeSettings
     pending: Callable[[GkeSettings, Facts], plan.Pending]

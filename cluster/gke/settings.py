@@ -16,7 +16,7 @@ MIN_ZONES = 2
 PROJECT = re.compile(r"[a-z][-a-z0-9]{4,28}[a-z0-9]")
 REGION = re.compile(r"[a-z]+-[a-z]+[0-9]+")
 ZONE = re.compile(r"([a-z]+-[a-z]+[0-9]+)-[a-z]")
-"""Excludes AI zones such as `us-central1-ai1a`, which fail together with their parent zone."""
+"""Matches a zone name, but not AI zones such as `us-central1-ai1a`, which fail together with their parent zone."""
 NAME = re.compile(r"[a-z]([-a-z0-9]{0,22}[a-z0-9])?")
 MACHINE = re.compile(r"[a-z][a-z0-9]*-[a-z]+-([2-9]|[1-9][0-9]+)")
 """A predefined machine type with at least the two cores that the preset `gke` needs per node."""
@@ -33,7 +33,7 @@ class GkeSettings(Settings):
     zones: tuple[str, ...] = ()
     """The nodes' zones. If empty, the region's first two available zones are used."""
     machine_type: str = "e2-standard-2"
-    """Four such nodes plus two surge nodes in an upgrade use 12 CPUs, which is a new project's whole quota."""
+    """With this type, four nodes plus two surge nodes in an upgrade use 12 CPUs, a new project's whole quota."""
     nodes_per_zone: int = 2
     channel: str = "regular"
     private_nodes: bool = False
@@ -43,7 +43,7 @@ class GkeSettings(Settings):
     disk_gb: int = 30
     """Boot disk size. Balanced disks count towards the SSD quota, which is 250 GB per region in a new project."""
     ready_timeout_s: int = 900
-    """Allows for creating and attaching the disks, and for pgpool's rollout at 35 s per pod."""
+    """Long enough to create and attach the disks, and to roll out pgpool at 35 s per pod."""
     balancer_timeout_s: int = 600
 
     def __post_init__(self) -> None:

@@ -16,7 +16,7 @@ from cluster.steps import duration, relevant_tail
 
 QUERY_TIMEOUT_S = 120
 CHANGE_TIMEOUT_S = 45 * 60
-"""Creating or deleting a regional cluster usually takes 5 to 10 minutes."""
+"""Timeout for a command that changes something. Creating or deleting a regional cluster often takes 5 to 10 minutes."""
 SHOW_EVERY_S = 15.0
 ATTEMPTS = 6
 PAUSE_S = 10.0

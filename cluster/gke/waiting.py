@@ -12,7 +12,10 @@ from cluster.shell import Shell, StepFailed, as_step_failure
 from cluster.waiting import attempts
 
 OLDEST_KUBERNETES = "1.33.1-gke.1779000"
-"""The load balancer class needs this (docs.cloud.google.com, LoadBalancer Service parameters); dist/ needs 1.33.1."""
+"""The oldest GKE version that supports the load balancer class in the manifests.
+
+Source: docs.cloud.google.com, LoadBalancer Service parameters. The manifests in dist/ need Kubernetes 1.33.1 anyway.
+"""
 KUBECTL_TIMEOUT_S = 120.0
 POLL_S = 2.0
 SHOW_EVERY_S = 15.0

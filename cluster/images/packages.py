@@ -22,7 +22,7 @@ COLOUR = re.compile(r"\x1b\[[0-9;]*m")
 
 
 def platform_settings(preset: str | None, files: Sequence[Path], sets: Sequence[str]) -> Platform:
-    """Load the user's settings as synth will. Raises synth's UsageError, which is a ValueError."""
+    """Load the user's settings like synth, the manifest generator. Raises synth's UsageError, a ValueError."""
     # Suppress warnings here: synth prints them when it writes the manifests.
     return load(preset, files, sets, say=lambda line: None)
 

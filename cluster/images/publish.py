@@ -1,4 +1,7 @@
-"""`kube-flask images`: builds and pushes the images that the manifests refer to, for use on your own cluster."""
+"""`kube-flask images`: builds and pushes the images that the manifests refer to, for use on your own cluster.
+
+synth is the project's cdk8s app, which generates the Kubernetes manifests.
+"""
 
 import re
 from collections.abc import Mapping, Sequence
@@ -19,9 +22,9 @@ UPDATE = re.compile(r"-\d{12}$")
 
 
 def by_content(settings: Settings, source: Source, registry: str) -> dict[str, str]:
-    """Return Dockerfile target → image reference, tagged with a content hash that is known before the build.
+    """Map each Dockerfile target to an image reference whose tag is a content hash, known before the build.
 
-    Unlike the tags for kind, this hashes the base image's name and not its ID, so it is the same on every machine.
+    Unlike the tags for kind, the hash covers the base image's name and not its ID, so it is the same on every machine.
     """
     name, inputs = base.name(source), builder.INPUTS
     keys = {target: packages.key(settings, target, inputs[target], name) for target in inputs}
@@ -29,7 +32,7 @@ def by_content(settings: Settings, source: Source, registry: str) -> dict[str, s
 
 
 def references(names: Sequence[str], registry: str | None) -> dict[str, str]:
-    """Return Dockerfile target → reference to build, with `registry` (host/path) in place of the prefix in `names`.
+    """Map each Dockerfile target to its image in `names`, with `registry` (host/path) replacing the image's prefix.
 
     Raises:
         StepFailed: an image has no target in the Dockerfile.
@@ -45,7 +48,7 @@ def references(names: Sequence[str], registry: str | None) -> dict[str, str]:
 
 
 def named(settings: Settings, source: Source, registry: str | None, tags: Tags) -> dict[str, str]:
-    """Return Dockerfile target → reference to build.
+    """Map each Dockerfile target to the image reference to build, tagged by content hash or by release.
 
     Raises:
         StepFailed: an image has no target in the Dockerfile.

@@ -6,8 +6,8 @@ from pathlib import Path
 
 __all__ = ["GROUPS", "raise_weights"]
 
-# Each kind node does the work of a whole machine, so four nodes in one cgroup of default weight starve next to two busy
-# processes. With clients on the same two cores, failovers take twice as long without this.
+# Each kind node does the work of a whole machine. At the default weight, two busy host processes are enough to starve
+# the four nodes, which share one cgroup. With clients on the same two cores, failovers then take twice as long.
 GROUPS: Mapping[Path, int] = {
     Path("/sys/fs/cgroup/cpu/docker/cpu.shares"): 16 * 1024,
     Path("/sys/fs/cgroup/docker/cpu.weight"): 16 * 100,

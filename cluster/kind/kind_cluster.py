@@ -19,7 +19,8 @@ from cluster.shell import Shell, StepFailed
 
 READY_TIMEOUT_S = 180
 
-# kubeadm schedules both CoreDNS replicas while the control plane is the only node, so they need spreading.
+# This patch spreads the CoreDNS replicas over the nodes. kubeadm schedules both while the control plane is the only
+# node.
 SPREAD_DNS = {
     "spec": {
         "template": {
@@ -61,7 +62,7 @@ def known_addresses(settings: Settings) -> dict[str, str]:
 
 
 def conflicting_cluster(running: Iterable[str], settings: Settings) -> Settings | None:
-    """Return the settings of another preset's cluster if it is running: it uses the same port and the whole machine."""
+    """Return the settings of another preset's running cluster, which would compete for the host port and the CPU."""
     plain = Settings(root=settings.root, cache=settings.cache)
     ours = {other.name: other for other in (for_preset(plain, preset) for preset in PRESETS)}
     return next((ours[name] for name in running if name in ours and name != settings.name), None)
@@ -185,7 +186,8 @@ def kubelet_patch(host: Host) -> dict[str, Any]:
     if host.cgroup_v1:
         patch |= {"cgroupDriver": "cgroupfs", "failCgroupV1": False}
     if host.lacks_sys_resource:
-        # Without the capability, oom_score_adj cannot be lowered. The kubelet tolerates that only in this mode.
+        # Without CAP_SYS_RESOURCE, the kubelet cannot lower oom_score_adj. It tolerates that failure only with this
+        # feature gate.
         patch["featureGates"] = {"KubeletInUserNamespace": True}
     return patch
 

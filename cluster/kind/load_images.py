@@ -25,7 +25,7 @@ def ensure(shell: Shell, settings: Settings, source: Source) -> str:
         built = builder.build(shell, settings, source, references)
         if not built or builder.tags(shell, settings, source) == tags:
             break
-        # The images may contain newer files than their content-hash tags claim.
+        # Build again, because the images may contain newer files than their content-hash tags claim.
         shell.say("the sources changed during the build; rebuilding")
         shell.run(["docker", "image", "rm", "--force", *built])
     else:

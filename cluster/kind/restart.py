@@ -25,8 +25,8 @@ PLACEHOLDER_S = 60
 def displaced(known: Mapping[str, str], now: Mapping[str, tuple[bool, str]]) -> list[str]:
     """Return the nodes that are stopped or have a different address, ordered by their original addresses.
 
-    `known` holds the addresses at creation, and `now` the result of `health.containers`. The list is empty if the two
-    name different nodes.
+    `known` holds the addresses at creation, and `now` the result of `health.containers`. The list is empty if `known`
+    and `now` do not contain the same nodes.
     """
     if known.keys() != now.keys():
         return []

@@ -9,7 +9,7 @@ from cluster.settings import Settings
 from cluster.steps import Step
 
 STEP_NAMES = ("tools", "engine", "base", "node", "cluster", "images", "synth", "apply", "todo")
-"""For `--help`, which must list the steps without choosing an image source."""
+"""The step names for `--help`, which must list them without deciding whether images are pulled or built."""
 
 
 def steps(settings: Settings, source: Source) -> list[Step]:

@@ -5,7 +5,8 @@ from cluster.offline.sources import Source
 from cluster.settings import Settings
 from cluster.shell import Shell, StepFailed
 
-# The paths that debian:*-slim omits. DPKG also excludes those under usr/ from later package installations.
+# The paths that debian:*-slim omits. The dpkg configuration in `DPKG` keeps later package installations from recreating
+# those under usr/.
 UNWANTED = (
     "usr/share/doc",
     "usr/share/man",

@@ -51,7 +51,7 @@ NODE_PROGRAMS = (
 
 
 def key_of(program: Program, root: Path) -> str:
-    """Return the content key of a program: its module's own files (go.sum pins the rest) and its flags."""
+    """Return a hash of a program's flags and its module's own files. go.sum, one of them, pins the dependencies."""
     folder = root / "cluster" / "go" / program.folder
     return content_key([folder], program.package, program.flags, root=root)
 
@@ -128,7 +128,7 @@ def toolchain(shell: Shell) -> Path:
     version = shell.require_output(["go", "version"])
     if at_least(version, SELF_UPDATING_GO):
         return Path("go")
-    # "go version go1.19.8 linux/amd64"
+    # The output looks like "go version go1.19.8 linux/amd64".
     system = version.split()[-1].replace("/", "-")
     shell.say(f"fetching go {GO}")
     module = f"golang.org/toolchain@v0.0.1-go{GO}.{system}"
@@ -137,7 +137,8 @@ def toolchain(shell: Shell) -> Path:
         ["go", "mod", "download", "-json", module], timeout_s=FETCH_S, advice=advice
     )
     folder = Path(json.loads(output)["Dir"])
-    # Files in a module are not executable. A newer Go sets these modes itself (cmd/go/internal/toolchain).
+    # Make the toolchain's programs executable, because a downloaded module has no executable files. A newer Go does the
+    # same (cmd/go/internal/toolchain).
     for program in [*(folder / "bin").iterdir(), *(folder / "pkg" / "tool").rglob("*")]:
         if program.is_file():
             program.chmod(0o555)

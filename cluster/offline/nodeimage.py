@@ -82,7 +82,10 @@ def _build(shell: Shell, settings: Settings, image: str, base_image: str) -> Non
 
 
 def _create_context(context: Path, settings: Settings) -> None:
-    """Create the node image's build context. No links to binaries: Docker would reuse an earlier build's file."""
+    """Create the node image's build context.
+
+    The binaries are copied and not linked, because with links Docker would reuse the file from an earlier build.
+    """
     if context.exists():
         shutil.rmtree(context)
     shutil.copytree(settings.root / "cluster" / "node", context)

@@ -194,7 +194,7 @@ def _wait_for_resize(shell: Shell, kubectl: Kubectl, size: str) -> str:
         summary = "; ".join(f"{name} {status}" for name, status in statuses.items())
         shell.say(summary)
         try:
-            # Every change restarts the timeout.
+            # Wait only for the next change of status, so that every change restarts the timeout.
             statuses = wait_for(pending, until=statuses.__ne__, timeout_s=STALL_TIMEOUT_S, interval_s=POLL_S)
         except WaitTimeout:
             raise StepFailed(

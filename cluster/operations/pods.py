@@ -27,10 +27,14 @@ SECRETS_DIR = "/etc/kube-flask/secrets"
 HELPER = "ha.commands.rotation"
 """The module that handles a request inside a pod. It prints what the pod is still waiting for, or nothing."""
 OLDER_RELEASE = re.compile(rf"No module named {HELPER}|KeyError: '(answers|\w+_follows)'")
-"""The errors of a pod whose release lacks the helper or one of its requests."""
+"""Matches the errors of a pod whose release is too old to have the HELPER module or to know a request."""
 KUBECTL_TIMEOUT_S, POLL_S = 45.0, 2.0
 STEP_TIMEOUT_S = 300.0
-"""Allows for the kubelet's Secret update (90 s), the primary's wait for clients (60 s), a failover, and 60 s again."""
+"""Timeout for a step, sized for the worst case.
+
+The kubelet takes up to 90 s to update a Secret volume. The primary then waits 60 s for clients before it changes a
+password. A failover can make that wait start over.
+"""
 
 
 @dataclass(frozen=True, repr=False)
@@ -101,7 +105,7 @@ class Pods:
         self.kubectl("patch", "secret", name, "--type=merge", "--patch-file=/dev/stdin", payload=patch)
 
     def refresh_secret_volumes(self) -> None:
-        """Annotate the pods: a kubelet updates Secret volumes when the pod changes, otherwise only within 90 s."""
+        """Annotate the pods, so that the kubelet updates their Secret volumes now instead of within 90 s."""
         annotation = f"kube-flask/rotated={time.time():.0f}"
         try:
             self.kubectl("annotate", "pods", f"--selector={'='.join(PART_OF)}", "--overwrite", annotation)
@@ -154,7 +158,7 @@ class Pods:
 
     def send(self, components: Sequence[str], request: Mapping[str, Any]) -> dict[str, str]:
         """Send a request to each pod once. Return pod → its error or what it still waits for; never raises."""
-        # Lowest priority, so that starting Python does not take CPU from the agent in the same container.
+        # Run at the lowest priority, so that starting Python does not take CPU from the HA agent in the same container.
         program = "nice", "-n19", "/opt/kube-flask/bin/python3", "-m", HELPER
         replies = self._on_each_pod(components, lambda pod: self._exec(pod, *program, payload=request))
         return replies or {components[0]: "there is no such pod"}

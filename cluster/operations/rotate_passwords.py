@@ -3,6 +3,9 @@
 The command writes Secrets, waits until the agents have applied them, and then terminates the sessions that used the old
 password. It keeps no state outside the Secrets, so it can be interrupted at any step. This module rotates an
 application's password; rotate_platform_passwords.py rotates kube-flask's internal ones.
+
+An application alternates between two roles, the second of which is called the twin. The idle role is the one that it is
+not using. An agent is the kube-flask process that manages each pod.
 """
 
 import json
@@ -25,7 +28,10 @@ from synth.constructs.create_secret import filled, new_password
 __all__ = ["Login", "idle_login", "login_pair", "rotate", "run"]
 
 PREVIOUS_ROLE = "kube-flask/former-role"
-"""Annotates an application's Secret until `--finish`: the previous role, which running pods may still use."""
+"""An annotation on an application's Secret that names the previous role, which running pods may still use.
+
+`--finish` removes the annotation.
+"""
 Plan = tuple[list[Task], str]
 """The steps, and the message to print after them."""
 
@@ -132,7 +138,11 @@ def login_pair(roles: Mapping[str, Any], name: str) -> tuple[Login, Login]:
 
 
 def idle_login(both: tuple[Login, Login], current: Secret | None) -> Login:
-    """Return the role that the application is not using. Without a `-current` Secret, it uses the first one."""
+    """Return the role that the application is not using.
+
+    `current` is the `-current` Secret, which names the role in use. Without that Secret, the application uses the first
+    role.
+    """
     first, twin = both
     return first if current is not None and current.values.get("user") == twin.user else twin
 

@@ -116,7 +116,7 @@ class PlatformRotation:
 
             def speed_up(user: str = user) -> None:
                 pods.refresh_secret_volumes()
-                # The primary delays a password change for a minute if the role has sessions.
+                # Terminate the role's sessions. While it has any, the primary delays a password change for a minute.
                 pods.send(INSTANCES, {"do": "end_sessions", "users": [user]})
 
             pods.wait_for_all(INSTANCES, {"do": "server_takes", "passwords": {user: password}}, speed_up)

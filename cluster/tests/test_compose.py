@@ -24,7 +24,7 @@ def test_a_service_is_a_target_of_the_dockerfile_and_locked_down(name: str) -> N
 
 
 def test_services_restart_after_a_reboot() -> None:
-    # "on-failure" would not restart them when the Docker daemon restarts.
+    # The policy "on-failure" would not restart the services when the Docker daemon restarts.
     assert {service["restart"] for service in SERVICES.values()} == {"unless-stopped"}
 
 

@@ -67,7 +67,7 @@ def test_the_model_checker_is_not_shipped_and_no_shipped_code_imports_it(
 ) -> None:
     root = Path(__file__).parents[2]
     assert MODEL_CHECKER in (root / ".dockerignore").read_text().splitlines()
-    # hatchling is installed only in the isolated environment of a build.
+    # Stub hatchling, which is installed only in the isolated environment of a build.
     hooks = SimpleNamespace(BuildHookInterface=list)
     monkeypatch.setitem(sys.modules, "hatchling.builders.hooks.plugin.interface", hooks)
     names = runpy.run_path(str(root / "kube_flask/shipped.py"))["tracked"](root, ("ha",))

@@ -33,9 +33,9 @@ def objects(tmp_path_factory: pytest.TempPathFactory) -> list[Doc]:
 
 
 def table(heading: str, columns: int) -> set[tuple[str, ...]]:
-    """Return every combination of the `names` in the first cells of each row.
+    """Parse the table under `heading` into tuples, one per combination of the backquoted names in a row.
 
-    A cell without a name stands for ALL, unless it contains "none".
+    Only the first `columns` cells of a row count. A cell without a name stands for ALL, unless it contains "none".
     """
     section = PAGE.split(f"\n## {heading}\n")[1].split("\n## ")[0]
     rows = [line.split("|")[1 : columns + 1] for line in section.splitlines() if line.startswith("|")][2:]

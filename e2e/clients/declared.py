@@ -1,4 +1,8 @@
-"""Declares application databases on the test cluster with the manual's commands, and removes them afterwards."""
+"""Declares application databases on the test cluster with the manual's commands, and removes them afterwards.
+
+A declared database or role is one that is listed in the settings. The agent is the kube-flask process that manages
+PostgreSQL in each database pod. A pooler is a pod that runs pgpool and PgBouncer.
+"""
 
 from __future__ import annotations
 
@@ -32,7 +36,7 @@ __all__ = ["Declared", "declared", "namespace"]
 CREATED_S = 90
 """Timeout for a new database: a Job creates the Secrets, which agents and poolers poll every few seconds."""
 UNDECLARE_DELAY_S = 10
-"""Time for every agent to see that the databases are no longer declared. Until then it would recreate them."""
+"""Time for every agent to see that the databases are no longer declared. Until then, an agent would recreate them."""
 READ_SERVICE = "chaos-declared-ro"
 
 
@@ -165,7 +169,8 @@ def drop_declared(
     primary_name = primary(target).name
     drops = [f'DROP DATABASE IF EXISTS "{name}" WITH (FORCE)' for name in databases]
     psql(kubectl, primary_name, *drops, *(f'DROP ROLE IF EXISTS "{name}"' for name in roles))
-    # Otherwise the agent treats a later declaration of these names as lost objects, and waits a minute to create them.
+    # Delete the agent's record that it created these names. Otherwise, when they are declared again, the agent treats
+    # them as lost objects and waits a minute before it creates them.
     listed = ", ".join(f"'{name}'" for name in roles)
     psql(kubectl, primary_name, f"DELETE FROM kube_flask.applied WHERE name IN ({listed})", database="repmgr")
 

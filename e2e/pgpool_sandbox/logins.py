@@ -52,7 +52,7 @@ def _client_key(salt: bytes, iterations: int) -> bytes:
 
 
 class Case:
-    """A connection to pgpool whose every choice follows from `seed`."""
+    """A connection to pgpool. All random choices derive from `seed`, so a case can be reproduced."""
 
     def __init__(self, seed: str, damaged: str | None = None) -> None:
         self._random = Random(seed)
@@ -110,7 +110,7 @@ class Case:
             kind = self._read(1)
             if kind == b"E":
                 raise Closed("error")
-            # A single N or S answers a damaged packet that looks like an SSLRequest.
+            # pgpool replies with a single byte, N or S, if the damaged packet looks like an SSLRequest.
             if kind not in b"RvSKZ" or (kind == b"S" and wanted == b"R"):
                 raise Closed("other answer")
             body = self._read(int.from_bytes(self._read(4)) - 4)

@@ -20,9 +20,9 @@ ROUTES = (
 )
 """Role, port, application_name, and whether a standby answers a SELECT."""
 ROUNDS = 3
-"""More than one, so that sessions also get cached backend connections."""
+"""The sessions run more than once, so that later ones get backend connections from pgpool's cache."""
 LONG = 200_000
-"""Bytes: several times the relay's buffer."""
+"""A size in bytes that is several times the buffer through which pgpool relays messages."""
 
 
 def _value(connection: psycopg2.extensions.connection, statement: str, *values: object) -> object:

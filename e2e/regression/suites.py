@@ -122,7 +122,8 @@ class Runner:
         )
         variables = f"PGPASSWORD=$(cat) PG_TEST_TIMEOUT_DEFAULT={STEP_S}"
         if suite is ISOLATION:
-            # One spec expects libpq's error message for a closed connection without TLS.
+            # Disable TLS, because one isolation test expects the message that libpq gives when a non-TLS connection
+            # closes.
             variables += " PGSSLMODE=disable"
         # The test runner exits with 1 when a test's output differs.
         output = self.shell(f"cd {folder}; {variables} {command} || test $? = 1", self.password.encode())

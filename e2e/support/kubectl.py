@@ -30,7 +30,7 @@ def changed(diff: str) -> set[str]:
 
 
 class Refused(subprocess.CalledProcessError):
-    """kubectl exited with an error. Unlike that of CalledProcessError, the message includes stderr."""
+    """kubectl exited with an error. The message includes stderr, which CalledProcessError's message omits."""
 
     def __str__(self) -> str:
         return f"kubectl {' '.join(self.cmd)}: {(self.stderr or '').strip()}"

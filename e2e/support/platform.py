@@ -1,4 +1,8 @@
-"""Queries and waits for the state of the platform under test, using the chaos suite's target."""
+"""Queries and waits for the state of the platform under test, using the chaos suite's target.
+
+The platform is the kube-flask installation under test. A pooler is a pod that runs pgpool and PgBouncer. The target is
+the object through which the chaos suite reaches the cluster.
+"""
 
 from __future__ import annotations
 

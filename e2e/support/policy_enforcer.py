@@ -1,8 +1,8 @@
 """Temporarily enforces NetworkPolicies on the kind cluster, whose network plugin ignores them.
 
-An unmodified kube-network-policies accepts or drops each new connection. Its own rules need the nftables `queue`
-statement, which some kernels lack. It then logs an error but still listens on the queue, so an iptables rule sends it
-the packets.
+The enforcer is an unmodified kube-network-policies, which accepts or drops each new connection. Its own rules need the
+nftables `queue` statement, which some kernels lack. On those kernels the enforcer logs an error but still listens on
+the netfilter queue. This module therefore adds an iptables rule that sends the packets to that queue.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ __all__ = ["PROGRAM", "enforced"]
 NAME = "kube-network-policies"
 PROGRAM = gobuild.Program(NAME, "netpol", "sigs.k8s.io/kube-network-policies/cmd")
 LIFETIME_S = 1200
-"""The enforcer exits after this time even if the test was killed. Without it, the iptables rule passes all packets."""
+"""The enforcer exits after this time, even if the test was killed. The iptables rule then lets all packets pass."""
 COMMON = f"""
 account=/var/run/secrets/kubernetes.io/serviceaccount program=/usr/local/bin/{NAME} pid=/run/{NAME}.pid
 log=/var/log/{NAME}.log

@@ -1,4 +1,7 @@
-"""Rebuilds an earlier release from git history: its sources, its images on the kind nodes and its manifests."""
+"""Rebuilds an earlier release from git history: its sources, its images on the kind nodes and its manifests.
+
+synth is the project's cdk8s app, which generates the Kubernetes manifests.
+"""
 
 from __future__ import annotations
 

@@ -65,7 +65,7 @@ def left_by_rollback(table: str, waits: Path, log: Path) -> str:
     """Begin a transaction, create a table once the primary is found, and roll back. Return its `to_regclass` row."""
     early = connected(EARLY_S)
     if early:
-        early.cursor().execute("SELECT 1")  # psycopg2 sends BEGIN before it
+        early.cursor().execute("SELECT 1")  # psycopg2 sends BEGIN before this statement
     waits.touch()
     conn = early or connected(TIMEOUT_S)
     if conn is None:

@@ -28,12 +28,15 @@ RESTORE = """
 umount "$1" || umount -l "$1"
 find "$1" -mindepth 1 -delete
 """
-"""Unmounts the tmpfs and empties the directory beneath it, so that an outdated vote record cannot reappear."""
+"""Unmounts the tmpfs and empties the directory beneath it.
+
+That directory holds an outdated record of the instance's votes in elections, which must not reappear.
+"""
 
 
 @contextmanager
 def small_volume(target: KindTarget, kubectl: Kubectl, instance: str, spare_mb: int) -> Iterator[None]:
-    """Limit an instance's volume to `spare_mb` of free space. On exit, it is cloned again onto its real volume."""
+    """Limit an instance's volume to `spare_mb` of free space. On exit, the instance is cloned onto its real volume."""
     node = kubectl.get("pod", instance)["spec"]["nodeName"]
     folder = _folder(kubectl, instance)
     _while_down(target, kubectl, instance, node, SHRINK, folder, str(spare_mb))

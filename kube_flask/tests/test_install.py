@@ -94,7 +94,7 @@ def contents(wheel: Path) -> dict[str, tuple[int, int]]:
 def test_the_same_wheel_comes_from_git_and_from_an_sdist(
     checkout: Path, python: Path, wheel: Path, tmp_path: Path
 ) -> None:
-    """The tests below install only the wheel, so this extends them to the other two sources."""
+    """Identical wheels mean that the tests below, which install only one wheel, also cover git and the sdist."""
     tools, made = tmp_path / "tools", tmp_path / "made"
     run(python, "-m", "pip", "install", "--quiet", "--no-compile", "--target", tools, "hatchling")
     variables = {**os.environ, "PYTHONPATH": str(tools)}

@@ -120,7 +120,8 @@ def test_every_command_in_the_readme_is_covered_here():
 
 
 def test_the_make_targets_exist(clone):
-    # Even a dry run executes the recipe line that calls make and then compares dist/ with this copy.
+    # Create build/dist, because one recipe line compares dist/ with it. That line also calls make, so even a dry run
+    # executes it.
     shutil.copytree(clone.folder / "dist", clone.folder / "build" / "dist")
     for command, expected in MAKE.items():
         assert expected in clone.run(f"{command} --dry-run")

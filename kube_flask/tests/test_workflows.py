@@ -13,7 +13,7 @@ FOLDER = Path(__file__).parents[2] / ".github" / "workflows"
 WORKFLOWS: dict[str, Any] = {path.name: yaml.safe_load(path.read_text()) for path in FOLDER.glob("*.yml")}
 STEPS = [step for flow in WORKFLOWS.values() for job in flow["jobs"].values() for step in job["steps"]]
 WRITES = ("publish.sh images", "gh release create")
-"""The commands that need the token."""
+"""The commands that need the workflow's GitHub token."""
 
 
 def test_only_the_steps_that_write_with_the_token_have_it() -> None:

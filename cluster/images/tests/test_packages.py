@@ -82,7 +82,7 @@ def test_updated_images_get_new_tags_and_bypass_the_build_cache() -> None:
     first, later = (replace(PLAIN, updated=at) for at in ("202612220915", "202701051200"))
     made = publish.named(first, SOURCE, "corp", "release")
     assert made["todo"] == f"corp/todo:{RELEASE}-202612220915"
-    # A month later, the settings already name the timestamped tags.
+    # Simulate a second update a month later, when the settings already name the timestamped tags.
     again = publish.named(replace(later, names=tuple(made.values())), SOURCE, "corp", "release")
     assert again["todo"] == f"corp/todo:{RELEASE}-202701051200"
     assert f"images.tag.pgpool={RELEASE}-202701051200" in publish.as_set_options(

@@ -18,7 +18,7 @@ SETTINGS = Settings(root=Path("/r"), cache=Path("/c"), workers=2)
 NETWORK = "kind"
 SUBNET = "172.18.0.0/16"
 CREATED = dict(zip(SETTINGS.nodes, ("172.18.0.3", "172.18.0.2", "172.18.0.5"), strict=True))
-"""The addresses at creation, when another container had .4."""
+"""The nodes' addresses at creation. They skip 172.18.0.4, as if another container had been using it."""
 
 NOW = [
     *permutations(("172.18.0.2", "172.18.0.3", "172.18.0.4", "172.18.0.5"), 3),

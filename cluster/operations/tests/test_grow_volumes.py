@@ -222,7 +222,7 @@ def test_an_impossible_resize_is_rejected_without_changes(
 def test_a_failed_dry_run_shows_the_api_servers_error_and_changes_nothing(
     cluster: Cluster, run: Run, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    # As for a user who may not read storage classes.
+    # Simulate a user who may not read storage classes.
     monkeypatch.setattr(grow_volumes, "_classes_without_expansion", lambda *_: [])
     cluster.expands = False
     with pytest.raises(StepFailed, match=r"nothing was changed: Error from server \(Forbidden\)"):

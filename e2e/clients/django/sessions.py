@@ -12,7 +12,7 @@ NAME, MANY, EVERY_S = os.environ["NAME"], int(os.environ["SESSIONS"]), float(os.
 
 
 def work(session: int) -> None:
-    """Write rows on this thread's connection. Django reconnects only between HTTP requests, so never here."""
+    """Write rows on this thread's connection. Django reconnects only between HTTP requests, and there are none here."""
     first = time.monotonic() + EVERY_S * session / MANY
     for number in count():
         time.sleep((first - time.monotonic()) % EVERY_S)
