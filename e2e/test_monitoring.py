@@ -316,4 +316,4 @@ def test_an_alert_fires_only_when_no_standby_acknowledges_writes(
     eventually(prometheus.fired, lambda fired: fired <= {"NoBackup"}, within=2 * SOON_S)
     standbys = set(target.facts().members) - {primary(target).name}
     kubectl("delete", "pod", *standbys, "--grace-period=0", "--force")
-    eventually(prometheus.fired, lambda fired: "WritesWait" in fired, within=SOON_S)
+    eventually(prometheus.fired, lambda fired: "WritesBlocked" in fired, within=SOON_S)

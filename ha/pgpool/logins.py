@@ -270,7 +270,7 @@ class Logins:
         return True
 
     def _verifier(self, member: Member, user: str) -> str | None:
-        """Return the role's verifier on this instance, or None if it is not disclosed. Raises Silence."""
+        """Return the role's verifier on this instance, or None if it is not disclosed. Raises QueryFailed."""
         name = psycopg2.extensions.QuotedString(user.encode()).getquoted().decode()
         query = f"SELECT passwd FROM kube_flask.pool_login({name})"
         try:

@@ -273,7 +273,7 @@ class PooledPort:
         self._peers = pool_addresses(self._settings) or self._peers
 
     def refresh_scram_keys(self, passwords: Mapping[str, str]) -> None:
-        """Log in once with each changed password, to each database in which its role has clients. Raises Silence.
+        """Log in once with each changed password, to each database in which its role has clients. Raises QueryFailed.
 
         PgBouncer logs in to PostgreSQL with the SCRAM keys of the last client login. Without a new login, clients that
         are already connected would fail as soon as PgBouncer needs another server connection.
@@ -307,7 +307,7 @@ class PooledPort:
             log.warning("open PgBouncer sessions of %s in %s may fail: %s", user, database, silence)
 
     def count(self) -> tuple[int, int]:
-        """Return the number of clients, and how many of them wait for a server connection. Raises Silence."""
+        """Return the number of clients, and how many of them wait for a server connection. Raises QueryFailed."""
         pools = [row for row in self.pgbouncer.execute("SHOW POOLS") if row["database"] != CONSOLE]
         waiting = sum(row["cl_waiting"] for row in pools)
         return sum(row["cl_active"] for row in pools) + waiting, waiting

@@ -90,7 +90,7 @@ def _within(seconds: float, condition: Callable[[], bool]) -> bool:
 
 
 class Pgbouncer(Child):
-    """A PgBouncer whose log goes to the agent's stdout. Console commands raise Silence if they get no answer."""
+    """A PgBouncer whose log goes to the agent's stdout. Console commands raise QueryFailed if they get no answer."""
 
     def __init__(self, settings: Settings, pooled: Pooled, run: Path, beat: Callable[[], None]) -> None:
         super().__init__(beat)
