@@ -72,6 +72,8 @@ detach() {
   remount
   # If it is not mounted now, the instance has used the plain directory since, and the image is outdated.
   if is_mounted; then
+    # After bulk loads the sparse image has grown to its full size. Free its unused blocks to make space for the copy.
+    fstrim "$folder" || true
     rm -rf "$folder.new"; cp -a "$folder" "$folder.new"; rm -rf "$folder.new/lost+found"
     unmount_image
     mv -T "$folder.new" "$folder"
