@@ -430,9 +430,11 @@ class Faults:
             self.heal(fault)
 
         with ThreadPoolExecutor(len(steps) + 1, "fault", priority_initializer()) as pool:
-            futures = [pool.submit(one, number, step) for number, step in enumerate(steps)]
-            futures.append(pool.submit(run_work))
             try:
+                # An interrupt inside `submit` could leave a running thread that the pool does not wait for.
+                with signals_deferred(self._progress.note):
+                    futures = [pool.submit(one, number, step) for number, step in enumerate(steps)]
+                    futures.append(pool.submit(run_work))
                 while (now := wait(futures, POLL_S, FIRST_EXCEPTION)).not_done:
                     if any(future.exception() for future in now.done):
                         break
