@@ -60,7 +60,7 @@ def check(taken: dict[str, float], measured: Measured) -> None:
 def _hundred_databases(
     target: KindTarget, kubectl: Kubectl, settings: Settings, monkeypatch: pytest.MonkeyPatch
 ) -> Iterator[None]:
-    monkeypatch.setattr(test_declared_databases, "OWN", {"databases": {name: {} for name in NAMES}})
+    monkeypatch.setattr(test_declared_databases, "DECLARED", {"databases": {name: {} for name in NAMES}})
     monkeypatch.setattr(test_declared_databases, "ROLES", NAMES)
     monkeypatch.setattr(test_declared_databases, "APPLICATIONS", ())
     folder, primary_name = BUILD / "idle-cost", primary(target).name
