@@ -30,7 +30,7 @@ BACKGROUND_RATE, URGENT_RATE = 1 * MB, 64 * MB
 """The bytes per second of a periodic pass, and of a search or a requested verification."""
 FILE_BYTES = 2 * PAGE
 """What opening a file counts as, so that the rate also limits a scan of many empty tables."""
-POLL_S = 2.0
+POLL_S = 5.0
 """How often the failure counters are read, and the reported pages are read again."""
 CONFIRM_S = 0.5
 SAVE_S = RENAME_S = 60.0

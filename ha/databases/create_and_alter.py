@@ -125,8 +125,9 @@ class Databases:
         self._dumped |= set(roles)
         self._due_at = 0.0
 
-    def refresh(self) -> None:
-        """Read the settings from the API server and, on the primary, the roles' Secrets too."""
+    def refresh(self) -> bool:
+        """Read the settings and, on the primary, the roles' Secrets. Return whether either has changed."""
+        before = self._source.now, self._secrets.passwords(self._source.now.roles)
         declared = self._source.refresh()
         leads = self._leads
         if leads != self._refreshed_in:
@@ -135,6 +136,7 @@ class Databases:
             self._refreshed_in = leads
         if leads is not None:
             self._secrets.refresh(declared.roles, update_keys=True)
+        return (declared, self._secrets.passwords(declared.roles)) != before
 
     def follow(self, me: NodeStatus) -> None:
         """On the primary, apply what is pending: at once if the settings changed, else periodically. Never raises."""

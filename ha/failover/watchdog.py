@@ -36,6 +36,11 @@ class MissedBeats:
         self._limit = round(timeout_s / BEAT_S)
         self._missed, self._postmaster = 0, NO_PID
 
+    @property
+    def expects_beats(self) -> bool:
+        """Whether there is a postmaster to stop."""
+        return self._postmaster != NO_PID
+
     def beat(self, postmaster: int) -> None:
         """Record a heartbeat. postmaster: the pid of the agent's postmaster while that is primary, else NO_PID."""
         self._missed, self._postmaster = 0, postmaster
@@ -58,12 +63,17 @@ class Watchdog(Child):
         self._postmaster = postmaster
         self._pipe: int | None = None
 
-    def beat(self) -> None:
-        """Send a heartbeat, after restarting the watchdog process if it has exited. Raises OSError."""
+    def beat(self) -> float | None:
+        """Send a heartbeat, after restarting the watchdog process if it has exited. Raises OSError.
+
+        On a primary, return the pause until the next heartbeat. On a standby the watchdog expects none.
+        """
         if self._pipe is None or not self.running:
             self._renew()
         assert self._pipe is not None
-        os.write(self._pipe, MESSAGE.pack(self._postmaster()))
+        postmaster = self._postmaster()
+        os.write(self._pipe, MESSAGE.pack(postmaster))
+        return None if postmaster == NO_PID else BEAT_S
 
     def _renew(self) -> None:
         if (code := self.forget()) is not None:
@@ -101,7 +111,7 @@ def main(pipe: int, timeout_s: float) -> None:
     """Watch the heartbeats until the agent closes its end of the pipe."""
     missed = MissedBeats(timeout_s)
     while True:
-        heard, _, _ = select.select([pipe], [], [], BEAT_S)
+        heard, _, _ = select.select([pipe], [], [], BEAT_S if missed.expects_beats else None)
         if not heard:
             if postmaster := missed.miss():
                 end(postmaster)

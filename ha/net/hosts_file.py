@@ -45,7 +45,8 @@ log = logging.getLogger("ha.dns")
 
 PERIOD_S = 0.5
 """The interval between two lookups of an instance that does not answer."""
-UNEXPECTED_S = 1.0
+UNEXPECTED_S = 5.0
+"""How often to check whether an instance has been added. Until then its name is resolved by DNS."""
 API_S = 0.25
 """How long a lookup waits for the Kubernetes API before it asks DNS."""
 FORMER = 4

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import signal
 import threading
+from collections.abc import Callable
 from functools import partial
 
 from ha.base.periodic import PeriodicTask
@@ -39,6 +40,8 @@ __all__ = ["BackgroundTasks"]
 
 WATCH_S = 10.0
 """How long to wait for the startup process or the walreceiver to exit, before their pids are looked up again."""
+CHORE_S = 5.0
+"""The period of housekeeping in a healthy cluster. An event or a change of the settings makes it run at once."""
 
 
 class BackgroundTasks:
@@ -88,7 +91,7 @@ class BackgroundTasks:
             for name, now in peers.poll_events.items()
         ]
         return [
-            PeriodicTask("watchdog", BEAT_S, self.watchdog.beat),
+            PeriodicTask("watchdog", BEAT_S, self.watchdog.beat, pace=pace, calm_s=CHORE_S),
             PeriodicTask("sampler", 0.25, sampler.sample, pace=pace),
             # Check free space and writes in separate threads, so that a hung disk does not look like a hung PostgreSQL.
             PeriodicTask("room", 1.0, sampler.measure_free_space),
@@ -125,10 +128,12 @@ class BackgroundTasks:
                 FETCH_EVERY_S,
                 lambda: instance.failovers.fetch(instance.voter.peers),
                 after=owned,
+                pace=instance.pace,
+                calm_s=60.0,
             ),
             PeriodicTask("repair", 1.0, Repair(instance).run_once, after=self._started),
             PeriodicTask("certificate", 5.0, self.certificate.check),
-            PeriodicTask("history", 1.0, self.history.save, after=owned, again_s=30.0),
+            self._chore("history", self.history.save, after=owned, again_s=30.0),
             PeriodicTask("vanished", 10.0, dead_clients.check, after=owned),
         ]
 
@@ -142,9 +147,8 @@ class BackgroundTasks:
         queries = StandbyQueries(instance.settings, voter, server, sampler)
         scan = instance.checksum_scan
         return [
-            # This runs often, because standbys may be waiting for the primary to apply a new password.
-            PeriodicTask("databases", 1.0, self.maintenance.keep_databases, after=owned, again_s=5.0),
-            PeriodicTask("declared", 5.0, databases.refresh, after=owned, sooner=databases.begins),
+            self._chore("databases", self.maintenance.keep_databases, after=owned, again_s=5.0),
+            PeriodicTask("declared", 5.0, self._read_settings, after=owned, sooner=databases.begins),
             PeriodicTask("repmgr", 5.0, self.maintenance.keep_repmgr, after=owned),
             PeriodicTask("statistics", 5.0, Statistics(server, instance.status).run_once, after=owned),
             PeriodicTask(
@@ -153,7 +157,7 @@ class BackgroundTasks:
             PeriodicTask(
                 "checksums", SCAN_POLL_S, scan.run_once, after=owned, sooner=scan.is_due, again_s=10.0
             ),
-            PeriodicTask("parameters", 1.0, follow.run_once, after=started),
+            self._chore("parameters", follow.run_once, after=started),
             PeriodicTask("queries", 0.25, queries.poll, after=started, pace=pace),
             # Keep this period short: after a failed standby's connection has closed, logical replication consumers
             # stall until the next run.
@@ -166,8 +170,8 @@ class BackgroundTasks:
         non_voting = NonVotingInstances(instance.wanted, instance.status, instance.server)
         return [
             PeriodicTask("presence", 1.0, self._absence.update, after=owned, pace=instance.pace, calm_s=5.0),
-            PeriodicTask("resizing", 1.0, instance.resizing.run_once, after=started),
-            PeriodicTask("non_members", 1.0, non_voting.sync, after=started),
+            self._chore("resizing", instance.resizing.run_once, after=started),
+            self._chore("non_members", non_voting.sync, after=started),
         ]
 
     def _for_backups(self) -> list[PeriodicTask]:
@@ -178,6 +182,18 @@ class BackgroundTasks:
             PeriodicTask("backup", 2.0, instance.backups.tick, after=owned),
             PeriodicTask("wal_switch", 1.0, wal_switch.run_once, after=started),
         ]
+
+    def _chore(
+        self, name: str, task: Callable[[], None], *, after: threading.Event, again_s: float | None = None
+    ) -> PeriodicTask:
+        """Return a task that runs every second after an event, and every CHORE_S seconds in a healthy cluster."""
+        pace = self._instance.pace
+        return PeriodicTask(name, 1.0, task, after=after, again_s=again_s, pace=pace, calm_s=CHORE_S)
+
+    def _read_settings(self) -> None:
+        """Read the settings and the roles' Secrets, and wake the tasks that apply them if they have changed."""
+        if self._instance.databases.refresh():
+            self._instance.pace.alert()
 
     def _probe(self) -> None:
         """Poll the primary's replication progress, and terminate the walsenders of standbys that are down."""
