@@ -1,5 +1,7 @@
 """Corrupt pages are repaired without an operator if an intact copy exists. Otherwise nothing is changed."""
 
+import json
+import time
 from collections.abc import Iterator
 from functools import partial
 
@@ -12,6 +14,7 @@ from e2e.conftest import Recorded
 from e2e.support.kubectl import Kubectl, Refused
 from e2e.support.platform import primary, psql, status, wait_healthy, wait_new_primary
 from e2e.support.waiting import eventually
+from e2e.test_restore_table import output_of
 
 pytestmark = pytest.mark.full
 
@@ -59,11 +62,15 @@ def table_file(target: KindTarget, kubectl: Kubectl) -> Iterator[str]:
         psql(kubectl, primary(target).name, DROP)
 
 
+def overwrite_page(kubectl: Kubectl, file: str, *instances: str) -> None:
+    statement = f"COPY (SELECT 'not what was written') TO PROGRAM '{OVERWRITE.format(file=file)}'"
+    for name in instances:
+        psql(kubectl, name, statement)
+
+
 def corrupt(kubectl: Kubectl, file: str, primary_name: str, *standbys: str) -> None:
     """Overwrite a page on these instances. Only the primary's is read, so the scan must find the others."""
-    overwrite = f"COPY (SELECT 'not what was written') TO PROGRAM '{OVERWRITE.format(file=file)}'"
-    for name in (*standbys, primary_name):
-        psql(kubectl, name, overwrite)
+    overwrite_page(kubectl, file, *standbys, primary_name)
     with pytest.raises(Refused, match="invalid page"):
         psql(kubectl, primary_name, READ, database=DATABASE)
 
@@ -81,6 +88,35 @@ def test_a_standby_with_unread_damage_is_recloned_and_not_promoted(
     eventually(lambda: status(kubectl, intact)["why"], lambda why: not why, within=DEADLINES.healthy)
     for name in target.facts().members:
         assert psql(kubectl, name, READ, database=DATABASE) == [str(ROWS)], name
+
+
+@pytest.mark.only_on("kind")
+def test_a_lost_volume_is_cloned_from_the_backup_if_both_other_instances_are_damaged(
+    target: KindTarget, kubectl: Kubectl, table_file: str
+) -> None:
+    if "backup" not in json.loads(kubectl.get("configmap", "ha")["data"]["ha.json"]):
+        pytest.skip("backups are disabled on this cluster; `make up` creates one with backups")
+    old, members = primary(target), target.facts().members
+    damaged, lost = sorted(set(members) - {old.name})
+    since = time.strftime("--since-time=%Y-%m-%dT%H:%M:%SZ", time.gmtime())
+
+    def wait_for_log(name: str, text: str) -> None:
+        logs = partial(kubectl, "logs", name, "--container=postgres", since)
+        eventually(logs, lambda seen: text in seen, within=DEADLINES.healthy)
+
+    output_of([*kubectl.program, "exec", old.name, "--container=postgres", "--", "ha", "backup", "--wait"])
+    psql(kubectl, old.name, "CREATE TABLE after_backup AS SELECT 42", database=DATABASE)
+    # No client reads the page, because the primary would switch over to the third instance while that is intact.
+    overwrite_page(kubectl, table_file, damaged, old.name)
+    kubectl("delete", "pvc", f"data-{lost}", "--wait=false")
+    kubectl("delete", "pod", lost)
+    wait_for_log(lost, "decision clone from the backup")
+    assert wait_new_primary(target, old, within=DEADLINES.healthy).name == lost
+    for name in (old.name, damaged):
+        wait_for_log(name, "decision clone: corrupt pages")
+    wait_healthy(target)
+    for name in members:
+        assert psql(kubectl, name, READ, "TABLE after_backup", database=DATABASE) == [str(ROWS), "42"], name
 
 
 def test_without_an_intact_copy_nothing_changes_and_the_restore_command_is_named(
