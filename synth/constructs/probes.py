@@ -25,11 +25,15 @@ def agent_probes(unready_after_s: int) -> dict[str, Any]:
     """Return the probes of the agent in a PostgreSQL or pooler pod, as Container arguments.
 
     - Startup: the agent, not the database, must respond within 60 s.
-    - Readiness: the pod becomes unready after `unready_after_s`, and ready again after one success.
+    - Readiness: the pod becomes unready after `unready_after_s`, and ready again after one success. Five probes
+      fit into that time at most, because each costs an idle agent 2 ms of CPU time.
     - Liveness: checks the agent's heartbeat, never PostgreSQL. A frozen pod is killed after 30 s (6 x 5 s).
     """
+    period_s = max(1, unready_after_s // 5)
     return {
         "startup_probe": http_probe("agent", "/livez", period_s=1, timeout_s=2, failures=60),
-        "readiness_probe": http_probe("agent", "/readyz", period_s=1, timeout_s=2, failures=unready_after_s),
+        "readiness_probe": http_probe(
+            "agent", "/readyz", period_s=period_s, timeout_s=2, failures=unready_after_s // period_s
+        ),
         "liveness_probe": http_probe("agent", "/livez", period_s=5, timeout_s=5, failures=6),
     }
