@@ -45,6 +45,8 @@ e2e-full: up ## run the long end-to-end tests (hours) and record the results in 
 	@$(PY) -m pytest e2e -m full --results results/e2e-full.json $(ARGS)
 mutants: up ## disable three safety mechanisms in turn and check that the chaos suite detects each
 	@$(PY) -m chaos mutants --ci
+bench: up ## measure write downtime and overhead beside Patroni (hours; resumes) [ARGS='--runs 1' is a short trial]
+	@$(PY) -m chaos bench $(ARGS)
 single: $(PROGRAM) .make/node ## run the end-to-end tests on a temporary single-node kind cluster
 	@$(PY) -m pytest e2e --preset single-node -m "full or not full"
 test: lint unit ## run what CI runs: lint, unit, a check that dist/ is current, the package test, e2e and mutants
@@ -62,4 +64,4 @@ $(PROGRAM): kube_flask/clone.sh .make/python
 	@rm -f $@
 	PATH="$(NODE):$$PATH" node $(NODE)/../lib/node_modules/npm/bin/npm-cli.js ci --no-audit --no-fund --loglevel=error
 	@touch $@
-.PHONY: help install up gke down status images synth lint unit deep e2e e2e-full mutants single test
+.PHONY: help install up gke down status images synth lint unit deep e2e e2e-full mutants bench single test

@@ -12,6 +12,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TypeVar, get_args
 
+from chaos.bench import plan
 from chaos.experiment import LoadKind, names
 from chaos.mutants.table import MUTANTS
 from chaos.settings import SettingsError
@@ -72,6 +73,9 @@ def add_commands(parser: argparse.ArgumentParser) -> None:
     disks.add_argument("action", choices=["attach", "detach"], help="`kube-flask chaos heal` also detaches")
     _add_mutants(
         command("mutants", "disable one safety mechanism at a time and verify that a checker detects it")
+    )
+    _add_bench(
+        command("bench", "measure write downtime and overhead beside Patroni on kind; skips finished runs")
     )
     for name in DISRUPTIVE:
         _add_target(commands.choices[name])
@@ -226,6 +230,51 @@ def _add_mutants(parser: argparse.ArgumentParser) -> None:
     add("names", nargs="*", metavar="NAME", help=f"default: all of {', '.join(MUTANTS)}")
     add("--list", action="store_true", help="list the mutants without running them")
     add("--ci", action="store_true", help="run only the few that CI has time for, and do not update docs/")
+
+
+def _add_bench(parser: argparse.ArgumentParser) -> None:
+    add = parser.add_argument
+    add(
+        "--runs",
+        type=_count,
+        default=plan.RUNS,
+        metavar="N",
+        help=f"valid runs of each fault on each platform (default: {plan.RUNS}); "
+        f"the other stages use at most {plan.FEW_RUNS}",
+    )
+    add(
+        "--stages",
+        choices=plan.STAGES,
+        nargs="+",
+        default=list(plan.DEFAULT_STAGES),
+        help=f"what to measure (default: {' '.join(plan.DEFAULT_STAGES)})",
+    )
+    add(
+        "--faults",
+        choices=list(plan.FAULTS),
+        nargs="+",
+        default=list(plan.FAULTS),
+        metavar="FAULT",
+        help=f"the faults of the stage downtime (default: {' '.join(plan.FAULTS)})",
+    )
+    add(
+        "--gigabytes",
+        type=_count,
+        nargs="+",
+        default=list(plan.GIGABYTES),
+        metavar="GB",
+        help=f"the amounts of data of the stage size (default: {' '.join(map(str, plan.GIGABYTES))})",
+    )
+    add(
+        "--report",
+        action="store_true",
+        help="measure nothing; write the tables and the chart from the records",
+    )
+    add(
+        "--publish",
+        action="store_true",
+        help="also add the runs to results/bench.jsonl, and regenerate the manual's and the README's results",
+    )
 
 
 def check_target_options(args: argparse.Namespace) -> None:

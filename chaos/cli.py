@@ -102,6 +102,8 @@ def _interrupted(args: argparse.Namespace) -> str:
     """Return the message for an interrupted command. With --dsn, a fault is healed only if --heal was given."""
     if args.command == "mutants":
         return "Interrupted; the original platform is restored."
+    if args.command == "bench":
+        return "Interrupted; every fault is healed. The same command resumes the benchmark."
     is_healed = args.command in DISRUPTIVE and (args.heal or not args.dsn)
     healed = "; every fault is healed" if is_healed else ""
     return f"Interrupted{healed}. A run without a verdict does not count."
@@ -363,6 +365,12 @@ def _mutants(context: CommandContext, args: argparse.Namespace) -> int:
     return try_mutants(context.settings, context.console, context.progress, args)
 
 
+def _bench(context: CommandContext, args: argparse.Namespace) -> int:
+    from chaos.bench.command import bench
+
+    return bench(context.settings, context.progress, args)
+
+
 COMMANDS: Mapping[str, Callable[[CommandContext, argparse.Namespace], int]] = {
     "run": _run,
     "saturated": _saturated,
@@ -373,4 +381,5 @@ COMMANDS: Mapping[str, Callable[[CommandContext, argparse.Namespace], int]] = {
     "heal": _heal,
     "disks": _move_volumes,
     "mutants": _mutants,
+    "bench": _bench,
 }

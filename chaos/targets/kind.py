@@ -17,6 +17,7 @@ from contextlib import AbstractContextManager, ExitStack, contextmanager, suppre
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
+from typing import Self
 
 from lightkube.codecs import load_all_yaml
 
@@ -111,6 +112,7 @@ class Monitor:
     members: Sequence[str]
     login: Login
     """The login of the role `monitor`, which every instance and pooler accepts."""
+    first_port: int = MEMBER_PORT
 
     def line(self, port: int) -> Line:
         """Return an unopened connection to a NodePort."""
@@ -131,7 +133,7 @@ class Monitor:
 
     def _server(self, member: str) -> Server:
         try:
-            with self.line(member_port(member)) as line:
+            with self.line(member_port(member, self.first_port)) as line:
                 [(in_recovery, received, paused)] = line.query(ROLE)
                 if in_recovery:
                     return Server(member, "standby", received or 0, int(received is not None), bool(paused))
@@ -187,7 +189,7 @@ class KindTarget(KubernetesTarget):
             raise TargetError("The target kind is not in use; enter it first.")
         return self._access
 
-    def __enter__(self) -> KindTarget:
+    def __enter__(self) -> Self:
         """Lock the cluster, open the NodePorts and create the ledger table for test writes. Raises TargetError."""
         with ExitStack() as stack:
             stack.enter_context(_cluster_lock(self._settings))
@@ -425,9 +427,9 @@ def _wait_for_pgpool(monitor: Monitor) -> None:
 # -- NodePorts: clients never connect through `kubectl port-forward` -------------------------------
 
 
-def member_port(member: str) -> int:
+def member_port(member: str, first_port: int = MEMBER_PORT) -> int:
     """Return the NodePort of one PostgreSQL instance."""
-    return MEMBER_PORT + int(member.rsplit("-", 1)[1])
+    return first_port + int(member.rsplit("-", 1)[1])
 
 
 def pooled_port(pool_port: int) -> int:

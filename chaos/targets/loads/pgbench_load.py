@@ -63,12 +63,7 @@ def running(
     primary, login = clients.direct, clients.login("todo-rw")
     to = [replace(end, host=host) for end in (clients.pgpool if load.through == "pgpool" else primary)]
     stop()
-    if not _change(primary, login, TABLES_ARE_OURS, TABLE_COMMENT):
-        raise TargetError(
-            f"The database {login.database} has pgbench tables that this tool did not create and would overwrite;"
-            f" remove them first: {REMOVE}."
-        )
-    _change(primary, login, f"{REMOVE}; {MAKE.read_text()}")
+    create_tables(primary, login)
     arguments = [str(load.clients), str(max(1, round(seconds / len(load.turns))))]
     arguments += [BUILTIN[turn] for turn in load.turns]
     words = ["timeout", str(LONGEST_S), "sh", "-c", SCRIPT.read_text(), "sh", *arguments]
@@ -83,7 +78,37 @@ def running(
         for measured in results(child.communicate(timeout=END_S)[0]):
             text = f"{load.clients} clients, {load.through}, {measured}"
             history.append(Decision("pgbench", time.monotonic(), text))
-        _change(primary, login, REMOVE)
+        drop_tables(primary, login)
+
+
+def create_tables(primary: Sequence[Endpoint], login: Login) -> None:
+    """Create pgbench's tables, replacing those of an earlier run. Raises TargetError if they are a user's own."""
+    if not _change(primary, login, TABLES_ARE_OURS, TABLE_COMMENT):
+        raise TargetError(
+            f"The database {login.database} has pgbench tables that this tool did not create and would overwrite;"
+            f" remove them first: {REMOVE}."
+        )
+    _change(primary, login, f"{REMOVE}; {MAKE.read_text()}")
+
+
+def drop_tables(primary: Sequence[Endpoint], login: Login) -> None:
+    """Drop the tables that `create_tables` created. Raises TargetError."""
+    _change(primary, login, REMOVE)
+
+
+def output_of(image: str, variables: Mapping[str, str], words: Sequence[str], within_s: int) -> str:
+    """Run a command to its end in the pgbench container, and return its output. Raises TargetError."""
+    stop()
+    with _start(image, variables, ["timeout", str(within_s), *words]) as child:
+        try:
+            output = child.communicate(timeout=within_s + END_S)[0]
+        except subprocess.TimeoutExpired as error:
+            raise TargetError(f"pgbench did not finish within {within_s} s.") from error
+        finally:
+            stop()
+    if child.returncode:
+        raise TargetError(f"pgbench failed: {' '.join(output.split())[-300:] or 'it timed out'}")
+    return output
 
 
 def stop() -> bool:

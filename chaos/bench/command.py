@@ -1,0 +1,89 @@
+"""`kube-flask chaos bench`: runs the chosen stages, then writes the tables and the chart."""
+
+from __future__ import annotations
+
+import argparse
+from collections.abc import Sequence
+
+from chaos.bench import downtime, overhead, patroni, records, report
+from chaos.bench.plan import DOWNTIME, FEW_RUNS, OURS, OVERHEAD, SIZE, command_line
+from chaos.bench.platforms import KubeFlask, Platform
+from chaos.bench.records import Setup
+from chaos.bench.session import RECORDS, Outcome, Session, wait_healthy
+from chaos.bench.size import Sized
+from chaos.bench.sql import run_alone
+from chaos.clients.open_files import allow_many_connections
+from chaos.clients.scheduling import prefer_this_process
+from chaos.progress import FOUND, PASSED, Progress
+from chaos.settings import Settings, exclusive_lock
+from chaos.targets.target import TargetError
+from cluster.kubectl import Kubectl, KubectlError
+
+
+def bench(settings: Settings, progress: Progress, args: argparse.Namespace) -> int:
+    """Measure what is missing and report. Return FOUND if a checker found a violation in a run of kube-flask."""
+    root = settings.cluster.root
+    folder = root / "build" / "bench"
+    # Fail before hours of measuring if the records cannot be read.
+    records.read(folder / RECORDS)
+    if not args.report:
+        prefer_this_process()
+        allow_many_connections()
+        with exclusive_lock(settings), KubeFlask(settings.cluster) as ours:
+            _measure(settings, ours, progress, args)
+    shown = records.current(records.read(folder / RECORDS))
+    progress.step(f"writing {folder / report.PAGE} and {folder / report.CHART}")
+    if args.publish:
+        report.publish(records.read(folder / RECORDS), root)
+    if shown or not args.publish:
+        progress.note(report.write(shown, folder))
+    if args.publish:
+        progress.note(f"next: review and commit {report.PUBLISHED}, {report.MANUAL} and README.md")
+    else:
+        progress.note("next: `kube-flask chaos bench --report --publish` puts these results into the manual")
+    return FOUND if any(one.findings for one in shown if one.subject == OURS) else PASSED
+
+
+def _measure(settings: Settings, ours: KubeFlask, progress: Progress, args: argparse.Namespace) -> None:
+    cluster, facts = settings.cluster, ours.facts()
+    progress.note("\n".join(ours.heal()))
+    wait_healthy([ours], progress)
+    [base] = ours.control.kube.images("statefulset", "postgres")[:1]
+    image = patroni.build_image(cluster, base, progress)
+    setup = Setup(facts.version, facts.profile, base, image.version, records.processor())
+    session = Session(cluster.root / "build" / "bench", setup, command_line(args), progress)
+    kubectl, few = Kubectl(cluster.namespaced_kubectl), min(args.runs, FEW_RUNS)
+    if {DOWNTIME, OVERHEAD} & set(args.stages):
+        host, sizing = ours.access.entry.host, _sizing(ours, kubectl)
+        with patroni.installed(cluster, ours.control, host, image, sizing, progress) as peer:
+            if DOWNTIME in args.stages:
+                measure_downtime(session, args.runs, list(dict.fromkeys(args.faults)), [ours, peer])
+            if OVERHEAD in args.stages:
+                overhead.measure_idle(session, [ours, peer])
+                overhead.measure_throughput(session, few, ours, peer, image.name)
+    if SIZE in args.stages:
+        for gigabytes in sorted(set(args.gigabytes)):
+            Sized(session, ours, kubectl, gigabytes).measure(few)
+
+
+def measure_downtime(
+    session: Session, runs: int, faults: Sequence[str], platforms: Sequence[Platform]
+) -> None:
+    """Run every fault on the platforms in alternating order. Raises RunError and TargetError."""
+    by_title = {platform.title: platform for platform in platforms}
+
+    def measure(fault: str, title: str) -> Outcome:
+        # A node fault hits the instances of both platforms.
+        wait_healthy(platforms, session.progress)
+        return downtime.measure(by_title[title], fault, session.folder, session.progress)
+
+    session.repeat(DOWNTIME, runs, faults, list(by_title), measure)
+
+
+def _sizing(ours: KubeFlask, kubectl: Kubectl) -> patroni.Sizing:
+    try:
+        container = kubectl.get("statefulset", "postgres")["spec"]["template"]["spec"]["containers"][0]
+    except KubectlError as error:
+        raise TargetError(f"The instances' CPU request cannot be read: {error.reason}.") from error
+    [(buffers,)] = run_alone(ours.clients.direct, ours.login, "SHOW shared_buffers")
+    return patroni.Sizing(container.get("resources", {}).get("requests", {}).get("cpu", "0"), buffers)

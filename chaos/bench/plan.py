@@ -1,0 +1,69 @@
+"""What the benchmark measures, and in which order. No I/O."""
+
+from __future__ import annotations
+
+import argparse
+from collections.abc import Iterator, Mapping, Sequence
+from typing import TypeVar
+
+OURS, PATRONI = "kube-flask", "Patroni"
+FAULTS: Mapping[str, str] = {
+    "pod-lost": "primary pod killed",
+    "postmaster-killed": "postmaster killed",
+    "node-drained": "primary's node drained",
+    "node-killed": "primary's node killed",
+    "node-cut": "primary's node cut off",
+}
+"""The faults, each with its name in the tables."""
+DOWNTIME, OVERHEAD, SIZE = STAGES = ("downtime", "overhead", "size")
+DEFAULT_STAGES = (DOWNTIME, OVERHEAD)
+"""The stage `size` needs tens of gigabytes of disk, so it runs only on request."""
+SIZE_FAULTS = ("pod-lost", "node-drained")
+GIGABYTES, TABLES = (1, 10), 20_000
+RUNS = 20
+FEW_RUNS = 5
+"""The most runs of each measurement in the stages `overhead` and `size`."""
+RATE = 10.0
+"""Writes per second. Downtime is measured between two writes, so it cannot be below 1 / RATE."""
+IDLE = "idle"
+LOADS: Mapping[str, tuple[str, ...]] = {
+    "read-only": ("--builtin=select-only",),
+    "TPC-B": ("--builtin=tpcb-like",),
+}
+"""The pgbench loads, each with its options."""
+DIRECT, PGPOOL, POOLED, STOCK, PATRONI_DIRECT = ROUTES = (
+    "direct",
+    "port 5432",
+    "port 6432",
+    "stock PgBouncer",
+    "Patroni, direct",
+)
+T = TypeVar("T")
+
+
+def alternating(runs: int, cases: Sequence[str], rivals: Sequence[T]) -> Iterator[tuple[int, str, T]]:
+    """Yield the run number (from 1), the case and the rival of every run, in the order in which to run them.
+
+    The rivals run a case directly after each other, and the next round reverses their order, so a change in the
+    machine's speed affects all alike. Every round covers all cases, so an interrupted benchmark is balanced.
+    """
+    for number in range(1, runs + 1):
+        for case in cases:
+            for rival in rivals if number % 2 else reversed(rivals):
+                yield number, case, rival
+
+
+def command_line(args: argparse.Namespace) -> str:
+    """Return the command that repeats a measurement. Options with their default value are left out."""
+    options = {
+        "runs": ([args.runs], [RUNS]),
+        "stages": (args.stages, DEFAULT_STAGES),
+        "faults": (args.faults, FAULTS),
+        "gigabytes": (args.gigabytes, GIGABYTES),
+    }
+    changed = [
+        f"--{name} {' '.join(map(str, given))}"
+        for name, (given, default) in options.items()
+        if list(given) != list(default)
+    ]
+    return f"make bench ARGS='{' '.join(changed)}'" if changed else "make bench"

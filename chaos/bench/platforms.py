@@ -1,0 +1,190 @@
+"""The two platforms as chaos targets, with the same client, observers and faults."""
+
+# ruff: noqa: D102  The methods are documented in Target.
+
+from __future__ import annotations
+
+import threading
+import time
+from abc import abstractmethod
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from datetime import datetime
+
+from chaos.bench.plan import OURS, PATRONI
+from chaos.clients.generator import LocalLoad
+from chaos.clients.ledger import Ledger
+from chaos.clients.postgres import Endpoint, Login, Session
+from chaos.events import Attempt, Decision, Present
+from chaos.faults.control import Control
+from chaos.faults.heal import heal_all
+from chaos.history import History
+from chaos.kube import Kube, KubeError
+from chaos.observers.kubernetes import STAMPED, decision_in
+from chaos.observers.on_node import Place
+from chaos.observers.recorder import DEADLINE
+from chaos.observers.sql import QueryFailed, node_samples
+from chaos.observers.watch import MachineLoad
+from chaos.targets import clients as stored
+from chaos.targets import health
+from chaos.targets.clients import Addresses, Clients, Role
+from chaos.targets.kind import KindTarget, Monitor
+from chaos.targets.kubernetes import KubernetesTarget
+from chaos.targets.target import Fault, Load, Observer, TargetError, TargetFacts
+
+WORKLOAD = "service"
+SERVICE_PORT, FIRST_PORT = 30450, 30451
+"""The NodePorts of Patroni's Service and of its first instance."""
+PATRONI_PORTS = {f"patroni-{number}": FIRST_PORT + number for number in range(3)}
+QUORUM = "SELECT count(*) FROM pg_stat_replication WHERE sync_state = 'quorum'"
+LOG_LINES = 20_000
+
+
+class SteadyWriter(Ledger):
+    """A writer that keeps its rate during an outage.
+
+    The load generator slows a workload down to one attempt a second after repeated timeouts. That would add up to a
+    second to the downtime of the slower platform.
+    """
+
+    async def _attempt(self, value: str, session: Session) -> Attempt:
+        attempt = await super()._attempt(value, session)
+        return replace(attempt, error="timed out") if attempt.error == DEADLINE else attempt
+
+
+class Platform(KubernetesTarget):
+    """What is the same for both platforms."""
+
+    name = "kind"
+    title: str
+
+    @property
+    @abstractmethod
+    def clients(self) -> Clients:
+        """The platform's addresses and the clients' login. `pgpool` is the Service that leads to the primary."""
+
+    @property
+    @abstractmethod
+    def monitor(self) -> Monitor:
+        """Queries the instances for their state."""
+
+    @property
+    def login(self) -> Login:
+        """The login of all measured clients. It requires TLS, and pgpool routes it to the primary."""
+        return replace(self.clients, sslmode="require").login("todo-rw")
+
+    def workload_kinds(self) -> Mapping[str, str]:
+        return {WORKLOAD: "inserts through the platform's Service, a new TLS connection each"}
+
+    def load(self, rates: Mapping[str, float], run: str) -> Callable[[History], Load]:
+        writer = SteadyWriter(WORKLOAD, rates[WORKLOAD], self.clients.pgpool, self.login)
+        return lambda history: LocalLoad([writer], history, run)
+
+    def observers(self) -> Sequence[Observer]:
+        return [node_samples(self.clients.addresses.direct, self.monitor.login), MachineLoad()]
+
+    def fault(self, kind: str, on: str) -> Fault:
+        fault = KubernetesTarget.fault(self, kind, on)
+        # The recorder for isolated instances works only in kube-flask's pods, and would be extra load there.
+        fault.isolates = ()
+        return fault
+
+
+@dataclass(frozen=True)
+class DecisionsAfterRun:
+    """Records the agents' decisions, and with them a failover's phases, once the clients have stopped."""
+
+    kube: Kube
+    name: str = "decisions"
+
+    def observe(self, history: History, stop: threading.Event) -> None:
+        began, offset = time.monotonic(), time.monotonic() - time.time()
+        stop.wait()
+        with suppress(KubeError):
+            for pod in self.kube.pods("postgres") + self.kube.pods("pgpool"):
+                lines = self.kube.log(pod.name, time.monotonic() - began, LOG_LINES)
+                for match in filter(None, map(STAMPED.match, lines)):
+                    at = datetime.fromisoformat(match[1]).timestamp() + offset
+                    if at >= began and (text := decision_in(match[2])):
+                        history.append(Decision(pod.name, at, text))
+
+
+class KubeFlask(Platform, KindTarget):
+    """The platform of `kube-flask up`."""
+
+    title = OURS
+
+    @property
+    def clients(self) -> Clients:
+        return self.access.clients
+
+    @property
+    def monitor(self) -> Monitor:
+        return self.access.monitor
+
+    @property
+    def superuser(self) -> Login:
+        """The login of the role `postgres`. Raises TargetError."""
+        return self._superuser()
+
+    def facts(self) -> TargetFacts:
+        # The benchmark does not sample the PodDisruptionBudget.
+        return replace(super().facts(), expected_pods=0)
+
+    def observers(self) -> Sequence[Observer]:
+        return [*super().observers(), DecisionsAfterRun(self.control.kube)]
+
+
+class Patroni(Platform):
+    """An installed Patroni cluster. `control` is for its namespace, and `host` has the NodePorts."""
+
+    title = PATRONI
+    has_application = False
+
+    def __init__(self, control: Control, host: str, password: str, version: str) -> None:
+        self.control, self.version = control, version
+        direct = {member: Endpoint(host, port) for member, port in PATRONI_PORTS.items()}
+        addresses = Addresses(direct, Endpoint(host, SERVICE_PORT), None)
+        self._clients = Clients(addresses, password, Role("postgres", "postgres"), sslmode="require")
+        self._monitor = Monitor(host, list(direct), self._clients.login(), FIRST_PORT)
+
+    @property
+    def clients(self) -> Clients:
+        return self._clients
+
+    @property
+    def monitor(self) -> Monitor:
+        return self._monitor
+
+    def facts(self) -> TargetFacts:
+        return TargetFacts(tuple(PATRONI_PORTS), 1, f"patroni-{self.version}", "", 0)
+
+    def servers(self) -> Sequence[health.Server]:
+        return self.monitor.servers()
+
+    def troubles(self) -> list[str]:
+        counts = {"patroni": self.control.kube.counts("statefulset", "patroni")}
+        return health.judge_workloads(counts) + health.judge_servers(self.servers()) or self._quorum()
+
+    def _quorum(self) -> list[str]:
+        """Require both standbys in the quorum, because Patroni promotes no other standby."""
+        try:
+            with self.monitor.line(SERVICE_PORT) as line:
+                [(standbys,)] = line.query(QUORUM)
+        except QueryFailed as error:
+            return [f"Patroni's Service does not answer SQL: {error}."]
+        wanted = len(PATRONI_PORTS) - 1
+        return [] if standbys == wanted else [f"Patroni's quorum has {standbys} standbys, expected {wanted}."]
+
+    def present(self, run: str) -> Iterator[Present]:
+        return stored.present(self.clients, run)
+
+    def forget(self) -> None:
+        """Do nothing: the rows are deleted with Patroni's namespace."""
+
+    def container(self, member: str) -> Place:
+        raise TargetError(f"No recorder can run in {member}, which is not an instance of kube-flask.")
+
+    def heal(self) -> list[str]:
+        return heal_all(self.control)

@@ -1,0 +1,110 @@
+"""One invocation of the benchmark: runs the measurements that have no record yet, and records each at once."""
+
+from __future__ import annotations
+
+import time
+from collections import Counter
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+from chaos.bench import records
+from chaos.bench.plan import alternating
+from chaos.bench.platforms import Platform
+from chaos.bench.records import Record, Setup
+from chaos.campaign import MAX_CONSECUTIVE_INVALID
+from chaos.deadlines import DEADLINES
+from chaos.observers.watch import health_problems
+from chaos.progress import HEAL, Progress, RunError
+from chaos.targets.target import wait_until
+
+RECORDS = "records.jsonl"
+
+
+@dataclass(frozen=True)
+class Outcome:
+    """The result of one run. The fields are those of a Record."""
+
+    figures: Mapping[str, float | None]
+    summary: str
+    """One line for the console."""
+    findings: tuple[str, ...] = ()
+    invalid_because: tuple[str, ...] = ()
+    history: str = ""
+
+
+@dataclass(frozen=True)
+class Session:
+    """The conditions and the output folder of one invocation."""
+
+    folder: Path
+    setup: Setup
+    command: str
+    progress: Progress
+
+    def missing(
+        self, stage: str, runs: int, cases: Sequence[str], subjects: Sequence[str]
+    ) -> list[tuple[int, str, str]]:
+        """Return the number, case and subject of the runs that have no valid record under these conditions."""
+        done = Counter(
+            (one.case, one.subject)
+            for one in records.read(self.folder / RECORDS)
+            if (one.stage, one.setup) == (stage, self.setup) and not one.invalid_because
+        )
+        return [run for run in alternating(runs, cases, subjects) if run[0] > done[run[1:]]]
+
+    def repeat(
+        self,
+        stage: str,
+        runs: int,
+        cases: Sequence[str],
+        subjects: Sequence[str],
+        measure: Callable[[str, str], Outcome],
+    ) -> None:
+        """Call `measure(case, subject)` for every missing run. Raises RunError if a run stays invalid."""
+        todo, began = self.missing(stage, runs, cases, subjects), time.monotonic()
+        for done, (number, case, subject) in enumerate(todo):
+            left = (
+                f", about {(time.monotonic() - began) / done * (len(todo) - done) / 60:.0f} min left"
+                if done
+                else ""
+            )
+            self.progress.step(f"{stage} {done + 1} of {len(todo)}{left}: {case}, {subject}, run {number}")
+            for _ in range(MAX_CONSECUTIVE_INVALID):
+                outcome = measure(case, subject)
+                self.save(stage, case, subject, outcome)
+                if not outcome.invalid_because:
+                    break
+            else:
+                raise RunError(
+                    f"{MAX_CONSECUTIVE_INVALID} runs in a row were invalid: {outcome.invalid_because[0]}"
+                )
+
+    def save(self, stage: str, case: str, subject: str, outcome: Outcome) -> None:
+        """Record a run and print its result."""
+        checked = outcome.findings, outcome.invalid_because, outcome.history
+        record = Record(stage, case, subject, self.setup, self.command, dict(outcome.figures), *checked)
+        records.write(self.folder / RECORDS, [*records.read(self.folder / RECORDS), record])
+        invalid = " ".join(outcome.invalid_because)
+        self.progress.step(
+            f"INVALID: {invalid}" if invalid else f"RESULT {case}, {subject}: {outcome.summary}"
+        )
+
+
+def wait_healthy(
+    platforms: Sequence[Platform], progress: Progress, within_s: float = DEADLINES.healthy
+) -> None:
+    """Wait until all platforms are healthy, so that one's recovery never slows the other. Raises RunError."""
+    for platform in platforms:
+        problems: list[str] = []
+
+        def is_healthy(platform: Platform = platform, problems: list[str] = problems) -> bool:
+            problems[:] = health_problems(platform)
+            if problems:
+                progress.remind([f"waiting for {platform.title}: {problems[0]}"])
+            return not problems
+
+        if not wait_until(is_healthy, within_s, every_s=1.0):
+            raise RunError(
+                f"{platform.title} is not healthy within {within_s:g} s: {' '.join(problems)} Try {HEAL['kind']}."
+            )

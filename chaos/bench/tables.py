@@ -1,0 +1,227 @@
+"""Turns the benchmark's records into Markdown tables. No I/O."""
+
+from __future__ import annotations
+
+import math
+import statistics
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+
+from chaos.bench.plan import (
+    DIRECT,
+    DOWNTIME,
+    FAULTS,
+    IDLE,
+    LOADS,
+    OURS,
+    OVERHEAD,
+    PATRONI,
+    PATRONI_DIRECT,
+    PGPOOL,
+    POOLED,
+    ROUTES,
+    SIZE,
+    STOCK,
+)
+from chaos.bench.records import Record
+from chaos.checkers.gaps import quantile
+from chaos.report.results import MIN_RUNS_FOR_P95
+
+RATIO_TARGET, DOWNTIME_TARGET_S = 5.0, 1.0
+UNDER_TARGET_S = ("pod-lost", "postmaster-killed", "node-drained")
+"""The faults whose median downtime should be below DOWNTIME_TARGET_S."""
+THROUGHPUT_TARGETS = ((PGPOOL, DIRECT, 0.7), (POOLED, STOCK, 0.9))
+"""For read-only pgbench: a route, its baseline, and the least ratio of the two."""
+
+
+def values(records: Iterable[Record], stage: str, case: str, subject: str, figure: str) -> list[float]:
+    """Return one figure of all valid runs of a measurement."""
+    runs = (one for one in records if (one.stage, one.case, one.subject) == (stage, case, subject))
+    found = (one.figures[figure] for one in runs if figure in one.figures and not one.invalid_because)
+    return [math.inf if value is None else value for value in found]
+
+
+def seconds(value: float) -> str:
+    """Format a duration, with a precision that keeps it comparable with a target of 1 s."""
+    return "never" if math.isinf(value) else f"{value:.{2 if value < 10 else 1}f} s"
+
+
+def spread(times: Sequence[float]) -> str:
+    """Format the median with the 95th percentile, or with the maximum if there are too few runs for that."""
+    if len(times) >= MIN_RUNS_FOR_P95:
+        return f"{seconds(statistics.median(times))} (p95 {seconds(quantile(times, 0.95))})"
+    return f"{seconds(statistics.median(times))} (max {seconds(max(times))})"
+
+
+def table(head: Sequence[str], rows: Sequence[Sequence[str]]) -> str:
+    """Return a Markdown table, or an empty string if there are no rows."""
+    lines = [f"| {' | '.join(row)} |" for row in (head, *rows)]
+    return "\n".join([lines[0], "|---" * len(head) + "|", *lines[1:]]) if rows else ""
+
+
+@dataclass(frozen=True)
+class Comparison:
+    """Both platforms' downtimes after one fault."""
+
+    fault: str
+    ours: Sequence[float]
+    patroni: Sequence[float]
+
+    @property
+    def ratio(self) -> float:
+        """Patroni's median divided by kube-flask's."""
+        return statistics.median(self.patroni) / statistics.median(self.ours)
+
+    @property
+    def target(self) -> str:
+        """Whether the targets are met, or which ones are missed."""
+        missed = [] if self.ratio >= RATIO_TARGET else [f"ratio below {RATIO_TARGET:g}"]
+        if self.fault in UNDER_TARGET_S and statistics.median(self.ours) >= DOWNTIME_TARGET_S:
+            missed.append(f"not under {DOWNTIME_TARGET_S:g} s")
+        return f"**missed**: {', '.join(missed)}" if missed else "met"
+
+
+def comparisons(records: Sequence[Record]) -> list[Comparison]:
+    """Return the faults that ran on both platforms."""
+    found = (
+        Comparison(fault, *(values(records, DOWNTIME, fault, who, "downtime") for who in (OURS, PATRONI)))
+        for fault in FAULTS
+    )
+    return [one for one in found if one.ours and one.patroni]
+
+
+def _lost(records: Sequence[Record], stage: str, case: str, subject: str) -> str:
+    """Count the lost writes. Those of invalid runs count too, because a busy machine is no excuse for them."""
+    runs = (one for one in records if (one.stage, one.case, one.subject) == (stage, case, subject))
+    return f"{sum(one.figures.get('lost') or 0 for one in runs):.0f}"
+
+
+def downtime(records: Sequence[Record]) -> str:
+    """Return the table of write downtime."""
+    rows = [
+        (
+            FAULTS[one.fault],
+            spread(one.ours),
+            spread(one.patroni),
+            f"{one.ratio:.1f}",
+            f"{len(one.ours)} / {len(one.patroni)}",
+            " / ".join(_lost(records, DOWNTIME, one.fault, who) for who in (OURS, PATRONI)),
+        )
+        for one in comparisons(records)
+    ]
+    return table(("fault", f"{OURS}, median", f"{PATRONI}, median", "ratio", "runs", "lost writes"), rows)
+
+
+def targets(records: Sequence[Record]) -> str:
+    """Return the table of each fault's target and of the time until all standbys stream again."""
+    rows = [
+        (
+            FAULTS[one.fault],
+            one.target,
+            *(_median(values(records, DOWNTIME, one.fault, who, "redundancy")) for who in (OURS, PATRONI)),
+        )
+        for one in comparisons(records)
+    ]
+    return table(
+        ("fault", "downtime target", f"{OURS} is healthy after", f"{PATRONI} is healthy after"), rows
+    )
+
+
+def _median(times: Sequence[float]) -> str:
+    return seconds(statistics.median(times)) if times else ""
+
+
+def idle(records: Sequence[Record]) -> str:
+    """Return the table of idle CPU and memory."""
+    rows = []
+    for who, part in ((OURS, "instances"), (OURS, "poolers"), (PATRONI, "instances")):
+        if cores := values(records, OVERHEAD, IDLE, who, f"cores.{part}"):
+            memory = values(records, OVERHEAD, IDLE, who, f"memory_mb.{part}")
+            rows.append(
+                (f"{who}, {part}", f"{statistics.median(cores):.3f}", f"{statistics.median(memory):.0f} MB")
+            )
+    return table(("idle, all pods together", "cores", "memory"), rows)
+
+
+def throughput(records: Sequence[Record]) -> str:
+    """Return the table of pgbench's median transactions per second, with the ratios that have a target."""
+    rows = []
+    for load in LOADS:
+        runs = {route: values(records, OVERHEAD, load, route, "tps") for route in ROUTES}
+        if all(runs.values()):
+            tps = {route: statistics.median(found) for route, found in runs.items()}
+            ratios = [
+                f"{tps[route] / tps[baseline]:.2f}"
+                + (
+                    f" (**missed** {least})"
+                    if load == "read-only" and tps[route] < least * tps[baseline]
+                    else ""
+                )
+                for route, baseline, least in THROUGHPUT_TARGETS
+            ]
+            count = str(min(map(len, runs.values())))
+            rows.append((load, *(f"{value:,.0f}" for value in tps.values()), *ratios, count))
+    ratio_heads = [f"{route} / {baseline}" for route, baseline, _ in THROUGHPUT_TARGETS]
+    return table(("transactions per second", *ROUTES, *ratio_heads, "runs"), rows)
+
+
+def size(records: Sequence[Record]) -> str:
+    """Return the table of the measurements with much data."""
+    rows = []
+    for case in dict.fromkeys(one.case for one in records if one.stage == SIZE):
+        what, _, gigabytes = case.partition(" at ")
+        if times := values(records, SIZE, case, OURS, "downtime"):
+            healthy, lost = (
+                _median(values(records, SIZE, case, OURS, "redundancy")),
+                _lost(records, SIZE, case, OURS),
+            )
+            result = f"write downtime {spread(times)}, healthy after {healthy}, {lost} lost writes"
+        else:
+            times = values(records, SIZE, case, OURS, "seconds")
+            lag = values(records, SIZE, case, OURS, "archive_lag")
+            result = _median(times) + (f", WAL archived {_median(lag)} later" if lag else "")
+        rows.append((FAULTS.get(what, what), gigabytes, result, str(len(times))))
+    rows.sort(key=lambda row: (row[0], int(row[1].split()[0])))
+    return table((OURS, "data", "median", "runs"), rows)
+
+
+def patroni_is_better(records: Sequence[Record]) -> list[str]:
+    """Name every measurement in which Patroni's figure is better than kube-flask's."""
+
+    def median(stage: str, case: str, subject: str, figure: str) -> float:
+        return statistics.median(values(records, stage, case, subject, figure) or [math.nan])
+
+    better = [
+        f"{what} ({label})"
+        for figure, what in (("downtime", "write downtime"), ("redundancy", "time until healthy"))
+        for fault, label in FAULTS.items()
+        if median(DOWNTIME, fault, PATRONI, figure) < median(DOWNTIME, fault, OURS, figure)
+    ]
+    for figure, what in (("cores", "idle CPU"), ("memory_mb", "idle memory")):
+        ours = sum(median(OVERHEAD, IDLE, OURS, f"{figure}.{part}") for part in ("instances", "poolers"))
+        better += [what] if median(OVERHEAD, IDLE, PATRONI, f"{figure}.instances") < ours else []
+    return better + [
+        f"{load} throughput through the Service"
+        for load in LOADS
+        if median(OVERHEAD, load, PATRONI_DIRECT, "tps") > median(OVERHEAD, load, PGPOOL, "tps")
+    ]
+
+
+def conditions(records: Sequence[Record]) -> str:
+    """Return the sentences that state the versions, the machine, the commands and what went wrong."""
+
+    def each_once(texts: Iterable[str]) -> str:
+        return ", ".join(dict.fromkeys(texts))
+
+    setups = [one.setup for one in records]
+    text = (
+        f"{OURS} {each_once(one.release for one in setups)} (profile {each_once(f'`{one.profile}`' for one in setups)})"
+        f" and {PATRONI} {each_once(one.patroni for one in setups)} on one kind cluster:"
+        f" {each_once(one.processor for one in setups)}."
+        f" Measured with {each_once(f'`{one.command}`' for one in records)}."
+    )
+    if invalid := sum(bool(one.invalid_because) for one in records):
+        text += f" Invalid runs, which were repeated: {invalid}."
+    if failed := each_once(f"{name} ({one.subject}, {one.case})" for one in records for name in one.findings):
+        text += f" **Failed checks:** {failed}."
+    return text

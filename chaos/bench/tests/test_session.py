@@ -1,0 +1,76 @@
+"""The benchmark alternates between the platforms, resumes, and repeats invalid runs."""
+
+import shlex
+from dataclasses import replace
+
+import pytest
+
+from chaos.bench import records
+from chaos.bench.plan import alternating, command_line
+from chaos.bench.session import RECORDS, Outcome
+from chaos.bench.tests.made import SETUP, session_in
+from chaos.cli import _parser
+from chaos.progress import RunError
+from chaos.report.results import ReportError
+
+VALID, INVALID = Outcome({"downtime": 1}, ""), Outcome({}, "", invalid_because=("Too busy.",))
+
+
+def repeat(session, outcomes, runs=2):
+    called, left = [], iter(outcomes)
+
+    def measure(case, subject):
+        if (outcome := next(left, None)) is None:
+            raise KeyboardInterrupt
+        called.append(subject)
+        return outcome
+
+    session.repeat("downtime", runs, ["pod-lost"], ["a", "b"], measure)
+    return "".join(called)
+
+
+def test_every_round_has_all_cases_and_reverses_the_order():
+    order = ["".join(map(str, run)) for run in alternating(2, "xy", "ab")]
+    assert order == ["1xa", "1xb", "1ya", "1yb", "2xb", "2xa", "2yb", "2ya"]
+
+
+def test_an_interrupted_benchmark_resumes_with_the_missing_runs(tmp_path):
+    with pytest.raises(KeyboardInterrupt):
+        repeat(session_in(tmp_path), [VALID])
+    assert repeat(session_in(tmp_path), [VALID] * 9) == "bba"
+    assert repeat(session_in(tmp_path), []) == ""
+
+
+def test_runs_of_another_build_do_not_count(tmp_path):
+    repeat(session_in(tmp_path), [VALID] * 4)
+    assert repeat(session_in(tmp_path, replace(SETUP, image="other")), [VALID] * 9) == "abba"
+
+
+def test_an_invalid_run_is_recorded_and_repeated(tmp_path):
+    assert repeat(session_in(tmp_path), [INVALID, VALID, VALID], runs=1) == "aab"
+    assert [bool(one.invalid_because) for one in records.read(tmp_path / RECORDS)] == [True, False, False]
+
+
+def test_three_invalid_runs_in_a_row_stop_the_benchmark(tmp_path):
+    with pytest.raises(RunError, match="Too busy"):
+        repeat(session_in(tmp_path), [INVALID] * 3)
+    assert repeat(session_in(tmp_path), [VALID] * 9) == "abba"
+
+
+@pytest.mark.parametrize("line", ["{", "[]", '{"stage": "downtime"}'])
+def test_a_malformed_record_is_named(tmp_path, line):
+    (tmp_path / RECORDS).write_text(f"{line}\n")
+    with pytest.raises(ReportError, match="line 1 is not a benchmark record"):
+        records.read(tmp_path / RECORDS)
+
+
+@pytest.mark.parametrize(
+    ("given", "shown"),
+    [
+        ("--publish", "make bench"),
+        ("--faults node-cut --runs 3", "make bench ARGS='--runs 3 --faults node-cut'"),
+        ("--stages size --gigabytes 1 4", "make bench ARGS='--stages size --gigabytes 1 4'"),
+    ],
+)
+def test_the_recorded_command_repeats_the_measurement(given, shown):
+    assert command_line(_parser("chaos").parse_args(["bench", *shlex.split(given)])) == shown
