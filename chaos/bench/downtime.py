@@ -40,14 +40,14 @@ def measure(platform: Platform, fault: str, folder: Path, progress: Progress) ->
     with recording(platform, experiment, path, progress=progress) as live:
         live.wait_steady(DEADLINES.served)
         live.hold(BEFORE_S)
-        injected = live.inject(fault, "primary")
+        live.inject(fault, "primary")
         try:
             live.wait_steady(DEADLINES.served)
         except RunError as error:
             # The run still counts: leaving it out would hide the worst downtime.
             progress.note(str(error))
         # Leaving the block heals the fault, with retries and with Ctrl-C deferred.
-        progress.step(f"ending {injected.name}")
+        progress.step(f"healing {fault}")
     verdict = judge(stream(path))
     verdict_path(path).write_text(json.dumps(verdict.to_json(), indent=2) + "\n")
     return outcome_of(verdict, str(path.relative_to(folder)))

@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from datetime import datetime
+from typing import Any, cast
 
 from chaos.bench.plan import OURS, PATRONI
 from chaos.clients.generator import LocalLoad
@@ -19,8 +20,9 @@ from chaos.clients.postgres import Endpoint, Login, Session
 from chaos.events import Attempt, Decision, Present
 from chaos.faults.control import Control
 from chaos.faults.heal import heal_all
+from chaos.faults.nodes import NodeDrained
 from chaos.history import History
-from chaos.kube import Kube, KubeError
+from chaos.kube import Kube, KubeError, PodInfo
 from chaos.observers.kubernetes import STAMPED, decision_in
 from chaos.observers.on_node import Place
 from chaos.observers.recorder import DEADLINE
@@ -51,6 +53,23 @@ class SteadyWriter(Ledger):
     async def _attempt(self, value: str, session: Session) -> Attempt:
         attempt = await super()._attempt(value, session)
         return replace(attempt, error="timed out") if attempt.error == DEADLINE else attempt
+
+
+class OwnPods:
+    """An API client that sees only its own namespace's pods on a node.
+
+    A drain through it spares the other platform, whose switchover and new pods would compete for the CPU.
+    """
+
+    def __init__(self, kube: Kube) -> None:
+        self._kube = kube
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._kube, name)
+
+    def pods_on(self, node: str) -> list[PodInfo]:
+        """Return the namespace's pods on a node."""
+        return [pod for pod in self._kube.pods() if pod.node == node]
 
 
 class Platform(KubernetesTarget):
@@ -88,6 +107,8 @@ class Platform(KubernetesTarget):
         fault = KubernetesTarget.fault(self, kind, on)
         # The recorder for isolated instances works only in kube-flask's pods, and would be extra load there.
         fault.isolates = ()
+        if isinstance(fault, NodeDrained):
+            fault.control = replace(self.control, kube=cast(Kube, OwnPods(self.control.kube)))
         return fault
 
 

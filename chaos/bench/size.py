@@ -6,6 +6,7 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
+from functools import partial
 
 from chaos.bench import downtime
 from chaos.bench.plan import OURS, SIZE, SIZE_FAULTS, TABLES
@@ -31,6 +32,7 @@ INSERT = (
     "INSERT INTO large SELECT n, repeat(md5(n::text), 8) FROM (SELECT generate_series({first}, {last}) n) s"
 )
 UNARCHIVED = "SELECT count(*) FROM pg_ls_archive_statusdir() WHERE name LIKE '%.ready'"
+BASE_BACKUPS = "SELECT pid FROM pg_stat_progress_basebackup"
 JOB = "bench-restore"
 LOAD, CLONE, BACKUP, RESTORE = "bulk load", "clone", "full backup", "restore test"
 COPIES = 6
@@ -140,14 +142,15 @@ class Sized:
 
     def clone(self) -> None:
         """Make a standby clone the primary, and wait until it streams again."""
-        [standby] = self.ours.snapshot().named("standby")
+        snapshot, login = self.ours.snapshot(), self.ours.superuser
+        [primary], [standby] = snapshot.named("primary"), snapshot.named("standby")
         # The agent discards the data of an instance that was promoted without an election.
-        run_alone([self.ours.clients.of(standby)], self.ours.superuser, "SELECT pg_promote(false)")
-        cloning = "SELECT FROM pg_stat_progress_basebackup"
-        if not wait_until(lambda: self._sql(cloning), DEADLINES.served, every_s=0.5):
+        run_alone([self.ours.clients.of(standby)], login, "SELECT pg_promote(false)")
+        cloning = partial(run_alone, [self.ours.clients.of(primary)], login, BASE_BACKUPS)
+        if not wait_until(cloning, DEADLINES.served, every_s=0.5):
             raise RunError(f"{standby} did not start a clone within {DEADLINES.served:g} s.")
         # A health check logs in to every pod, which would slow the clone.
-        wait_until(lambda: not self._sql(cloning), self.within_s, every_s=1.0)
+        wait_until(lambda: not cloning(), self.within_s, every_s=1.0)
         self._wait_healthy()
 
     def backup(self) -> None:

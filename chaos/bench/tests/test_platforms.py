@@ -53,6 +53,12 @@ def test_every_fault_hits_the_primary_without_a_recorder(platform):
     assert platform.facts().expected_pods == 0
 
 
+def test_a_drain_spares_the_other_platform(platform, cluster, monkeypatch):
+    monkeypatch.setattr(cluster, "pods_on", lambda node: [pod("other-0", node)] if not cluster.did else [])
+    platform.fault("node-drained", "primary").inject()
+    assert cluster.did == ["evict db-1: 201"]
+
+
 def test_the_client_uses_tls_through_the_service(platform, monkeypatch):
     monkeypatch.setattr("chaos.bench.platforms.LocalLoad", lambda workloads, *_: workloads)
     [writer] = platform.load({WORKLOAD: 10}, "run")(None)
