@@ -63,7 +63,8 @@ def build_image(settings: Settings, base: str, progress: Progress) -> Image:
 
 def manifests(image: str, password: str, sizing: Sizing) -> str:
     """Return Patroni's manifests."""
-    return Template((FOLDER / "patroni.yaml.j2").read_text(), undefined=StrictUndefined).render(
+    template: Template = Template((FOLDER / "patroni.yaml.j2").read_text(), undefined=StrictUndefined)
+    return template.render(
         namespace=NAMESPACE,
         image=image,
         password=password,
