@@ -66,4 +66,7 @@ def command_line(args: argparse.Namespace) -> str:
         for name, (given, default) in options.items()
         if list(given) != list(default)
     ]
+    if SIZE in args.stages:
+        # This stage needs other settings, which the `make up` in `make bench` would replace.
+        return f"kube-flask chaos bench {' '.join(changed)}"
     return f"make bench ARGS='{' '.join(changed)}'" if changed else "make bench"

@@ -14,10 +14,10 @@ from datetime import datetime
 from typing import Any, cast
 
 from chaos.bench.plan import OURS, PATRONI
+from chaos.bench.writer import SteadyWriter
 from chaos.clients.generator import LocalLoad
-from chaos.clients.ledger import Ledger
-from chaos.clients.postgres import Endpoint, Login, Session
-from chaos.events import Attempt, Decision, Present
+from chaos.clients.postgres import Endpoint, Login
+from chaos.events import Decision, Present
 from chaos.faults.control import Control
 from chaos.faults.heal import heal_all
 from chaos.faults.nodes import NodeDrained
@@ -25,7 +25,6 @@ from chaos.history import History
 from chaos.kube import Kube, KubeError, PodInfo
 from chaos.observers.kubernetes import STAMPED, decision_in
 from chaos.observers.on_node import Place
-from chaos.observers.recorder import DEADLINE
 from chaos.observers.sql import QueryFailed, node_samples
 from chaos.observers.watch import MachineLoad
 from chaos.targets import clients as stored
@@ -41,18 +40,6 @@ SERVICE_PORT, FIRST_PORT = 30450, 30451
 PATRONI_PORTS = {f"patroni-{number}": FIRST_PORT + number for number in range(3)}
 QUORUM = "SELECT count(*) FROM pg_stat_replication WHERE sync_state = 'quorum'"
 LOG_LINES = 20_000
-
-
-class SteadyWriter(Ledger):
-    """A writer that keeps its rate during an outage.
-
-    The load generator slows a workload down to one attempt a second after repeated timeouts. That would add up to a
-    second to the downtime of the slower platform.
-    """
-
-    async def _attempt(self, value: str, session: Session) -> Attempt:
-        attempt = await super()._attempt(value, session)
-        return replace(attempt, error="timed out") if attempt.error == DEADLINE else attempt
 
 
 class OwnPods:

@@ -12,9 +12,10 @@ from chaos.bench import downtime
 from chaos.bench.overhead import Usage, idle_outcome
 from chaos.bench.patroni import Sizing, manifests
 from chaos.bench.plan import FAULTS
-from chaos.bench.platforms import PATRONI_PORTS, SERVICE_PORT, WORKLOAD, KubeFlask, Patroni, SteadyWriter
+from chaos.bench.platforms import PATRONI_PORTS, SERVICE_PORT, WORKLOAD, KubeFlask, Patroni
 from chaos.bench.size import fill
 from chaos.bench.sql import run_alone
+from chaos.bench.writer import SteadyWriter
 from chaos.clients.postgres import Session
 from chaos.faults.tests.fakes import FakeCluster, pod
 from chaos.observers.recorder import DEADLINE

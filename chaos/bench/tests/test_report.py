@@ -105,7 +105,7 @@ def test_publishing_keeps_each_run_of_the_newest_release_once(root):
         assert text.startswith("before\n")
         assert text.endswith(f"{report.END}\nafter\n")
         assert tables.downtime(BOTH) in text
-    assert ">3.60 s<" in (root / "docs/images" / report.CHART).read_text()
+    assert ">median 3.60 s<" in (root / "docs/images" / report.CHART).read_text()
 
 
 def test_publishing_changes_nothing_if_a_page_has_no_markers(root):

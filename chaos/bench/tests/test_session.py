@@ -69,7 +69,7 @@ def test_a_malformed_record_is_named(tmp_path, line):
     [
         ("--publish", "make bench"),
         ("--faults node-cut --runs 3", "make bench ARGS='--runs 3 --faults node-cut'"),
-        ("--stages size --gigabytes 1 4", "make bench ARGS='--stages size --gigabytes 1 4'"),
+        ("--stages size --gigabytes 1 4", "kube-flask chaos bench --stages size --gigabytes 1 4"),
     ],
 )
 def test_the_recorded_command_repeats_the_measurement(given, shown):
