@@ -76,7 +76,7 @@ class Pgpool(Child):
         self._sockets = (f".s.PGSQL.{settings.port}", f".s.PGSQL.{settings.pgpool.pcp_port}")
         self._command = [program, "-n", "-f", "pgpool.conf", "-a", "pool_hba.conf", "-F", "pcp.conf"]
         self._restarts = Restarts()
-        self._complete = False
+        self._complete = self._is_reload_pending = False
         self.refused = 0
         """The number of clients refused for lack of a connection slot since this agent started."""
         self.failed: Callable[[str], None] = lambda user: None
@@ -85,10 +85,13 @@ class Pgpool(Child):
     def ensure_running(self, now: float, states: Sequence[str]) -> bool:
         """Start pgpool if it is not running, with a back-off after repeated crashes. Return whether it was started.
 
+        If pgpool is running, this also sends it a reload that had to wait.
+
         states: the initial status of each backend, `up` or `down`.
         """
         if self.running:
             if not self._lost_its_pid_file():
+                self._send_pending_reload()
                 return False
             log.error("restarting pgpool: one of its child processes removed the pid file and the semaphores")
             self.restart(now, states)
@@ -117,8 +120,14 @@ class Pgpool(Child):
         self._start(now, states)
 
     def reload(self) -> None:
-        """Make pgpool reload its files. Open sessions are not affected."""
-        if self._child is not None:
+        """Make pgpool reload its files, now or as soon as it has started. Open sessions are not affected."""
+        self._is_reload_pending = True
+        self._send_pending_reload()
+
+    def _send_pending_reload(self) -> None:
+        # SIGHUP would kill a pgpool that has not installed its handler yet. It may have read the old files by then.
+        if self._is_reload_pending and self._child is not None and _handles_sighup(self._child.pid):
+            self._is_reload_pending = False
             self._child.send_signal(signal.SIGHUP)
             self._note_read()
 
@@ -163,7 +172,7 @@ class Pgpool(Child):
             _clean_up_group(group)
 
     def _start(self, now: float, states: Sequence[str]) -> None:
-        self._complete = False
+        self._complete = self._is_reload_pending = False
         for name in (PID_FILE, *self._sockets):
             (self._run / name).unlink(missing_ok=True)
         # Overwrite the saved backend status at every start. Unlike `pgpool -D`, this can mark frozen instances as down.
@@ -195,6 +204,16 @@ class Pgpool(Child):
 def has_read_its_files(run: Path) -> bool:
     """Return whether pgpool was started or reloaded after pool_passwd was last written."""
     return (run / READ).stat().st_mtime_ns >= (run / "pool_passwd").stat().st_mtime_ns
+
+
+def _handles_sighup(pid: int) -> bool:
+    """Return whether a process has installed a handler for SIGHUP (SigCgt in proc(5))."""
+    try:
+        status = Path(f"/proc/{pid}/status").read_text(errors="replace")
+    except OSError:
+        return False
+    caught = int(status.partition("SigCgt:")[2].split()[0], 16)
+    return bool(caught & 1 << (signal.SIGHUP - 1))
 
 
 def _clean_up_group(group: int) -> None:
