@@ -12,15 +12,14 @@ import json
 import logging
 import re
 import signal
-import subprocess
 import threading
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
 from dataclasses import asdict, dataclass
 from datetime import UTC, datetime
+from functools import partial
 from pathlib import Path
-from tempfile import TemporaryDirectory
 
 import psycopg2
 import psycopg2.extensions
@@ -31,12 +30,12 @@ from ha.backup.pgbackrest import PgBackRest, failed
 from ha.backup.recovery_target import RecoveryPoint, parse_point
 from ha.base.process import CommandFailed, ends, stop
 from ha.base.settings import Settings
-from ha.postgres.alter_system import AlterSystem, command_line, read_table, standby_floor
+from ha.postgres.alter_system import AlterSystem, read_table, standby_floor
 from ha.postgres.clone import Abandoned, run_copy
-from ha.postgres.cpu_priority import BELOW_AGENT
 from ha.postgres.data_directory import Volume
 from ha.postgres.disk_space import MB
 from ha.postgres.platform_sessions import HOME, options
+from ha.postgres.private_server import PrivateServer, private_server
 from ha.postgres.server import point_at_config, render_config
 from ha.postgres.wal.wal_names import ancestors, history_name, segment_of
 
@@ -279,61 +278,38 @@ class Restoring:
     @contextmanager
     def _server(self, target: dict[str, str]) -> Iterator[tuple[Path, Connect]]:
         """Run a private PostgreSQL on the copy, yield when its recovery has ended, and stop it cleanly."""
-        with TemporaryDirectory(prefix="restore-") as folder:
-            yield from self._run_private(Path(folder), target)
+        # Do not start the source's subscriptions, which would consume changes meant for the source.
+        alone = {"synchronous_standby_names": "", "max_logical_replication_workers": "0"}
+        with private_server(self._settings, self._volume.incoming, alone | target, self._beat) as server:
+            self._await_end(server)
+            yield server.folder, partial(self._connect, server.folder)
+            stop(server.child, signal.SIGINT, within_s=STOP_S, beat=self._beat)
+            if server.child.returncode:
+                raise CommandFailed(server.command, server.child.returncode, server.log())
 
-    def _run_private(self, folder: Path, target: dict[str, str]) -> Iterator[tuple[Path, Connect]]:
-        alone = {
-            **{"listen_addresses": "", "unix_socket_directories": str(folder), "ssl": "off"},
-            # Without hot standby, the replay does not require the source's max_connections.
-            **{"hot_standby": "off", "archive_mode": "off", "synchronous_standby_names": ""},
-            # Do not start the source's subscriptions, which would consume changes meant for the source.
-            **{"max_logical_replication_workers": "0"},
-        }
-        words = [word for name, value in {**alone, **target}.items() for word in ("-c", f"{name}={value}")]
-        command = ["postgres", "-D", str(self._volume.incoming), *command_line(self._settings), *words]
-        log_file = folder / "log"
-        with log_file.open("w") as output:
-            child = subprocess.Popen(
-                ["nice", "-n", str(BELOW_AGENT), *command],
-                stdin=subprocess.DEVNULL,
-                stdout=output,
-                stderr=output,
-            )
+    def _connect(self, folder: Path, dbname: str) -> psycopg2.extensions.connection:
+        connection = psycopg2.connect(
+            host=str(folder),
+            port=self._settings.port,
+            user="postgres",
+            dbname=dbname,
+            connect_timeout=LOGIN_S,
+            options=options(),
+        )
+        connection.autocommit = True
+        return connection
 
-        def connect(dbname: str) -> psycopg2.extensions.connection:
-            connection = psycopg2.connect(
-                host=str(folder),
-                port=self._settings.port,
-                user="postgres",
-                dbname=dbname,
-                connect_timeout=LOGIN_S,
-                options=options(),
-            )
-            connection.autocommit = True
-            return connection
-
-        try:
-            self._await_end(child, log_file, command)
-            yield folder, connect
-        except BaseException:
-            stop(child, signal.SIGQUIT, within_s=1.0, beat=self._beat)
-            raise
-        stop(child, signal.SIGINT, within_s=STOP_S, beat=self._beat)
-        if child.returncode:
-            raise CommandFailed(command, child.returncode, log_file.read_text())
-
-    def _await_end(self, child: subprocess.Popen[bytes], log_file: Path, command: list[str]) -> None:
+    def _await_end(self, server: PrivateServer) -> None:
         logged_at = time.monotonic()
         while not _is_ready(self._volume.incoming):
             self._beat()
-            if ends(child, POLL_S):
-                raise CommandFailed(command, child.returncode, _important(log_file.read_text()))
+            if ends(server.child, POLL_S):
+                raise CommandFailed(server.command, server.child.returncode, _important(server.log()))
             if self._ending.is_set():
                 raise Abandoned("the pod is ending")
             if time.monotonic() - logged_at > PROGRESS_EVERY_S:
                 logged_at = time.monotonic()
-                log.info("replaying WAL: %s", " ".join(log_file.read_text().splitlines()[-1:]))
+                log.info("replaying WAL: %s", " ".join(server.log().splitlines()[-1:]))
 
 
 def _is_ready(data: Path) -> bool:

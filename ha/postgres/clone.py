@@ -32,7 +32,6 @@ from ha.postgres.slots.logical_slots import is_awaited
 from ha.quorum.record import Epoch
 
 __all__ = [
-    "CHECK_INTERVAL_S",
     "STALLED_S",
     "Abandoned",
     "Need",
@@ -49,6 +48,7 @@ __all__ = [
     "place",
     "prepare_slot",
     "run_copy",
+    "wait_while_progressing",
 ]
 
 ACKNOWLEDGED_WITHIN_S = 3.0
@@ -279,6 +279,27 @@ def context_switches(pid: int, proc: Path = Path("/proc")) -> int:
     return sum(int(line.split()[1]) for line in lines if "ctxt_switches:" in line)
 
 
+def wait_while_progressing(
+    child: subprocess.Popen[Any],
+    progress: Callable[[], int],
+    beat: Callable[[], None],
+    unwanted: Callable[[], str | None],
+    stalled_s: float = STALLED_S,
+) -> bool:
+    """Wait for a process to exit. Return False if the value of `progress` stays the same for `stalled_s` before that.
+
+    Raises Abandoned if `unwanted` returns a reason.
+    """
+    timer = StallTimer(time.monotonic())
+    while not ends(child, CHECK_INTERVAL_S):
+        beat()
+        if why := unwanted():
+            raise Abandoned(why)
+        if timer.stalled_s(progress(), time.monotonic()) > stalled_s:
+            return False
+    return True
+
+
 def run_copy(
     command: Sequence[str],
     *,
@@ -302,14 +323,11 @@ def run_copy(
             # pg_basebackup forks a WAL receiver. With a separate process group, both can be killed together.
             start_new_session=True,
         )
-        progress = StallTimer(time.monotonic())
         try:
-            while not ends(child, CHECK_INTERVAL_S):
-                beat()
-                if why := unwanted():
-                    raise Abandoned(why)
-                if progress.stalled_s(context_switches(child.pid), time.monotonic()) > stalled_s:
-                    raise CommandFailed(command, None, f"{_read(log_file)}\nno progress for {stalled_s:g} s")
+            if not wait_while_progressing(
+                child, lambda: context_switches(child.pid), beat, unwanted, stalled_s
+            ):
+                raise CommandFailed(command, None, f"{_read(log_file)}\nno progress for {stalled_s:g} s")
         finally:
             _kill(child)
         output = _read(log_file)

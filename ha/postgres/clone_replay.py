@@ -9,22 +9,17 @@ An epoch is the numbered term of one elected primary.
 
 from __future__ import annotations
 
-import signal
-import subprocess
-import time
 from collections.abc import Callable, Mapping
 from contextlib import closing
 from pathlib import Path
-from tempfile import TemporaryDirectory
 
 import psycopg2.extensions
 
-from ha.base.process import CommandFailed, ends, stop
+from ha.base.process import CommandFailed
 from ha.base.settings import Member, Settings
-from ha.postgres.alter_system import command_line
-from ha.postgres.clone import CHECK_INTERVAL_S, STALLED_S, Abandoned, StallTimer, copy_conninfo, prepare_slot
-from ha.postgres.cpu_priority import BELOW_AGENT
+from ha.postgres.clone import STALLED_S, Abandoned, copy_conninfo, prepare_slot, wait_while_progressing
 from ha.postgres.disk_space import MB
+from ha.postgres.private_server import private_server
 from ha.postgres.replication import connect_to
 from ha.postgres.server import point_at_config
 from ha.postgres.wal.wal_end import segments
@@ -41,8 +36,7 @@ POSITION = """
 SELECT pg_current_wal_insert_lsn()::text, substr(pg_walfile_name(pg_current_wal_lsn()), 1, 8)
 WHERE NOT pg_is_in_recovery() AND current_setting('kube_flask.epoch', true) = %s
 """
-PRIVATE = {
-    **{"listen_addresses": "", "ssl": "off", "hot_standby": "off", "archive_mode": "off"},
+REPLAY = {
     **{"recovery_min_apply_delay": "0", "log_min_messages": "warning"},
     **{"logging_collector": "off", "log_destination": "stderr", "lc_messages": "C"},
     **{"wal_receiver_timeout": f"{STALLED_S:.0f}s", "recovery_target_action": "shutdown"},
@@ -80,7 +74,7 @@ def replay_to_primary(
         lsn = parse_lsn(target["recovery_target_lsn"])
         if reached is not None and lsn - reached < NEAR_BYTES:
             return
-        _replay(settings, data, {**PRIVATE, **source, **target, "primary_slot_name": slot}, beat, unwanted)
+        _replay(settings, data, {**REPLAY, **source, **target, "primary_slot_name": slot}, beat, unwanted)
         reached = lsn
 
 
@@ -112,32 +106,12 @@ def _replay(
     unwanted: Callable[[], str | None],
 ) -> None:
     """Run PostgreSQL until it shuts down at its recovery target."""
-    with TemporaryDirectory(prefix="clone-") as folder:
-        command, log_file = ["postgres", "-D", str(data), *command_line(settings)], Path(folder) / "log"
-        for name, value in {**parameters, "unix_socket_directories": folder}.items():
-            command += ["-c", f"{name}={value}"]
-        with log_file.open("w") as output:
-            child = subprocess.Popen(
-                ["nice", "-n", str(BELOW_AGENT), *command],
-                stdin=subprocess.DEVNULL,
-                stdout=output,
-                stderr=output,
-            )
-        progress = StallTimer(time.monotonic())
-        try:
-            while not ends(child, CHECK_INTERVAL_S):
-                beat()
-                if why := unwanted():
-                    raise Abandoned(why)
-                if progress.stalled_s(_progress(data), time.monotonic()) > STALLED_S:
-                    raise CommandFailed(command, None, log_file.read_text(errors="replace"))
-        finally:
-            if child.poll() is None:
-                stop(child, signal.SIGQUIT, within_s=1.0, beat=beat)
-        log = log_file.read_text(errors="replace")
-    # PostgreSQL also exits with 0 when a signal has shut it down before the target.
-    if child.returncode or REACHED not in log:
-        raise CommandFailed(command, child.returncode, log)
+    with private_server(settings, data, parameters, beat) as server:
+        if not wait_while_progressing(server.child, lambda: _progress(data), beat, unwanted):
+            raise CommandFailed(server.command, None, server.log())
+        # PostgreSQL also exits with 0 when a signal has shut it down before the target.
+        if server.child.returncode or REACHED not in server.log():
+            raise CommandFailed(server.command, server.child.returncode, server.log())
 
 
 def _progress(data: Path) -> int:

@@ -17,7 +17,7 @@ from chaos.faults.pages import DATABASE, READ, ROWS, PageCorrupted
 from ha.backup import pgbackrest
 from ha.corruption.repair_sources import BACKUP, Clone, NoIntactSource
 from ha.corruption.tests.test_repair_decision import EPOCH, P0, P1, P2, cluster
-from ha.postgres import clone, clone_replay
+from ha.postgres import clone, clone_replay, private_server
 from ha.postgres.data_directory import Volume
 from ha.tests.local_cluster import CONFIG, USER, Postgres, until
 from ha.tests.local_postgres import BINARIES
@@ -94,7 +94,7 @@ def test_a_clone_falls_back_and_has_every_write_of_the_primary(servers, settings
         return " ".join([f"host={named[member.name].folder} user=postgres", *map("=".join, extra.items())])
 
     monkeypatch.setattr(clone, "conninfo", conninfo)
-    monkeypatch.setattr(clone_replay, "command_line", lambda _: [])
+    monkeypatch.setattr(private_server, "command_line", lambda _: [])
     for module in (clone, clone_replay):
         monkeypatch.setattr(module, "connect_to", lambda _, member: named[member.name].connect())
     if source == BACKUP:
