@@ -1,6 +1,5 @@
 """No role or database can take all of PgBouncer's server connections."""
 
-import threading
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -14,6 +13,7 @@ from e2e.support.kubectl import Kubectl
 from e2e.support.platform import log_in, pgbouncer_endpoints, primary, psql
 from e2e.support.waiting import eventually
 from e2e.test_pooled_sessions import execute
+from ha.tests.busy_clients import busy_clients
 
 pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
 NAME, ROLE, PASSWORD = "budgets", "budget_service", "a second role"
@@ -59,23 +59,11 @@ def test_tenants_that_are_visited_in_turn_stay_within_the_total(
 
 def test_a_second_role_logs_in_beside_a_saturated_pool(target: KindTarget, superuser: Superuser) -> None:
     endpoint, *_ = pgbouncer_endpoints(target).values()
-    connect, stop = partial(log_in, target, endpoint, NAME, dbname=TENANTS[0]), threading.Event()
-
-    def work() -> None:
-        with closing(connect()) as session:
-            while not stop.is_set():
-                execute(session, "SELECT pg_sleep(0.2)")
-
-    with ThreadPoolExecutor(TOTAL) as threads:
-        workers = [threads.submit(work) for _ in range(TOTAL)]
-        try:
-            held = partial(connections, superuser, f"usename = 'todo' AND datname = '{TENANTS[0]}'")
-            eventually(held, lambda count: count >= POOL, within=30)
-            began = time.monotonic()
-            with closing(connect(user=ROLE, password=PASSWORD)) as session:
-                assert execute(session, "SELECT current_user") == [(ROLE,)]
-            assert time.monotonic() - began < 5
-        finally:
-            stop.set()
-        for worker in workers:
-            worker.result()
+    connect = partial(log_in, target, endpoint, NAME, dbname=TENANTS[0])
+    with busy_clients([connect] * TOTAL):
+        held = partial(connections, superuser, f"usename = 'todo' AND datname = '{TENANTS[0]}'")
+        eventually(held, lambda count: count >= POOL, within=30)
+        began = time.monotonic()
+        with closing(connect(user=ROLE, password=PASSWORD)) as session:
+            assert execute(session, "SELECT current_user") == [(ROLE,)]
+        assert time.monotonic() - began < 5

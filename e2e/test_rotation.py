@@ -10,9 +10,9 @@ import threading
 import time
 import uuid
 from collections.abc import Iterator, Mapping, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass, field, replace
+from functools import partial
 from typing import Any
 from urllib.parse import urljoin
 
@@ -32,6 +32,7 @@ from e2e.support.kubectl import NOT_JOB_PODS, Kubectl
 from e2e.support.platform import pgbouncer_endpoints, pgpool_endpoints, primary, psql, wait_healthy
 from e2e.support.refused_logins import RefusedLogins
 from e2e.support.waiting import eventually
+from ha.tests.busy_clients import busy_clients
 
 pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
 
@@ -301,30 +302,12 @@ def assert_only_new_credentials_work(target: KindTarget, kubectl: Kubectl, forme
     assert agent_status_codes(target, kubectl, former) == [401] * len(answers)
 
 
-@contextmanager
-def saturated(poolers: Sequence[Endpoint], login: Login) -> Iterator[None]:
-    """Keep more transactions of this role waiting at each PgBouncer than it has server connections."""
-    stop = threading.Event()
-
-    def work(pooler: Endpoint) -> None:
-        with closing(connect([pooler], login)) as session, session.cursor() as cursor:
-            while not stop.is_set():
-                cursor.execute("SELECT pg_sleep(0.3)")
-
-    with ThreadPoolExecutor(WORKERS * len(poolers)) as threads:
-        workers = [threads.submit(work, pooler) for pooler in poolers for _ in range(WORKERS)]
-        try:
-            yield
-        finally:
-            stop.set()
-    for worker in workers:
-        worker.result()
-
-
 def rotate_application_role(target: KindTarget, settings: Settings, application: Application) -> Login:
     """Move the application to its second role, check that the old role's sessions close, and return the old login."""
     former, routes = application.login, application.routes
-    with saturated(list(pgbouncer_endpoints(target).values()), former):
+    logins = [partial(connect, [pooler], former) for pooler in pgbouncer_endpoints(target).values()]
+    # Keep more transactions of this role waiting at each PgBouncer than it has server connections.
+    with busy_clients(logins * WORKERS, busy_s=0.3):
         rotate(settings, "--role", OWNER)
         application.restart(login_of(target, CURRENT))
     assert application.login.user == TWIN

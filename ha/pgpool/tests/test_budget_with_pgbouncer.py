@@ -10,6 +10,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
 import psycopg2
@@ -21,6 +22,7 @@ from ha.databases.platform_passwords import VERIFIERS
 from ha.pgpool import pgbouncer_process
 from ha.pgpool.pgbouncer_process import Pgbouncer
 from ha.pgpool.tests.test_api import SETTINGS
+from ha.tests.busy_clients import busy_clients
 from ha.tests.local_postgres import local_postgres
 
 BINARY = shutil.which("pgbouncer")
@@ -143,24 +145,9 @@ def pooler(server, monkeypatch):
         yield pooler
 
 
-@contextmanager
 def saturated(pooler, pools, clients):
     """Keep `clients` clients busy in each (role, database), and raise any error that one of them gets."""
-    stop = threading.Event()
-
-    def work(pool):
-        with closing(pooler.log_in(*pool)) as session:
-            while not stop.is_set():
-                sql(session, "SELECT pg_sleep(0.2)")
-
-    with ThreadPoolExecutor(len(pools) * clients) as threads:
-        workers = [threads.submit(work, pool) for pool in pools * clients]
-        try:
-            yield
-        finally:
-            stop.set()
-        for worker in workers:
-            worker.result()
+    return busy_clients([partial(pooler.log_in, *pool) for pool in pools] * clients)
 
 
 def becomes(server, condition):
