@@ -9,7 +9,8 @@ line of history. They are numbered as in docs/design/wal-archiving.md.
   term of office). Any later primary then has that WAL too, because one of those instances takes part in its election.
   The later primary therefore chooses a higher timeline, and no file name ever has two contents. The model checker in
   ha.quorum.model checks this rule.
-- B2: A new primary continues where the archive ends, and every instance keeps the WAL from that point on.
+- B2: A segment counts as archived only when all earlier ones are. A new primary continues at that point, and every
+  instance keeps the WAL from there on.
 - B3: Archiving never delays a switchover, because the agent archives, and not PostgreSQL.
 - B4: Each lineage has its own pgBackRest stanza. A lineage is one continuous history of a cluster. A new one starts at
   initdb, at each restore, and after `ha unlock`. That command forces a primary, which may lack WAL that was already

@@ -1,7 +1,7 @@
 """Decide which WAL a primary archives. It continues where the archive ends, even if another instance wrote that end.
 
-Segments are archived in order, so the archive has a gap only where WAL was lost. After a gap, archiving continues with
-the segment in which a later backup begins. The archive itself thus always shows where to continue.
+Apart from its last few segments (parallel_push.py), the archive has a gap only where WAL was lost. After a gap,
+archiving continues with the segment in which a later backup begins. The archive thus always shows where to continue.
 """
 
 from __future__ import annotations

@@ -11,8 +11,9 @@ store the lineage there, so no failover waits for archiving.
 from __future__ import annotations
 
 import logging
+import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import closing, suppress
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
@@ -22,6 +23,7 @@ import psycopg2
 from ha.backup.archive_position import KEPT, end_of, histories, kept, segment_at
 from ha.backup.catalog import Backup, Stanza, sound
 from ha.backup.lineage import mint, newest
+from ha.backup.parallel_push import WINDOW, in_order, unbroken_end
 from ha.backup.pgbackrest import PgBackRest, failed
 from ha.base.atomic_file import put
 from ha.base.process import CommandFailed, back_off_s
@@ -122,7 +124,11 @@ class Archiving:
         self.found: Stanza | None = None
         """What was in the stanza when this primary first read it in the current epoch."""
         self.archived: Segment | None = None
-        """The last segment in the archive. A standby learns it from the primary's status."""
+        """The segment up to which the archive is complete. A standby learns it from the primary's status."""
+        self._is_flowing = False
+        """Whether the last upload succeeded. The first one of an archive, and after a gap or a failure, runs alone."""
+        self._fills_holes: dict[str, bool] = {}
+        """For each standby, whether its agent would fill the holes that interrupted parallel uploads leave."""
         self._named = 0
         """The last timeline whose history file is in the archive."""
         self._is_lost = False
@@ -132,6 +138,7 @@ class Archiving:
         self._backing_up = 0
         """The segment in which the running backup began."""
         self._seen, self._kept = 0, KEPT
+        self._keeping = threading.Lock()
         self._calm_at = 0.0
         self.error = ""
         self._failures, self._not_before, self._succeeded_at = 0, 0.0, time.monotonic()
@@ -179,7 +186,7 @@ class Archiving:
                 self._record_failure(failed(error))
 
     def _record_failure(self, why: str) -> None:
-        self._failures += 1
+        self._failures, self._is_flowing = self._failures + 1, False
         pause = back_off_s(self._failures, AGAIN_S, MAX_PAUSE_S)
         self._not_before = time.monotonic() + pause
         if why != self.error:
@@ -217,6 +224,15 @@ class Archiving:
         primary = primary_of(self._answers())
         if primary is not None and (segment := segment_named(primary.archived)):
             self.archived = segment
+
+    def _window(self) -> int:
+        """Return how many segments may be uploaded at once. Any voting instance may have to continue the archive."""
+        for name, answer in self._answers().items():
+            # An agent of an earlier release would not fill holes. It reports `archived` only while it is primary.
+            if answer and answer.leads is None:
+                self._fills_holes[name] = bool(answer.archived)
+        is_safe = all(self._fills_holes.get(peer.name) for peer in self._voter.peers)
+        return WINDOW if is_safe and self._is_flowing and not self._is_lost else 1
 
     def _poll(self) -> Poll:
         epoch, lsn, file, flushed = self._talk.ask(POLL_QUERY, within_s=POLL_S, **self._server.address)
@@ -256,9 +272,22 @@ class Archiving:
         last = end_of(stanza, begun)
         if self._settings.failpoints.on("archive-refill-off"):
             last = Segment(begun.number - 1, last.timeline)
-        self.archived, self._is_lost = last, False
+        self.archived = self._before_holes(term, stanza, last) if last == stanza.last else last
+        self._is_lost = self._is_flowing = False
         self._named = last.timeline
         self._backed_up = stanza.newest.first if stanza.newest else 0
+
+    def _before_holes(self, term: ArchiveTerm, stanza: Stanza, last: Segment) -> Segment:
+        """Return the segment before the first one that an earlier primary did not finish uploading, or `last`."""
+        numbers = range(max(last.number - WINDOW, 0), last.number + 1)
+        tail = [segment_at(number, term.before, term.timeline) for number in numbers]
+        end = unbroken_end(
+            last.number,
+            stored=[each.number for each in self.tool.stored(stanza, tail)],
+            on_disk=[each.number for each in tail if (self._wal / each.name).exists()],
+            backups=[backup.first for backup in stanza.backups],
+        )
+        return last if end == last.number else segment_at(end, term.before, term.timeline)
 
     def _note(self, epoch: Epoch, lineage: str, known: list[str]) -> None:
         """Store the lineage in the vote record, and also in the database, as older releases drop it from the record."""
@@ -278,21 +307,27 @@ class Archiving:
             if (self._wal / name).exists():
                 self.tool.push(self.lineage, self._wal / name)
         self._named = term.timeline
-        while self._voter.leads == term.epoch and self.archived and not self.broken:
-            # After a gap in the archive, continue with the segment in which the latest backup begins.
-            number = max(self.archived.number + 1, self._backed_up if self._is_lost else 0)
-            if not may_archive((number + 1) * SEGMENT_BYTES, up_to):
-                return
-            segment = segment_at(number, term.before, term.timeline)
-            if not self._push(segment):
-                log.error("%s was never archived and is gone: a new backup is needed", segment.name)
-                self.archived, self._is_lost = segment_at(number - 1, term.before, term.timeline), True
-                self._backing_up = 0
-                return
-            self.archived, self._is_lost = segment, False
-            # A heartbeat that fails here is written again once the backlog is archived.
-            with suppress(psycopg2.Error):
-                self._beat()
+        with closing(in_order(self._due(term, up_to), self._push, self._window)) as uploads:
+            for segment, exists in uploads:
+                if not exists:
+                    log.error("%s was never archived and is gone: a new backup is needed", segment.name)
+                    self.archived = segment_at(segment.number - 1, term.before, term.timeline)
+                    self._is_lost, self._backing_up = True, 0
+                    return
+                self.archived, self._is_lost, self._is_flowing = segment, False, True
+                # A heartbeat that fails here is written again once the backlog is archived.
+                with suppress(psycopg2.Error):
+                    self._beat()
+
+    def _due(self, term: ArchiveTerm, up_to: int) -> Iterator[Segment]:
+        """Yield the segments to upload next, for as long as this instance is primary."""
+        if self.archived is None or self.broken:
+            return
+        # After a gap in the archive, continue with the segment in which the latest backup begins.
+        number = max(self.archived.number + 1, self._backed_up if self._is_lost else 0)
+        while self._voter.leads == term.epoch and may_archive((number + 1) * SEGMENT_BYTES, up_to):
+            yield segment_at(number, term.before, term.timeline)
+            number += 1
 
     def _push(self, segment: Segment) -> bool:
         """Archive a segment, and return whether its file still exists, because PostgreSQL may have recycled it."""
@@ -348,8 +383,10 @@ class Archiving:
             self._set_wal_keep_size(wanted)
 
     def _set_wal_keep_size(self, wanted: int) -> None:
-        # After a failure, the next poll tries again.
-        with suppress(OSError):
+        # Each running upload calls this from its own thread. After a failure, the next poll tries again.
+        with self._keeping, suppress(OSError):
+            if wanted == self._kept:
+                return
             put(self._settings.run / FILE, f"wal_keep_size = '{wanted * SEGMENT_BYTES >> 20}MB'\n")
             self._server.reload()
             self._kept = wanted

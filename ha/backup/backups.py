@@ -179,7 +179,7 @@ class Backups:
         """Read the stanza, unless it is given as `found`, and the time of the last restore test."""
         tool = self.archiving.tool
         stanza = found or sound(tool.stanza(self.archiving.lineage), term.before, term.timeline)
-        self._first = tool.unbroken_since(stanza)
+        self._first = tool.unbroken_since(stanza, self.archiving.archived)
         self._stanza, self._read_at = stanza, time.monotonic()
         self._server.query(RESTORE_TESTS, dbname="repmgr")
         [(self._proven,)] = self._server.query(LAST, dbname="repmgr")

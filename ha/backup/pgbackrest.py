@@ -65,6 +65,8 @@ PUBLIC_CAS = "/etc/ssl/certs"
 PASSPHRASE = "password"
 FOLDER = "pgbackrest"
 """pgBackRest's folder inside the run folder."""
+FOLDER_DIGITS = 16
+"""pgBackRest stores a segment in a folder that is named for this many first digits of the segment's name."""
 SILENT_S = 20
 """pgBackRest's io-timeout. Each command makes up to four attempts."""
 SECONDS = 120
@@ -315,11 +317,21 @@ class PgBackRest:
         at = wanted.at if wanted else None
         return [replace(span, ends=self._some_commit(files, span, at)) for span in found]
 
-    def unbroken_since(self, stanza: Stanza) -> int | None:
-        """Return the Unix time from which point-in-time recovery has no gap, or None without a backup."""
+    def stored(self, stanza: Stanza, segments: Sequence[Segment]) -> list[Segment]:
+        """Return those of the segments that are in the archive. It lists only their folders."""
+        folders = {segment.name[:FOLDER_DIGITS] for segment in segments}
+        names = {_file(path) for folder in folders for path in self._names(stanza, within=f"/{folder}")}
+        return [segment for segment in segments if segment.name in names]
+
+    def unbroken_since(self, stanza: Stanza, up_to: Segment | None) -> int | None:
+        """Return the Unix time from which point-in-time recovery has no gap, or None without a backup.
+
+        Segments after `up_to` are ignored, because their uploads may be running and finish in any order.
+        """
         if not stanza.backups:
             return None
-        return unbroken_since(stanza, _segments(stanza, self._names(stanza, "--recurse")))
+        files = _segments(stanza, self._names(stanza, "--recurse"))
+        return unbroken_since(stanza, [one for one in files if up_to is None or one.number <= up_to.number])
 
     def has_point(
         self, stanza: Stanza, of: Sequence[Span], name: str, say: Callable[[str], None] = lambda text: None
@@ -369,10 +381,10 @@ class PgBackRest:
         history = self._run("repo-get", f"{_archive(stanza)}/{history_name(timeline)}")
         return sound(stanza, ancestors(history), timeline)
 
-    def _names(self, stanza: Stanza, *options: str) -> dict[str, dict[str, float]]:
-        """List the stanza's archive, by paths within it."""
+    def _names(self, stanza: Stanza, *options: str, within: str = "") -> dict[str, dict[str, float]]:
+        """List the stanza's archive, or the folder `within` it, by relative paths."""
         listed: dict[str, dict[str, float]] = json.loads(
-            self._run("--output=json", *options, "repo-ls", _archive(stanza))
+            self._run("--output=json", *options, "repo-ls", _archive(stanza) + within)
         )
         return listed
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -37,6 +38,9 @@ class Noted(PgBackRest):
 
     def stanza(self, lineage: str) -> Stanza:
         return self.there
+
+    def stored(self, stanza: Stanza, segments: Sequence[Segment]) -> list[Segment]:
+        return list(segments)
 
     def push(self, lineage: str, file: Path) -> None:
         if self.is_away:

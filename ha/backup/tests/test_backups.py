@@ -42,7 +42,7 @@ class Primary:
         self.calls: list[str] = []
         self.ends: Callable[[Callable[[], str | None]], None] = lambda unwanted: None
         monkeypatch.setattr(archiving.tool, "stanza", lambda lineage: Stanza(lineage, tuple(self.there)))
-        monkeypatch.setattr(archiving.tool, "unbroken_since", lambda stanza: None)
+        monkeypatch.setattr(archiving.tool, "unbroken_since", lambda stanza, up_to: None)
         monkeypatch.setattr(world.postgres, "query", lambda *_, **__: [(None,)])
         monkeypatch.setattr(tested, "run_copy", self.copy)
 
