@@ -56,6 +56,8 @@ def ha_json(settings: Settings) -> dict[str, Any]:
             "clients": settings.pgpool.pooled_clients,
             "sessions": settings.pgpool.pooled_sessions,
         },
+        # Released agents ignore an unknown key here, but would reject it inside `pooled`.
+        **({} if settings.pgpool.pooled_reset else {"pooled_reset": False}),
         "tls": {"mode": settings.tls.mode},
         **backup_config.ha_json_section(settings),
         **({"failpoints_enabled": True, "failpoints": failpoints} if failpoints else {}),
@@ -111,8 +113,9 @@ def read_at_start(settings: Settings, component: str, resources: Resources | Non
 
     `resources` are those of the pods, if they are not the voting instances'.
     """
-    # Only the pooler pods read `pooled` (PgBouncer's settings), so changing it restarts no PostgreSQL instance.
-    reloaded = ("members", "sync_standbys", *(() if component == "pgpool" else ("readers", "pooled")))
+    # Only the pooler pods read PgBouncer's settings, so changing them restarts no PostgreSQL instance.
+    of_poolers = ("readers", "pooled", "pooled_reset")
+    reloaded = ("members", "sync_standbys", *(() if component == "pgpool" else of_poolers))
     at_start = {key: value for key, value in ha_json(settings).items() if key not in reloaded}
     files = {"ha.json": json.dumps(at_start, indent=2) + "\n"}
     needs_restart = parameters.read_at_start(settings.postgres.parameters) if component == "postgres" else {}

@@ -48,6 +48,11 @@ class Pgpool:
     That many transactions run at once, and the others wait. Each pool gets fewer while all pools together would exceed
     PgBouncer's share of `max_connections`, which is not raised for them.
     """
+    pooled_reset: bool = True
+    """Whether PgBouncer resets the session after each transaction. If false, short transactions take about half the CPU
+    time, but a client inherits the `SET` values, `SET ROLE`, temporary tables and advisory locks that another client of
+    the same role and database has left.
+    """
     min_ready_s: Annotated[int, IntRange(0, 600, "seconds")] = 35
     """How long a rollout keeps an old pooler pod after its replacement is ready, so that no DNS cache holds only
     old addresses. Where DNS answers are cached, keep it above the TTL of the cluster's DNS (30 s).
