@@ -271,7 +271,9 @@ class PgBackRest:
 
     def push(self, lineage: str, file: Path) -> None:
         """Archive a WAL segment or a timeline history file. A file that is already archived stays unchanged."""
-        command = ["nice", "-n", "10", *self.command("archive-push", str(file), lineage=lineage)]
+        # Level 1 takes half the CPU time of the default level, which limits a bulk load, and stores a tenth more.
+        words = ("--compress-level=1", "archive-push", str(file))
+        command = ["nice", "-n", "10", *self.command(*words, lineage=lineage)]
         run(command, timeout_s=SECONDS, beat=self._beat)
 
     def restore(self, lineage: str, label: str, data: Path) -> list[str]:
