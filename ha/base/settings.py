@@ -188,6 +188,7 @@ class Settings:
 
     readers: int = 0
     pooled: Pooled | None = None
+    pooled_reset: bool = True
     tls: Tls = Tls()
 
     @property
@@ -301,6 +302,7 @@ class Settings:
             hosts_file=_path(raw, "hosts_file", source),
             readers=_get(raw, "readers", int, source) if "readers" in raw else 0,
             pooled=_section(Pooled, raw, "pooled", source) if "pooled" in raw else None,
+            pooled_reset=raw.get("pooled_reset") is not False,
             tls=_section(Tls, raw, "tls", source) if "tls" in raw else Tls(),
         )
         settings._check(source)

@@ -217,7 +217,7 @@ class Pgbouncer(Child):
             certificate=certificate,
             key=key,
             mode=settings.tls.mode,
-            resets=not settings.failpoints.on("pooled-reset-off"),
+            resets=settings.pooled_reset and not settings.failpoints.on("pooled-reset-off"),
         )
         put(self._run / INI, text)
 

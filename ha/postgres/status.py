@@ -90,7 +90,7 @@ class NodeStatus:
         assured: the epoch of the followed primary, if that primary has just reported replication progress.
         free_bytes: the volume's free space; None, like `size_bytes`, if it is unknown.
         limits: the parameter values that a standby must not have lower than its primary, always in the same order.
-        archived: the segment up to which a primary's WAL is in the archive.
+        archived: the segment up to which the archive is complete; empty from an older agent that is not primary.
         started_with: the number of voting instances in synchronous_standby_names; an older agent reports 0.
         resizing_to: the number of voting instances after the next switchover.
         advancing: the number of standbys whose replication makes progress, however slowly.
