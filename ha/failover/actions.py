@@ -279,13 +279,20 @@ class Actions:
             # every older primary as outdated.
             self.admission.publish(epoch, is_open=is_open)
             # Slots can be created on a standby, so create them while repmgr is starting.
-            repmgr.promote(self._settings, self._server, self.beat, lambda: self._prepare(epoch))
+            repmgr.promote(
+                self._settings, self._server, self._is_promoted, self.beat, lambda: self._prepare(epoch)
+            )
         except CommandFailed:
             self._as_primary = False
             raise
         self._phases.stamp("promoted")
         self.sampler.renew()
         self.finish_promotion()
+
+    def _is_promoted(self) -> bool:
+        """Return whether PostgreSQL accepts writes. The query uses a session that is already open."""
+        status = self.sampler.query_status()
+        return status is not None and status.role == "primary"
 
     def _prepare(self, epoch: Epoch) -> None:
         """Apply the old primary's ALTER SYSTEM settings and create slots. A failure is retried after the promotion."""

@@ -8,14 +8,12 @@ import signal
 import threading
 import time
 from collections.abc import Callable, Sequence
-from contextlib import closing
 
 import psycopg2.extensions
 
-from ha.base.process import POLL_S, Child, CommandFailed, run
+from ha.base.process import Child, CommandFailed, run
 from ha.base.settings import Member, Settings
 from ha.postgres.server import Server, conninfo
-from ha.postgres.sql import QueryFailed, SqlSession
 from ha.postgres.status import NodeStatus
 
 __all__ = [
@@ -38,15 +36,15 @@ PROMOTED_S = 300.0
 
 If the promotion completes even later, the instance's data is replaced with a new clone.
 """
-QUERY_TIMEOUT_S = 1.0
+POLL_S = 0.02
 RESTART_EVERY_S = 3.0
 """The minimum interval between starts of repmgrd, which exits while its upstream is unreachable."""
 USER = " user=([^ ]+)"
 
 
-def _repmgr(settings: Settings, *words: str, **env: str) -> str:
-    config = str(settings.run / "repmgr.conf")
-    output = run([f"{BIN}/repmgr", *words, "-f", config], timeout_s=COMMAND_LIMIT_S, env=env)
+def _repmgr(settings: Settings, *words: str, config: str = "repmgr.conf", **env: str) -> str:
+    command = [f"{BIN}/repmgr", *words, "-f", str(settings.run / config)]
+    output = run(command, timeout_s=COMMAND_LIMIT_S, env=env)
     log.info("repmgr %s: %s", " ".join(words), " | ".join(output.strip().splitlines()[-3:]))
     return output
 
@@ -54,6 +52,7 @@ def _repmgr(settings: Settings, *words: str, **env: str) -> str:
 def promote(
     settings: Settings,
     server: Server,
+    is_primary: Callable[[], bool],
     beat: Callable[[], None],
     meanwhile: Callable[[], None] = lambda: None,
 ) -> None:
@@ -68,27 +67,25 @@ def promote(
 
     def command() -> None:
         try:
-            # repmgr first connects to every instance to check for a primary, and each unreachable one costs 1 s. The
-            # agents' election has made that check unnecessary, so PGHOSTADDR directs all those connections to this
-            # server.
-            _repmgr(settings, "standby", "promote", PGHOSTADDR="127.0.0.1")
+            # repmgr first logs in to every instance to look for a primary, which the election has made unnecessary.
+            # libpq rejects this invalid default before it connects. Only the login in promote.conf overrides it.
+            _repmgr(settings, "standby", "promote", config="promote.conf", PGTARGETSESSIONATTRS="none")
         except CommandFailed as error:
             failed.append(error)
 
     promoting = threading.Thread(target=command, name="promote", daemon=True)
     promoting.start()
     meanwhile()
-    with closing(SqlSession()) as talk:
-        while promoting.is_alive() and not _is_primary(server, talk):
-            beat()
-            time.sleep(POLL_S)
-        if failed and not _is_primary(server, talk):
-            log.warning("promoting with pg_ctl, because repmgr failed: %s", failed[0])
-            _promote_with_pg_ctl(settings, server, talk, beat)
+    while promoting.is_alive() and not is_primary():
+        beat()
+        time.sleep(POLL_S)
+    if failed and not is_primary():
+        log.warning("promoting with pg_ctl, because repmgr failed: %s", failed[0])
+        _promote_with_pg_ctl(settings, server, is_primary, beat)
 
 
 def _promote_with_pg_ctl(
-    settings: Settings, server: Server, talk: SqlSession, beat: Callable[[], None]
+    settings: Settings, server: Server, is_primary: Callable[[], bool], beat: Callable[[], None]
 ) -> None:
     """Promote with pg_ctl, which needs no login, and wait until PostgreSQL accepts writes. Raises CommandFailed."""
     reason = "PostgreSQL takes no writes yet"
@@ -101,18 +98,11 @@ def _promote_with_pg_ctl(
         # Keep waiting: pg_ctl also fails if repmgr did trigger the promotion.
         reason = str(error)
     deadline = time.monotonic() + PROMOTED_S
-    while not _is_primary(server, talk):
+    while not is_primary():
         if time.monotonic() > deadline or not server.running:
             raise CommandFailed(["pg_ctl", "promote"], None, reason)
         beat()
         time.sleep(POLL_S)
-
-
-def _is_primary(server: Server, talk: SqlSession) -> bool:
-    try:
-        return talk.ask("SELECT pg_is_in_recovery()", within_s=QUERY_TIMEOUT_S, **server.address) == (False,)
-    except QueryFailed:
-        return False
 
 
 def register(settings: Settings, status: NodeStatus) -> None:

@@ -184,14 +184,14 @@ def render_config(
 
 
 def render_repmgr_config(settings: Settings) -> None:
-    """Write repmgr.conf into the run folder. Thread-safe."""
+    """Write repmgr.conf, and promote.conf, which differs in logging in over the Unix socket. Thread-safe."""
     me = settings.self_member
+    socket = {"host": str(settings.run), "connect_timeout": str(LOGIN_S), "target_session_attrs": "any"}
     with _RENDERING:
-        login = {
-            "conninfo": conninfo(settings, me, dbname="repmgr"),
-            "user": twin_logins.user(settings.secrets, "repmgr"),
-        }
-        put(settings.run / "repmgr.conf", fill("repmgr.conf", s=settings, me=me, **login))
+        user = twin_logins.user(settings.secrets, "repmgr")
+        for file, route in (("promote.conf", socket), ("repmgr.conf", {})):
+            login = conninfo(settings, me, dbname="repmgr", **route)
+            put(settings.run / file, fill("repmgr.conf", s=settings, me=me, conninfo=login, user=user))
 
 
 def point_at_config(pgdata: Path, run: Path) -> None:

@@ -42,10 +42,12 @@ class Promoting:
         if name in self.fails:
             raise self.fails.pop(name)
 
-    def _promote(self, settings: Any, server: Any, beat: Any, meanwhile: Any) -> None:
+    def _promote(self, settings: Any, server: Any, is_primary: Any, beat: Any, meanwhile: Any) -> None:
         meanwhile()
         self._step("promote")
+        assert not is_primary()
         server.says = NodeStatus("postgres-1", "primary", timeline=3, lsn=101)
+        assert is_primary()
 
 
 @pytest.fixture

@@ -29,14 +29,9 @@ class Standby:
         return ""
 
 
-@pytest.fixture(autouse=True)
-def _fake_is_primary(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(repmgr, "_is_primary", lambda server, talk: server.primary)
-
-
 def run(settings: Settings, standby: Standby, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(repmgr, "run", standby.run)
-    promote(settings, standby, lambda: None)  # type: ignore[arg-type]
+    promote(settings, standby, lambda: standby.primary, lambda: None)  # type: ignore[arg-type]
 
 
 def test_pg_ctl_promotes_if_repmgr_fails(settings: Settings, monkeypatch: pytest.MonkeyPatch) -> None:

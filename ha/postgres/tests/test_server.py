@@ -88,6 +88,14 @@ def test_pg_hba_is_written_before_the_open_flag_and_the_reload(
         assert steps.index("pg_hba.conf") < steps.index("kube-flask.conf") < steps.index("reload")
 
 
+def test_repmgr_logs_in_over_the_socket_only_for_a_promotion(settings: Settings) -> None:
+    render_config(settings)
+    usual, promoting = ((settings.run / file).read_text() for file in ("repmgr.conf", "promote.conf"))
+    assert f"conninfo = 'host={settings.self_member.host} " in usual
+    assert f"conninfo = 'host={settings.run} " in promoting
+    assert ("target_session_attrs" in usual, "target_session_attrs=any" in promoting) == (False, True)
+
+
 def test_repmgr_delegates_its_decisions_to_the_agent(settings: Settings) -> None:
     render_config(settings)
     text = (settings.run / "repmgr.conf").read_text()
