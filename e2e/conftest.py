@@ -123,12 +123,32 @@ def target(pytestconfig: pytest.Config, settings: Settings, _cluster: None) -> I
         yield target
 
 
-@pytest.fixture(autouse=True)
-def _leaves_it_healthy(target: KindTarget, kubectl: Kubectl) -> Iterator[None]:
+@contextmanager
+def checked_afterwards(target: KindTarget, kubectl: Kubectl) -> Iterator[None]:
+    """After the block, wait until the platform is healthy, and assert that no pgpool process has crashed."""
     began = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())
     yield
     wait_healthy(target)
     assert crashes(kubectl, began) == [], "a pgpool child process crashed, which closes its client's session"
+
+
+@pytest.fixture(scope="module")
+def _module_leaves_it_healthy(target: KindTarget, kubectl: Kubectl) -> Iterator[None]:
+    with checked_afterwards(target, kubectl):
+        yield
+
+
+@pytest.fixture(autouse=True)
+def _leaves_it_healthy(
+    request: pytest.FixtureRequest, target: KindTarget, kubectl: Kubectl
+) -> Iterator[None]:
+    """The check takes two seconds, so a module's short tests share one if they inject no fault."""
+    if request.node.get_closest_marker("no_faults") and not request.node.get_closest_marker("full"):
+        request.getfixturevalue("_module_leaves_it_healthy")
+        yield
+    else:
+        with checked_afterwards(target, kubectl):
+            yield
 
 
 @pytest.fixture

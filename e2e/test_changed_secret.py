@@ -27,6 +27,8 @@ PROPAGATED_S = 360
 It allows 90 s for the kubelets to update the files, 60 s for clients to reload them, and a rollout of three instances.
 """
 
+pytestmark = pytest.mark.full
+
 
 def members(target: KindTarget) -> tuple[str, ...]:
     return tuple(target.facts().members)
@@ -78,7 +80,6 @@ def test_instances_elect_a_primary_after_restarting_with_new_credentials(
     assert len(set(known)) == len(known), "the replication password did not change with the restart"
 
 
-@pytest.mark.full
 def test_all_workloads_can_restart_at_once_after_the_secret_changes(
     target: KindTarget, kubectl: Kubectl, measured: Measured
 ) -> None:

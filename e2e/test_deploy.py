@@ -21,6 +21,8 @@ MERGED = {
 }
 """Lists that Kubernetes merges item by item (x-kubernetes-list-type: map). Other lists are atomic."""
 
+pytestmark = pytest.mark.no_faults
+
 
 def test_the_api_server_accepts_dist(settings: Settings, kubectl: Kubectl) -> None:
     lines = kubectl(*APPLY[settings.preset], "--dry-run=server", f"--filename={DIST}").splitlines()

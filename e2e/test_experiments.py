@@ -10,15 +10,11 @@ from chaos.targets.kind import KindTarget
 from e2e.conftest import MULTI_NODE, Recorded
 from e2e.support.platform import primary
 
-IN_CI = {
-    "node-cut",
-    "node-killed",
-    "postmaster-killed",
-    "postmaster-paused",
-    "primary-cut-from-standbys",
-    "standby-lost",
-}
-"""The experiments that run by default, along with test_failover and test_drain. The others need `-m full`."""
+IN_CI = {"node-killed", "postmaster-killed", "postmaster-paused", "standby-lost"}
+"""The experiments that run by default, along with test_failover and test_drain. The others need `-m full`.
+
+Network partitions are not listed, because the control runs of `make mutants` cut the primary off from its standbys.
+"""
 DISK_EXPERIMENTS = {name for name in names() if NEED_LOOP_DEVICES & {step.kind for step in load(name).faults}}
 ELSEWHERE = {
     "pod-lost",

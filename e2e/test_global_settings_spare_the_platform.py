@@ -57,6 +57,8 @@ DROP_FAILING_TRIGGERS = (
 WATCHED_S = 20
 """Long enough for every timeout above to expire, and for pgpool's health checks to use up their retries."""
 
+pytestmark = pytest.mark.full
+
 
 @pytest.fixture
 def primary_name(target: KindTarget, kubectl: Kubectl) -> Iterator[str]:

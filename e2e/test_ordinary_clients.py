@@ -89,6 +89,8 @@ for _ in range({CANCELS}):
 print(json.dumps(found))
 """
 
+pytestmark = pytest.mark.no_faults
+
 
 def connected(
     target: KindTarget, application_name: str = NAME, **changed: object

@@ -37,6 +37,8 @@ PARALLEL = (
     "SELECT count(*) FROM big a JOIN big b USING (word)",
 )
 
+pytestmark = pytest.mark.no_faults
+
 
 @contextmanager
 def created(kubectl: Kubectl, instance: str, how: str = "") -> Iterator[None]:

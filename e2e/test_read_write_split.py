@@ -14,6 +14,8 @@ from e2e.support.platform import log_in
 ON_STANDBY = "SELECT pg_is_in_recovery()"
 INSERT = f"INSERT INTO {LEDGER} (value) VALUES (%s) RETURNING pg_is_in_recovery()"
 
+pytestmark = pytest.mark.no_faults
+
 
 @pytest.fixture(params=["read-write-split", "todo-ro"])
 def split_session(target: KindTarget, request: pytest.FixtureRequest) -> Iterator[psycopg2.extensions.cursor]:

@@ -3,6 +3,8 @@
 import uuid
 from collections import Counter
 
+import pytest
+
 from chaos.clients.ledger import LEDGER, rows
 from chaos.targets.kind import KindTarget
 from e2e.conftest import Measured
@@ -11,6 +13,8 @@ from e2e.support.platform import primary, query
 TIMES = 200
 WHO = "SELECT host(inet_server_addr())"
 WRITE = f"INSERT INTO {LEDGER} (value) VALUES (%s) RETURNING host(inet_server_addr())"
+
+pytestmark = pytest.mark.no_faults
 
 
 def answered(target: KindTarget, application_name: str, statement: str, *values: str) -> Counter[str]:

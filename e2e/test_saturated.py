@@ -12,12 +12,10 @@ SECONDS = 60
 FEW = PgbenchLoad(clients=8, through="direct")
 MANY = PgbenchLoad(clients=64, through="pgpool")
 
-pytestmark = pytest.mark.only_on("kind")
+pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
 
 
-@pytest.mark.parametrize(
-    "pgbench", [pytest.param(FEW, id="few"), pytest.param(MANY, id="many", marks=pytest.mark.full)]
-)
+@pytest.mark.parametrize("pgbench", [FEW, MANY], ids=["few", "many"])
 def test_a_busy_primary_is_not_failed_over(
     target: KindTarget, recorded: Recorded, pgbench: PgbenchLoad
 ) -> None:
@@ -29,7 +27,6 @@ def test_a_busy_primary_is_not_failed_over(
     assert (after.name, after.timeline) == (before.name, before.timeline)
 
 
-@pytest.mark.full
 def test_failover_succeeds_under_heavy_load(target: KindTarget, recorded: Recorded) -> None:
     experiment, before = load("saturated-pod-lost"), primary(target)
     with recorded(experiment.name) as live, under_pgbench(target, experiment, live):

@@ -124,6 +124,7 @@ def test_kubectl_scale_is_refused_with_instructions(kubectl: Kubectl) -> None:
         kubectl(*scale, f"--replicas={stopped_or_started}")
 
 
+@pytest.mark.full
 def test_scaling_from_three_to_five_instances_and_back(
     target: KindTarget,
     settings: Settings,

@@ -19,6 +19,8 @@ from e2e.support.waiting import eventually
 OTHER = "kube-flask-second"
 DRY_RUN = ("apply", "--server-side", "--force-conflicts", "--dry-run=server")
 
+pytestmark = pytest.mark.no_faults
+
 
 def manifests(settings: Settings, out: Path, *sets: str) -> Path:
     options = [word for one in sets for word in ("--set", one)]

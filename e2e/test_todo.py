@@ -12,6 +12,8 @@ from cluster.settings import Settings
 
 WAIT_S = 10
 
+pytestmark = pytest.mark.no_faults
+
 
 @pytest.fixture
 def base(target: KindTarget) -> str:

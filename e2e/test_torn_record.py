@@ -7,6 +7,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager, suppress
 
 import psycopg2.extensions
+import pytest
 
 from chaos.deadlines import DEADLINES
 from chaos.targets.kind import KindTarget
@@ -19,6 +20,8 @@ RECORD = "SELECT pg_logical_emit_message(false, 'chaos', repeat('x', 150000000),
 MAX_ATTEMPTS = 4
 POLL_S = 0.02
 BEGUN = "SELECT coalesce(pg_last_wal_receive_lsn() - pg_last_wal_replay_lsn() > 1e7, false)"
+
+pytestmark = pytest.mark.full
 
 
 @contextmanager
