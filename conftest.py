@@ -45,9 +45,8 @@ def new_database(tmp_path_factory: pytest.TempPathFactory) -> Callable[[Path], N
             _make(made)
 
     def copy(data: Path) -> None:
-        shutil.copytree(made, data)
-        if os.getuid() == 0:
-            subprocess.run(["chown", "-R", "postgres", data], check=True)
+        data.parent.mkdir(parents=True, exist_ok=True)
+        _copy(made, data)
 
     return copy
 
@@ -60,4 +59,9 @@ def _make(data: Path) -> None:
             shutil.chown(aside, user)
         initdb = [INITDB[-1], f"--pgdata={aside}/data", *OPTIONS, *AUTH]
         subprocess.run(initdb, user=user, check=True, stdout=subprocess.DEVNULL)
-        shutil.copytree(f"{aside}/data", data)
+        _copy(Path(aside, "data"), data)
+
+
+def _copy(source: Path, target: Path) -> None:
+    # cp keeps the owner, and needs less than half the time of shutil.copytree and chown.
+    subprocess.run(["cp", "--archive", "--no-target-directory", source, target], check=True)

@@ -96,7 +96,7 @@ def test_an_agent_starts_with_the_settings_of_the_other_version(
     trees: Mapping[str, Path], tmp_path: Path, writer: str, reader: str
 ) -> None:
     texts = [file.read_text() for file in (trees[writer] / "dist").iterdir()]
-    docs = [doc for text in texts if "ha.json:" in text for doc in yaml.safe_load_all(text)]
+    docs = [doc for text in texts if "ha.json:" in text for doc in yaml.load_all(text, yaml.CSafeLoader)]
     [text] = [doc["data"]["ha.json"] for doc in docs if "ha.json" in doc.get("data", {})]
     (tmp_path / "ha.json").write_text(text)
     raw = json.loads(text)

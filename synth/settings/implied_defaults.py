@@ -58,11 +58,11 @@ def _inherit_for_readers(given: Mapping[str, SourcedValue]) -> dict[str, Sourced
 
 def _raise_memory_limits(given: Mapping[str, SourcedValue]) -> dict[str, SourcedValue]:
     """Raise a default memory limit that is below the memory requested."""
-    found, default = dict(given), Settings()
+    found = dict(given)
     for part in ("postgres", "readers", "pgpool", "todo"):
         memory, limit = (given.get(f"{part}.resources.{one}") for one in ("memory", "memory_limit"))
         if memory and (limit is None or limit.source.startswith(PRESET)):
-            default_limit = limit.value if limit else getattr(default, part).resources.memory_limit
+            default_limit = limit.value if limit else getattr(Settings(), part).resources.memory_limit
             if MEMORY.fullmatch(str(memory.value)):
                 raised = max(str(memory.value), default_limit, key=memory_bytes)
                 found[f"{part}.resources.memory_limit"] = SourcedValue(raised, memory.source)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 import re
 from fractions import Fraction
+from functools import lru_cache
 
 __all__ = ["cpu_cores", "exact", "memory_bytes", "memory_mb"]
 
@@ -18,6 +19,7 @@ QUANTITY = re.compile(
 MEMORY = CPU = QUANTITY
 
 
+@lru_cache
 def exact(text: str, of: str) -> Fraction:
     """Return the value of a quantity. Raises ValueError for an invalid quantity or 0."""
     match = QUANTITY.fullmatch(text)
