@@ -78,6 +78,7 @@ def status(url: str, path: str) -> int:
         return 0
 
 
+@pytest.mark.full
 def test_a_server_serves_metrics_refuses_bad_bodies_and_shuts_down(tmp_path: Path) -> None:
     # One server for all these checks, because starting it takes longer than they do.
     with serving(tmp_path) as server:

@@ -137,6 +137,7 @@ def test_each_soak_round_has_its_own_history_and_seed(
     assert table(done).row_count == 2
 
 
+@pytest.mark.full
 def test_invalid_rounds_are_healed_and_end_the_soak(
     target: DsnTarget, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -36,6 +36,7 @@ def quick(tmp_path: Path) -> str:
 Out = pytest.CaptureFixture[str]
 
 
+@pytest.mark.full
 def test_repeats_resumes_and_histories_can_be_checked_again(
     settings: Settings, quick: str, dsn: str, capsys: Out
 ) -> None:

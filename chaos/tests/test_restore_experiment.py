@@ -44,6 +44,7 @@ class FakeRestore:
         return {value for value in self._when(self._then, self._rows()) if value.startswith(run)}
 
 
+@pytest.mark.full
 @pytest.mark.parametrize(
     ("when", "wrong"),
     [

@@ -36,6 +36,7 @@ def judged(target: DsnTarget, experiment: Experiment, path: Path) -> Verdict:
         return run_experiment(target, experiment, path, seed=7)
 
 
+@pytest.mark.full
 def test_crash_recovery_loses_no_acknowledged_write(
     aim: Aim, psql: str, postgres: Postgres, tmp_path: Path
 ) -> None:

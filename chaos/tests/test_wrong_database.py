@@ -37,6 +37,7 @@ READS = {"stale-read", "non-monotonic-read"}
 pytestmark = pytest.mark.usefixtures("hurried")
 
 
+@pytest.mark.full
 @pytest.mark.parametrize(
     ("does", "heals", "must", "may"),
     [

@@ -88,5 +88,6 @@ def outputs(tmp_path: Path, free_port: int) -> Iterator[list[str]]:
             server.terminate()
 
 
+@pytest.mark.full
 def test_the_application_runs_on_sqlite(outputs: list[str]) -> None:
     assert '"todos": []' in outputs[-1] or '"todos":[]' in outputs[-1]

@@ -20,6 +20,7 @@ def install(folder: Path) -> subprocess.CompletedProcess[str]:
     return subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
 
 
+@pytest.mark.install
 def test_the_linked_program_works_from_any_directory(tmp_path: Path) -> None:
     output = install(tmp_path / "bin").stdout.splitlines()
     assert "is not on PATH" in output[-2]
@@ -29,7 +30,7 @@ def test_the_linked_program_works_from_any_directory(tmp_path: Path) -> None:
     words = [tmp_path / "bin" / "kube-flask", "synth", "--settings", "my.yaml", "--out", "-"]
     done = subprocess.run(words, cwd=tmp_path, env={}, capture_output=True, text=True, check=False)
     assert (done.returncode, done.stderr) == (0, "")
-    objects = list(yaml.safe_load_all(done.stdout))
+    objects = list(yaml.load_all(done.stdout, yaml.CSafeLoader))
     assert (objects[0]["kind"], objects[-1]["kind"]) == ("Namespace", "NetworkPolicy")
     assert "image: corp.example/db/postgres:" in done.stdout
     assert {path.name for path in tmp_path.iterdir()} == {"bin", "my.yaml"}

@@ -59,6 +59,7 @@ def calls(clone):
     return (clone / "calls").read_text().split() if (clone / "calls").exists() else []
 
 
+@pytest.mark.install
 def test_sets_up_the_venv_and_uses_my_yaml(clone):
     (clone / "my.yaml").write_text("namespace: shop")
     done = cdk8s_synth(clone)
@@ -69,6 +70,7 @@ def test_sets_up_the_venv_and_uses_my_yaml(clone):
     assert files(clone / "build/cdk8s") == files(clone / "dist")
 
 
+@pytest.mark.install
 def test_the_app_of_make_synth_ignores_my_yaml(clone):
     app = "bash synth/cdk8s_app.sh --defaults"
     assert f"cdk8s synth --app '{app}'" in (clone / "Makefile").read_text()
@@ -77,12 +79,14 @@ def test_the_app_of_make_synth_ignores_my_yaml(clone):
     assert files(clone / "dist") == files(ROOT / "dist")
 
 
+@pytest.mark.install
 def test_another_output_folder_leaves_dist_alone(clone):
     done = cdk8s_synth(clone, "--output", "other")
     assert "no my.yaml found, using the default settings" in done.stderr
     assert (files(clone / "other"), files(clone / "dist")) == (files(ROOT / "dist"), PREVIOUS)
 
 
+@pytest.mark.install
 @pytest.mark.parametrize(
     ("environ", "message"),
     [

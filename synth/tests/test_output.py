@@ -52,6 +52,7 @@ def built(monkeypatch: pytest.MonkeyPatch) -> None:
     )
 
 
+@pytest.mark.install
 def test_synth_runs_without_environment_variables(tmp_path: Path) -> None:
     command = [sys.executable, "-m", "synth", "--preset", "kind", "--out", str(tmp_path)]
     done = subprocess.run(command, cwd=ROOT, env={}, capture_output=True, text=True, check=False)

@@ -130,6 +130,7 @@ def _before(done: Sequence[Operation | Read], read: Read) -> set[str]:
     return {op.value for op in done if isinstance(op, Operation) and op.completed < read.sent}
 
 
+@pytest.mark.full
 def test_200_operations_a_second_use_less_than_half_a_core(postgres: Postgres, tmp_path: Path) -> None:
     """The rate is well above the experiments' 56 operations a second, and well below the 1,000 that saturate a core.
 
@@ -231,6 +232,7 @@ def test_attempts_in_flight_are_recorded_before_the_clients_stop(tmp_path: Path)
     assert len(written) > 30
 
 
+@pytest.mark.full
 def test_a_runner_that_holds_the_gil_does_not_delay_the_clients(tmp_path: Path) -> None:
     with History(tmp_path / "h") as history, LocalLoad([FakeWorkload()], history, "r") as load:
         before, switch = load.counts()["made"], sys.getswitchinterval()

@@ -38,6 +38,7 @@ def called(*words: str, stdin: str = "", code: int = 0) -> str:
     return done.stdout if code == 0 else done.stderr
 
 
+@pytest.mark.full
 def test_clients_run_in_the_background_and_stop_prints_their_history(plan: Plan, tmp_path: Path) -> None:
     called("prepare", stdin=plan.to_json())
     begun = json.loads(called("start", stdin=plan.to_json()))

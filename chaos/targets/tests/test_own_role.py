@@ -142,6 +142,7 @@ def has_ledger(postgres: Postgres) -> bool:
     return postgres.query("SELECT to_regclass('chaos_ledger') IS NOT NULL") == [(True,)]
 
 
+@pytest.mark.full
 def test_without_the_application_only_sql_clients_run(
     shop: Postgres, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

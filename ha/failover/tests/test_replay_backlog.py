@@ -68,6 +68,7 @@ def commit(cluster: Cluster) -> None:
     done.result()
 
 
+@pytest.mark.full
 def test_what_the_agent_has_acknowledged_counts_in_a_vote_and_survives_a_crash(cluster: Cluster) -> None:
     cluster.pause_replay()
     cluster.write(cluster.old, cluster.slow)

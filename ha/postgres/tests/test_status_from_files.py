@@ -155,6 +155,7 @@ def _show_processes(postmaster: int, proc: Path) -> None:
             (proc / pid).symlink_to(f"/proc/{pid}")
 
 
+@pytest.mark.full
 def test_the_wal_end_is_found_after_a_crash_in_a_transaction_with_many_savepoints(
     crashed: Crashed, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

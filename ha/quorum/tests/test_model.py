@@ -34,6 +34,7 @@ def test_no_acknowledged_write_is_lost_in_any_reachable_state_and_a_primary_can_
     assert [why for state in result.sample for _, why in stuck(system, state) if why] == []
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("config", WEAK.values(), ids=lambda config: config.name)
 def test_each_weakened_rule_has_a_counterexample(config: Config) -> None:
     result = explore(System(config))
@@ -48,6 +49,7 @@ def test_a_weakened_rule_blocks_elections_where_the_real_rule_does_not(config: C
     assert real.complete, show(real)
 
 
+@pytest.mark.full
 def test_the_real_rules_pass_the_first_states_of_the_weakened_configurations() -> None:
     for config in same_bounds():
         assert explore(System(config), most=MOST).why is None

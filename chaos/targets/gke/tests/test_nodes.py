@@ -143,6 +143,7 @@ def seen_alive(load: RemoteLoad) -> bool:
     return bool(load._status["alive"])
 
 
+@pytest.mark.full
 def test_death_of_the_remote_clients_is_detected(plan: Plan, tmp_path: Path) -> None:
     def killed(load: RemoteLoad, poll: bool) -> None:
         with load:

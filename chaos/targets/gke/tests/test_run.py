@@ -84,6 +84,7 @@ def target(postgres: Postgres, passwords: Path, hurried: None, monkeypatch: pyte
     return Target(SETTINGS, cast(Kube, cluster), cluster)
 
 
+@pytest.mark.full
 def test_run_is_checked_with_the_history_of_the_in_cluster_clients(target: Target, tmp_path: Path) -> None:
     path = tmp_path / "h.jsonl"
     with target:
@@ -111,6 +112,7 @@ def test_run_is_checked_with_the_history_of_the_in_cluster_clients(target: Targe
     assert lines.endswith("--wait=false")
 
 
+@pytest.mark.full
 def test_a_fault_that_would_hit_the_clients_is_refused(target: Target) -> None:
     with target, pytest.raises(TargetError, match=r"The clients run on .* would hit it"):
         target.fault("node-killed", target.clients_on)

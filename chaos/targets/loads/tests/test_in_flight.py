@@ -58,6 +58,7 @@ def test_every_load_kind_is_implemented() -> None:
     assert {*LOADS, *BULK_LOADS} == set(get_args(LoadKind))
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("kind", ["savepoints", "transaction"])
 def test_uncommitted_writes_are_absent_after_a_crash(
     postgres: Postgres, tmp_path: Path, kind: LoadKind
@@ -70,6 +71,7 @@ def test_uncommitted_writes_are_absent_after_a_crash(
     assert postgres.query(LEFT) == []
 
 
+@pytest.mark.full
 @pytest.mark.parametrize(("kind", "least"), [("prepared", 3), ("ddl", 5)])
 def test_acknowledged_writes_survive_a_crash(
     postgres: Postgres, tmp_path: Path, kind: LoadKind, least: int
@@ -83,6 +85,7 @@ def test_acknowledged_writes_survive_a_crash(
     assert postgres.query(LEFT) == []
 
 
+@pytest.mark.full
 def test_lost_acknowledged_change_is_missing_from_the_ledger_table(
     postgres: Postgres, tmp_path: Path
 ) -> None:
