@@ -77,6 +77,8 @@ TRACKED_PARAMETERS = {
 }
 Client = Callable[..., connection]
 
+pytestmark = pytest.mark.no_faults
+
 
 def execute(session: connection, statement: str) -> list[tuple[Any, ...]]:
     with session.cursor() as cursor:

@@ -20,7 +20,7 @@ COMMAND_S = 240
 NAME = "table_restore"
 """The name of the database and of its owner."""
 
-pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
+pytestmark = pytest.mark.only_on("kind")
 
 
 def test_a_dropped_table_comes_back(target: KindTarget, kubectl: Kubectl, settings: Settings) -> None:

@@ -35,7 +35,7 @@
 - promise: A failed primary rejoins as a standby by itself.
   tests: ["e2e/test_experiments.py"]
 - promise: A primary that crashes while sending a WAL record does not block the election.
-  tests: ["e2e/test_torn_record.py"]
+  tests: ["e2e/test_torn_record.py -m full"]
 - promise: The cluster recovers by itself when all instances crash during an import.
   tests: ["e2e/test_blackout.py"]
 - promise: A standby that is promoted by hand is stopped and rejoins as a standby.
