@@ -370,11 +370,11 @@ spec:
             - containerPort: 8008
               name: agent
           readinessProbe:
-            failureThreshold: 15
+            failureThreshold: 5
             httpGet:
               path: /readyz
               port: agent
-            periodSeconds: 1
+            periodSeconds: 3
             timeoutSeconds: 2
           resources:
             limits:

@@ -146,7 +146,8 @@ class Archiving:
 
     def prepare(self) -> None:
         """Before PostgreSQL starts, remove the wal_keep_size that an earlier agent process has set."""
-        (self._settings.run / FILE).unlink(missing_ok=True)
+        # Leave an empty file: every backend would log a missing one at each reload.
+        put(self._settings.run / FILE, "")
 
     @property
     def backlog(self) -> int:
