@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
@@ -16,6 +17,7 @@ from chaos.bench.sql import run_alone
 from chaos.clients.postgres import Endpoint, Login
 from chaos.deadlines import DEADLINES
 from chaos.progress import Progress, RunError
+from chaos.targets.health import STATUS
 from chaos.targets.loads.bulk import ROWS_PER_MB
 from chaos.targets.target import TargetError, retry_call, wait_until
 from cluster.kubectl import Kubectl, KubectlError
@@ -31,7 +33,6 @@ END LOOP; END $$
 INSERT = (
     "INSERT INTO large SELECT n, repeat(md5(n::text), 8) FROM (SELECT generate_series({first}, {last}) n) s"
 )
-UNARCHIVED = "SELECT count(*) FROM pg_ls_archive_statusdir() WHERE name LIKE '%.ready'"
 BASE_BACKUPS = "SELECT pid FROM pg_stat_progress_basebackup"
 JOB = "bench-restore"
 LOAD, CLONE, BACKUP, RESTORE = "bulk load", "clone", "full backup", "restore test"
@@ -113,7 +114,7 @@ class Sized:
             figures = {"seconds": round(fill(primary, login, 1024 * self.gigabytes, TABLES, progress), 1)}
             if self._has_backups():
                 began = time.monotonic()
-                if not wait_until(lambda: self._sql(UNARCHIVED) == [(0,)], self.within_s, every_s=1.0):
+                if not wait_until(self._is_archived, self.within_s, every_s=1.0):
                     raise RunError(f"WAL archiving did not catch up within {self.within_s} s.")
                 figures["archive_lag"] = round(time.monotonic() - began, 1)
             self.session.save(SIZE, self.case(LOAD), OURS, Outcome(figures, f"{figures['seconds']} s"))
@@ -175,6 +176,12 @@ class Sized:
                 raise RunError(f"The restore test did not pass within {self.within_s} s: {log}")
         finally:
             self.kubectl.try_run("delete", "job", JOB, "--wait=false")
+
+    def _is_archived(self) -> bool:
+        """Return whether the primary's agent has archived every complete WAL segment."""
+        output = self.kubectl.try_run("exec", "postgres-0", "--container=postgres", "--", "sh", "-c", STATUS)
+        nodes = json.loads(output or "{}").get("nodes", [])
+        return any(node["backup"]["backlog"] == 0 for node in nodes if node.get("backup"))
 
     def _has_backups(self) -> bool:
         return self.kubectl.try_run("get", "cronjob", "restore-test") is not None
