@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from ha.failover.watchdog import NO_PID, MissedBeats, end
+from ha.failover.watchdog import BEAT_S, NO_PID, MissedBeats, Watchdog, end
 
 AGENT = """
 import sys, time
@@ -57,6 +57,14 @@ def test_a_standby_is_never_stopped() -> None:
     missed.beat(42)
     missed.beat(NO_PID)
     assert [missed.miss() for _ in range(9)] == [NO_PID] * 9
+
+
+def test_only_a_primary_asks_for_frequent_heartbeats(monkeypatch: pytest.MonkeyPatch) -> None:
+    pids = [42, NO_PID]
+    watchdog = Watchdog(1.0, lambda: pids.pop(0))
+    with Path(os.devnull).open("wb") as pipe:
+        monkeypatch.setattr(watchdog, "_renew", lambda: setattr(watchdog, "_pipe", pipe.fileno()))
+        assert (watchdog.beat(), watchdog.beat()) == (BEAT_S, None)
 
 
 @pytest.mark.parametrize("paused", [False, True])

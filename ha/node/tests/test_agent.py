@@ -4,14 +4,17 @@ from __future__ import annotations
 
 import os
 import subprocess
+import threading
 from dataclasses import replace
 from types import SimpleNamespace
 from typing import NoReturn
 
 import pytest
 
+from ha.base import poll_interval
 from ha.base.settings import Settings
 from ha.base.tests.test_settings import backup_settings
+from ha.databases.declared import Declared
 from ha.failover import peers
 from ha.failover.election import ElectionResult
 from ha.failover.watchdog import Watchdog
@@ -81,3 +84,18 @@ def test_a_standby_notices_the_end_of_recovery_without_a_poll(
         monkeypatch.setattr(background_tasks, "startup_process", lambda: startup.pid)
         agent._tasks._watch_recovery()
     assert instance.wake.is_set()
+
+
+@pytest.mark.parametrize("has_changed", [True, False])
+def test_housekeeping_is_rare_in_a_healthy_cluster_until_the_settings_change(
+    settings: Settings, monkeypatch: pytest.MonkeyPatch, has_changed: bool
+) -> None:
+    monkeypatch.setattr(poll_interval, "ALERT_S", 0.0)
+    agent, former = Agent(settings), Declared({}, {}, {})
+    now = replace(former, parameters={"work_mem": "8MB"}) if has_changed else former
+    agent._instance.declared._now = former
+    monkeypatch.setattr(agent._instance.declared, "refresh", lambda: now)
+    chore = agent._tasks._chore("test", lambda: None, after=threading.Event())
+    assert chore.once() == background_tasks.CHORE_S
+    agent._tasks._read_settings()
+    assert chore._sooner.is_set() is has_changed
