@@ -14,7 +14,7 @@ from chaos.targets.kind import KindTarget
 from chaos.targets.target import MARK
 from e2e.conftest import Measured
 from e2e.support.kubectl import Kubectl
-from e2e.support.platform import primary, psql, wait_healthy
+from e2e.support.platform import pgpool_endpoints, primary, psql, query, wait_healthy
 from e2e.support.waiting import eventually
 
 SECRET = "kube-flask"
@@ -98,3 +98,14 @@ def test_all_workloads_can_restart_at_once_after_the_secret_changes(
         assert written.status_code == 201, written.text
     # Restart so that the instances load the restored values, which the tests log in with.
     restart_instances(target, kubectl)
+    # The application's role gets its restored password only after the clients' grace period.
+    eventually(
+        lambda: [query(target, pooler, "todo-rw", "SELECT 1") for pooler in pgpool_endpoints(target)],
+        bool,
+        within=PROPAGATED_S,
+    )
+    eventually(
+        lambda: requests.post(url, json={"title": f"{MARK}-{uuid.uuid4()}"}, timeout=30).status_code,
+        lambda status: status == 201,
+        within=PROPAGATED_S,
+    )
