@@ -36,6 +36,7 @@ LIFETIME_S = 24 * 3600
 """The limit for the whole restore. Kubernetes deletes the scratch pod after it, even if this process was killed."""
 START_S, SHORT_S, POLL_S, REPORT_S = 600.0, 120.0, 2.0, 15.0
 MB = 1 << 20
+INTERRUPTS = signal.SIGINT, signal.SIGTERM, signal.SIGHUP
 
 
 def scratch_job(cron_job: Mapping[str, Any], name: str) -> dict[str, Any]:
@@ -91,10 +92,10 @@ class PartialRestore:
         """Restore and clean up. Return the exit code. Raises StepFailed and KeyboardInterrupt, after cleaning up."""
         self._say(f"Restoring in {self._installation} (log {self._shell.log})")
         try:
-            with _signals(signal.default_int_handler, signal.SIGTERM, signal.SIGHUP):
+            with _on_interrupt(signal.default_int_handler):
                 lines = self._restore()
         finally:
-            with _signals(signal.SIG_IGN, signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+            with _on_interrupt(signal.SIG_IGN):
                 is_clean = self._clean_up()
         self._say("\n".join([f"finished in {duration(time.monotonic() - self._began)}", *lines]))
         return 0 if is_clean else 1
@@ -142,8 +143,10 @@ class PartialRestore:
         stdin = ["--stdin"] if step == "load" else []
         kubectl = self._installation.kubectl(self._shell, log_output=False)
         command = kubectl.command("exec", *stdin, pod, f"--container={container}", "--", *program)
-        started = PodProgram(command, self._shell, timeout_s)
-        self._programs.append(started)
+        # An interrupt between the fork and the append would leave a process that the cleanup does not know.
+        with _interrupt_deferred():
+            started = PodProgram(command, self._shell, timeout_s)
+            self._programs.append(started)
         self._progress = lambda: started.last_line
         return started
 
@@ -235,10 +238,20 @@ def _why_pending(status: Mapping[str, Any]) -> str:
 
 
 @contextmanager
-def _signals(handler: Any, *numbers: signal.Signals) -> Iterator[None]:
-    before = {number: signal.signal(number, handler) for number in numbers}
+def _on_interrupt(handler: Any) -> Iterator[None]:
+    before = {number: signal.signal(number, handler) for number in INTERRUPTS}
     try:
         yield
     finally:
         for number, previous in before.items():
             signal.signal(number, previous)
+
+
+@contextmanager
+def _interrupt_deferred() -> Iterator[None]:
+    """Deliver a signal that arrives during the block only after it."""
+    received: list[int] = []
+    with _on_interrupt(lambda number, _: received.append(number)):
+        yield
+    if received:
+        signal.raise_signal(received[0])

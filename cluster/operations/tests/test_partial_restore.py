@@ -1,7 +1,9 @@
 """`kube-flask restore`: the names that it accepts, and its cleanup, with a shell script in the place of kubectl."""
 
 import io
+import subprocess
 from datetime import UTC, datetime
+from signal import SIGINT, SIGTERM, raise_signal
 
 import pytest
 from rich.console import Console
@@ -81,3 +83,22 @@ def test_a_failure_or_an_interrupt_cleans_up(restore, tmp_path, monkeypatch, ste
         restore.run()
     calls = (tmp_path / "calls").read_text()
     assert ("delete job" in calls, "_restore discard" in calls) == (deletes, discards)
+
+
+@pytest.mark.parametrize("number", [SIGINT, SIGTERM])
+def test_a_signal_during_the_start_of_a_step_leaves_no_process(restore, monkeypatch, number):
+    loads = []
+
+    class Interrupted(subprocess.Popen):
+        def __init__(self, command, **options):
+            super().__init__(command, **options)
+            if "load" in command:
+                loads.append(self)
+                raise_signal(number)
+
+    monkeypatch.setattr(subprocess, "Popen", Interrupted)
+    with pytest.raises(KeyboardInterrupt):
+        restore.run()
+    [load] = loads
+    assert load.returncode is not None
+    assert load.stdin.closed
