@@ -41,7 +41,6 @@ from chaos.progress import (
     Progress,
     RunError,
     exit_code_of,
-    interrupted_by_signals,
     show,
     worst,
 )
@@ -49,6 +48,7 @@ from chaos.report.results import ReportError, series_of
 from chaos.run import check, described, run_experiment, served
 from chaos.settings import Settings, SettingsError, exclusive_lock, from_environment
 from chaos.targets.target import HasDisks, Target, TargetError
+from cluster.signals import interrupted_by_signals
 from kube_flask.typed import typed
 
 INTERRUPTED = 130

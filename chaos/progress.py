@@ -1,20 +1,14 @@
-"""Console output of a run: its steps, its verdict and what to do next.
-
-This module also handles Ctrl-C, SIGTERM and SIGHUP, which end a run only after its faults are healed.
-"""
+"""Console output of a run: its steps, its verdict and what to do next."""
 
 from __future__ import annotations
 
 import math
-import signal
 import textwrap
-import threading
 import time
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import AbstractContextManager
 from pathlib import Path
-from types import FrameType
 
 from rich.console import Console
 from rich.table import Table
@@ -23,6 +17,7 @@ from rich.text import Text
 from chaos.checkers.verdict import Verdict
 from chaos.events import Decision, Event, Eviction, FaultMark, Health, Run, Sample
 from chaos.history import stream
+from cluster.signals import signals_deferred
 from kube_flask.typed import typed
 
 HEAL = {
@@ -31,7 +26,6 @@ HEAL = {
     "dsn": "`kube-flask chaos heal --dsn ADDRESS --heal CMD`",
 }
 """The command that undoes leftover faults, by target name."""
-SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 REMIND_S = 15.0
 QUIET = Console(quiet=True)
 
@@ -88,44 +82,9 @@ class Progress:
 SILENT = Progress()
 
 
-@contextmanager
-def interrupted_by_signals() -> Iterator[None]:
-    """Make SIGINT, SIGTERM and SIGHUP raise KeyboardInterrupt within the block."""
-
-    def interrupt(number: int, frame: FrameType | None) -> None:
-        raise KeyboardInterrupt(signal.Signals(number).name)
-
-    with _handled_by(interrupt):
-        yield
-
-
-@contextmanager
-def signals_deferred(note: Callable[[str], None]) -> Iterator[None]:
-    """Defer SIGINT, SIGTERM and SIGHUP during the block. If one arrived, raise KeyboardInterrupt afterwards."""
-    received: list[str] = []
-
-    def defer(number: int, frame: FrameType | None) -> None:
-        received.append(signal.Signals(number).name)
-        note("healing the faults before exiting")
-
-    with _handled_by(defer):
-        yield
-    if received:
-        raise KeyboardInterrupt(received[0])
-
-
-@contextmanager
-def _handled_by(handler: Callable[[int, FrameType | None], None]) -> Iterator[None]:
-    # Python sets and runs signal handlers only in the main thread.
-    if threading.current_thread() is not threading.main_thread():
-        yield
-        return
-    before = {number: signal.signal(number, handler) for number in SIGNALS}
-    try:
-        yield
-    finally:
-        for number, former in before.items():
-            signal.signal(number, signal.SIG_DFL if former is None else former)
+def while_healing(note: Callable[[str], None]) -> AbstractContextManager[None]:
+    """Defer Ctrl-C, SIGTERM and SIGHUP until the block has healed the faults, and tell the user so."""
+    return signals_deferred(lambda: note("healing the faults before exiting"))
 
 
 # -- printing a verdict ----------------------------------------------------------------------------

@@ -26,7 +26,7 @@ from chaos.events import FaultMark, Present, Run
 from chaos.experiment import Experiment, ExperimentError, FaultStep
 from chaos.history import History, stream
 from chaos.observers.watch import HealthObserver, Running, Watch, health_problems
-from chaos.progress import HEAL, SILENT, Progress, RunError, signals_deferred
+from chaos.progress import HEAL, SILENT, Progress, RunError, while_healing
 from chaos.targets.target import (
     MARK,
     BulkWork,
@@ -389,7 +389,7 @@ class Faults:
 
     def heal_all(self) -> None:
         """Heal all remaining faults, newest first, with signals deferred. Raises RunError if one cannot be healed."""
-        with signals_deferred(self._progress.note):
+        with while_healing(self._progress.note):
             left = [
                 trouble for live in reversed(self._live) if (trouble := self._heal_with_retries(live.fault))
             ]
@@ -432,7 +432,7 @@ class Faults:
         with ThreadPoolExecutor(len(steps) + 1, "fault", priority_initializer()) as pool:
             try:
                 # An interrupt inside `submit` could leave a running thread that the pool does not wait for.
-                with signals_deferred(self._progress.note):
+                with while_healing(self._progress.note):
                     futures = [pool.submit(one, number, step) for number, step in enumerate(steps)]
                     futures.append(pool.submit(run_work))
                 while (now := wait(futures, POLL_S, FIRST_EXCEPTION)).not_done:

@@ -16,7 +16,7 @@ from chaos.bench.session import wait_healthy
 from chaos.deadlines import DEADLINES
 from chaos.faults.control import Control
 from chaos.kube import Kube
-from chaos.progress import Progress, signals_deferred
+from chaos.progress import Progress, while_healing
 from chaos.targets.clients import prepare
 from chaos.targets.target import TargetError
 from cluster import docker
@@ -98,7 +98,7 @@ def installed(
             prepare(patroni.clients, DEADLINES.served)
             yield patroni
     finally:
-        with signals_deferred(progress.note):
+        with while_healing(progress.note):
             progress.step("removing Patroni")
             try:
                 _remove(kubectl)

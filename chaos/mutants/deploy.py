@@ -26,7 +26,7 @@ from chaos.mutants.table import (
     patched,
     rolled,
 )
-from chaos.progress import signals_deferred
+from chaos.progress import while_healing
 from chaos.targets.health import STATUS
 from chaos.targets.target import TargetError, retry_call
 from cluster import manifests
@@ -74,7 +74,7 @@ class Platform:
         try:
             yield self._deploy
         finally:
-            with signals_deferred(self._say):
+            with while_healing(self._say):
                 self.restore()
 
     def restore(self) -> list[str]:

@@ -13,11 +13,11 @@ from chaos.progress import (
     PASSED,
     UNUSABLE,
     event_log,
-    interrupted_by_signals,
     show,
-    signals_deferred,
+    while_healing,
     worst,
 )
+from cluster.signals import interrupted_by_signals
 from kube_flask.typed import typed
 
 
@@ -33,7 +33,7 @@ def test_deferred_signal_is_raised_after_the_block() -> None:
     output: list[str] = []
 
     def heal() -> None:
-        with signals_deferred(output.append):
+        with while_healing(output.append):
             signal.raise_signal(signal.SIGTERM)
             output.append("healed")
 
@@ -43,7 +43,7 @@ def test_deferred_signal_is_raised_after_the_block() -> None:
 
 
 def test_nothing_is_raised_without_a_signal() -> None:
-    with signals_deferred(print):
+    with while_healing(print):
         pass
 
 

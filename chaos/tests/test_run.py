@@ -17,10 +17,11 @@ from chaos.events import FaultMark, Health, Operation, Present, Run
 from chaos.experiment import Experiment, ExperimentError, FaultStep
 from chaos.history import History, read
 from chaos.observers.watch import Watch
-from chaos.progress import Progress, RunError, interrupted_by_signals
+from chaos.progress import Progress, RunError
 from chaos.run import Faults, recording, run_experiment
 from chaos.targets.dsn import DsnTarget, ShellFault
 from chaos.targets.target import Fault, Observer, Target, TargetError
+from cluster.signals import interrupted_by_signals
 
 WORKLOADS = {"ledger-read": 5.0, "ledger": 5.0}
 """Low rates, because each operation opens a connection, which is expensive."""

@@ -9,7 +9,6 @@ import copy
 import json
 import secrets
 import shlex
-import signal
 import threading
 import time
 from collections.abc import Callable, Iterator, Mapping
@@ -23,6 +22,7 @@ from cluster.operations.installation import Installation
 from cluster.operations.pod_program import PodProgram
 from cluster.operations.pods import Pods
 from cluster.shell import Shell, StepFailed
+from cluster.signals import interrupted_by_signals, signals_deferred, signals_ignored
 from cluster.steps import duration
 from cluster.waiting import attempts
 
@@ -36,7 +36,6 @@ LIFETIME_S = 24 * 3600
 """The limit for the whole restore. Kubernetes deletes the scratch pod after it, even if this process was killed."""
 START_S, SHORT_S, POLL_S, REPORT_S = 600.0, 120.0, 2.0, 15.0
 MB = 1 << 20
-INTERRUPTS = signal.SIGINT, signal.SIGTERM, signal.SIGHUP
 
 
 def scratch_job(cron_job: Mapping[str, Any], name: str) -> dict[str, Any]:
@@ -92,10 +91,10 @@ class PartialRestore:
         """Restore and clean up. Return the exit code. Raises StepFailed and KeyboardInterrupt, after cleaning up."""
         self._say(f"Restoring in {self._installation} (log {self._shell.log})")
         try:
-            with _on_interrupt(signal.default_int_handler):
+            with interrupted_by_signals():
                 lines = self._restore()
         finally:
-            with _on_interrupt(signal.SIG_IGN):
+            with signals_ignored():
                 is_clean = self._clean_up()
         self._say("\n".join([f"finished in {duration(time.monotonic() - self._began)}", *lines]))
         return 0 if is_clean else 1
@@ -144,7 +143,7 @@ class PartialRestore:
         kubectl = self._installation.kubectl(self._shell, log_output=False)
         command = kubectl.command("exec", *stdin, pod, f"--container={container}", "--", *program)
         # An interrupt between the fork and the append would leave a process that the cleanup does not know.
-        with _interrupt_deferred():
+        with signals_deferred():
             started = PodProgram(command, self._shell, timeout_s)
             self._programs.append(started)
         self._progress = lambda: started.last_line
@@ -235,23 +234,3 @@ def _why_pending(status: Mapping[str, Any]) -> str:
     waiting = [one["state"].get("waiting", {}) for one in status.get("containerStatuses", ())]
     reasons = (one.get("message") or one.get("reason") for one in (*waiting, *status.get("conditions", ())))
     return str(next(filter(None, reasons), status.get("phase", "Pending")))
-
-
-@contextmanager
-def _on_interrupt(handler: Any) -> Iterator[None]:
-    before = {number: signal.signal(number, handler) for number in INTERRUPTS}
-    try:
-        yield
-    finally:
-        for number, previous in before.items():
-            signal.signal(number, previous)
-
-
-@contextmanager
-def _interrupt_deferred() -> Iterator[None]:
-    """Deliver a signal that arrives during the block only after it."""
-    received: list[int] = []
-    with _on_interrupt(lambda number, _: received.append(number)):
-        yield
-    if received:
-        signal.raise_signal(received[0])
