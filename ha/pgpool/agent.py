@@ -149,7 +149,8 @@ class Agent:
             ended = time.monotonic()
             pause = pause_s(self.pool.facts, ended - self._calm_at)
             self.sleep_until(began + (min(pause, PERIOD_S) if ended < self._unsettled_until else pause))
-            stop.wait(ended + POLL_S - time.monotonic())
+            # Clients wait for the round after a promotion, so that round skips the minimum pause.
+            self.pool.observer.await_promotion(ended + POLL_S - time.monotonic())
 
     def sleep_until(self, until: float) -> None:
         """Sleep until `until` (monotonic), or until a child process exits, a session closes or the loop is woken."""

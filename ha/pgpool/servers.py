@@ -216,6 +216,10 @@ class Servers:
         """Cut the current round short: an instance was promoted, so the pending answers are out of date."""
         self._outdated.set()
 
+    def await_promotion(self, timeout_s: float) -> None:
+        """Wait up to `timeout_s`, unless an instance was promoted since the last round began."""
+        self._outdated.wait(timeout_s)
+
     def query_all(self) -> tuple[Node, ...]:
         """Query all instances, for at most ROUND_S seconds. Late answers to an earlier round's query are ignored."""
         self._outdated.clear()
@@ -346,6 +350,10 @@ class Observer:
     def notify_promotion(self) -> None:
         """Cut the current round short after a promotion. The next round queries the instances but not pgpool."""
         self._servers.notify_promotion()
+
+    def await_promotion(self, timeout_s: float) -> None:
+        """Sleep for `timeout_s`, or until `notify_promotion` is called."""
+        self._servers.await_promotion(timeout_s)
 
     def reset(self) -> None:
         """Discard what is known about pgpool, because a new pgpool process starts."""

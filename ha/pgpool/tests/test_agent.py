@@ -90,6 +90,15 @@ def test_a_terminating_pooler_keeps_serving_while_it_is_unready(
     assert set(seen[1:]) == {(True, False)}
 
 
+def test_the_round_after_a_promotion_skips_the_minimum_pause(monkeypatch, tmp_path):
+    agent, stop, began = Rounds(monkeypatch, tmp_path).agent, threading.Event(), time.monotonic()
+    steps = iter([agent.pool.wake, stop.set])
+    monkeypatch.setattr(agent_module, "POLL_S", 20)
+    monkeypatch.setattr(agent, "tick", lambda _: next(steps)())
+    agent._rounds(stop)
+    assert time.monotonic() - began < 10
+
+
 def test_the_drain_is_too_short_to_look_like_a_hung_pgpool() -> None:
     assert agent_module.DRAIN_S < SILENT_S - FIND_PRIMARY_S
 
