@@ -103,8 +103,10 @@ class Sized:
     @contextmanager
     def _loaded(self) -> Iterator[None]:
         """Keep the data in a database of its own during the block, and record how long it took to load."""
-        progress, primary = self.session.progress, self.ours.clients.direct
         self._wait_healthy()
+        # A standby refuses a login to a database that it has not replayed yet, and libpq then tries no further host.
+        primary = [self.ours.clients.of(name) for name in self.ours.snapshot().named("primary")]
+        progress = self.session.progress
         self._sql(DROP)
         self._require_space()
         progress.step(f"{SIZE}: loading {self.gigabytes} GB and {TABLES} tables")
