@@ -7,7 +7,7 @@ import os
 import platform
 import re
 from collections.abc import Iterable, Sequence
-from dataclasses import asdict, field
+from dataclasses import asdict, field, replace
 from datetime import UTC, datetime
 from pathlib import Path
 
@@ -20,7 +20,7 @@ CPUINFO = Path("/proc/cpuinfo")
 
 @dataclass(frozen=True)
 class Setup:
-    """The conditions of a run. Only runs with equal conditions are aggregated."""
+    """The conditions of a run. Runs are aggregated only if their conditions are equal, apart from the image."""
 
     release: str
     profile: str
@@ -76,7 +76,11 @@ def write(path: Path, records: Iterable[Record]) -> None:
 
 
 def current(records: Sequence[Record]) -> list[Record]:
-    """Keep, for each case, all runs under the conditions of its newest valid run."""
+    """Keep, for each case, all runs under the conditions of its newest valid run, whichever build they measured."""
+
+    def conditions(record: Record) -> Setup:
+        return replace(record.setup, image="")
+
     ordered = sorted(records, key=lambda record: record.at)
-    newest = {(one.stage, one.case): one.setup for one in ordered if not one.invalid_because}
-    return [one for one in ordered if newest.get((one.stage, one.case)) == one.setup]
+    newest = {(one.stage, one.case): conditions(one) for one in ordered if not one.invalid_because}
+    return [one for one in ordered if newest.get((one.stage, one.case)) == conditions(one)]

@@ -79,8 +79,13 @@ def test_the_sizes_of_one_measurement_are_listed_together():
     ]
 
 
-def test_runs_of_different_builds_are_not_mixed():
-    newer = runs("pod-lost", OURS, [0.4], setup=replace(SETUP, image="b"), at="2999")
+def test_a_new_build_hides_no_run_of_its_release():
+    newer = runs("pod-lost", OURS, [0.4], setup=replace(SETUP, image="c"), at="2999")
+    assert records.current([*newer, *BOTH]) == [*BOTH, *newer]
+
+
+def test_runs_on_different_processors_are_not_mixed():
+    newer = runs("pod-lost", OURS, [0.4], setup=replace(SETUP, processor="b"), at="2999")
     other = runs("node-cut", OURS, [4])
     assert records.current([*newer, *BOTH, *other]) == [*other, *newer]
 
