@@ -36,6 +36,7 @@ from ha.postgres.data_directory import Volume
 from ha.postgres.disk_space import MB, standby_with_more_space
 from ha.postgres.server import Server
 from ha.postgres.status import Answers, ConditionTimer, NodeStatus, Replica
+from ha.postgres.wal.fresh_segment import begin_fresh_segment
 from ha.quorum.record import Epoch, Record
 from ha.quorum.vote_record import Voter
 
@@ -174,7 +175,7 @@ class Switchover:
         if not hurry:
             self._await_calm()
         self._release_reserve()
-        self._checkpoint()
+        self._prepare_shutdown()
         try:
             # Pause PgBouncer before taking the vote lock, so that no vote waits for clients' transactions.
             with self.pools.paused(hurry=hurry), self._voter.locked():
@@ -234,13 +235,16 @@ class Switchover:
                 "the CPUs were %s busy before the switchover", " ".join(f"{each:.0%}" for each in shares)
             )
 
-    def _checkpoint(self) -> None:
-        """Run a checkpoint, so that the shutdown checkpoint has little to write. A failure is only logged."""
+    def _prepare_shutdown(self) -> None:
+        """Run a checkpoint and begin a new WAL segment while clients are still served. A failure is only logged."""
+        space = self._volume.disk_space()
         try:
             with closing(self._server.connect()) as connection, connection.cursor() as cursor:
                 cursor.execute("CHECKPOINT")
+                if not (space and space.is_short):
+                    begin_fresh_segment(cursor)
         except psycopg2.Error as error:
-            log.warning("could not run a checkpoint before the switchover: %s", str(error).strip())
+            log.warning("could not prepare the switchover, which may take longer: %s", str(error).strip())
 
     def _request_takeover(
         self, epoch: Epoch, wanted: str | None, able: list[str], resize: Resize | None
