@@ -3,6 +3,7 @@
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, suppress
+from functools import partial
 
 import psycopg2
 import pytest
@@ -11,6 +12,7 @@ from chaos.clients.postgres import Endpoint, open_connection
 from chaos.targets.kind import KindTarget
 from e2e.support.kubectl import Kubectl
 from e2e.support.platform import CONNECT_S, log_in, pgbouncer_endpoints, primary, psql
+from e2e.support.waiting import eventually
 
 pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
 
@@ -19,6 +21,7 @@ FULL = "remaining connection slots are reserved"
 FULL_S = 25
 """How long the primary stays full, which is longer than the detection of any failure takes."""
 LOGINS = 8
+RECOVERED_S = 10
 LOOKUPS = "FROM pg_stat_activity WHERE usename = 'kube_flask.lookup' OR query LIKE 'SELECT usename, passwd %'"
 
 
@@ -40,9 +43,11 @@ def test_password_lookups_take_no_reserved_slot_and_cause_no_failover(
     instance = target.access.clients.addresses.direct[before.name]
     since = time.strftime("--since-time=%Y-%m-%dT%H:%M:%SZ", time.gmtime())
 
-    def try_login(pooler: Endpoint) -> None:
+    def try_login(pooler: Endpoint) -> bool:
         with suppress(psycopg2.OperationalError):
             log_in(target, pooler, NAME).close()
+            return True
+        return False
 
     with ExitStack() as sessions, ThreadPoolExecutor(LOGINS * len(poolers)) as threads:
         fill(target, instance, sessions)
@@ -54,6 +59,9 @@ def test_password_lookups_take_no_reserved_slot_and_cause_no_failover(
             list(threads.map(try_login, poolers * LOGINS))
             assert "monitor" not in psql(kubectl, before.name, f"SELECT usename {LOOKUPS}")
             open_connection([instance], target.access.monitor.login, connect_timeout=CONNECT_S).close()
+    # PgBouncer repeats the last refusal until a client makes it log in to the server again.
+    for pooler in poolers:
+        eventually(partial(try_login, pooler), bool, within=RECOVERED_S)
     log = kubectl("logs", before.name, "--container=postgres", since).splitlines()
     assert [line for line in log if "kube_flask.lookup@" in line and FULL in line], "no lookup was refused"
     assert [line for line in log if "monitor@" in line and FULL in line] == []
