@@ -115,6 +115,6 @@
 - promise: Idle database and pooler pods together use at most 0.1 of a core.
   tests: ["e2e/test_idle_cost.py -m full"]
   release: 0.13.0
-  measured: "**Missed.** One minute from the pods' cgroups: 0.147 of a core. The pods wake about 500 times a second for status polls, replication probes and Kubernetes probes, and a wake-up costs this virtual machine 0.2 to 0.3 ms. Earlier builds of this release took 0.093 to 0.169 as the machine's speed varied twofold, and 0.209 with 100 databases"
+  measured: "**Missed.** One minute from the pods' cgroups: 0.107 of a core in the latest benchmark run. The pods wake about 500 times a second for status polls, replication probes and Kubernetes probes, and a wake-up costs this virtual machine 0.2 to 0.3 ms. Earlier builds of this release took 0.093 to 0.169 as the machine's speed varied twofold, and 0.209 with 100 databases"
 - promise: Point-in-time recovery works across failovers, in place and into a new cluster.
   tests: ["e2e/test_restore.py -m full"]
