@@ -2,7 +2,7 @@
 
 import signal
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 
 SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
@@ -22,17 +22,14 @@ def interrupted_by_signals() -> Iterator[None]:
 @contextmanager
 def signals_deferred(on_signal: Callable[[], None] = lambda: None) -> Iterator[None]:
     """Defer the signals during the block. If one arrived, raise KeyboardInterrupt afterwards."""
-    if signal.getsignal(signal.SIGTERM) is signal.SIG_IGN:
-        # Inside `signals_ignored`, a signal must not interrupt the caller afterwards either.
-        yield
-        return
     received: list[str] = []
 
     def defer(number: int, frame: object) -> None:
         received.append(signal.Signals(number).name)
         on_signal()
 
-    with _handled_by(defer):
+    # An ignored signal stays ignored, so that it cannot interrupt a cleanup inside `signals_ignored`.
+    with _handled_by(defer, [one for one in SIGNALS if signal.getsignal(one) is not signal.SIG_IGN]):
         yield
     if received:
         raise KeyboardInterrupt(received[0])
@@ -44,12 +41,14 @@ def signals_ignored() -> AbstractContextManager[None]:
 
 
 @contextmanager
-def _handled_by(handler: Callable[[int, object], None] | signal.Handlers) -> Iterator[None]:
+def _handled_by(
+    handler: Callable[[int, object], None] | signal.Handlers, signals: Iterable[int] = SIGNALS
+) -> Iterator[None]:
     # Python sets and runs signal handlers only in the main thread.
     if threading.current_thread() is not threading.main_thread():
         yield
         return
-    before = {one: signal.signal(one, handler) for one in SIGNALS}
+    before = {one: signal.signal(one, handler) for one in signals}
     try:
         yield
     finally:
