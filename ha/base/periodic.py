@@ -23,6 +23,7 @@ class PeriodicTask:
     - sooner: an event that ends the current pause.
     - again_s: the pause after a failure, if it differs from `period_s`.
     - pace: tracks whether the cluster is healthy and quiet. While it is, the pause is at least `calm_s`.
+    - cleanup: called in the task's thread after its last run, to close what the task keeps open between runs.
     """
 
     def __init__(
@@ -36,11 +37,12 @@ class PeriodicTask:
         again_s: float | None = None,
         pace: Pace | None = None,
         calm_s: float = CALM_PERIOD_S,
+        cleanup: Callable[[], None] | None = None,
     ) -> None:
         self._name, self._period_s, self._task = name, period_s, task
         self._after, self._sooner = after, sooner or threading.Event()
         self._again_s = period_s if again_s is None else again_s
-        self._stopped = False
+        self._stopped, self._cleanup = False, cleanup
         self._pace, self._calm_s = pace, calm_s
         if pace is not None:
             pace.wakes(self._sooner)
@@ -75,3 +77,5 @@ class PeriodicTask:
         while not self._stopped:
             self._sooner.clear()
             self._sooner.wait(self.once())
+        if self._cleanup is not None:
+            self._cleanup()

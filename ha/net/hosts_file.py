@@ -291,14 +291,17 @@ class Names:
         """Look up every name once, waiting at most SLOW_S, and then continue in the background."""
         first = [threading.Event() for _ in self._members]
         for member, done in zip(self._members, first, strict=True):
-            self._lookups.append(PeriodicTask("names", PERIOD_S, partial(self._track, member, done)))
+            track, check = partial(self._track, member, done), self._checks.get(member.name)
+            self._lookups.append(
+                PeriodicTask("names", PERIOD_S, track, cleanup=check.close if check else None)
+            )
             self._lookups[-1].start()
         deadline = time.monotonic() + SLOW_S
         for done in first:
             done.wait(max(0.0, deadline - time.monotonic()))
 
     def stop(self) -> None:
-        """Stop the lookups."""
+        """Stop the lookups. Each thread closes its connection when it exits."""
         for each in self._lookups:
             each.stop()
 

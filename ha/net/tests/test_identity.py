@@ -170,6 +170,20 @@ def test_a_working_address_is_kept_without_lookups_or_new_connections(
     assert (cluster.queries, len(agents.connections)) == before
 
 
+def test_stopping_the_lookups_closes_their_connections(
+    agents: Agents, cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("ha.net.identity.REPEAT_S", 0.005)
+    opened, connect = [], socket.create_connection
+    monkeypatch.setattr("socket.create_connection", lambda *args: opened.append(connect(*args)) or opened[-1])
+    agents.instance(OLD)
+    cluster.names.start()
+    cluster.wait_for(LookupResult(OLD, verified=True))
+    assert any(one.fileno() != -1 for one in opened)
+    cluster.names.stop()
+    until(lambda: all(one.fileno() == -1 for one in opened))
+
+
 def test_a_replaced_pod_is_followed_while_dns_caches_its_old_address(
     agents: Agents, cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
