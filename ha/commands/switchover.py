@@ -3,17 +3,21 @@
 from __future__ import annotations
 
 import sys
+import time
 
+from ha.base.periodic import PeriodicTask
 from ha.base.settings import Settings
 from ha.commands.status import collect, primary_among
 from ha.net.http import RequestError, call
+from ha.postgres.checkpoint import CHECKPOINTS_S
 
 __all__ = ["LIMIT_S", "switchover"]
 
 LIMIT_S = 75.0
-"""The timeout for a switchover or an unlock. It covers a checkpoint, pausing PgBouncer, a fast shutdown, two elections
-and a promotion.
+"""The timeout for an unlock, or for a switchover after its checkpoint. It covers pausing PgBouncer, a fast shutdown,
+two elections and a promotion.
 """
+REPORT_EVERY_S = 30.0
 
 
 def switchover(settings: Settings, wanted: str | None) -> int:
@@ -30,13 +34,33 @@ def switchover(settings: Settings, wanted: str | None) -> int:
         print(f"ha switchover: {wanted} is primary already; nothing was done")
         return 0
     host = settings.member(primary).host
+    progress = _report_progress(primary)
     try:
-        answer = call("POST", settings, host, "switchover", LIMIT_S, order={"to": wanted})
+        answer = call("POST", settings, host, "switchover", CHECKPOINTS_S + LIMIT_S, order={"to": wanted})
     except RequestError as error:
         print(
             f"ha switchover: {primary} did not respond ({type(error).__name__}); see `ha status`",
             file=sys.stderr,
         )
         return 1
+    finally:
+        progress.stop()
     print(f"ha switchover: {answer.text.strip()}", file=sys.stdout if answer.ok else sys.stderr)
     return 0 if answer.ok else 1
+
+
+def _report_progress(primary: str) -> PeriodicTask:
+    """Start a task that prints the elapsed time of a slow switchover."""
+    began = time.monotonic()
+
+    def report() -> None:
+        if (elapsed := time.monotonic() - began) >= REPORT_EVERY_S:
+            print(
+                f"ha switchover: still running after {elapsed:.0f} s; {primary} serves clients until it has written"
+                " a checkpoint. Ctrl-C does not cancel the switchover.",
+                file=sys.stderr,
+            )
+
+    task = PeriodicTask("switchover", REPORT_EVERY_S, report)
+    task.start()
+    return task

@@ -31,6 +31,7 @@ from ha.failover.election import ElectionResult
 from ha.failover.election_timing import is_election_under_way
 from ha.failover.pause_pgbouncer import PgBouncerPause
 from ha.failover.peers import Peers
+from ha.postgres.checkpoint import CHECKPOINTS_S, HURRIED_S, checkpoint_before_shutdown
 from ha.postgres.cpu_load import await_calm
 from ha.postgres.data_directory import Volume
 from ha.postgres.disk_space import MB, standby_with_more_space
@@ -157,6 +158,7 @@ class Switchover:
         self._server = server
         self._volume = volume
         self._peers = peers
+        self._transferring = threading.Lock()
         self.pools = PgBouncerPause(settings, server, lambda: actions.primary)
 
     def run(
@@ -164,8 +166,8 @@ class Switchover:
     ) -> ElectionResult:
         """Switch over to `wanted`, or to the best standby. The main loop later restarts this instance as a standby.
 
-        hurry: do not wait for low CPU load or for long transactions. Raises CommandFailed if the stopped instance's
-        control file cannot be read.
+        hurry: do not wait for low CPU load, a long checkpoint or long transactions. Raises CommandFailed if the stopped
+        instance's control file cannot be read.
         """
         if wanted is not None and wanted not in {peer.name for peer in self._voter.peers}:
             names = ", ".join(peer.name for peer in self._voter.peers)
@@ -175,7 +177,15 @@ class Switchover:
         if not hurry:
             self._await_calm()
         self._release_reserve()
-        self._prepare_shutdown()
+        self._prepare_shutdown(HURRIED_S if hurry else CHECKPOINTS_S)
+        # The checkpoint may have taken minutes, in which a standby failed or a second switchover was requested.
+        with self._transferring:
+            if why := self._why_not(wanted):
+                return ElectionResult(None, why)
+            return self._transfer(wanted, resize, hurry=hurry)
+
+    def _transfer(self, wanted: str | None, resize: Resize | None, *, hurry: bool) -> ElectionResult:
+        """Pause PgBouncer, stop PostgreSQL and have a standby take over."""
         try:
             # Pause PgBouncer before taking the vote lock, so that no vote waits for clients' transactions.
             with self.pools.paused(hurry=hurry), self._voter.locked():
@@ -235,12 +245,12 @@ class Switchover:
                 "the CPUs were %s busy before the switchover", " ".join(f"{each:.0%}" for each in shares)
             )
 
-    def _prepare_shutdown(self) -> None:
+    def _prepare_shutdown(self, within_s: float) -> None:
         """Run a checkpoint and begin a new WAL segment while clients are still served. A failure is only logged."""
         space = self._volume.disk_space()
         try:
             with closing(self._server.connect()) as connection, connection.cursor() as cursor:
-                cursor.execute("CHECKPOINT")
+                checkpoint_before_shutdown(cursor, within_s)
                 if not (space and space.is_short):
                     begin_fresh_segment(cursor)
         except psycopg2.Error as error:
