@@ -214,11 +214,13 @@ def conditions(records: Sequence[Record]) -> str:
         return ", ".join(dict.fromkeys(texts))
 
     setups = [one.setup for one in records]
+    # A command that resumed a series repeats the whole series, so the earlier commands are left out.
+    commands = {(one.setup, one.stage, one.case): one.command for one in records}.values()
     text = (
         f"{OURS} {each_once(one.release for one in setups)} (profile {each_once(f'`{one.profile}`' for one in setups)})"
         f" and {PATRONI} {each_once(one.patroni for one in setups)} on one kind cluster:"
         f" {each_once(one.processor for one in setups)}."
-        f" Measured with {each_once(f'`{one.command}`' for one in records)}."
+        f" Measured with {each_once(f'`{command}`' for command in commands)}."
     )
     if invalid := sum(bool(one.invalid_because) for one in records):
         text += f" Invalid runs, which were repeated: {invalid}."
