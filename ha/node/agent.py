@@ -32,6 +32,7 @@ from ha.node.background_tasks import BackgroundTasks
 from ha.postgres.data_directory import VolumeBusy
 from ha.postgres.server import render_config
 from ha.postgres.status import NodeStatus, is_confirmed, is_steady, primary_of
+from ha.postgres.version import why_unsupported
 from ha.quorum.record import Record
 from ha.quorum.sizes import MIN_CLUSTER_SIZE
 
@@ -96,7 +97,8 @@ class Agent:
             context=lambda: self._tasks.certificate.context,
             requires_tls=settings.tls.mode == "require",
         )
-        self._take_lock()
+        if not (self._take_lock() and self._await_supported_data()):
+            return 0
         instance.actions.parameters.prepare()
         instance.volume.restore_aside()
         instance.voter.load(empty=instance.volume.empty)
@@ -238,16 +240,31 @@ class Agent:
         primary = primary_of(self._instance.peers.voter_statuses())
         return primary is not None and (not confirmed or is_confirmed(primary, self._settings.sync_standbys))
 
-    def _take_lock(self) -> None:
+    def _take_lock(self) -> bool:
+        """Wait for the volume's lock. Return False if the pod terminates first."""
         instance = self._instance
         while not instance.ending.is_set():
             instance.heartbeat.beat()
             try:
-                return instance.volume.lock()
+                instance.volume.lock()
             except VolumeBusy as error:
                 instance.actions.sampler.idle("stopped", str(error))
                 log.warning("%s; waiting for it to exit", error)
                 instance.ending.wait(BUSY_RETRY_S)
+            else:
+                return True
+        return False
+
+    def _await_supported_data(self) -> bool:
+        """Wait while the data is from another major version. Return False if the pod terminates first."""
+        instance = self._instance
+        while why := why_unsupported(instance.volume.pgdata):
+            instance.heartbeat.beat()
+            instance.once.say(f"waiting: {why}")
+            instance.actions.sampler.idle("stopped", why)
+            if instance.ending.wait(BUSY_RETRY_S):
+                return False
+        return True
 
 
 def main(settings: Settings) -> int:

@@ -15,6 +15,7 @@ from ha.base.process import Child, CommandFailed, run
 from ha.base.settings import Member, Settings
 from ha.postgres.server import Server, conninfo
 from ha.postgres.status import NodeStatus
+from ha.postgres.version import BIN
 
 __all__ = [
     "USER",
@@ -28,7 +29,6 @@ __all__ = [
 ]
 
 log = logging.getLogger("ha.repmgr")
-BIN = "/usr/lib/postgresql/17/bin"
 COMMAND_LIMIT_S = 40.0
 """Longer than repmgr's own promote_check_timeout (30 s)."""
 PROMOTED_S = 300.0

@@ -46,6 +46,7 @@ from ha.postgres.refusals import is_damage, reason
 from ha.postgres.sql import QueryFailed, SqlSession
 from ha.postgres.status import NodeStatus
 from ha.postgres.status_query import STATUS, read_status
+from ha.postgres.version import BIN
 from ha.postgres.wal.wal_end import partial_record
 from ha.quorum.record import NEVER, Epoch
 
@@ -191,7 +192,10 @@ def render_repmgr_config(settings: Settings) -> None:
         user = twin_logins.user(settings.secrets, "repmgr")
         for file, route in (("promote.conf", socket), ("repmgr.conf", {})):
             login = conninfo(settings, me, dbname="repmgr", **route)
-            put(settings.run / file, fill("repmgr.conf", s=settings, me=me, conninfo=login, user=user))
+            put(
+                settings.run / file,
+                fill("repmgr.conf", s=settings, me=me, conninfo=login, user=user, bin=BIN),
+            )
 
 
 def point_at_config(pgdata: Path, run: Path) -> None:
@@ -223,7 +227,7 @@ class Server(Child):
         self.refusal, self._system_id = "", self._volume.system_id()
         clear_stale_socket(self._settings.run, self._settings.port)
         self._volume.pgdata.chmod(0o700)
-        command = ["/usr/lib/postgresql/17/bin/postgres", "-D", str(self._volume.pgdata)]
+        command = [f"{BIN}/postgres", "-D", str(self._volume.pgdata)]
         ident = ["-c", f"ident_file={self._settings.run / 'pg_ident.conf'}"]
         child = self._spawn([*command, *ident, *command_line(self._settings)], below=BELOW_AGENT)
         deprioritize_clients(child.pid, self._settings.me)

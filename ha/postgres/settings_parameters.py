@@ -23,6 +23,7 @@ from ha.base.process import CommandFailed, run
 from ha.postgres.alter_system import READ_AT_START, AlterSystem, Values, contexts
 from ha.postgres.health import Sampler
 from ha.postgres.server import Admission, Server
+from ha.postgres.version import LIBRARIES
 from ha.quorum.vote_record import Voter
 
 __all__ = ["FollowSettings", "Parameters", "effective_values", "problems"]
@@ -33,7 +34,6 @@ ATTEMPTS = 3
 
 The agent cannot always see the exit: with too much memory configured, the whole container is killed, agent included.
 """
-LIBRARIES = Path("/usr/lib/postgresql/17/lib")
 PRELOADING = ("shared_preload_libraries", "session_preload_libraries")
 """A missing library in one of these keeps the server from starting, or makes every login fail."""
 REJECTION = re.compile(r"LOG:  (.*\bparameter (?:name )?\"([^\"]+)\".*)")

@@ -41,6 +41,7 @@ from ha.postgres.slots.absent_standby import clear_stale_xmins
 from ha.postgres.slots.slot_copies import SlotCopies
 from ha.postgres.slots.wal_limit import SlotWalLimit
 from ha.postgres.status import NodeStatus
+from ha.postgres.version import LIBRARIES
 from ha.quorum.record import Epoch
 from ha.quorum.vote_record import Voter
 
@@ -59,7 +60,6 @@ NO_STANDBY = "no_standby_yet"
 FILE = "consumers.conf"
 """The file that sets synchronized_standby_slots. kube-flask.conf includes it if wal_level is logical."""
 LOGICAL = "wal_level = logical\n"
-LIBRARIES = Path("/usr/lib/postgresql/17/lib")
 DECODES = b"_PG_output_plugin_init"
 """The symbol that identifies a library as a logical decoding output plugin."""
 BUILT_IN = ("pgoutput", "test_decoding")
