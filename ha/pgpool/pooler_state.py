@@ -31,7 +31,7 @@ class Pool:
         self.settings = settings
         self.heart = Heartbeat()
         self.pgpool = Pgpool(settings, run, self.heart)
-        self.pooled = settings.pooled and PooledPort(settings, settings.pooled, run, self.heart.beat)
+        self.pooled = PooledPort(settings, settings.pooled, run, self.heart.beat) if settings.pooled else None
         self.woken = Wakeup()
         self.observer = Observer(settings, self.woken.set)
         self.facts = PoolFacts(None, ())
