@@ -9,6 +9,7 @@ serializes votes with every change to PostgreSQL and to the stored election stat
 from __future__ import annotations
 
 import logging
+import math
 import signal
 import threading
 import time
@@ -221,7 +222,7 @@ class Agent:
 
     def _switch_over(self) -> None:
         """Run a switchover, and retry it for a few seconds while this instance is still primary."""
-        deadline, logged = time.monotonic() + STANDBY_WITHIN_S, ""
+        deadline, logged = math.inf, ""
         while self._instance.actions.primary:
             try:
                 why = self._instance.switchover.run().why
@@ -230,6 +231,8 @@ class Agent:
             if why != logged:
                 log.info("switchover before shutdown: %s", why)
             logged = why
+            # Count from the first refusal, which may come only after a long checkpoint.
+            deadline = min(deadline, time.monotonic() + STANDBY_WITHIN_S)
             if time.monotonic() > deadline:
                 return None
             time.sleep(SWITCHOVER_RETRY_S)

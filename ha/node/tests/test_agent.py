@@ -54,6 +54,15 @@ def test_a_terminating_primary_retries_the_switchover_until_a_standby_reconnects
     assert instance.primary is stays
 
 
+def test_a_terminating_primary_also_retries_after_a_long_checkpoint(monkeypatch: pytest.MonkeyPatch) -> None:
+    instance = Leaving(ALONE, LED)
+    # The first attempt takes a minute.
+    clock = SimpleNamespace(monotonic=lambda: 0 if ALONE in instance.outcomes else 60, sleep=lambda _: None)
+    monkeypatch.setattr(agent_module, "time", clock)
+    Agent._switch_over(SimpleNamespace(_instance=instance))  # type: ignore[arg-type]
+    assert not instance.primary
+
+
 def test_every_background_task_tolerates_an_instance_without_postgresql(
     settings: Settings, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
