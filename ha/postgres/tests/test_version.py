@@ -1,4 +1,4 @@
-"""Data of another major version is told apart from missing and damaged data."""
+"""Data of another major version is distinguished from missing and damaged data."""
 
 import pytest
 
