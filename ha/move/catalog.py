@@ -31,13 +31,20 @@ WITH relations AS (
     FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
     WHERE relkind IN ('r', 'p', 'S', 'v', 'm', 'c', 'f') AND {USER_OBJECT.format("c", "relnamespace")})
 """
+PLAIN_TYPES = (
+    "bool, int2, int4, int8, float4, float8, numeric, text, varchar, bpchar, bytea, uuid, json, jsonb,"
+    " date, time, timestamp, timestamptz, interval, inet"
+)
+"""Types whose binary format is the same on every server. Others may contain OIDs, or change with an extension."""
 TABLES = f"""{RELATIONS}
 SELECT nspname, relname,
     ARRAY(SELECT attname::text FROM pg_attribute
         WHERE attrelid = r.oid AND attnum > 0 AND NOT attisdropped AND attgenerated = '' ORDER BY attnum),
     ARRAY(SELECT DISTINCT attname::text FROM pg_index JOIN pg_attribute ON attrelid = indrelid AND attnum = ANY (indkey)
         WHERE indrelid = r.oid AND (indisprimary OR indisreplident)),
-    pg_table_size(r.oid), relforcerowsecurity
+    pg_table_size(r.oid), relforcerowsecurity,
+    NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = r.oid AND attnum > 0 AND NOT attisdropped
+        AND atttypid <> ALL ('{{{PLAIN_TYPES}}}'::regtype[]))
 FROM relations r WHERE relkind = 'r' ORDER BY 5 DESC, 1, 2
 """
 SCHEMA = f"""{RELATIONS}, objects (object, detail) AS (
@@ -84,6 +91,7 @@ class Table:
     key: Sequence[str]
     size: int
     forces_row_security: bool
+    has_plain_types: bool
 
     @property
     def sql(self) -> str:

@@ -176,16 +176,18 @@ class InitialCopy:
 
     def _copy_table(self, table: Table, snapshot: str) -> None:
         columns = f" ({', '.join(map(quoted, table.columns))})" if table.columns else ""
+        # The binary format saves both servers the conversion of every value to and from text.
+        encoding = "FORMAT binary" if table.has_plain_types else "FORMAT text"
         read = [
             *(*PSQL, f"--dbname={self.source.reader_dsn(self.theirs)}"),
             "--command=BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY",
             "--command=SET TRANSACTION SNAPSHOT '{}'".format(snapshot.replace("'", "")),
-            f"--command=COPY {table.sql}{columns} TO STDOUT",
+            f"--command=COPY {table.sql}{columns} TO STDOUT ({encoding})",
         ]
         write = [
             *(*PSQL, f"--dbname={self.target.dsn(self.ours)}", "--single-transaction"),
             f"--command=TRUNCATE ONLY {table.sql}",
-            f"--command=COPY {table.sql}{columns} FROM STDIN (FREEZE)",
+            f"--command=COPY {table.sql}{columns} FROM STDIN ({encoding}, FREEZE)",
         ]
         self.scope.run(
             Program(read, self.source.reader_login[1]), Program(write, self.target.loader_password)

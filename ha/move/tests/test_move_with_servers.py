@@ -33,6 +33,11 @@ CREATE TABLE kinds (id int GENERATED ALWAYS AS IDENTITY PRIMARY KEY, entry int R
 INSERT INTO kinds (entry, how, r, at, price, doc, name)
     SELECT 1, 'ok', random(), now(), 1.5, '{{"a":  1}}', E'\\\\.\\n' || n FROM generate_series(1, 500) n;
 CREATE INDEX ON kinds USING gin (name extensions.gin_trgm_ops);
+CREATE TABLE links (relation regclass PRIMARY KEY); INSERT INTO links VALUES ('kinds');
+CREATE TABLE plain (id uuid PRIMARY KEY, a bool, b int2, c int8, d float4, e float8, f numeric, g varchar(9), h char(3),
+    i bytea, j json, k jsonb, l date, m time, n timestamp, o timestamptz, p interval, q inet, r text);
+INSERT INTO plain VALUES (gen_random_uuid(), true, -1, 1e18, 'NaN', 0.1, 1.500, 'ż', 'a', E'\\n\\\\\\\\.\\n',
+    '[ 1]', '[ 1]', 'infinity', '24:00', now(), now(), '1 month -1 s', '::1/64', E'\\n\\\\.\\n');
 CREATE TABLE parts (id int, day date, PRIMARY KEY (id, day)) PARTITION BY RANGE (day);
 CREATE TABLE part (day date NOT NULL, id int NOT NULL);
 ALTER TABLE parts ATTACH PARTITION part DEFAULT; INSERT INTO parts VALUES (1, '2020-01-01');
