@@ -181,6 +181,7 @@ class ServerFacts:
     replication_refusal: str = ""
     target_free: int = 1 << 40
     target_workers: int = 4
+    synchronous_standby_names: str = ""
 
 
 def is_same_locale(one: str, other: str) -> bool:
@@ -217,6 +218,11 @@ def _server(facts: ServerFacts) -> Iterator[str]:
         yield (
             "a replication slot could fill the source's disk. Choose a limit that fits its free space, and run on the"
             " source: ALTER SYSTEM SET max_slot_wal_keep_size = '10GB'; then SELECT pg_reload_conf()"
+        )
+    if "*" in facts.synchronous_standby_names:
+        yield (
+            "the source has * in synchronous_standby_names, so the move could acknowledge commits in place of a"
+            " standby. Replace * with the standbys' names from: SELECT application_name FROM pg_stat_replication"
         )
     if facts.free_slots < count:
         yield f"the move needs {count} free slots and WAL senders. Raise max_replication_slots and max_wal_senders"

@@ -20,7 +20,8 @@ SERVER = """
 SELECT current_setting('wal_level'), current_setting('max_slot_wal_keep_size') <> '-1',
     least(current_setting('max_replication_slots')::int - (SELECT count(*) FROM pg_replication_slots),
         current_setting('max_wal_senders')::int - (SELECT count(*) FROM pg_stat_replication)),
-    pg_has_role('pg_read_all_stats', 'USAGE') AND pg_has_role('pg_signal_backend', 'USAGE')
+    pg_has_role('pg_read_all_stats', 'USAGE') AND pg_has_role('pg_signal_backend', 'USAGE'),
+    current_setting('synchronous_standby_names')
 """
 ROLES = """
 SELECT rolname, rolcanlogin, rolsuper,
@@ -55,7 +56,7 @@ def collect(
     """Return the facts. `logins` has each moving role's password, and a database on the source that it may use."""
     first = next(iter(databases.values()))
     admin = source.admin(scope, first)
-    [(wal_level, limits_slots, free_slots, sees_sessions)] = admin.rows(SERVER)
+    [(wal_level, limits_slots, free_slots, sees_sessions, standby_names)] = admin.rows(SERVER)
     [(target_major, target_workers)] = target.admin(scope).rows(TARGET)
     roles = _roles(admin, databases.values())
     for name, (password, database) in logins.items():
@@ -81,6 +82,7 @@ def collect(
         _error_of(lambda: scope.close(source.walsender(scope, first))),
         shutil.disk_usage(volume).free,
         target_workers,
+        standby_names,
     )
 
 

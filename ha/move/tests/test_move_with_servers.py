@@ -185,6 +185,14 @@ def test_traps_are_reported_before_the_source_is_changed(move):
     move.source.sql("UPDATE keyless SET a = 1")
 
 
+def test_a_source_that_takes_any_standby_as_synchronous_is_refused(move):
+    move.source.sql("ALTER SYSTEM SET synchronous_standby_names = '*'")
+    move.source.sql("SELECT pg_reload_conf()")
+    [blocker] = move.run_until(lambda status: status["source"] and status["blockers"])["blockers"]
+    assert "synchronous_standby_names" in blocker
+    assert move.source.sql(LEFTOVERS) == []
+
+
 def test_a_database_with_data_on_the_target_is_left_alone(move):
     move.target.sql("CREATE DATABASE shop OWNER shop", "repmgr")
     move.target.sql(LEDGER)
