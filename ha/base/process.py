@@ -68,7 +68,7 @@ class CommandFailed(RuntimeError):
         tail = " | ".join(output.strip().splitlines()[-4:])
         how = "not done in time" if code is None else f"exit code {code}"
         super().__init__(f"{Path(command[0]).name} {' '.join(command[1:3])}: {how}: {tail}")
-        self.output = output
+        self.code, self.output = code, output
 
 
 def back_off_s(failures: int, first_s: float, most_s: float) -> float:

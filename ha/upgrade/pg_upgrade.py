@@ -104,6 +104,9 @@ class PgUpgrade:
             # pg_upgrade is idle while its child processes work, so only `unwanted` limits its duration.
             run_copy(command, beat=work.beat, unwanted=self._unwanted, env=env, stalled_s=math.inf)
         except CommandFailed as error:
+            if error.code and error.code < 0:
+                why = f"killed by signal {-error.code}; check whether the pod ran out of memory"
+                raise UpgradeRefused(f"pg_upgrade: {why}") from error
             raise UpgradeRefused(f"pg_upgrade: {explain(error.output, self._reports())}") from error
 
     def _reports(self) -> list[str]:
