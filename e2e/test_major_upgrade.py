@@ -1,4 +1,4 @@
-"""`ha upgrade` under writers: checks, downtime, a kill at each step, a failover, and restores of both versions.
+"""`ha upgrade` under writers: checks, downtime, kills and power cuts, a failover, and restores of both versions.
 
 The tests share one deployment beside the test platform. After an upgrade they restore the old version's backups.
 """
@@ -7,10 +7,14 @@ import statistics
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
+from functools import partial
 
 import pytest
 
+from chaos.clients.scheduling import at_once
 from chaos.deadlines import DEADLINES
+from chaos.faults import disks
+from chaos.targets.kind import controlled
 from cluster.images import builder
 from cluster.kind import load_images
 from cluster.offline import sources
@@ -106,6 +110,29 @@ def upgrade_under_writers(platform):
     return done.stdout, writers
 
 
+def interrupt_upgrade(platform, step, victims, fault):
+    """Apply the fault to the victims' containers at this step. Assert that nothing is lost, and return the version."""
+    platform.roll_out(WIDE_STEPS)
+    with PooledWriters(platform) as writers:
+        primary = platform.make_upgradable()
+        names = [primary] if victims == "primary" else [node["name"] for node in platform.wait_healthy()]
+        content, containers = platform.sql(primary, CHANGE, CONTENT), platform.containers(names)
+        writers.log_in_for_each_row(2, 0.5)
+        command = platform.command("exec", primary, "--container=postgres", "--", "ha", "upgrade", "--yes")
+        with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as upgrade:
+            assert any(step in line for line in upgrade.stdout), "the upgrade did not reach this step"
+            if "pg_upgrade" in step:
+                # The failpoint's delay comes first. Kill pg_upgrade while it restores the schema.
+                assert platform.run(primary, "timeout", "60", "sh", "-c", AWAIT_RESTORE).returncode == 0
+            fault(containers)
+        ended_on = platform.wait_healthy()[0]["major"]
+        acknowledged = len(writers.stored())
+        eventually(writers.stored, lambda rows: len(rows) > acknowledged, within=DEADLINES.healthy)
+    assert writers.lost() == set()
+    assert_same_everywhere(platform, content)
+    return ended_on
+
+
 def test_the_new_image_runs_the_old_data_until_the_upgrade(platform):
     assert "raise postgres.version" in platform.ha("upgrade", "--check").stderr
     platform.roll_out()
@@ -181,7 +208,7 @@ def test_clients_only_wait_if_pg_upgrade_fails(platform):
         threads.submit(platform.run, primary, "timeout", "300", "sh", "-c", KILL_PG_UPGRADE)
         done = platform.ha("upgrade", "--yes")
         writers.wait_for_each()
-    assert (done.returncode, "pg_upgrade: " in done.stderr) == (1, True), done.stderr
+    assert (done.returncode, "pg_upgrade: killed by signal 9" in done.stderr) == (1, True), done.stderr
     assert platform.wait_healthy()[0]["major"] == OLD
     assert (writers.failed(), writers.lost()) == ([], set())
     assert_same_everywhere(platform, content)
@@ -203,26 +230,8 @@ def test_clients_only_wait_if_pg_upgrade_fails(platform):
     ],
 )
 def test_a_kill_leaves_one_version_and_every_acknowledged_write(platform, measured, step, victims, major):
-    platform.roll_out(WIDE_STEPS)
-    with PooledWriters(platform) as writers:
-        primary = platform.make_upgradable()
-        names = [primary] if victims == "primary" else [node["name"] for node in platform.wait_healthy()]
-        content, containers = platform.sql(primary, CHANGE, CONTENT), platform.containers(names)
-        writers.log_in_for_each_row(2, 0.5)
-        command = platform.command("exec", primary, "--container=postgres", "--", "ha", "upgrade", "--yes")
-        with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as upgrade:
-            assert any(step in line for line in upgrade.stdout), "the upgrade did not reach this step"
-            if "pg_upgrade" in step:
-                # The failpoint's delay comes first. Kill pg_upgrade while it restores the schema.
-                assert platform.run(primary, "timeout", "60", "sh", "-c", AWAIT_RESTORE).returncode == 0
-            platform.kill(containers)
-        ended_on = platform.wait_healthy()[0]["major"]
-        acknowledged = len(writers.stored())
-        eventually(writers.stored, lambda rows: len(rows) > acknowledged, within=DEADLINES.healthy)
-    measured("version", ended_on)
+    measured("version", ended_on := interrupt_upgrade(platform, step, victims, platform.kill))
     assert major in (None, ended_on)
-    assert writers.lost() == set()
-    assert_same_everywhere(platform, content)
 
 
 def test_clients_wait_for_longer_than_in_a_failover(platform):
@@ -245,6 +254,39 @@ def test_the_downtime_of_ten_upgrades(platform, measured, tables):
     measured("waits_s", waits)
     measured("median_s", statistics.median(waits))
     measured("estimates_s", estimates)
+
+
+@pytest.fixture(scope="module")
+def power_cut(deployed, settings):
+    """A function that kills the given containers, and discards what their volumes have not flushed."""
+    deployed.roll_out(WIDE_STEPS)
+    with controlled(replace(settings, namespace=NAMESPACE)) as control:
+        volumes = disks.attach(control, [node["name"] for node in deployed.wait_healthy()])
+
+        def cut(containers):
+            at_once([partial(volume.do, control, "shut_down") for volume in volumes])
+            deployed.kill(containers)
+            disks.heal_disks(control)
+
+        yield cut
+        disks.detach(control)
+
+
+@pytest.mark.parametrize(
+    ("step", "major"),
+    [
+        ("running pg_upgrade --link", OLD),
+        ("replacing the data directory", OLD),
+        ("starting PostgreSQL", None),
+        ("waiting for a standby to link", None),
+        ("archiving the last WAL", NEW),
+    ],
+)
+def test_a_power_cut_leaves_one_version_and_every_acknowledged_write(
+    platform, power_cut, measured, step, major
+):
+    measured("version", ended_on := interrupt_upgrade(platform, step, "all", power_cut))
+    assert major in (None, ended_on)
 
 
 def test_five_instances_and_a_read_replica_are_linked(platform):
