@@ -116,7 +116,7 @@ def _valid_values(field: Any) -> str:
         return MEANING[get_origin(field.annotation).__name__].partition(" such")[0]
     if choices := get_args(field.annotation):
         return ", ".join(f"`{choice}`" for choice in choices if choice not in (BASELINE, ""))
-    return "`true`, `false`" if field.annotation is bool else "a number"
+    return {bool: "`true`, `false`", str: "text"}.get(field.annotation, "a number")
 
 
 def _format(value: Any) -> str:
