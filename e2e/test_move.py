@@ -5,6 +5,7 @@ The tests share one source and one small deployment, and each begins a new move 
 
 import statistics
 import subprocess
+import sys
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator
@@ -117,6 +118,14 @@ def test_an_application_moves_without_an_error(migration: Migration, measured: M
     assert SOURCE_PASSWORD not in logs + migration.ha("move", "--json") + migration.ha("status", "--json")
     files = "sh", "-c", 'grep -rlaF "$0" /var/lib/postgresql /run/postgresql; true', SOURCE_PASSWORD[4:]
     assert migration.inside(NAMESPACE, migration.primary(), *files) == ""
+    migration.ha("backup", "--wait")
+
+
+def test_a_password_rotation_is_refused(migration: Migration, settings: Settings) -> None:
+    where = f"--kubeconfig={settings.kubeconfig}", f"--context={settings.context}", f"--namespace={NAMESPACE}"
+    command = sys.executable, "-m", "cluster", "rotate", "--role=shop", *where
+    done = subprocess.run(command, capture_output=True, text=True, timeout=DEADLINES.healthy, check=False)
+    assert (done.returncode, "remove `move`" in done.stdout + done.stderr) == (1, True), done
 
 
 def test_stop_leaves_the_application_on_the_source(migration: Migration) -> None:
@@ -128,6 +137,15 @@ def test_stop_leaves_the_application_on_the_source(migration: Migration) -> None
     migration.ha("move", "start", "--wait")
     orders = assert_served_by(migration, migration.source_sql, migration.target_sql)
     assert [one for one in orders[known:] if one["error"]] == []
+
+
+def test_the_move_follows_a_failover_of_the_source(migration: Migration) -> None:
+    ready(migration)
+    before = migration.status()["source"]
+    migration.fail_over_source()
+    migration.wait_for(lambda status: status["ready"] and status["source"] != before)
+    assert_served_by(migration, migration.source_sql, migration.target_sql)
+    switch(migration)
 
 
 def test_clients_wait_under_a_second(migration: Migration, measured: Measured) -> None:

@@ -39,8 +39,14 @@ USERS = (
     "CREATE ROLE report LOGIN PASSWORD 'of the reporter'",
     "CREATE DATABASE shop OWNER shop",
 )
-OPTIONS = (*SMALL, f"--set=namespace={NAMESPACE}", "--set=cluster_scoped=false", "--allow-failpoints")
+SETTINGS = (f"namespace={NAMESPACE}", "cluster_scoped=false", "backup.kind=volume")
+OPTIONS = (*SMALL, *(f"--set={one}" for one in SETTINGS), "--allow-failpoints")
 SQL_S = 1800
+START_STANDBY = f"""
+pg_basebackup --host={OLD}.old-postgresql-ha-postgresql-headless --username=postgres --pgdata="$PGDATA" \\
+  --checkpoint=fast --write-recovery-conf
+exec postgres -c wal_level=logical -c listen_addresses='*' -c unix_socket_directories=/tmp
+"""
 
 
 def _source_image(settings: Settings, base: str) -> str:
@@ -97,6 +103,22 @@ class Migration:
         )
         self.source_sql("GRANT SELECT ON orders TO report")
 
+    def fail_over_source(self) -> None:
+        """Give the source a synchronous standby, kill its primary, and promote the standby."""
+        allow = 'echo "host replication all all scram-sha-256" >> "$PGDATA/pg_hba.conf"; pg_ctl reload'
+        self.inside(WEB, OLD, "sh", "-c", allow)
+        primary, name = self.kubectl.get("pod", OLD, f"--namespace={WEB}"), f"{OLD[:-1]}1"
+        primary["spec"]["containers"][0]["command"][-1] = START_STANDBY
+        metadata = {"name": name, "labels": primary["metadata"]["labels"]}
+        spec = primary["spec"] | {"hostname": name}
+        self._apply([{"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec}])
+        self.there("wait", "--for=condition=Ready", f"pod/{name}", "--timeout=50s")
+        self.source_sql("ALTER SYSTEM SET synchronous_standby_names = walreceiver", "SELECT pg_reload_conf()")
+        in_sync = "SELECT FROM pg_stat_replication WHERE sync_state = 'sync' AND flush_lsn >= sent_lsn"
+        eventually(lambda: self.source_sql(f"SELECT EXISTS ({in_sync})"), "t".__eq__, within=60)
+        self.there("delete", "pod", OLD)
+        self.source_sql("SELECT pg_promote()")
+
     def _apply(self, objects: list[Any]) -> None:
         (self.folder / "source.yaml").write_text(yaml.safe_dump_all(objects))
         self.there("apply", f"--filename={self.folder}/source.yaml")
@@ -135,9 +157,10 @@ class Migration:
         ).stdout.strip()
 
     def source_sql(self, *statements: str, database: str = "shop") -> str:
-        """Run statements on the source as its superuser."""
+        """Run statements on the source's first instance as its superuser."""
         login = "--host=/tmp", "--username=postgres", f"--dbname={database}", "--set=ON_ERROR_STOP=1"
-        return self.inside(WEB, OLD, "psql", *login, "-qAt", *(f"--command={one}" for one in statements))
+        pod = min(self.there("get", "pods", "--selector=role=data", "--output=name").split())
+        return self.inside(WEB, pod, "psql", *login, "-qAt", *(f"--command={one}" for one in statements))
 
     def target_sql(self, *statements: str, database: str = "shop") -> str:
         """Run statements on the target's primary as its superuser."""
