@@ -13,6 +13,7 @@ import pytest
 
 from chaos.targets.kind import KindTarget
 from cluster.settings import Settings
+from e2e.clients.declared import namespace
 from e2e.support.kubectl import Kubectl, Refused
 from e2e.support.waiting import eventually
 
@@ -32,9 +33,8 @@ def manifests(settings: Settings, out: Path, *sets: str) -> Path:
 @pytest.fixture
 def elsewhere(kubectl: Kubectl) -> Iterator[str]:
     """Create a second namespace, because a server-side dry run needs it to exist."""
-    kubectl("create", "namespace", OTHER)
-    yield OTHER
-    kubectl("delete", "namespace", OTHER, "--wait=false")
+    with namespace(kubectl, OTHER):
+        yield OTHER
 
 
 def test_a_second_platform_is_accepted_in_another_namespace(
