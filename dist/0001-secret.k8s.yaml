@@ -203,6 +203,17 @@ data:
         return secrets.token_hex(BYTES)
 
 
+    def for_role(templates: dict[str, str], identity: dict[str, str]) -> dict[str, str]:
+        """Insert a role's `user` and `dbname` into the key templates that all roles share."""
+        user, dbname = identity["user"], identity["dbname"]
+        return {key: text.replace("{user}", user).replace("{dbname}", dbname) for key, text in templates.items()}
+
+
+    def wanted_secrets(logins: dict[str, dict[str, str]], shared: dict[str, str]) -> dict[str, dict[str, str]]:
+        """Return the key templates by Secret. An entry with a `dbname` is a role's, and gets the shared templates."""
+        return {name: for_role(shared, keys) if "dbname" in keys else keys for name, keys in logins.items()}
+
+
     def filled(keys: dict[str, str], password: str) -> dict[str, str]:
         """Insert the password into a Secret's key templates: as is for `{plain}`, URL-encoded for `{password}`."""
         quoted = urllib.parse.quote(password, safe="")
@@ -298,7 +309,8 @@ data:
         parser = argparse.ArgumentParser(description=__doc__)
         parser.add_argument("--namespace", required=True)
         parser.add_argument("--secret", required=True)
-        parser.add_argument("--logins", type=Path, help="JSON file with the key templates of each role's Secret")
+        parser.add_argument("--role-keys", type=Path, help="JSON file with the key templates of a role's Secret")
+        parser.add_argument("--logins", type=Path, help="JSON file with the other Secrets to create")
         parser.add_argument(
             "--later", action="append", default=[], help="a key to add if an existing Secret lacks it"
         )
@@ -317,7 +329,8 @@ data:
         context.verify_flags &= ~ssl.VERIFY_X509_STRICT
         api = Api(server(dict(os.environ)), (ACCOUNT / "token").read_text().strip(), context)
         print(ensure(api, args.namespace, args.secret, args.keys, later=args.later, part_of=args.part_of))
-        for name, keys in (json.loads(args.logins.read_text()) if args.logins else {}).items():
+        logins, shared = (json.loads(file.read_text()) if file else {} for file in (args.logins, args.role_keys))
+        for name, keys in wanted_secrets(logins, shared).items():
             password = existing_password(api, args.namespace, args.secret, keys["user"]) or new_password()
             print(ensure(api, args.namespace, name, ["password"], filled(keys, password), part_of=args.part_of))
         for line in unbound_claims.replace(api.call, args.namespace, dict(one.split("=") for one in args.claim)):
@@ -328,6 +341,50 @@ data:
         main(sys.argv[1:])
   logins.json: |
     {}
+  role-keys.json: |
+    {
+      "user": "{user}",
+      "password": "{plain}",
+      "dbname": "{dbname}",
+      "host": "pgpool-rw.kube-flask.svc.cluster.local",
+      "port": "5432",
+      "uri": "postgresql://{user}:{password}@pgpool-rw.kube-flask.svc.cluster.local:5432/{dbname}",
+      "DATABASE_URL": "postgresql://{user}:{password}@pgpool-rw.kube-flask.svc.cluster.local:5432/{dbname}",
+      "jdbc-uri": "jdbc:postgresql://pgpool-rw.kube-flask.svc.cluster.local:5432/{dbname}?connectTimeout=5&tcpKeepAlive=true&user={user}&password={password}",
+      "JDBC_URL": "jdbc:postgresql://pgpool-rw.kube-flask.svc.cluster.local:5432/{dbname}?connectTimeout=5&tcpKeepAlive=true&user={user}&password={password}",
+      "libpq-uri": "postgresql://{user}:{password}@pgpool-rw.kube-flask.svc.cluster.local:5432/{dbname}?connect_timeout=5&keepalives_idle=4&keepalives_interval=1&keepalives_count=5&tcp_user_timeout=9000",
+      "LIBPQ_URL": "postgresql://{user}:{password}@pgpool-rw.kube-flask.svc.cluster.local:5432/{dbname}?connect_timeout=5&keepalives_idle=4&keepalives_interval=1&keepalives_count=5&tcp_user_timeout=9000",
+      "pooled-host": "pgpool-rw.kube-flask.svc.cluster.local",
+      "pooled-port": "6432",
+      "pooled-uri": "postgresql://{user}:{password}@pgpool-rw.kube-flask.svc.cluster.local:6432/{dbname}",
+      "DATABASE_URL_POOLED": "postgresql://{user}:{password}@pgpool-rw.kube-flask.svc.cluster.local:6432/{dbname}",
+      "pooled-jdbc-uri": "jdbc:postgresql://pgpool-rw.kube-flask.svc.cluster.local:6432/{dbname}?connectTimeout=5&tcpKeepAlive=true&user={user}&password={password}",
+      "JDBC_URL_POOLED": "jdbc:postgresql://pgpool-rw.kube-flask.svc.cluster.local:6432/{dbname}?connectTimeout=5&tcpKeepAlive=true&user={user}&password={password}",
+      "pooled-libpq-uri": "postgresql://{user}:{password}@pgpool-rw.kube-flask.svc.cluster.local:6432/{dbname}?connect_timeout=5&keepalives_idle=4&keepalives_interval=1&keepalives_count=5&tcp_user_timeout=9000",
+      "LIBPQ_URL_POOLED": "postgresql://{user}:{password}@pgpool-rw.kube-flask.svc.cluster.local:6432/{dbname}?connect_timeout=5&keepalives_idle=4&keepalives_interval=1&keepalives_count=5&tcp_user_timeout=9000",
+      "ro-host": "pgpool-ro.kube-flask.svc.cluster.local",
+      "ro-port": "5432",
+      "ro-uri": "postgresql://{user}:{password}@pgpool-ro.kube-flask.svc.cluster.local:5432/{dbname}",
+      "DATABASE_URL_RO": "postgresql://{user}:{password}@pgpool-ro.kube-flask.svc.cluster.local:5432/{dbname}",
+      "ro-jdbc-uri": "jdbc:postgresql://pgpool-ro.kube-flask.svc.cluster.local:5432/{dbname}?connectTimeout=5&tcpKeepAlive=true&user={user}&password={password}",
+      "JDBC_URL_RO": "jdbc:postgresql://pgpool-ro.kube-flask.svc.cluster.local:5432/{dbname}?connectTimeout=5&tcpKeepAlive=true&user={user}&password={password}",
+      "ro-libpq-uri": "postgresql://{user}:{password}@pgpool-ro.kube-flask.svc.cluster.local:5432/{dbname}?connect_timeout=5&keepalives_idle=4&keepalives_interval=1&keepalives_count=5&tcp_user_timeout=9000",
+      "LIBPQ_URL_RO": "postgresql://{user}:{password}@pgpool-ro.kube-flask.svc.cluster.local:5432/{dbname}?connect_timeout=5&keepalives_idle=4&keepalives_interval=1&keepalives_count=5&tcp_user_timeout=9000",
+      "direct-host": "postgres-0.postgres.kube-flask.svc.cluster.local,postgres-1.postgres.kube-flask.svc.cluster.local,postgres-2.postgres.kube-flask.svc.cluster.local",
+      "direct-port": "5432",
+      "direct-uri": "postgresql://{user}:{password}@postgres-0.postgres.kube-flask.svc.cluster.local:5432,postgres-1.postgres.kube-flask.svc.cluster.local:5432,postgres-2.postgres.kube-flask.svc.cluster.local:5432/{dbname}?target_session_attrs=read-write",
+      "DATABASE_URL_DIRECT": "postgresql://{user}:{password}@postgres-0.postgres.kube-flask.svc.cluster.local:5432,postgres-1.postgres.kube-flask.svc.cluster.local:5432,postgres-2.postgres.kube-flask.svc.cluster.local:5432/{dbname}?target_session_attrs=read-write",
+      "direct-jdbc-uri": "jdbc:postgresql://postgres-0.postgres.kube-flask.svc.cluster.local:5432,postgres-1.postgres.kube-flask.svc.cluster.local:5432,postgres-2.postgres.kube-flask.svc.cluster.local:5432/{dbname}?targetServerType=primary&connectTimeout=5&tcpKeepAlive=true&user={user}&password={password}",
+      "JDBC_URL_DIRECT": "jdbc:postgresql://postgres-0.postgres.kube-flask.svc.cluster.local:5432,postgres-1.postgres.kube-flask.svc.cluster.local:5432,postgres-2.postgres.kube-flask.svc.cluster.local:5432/{dbname}?targetServerType=primary&connectTimeout=5&tcpKeepAlive=true&user={user}&password={password}",
+      "direct-libpq-uri": "postgresql://{user}:{password}@postgres-0.postgres.kube-flask.svc.cluster.local:5432,postgres-1.postgres.kube-flask.svc.cluster.local:5432,postgres-2.postgres.kube-flask.svc.cluster.local:5432/{dbname}?target_session_attrs=read-write&connect_timeout=5&keepalives_idle=4&keepalives_interval=1&keepalives_count=5&tcp_user_timeout=9000",
+      "LIBPQ_URL_DIRECT": "postgresql://{user}:{password}@postgres-0.postgres.kube-flask.svc.cluster.local:5432,postgres-1.postgres.kube-flask.svc.cluster.local:5432,postgres-2.postgres.kube-flask.svc.cluster.local:5432/{dbname}?target_session_attrs=read-write&connect_timeout=5&keepalives_idle=4&keepalives_interval=1&keepalives_count=5&tcp_user_timeout=9000",
+      "PGHOST": "pgpool-rw.kube-flask.svc.cluster.local",
+      "PGPORT": "5432",
+      "PGUSER": "{user}",
+      "PGPASSWORD": "{plain}",
+      "PGDATABASE": "{dbname}",
+      "PGCONNECT_TIMEOUT": "5"
+    }
   unbound_claims.py: |
     """Delete volume claims that never got a volume and no longer match their StatefulSet, so that it creates them again.
 
@@ -422,14 +479,14 @@ metadata:
     app.kubernetes.io/name: create-secret
     app.kubernetes.io/part-of: kube-flask
     app.kubernetes.io/version: 0.13.0
-  name: create-secret-715cf172e6
+  name: create-secret-12c6dd4f51
   namespace: kube-flask
 spec:
   backoffLimit: 10
   template:
     metadata:
       annotations:
-        checksum/config: ba6c2304adea74db
+        checksum/config: 02ac6b3226f864e1
       labels:
         app.kubernetes.io/component: create-secret
         app.kubernetes.io/instance: kube-flask
@@ -453,6 +510,8 @@ spec:
             - --claim=data-postgres-2=postgres-2
             - --claim=data-postgres-3=postgres-3
             - --claim=data-postgres-4=postgres-4
+            - --role-keys
+            - /etc/kube-flask/config/role-keys.json
             - --logins
             - /etc/kube-flask/config/logins.json
             - monitor-password
@@ -578,8 +637,8 @@ rules:
   - apiGroups:
       - batch
     resourceNames:
-      - certificates-89ca61d59a
-      - certificates-9e98d106bf
+      - certificates-8149528755
+      - certificates-0dff92293b
     resources:
       - jobs
     verbs:
@@ -621,7 +680,7 @@ metadata:
     app.kubernetes.io/name: certificates
     app.kubernetes.io/part-of: kube-flask
     app.kubernetes.io/version: 0.13.0
-  name: certificates-89ca61d59a
+  name: certificates-8149528755
   namespace: kube-flask
 spec:
   backoffLimit: 10
@@ -650,6 +709,10 @@ spec:
             - pgpool.kube-flask.svc
             - pgpool.kube-flask
             - pgpool
+            - pgpool-rw.kube-flask.svc.cluster.local
+            - pgpool-rw.kube-flask.svc
+            - pgpool-rw.kube-flask
+            - pgpool-rw
             - pgpool-ro.kube-flask.svc.cluster.local
             - pgpool-ro.kube-flask.svc
             - pgpool-ro.kube-flask
@@ -740,7 +803,7 @@ metadata:
     app.kubernetes.io/name: certificates
     app.kubernetes.io/part-of: kube-flask
     app.kubernetes.io/version: 0.13.0
-  name: certificates-9e98d106bf
+  name: certificates-0dff92293b
   namespace: kube-flask
 spec:
   backoffLimit: 10
@@ -769,6 +832,10 @@ spec:
             - pgpool.kube-flask.svc
             - pgpool.kube-flask
             - pgpool
+            - pgpool-rw.kube-flask.svc.cluster.local
+            - pgpool-rw.kube-flask.svc
+            - pgpool-rw.kube-flask
+            - pgpool-rw
             - pgpool-ro.kube-flask.svc.cluster.local
             - pgpool-ro.kube-flask.svc
             - pgpool-ro.kube-flask
@@ -891,6 +958,10 @@ spec:
                 - pgpool.kube-flask.svc
                 - pgpool.kube-flask
                 - pgpool
+                - pgpool-rw.kube-flask.svc.cluster.local
+                - pgpool-rw.kube-flask.svc
+                - pgpool-rw.kube-flask
+                - pgpool-rw
                 - pgpool-ro.kube-flask.svc.cluster.local
                 - pgpool-ro.kube-flask.svc
                 - pgpool-ro.kube-flask

@@ -132,6 +132,36 @@ metadata:
     app.kubernetes.io/name: pgpool
     app.kubernetes.io/part-of: kube-flask
     app.kubernetes.io/version: 0.13.0
+  name: pgpool-rw
+  namespace: kube-flask
+spec:
+  ports:
+    - name: postgres
+      port: 5432
+      targetPort: postgres
+    - name: read
+      port: 5433
+      targetPort: read
+    - name: pooled
+      port: 6432
+      targetPort: pooled
+  selector:
+    app.kubernetes.io/name: pgpool
+    app.kubernetes.io/part-of: kube-flask
+  type: ClusterIP
+---
+apiVersion: v1
+kind: Service
+metadata:
+  annotations:
+    kube-flask/platform: kube-flask/kube-flask
+  labels:
+    app.kubernetes.io/component: pgpool
+    app.kubernetes.io/instance: kube-flask
+    app.kubernetes.io/managed-by: kube-flask
+    app.kubernetes.io/name: pgpool
+    app.kubernetes.io/part-of: kube-flask
+    app.kubernetes.io/version: 0.13.0
   name: pgpool-ro
   namespace: kube-flask
 spec:

@@ -279,7 +279,7 @@ def databases(target: KindTarget, kubectl: Kubectl, settings: Settings) -> Itera
 @pytest.mark.full
 @pytest.mark.only_on("kind")
 def test_the_secret_points_to_the_pgbouncer_port(databases: Declared, kubectl: Kubectl) -> None:
-    secret, host = databases.secret("shop"), f"pgpool.{databases.namespace}.svc.cluster.local"
+    secret, host = databases.secret("shop"), f"pgpool-rw.{databases.namespace}.svc.cluster.local"
     assert (secret["pooled-host"], secret["pooled-port"]) == (host, "6432")
     assert secret["JDBC_URL_POOLED"] == secret["pooled-jdbc-uri"]
     assert secret["JDBC_URL_POOLED"].startswith(f"jdbc:postgresql://{host}:6432/shop")

@@ -72,12 +72,11 @@ class Declared:
         if pooled:
             pooler = self.target.access.pooled()[0]
             inside, outside = (
-                f"pgpool.{self.namespace}.svc.cluster.local:6432",
+                f"pgpool-rw.{self.namespace}.svc.cluster.local:6432",
                 f"{pooler.host}:{pooler.port}",
             )
-            found |= {
-                key: found[f"{key}_POOLED"].replace(inside, outside) for key in ("DATABASE_URL", "JDBC_URL")
-            }
+            for key in ("DATABASE_URL", "JDBC_URL", "LIBPQ_URL"):
+                found[key] = found[f"{key}_POOLED"] = found[f"{key}_POOLED"].replace(inside, outside)
         return found | {"PGHOST": pooler.host, "PGPORT": str(pooler.port)}
 
     def endpoints(self) -> dict[str, Endpoint]:
@@ -85,7 +84,7 @@ class Declared:
         addresses = self.target.access.clients.addresses
         reading = Endpoint(addresses.pool.host, DECLARED_READ_PORT)
         members = {f"{instance}.postgres": end for instance, end in addresses.direct.items()}
-        return {"pgpool": addresses.pool, "pgpool-ro": reading, **members}
+        return {"pgpool-rw": addresses.pool, "pgpool-ro": reading, **members}
 
     def query(self, role: str, statement: str, database: str = "") -> list[tuple[Any, ...]]:
         """Run a statement through pgpool as `role`, by default in that role's database. Raises psycopg2.Error."""

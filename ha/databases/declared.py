@@ -15,7 +15,7 @@ from ha.net.kubernetes import ApiError, KubernetesApi
 from ha.postgres.derived_parameters import Sizing
 from ha.postgres.hba_rules import valid_rules
 
-__all__ = ["CONFIG_MAP", "TODO", "Database", "Declared", "DeclaredSource", "Role"]
+__all__ = ["CONFIG_MAP", "TODO", "Database", "Declared", "DeclaredSource", "Hosts", "Role"]
 
 log = logging.getLogger("ha.declared")
 CONFIG_MAP = "ha"
@@ -28,6 +28,14 @@ class Database:
     owner: str
     extensions: tuple[str, ...] = ()
     locale: str = ""
+
+
+@dataclass(frozen=True)
+class Hosts:
+    """The host name in a role's key templates, and the one to use instead while the certificate lacks it."""
+
+    preferred: str = ""
+    fallback: str = ""
 
 
 @dataclass(frozen=True)
@@ -46,6 +54,7 @@ class Role:
     connections: int = 0
     replication: bool = False
     twin_of: str = ""
+    hosts: Hosts = Hosts()
 
 
 @dataclass(frozen=True)
@@ -66,7 +75,7 @@ class Declared:
             raw = json.loads(files["databases.json"]) if "databases.json" in files else None
             return cls(
                 databases=TODO.databases if raw is None else _databases(raw["databases"]),
-                roles=TODO.roles if raw is None else _roles(raw["roles"]),
+                roles=TODO.roles if raw is None else _roles(raw["roles"], raw.get("role_secrets", {})),
                 parameters=_texts(json.loads(files.get("parameters.json", "{}"))),
                 instances=_instances(json.loads(files.get("ha.json", "{}"))),
                 sizing=Sizing.parse(json.loads(files.get("sizing.json", "{}"))),
@@ -93,16 +102,27 @@ def _databases(raw: Mapping[str, Any]) -> dict[str, Database]:
     }
 
 
-def _roles(raw: Mapping[str, Any]) -> dict[str, Role]:
+def _keys(own: Mapping[str, str], shared: Mapping[str, str]) -> Mapping[str, str]:
+    """Return a role's key templates: those that all roles share, or its own in the ConfigMap of an earlier release."""
+    if not (own and shared):
+        return own
+    user, dbname = own["user"], own["dbname"]
+    return {key: text.replace("{user}", user).replace("{dbname}", dbname) for key, text in shared.items()}
+
+
+def _roles(raw: Mapping[str, Any], secrets: Mapping[str, Any]) -> dict[str, Role]:
+    shared = secrets.get("keys", {})
+    hosts = Hosts(shared.get("host", ""), secrets.get("fallback_host", ""))
     return {
         name: Role(
             secret=one.get("secret", ""),
-            keys=one.get("keys", {}),
+            keys=_keys(one.get("keys", {}), shared),
             member_of=tuple(one.get("in", ())),
             databases=tuple(one.get("databases", ())),
             connections=one.get("connections", 0),
             replication=one.get("replication", False),
             twin_of=one.get("twin_of", ""),
+            hosts=hosts if one.get("keys") else Hosts(),
         )
         for name, one in raw.items()
     }

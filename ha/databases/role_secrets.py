@@ -12,6 +12,7 @@ from collections.abc import Iterable, Mapping
 
 from ha.base.credentials import decoded
 from ha.base.settings import Secrets, SettingsError
+from ha.databases.client_host import ClientHost
 from ha.databases.declared import Role
 from ha.net.kubernetes import ApiError, KubernetesApi
 
@@ -58,6 +59,7 @@ class RoleSecrets:
         self._read: dict[str, Role] = {}
         """The roles whose Secrets were valid, least recently read first."""
         self.problems = Problems()
+        self.host = ClientHost()
 
     def passwords(self, roles: Mapping[str, Role]) -> dict[str, str]:
         """Return the known passwords by role."""
@@ -77,6 +79,8 @@ class RoleSecrets:
 
         With `update_keys`, also update the derived keys of the Secrets that the platform has created.
         """
+        if update_keys:
+            self.host.refresh()
         undone = {}
         read = [(name, role) for name, role in self._read.items() if roles.get(name) == role]
         self._read = dict(read[max(AT_ONCE, math.ceil(len(read) / TURNS)) :])
@@ -103,9 +107,14 @@ class RoleSecrets:
         if not password.strip():
             raise SettingsError(f"secret {where}: empty or missing")
         self._known = self._known | {name: password}
-        if update_keys and is_ours and (changes := outdated(role.keys, values, password)):
+        if update_keys and is_ours and (changes := outdated(self._keys(role, values), values, password)):
             self._api.change_secret(role.secret, changes)
             log.info("secret %s: updated outdated keys: %s", role.secret, ", ".join(sorted(changes)))
+
+    def _keys(self, role: Role, values: Mapping[str, bytes]) -> Mapping[str, str]:
+        """Return the role's key templates with the host name that its Secret should have now."""
+        host = self.host.choose(role.hosts, values.get("host", b"").decode(errors="replace"))
+        return {key: text.replace(role.hosts.preferred, host) for key, text in role.keys.items()}
 
 
 def outdated(keys: Mapping[str, str], values: Mapping[str, bytes], password: str) -> dict[str, str]:

@@ -17,7 +17,7 @@ from synth.settings import Settings
 __all__ = ["add_certificates", "names"]
 
 NAME = "certificates"
-SERVICES = ("pgpool", "pgpool-ro", "postgres", "postgres-reader", "backup")
+SERVICES = ("pgpool", "pgpool-rw", "pgpool-ro", "postgres", "postgres-reader", "backup")
 BACKOFF_LIMIT = 10
 DEADLINE_S = 600
 MINUTE = 43

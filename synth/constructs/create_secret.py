@@ -71,6 +71,17 @@ def new_password() -> str:
     return secrets.token_hex(BYTES)
 
 
+def for_role(templates: dict[str, str], identity: dict[str, str]) -> dict[str, str]:
+    """Insert a role's `user` and `dbname` into the key templates that all roles share."""
+    user, dbname = identity["user"], identity["dbname"]
+    return {key: text.replace("{user}", user).replace("{dbname}", dbname) for key, text in templates.items()}
+
+
+def wanted_secrets(logins: dict[str, dict[str, str]], shared: dict[str, str]) -> dict[str, dict[str, str]]:
+    """Return the key templates by Secret. An entry with a `dbname` is a role's, and gets the shared templates."""
+    return {name: for_role(shared, keys) if "dbname" in keys else keys for name, keys in logins.items()}
+
+
 def filled(keys: dict[str, str], password: str) -> dict[str, str]:
     """Insert the password into a Secret's key templates: as is for `{plain}`, URL-encoded for `{password}`."""
     quoted = urllib.parse.quote(password, safe="")
@@ -166,7 +177,8 @@ def main(argv: list[str]) -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--namespace", required=True)
     parser.add_argument("--secret", required=True)
-    parser.add_argument("--logins", type=Path, help="JSON file with the key templates of each role's Secret")
+    parser.add_argument("--role-keys", type=Path, help="JSON file with the key templates of a role's Secret")
+    parser.add_argument("--logins", type=Path, help="JSON file with the other Secrets to create")
     parser.add_argument(
         "--later", action="append", default=[], help="a key to add if an existing Secret lacks it"
     )
@@ -185,7 +197,8 @@ def main(argv: list[str]) -> None:
     context.verify_flags &= ~ssl.VERIFY_X509_STRICT
     api = Api(server(dict(os.environ)), (ACCOUNT / "token").read_text().strip(), context)
     print(ensure(api, args.namespace, args.secret, args.keys, later=args.later, part_of=args.part_of))
-    for name, keys in (json.loads(args.logins.read_text()) if args.logins else {}).items():
+    logins, shared = (json.loads(file.read_text()) if file else {} for file in (args.logins, args.role_keys))
+    for name, keys in wanted_secrets(logins, shared).items():
         password = existing_password(api, args.namespace, args.secret, keys["user"]) or new_password()
         print(ensure(api, args.namespace, name, ["password"], filled(keys, password), part_of=args.part_of))
     for line in unbound_claims.replace(api.call, args.namespace, dict(one.split("=") for one in args.claim)):

@@ -20,7 +20,7 @@ from synth.settings.ports import POOL_PORTS, PORT
 __all__ = ["SECRET_KEYS", "add_pgpool"]
 
 NAME = "pgpool"
-READ_ONLY_SERVICE, EXTERNAL_SERVICE = "pgpool-ro", "pgpool-external"
+READ_WRITE_SERVICE, READ_ONLY_SERVICE, EXTERNAL_SERVICE = "pgpool-rw", "pgpool-ro", "pgpool-external"
 SECRET_KEYS = ("monitor-password", "pcp-password", "read-token")
 """The keys of kube-flask's Secret that a pooler pod requires. The demo application's password is optional."""
 UNREADY_AFTER_S = 2
@@ -46,6 +46,12 @@ def add_pgpool(chart: Construct, settings: Settings) -> None:
     add_headless_service(chart, settings, NAME, POOL_PORTS)
     k8s.KubeService(
         chart,
+        "writing",
+        metadata=object_metadata(settings, READ_WRITE_SERVICE, NAME),
+        spec=_read_write_service(settings),
+    )
+    k8s.KubeService(
+        chart,
         "reading",
         metadata=object_metadata(settings, READ_ONLY_SERVICE, NAME),
         spec=_read_only_service(settings),
@@ -54,6 +60,19 @@ def add_pgpool(chart: Construct, settings: Settings) -> None:
     # Pooler pods hold no data, so an unhealthy one must never block a drain.
     add_pod_disruption_budget(chart, settings, NAME, "AlwaysAllow")
     k8s.KubeDeployment(chart, "pools", metadata=object_metadata(settings, NAME), spec=_deployment(settings))
+
+
+def _read_write_service(settings: Settings) -> k8s.ServiceSpec:
+    """Return the Service in the roles' Secrets. Its cluster IP has only ready pods, whatever a DNS cache holds."""
+    pods = selector_labels(NAME, settings.part_of)
+    return k8s.ServiceSpec(type="ClusterIP", selector=pods, ports=_client_ports())
+
+
+def _client_ports() -> list[k8s.ServicePort]:
+    return [
+        k8s.ServicePort(name=name, port=POOL_PORTS[name], target_port=named_port(name))
+        for name in ("postgres", "read", "pooled")
+    ]
 
 
 def _read_only_service(settings: Settings) -> k8s.ServiceSpec:
@@ -83,10 +102,7 @@ def _add_external_service(chart: Construct, settings: Settings) -> None:
         load_balancer_source_ranges=list(pool.source_ranges) or None,
         external_traffic_policy=None if pool.service_type == "ClusterIP" else pool.external_traffic,
         selector=selector_labels(NAME, settings.part_of),
-        ports=[
-            k8s.ServicePort(name=name, port=POOL_PORTS[name], target_port=named_port(name))
-            for name in ("postgres", "read", "pooled")
-        ],
+        ports=_client_ports(),
     )
     k8s.KubeService(chart, "external", metadata=meta, spec=spec)
 

@@ -8,6 +8,7 @@ from cdk8s import App, Chart
 from cdk8s_plus_33 import ISecret, Secret
 from constructs import Construct
 
+from synth.client_options import JDBC_OPTIONS, KEEPALIVE_SYSCTLS, LIBPQ_OPTIONS
 from synth.constructs import role_secrets
 from synth.constructs.chart_settings import SettingsSource, settings_for_chart
 from synth.constructs.monitoring import add_monitoring
@@ -15,7 +16,6 @@ from synth.constructs.namespace import add_namespace
 from synth.constructs.network_policies import CLIENT, add_network_policies
 from synth.constructs.parts import AddPart, PartsConstruct, as_usage_error
 from synth.constructs.patches import patch_keys
-from synth.constructs.pgpool import NAME as POOLER
 from synth.constructs.pgpool import READ_ONLY_SERVICE, add_pgpool
 from synth.constructs.postgres import add_postgres
 from synth.constructs.secret_job import add_secret_job
@@ -67,8 +67,11 @@ class PostgresCluster(PartsConstruct):
 
     @property
     def host(self) -> str:
-        """The host name for reads and writes, which follows the primary through failovers."""
-        return self.settings.host(POOLER)
+        """The host name for reads and writes, which follows the primary through failovers.
+
+        It is the Service `pgpool-rw`. With `tls.secret` it is `pgpool`, because your certificate may lack that name.
+        """
+        return role_secrets.first_host(self.settings)
 
     @property
     def port(self) -> int:
@@ -96,9 +99,24 @@ class PostgresCluster(PartsConstruct):
         return dict(CLIENT)
 
     @property
+    def libpq_options(self) -> dict[str, str]:
+        """The options in `LIBPQ_URL`, with which a driver that uses libpq notices a dead peer."""
+        return dict(LIBPQ_OPTIONS)
+
+    @property
+    def jdbc_options(self) -> dict[str, str]:
+        """The options in `JDBC_URL`. Their keepalive needs `client_sysctls`."""
+        return dict(JDBC_OPTIONS)
+
+    @property
+    def client_sysctls(self) -> dict[str, str]:
+        """The sysctls for a pod whose driver cannot set the timing of TCP keepalive, such as pgJDBC."""
+        return dict(KEEPALIVE_SYSCTLS)
+
+    @property
     def roles(self) -> tuple[str, ...]:
         """The roles that have a Secret, including the owners of the declared databases."""
-        names = role_secrets.secrets(self.settings)
+        names = role_secrets.identities(self.settings)
         return tuple(one.name for one in self.settings.logins if self._secret_name(one.name) in names)
 
     def secret(self, role: str) -> ISecret:

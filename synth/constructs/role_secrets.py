@@ -3,12 +3,36 @@
 from __future__ import annotations
 
 from typing import Any
+from urllib.parse import urlencode
 
+from synth.client_options import CONNECT_TIMEOUT_S, JDBC_OPTIONS, LIBPQ_OPTIONS
+from synth.constructs.create_secret import for_role
 from synth.settings import Settings
 from synth.settings.databases import Login
 from synth.settings.ports import POOLED_PORT, PORT
 
-__all__ = ["databases_json", "secret_keys", "secret_name", "secrets"]
+__all__ = [
+    "databases_json",
+    "first_host",
+    "identities",
+    "key_templates",
+    "secret_keys",
+    "secret_name",
+    "secrets",
+]
+
+SERVICE, HEADLESS_SERVICE, READ_ONLY_SERVICE = "pgpool-rw", "pgpool", "pgpool-ro"
+VARIABLES = {"uri": "DATABASE_URL", "jdbc-uri": "JDBC_URL", "libpq-uri": "LIBPQ_URL"}
+"""The environment variable that repeats each URL key."""
+
+
+def first_host(settings: Settings) -> str:
+    """Return the host for reads and writes that is known to work without reading the certificate.
+
+    A user's own certificate may lack `pgpool-rw`. The primary's agent moves the Secrets to that name once it has seen
+    it in the certificate (ha/databases/client_host.py).
+    """
+    return settings.host(HEADLESS_SERVICE if settings.tls.secret else SERVICE)
 
 
 def secret_name(role: str) -> str:
@@ -24,6 +48,11 @@ def secrets(settings: Settings) -> dict[str, dict[str, str]]:
     }
 
 
+def identities(settings: Settings) -> dict[str, dict[str, str]]:
+    """Return the role and the database of each role's Secret, by the Secret's name."""
+    return {settings.named(secret_name(one.name)): _identity(one) for one in _roles_with_secret(settings)}
+
+
 def databases_json(settings: Settings) -> dict[str, Any]:
     """Return the contents of databases.json. The agents create and alter these databases and roles but drop none."""
     databases = {
@@ -35,7 +64,7 @@ def databases_json(settings: Settings) -> dict[str, Any]:
         one.name: {
             # The todo application's password is in the Secret that all pods mount.
             "secret": settings.named(secret_name(one.name)) if one.name in with_secret else "",
-            "keys": secret_keys(settings, one) if one.name in with_secret else {},
+            "keys": _keys_for_older_agents(settings, one) if one.name in with_secret else {},
             "in": list(one.role.member_of),
             "databases": list(one.databases),
             "connections": one.role.connections,
@@ -44,47 +73,70 @@ def databases_json(settings: Settings) -> dict[str, Any]:
         }
         for one in settings.logins
     }
-    return {"databases": databases, "roles": roles}
+    if not with_secret:
+        return {"databases": databases, "roles": roles}
+    # All roles share one set of templates, because the ConfigMap's size limits the number of roles.
+    role_secrets = {
+        "keys": key_templates(settings, settings.host(SERVICE)),
+        "fallback_host": settings.host(HEADLESS_SERVICE) if settings.tls_secret else "",
+    }
+    return {"databases": databases, "roles": roles, "role_secrets": role_secrets}
 
 
 def secret_keys(settings: Settings, login: Login) -> dict[str, str]:
-    """Return the key templates of a role's Secret, usable with `envFrom` or as single keys.
+    """Return the keys of a role's new Secret, with placeholders for the password."""
+    return _for_role(key_templates(settings, first_host(settings)), login)
 
-    `{plain}` stands for the password, and `{password}` for the URL-encoded password. The create-secret Job writes only
-    new Secrets; the primary's agent adds keys to existing ones (ha/databases/role_secrets.py).
+
+def key_templates(settings: Settings, host: str, *, timeouts: bool = True) -> dict[str, str]:
+    """Return the key templates of any role's Secret, usable with `envFrom` or as single keys.
+
+    `{user}` and `{dbname}` stand for the role and its database, `{plain}` for the password, and `{password}` for the
+    URL-encoded password. The create-secret Job writes only new Secrets; the primary's agent updates existing ones
+    (ha/databases/role_secrets.py).
     """
-    database = login.databases[0] if login.databases else "postgres"
-    userinfo, credentials = f"{login.name}:{{password}}", f"user={login.name}&password={{password}}"
-    all_instances = ",".join(f"{member}:{PORT}" for member in settings.members)
     endpoints = {
-        "": (settings.host("pgpool"), PORT, "", ""),
-        "pooled-": (settings.host("pgpool"), POOLED_PORT, "", ""),
-        "ro-": (settings.host("pgpool-ro"), PORT, "", ""),
-        "direct-": (
-            ",".join(settings.members),
-            PORT,
-            "?target_session_attrs=read-write",
-            "targetServerType=primary&",
-        ),
+        "": ([host], PORT),
+        "pooled-": ([host], POOLED_PORT),
+        "ro-": ([settings.host(READ_ONLY_SERVICE)], PORT),
+        "direct-": (list(settings.members), PORT),
     }
-    keys = {"user": login.name, "password": "{plain}", "dbname": database}
-    for prefix, (host, port, libpq, jdbc) in endpoints.items():
-        address = all_instances if prefix == "direct-" else f"{host}:{port}"
-        uri = f"postgresql://{userinfo}@{address}/{database}{libpq}"
-        jdbc_uri = f"jdbc:postgresql://{address}/{database}?{jdbc}{credentials}"
-        variable = prefix.removesuffix("-").upper()
-        keys |= {
-            f"{prefix}host": host,
-            f"{prefix}port": str(port),
-            f"{prefix}uri": uri,
-            f"{prefix}jdbc-uri": jdbc_uri,
-        }
-        keys |= {
-            "_".join(filter(None, (name, variable))): text
-            for name, text in (("DATABASE_URL", uri), ("JDBC_URL", jdbc_uri))
-        }
-    keys |= {"PGHOST": keys["host"], "PGPORT": str(PORT), "PGUSER": login.name, "PGPASSWORD": "{plain}"}
-    return keys | {"PGDATABASE": database}
+    keys = {"user": "{user}", "password": "{plain}", "dbname": "{dbname}"}
+    for prefix, (hosts, port) in endpoints.items():
+        keys |= {f"{prefix}host": ",".join(hosts), f"{prefix}port": str(port)}
+        address = ",".join(f"{one}:{port}" for one in hosts)
+        suffix = f"_{prefix[:-1].upper()}" if prefix else ""
+        for key, url in _urls(address, finds_primary=prefix == "direct-", timeouts=timeouts).items():
+            keys |= {prefix + key: url, VARIABLES[key] + suffix: url}
+    keys |= {"PGHOST": host, "PGPORT": str(PORT), "PGUSER": "{user}", "PGPASSWORD": "{plain}"}
+    keys |= {"PGDATABASE": "{dbname}"}
+    return keys | ({"PGCONNECT_TIMEOUT": str(CONNECT_TIMEOUT_S)} if timeouts else {})
+
+
+def _urls(address: str, *, finds_primary: bool, timeouts: bool) -> dict[str, str]:
+    """Return an endpoint's URLs by key. `uri` has none of libpq's timeouts, because asyncpg and pgx reject them."""
+    libpq = {"target_session_attrs": "read-write"} if finds_primary else {}
+    jdbc = ({"targetServerType": "primary"} if finds_primary else {}) | dict(JDBC_OPTIONS if timeouts else {})
+    jdbc |= {"user": "{user}", "password": "{password}"}
+    uri = f"postgresql://{{user}}:{{password}}@{address}/{{dbname}}"
+    urls = {
+        "uri": f"{uri}?{urlencode(libpq)}" if libpq else uri,
+        "jdbc-uri": f"jdbc:postgresql://{address}/{{dbname}}?{urlencode(jdbc, safe='{}')}",
+    }
+    return urls | ({"libpq-uri": f"{uri}?{urlencode({**libpq, **LIBPQ_OPTIONS})}"} if timeouts else {})
+
+
+def _keys_for_older_agents(settings: Settings, login: Login) -> dict[str, str]:
+    """Return the keys that an older agent maintains during an upgrade. It does not check the certificate."""
+    return _for_role(key_templates(settings, settings.host(HEADLESS_SERVICE), timeouts=False), login)
+
+
+def _identity(login: Login) -> dict[str, str]:
+    return {"user": login.name, "dbname": login.databases[0] if login.databases else "postgres"}
+
+
+def _for_role(templates: dict[str, str], login: Login) -> dict[str, str]:
+    return for_role(templates, _identity(login))
 
 
 def _roles_with_secret(settings: Settings) -> list[Login]:

@@ -17,7 +17,7 @@ from synth.constructs.job import add_job
 from synth.constructs.metadata import object_metadata
 from synth.constructs.pod import CONFIG_DIR, container_resources, pod_spec
 from synth.constructs.rbac import add_role
-from synth.constructs.role_secrets import secrets
+from synth.constructs.role_secrets import first_host, identities, key_templates
 from synth.constructs.security_context import CONTAINER_SECURITY_CONTEXT
 from synth.constructs.volumes import config_volume, mount, tmp_volume
 from synth.settings import Settings
@@ -27,7 +27,7 @@ __all__ = ["add_secret_job", "keys"]
 NAME = "create-secret"
 SCRIPT = Path(__file__).parent / "create_secret.py"
 MODULE = SCRIPT.with_name("unbound_claims.py")
-LOGINS = "logins.json"
+LOGINS, ROLE_KEYS = "logins.json", "role-keys.json"
 BACKOFF_LIMIT = 10
 
 
@@ -40,6 +40,7 @@ def add_secret_job(chart: Construct, settings: Settings) -> None:
     """Add the Job with its script and RBAC, and the Jobs for the TLS certificate."""
     script = {file.name: file.read_text() for file in (SCRIPT, MODULE)}
     script[LOGINS] = json.dumps(_other_secrets(settings), indent=2) + "\n"
+    script[ROLE_KEYS] = json.dumps(key_templates(settings, first_host(settings)), indent=2) + "\n"
     meta = object_metadata(settings, NAME)
     k8s.KubeServiceAccount(chart, "account", metadata=meta)
     add_role(chart, settings, NAME, _rules(settings))
@@ -60,8 +61,8 @@ def add_secret_job(chart: Construct, settings: Settings) -> None:
 
 
 def _other_secrets(settings: Settings) -> dict[str, dict[str, str]]:
-    """Return the role and backup Secrets that the Job creates: each name, mapped to templates of the Secret's keys."""
-    return secrets(settings) | backup_config.keys(settings)
+    """Return the role and backup Secrets that the Job creates: each name, mapped to the keys that are its own."""
+    return identities(settings) | backup_config.keys(settings)
 
 
 def _rules(settings: Settings) -> list[k8s.PolicyRule]:
@@ -115,7 +116,7 @@ def _container(settings: Settings) -> k8s.Container:
     options += [f"--later={key}" for key in todo.keys(settings)]
     options += [f"--part-of={settings.part_of}"]
     options += [f"--claim={claim}={pod}" for claim, pod in _claims(settings).items()]
-    options += ["--logins", f"{CONFIG_DIR}/{LOGINS}"]
+    options += ["--role-keys", f"{CONFIG_DIR}/{ROLE_KEYS}", "--logins", f"{CONFIG_DIR}/{LOGINS}"]
     return k8s.Container(
         name=NAME,
         image=settings.image("todo"),

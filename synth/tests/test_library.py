@@ -114,7 +114,7 @@ def test_hosts_and_ports_are_those_of_the_services(store):
 
     shop = store.shop
     assert (shop.host, shop.read_only_host) == tuple(
-        f"{name}.store.svc.cluster.local" for name in ("shop-pgpool", "shop-pgpool-ro")
+        f"{name}.store.svc.cluster.local" for name in ("shop-pgpool-rw", "shop-pgpool-ro")
     )
     assert {shop.port, shop.pooled_port} <= ports(shop.host)
     assert all(shop.port in ports(host) for host in (shop.read_only_host, *shop.instance_hosts))

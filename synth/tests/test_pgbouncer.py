@@ -20,9 +20,9 @@ from synth.settings.quantity import memory_mb
 from synth.tests.platform import Platform, ha_json
 
 LIMIT = "pgpool.resources.memory_limit"
-HOST = "pgpool.shop.svc.corp.internal"
+HOST = "pgpool-rw.shop.svc.corp.internal"
 URI = f"postgresql://shop:a%2Fb@{HOST}:6432/shop"
-JDBC_URI = f"jdbc:postgresql://{HOST}:6432/shop?user=shop&password=a%2Fb"
+JDBC_URI = f"jdbc:postgresql://{HOST}:6432/shop?connectTimeout=5&tcpKeepAlive=true&user=shop&password=a%2Fb"
 POOLED = {
     "pooled-host": HOST,
     "pooled-port": "6432",
@@ -149,7 +149,8 @@ def test_turning_the_reset_off_changes_no_group_that_a_released_agent_checks() -
 
 
 def test_a_new_role_secret_has_the_pgbouncer_keys(variant: Callable[[str], Platform]) -> None:
-    made = json.loads(variant("elsewhere").one("ConfigMap", "create-secret")["data"]["logins.json"])
+    files = variant("elsewhere").one("ConfigMap", "create-secret")["data"]
+    made = create_secret.wanted_secrets(json.loads(files["logins.json"]), json.loads(files["role-keys.json"]))
     assert all(POOLED.keys() <= made[name].keys() for name in ("db-shop", "db-blog", "db-report"))
     values = create_secret.filled(made["db-shop"], "a/b")
     assert {key: values[key] for key in POOLED} == POOLED

@@ -34,7 +34,13 @@ def test_where_the_certificate_comes_from(
 
 def test_the_certificate_covers_all_services_and_the_extra_names() -> None:
     named = names(load(sets=["namespace=shop", "tls.names=[db.example.org]"]))
-    assert {"pgpool", "pgpool-ro.shop", "*.postgres.shop.svc.cluster.local", "db.example.org"} <= set(named)
+    assert {
+        "pgpool",
+        "pgpool-rw",
+        "pgpool-ro.shop",
+        "*.postgres.shop.svc.cluster.local",
+        "db.example.org",
+    } <= set(named)
 
 
 @pytest.mark.parametrize(("valid_min", "cron"), [(10, "*/1"), (600, "*/30"), (1200, "43"), (129600, "43")])
