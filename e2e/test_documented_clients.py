@@ -84,16 +84,19 @@ def test_a_changed_password_takes_effect_without_drift_from_the_manifests(databa
     databases.run_blocks([DIFF])
 
 
-def test_psql_connects_with_only_the_secrets_variables(databases: Declared, kubectl: Kubectl) -> None:
+@pytest.mark.parametrize(("key", "expected"), [("", "f"), ("_POOLED", "f"), ("_RO", "t"), ("_DIRECT", "f")])
+def test_psql_connects_with_only_the_secrets_url(
+    databases: Declared, kubectl: Kubectl, key: str, expected: str
+) -> None:
     [example] = commands(PSQL)
     # Run in a pod, where the Secret's host names resolve.
-    variables = [f"{key}={value}" for key, value in databases.secret("shop").items() if key.startswith("PG")]
+    variables = [f"LIBPQ_URL={databases.secret('shop')[f'LIBPQ_URL{key}']}"]
     script = (
         f"{example} -qAt -c {shlex.quote('SELECT current_user, current_database(), pg_is_in_recovery()')}"
     )
     pod = databases.target.facts().members[0]
     output = kubectl("exec", pod, "--container=postgres", "--", "env", *variables, "sh", "-c", script)
-    assert output.split() == ["shop|shop|f"]
+    assert output.split() == [f"shop|shop|{expected}"]
 
 
 def test_an_application_sees_its_own_database_only(databases: Declared) -> None:

@@ -125,7 +125,8 @@ class Application:
     def psql_command(self, *statements: str) -> str:
         """Return the command that runs these statements in the pod, using the manual's psql example."""
         words = " ".join(f"-c {shlex.quote(statement)}" for statement in statements)
-        return f"kubectl -n web exec shop -- {command_with(CONNECT, 'psql', 'psql')} -qAt {words}"
+        script = f"{command_with(CONNECT, 'psql', 'psql')} -qAt {words}"
+        return f"kubectl -n web exec shop -- sh -c {shlex.quote(script)}"
 
     def orders(self) -> list[str]:
         """Return the items in the `orders` table."""

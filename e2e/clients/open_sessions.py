@@ -7,11 +7,12 @@ import shutil
 import subprocess
 from collections.abc import Mapping, Sequence
 from functools import partial
-from urllib.parse import quote
+from urllib.parse import quote, urlencode
 
 from chaos.clients.postgres import Endpoint, Login
 from e2e.clients.programs import PROGRAMS
 from e2e.support.writers import EVERY_S, INSERT, Writers
+from synth.client_options import JDBC_OPTIONS, LIBPQ_OPTIONS
 
 __all__ = ["missing", "start"]
 
@@ -57,17 +58,16 @@ def start(writers: Writers, endpoints: Sequence[Endpoint], login: Login, session
 def _variables(endpoint: Endpoint, login: Login) -> dict[str, str]:
     """Return the variables of a role's Secret, with every address pointing to `endpoint`."""
     password, address = quote(login.password, safe=""), f"{endpoint.host}:{endpoint.port}/{login.database}"
+    uri, jdbc_options = f"postgresql://{login.user}:{password}@{address}", urlencode(JDBC_OPTIONS)
+    urls = {"DATABASE_URL": uri, "LIBPQ_URL": f"{uri}?{urlencode(LIBPQ_OPTIONS)}"}
     return {
         "PGHOST": endpoint.host,
         "PGPORT": str(endpoint.port),
         "PGDATABASE": login.database,
         "PGUSER": login.user,
         "PGPASSWORD": login.password,
-        "JDBC_URL_POOLED": f"jdbc:postgresql://{address}?user={login.user}&password={password}",
-        **{
-            f"DATABASE_URL{suffix}": f"postgresql://{login.user}:{password}@{address}"
-            for suffix in ("", "_RO", "_POOLED")
-        },
+        "JDBC_URL_POOLED": f"jdbc:postgresql://{address}?{jdbc_options}&user={login.user}&password={password}",
+        **{name + suffix: url for name, url in urls.items() for suffix in ("", "_RO", "_POOLED")},
     }
 
 

@@ -12,7 +12,7 @@ __all__ = ["INDENTED", "Block", "parse", "sections"]
 
 FENCE = re.compile(r"^```(\w*)$")
 HEADING = re.compile(r"^(#+) (.+)$")
-NAME = re.compile(r"(?:#|//) ([\w.-]+\.\w+)\n")
+NAME = re.compile(r"(?:#|//|<\?php //) ([\w.-]+\.\w+)\n")
 INDENTED = "indented"
 """The `language` of a line that is indented like code, outside any fence."""
 

@@ -5,7 +5,7 @@ import java.sql.SQLException;
 
 /** Holds open sessions that write rows periodically, and prints one line per row. A session stops on an error. */
 public class Sessions {
-    private static final String OPTIONS = "&connectTimeout=5&socketTimeout=60&tcpKeepAlive=true";
+    private static final String OPTIONS = "&socketTimeout=60";
     private static final int MANY = Integer.parseInt(System.getenv("SESSIONS"));
     private static final long EVERY_MS = Math.round(1000 * Double.parseDouble(System.getenv("EVERY_S")));
 

@@ -5,13 +5,13 @@ import threading
 import time
 from itertools import count
 
-from database import OPTIONS, everything
+from database import everything
 from sqlalchemy import NullPool, create_engine
 from sqlalchemy.exc import SQLAlchemyError
 
 NAME, MANY, EVERY_S = os.environ["NAME"], int(os.environ["SESSIONS"]), float(os.environ["EVERY_S"])
 # Avoid the example's engine: its pool_pre_ping would silently replace a closed session.
-engine = create_engine(everything.url, connect_args=OPTIONS, poolclass=NullPool)
+engine = create_engine(everything.url, poolclass=NullPool)
 
 
 def work(session: int) -> None:

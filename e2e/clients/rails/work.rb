@@ -1,0 +1,28 @@
+# Writes orders until a file named `stop` exists, then reads them back. Prints one "name=value" per line.
+require "active_record"
+require "erb"
+require "yaml"
+
+class Order < ActiveRecord::Base
+  self.table_name = "rails_orders"
+end
+
+$stdout.sync = true
+run = ENV.fetch("RUN")
+# A small cache makes the adapter free prepared statements at once, as a large application does after some time.
+config = YAML.safe_load(ERB.new(File.read("database.yml")).result).fetch("production").merge("statement_limit" => 1)
+ActiveRecord::Base.establish_connection(config)
+Order.connection.create_table(Order.table_name, if_not_exists: true) { |table| table.text :name }
+(0..).each do |number|
+  break if File.exist?("stop")
+
+  Order.transaction do
+    order = Order.find_or_create_by!(name: "#{run} #{number}")
+    Order.find(order.id)
+  end
+  puts "wrote=#{run} #{number}"
+  sleep 0.05
+end
+puts "stored=#{Order.where('starts_with(name, ?)', run).count}"
+ActiveRecord::Base.establish_connection(config.merge("url" => ENV.fetch("LIBPQ_URL_RO")))
+puts "read=#{Order.where('starts_with(name, ?)', run).exists?}"
