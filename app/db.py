@@ -31,7 +31,7 @@ __all__ = [
 CONNECT_ARGS: dict[str, Any] = {
     # pgpool routes sessions with this name to the primary.
     "application_name": "todo-rw",
-    # pgpool's Service is headless. libpq 16 and later tries its addresses in random order.
+    # If the host has several addresses, libpq 16 and later tries them in random order.
     "load_balance_hosts": "random",
     "connect_timeout": 2,
     # Give up on a peer that vanished without a TCP reset after 2 to 3 s, whether or not data is in flight. The request

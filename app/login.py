@@ -20,6 +20,7 @@ __all__ = ["Password", "attempts", "log_in"]
 REFUSED = "authenti"
 """Part of every wrong-password message of PostgreSQL and pgpool. libpq reports no SQLSTATE for a failed login."""
 TIMED_OUT = "timeout expired"
+TRIES_PER_SERVICE = 5
 MADE_WITH = "made with"
 """Key of `connection.info`: the user and password that were current when the connection was opened."""
 
@@ -59,11 +60,12 @@ def attempts(
     """Yield the addresses and the password for each login attempt, in the order in which to try them.
 
     The kubelet updates a mounted Secret at a different time in each pod. For a minute, one pooler pod may accept only
-    the new password and another only the old one.
+    the new password and another only the old one. A Service's single address leads to a random pod each time.
     """
     yield addresses, known[0]
     if len(known) > 1:
         each = [[address] for address in random.sample(addresses, len(addresses))]
+        each *= TRIES_PER_SERVICE if len(each) == 1 else 1
         yield from ((one, password) for one in each or [[]] for password in reversed(known))
 
 

@@ -555,3 +555,182 @@ spec:
   policyName: kube-flask-rollouts-wait
   validationActions:
     - Deny
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  annotations:
+    kube-flask/platform: kube-flask/kube-flask
+  labels:
+    app.kubernetes.io/component: kube-flask
+    app.kubernetes.io/instance: kube-flask
+    app.kubernetes.io/managed-by: kube-flask
+    app.kubernetes.io/name: kube-flask
+    app.kubernetes.io/part-of: kube-flask
+    app.kubernetes.io/version: 0.13.0
+  name: kube-flask-agents-pod-status
+spec:
+  failurePolicy: Fail
+  matchConditions:
+    - expression: request.userInfo.username == 'system:serviceaccount:kube-flask:postgres'
+      name: agent
+  matchConstraints:
+    resourceRules:
+      - apiGroups:
+          - ""
+        apiVersions:
+          - v1
+        operations:
+          - UPDATE
+        resources:
+          - pods/status
+        scope: "*"
+  validations:
+    - expression: (variables.instance || variables.removable) && dyn(object.metadata).all(key, key in ['annotations', 'managedFields'] || key in dyn(oldObject.metadata) && dyn(object.metadata)[key] == dyn(oldObject.metadata)[key]) && dyn(oldObject.metadata).all(key, key in ['annotations', 'managedFields'] || key in dyn(object.metadata)) && variables.newAnnotations.all(key, key in [variables.annotation] || key in variables.oldAnnotations && variables.newAnnotations[key] == variables.oldAnnotations[key]) && variables.oldAnnotations.all(key, key in [variables.annotation] || key in variables.newAnnotations) && dyn(object.status).all(key, key in ['conditions'] || key in dyn(oldObject.status) && dyn(object.status)[key] == dyn(oldObject.status)[key]) && dyn(oldObject.status).all(key, key in ['conditions'] || key in dyn(object.status)) && variables.newConditions.all(one, one in variables.oldConditions || variables.removable && one.type == 'Ready' && one.status == 'False') && variables.oldConditions.all(one, variables.newConditions.exists(other, other.type == one.type))
+      messageExpression: "'the agents may only annotate the pods of their deployment, and make a pooler or todo pod unready'"
+  variables:
+    - expression: request.name in ['postgres-0', 'postgres-1', 'postgres-2', 'postgres-3', 'postgres-4', 'postgres-reader-0', 'postgres-reader-1', 'postgres-reader-2', 'postgres-reader-3']
+      name: instance
+    - expression: oldObject.metadata.?labels[?'app.kubernetes.io/part-of'].orValue('') == 'kube-flask' && oldObject.metadata.?labels[?'app.kubernetes.io/name'].orValue('') in ['pgpool', 'todo']
+      name: removable
+    - expression: "variables.instance ? 'kube-flask/away' : 'kube-flask/unreachable'"
+      name: annotation
+    - expression: object.metadata.?annotations.orValue({})
+      name: newAnnotations
+    - expression: oldObject.metadata.?annotations.orValue({})
+      name: oldAnnotations
+    - expression: object.status.?conditions.orValue([])
+      name: newConditions
+    - expression: oldObject.status.?conditions.orValue([])
+      name: oldConditions
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  annotations:
+    kube-flask/platform: kube-flask/kube-flask
+  labels:
+    app.kubernetes.io/component: kube-flask
+    app.kubernetes.io/instance: kube-flask
+    app.kubernetes.io/managed-by: kube-flask
+    app.kubernetes.io/name: kube-flask
+    app.kubernetes.io/part-of: kube-flask
+    app.kubernetes.io/version: 0.13.0
+  name: kube-flask-agents-pod-status
+spec:
+  matchResources:
+    namespaceSelector:
+      matchLabels:
+        kubernetes.io/metadata.name: kube-flask
+  policyName: kube-flask-agents-pod-status
+  validationActions:
+    - Deny
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  annotations:
+    kube-flask/platform: kube-flask/kube-flask
+  labels:
+    app.kubernetes.io/component: kube-flask
+    app.kubernetes.io/instance: kube-flask
+    app.kubernetes.io/managed-by: kube-flask
+    app.kubernetes.io/name: kube-flask
+    app.kubernetes.io/part-of: kube-flask
+    app.kubernetes.io/version: 0.13.0
+  name: kube-flask-unreachable-pods
+spec:
+  failurePolicy: Ignore
+  matchConditions:
+    - expression: object.metadata.?annotations[?'kube-flask/unreachable'].orValue('none') == object.status.?podIP.orValue('')
+      name: removed
+  matchConstraints:
+    objectSelector:
+      matchExpressions:
+        - key: app.kubernetes.io/name
+          operator: In
+          values:
+            - pgpool
+            - todo
+      matchLabels:
+        app.kubernetes.io/part-of: kube-flask
+    resourceRules:
+      - apiGroups:
+          - ""
+        apiVersions:
+          - v1
+        operations:
+          - UPDATE
+        resources:
+          - pods/status
+        scope: "*"
+  validations:
+    - expression: "!object.status.conditions.exists(one, one.type == 'Ready' && one.status == 'True')"
+      messageExpression: request.name + ' stays unready until the PostgreSQL instances can reach it'
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  annotations:
+    kube-flask/platform: kube-flask/kube-flask
+  labels:
+    app.kubernetes.io/component: kube-flask
+    app.kubernetes.io/instance: kube-flask
+    app.kubernetes.io/managed-by: kube-flask
+    app.kubernetes.io/name: kube-flask
+    app.kubernetes.io/part-of: kube-flask
+    app.kubernetes.io/version: 0.13.0
+  name: kube-flask-unreachable-pods
+spec:
+  matchResources:
+    namespaceSelector:
+      matchLabels:
+        kubernetes.io/metadata.name: kube-flask
+  policyName: kube-flask-unreachable-pods
+  validationActions:
+    - Deny
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  annotations:
+    kube-flask/platform: kube-flask/kube-flask
+  labels:
+    app.kubernetes.io/component: unreachable-pods
+    app.kubernetes.io/instance: kube-flask
+    app.kubernetes.io/managed-by: kube-flask
+    app.kubernetes.io/name: unreachable-pods
+    app.kubernetes.io/part-of: kube-flask
+    app.kubernetes.io/version: 0.13.0
+  name: unreachable-pods
+  namespace: kube-flask
+rules:
+  - apiGroups:
+      - ""
+    resources:
+      - pods/status
+    verbs:
+      - patch
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  annotations:
+    kube-flask/platform: kube-flask/kube-flask
+  labels:
+    app.kubernetes.io/component: unreachable-pods
+    app.kubernetes.io/instance: kube-flask
+    app.kubernetes.io/managed-by: kube-flask
+    app.kubernetes.io/name: unreachable-pods
+    app.kubernetes.io/part-of: kube-flask
+    app.kubernetes.io/version: 0.13.0
+  name: unreachable-pods
+  namespace: kube-flask
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: Role
+  name: unreachable-pods
+subjects:
+  - kind: ServiceAccount
+    name: postgres
+    namespace: kube-flask

@@ -58,6 +58,8 @@ rules:
       - postgres
       - postgres-reader
       - pgpool
+      - pgpool-peers
+      - todo
     resources:
       - endpoints
     verbs:

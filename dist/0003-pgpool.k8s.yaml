@@ -58,6 +58,7 @@ rules:
       - postgres
       - postgres-reader
       - pgpool
+      - pgpool-peers
     resources:
       - endpoints
     verbs:
@@ -115,6 +116,31 @@ spec:
     - name: pooled
       port: 6432
       targetPort: pooled
+  publishNotReadyAddresses: false
+  selector:
+    app.kubernetes.io/name: pgpool
+    app.kubernetes.io/part-of: kube-flask
+---
+apiVersion: v1
+kind: Service
+metadata:
+  annotations:
+    kube-flask/platform: kube-flask/kube-flask
+  labels:
+    app.kubernetes.io/component: pgpool
+    app.kubernetes.io/instance: kube-flask
+    app.kubernetes.io/managed-by: kube-flask
+    app.kubernetes.io/name: pgpool
+    app.kubernetes.io/part-of: kube-flask
+    app.kubernetes.io/version: 0.13.0
+  name: pgpool-peers
+  namespace: kube-flask
+spec:
+  clusterIP: None
+  ports:
+    - name: agent
+      port: 8008
+      targetPort: agent
   publishNotReadyAddresses: true
   selector:
     app.kubernetes.io/name: pgpool
@@ -406,6 +432,15 @@ spec:
             value: "6"
       serviceAccountName: pgpool
       terminationGracePeriodSeconds: 30
+      tolerations:
+        - effect: NoExecute
+          key: node.kubernetes.io/not-ready
+          operator: Exists
+          tolerationSeconds: 30
+        - effect: NoExecute
+          key: node.kubernetes.io/unreachable
+          operator: Exists
+          tolerationSeconds: 30
       topologySpreadConstraints:
         - labelSelector:
             matchLabels:

@@ -10,7 +10,7 @@ metadata:
     app.kubernetes.io/name: migrate
     app.kubernetes.io/part-of: kube-flask
     app.kubernetes.io/version: 0.13.0
-  name: migrate-a1ea3e5017
+  name: migrate-1e102793ce
   namespace: kube-flask
 spec:
   backoffLimit: 60
@@ -32,7 +32,7 @@ spec:
             - migrate
           env:
             - name: TODO_DSN
-              value: postgresql+psycopg2://todo@pgpool.kube-flask.svc.cluster.local:5432/todo?sslmode=prefer
+              value: postgresql+psycopg2://todo@pgpool-rw.kube-flask.svc.cluster.local:5432/todo?sslmode=prefer
             - name: TODO_PASSWORD_FILE
               value: /etc/kube-flask/secrets/todo-password
           image: kube-flask/todo:0.13.0

@@ -93,7 +93,7 @@ spec:
       containers:
         - env:
             - name: TODO_DSN
-              value: postgresql+psycopg2://todo@pgpool.kube-flask.svc.cluster.local:5432/todo?sslmode=prefer
+              value: postgresql+psycopg2://todo@pgpool-rw.kube-flask.svc.cluster.local:5432/todo?sslmode=prefer
             - name: TODO_PASSWORD_FILE
               value: /etc/kube-flask/secrets/todo-password
             - name: TODO_POOLED_PORT
@@ -113,7 +113,7 @@ spec:
             - name: TODO_CLUSTER_MEMBERS
               value: postgres-0=postgres-0.postgres.kube-flask.svc.cluster.local:8008,postgres-1=postgres-1.postgres.kube-flask.svc.cluster.local:8008,postgres-2=postgres-2.postgres.kube-flask.svc.cluster.local:8008,postgres-3=postgres-3.postgres.kube-flask.svc.cluster.local:8008,postgres-4=postgres-4.postgres.kube-flask.svc.cluster.local:8008
             - name: TODO_CLUSTER_POOLS
-              value: pgpool=pgpool.kube-flask.svc.cluster.local:8008
+              value: pgpool=pgpool-peers.kube-flask.svc.cluster.local:8008
             - name: TODO_CLUSTER_TOKEN_FILE
               value: /etc/kube-flask/secrets/read-token
           image: kube-flask/todo:0.13.0
@@ -187,6 +187,15 @@ spec:
         seccompProfile:
           type: RuntimeDefault
       terminationGracePeriodSeconds: 55
+      tolerations:
+        - effect: NoExecute
+          key: node.kubernetes.io/not-ready
+          operator: Exists
+          tolerationSeconds: 30
+        - effect: NoExecute
+          key: node.kubernetes.io/unreachable
+          operator: Exists
+          tolerationSeconds: 30
       topologySpreadConstraints:
         - labelSelector:
             matchLabels:

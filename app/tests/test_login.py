@@ -22,6 +22,7 @@ def test_the_former_password_is_tried_at_each_pgpool_once_the_new_one_is_refused
     first, *others = attempts(["1", "2"], ["new", "old"])
     assert first == (["1", "2"], "new")
     assert sorted(others) == [(["1"], "new"), (["1"], "old"), (["2"], "new"), (["2"], "old")]
+    assert list(attempts(["1"], ["new", "old"]))[1:] == [(["1"], "old"), (["1"], "new")] * 5
     assert list(attempts([], ["new", "old"])) == [([], "new"), ([], "old"), ([], "new")]
 
 

@@ -4,10 +4,16 @@ from __future__ import annotations
 
 from ha.base.settings import Settings
 
-__all__ = ["named"]
+__all__ = ["all_poolers", "named"]
 
 
 def named(settings: Settings, base: str) -> str:
     """Return an object's name. The prefix is read from the pooler pods' Service: released agents know no key for it."""
     service = settings.pools.partition(".")[0]
     return service.removesuffix("pgpool") + base if service.endswith("-pgpool") else base
+
+
+def all_poolers(settings: Settings) -> str:
+    """Return the DNS name of all pooler pods, including those that are unready or terminating."""
+    service, dot, domain = settings.pools.partition(".")
+    return f"{service}-peers{dot}{domain}" if service.endswith("pgpool") else settings.pools

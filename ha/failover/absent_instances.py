@@ -8,12 +8,13 @@ deletion (synth/constructs/admission/rollout.py).
 from __future__ import annotations
 
 import logging
+import time
 from collections.abc import Callable
 
 from ha.net.kubernetes import ApiError, KubernetesApi
 from ha.postgres.status import Answers, ConditionTimer
 
-__all__ = ["AWAY", "AbsenceAnnotation", "Pods", "absent_names"]
+__all__ = ["AWAY", "AbsenceAnnotation", "absent_names"]
 
 log = logging.getLogger("ha.presence")
 AWAY = "kube-flask/away"
@@ -35,32 +36,24 @@ def absent_names(answers: Answers) -> str:
     )
 
 
-class Pods(KubernetesApi):
-    """Annotates pods. An agent may patch only the status subresource, which accepts annotations, too."""
-
-    def annotate(self, name: str, annotations: dict[str, str]) -> None:
-        """Add or change annotations of a pod. Raises ApiError."""
-        self._call("PATCH", f"pods/{name}/status", {"metadata": {"annotations": annotations}})
-
-
 class AbsenceAnnotation:
     """Keeps this pod's annotation up to date. statuses: returns the latest statuses of the other voting instances."""
 
-    def __init__(self, me: str, statuses: Callable[[], Answers], pods: Pods) -> None:
-        self._me, self._statuses, self._pods = me, statuses, pods
+    def __init__(self, me: str, statuses: Callable[[], Answers], api: KubernetesApi) -> None:
+        self._me, self._statuses, self._api = me, statuses, api
         self._written: str | None = None
         """None until the first write, because an earlier agent process in this pod may have left an annotation."""
-        self._refused = ""
+        self._refused, self._retry_at = "", 0.0
         self._gone = ConditionTimer()
 
-    def update(self) -> float | None:
-        """Write the annotation if it has changed. If that fails, return the seconds until the next attempt."""
+    def update(self) -> None:
+        """Write the annotation if it has changed. If that fails, try again after RETRY_S."""
         now = absent_names(self._statuses())
         gone_s = self._gone.update(now != "")
-        if now == self._written or (now and gone_s < SETTLED_S):
-            return None
+        if now == self._written or (now and gone_s < SETTLED_S) or time.monotonic() < self._retry_at:
+            return
         try:
-            self._pods.annotate(self._me, {AWAY: now})
+            self._api.patch_pod_status(self._me, {"metadata": {"annotations": {AWAY: now}}})
         except ApiError as error:
             # The pod's RBAC Role may still be that of an earlier release, which does not allow this patch.
             if self._refused != str(error):
@@ -68,7 +61,6 @@ class AbsenceAnnotation:
                     "cannot annotate this pod, so a rollout may delete it while another instance is down: %s",
                     error,
                 )
-            self._refused = str(error)
-            return RETRY_S
+            self._refused, self._retry_at = str(error), time.monotonic() + RETRY_S
+            return
         self._written, self._refused = now, ""
-        return None

@@ -30,6 +30,7 @@ from ha.failover.resizing import Resizing
 from ha.failover.restore_in_place import InPlaceRestore
 from ha.failover.switchover import DiskSpaceGuard, Switchover
 from ha.net.kubernetes import KubernetesApi
+from ha.net.reachability import Reachability
 from ha.postgres.additions import Additions
 from ha.postgres.data_directory import Volume
 from ha.postgres.derived_parameters import DerivedParameters
@@ -93,6 +94,7 @@ class Instance:
         self.pace.wakes(self.wake)
         self.peers = peers(settings, self.watcher.observe, self.wake.set, self.pace)
         self.checksum_scan = ChecksumScan(self.volume, self.server, self._answers_queries)
+        self.reachability = Reachability()
         self.write_check = WriteCheck(settings.volume)
         self.actions.sampler.measure = self.volume.disk_space
         if settings.backup.on:
@@ -157,6 +159,7 @@ class Instance:
             major=self.actions.major,
             majors=installed(),
             upgrading=self.is_upgrading,
+            reaches=self.reachability.results,
         )
 
     def _answers_queries(self) -> bool:

@@ -47,6 +47,14 @@ class KubernetesApi:
         """Return the data of a ConfigMap of this namespace."""
         return self._call("GET", f"configmaps/{name}").get("data") or {}
 
+    def endpoints(self, service: str) -> dict[str, Any]:
+        """Return a Service's Endpoints. EndpointSlices have generated names, to which a Role cannot be limited."""
+        return self._call("GET", f"endpoints/{service}")
+
+    def patch_pod_status(self, name: str, patch: Mapping[str, Any]) -> None:
+        """Patch a pod's status subresource, which accepts annotations too. Conditions are merged by their type."""
+        self._call("PATCH", f"pods/{name}/status", patch)
+
     def secret(self, name: str) -> tuple[dict[str, bytes], bool]:
         """Return the values of a Secret of this namespace, and whether the platform made it."""
         reply = self._call("GET", f"secrets/{name}")
@@ -138,7 +146,8 @@ class KubernetesApi:
     ) -> tuple[int, dict[str, Any]]:
         # Read the token each time, because the kubelet replaces it every hour.
         token = (self._account / "token").read_text().strip()
-        kind = "merge-patch+json" if method == "PATCH" else "json"
+        patch = "strategic-merge-patch+json" if url.endswith("/status") else "merge-patch+json"
+        kind = patch if method == "PATCH" else "json"
         headers = {"Authorization": f"Bearer {token}", "Content-Type": f"application/{kind}"}
         connection.request(method, url, json.dumps(body) if body else None, headers)
         answer = connection.getresponse()

@@ -5,6 +5,7 @@ from __future__ import annotations
 import threading
 from collections.abc import Callable, Sequence
 
+from ha.base.names import all_poolers
 from ha.base.settings import Member, Settings
 from ha.net.hosts_file import TRY_S, addresses, lookup
 from ha.net.pod_addresses import PODS
@@ -35,11 +36,11 @@ def for_each_pool(settings: Settings, action: Callable[[str], None]) -> None:
 
 
 def _published(settings: Settings) -> list[str]:
-    return PODS.of_service(settings.pools.partition(".")[0], API_S) or []
+    return PODS.of_service(all_poolers(settings).partition(".")[0], API_S) or []
 
 
 def _resolved(settings: Settings) -> list[str]:
-    return addresses(settings.pools, settings.agent_port)
+    return addresses(all_poolers(settings), settings.agent_port)
 
 
 def missing_services(answering: Sequence[Member]) -> list[str]:

@@ -11,7 +11,7 @@ from ha.base.periodic import PeriodicTask
 from ha.base.process import await_exit, send
 from ha.corruption.scan import POLL_S as SCAN_POLL_S
 from ha.databases.maintenance import Maintenance
-from ha.failover.absent_instances import AbsenceAnnotation, Pods
+from ha.failover.absent_instances import AbsenceAnnotation
 from ha.failover.dead_walsenders import DeadWalsenders
 from ha.failover.decision_log import History
 from ha.failover.election_timing import DetectionTimes, PrimaryState
@@ -21,9 +21,11 @@ from ha.failover.instance import TICK_S, Instance
 from ha.failover.non_voting import NonVotingInstances
 from ha.failover.peers import PERIOD_S
 from ha.failover.repair import Repair
+from ha.failover.unreachable_pods import UnreachablePods
 from ha.failover.watchdog import BEAT_S, NO_PID, Watchdog
 from ha.net.certificate_reload import Certificate
 from ha.net.dead_clients import DeadClients
+from ha.net.kubernetes import KubernetesApi
 from ha.postgres.derived_parameters import QueryLimits
 from ha.postgres.progress import CALM_POLL_S
 from ha.postgres.query_memory import QueryMemory
@@ -59,7 +61,9 @@ class BackgroundTasks:
             settings, instance.volume, instance.server, instance.databases, instance.status
         )
         self.watchdog = Watchdog(DetectionTimes.of(settings.timing.profile).silent_s, self._watched_pid)
-        self._absence = AbsenceAnnotation(settings.me, self._other_voters, Pods())
+        api = KubernetesApi()
+        self._absence = AbsenceAnnotation(settings.me, self._other_voters, api)
+        self._unreachable = UnreachablePods(settings, instance.reachability, self._other_voters, api)
         self.certificate = Certificate(settings, settings.self_member.host, instance.server.reload)
         self.history = History(settings.volume, instance.failovers, instance.decisions)
         self._dead_walsenders = DeadWalsenders(settings)
@@ -169,7 +173,7 @@ class BackgroundTasks:
         instance, owned, started = self._instance, self._owns_volume, self._started
         non_voting = NonVotingInstances(instance.wanted, instance.status, instance.server)
         return [
-            PeriodicTask("presence", 1.0, self._absence.update, after=owned, pace=instance.pace, calm_s=5.0),
+            PeriodicTask("presence", 1.0, self._report_to_kubernetes, after=owned),
             self._chore("resizing", instance.resizing.run_once, after=started),
             self._chore("non_members", non_voting.sync, after=started),
         ]
@@ -189,6 +193,11 @@ class BackgroundTasks:
         """Return a task that runs every second after an event, and every CHORE_S seconds in a healthy cluster."""
         pace = self._instance.pace
         return PeriodicTask(name, 1.0, task, after=after, again_s=again_s, pace=pace, calm_s=CHORE_S)
+
+    def _report_to_kubernetes(self) -> float:
+        """Mark the instances that are down and the pods that are unreachable. Return the next pause."""
+        self._absence.update()
+        return self._unreachable.run_once()
 
     def _read_settings(self) -> None:
         """Read the settings and the roles' Secrets, and wake the tasks that apply them if they have changed."""

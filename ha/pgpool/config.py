@@ -7,6 +7,7 @@ from pathlib import Path
 
 from ha.base import twin_logins
 from ha.base.atomic_file import put
+from ha.base.names import all_poolers
 from ha.base.settings import Secrets, Settings, SettingsError
 from ha.base.template import fill
 from ha.databases.saslprep import prepare
@@ -101,7 +102,7 @@ def render(
             mode=settings.tls.mode,
             pcp_port=settings.pgpool.pcp_port,
             members=settings.instances,
-            pools=settings.pools,
+            pools=all_poolers(settings),
             avoided=avoided,
             home=HOME,
             monitor=twin_logins.user(secrets, "monitor"),

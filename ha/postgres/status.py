@@ -103,6 +103,7 @@ class NodeStatus:
         major: the major version of the data; 0 from an older agent.
         majors: the major versions that the image can run.
         upgrading: this instance was primary, and is down for a major upgrade.
+        reaches: whether each pooler and demo application pod answers this instance, by address.
 
     """
 
@@ -141,6 +142,7 @@ class NodeStatus:
     major: int = 0
     majors: tuple[int, ...] = ()
     upgrading: bool = False
+    reaches: Mapping[str, bool] = field(default_factory=dict, hash=False)
     replicas: tuple[Replica, ...] = field(default=())
 
     @property
@@ -183,6 +185,7 @@ class NodeStatus:
                 known[name] = None if raw[name] is None else Epoch(raw[name])
             for name in ("limits", "corrupt", "suspect", "majors"):
                 known[name] = tuple(raw.get(name, ()))
+            known["reaches"] = dict(raw.get("reaches", {}))
             known["replicas"] = tuple(Replica(**replica) for replica in raw.get("replicas", ()))
             return cls(**known)
         except (KeyError, TypeError, AttributeError) as error:

@@ -15,13 +15,20 @@ __all__ = ["add_headless_service"]
 
 
 def add_headless_service(
-    chart: Construct, settings: Settings, component: str, ports: Mapping[str, int]
+    chart: Construct,
+    settings: Settings,
+    component: str,
+    ports: Mapping[str, int],
+    *,
+    name: str = "",
+    only_ready: bool = False,
 ) -> None:
-    """Add a headless Service whose DNS records include pods that are not ready."""
+    """Add a headless Service, by default with the component's name and with DNS records for unready pods too."""
     spec = k8s.ServiceSpec(
         cluster_ip="None",
-        publish_not_ready_addresses=True,
+        publish_not_ready_addresses=not only_ready,
         selector=selector_labels(component, settings.part_of),
         ports=[k8s.ServicePort(name=n, port=p, target_port=named_port(n)) for n, p in ports.items()],
     )
-    k8s.KubeService(chart, f"service-{component}", metadata=object_metadata(settings, component), spec=spec)
+    name = name or component
+    k8s.KubeService(chart, f"service-{name}", metadata=object_metadata(settings, name, component), spec=spec)

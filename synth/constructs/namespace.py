@@ -12,6 +12,7 @@ from synth.constructs.admission.namespace_deletion import (
 )
 from synth.constructs.admission.one_platform import add_one_platform_policy
 from synth.constructs.admission.rollout import add_rollout_policy
+from synth.constructs.admission.unreachable_pods import add_unreachable_pods_policies
 from synth.constructs.metadata import namespace_labels, platform_annotation
 from synth.settings import Settings
 
@@ -33,3 +34,4 @@ def add_namespace(chart: Construct, settings: Settings) -> None:
     add_one_platform_policy(chart, settings)
     add_namespace_deletion_policy(chart, settings)
     add_rollout_policy(chart, settings)
+    add_unreachable_pods_policies(chart, settings)

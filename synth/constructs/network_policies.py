@@ -104,7 +104,11 @@ def _ingress_rules(settings: Settings) -> dict[str, list[Rule]]:
         ],
         backup_config.NAME: [([backup_config.PORT], [_platform_pods(settings, *archivers), *copies])],
         todo.NAME: [
-            ([todo.HTTP_PORT], _configured_peers(network.browsers)),
+            # The instances test whether the pod is reachable.
+            (
+                [todo.HTTP_PORT],
+                [_platform_pods(settings, postgres.NAME), *_configured_peers(network.browsers)],
+            ),
             ([todo.METRICS_PORT], monitoring),
         ],
         EXPORTER: [([exporter.METRICS_PORT], monitoring)],

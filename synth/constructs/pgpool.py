@@ -21,6 +21,7 @@ __all__ = ["SECRET_KEYS", "add_pgpool"]
 
 NAME = "pgpool"
 READ_WRITE_SERVICE, READ_ONLY_SERVICE, EXTERNAL_SERVICE = "pgpool-rw", "pgpool-ro", "pgpool-external"
+PEERS_SERVICE = "pgpool-peers"
 SECRET_KEYS = ("monitor-password", "pcp-password", "read-token")
 """The keys of kube-flask's Secret that a pooler pod requires. The demo application's password is optional."""
 UNREADY_AFTER_S = 2
@@ -41,9 +42,9 @@ slow machine.
 def add_pgpool(chart: Construct, settings: Settings) -> None:
     """Add all objects of the pooler."""
     add_agent_service_account(chart, settings, NAME, ["get"])
-    # The Service includes unready pods, so that its name still resolves when none is ready. Clients use the first
-    # address that responds.
-    add_headless_service(chart, settings, NAME, POOL_PORTS)
+    add_headless_service(chart, settings, NAME, POOL_PORTS, only_ready=True)
+    # The agents and cancel requests must also reach a pod that waits for a primary or drains its clients.
+    add_headless_service(chart, settings, NAME, {"agent": POOL_PORTS["agent"]}, name=PEERS_SERVICE)
     k8s.KubeService(
         chart,
         "writing",
@@ -128,6 +129,7 @@ def _deployment(settings: Settings) -> k8s.DeploymentSpec:
             affinity=anti_affinity(settings, NAME, per_rollout=True),
             spread=zone_spread(NAME, part_of=settings.part_of),
             grace_s=GRACE_S,
+            is_stateless=True,
             sysctls=KEEPALIVE,
         ),
     )

@@ -38,6 +38,9 @@ DNS_CONFIG = k8s.PodDnsConfig(
         k8s.PodDnsConfigOption(name="attempts", value="3"),
     ]
 )
+NODE_FAILURE_TAINTS = ("node.kubernetes.io/not-ready", "node.kubernetes.io/unreachable")
+REPLACE_AFTER_S = 30
+"""How long a stateless pod stays on a node that Kubernetes has marked as failed. The default is 300 s."""
 
 
 def container_resources(configured: Resources) -> k8s.ResourceRequirements:
@@ -63,12 +66,15 @@ def pod_spec(
     init_container: k8s.Container | None = None,
     pods: Pods,
     sysctls: Mapping[str, str] | None = None,
+    is_stateless: bool = False,
 ) -> k8s.PodSpec:
     """Return the spec of an unprivileged pod with one container and an optional init container.
 
     Only a pod with its own ServiceAccount gets an API token. Service links are disabled, because the Service `postgres`
-    would put POSTGRES_PORT=tcp://... into every container's environment.
+    would put POSTGRES_PORT=tcp://... into every container's environment. A stateless pod is replaced sooner when its
+    node fails.
     """
+    tolerations = [*map(_toleration, pods.tolerations), *(_short_tolerations(pods) if is_stateless else ())]
     pull = settings.images.pull_secret
     return k8s.PodSpec(
         init_containers=[init_container] if init_container else None,
@@ -85,9 +91,19 @@ def pod_spec(
         security_context=pod_security_context(sysctls or {}),
         termination_grace_period_seconds=grace_s,
         node_selector=dict(pods.node_selector) or None,
-        tolerations=[_toleration(one) for one in pods.tolerations] or None,
+        tolerations=tolerations or None,
         priority_class_name=pods.priority_class or None,
     )
+
+
+def _short_tolerations(pods: Pods) -> list[k8s.Toleration]:
+    """Return a toleration for each taint of a failed node that the user's tolerations do not cover."""
+    covered = {one.key for one in pods.tolerations if one.effect in ("", "NoExecute")}
+    return [
+        k8s.Toleration(key=key, operator="Exists", effect="NoExecute", toleration_seconds=REPLACE_AFTER_S)
+        for key in NODE_FAILURE_TAINTS
+        if not covered & {key, ""}
+    ]
 
 
 def _toleration(configured: Toleration) -> k8s.Toleration:

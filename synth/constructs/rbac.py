@@ -13,11 +13,11 @@ from synth.constructs.metadata import object_metadata
 from synth.constructs.role_secrets import secrets
 from synth.settings import Settings
 
-__all__ = ["add_agent_service_account", "add_role"]
+__all__ = ["INSTANCES", "add_agent_service_account", "add_role"]
 
 INSTANCES = [*(f"postgres-{i}" for i in range(5)), *(f"postgres-reader-{i}" for i in range(4))]
 """Every pod name that an instance can have, so that scaling needs no RBAC change."""
-SERVICES = ["postgres", "postgres-reader", "pgpool"]
+SERVICES = ["postgres", "postgres-reader", "pgpool", "pgpool-peers"]
 
 
 def add_agent_service_account(
@@ -40,7 +40,9 @@ def add_agent_service_account(
             annotations={**identity, **(meta.annotations or {})},
         )
     names = list(secrets(settings))
-    instances, services = ([settings.named(one) for one in each] for each in (INSTANCES, SERVICES))
+    # The instances also test whether the demo application's pods are reachable.
+    read = [*SERVICES, "todo"] if component == "postgres" else SERVICES
+    instances, services = ([settings.named(one) for one in each] for each in (INSTANCES, read))
     rules = [
         k8s.PolicyRule(
             api_groups=[""],

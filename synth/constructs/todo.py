@@ -14,6 +14,7 @@ from synth.constructs.metadata import object_metadata, pod_metadata, selector, s
 from synth.constructs.pod import SECRETS_DIR, container_resources, pod_spec
 from synth.constructs.pod_disruption_budget import add_pod_disruption_budget
 from synth.constructs.probes import http_probe
+from synth.constructs.role_secrets import first_host
 from synth.constructs.scheduling import anti_affinity, zone_spread
 from synth.constructs.security_context import CONTAINER_SECURITY_CONTEXT
 from synth.constructs.tls_volume import tls_mounts, tls_query, tls_volumes
@@ -88,6 +89,7 @@ def _deployment(settings: Settings) -> k8s.DeploymentSpec:
         affinity=anti_affinity(settings, NAME, per_rollout=True),
         spread=zone_spread(NAME, part_of=settings.part_of),
         grace_s=DRAIN_S + GRACEFUL_S + 10,
+        is_stateless=True,
     )
     return k8s.DeploymentSpec(
         replicas=settings.todo.replicas,
@@ -134,13 +136,13 @@ def _cluster_page(settings: Settings) -> dict[str, str]:
     members = (f"{settings.named(name)}={settings.host(f'{name}.postgres')}:{AGENT_PORT}" for name in names)
     return {
         "TODO_CLUSTER_MEMBERS": ",".join(members),
-        "TODO_CLUSTER_POOLS": f"pgpool={settings.host('pgpool')}:{AGENT_PORT}",
+        "TODO_CLUSTER_POOLS": f"pgpool={settings.host('pgpool-peers')}:{AGENT_PORT}",
         "TODO_CLUSTER_TOKEN_FILE": f"{SECRETS_DIR}/{READ_TOKEN}",
     }
 
 
 def _env(settings: Settings) -> list[k8s.EnvVar]:
-    dsn = f"postgresql+psycopg2://todo@{settings.host('pgpool')}:{PORT}/todo?{tls_query(settings)}"
+    dsn = f"postgresql+psycopg2://todo@{first_host(settings)}:{PORT}/todo?{tls_query(settings)}"
     return [
         k8s.EnvVar(name="TODO_DSN", value=dsn),
         k8s.EnvVar(name="TODO_PASSWORD_FILE", value=f"{SECRETS_DIR}/{SECRET_KEYS[0]}"),

@@ -97,3 +97,22 @@ def test_a_toleration_reaches_the_pod(value, written):
 def test_an_invalid_toleration_is_refused(value, message):
     with pytest.raises(UsageError, match=message):
         tolerations(value)
+
+
+@pytest.mark.parametrize(
+    ("own", "seconds"),
+    [
+        ({"key": "db", "operator": "Exists"}, [None, 30, 30]),
+        (UNREACHABLE | {"tolerationSeconds": 600}, [600, 30]),
+        ({"operator": "Exists"}, [None]),
+    ],
+)
+def test_a_stateless_pod_leaves_a_failed_node_early_unless_its_own_toleration_says_otherwise(own, seconds):
+    from cdk8s_plus_33 import k8s
+
+    from synth.constructs.pod import pod_spec
+
+    settings = tolerations(own)
+    pods = settings.postgres.pods
+    spec = pod_spec(settings, k8s.Container(name="any"), volumes=[], pods=pods, is_stateless=True)
+    assert [one.toleration_seconds for one in spec.tolerations] == seconds

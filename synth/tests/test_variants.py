@@ -288,9 +288,13 @@ backup: {kind: volume}
         "migrate",
         "todo",
     }
-    for spec in specs.values():
+    for name, spec in specs.items():
         assert spec["nodeSelector"] == {"pool": "db"}
-        assert spec["tolerations"] == [{"key": "db", "operator": "Exists"}]
+        own, *of_failed_nodes = spec["tolerations"]
+        assert own == {"key": "db", "operator": "Exists"}
+        assert [one["tolerationSeconds"] for one in of_failed_nodes] == [30, 30] * (
+            name in ("pgpool", "todo")
+        )
         assert spec["priorityClassName"] == "databases"
         for container in (*spec["containers"], *spec.get("initContainers", ())):
             assert all({"cpu", "memory"} <= each.keys() for each in container["resources"].values())

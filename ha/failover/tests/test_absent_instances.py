@@ -7,8 +7,8 @@ from collections.abc import Callable
 
 import pytest
 
-from ha.failover.absent_instances import AWAY, RETRY_S, SETTLED_S, AbsenceAnnotation, Pods, absent_names
-from ha.net.kubernetes import ApiError
+from ha.failover.absent_instances import AWAY, RETRY_S, SETTLED_S, AbsenceAnnotation, absent_names
+from ha.net.kubernetes import ApiError, KubernetesApi
 from ha.postgres.status import Answers, NodeStatus
 from ha.quorum.record import Epoch
 
@@ -34,17 +34,17 @@ def test_an_instance_that_is_neither_primary_nor_streaming_is_listed(answers: An
     assert absent_names(answers) == names
 
 
-class Written(Pods):
+class Written(KubernetesApi):
     """A fake API server that records annotations or rejects them."""
 
     def __init__(self) -> None:
         self.all: list[tuple[str, dict[str, str]]] = []
         self.refuses = False
 
-    def annotate(self, name: str, annotations: dict[str, str]) -> None:
+    def patch_pod_status(self, name, patch) -> None:
         if self.refuses:
             raise ApiError("no", answered=True)
-        self.all.append((name, annotations))
+        self.all.append((name, patch["metadata"]["annotations"]))
 
 
 @pytest.fixture
@@ -69,7 +69,8 @@ def test_each_change_is_written_once_and_the_first_state_always(clock: Callable[
     answers: dict[str, NodeStatus | None] = {"postgres-0": LEADS, "postgres-1": STREAMS}
     pods = Written()
     presence = AbsenceAnnotation("postgres-2", lambda: answers, pods)
-    assert [presence.update(), presence.update()] == [None, None]
+    presence.update()
+    presence.update()
     answers["postgres-1"] = None
     # The annotation waits until a failover would be over, because a failover needs the CPU.
     watch(presence, SETTLED_S, clock)
@@ -83,14 +84,16 @@ def test_a_rejected_annotation_is_retried(clock: Callable[[float], None]) -> Non
     presence = AbsenceAnnotation("postgres-2", lambda: {"postgres-0": None}, pods)
     watch(presence, SETTLED_S, clock)
     pods.refuses = True
-    assert presence.update() == RETRY_S
+    presence.update()
     pods.refuses = False
+    watch(presence, RETRY_S, clock)
+    assert pods.all == []
     presence.update()
     assert pods.all == [("postgres-2", {AWAY: "postgres-0"})]
 
 
 def test_the_annotation_is_written_through_the_status_subresource(monkeypatch: pytest.MonkeyPatch) -> None:
     asked: list[tuple[object, ...]] = []
-    monkeypatch.setattr(Pods, "_call", lambda self, *words: asked.append(words))
-    Pods().annotate("postgres-2", {AWAY: ""})
+    monkeypatch.setattr(KubernetesApi, "_call", lambda self, *words: asked.append(words))
+    AbsenceAnnotation("postgres-2", dict, KubernetesApi()).update()
     assert asked == [("PATCH", "pods/postgres-2/status", {"metadata": {"annotations": {AWAY: ""}}})]
