@@ -75,7 +75,9 @@ def add_commands(parser: argparse.ArgumentParser) -> None:
         command("mutants", "disable one safety mechanism at a time and verify that a checker detects it")
     )
     _add_bench(
-        command("bench", "measure write downtime and overhead beside Patroni on kind; skips finished runs")
+        command(
+            "bench", "measure recovery, downtime and overhead beside Patroni on kind; skips finished runs"
+        )
     )
     for name in DISRUPTIVE:
         _add_target(commands.choices[name])
@@ -221,7 +223,7 @@ def _add_report(parser: argparse.ArgumentParser) -> None:
         "--publish",
         action="store_true",
         help="also add the runs on kind to results/results.jsonl, and regenerate "
-        "docs/reference/results.md and the README's table from that file",
+        "docs/reference/results.md from that file",
     )
 
 
@@ -251,11 +253,11 @@ def _add_bench(parser: argparse.ArgumentParser) -> None:
     )
     add(
         "--faults",
-        choices=list(plan.FAULTS),
+        choices=list(plan.CASES),
         nargs="+",
-        default=list(plan.FAULTS),
+        default=list(plan.CASES),
         metavar="FAULT",
-        help=f"the faults of the stage downtime (default: {' '.join(plan.FAULTS)})",
+        help=f"the faults of the stages recovery and downtime (default: {' '.join(plan.CASES)})",
     )
     add(
         "--gigabytes",

@@ -27,6 +27,7 @@ machine instead of the database. Published measurements come from `python -m cha
 """
 BOUNDS = re.compile(
     r"(?P<gap>write_gap|read_gap)(\.(?P<workload>.+))?|redundancy|deposed|promotions|failovers|ended_sessions"
+    r"|removals|recovery\.(connections|sessions|http)"
 )
 WRITE_GAP, READ_GAP = "write_gap", "read_gap"
 PAUSES = (WRITE_GAP, READ_GAP)
@@ -35,9 +36,9 @@ BulkKind = Literal["bulk-import", "index-build", "vacuum-full", "import-index-va
 LoadKind = Literal["savepoints", "transaction", "prepared", "ddl", "clone", BulkKind]
 """All background loads: work in flight when the fault hits (chaos/targets/loads/in_flight.py), and bulk loads."""
 NEED_LOOP_DEVICES = frozenset({"disk-slow", "disk-stalled", "disk-failed", "power-cut"})
-KIND_ONLY = NEED_LOOP_DEVICES | {"logins-slow", "login-storm", "page-corrupted"}
+KIND_ONLY = NEED_LOOP_DEVICES | {"logins-slow", "login-storm", "page-corrupted", "node-cut-sparing-dns"}
 """Faults that only the kind target supports. Listed here because `--dsn` must work without a Kubernetes client."""
-COUNTED = ("promotions", "failovers", "ended_sessions")
+COUNTED = ("removals", "promotions", "failovers", "ended_sessions")
 """The keys of `bounds` that limit a count instead of a duration. Their limit may be 0."""
 KNOWN_DEADLINES = asdict(DEADLINES)
 SOME_DEADLINES = "spared, promoted, cut_off or healthy"
@@ -137,13 +138,16 @@ class Experiment(_Strict):
                 match = BOUNDS.fullmatch(key)
                 if not match:
                     wanted = "write_gap, read_gap, either with .WORKLOAD, redundancy, deposed, "
-                    wanted += "promotions, failovers or ended_sessions"
+                    wanted += "recovery.connections, recovery.sessions, recovery.http, "
+                    wanted += "removals, promotions, failovers or ended_sessions"
                     raise ValueError(f"{where}.{key} is unknown, it must be {wanted}")
                 workload = match["workload"]
                 if workload and workload not in self.workloads:
                     raise ValueError(f"{where}.{key} refers to a workload that the experiment does not have")
         if "ended_sessions" in self.bounds and not any(kind.endswith(PATIENT) for kind in self.workloads):
             raise ValueError(f"bounds.ended_sessions needs a workload such as pgpool{PATIENT}")
+        if any(key.startswith("recovery.") for key in self.bounds) and "application" not in self.workloads:
+            raise ValueError("bounds on recovery need the workload application")
         if self.faults and self.faults[0].then_s is not None:
             raise ValueError("faults.0.then_s counts from the previous fault, but there is none; use after_s")
         if zero_bound := next(

@@ -215,9 +215,9 @@ class Kube:
                 self._client.apply(item, force=True)
 
     def delete_labelled(self, labels: Mapping[str, str]) -> list[str]:
-        """Delete the Services and EndpointSlices that carry all labels; return their names."""
+        """Delete the Services, EndpointSlices and pods that carry all labels; return their names."""
         gone = []
-        kinds: tuple[Any, ...] = (Service, EndpointSlice)
+        kinds: tuple[Any, ...] = (Service, EndpointSlice, Pod)
         for kind in kinds:
             with _api_errors(f"delete the {kind.__name__}s of {labels}"):
                 for item in list(self._client.list(kind, labels=dict(labels))):

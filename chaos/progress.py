@@ -94,6 +94,7 @@ PASSED, FOUND, UNUSABLE, INVALID = 0, 1, 2, 3
 SHOWN_LINES = 12
 LONGEST = 200
 FIGURES = {
+    "recovery": "{:.2f} s",
     "write_gap": "{:.2f} s",
     "read_gap": "{:.2f} s",
     "rto": "{:.2f} s",

@@ -5,8 +5,8 @@ from __future__ import annotations
 import argparse
 from collections.abc import Sequence
 
-from chaos.bench import downtime, overhead, patroni, records, report
-from chaos.bench.plan import DOWNTIME, FEW_RUNS, OURS, OVERHEAD, SIZE, command_line
+from chaos.bench import downtime, overhead, patroni, records, recovery, report
+from chaos.bench.plan import DOWNTIME, FAULTS, FEW_RUNS, OURS, OVERHEAD, RECOVERY, SIZE, command_line
 from chaos.bench.platforms import KubeFlask, Platform
 from chaos.bench.records import Setup
 from chaos.bench.session import RECORDS, Outcome, Session, wait_healthy
@@ -53,11 +53,15 @@ def _measure(settings: Settings, ours: KubeFlask, progress: Progress, args: argp
     setup = Setup(facts.version, facts.profile, base, image.version, records.processor())
     session = Session(cluster.root / "build" / "bench", setup, command_line(args), progress)
     kubectl, few = Kubectl(cluster.namespaced_kubectl), min(args.runs, FEW_RUNS)
-    if {DOWNTIME, OVERHEAD} & set(args.stages):
-        host, sizing = ours.access.entry.host, _sizing(ours, kubectl)
-        with patroni.installed(cluster, ours.control, host, image, sizing, progress) as peer:
+    if {RECOVERY, DOWNTIME, OVERHEAD} & set(args.stages):
+        cases = list(dict.fromkeys(args.faults))
+        with patroni.installed(cluster, ours, image, _sizing(ours, kubectl), progress) as peer:
+            if RECOVERY in args.stages:
+                measure_faults(session, RECOVERY, args.runs, cases, [ours, peer])
             if DOWNTIME in args.stages:
-                measure_downtime(session, args.runs, list(dict.fromkeys(args.faults)), [ours, peer])
+                measure_faults(
+                    session, DOWNTIME, args.runs, [one for one in cases if one in FAULTS], [ours, peer]
+                )
             if OVERHEAD in args.stages:
                 overhead.measure_idle(session, [ours, peer])
                 overhead.measure_throughput(session, few, ours, peer, image.name)
@@ -66,8 +70,8 @@ def _measure(settings: Settings, ours: KubeFlask, progress: Progress, args: argp
             Sized(session, ours, kubectl, gigabytes).measure(few)
 
 
-def measure_downtime(
-    session: Session, runs: int, faults: Sequence[str], platforms: Sequence[Platform]
+def measure_faults(
+    session: Session, stage: str, runs: int, faults: Sequence[str], platforms: Sequence[Platform]
 ) -> None:
     """Run every fault on the platforms in alternating order. Raises RunError and TargetError."""
     by_title = {platform.title: platform for platform in platforms}
@@ -75,9 +79,10 @@ def measure_downtime(
     def measure(fault: str, title: str) -> Outcome:
         # A node fault hits the instances of both platforms.
         wait_healthy(platforms, session.progress)
-        return downtime.measure(by_title[title], fault, session.folder, session.progress)
+        run_once = recovery.measure if stage == RECOVERY else downtime.measure
+        return run_once(by_title[title], fault, session.folder, session.progress)
 
-    session.repeat(DOWNTIME, runs, faults, list(by_title), measure)
+    session.repeat(stage, runs, faults, list(by_title), measure)
 
 
 def _sizing(ours: KubeFlask, kubectl: Kubectl) -> patroni.Sizing:

@@ -59,12 +59,4 @@ def outcome_of(verdict: Verdict, history: str) -> Outcome:
     lost = sum(found.count for found in verdict.findings if found.checker == "lost")
     kept = {name: value for name, value in verdict.figures.items() if name.startswith(KEPT)}
     figures = {"downtime": downtime, "lost": lost, **kept}
-    findings = tuple(found.checker for found in verdict.findings)
-    return Outcome(
-        {name: None if math.isinf(value) else round(value, 3) for name, value in figures.items()},
-        f"{downtime:.2f} s of write downtime, {lost} lost writes"
-        + "".join(f", FAILED {name}" for name in findings),
-        findings,
-        verdict.invalid_because,
-        history,
-    )
+    return Outcome.of(verdict, figures, f"{downtime:.2f} s of write downtime, {lost} lost writes", history)

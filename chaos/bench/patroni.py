@@ -11,10 +11,9 @@ from pathlib import Path
 
 from jinja2 import StrictUndefined, Template
 
-from chaos.bench.platforms import PATRONI_PORTS, SERVICE_PORT, Patroni
+from chaos.bench.platforms import PATRONI_PORTS, SERVICE_PORT, KubeFlask, Patroni
 from chaos.bench.session import wait_healthy
 from chaos.deadlines import DEADLINES
-from chaos.faults.control import Control
 from chaos.kube import Kube
 from chaos.progress import Progress, while_healing
 from chaos.targets.clients import prepare
@@ -77,7 +76,7 @@ def manifests(image: str, password: str, sizing: Sizing) -> str:
 
 @contextmanager
 def installed(
-    settings: Settings, control: Control, host: str, image: Image, sizing: Sizing, progress: Progress
+    settings: Settings, ours: KubeFlask, image: Image, sizing: Sizing, progress: Progress
 ) -> Iterator[Patroni]:
     """Run a new, healthy Patroni cluster during the block. Raises TargetError and RunError."""
     kubectl, password = (
@@ -93,7 +92,8 @@ def installed(
         except KubectlError as error:
             raise TargetError(f"Patroni cannot be installed: {error.reason}.") from error
         with Kube(settings.kubeconfig, settings.context, NAMESPACE) as kube:
-            patroni = Patroni(replace(control, kube=kube), host, password, image.version)
+            control = replace(ours.control, kube=kube)
+            patroni = Patroni(control, ours.access.entry.host, password, image.version, ours.application)
             wait_healthy([patroni], progress)
             prepare(patroni.clients, DEADLINES.served)
             yield patroni

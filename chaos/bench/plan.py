@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import argparse
 from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
 from typing import TypeVar
 
 OURS, PATRONI = "kube-flask", "Patroni"
@@ -15,8 +16,32 @@ FAULTS: Mapping[str, str] = {
     "node-cut": "primary's node cut off",
 }
 """The faults, each with its name in the tables."""
-DOWNTIME, OVERHEAD, SIZE = STAGES = ("downtime", "overhead", "size")
-DEFAULT_STAGES = (DOWNTIME, OVERHEAD)
+
+
+@dataclass(frozen=True)
+class Case:
+    """A fault of the stage `recovery`, with its name in the tables. `hold_s` is the time until it is healed."""
+
+    title: str
+    fault: str
+    hold_s: float
+    hits_primary: bool = True
+    hits_dns: bool = False
+
+
+CASES: Mapping[str, Case] = {
+    "node-cut": Case(FAULTS["node-cut"], "node-cut", 35),
+    "standby-node-cut": Case("standby's node cut off", "node-cut", 35, hits_primary=False),
+    "dns-node-cut": Case(
+        "standby's node with CoreDNS cut off", "node-cut", 70, hits_primary=False, hits_dns=True
+    ),
+    "node-killed": Case(FAULTS["node-killed"], "node-killed", 35),
+    **{name: Case(FAULTS[name], name, 15) for name in ("node-drained", "pod-lost", "postmaster-killed")},
+}
+APPLICATION_RATE = 4.0
+"""New connections, and HTTP requests, per second."""
+RECOVERY, DOWNTIME, OVERHEAD, SIZE = STAGES = ("recovery", "downtime", "overhead", "size")
+DEFAULT_STAGES = (RECOVERY, DOWNTIME, OVERHEAD)
 """The stage `size` needs tens of gigabytes of disk, so it runs only on request."""
 SIZE_FAULTS = ("pod-lost", "node-drained")
 GIGABYTES, TABLES = (1, 10), 20_000
@@ -58,7 +83,7 @@ def command_line(args: argparse.Namespace) -> str:
     options = {
         "runs": ([args.runs], [RUNS]),
         "stages": (args.stages, DEFAULT_STAGES),
-        "faults": (args.faults, FAULTS),
+        "faults": (args.faults, CASES),
         "gigabytes": (args.gigabytes, GIGABYTES),
     }
     changed = [

@@ -15,6 +15,7 @@ from typing import Any, cast
 
 from chaos.bench.plan import OURS, PATRONI
 from chaos.bench.writer import SteadyWriter
+from chaos.clients.application import CONNECT
 from chaos.clients.generator import LocalLoad
 from chaos.clients.postgres import Endpoint, Login
 from chaos.events import Decision, Present
@@ -29,6 +30,7 @@ from chaos.observers.sql import QueryFailed, node_samples
 from chaos.observers.watch import MachineLoad
 from chaos.targets import clients as stored
 from chaos.targets import health
+from chaos.targets.application_pod import APPLICATION, ApplicationLoad, ApplicationPod, Services
 from chaos.targets.clients import Addresses, Clients, Role
 from chaos.targets.kind import KindTarget, Monitor
 from chaos.targets.kubernetes import KubernetesTarget
@@ -81,9 +83,16 @@ class Platform(KubernetesTarget):
         return replace(self.clients, sslmode="require").login("todo-rw")
 
     def workload_kinds(self) -> Mapping[str, str]:
-        return {WORKLOAD: "inserts through the platform's Service, a new TLS connection each"}
+        return {WORKLOAD: "inserts through the platform's Service, a new TLS connection each", **APPLICATION}
+
+    @abstractmethod
+    def application(self) -> ApplicationPod:
+        """Describe the pod of the workload `application`. Raises TargetError."""
 
     def load(self, rates: Mapping[str, float], run: str) -> Callable[[History], Load]:
+        if CONNECT in rates:
+            pod = self.application()
+            return lambda history: ApplicationLoad(pod, rates[CONNECT], run, history, None)
         writer = SteadyWriter(WORKLOAD, rates[WORKLOAD], self.clients.pgpool, self.login)
         return lambda history: LocalLoad([writer], history, run)
 
@@ -136,6 +145,13 @@ class KubeFlask(Platform, KindTarget):
         """The login of the role `postgres`. Raises TargetError."""
         return self._superuser()
 
+    def application(self) -> ApplicationPod:
+        return self.application_pod()
+
+    def switch_over(self, primary: str, candidate: str) -> None:
+        """Make a standby the primary. Raises TargetError."""
+        self.run_in(primary, f"ha switchover {candidate}")
+
     def facts(self) -> TargetFacts:
         # The benchmark does not sample the PodDisruptionBudget.
         return replace(super().facts(), expected_pods=0)
@@ -145,13 +161,18 @@ class KubeFlask(Platform, KindTarget):
 
 
 class Patroni(Platform):
-    """An installed Patroni cluster. `control` is for its namespace, and `host` has the NodePorts."""
+    """An installed Patroni cluster. `control` is for its namespace, and `host` has the NodePorts.
+
+    `ours` is kube-flask's application pod, whose node and image Patroni's clients use too.
+    """
 
     title = PATRONI
     has_application = False
 
-    def __init__(self, control: Control, host: str, password: str, version: str) -> None:
-        self.control, self.version = control, version
+    def __init__(
+        self, control: Control, host: str, password: str, version: str, ours: Callable[[], ApplicationPod]
+    ) -> None:
+        self.control, self.version, self._ours = control, version, ours
         direct = {member: Endpoint(host, port) for member, port in PATRONI_PORTS.items()}
         addresses = Addresses(direct, Endpoint(host, SERVICE_PORT), None)
         self._clients = Clients(addresses, password, Role("postgres", "postgres"), sslmode="require")
@@ -164,6 +185,10 @@ class Patroni(Platform):
     @property
     def monitor(self) -> Monitor:
         return self._monitor
+
+    def application(self) -> ApplicationPod:
+        services = Services("patroni", (5432,))
+        return replace(self._ours(), kube=self.control.kube, services=services, login=self._clients.login())
 
     def facts(self) -> TargetFacts:
         return TargetFacts(tuple(PATRONI_PORTS), 1, f"patroni-{self.version}", "", 0)

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from chaos.bench import chart, records, tables
-from chaos.bench.plan import DOWNTIME
+from chaos.bench.plan import DOWNTIME, RECOVERY
 from chaos.bench.records import Record
 from chaos.report.results import ReportError, number
 
@@ -22,7 +22,14 @@ def page(shown: Sequence[Record]) -> str:
     parts = [
         *(
             make(shown)
-            for make in (tables.downtime, tables.targets, tables.idle, tables.throughput, tables.size)
+            for make in (
+                tables.recovery,
+                tables.downtime,
+                tables.targets,
+                tables.idle,
+                tables.throughput,
+                tables.size,
+            )
         ),
         f"**Patroni is better in:** {'; '.join(better)}." if better else "",
         tables.conditions(shown),
@@ -31,11 +38,12 @@ def page(shown: Sequence[Record]) -> str:
 
 
 def headline(shown: Sequence[Record]) -> str:
-    """Return the README's chart and table."""
-    picture = f"![Write downtime of kube-flask and Patroni after each fault](docs/images/{CHART})"
-    conditions = tables.conditions([one for one in shown if one.stage == DOWNTIME])
-    more = f"[Method, overhead, and where Patroni is better]({MANUAL.as_posix()})."
-    return f"{picture}\n\n{tables.downtime(shown)}\n\n{conditions}\n{more}\n"
+    """Return the README's table."""
+    of_faults = [one for one in shown if one.stage in (RECOVERY, DOWNTIME)]
+    lost = sum(one.figures.get("lost") or 0 for one in of_faults)
+    machines = " and ".join(dict.fromkeys(one.setup.processor for one in of_faults))
+    more = f"[Method, all figures, and where Patroni is better]({MANUAL.as_posix()})."
+    return f"{tables.summary(shown)}\n\nMeasured on kind ({machines}); lost writes: {lost:.0f}. {more}\n"
 
 
 def write(shown: Sequence[Record], folder: Path) -> str:

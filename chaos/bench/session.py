@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import time
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
@@ -13,6 +14,7 @@ from chaos.bench.plan import alternating
 from chaos.bench.platforms import Platform
 from chaos.bench.records import Record, Setup
 from chaos.campaign import MAX_CONSECUTIVE_INVALID
+from chaos.checkers.verdict import Verdict
 from chaos.deadlines import DEADLINES
 from chaos.observers.watch import health_problems
 from chaos.progress import HEAL, Progress, RunError
@@ -31,6 +33,18 @@ class Outcome:
     findings: tuple[str, ...] = ()
     invalid_because: tuple[str, ...] = ()
     history: str = ""
+
+    @classmethod
+    def of(cls, verdict: Verdict, figures: Mapping[str, float], summary: str, history: str) -> Outcome:
+        """Combine a run's figures with the findings of its verdict."""
+        findings = tuple(found.checker for found in verdict.findings)
+        return cls(
+            {name: None if math.isinf(value) else round(value, 3) for name, value in figures.items()},
+            summary + "".join(f", FAILED {name}" for name in findings),
+            findings,
+            verdict.invalid_because,
+            history,
+        )
 
 
 @dataclass(frozen=True)

@@ -6,8 +6,10 @@ import math
 import statistics
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
+from itertools import product
 
 from chaos.bench.plan import (
+    CASES,
     DIRECT,
     DOWNTIME,
     FAULTS,
@@ -19,6 +21,7 @@ from chaos.bench.plan import (
     PATRONI_DIRECT,
     PGPOOL,
     POOLED,
+    RECOVERY,
     ROUTES,
     SIZE,
     STOCK,
@@ -30,6 +33,7 @@ from chaos.report.results import MIN_RUNS_FOR_P95
 RATIO_TARGET, DOWNTIME_TARGET_S = 5.0, 1.0
 UNDER_TARGET_S = ("pod-lost", "postmaster-killed", "node-drained")
 """The faults whose median downtime should be below DOWNTIME_TARGET_S."""
+CLIENT_KINDS = {"connections": "new connections", "sessions": "open sessions", "http": "HTTP"}
 THROUGHPUT_TARGETS = ((PGPOOL, DIRECT, 0.7), (POOLED, STOCK, 0.9))
 """For read-only pgbench: a route, its baseline, and the least ratio of the two."""
 
@@ -94,6 +98,35 @@ def _lost(records: Sequence[Record], stage: str, case: str, subject: str) -> str
     """Count the lost writes. Those of invalid runs count too, because a busy machine is no excuse for them."""
     runs = (one for one in records if (one.stage, one.case, one.subject) == (stage, case, subject))
     return f"{sum(one.figures.get('lost') or 0 for one in runs):.0f}"
+
+
+def recovery_times(records: Sequence[Record], case: str, subject: str) -> list[float]:
+    """Return the recovery time of each valid run: that of its slowest kind of client."""
+    kinds = [values(records, RECOVERY, case, subject, f"recovery.{kind}") for kind in CLIENT_KINDS]
+    return [max(run) for run in zip(*filter(None, kinds), strict=True)]
+
+
+def recovery(records: Sequence[Record]) -> str:
+    """Return the table of recovery time by kind of client."""
+    rows = []
+    for (name, case), who in product(CASES.items(), (OURS, PATRONI)):
+        kinds = [values(records, RECOVERY, name, who, f"recovery.{kind}") for kind in CLIENT_KINDS]
+        if kinds[0]:
+            times = (spread(one) if one else "" for one in kinds)
+            rows.append((case.title, who, *times, str(len(kinds[0])), _lost(records, RECOVERY, name, who)))
+    return table(("recovery time, median", "platform", *CLIENT_KINDS.values(), "runs", "lost writes"), rows)
+
+
+def summary(records: Sequence[Record]) -> str:
+    """Return the README's table: the medians of recovery time and write downtime, with their numbers of runs."""
+    rows = []
+    for name, case in CASES.items():
+        series = [recovery_times(records, name, who) for who in (OURS, PATRONI)]
+        series += [values(records, DOWNTIME, name, who, "downtime") for who in (OURS, PATRONI)]
+        if any(series):
+            rows.append((case.title, *(f"{_median(one)} ({len(one)})" if one else "" for one in series)))
+    heads = (f"{what}, {who}" for what in ("recovery time", "write downtime") for who in (OURS, PATRONI))
+    return table(("median (runs)", *heads), rows)
 
 
 def downtime(records: Sequence[Record]) -> str:
@@ -192,6 +225,12 @@ def patroni_is_better(records: Sequence[Record]) -> list[str]:
         return statistics.median(values(records, stage, case, subject, figure) or [math.nan])
 
     better = [
+        f"recovery time ({case.title})"
+        for name, case in CASES.items()
+        if all(times := [recovery_times(records, name, who) for who in (PATRONI, OURS)])
+        and statistics.median(times[0]) < statistics.median(times[1])
+    ]
+    better += [
         f"{what} ({label})"
         for figure, what in (("downtime", "write downtime"), ("redundancy", "time until healthy"))
         for fault, label in FAULTS.items()

@@ -1,4 +1,4 @@
-"""Disruption that the fault did not require: failovers, ended sessions, and failed statements of a bulk load.
+"""Disruption that the fault did not require: failovers, removed pods, ended sessions, and a failed bulk load.
 
 The epoch is a counter that the cluster raises for each new primary. `bounds` are the limits that the experiment sets.
 """
@@ -38,6 +38,14 @@ def _new_epochs(history: HistoryIndex) -> list[Sample]:
             highest = sample.epoch
             firsts.append(sample)
     return firsts[1:]
+
+
+def removal(history: HistoryIndex) -> list[Finding]:
+    """Find the pods that were taken out of their Services, if that happened more often than `bounds["removals"]`."""
+    if len(history.removals) <= history.run.bounds.get("removals", math.inf):
+        return []
+    lines = [f"{line.source} at {history.clock(line.at)}: {line.text}" for line in history.removals]
+    return finding("removal", "pods left their Services without need", lines)
 
 
 def ended_session(history: HistoryIndex) -> list[Finding]:

@@ -33,6 +33,7 @@ PHASES = "ha.phases: phases of "
 """The prefix of the log line in which an agent reports its failover's phases."""
 ENDS = ("ha.node WARNING: decision step down: ", "ha.watchdog WARNING: decision end primary: ")
 """The prefixes of the lines that are logged when a primary is stopped by its agent, or by a hung agent's watchdog."""
+REMOVAL = " leaves its Services, because "
 ELECTION = ": decision stand "
 """Part of the line that an agent logs when it starts an election."""
 
@@ -75,6 +76,7 @@ class HistoryIndex:
                 not isinstance(event, Decision)
                 or event.text.startswith((PHASES, *ENDS))
                 or ELECTION in event.text
+                or REMOVAL in event.text
             ):
                 others[type(event)].append(event)
 
@@ -96,6 +98,8 @@ class HistoryIndex:
         self.ends = [line for line in in_time(Decision) if line.text.startswith(ENDS)]
         """The log lines of primaries that fenced themselves."""
         self.elections = [line for line in in_time(Decision) if ELECTION in line.text]
+        self.removals = [line for line in in_time(Decision) if REMOVAL in line.text]
+        """The log lines of agents that took a pod out of its Services."""
         self.acknowledged = values_by_kind(op for op in self.operations if op.outcome == "ok")
         self._zero = min(injections(self.faults), default=self.run.at)
 

@@ -9,7 +9,7 @@ import gc
 import math
 from collections.abc import Callable, Iterable, Iterator
 
-from chaos.checkers import acknowledged, authority, budget, disruption, gaps
+from chaos.checkers import acknowledged, authority, budget, disruption, gaps, recovery
 from chaos.checkers.history_index import HistoryIndex, injections, kind_of, last_mark
 from chaos.checkers.verdict import CHECKERS, Finding, Verdict
 from chaos.deadlines import DEADLINES
@@ -28,6 +28,7 @@ PLAIN: tuple[Callable[[HistoryIndex], list[Finding]], ...] = (
     authority.outside_newest_history,
     authority.promotion,
     disruption.failover,
+    disruption.removal,
     disruption.ended_session,
     disruption.bulk_load,
     budget.budget,
@@ -38,6 +39,7 @@ MEASURING: tuple[Callable[[HistoryIndex], tuple[list[Finding], dict[str, float]]
     authority.deposed_answer,
     lambda history: gaps.gaps(history, "write_gap"),
     lambda history: gaps.gaps(history, "read_gap"),
+    recovery.recovery,
     gaps.phases,
     gaps.redundancy,
 )
@@ -122,7 +124,11 @@ def _unserved(history: HistoryIndex) -> Iterator[str]:
         yield f"The experiment bounds ended_sessions, but no {PATIENT} workload ran."
     for name in history.run.bounds:
         gap, _, workload = name.partition(".")
-        if workload and workload not in (writers if gap == "write_gap" else readers):
+        if (
+            workload
+            and gap in ("write_gap", "read_gap")
+            and workload not in (writers if gap == "write_gap" else readers)
+        ):
             yield f"The experiment bounds {gap} of {workload}, but that workload did not run."
 
 

@@ -6,4 +6,4 @@ load_mb: 2048
 steady_s: 5
 faults:
   - {kind: disk-slow, on: all, hold_s: 5}    # and until the load has finished
-bounds: {failovers: 0, ended_sessions: 0, redundancy: healthy}
+bounds: {failovers: 0, ended_sessions: 0, redundancy: healthy, removals: 0}

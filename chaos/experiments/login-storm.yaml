@@ -4,4 +4,4 @@ workloads: {pgpool-patient: 5, pooled-patient: 5, direct-patient: 5}
 steady_s: 5
 faults:
   - {kind: login-storm, on: cluster, hold_s: 45}
-bounds: {failovers: 0, ended_sessions: 0, write_gap: 15, redundancy: healthy}
+bounds: {failovers: 0, ended_sessions: 0, write_gap: 15, redundancy: healthy, removals: 0}

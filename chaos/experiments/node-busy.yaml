@@ -4,4 +4,4 @@ workloads: {pgpool: 20, pgpool-session: 2, pgpool-read: 2, direct: 5, direct-ses
 steady_s: 5
 faults:
   - {kind: cpu-hog, on: primary, hold_s: 30}
-bounds: {write_gap: spared, read_gap: spared, redundancy: healthy}
+bounds: {write_gap: spared, read_gap: spared, redundancy: healthy, removals: 0}

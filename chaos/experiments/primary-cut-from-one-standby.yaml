@@ -4,7 +4,7 @@ workloads: {pgpool: 20, pgpool-session: 2, pgpool-read: 2, direct: 5, direct-ses
 steady_s: 5
 faults:
   - {kind: members-cut, on: primary<>other-standby, hold_s: 30}
-bounds: {write_gap: spared, read_gap: spared, redundancy: healthy}
+bounds: {write_gap: spared, read_gap: spared, redundancy: healthy, removals: 0}
 targets:
   write_gap.pgpool: {must: {p50: 1, p95: 2}, aim: {p50: 0.5, p95: 1}}
   write_gap.direct: {must: {p50: 1, p95: 2}, aim: {p50: 0.5, p95: 1}}

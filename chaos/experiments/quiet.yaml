@@ -2,7 +2,7 @@ name: quiet
 promise: "Without faults there is no failover and no downtime."
 workloads: {pgpool: 20, pgpool-session: 2, pgpool-read: 2, direct: 5, direct-session: 2, todos: 2, todos-read: 1, probe: 5}
 steady_s: 15
-bounds: {write_gap: spared, read_gap: spared}
+bounds: {write_gap: spared, read_gap: spared, removals: 0}
 targets:
   write_gap.pgpool: {must: {p50: 1, p95: 2}, aim: {p50: 0.5, p95: 1}}
   write_gap.direct: {must: {p50: 1, p95: 2}, aim: {p50: 0.5, p95: 1}}

@@ -108,6 +108,13 @@ anti-affinity-off:
   red: write-gap
   one_worker: true
 
+removal-off:
+  safety: removing unreachable pods from their Services
+  how: "failpoint removal-off: a pod on a dead node gets connections until Kubernetes notices"
+  change: {agents/postgres: {failpoints: {removal-off: true}}}
+  experiment: pool-node-cut
+  red: recovery
+
 key-off:
   safety: the demo application's idempotency keys
   how: TODO_KEYS_KEPT_H=0

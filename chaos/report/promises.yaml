@@ -1,13 +1,9 @@
 # The guarantees in docs/reference/results.md, in order. An experiment's own file has its `promise` unless one is given here.
-# lose: the experiment's label in the README's table. measured: a test's figures in `release`, entered by hand.
+# measured: a test's figures in `release`, entered by hand.
 - experiment: pod-lost
-  lose: primary pod killed
 - experiment: node-killed
-  lose: primary's node killed
 - experiment: node-cut
-  lose: primary's node cut off
 - experiment: drain
-  lose: primary's node drained
 - experiment: postmaster-killed
 - experiment: postmaster-paused
 - experiment: postgres-paused

@@ -1,6 +1,6 @@
 """`kube-flask chaos report`: write the HTML and JSON report, and with --publish the committed result pages.
 
-The figures in docs/reference/results.md and in the README's headline table come from results/results.jsonl only.
+The figures in docs/reference/results.md come from results/results.jsonl only.
 
 A series is a set of runs of one experiment under the same conditions. A history is the log of all events of one run.
 """
@@ -25,7 +25,6 @@ from chaos.report.html import TEMPLATES, as_json, chosen, pictures, render, typi
 from chaos.report.results import (
     MIN_RUNS_FOR_P95,
     Measured,
-    ReportError,
     Result,
     add,
     histories,
@@ -42,7 +41,6 @@ from chaos.report.results import (
 BUILD, LINES = Path("build", "chaos"), Path("results", "results.jsonl")
 """The folder of recorded runs and the committed results file, relative to the repository."""
 FILE = Path(__file__).parent / "promises.yaml"
-BEGIN, END = "<!-- promises:begin -->", "<!-- promises:end -->"
 PUBLISHED_TARGET = "kind"
 """The only target whose results are published."""
 BASELINE = "bitnami"
@@ -66,8 +64,6 @@ class Promise:
     experiment: str = ""
     promise: str = ""
     """The guarantee's text. Empty for an experiment, whose file has it."""
-    lose: str = ""
-    """What fails in the experiment, as the README's table names it. Experiments without it are not in that table."""
     tests: tuple[str, ...] = ()
     release: str = ""
     measured: str = ""
@@ -118,7 +114,6 @@ TEMPLATE_VARIABLES = {
     "seconds": seconds,
     "met": met,
 }
-"""Template variables shared by the results page and the README's table."""
 
 
 def _command(promise: Promise) -> str:
@@ -158,31 +153,6 @@ def page(
         kept=_passed_runs,
         **TEMPLATE_VARIABLES,
     )
-
-
-def headline(measured: Sequence[Measured], promises: Sequence[Promise]) -> str:
-    """Render the README's results table and the line below it that states the test conditions."""
-    shown, lost = newest(measured), [promise for promise in promises if promise.lose]
-    rows = [(one.lose, shown[one.experiment]) for one in lost if one.experiment in shown]
-    used = [each for _, each in rows]
-    return TEMPLATES.get_template("headline.md.j2").render(
-        rows=rows,
-        own=PUBLISHED_TARGET,
-        releases=[_release(each) for each in used],
-        cores=[run.cores for each in used for run in each.valid],
-        shares=[f"{each.series.clients:.0%}" for each in used],
-        lost=any("lost" in each.broken for each in used),
-        **TEMPLATE_VARIABLES,
-    )
-
-
-def between_markers(text: str, new: str) -> str:
-    """Replace the README's results table. Raises ReportError unless there is exactly one pair of markers."""
-    if text.count(BEGIN) != 1 or text.count(END) != 1 or text.index(BEGIN) > text.index(END):
-        raise ReportError(
-            f"README.md must hold one {BEGIN} and after it one {END}; the headline rows go between them."
-        )
-    return f"{text[: text.index(BEGIN)]}{BEGIN}\n{new}{text[text.index(END) :]}"
 
 
 # -- the command -----------------------------------------------------------------------------------
@@ -241,16 +211,10 @@ def write(measured: Sequence[Measured], experiments: Mapping[str, Experiment], f
 
 
 def publish(results: Sequence[Result], experiments: Mapping[str, Experiment], root: Path) -> None:
-    """Add new runs on kind to the committed results file, and regenerate the pages from that file.
-
-    Raises ReportError if the README lacks the markers for its table.
-    """
-    readme = root / "README.md"
-    between_markers(readme.read_text(), "")
+    """Add new runs on kind to the committed results file, and regenerate the pages from that file."""
     add((each for each in results if each.series.cluster == PUBLISHED_TARGET), root / LINES)
     shown = summarise(lines(root / LINES), experiments)
     _replace(root / "docs" / "reference" / "results.md", page(shown, known(), experiments))
-    _replace(readme, between_markers(readme.read_text(), headline(shown, known())))
     for each in html.newest(summarise(results, experiments)):
         pictured = (each.series.experiment, each.series.cluster) == (PICTURED, PUBLISHED_TARGET)
         if pictured and (run := typical(_with_histories(each))):

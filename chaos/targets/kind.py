@@ -21,6 +21,7 @@ from typing import Self
 
 from lightkube.codecs import load_all_yaml
 
+from chaos.clients.application import CONNECT
 from chaos.clients.generator import LocalLoad, build_workloads
 from chaos.clients.postgres import Endpoint, Login, parameters
 from chaos.clients.scheduling import at_once
@@ -33,6 +34,7 @@ from chaos.faults.heal import heal_all
 from chaos.faults.kind_nodes import DockerNodes
 from chaos.faults.kinds import KINDS, FaultKind
 from chaos.faults.logins import LOGIN_FAULTS, LOGIN_STORM, SLOW_LOGINS, LoginStorm, SlowLogins
+from chaos.faults.name_servers import DNS_FAULTS, NODE_CUT_SPARING_DNS, SparingDns
 from chaos.faults.pages import PAGE_CORRUPTED, PAGE_FAULTS, PageCorrupted
 from chaos.history import History
 from chaos.kube import COMPONENT, MANAGER, Kube, KubeError
@@ -49,6 +51,8 @@ from chaos.observers.watch import MachineLoad
 from chaos.settings import locked
 from chaos.targets import clients as platform
 from chaos.targets import health
+from chaos.targets.application_pod import APPLICATION as APPLICATION_WORKLOAD
+from chaos.targets.application_pod import ApplicationLoad, ApplicationPod, Services, load_image
 from chaos.targets.clients import ANY_POOL, TODO, Addresses, Clients, Role
 from chaos.targets.health import APPLICATION, Server
 from chaos.targets.kind_entry import TODO_PORT, Entry, find_entry
@@ -230,7 +234,10 @@ class KindTarget(KubernetesTarget):
         return facts_of(applied(folder(self._settings)), self._deployed_labels)
 
     def fault_kinds(self) -> Mapping[str, str]:
-        return {**super().fault_kinds(), **GROWTH, **LOGIN_FAULTS, **PAGE_FAULTS}
+        return {**super().fault_kinds(), **GROWTH, **LOGIN_FAULTS, **PAGE_FAULTS, **DNS_FAULTS}
+
+    def workload_kinds(self) -> Mapping[str, str]:
+        return {**super().workload_kinds(), **APPLICATION_WORKLOAD}
 
     def fault(self, kind: str, on: str) -> Fault:
         if kind in GROWTH:
@@ -238,6 +245,8 @@ class KindTarget(KubernetesTarget):
                 self._settings, self.access.kube, partial(self.access.monitor.line, PGPOOL_PORT)
             )
             return Growth(members, kind, len(self.facts().members))
+        if kind == NODE_CUT_SPARING_DNS:
+            return SparingDns(self.control, super().fault("node-cut", on))
         if kind == SLOW_LOGINS:
             return SlowLogins(parameters(self.access.clients.direct, self._superuser()))
         if kind == PAGE_CORRUPTED:
@@ -282,8 +291,22 @@ class KindTarget(KubernetesTarget):
         access = self.access
         # Use a fresh copy, which has no writers of an earlier run and the current pooler addresses.
         clients = replace(access.clients, pooled=access.pooled())
-        workloads = build_workloads(clients.make, rates)
-        return lambda history: LocalLoad(workloads, history, run)
+        workloads = build_workloads(clients.make, {k: rate for k, rate in rates.items() if k != CONNECT})
+        if CONNECT not in rates:
+            return lambda history: LocalLoad(workloads, history, run)
+        pod = self.application_pod()
+        return lambda history: ApplicationLoad(
+            pod, rates[CONNECT], run, history, LocalLoad(workloads, history, run) if workloads else None
+        )
+
+    def application_pod(self) -> ApplicationPod:
+        """Describe the pod of the workload `application`, and load its image. Raises TargetError."""
+        [image] = self.access.kube.images("statefulset", "postgres")[:1]
+        services = Services(
+            "pgpool-rw", (5432, 6432), "pgpool-ro", APPLICATION if self.has_application else ""
+        )
+        node = load_image(self._settings, image)
+        return ApplicationPod(self.access.kube, node, image, services, self.access.clients.login())
 
     def observers(self) -> Sequence[Observer]:
         access = self.access
@@ -348,13 +371,17 @@ class KindTarget(KubernetesTarget):
 
     def _agents(self) -> list[str]:
         """Return the problems that `ha status` reports in the first instance. Raises KubeError and FaultError."""
+        members = self.access.clients.members
+        return health.judge_agents(self.run_in(members[0], health.STATUS), members[0], len(members))
+
+    def run_in(self, member: str, script: str) -> str:
+        """Run a shell script in an instance's container, and return its output. Raises KubeError and FaultError."""
         access = self.access
-        pod = access.kube.pod(access.clients.members[0])
+        pod = access.kube.pod(member)
         # Use ctr instead of the API server's exec. After an exec, lightkube 1.0.1 leaves a thread reading from the
         # closed file descriptor, which steals data from the next connection that reuses it.
         enter = ["ctr", "--namespace=k8s.io", "tasks", "exec", f"--exec-id=status-{uuid.uuid4().hex[:12]}"]
-        output = access.control.nodes.run(pod.node, [*enter, pod.container_id, "sh", "-c", health.STATUS])
-        return health.judge_agents(output, pod.name, len(access.clients.members))
+        return access.control.nodes.run(pod.node, [*enter, pod.container_id, "sh", "-c", script])
 
     def present(self, run: str) -> Iterator[Present]:
         return platform.present(self.access.clients, run)

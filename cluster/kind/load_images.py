@@ -1,7 +1,7 @@
 """Loads the kube-flask images into the kind nodes, after building those whose sources changed."""
 
 import json
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 
 from cluster.images import builder
 from cluster.kind import kind_cluster
@@ -54,8 +54,8 @@ def missing_images(wanted: list[str], present: Mapping[str, str]) -> dict[str, l
     return {image: nodes for image, nodes in missing.items() if nodes}
 
 
-def load(shell: Shell, settings: Settings, images: list[str]) -> int:
-    """Load images into the workload nodes that lack them, and return the number of images loaded.
+def load(shell: Shell, settings: Settings, images: list[str], into: Sequence[str] = ()) -> int:
+    """Load images into the nodes that lack them, by default the workload nodes, and return the number of images loaded.
 
     Raises:
         StepFailed: the load failed.
@@ -63,7 +63,8 @@ def load(shell: Shell, settings: Settings, images: list[str]) -> int:
     """
     list_images = ["ctr", "--namespace", "k8s.io", "images", "ls", "--quiet"]
     present = {
-        node: shell.require_output(["docker", "exec", node, *list_images]) for node in settings.workload_nodes
+        node: shell.require_output(["docker", "exec", node, *list_images])
+        for node in into or settings.workload_nodes
     }
     missing = missing_images(images, present)
     if not missing:

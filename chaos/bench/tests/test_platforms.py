@@ -35,7 +35,7 @@ def cluster():
 
 @pytest.fixture(params=["kube-flask", "Patroni"])
 def platform(request, cluster, monkeypatch):
-    found = Patroni(cluster.control(), "127.0.0.1", "secret", "4.0.7")
+    found = Patroni(cluster.control(), "127.0.0.1", "secret", "4.0.7", None)
     if request.param == "kube-flask":
         access = SimpleNamespace(clients=replace(found.clients, sslmode="disable"), monitor=found.monitor)
         found = KubeFlask(None)

@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from chaos.bench import records, report, tables
-from chaos.bench.plan import IDLE, OURS, OVERHEAD, PATRONI, ROUTES, SIZE
+from chaos.bench.plan import IDLE, OURS, OVERHEAD, PATRONI, RECOVERY, ROUTES, SIZE
 from chaos.bench.tests.made import SETUP, record, runs
 from chaos.report.results import ReportError
 
@@ -74,6 +74,17 @@ def test_the_page_says_where_patroni_is_better():
     assert "| read-only | 1,000 | 600 | 450 | 500 | 990 | 0.60 (**missed** 0.7) | 0.90 | 1 |" in text
 
 
+def test_the_summary_leads_with_the_slowest_client_of_each_run():
+    times = [{"connections": 3, "sessions": 9, "http": 4}, {"connections": 3, "sessions": 1, "http": 5}]
+    ours = [record("pod-lost", OURS, {f"recovery.{k}": v for k, v in one.items()}, RECOVERY) for one in times]
+    theirs = record("pod-lost", PATRONI, {"recovery.connections": 2, "recovery.sessions": 1}, RECOVERY)
+    shown = [*BOTH, *ours, theirs]
+    row = "| primary pod killed | 7.00 s (2) | 2.00 s (1) | 0.60 s (2) | 3.60 s (2) |"
+    assert tables.summary(shown).splitlines()[2:] == [row]
+    assert tables.patroni_is_better(shown) == ["recovery time (primary pod killed)"]
+    assert "| Patroni | 2.00 s (max 2.00 s) | 1.00 s (max 1.00 s) |  | 1 | 0 |" in tables.recovery(shown)
+
+
 def test_the_sizes_of_one_measurement_are_listed_together():
     cases = [("clone at 10 GB", 50), ("full backup at 2 GB", 7), ("clone at 2 GB", 9)]
     shown = [record(case, OURS, {"seconds": took}, SIZE) for case, took in cases]
@@ -116,7 +127,7 @@ def test_publishing_keeps_each_run_of_the_newest_release_once(root):
         text = (root / page).read_text()
         assert text.startswith("before\n")
         assert text.endswith(f"{report.END}\nafter\n")
-        assert tables.downtime(BOTH) in text
+        assert (tables.summary if page == "README.md" else tables.downtime)(BOTH) in text
     assert ">median 3.60 s<" in (root / "docs/images" / report.CHART).read_text()
 
 

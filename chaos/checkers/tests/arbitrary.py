@@ -31,6 +31,9 @@ BOUNDS = {
     "promotions": (0.0, 2.0),
     "failovers": (0.0, 1.0),
     "ended_sessions": (0.0, 1.0),
+    "removals": (0.0, 1.0),
+    "recovery.connections": (1.0, 4.0),
+    "recovery.sessions": (1.0, 4.0),
 }
 
 
@@ -47,7 +50,9 @@ def when(rng: Random) -> float:
 
 
 def operation(rng: Random, value: str) -> Operation:
-    workload = rng.choice(("w", "w", "w", "x", "todos", "probe@a", "bulk@import"))
+    workload = rng.choice(
+        ("w", "w", "w", "x", "todos", "probe@a", "bulk@import", "application", "application-session")
+    )
     outcome, server = (
         rng.choice(("ok", "ok", "ok", "unknown", "fail")),
         rng.choice(("", "a", "a", "b", "b", "c", "z")),
@@ -89,6 +94,7 @@ SAID = (
     "ha.node WARNING: decision step down: nobody hears it; immediate stop",
     "ha.watchdog WARNING: decision end primary: its agent hangs; SIGQUIT to postmaster 7",
     "ha.node: decision stand with 4.1",
+    "WARNING ha.presence: decision remove: p leaves its Services, because it is silent",
 )
 
 

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Sized
 from typing import Any
 
-from chaos.checkers import acknowledged, authority, budget, disruption, gaps
+from chaos.checkers import acknowledged, authority, budget, disruption, gaps, recovery
 from chaos.checkers.history_index import HistoryIndex
 from chaos.checkers.tests import reference as slow
 from chaos.checkers.tests import reference_time as slow_time
@@ -25,10 +25,12 @@ FAST: dict[str, Callable[[Any], Any]] = {
     "deposed-answer": lambda history: authority.deposed_answer(history),
     "promotion": lambda history: authority.promotion(history),
     "failover": lambda history: disruption.failover(history),
+    "removal": lambda history: disruption.removal(history),
     "ended-session": lambda history: disruption.ended_session(history),
     "bulk-load": lambda history: disruption.bulk_load(history),
     "write-gap": lambda history: gaps.gaps(history, "write_gap"),
     "read-gap": lambda history: gaps.gaps(history, "read_gap"),
+    "recovery": lambda history: recovery.recovery(history),
     "redundancy": lambda history: gaps.redundancy(history),
     "budget": lambda history: budget.budget(history),
     "eviction": lambda history: budget.eviction(history),
@@ -46,10 +48,12 @@ SLOW: dict[str, Callable[[Events], Any]] = {
     "deposed-answer": slow_time.deposed_answer,
     "promotion": slow_time.promotion,
     "failover": slow_time.failover,
+    "removal": slow_time.removal,
     "ended-session": slow_time.ended_session,
     "bulk-load": slow_time.bulk_load,
     "write-gap": lambda events: slow_time.gaps(events, Operation, "write_gap"),
     "read-gap": lambda events: slow_time.gaps(events, Read, "read_gap"),
+    "recovery": slow_time.recovery,
     "redundancy": slow.redundancy,
     "budget": slow.budget,
     "eviction": slow.eviction,

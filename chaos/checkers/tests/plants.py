@@ -170,6 +170,23 @@ def a_standby_starts_an_election_without_need(rng: Random, events: Events) -> No
     events.append(Decision("postgres-1", events[-1].at, "ha.node: decision stand with 4.1: alone"))  # type: ignore[union-attr]
 
 
+@found_by("removal")
+def a_slow_pod_is_removed(rng: Random, events: Events) -> None:
+    bound(events, removals=0)
+    text = "WARNING ha.presence: decision remove: todo-1 leaves its Services, because it is silent"
+    events.append(Decision("postgres-1", events[-1].at, text))  # type: ignore[union-attr]
+
+
+@found_by("recovery")
+def some_connections_fail_long_after_writes_are_back(rng: Random, events: Events) -> None:
+    bound(events, **{"recovery.connections": 0.5})
+    for op in of(events, Operation):
+        if op.workload == "pgpool":
+            change(events, op, replace(op, workload="application"))
+    at = max(mark.at for mark in of(events, FaultMark) if mark.action == "inject") + 1
+    events.insert(1, Operation("application", "late", at, at, at + 0.1, "fail"))
+
+
 @found_by("ended-session")
 def the_platform_closes_a_session(rng: Random, events: Events) -> None:
     bound(events, ended_sessions=0)

@@ -135,6 +135,35 @@ def failover(events: Events) -> list[object]:
     ]
 
 
+def _removals(events: Events) -> list[Decision]:
+    return [e for e in events if isinstance(e, Decision) and "decision remove" in e.text]
+
+
+def removal(events: Events) -> list[Decision]:
+    removed = _removals(events)
+    return removed if len(removed) > run_of(events).bounds.get("removals", math.inf) else []
+
+
+def recovery(events: Events) -> tuple[list[str], dict[str, float]]:
+    faults = [e.at for e in events if isinstance(e, FaultMark) and e.action == "inject"]
+    figures = {}
+    for name, workloads in (
+        ("recovery.connections", ("application", "application-read")),
+        ("recovery.sessions", ("application-session",)),
+        ("recovery.http", ("todos-application",)),
+    ):
+        attempts = [e for e in events if isinstance(e, Operation | Read) and e.workload in workloads]
+        if faults and attempts:
+            bad = [e for e in attempts if e.outcome != "ok" or e.completed - e.intended > 2]
+            end = max(faults + [e.completed if "sessions" in name else e.sent for e in bad])
+            works = any(e.sent > end for e in attempts if e not in bad)
+            figures[name] = end - max(faults) if works else math.inf
+    late = [name for name, took in figures.items() if took > run_of(events).bounds.get(name, math.inf)]
+    if faults and (last := max([e.at for e in _removals(events)], default=-1) - max(faults)) > 0:
+        figures["until.removed"] = last
+    return late, figures
+
+
 def ended_session(events: Events) -> list[Operation]:
     ended = [e for e in events if isinstance(e, Operation) and "session ended" in e.error]
     return ended if len(ended) > run_of(events).bounds.get("ended_sessions", math.inf) else []

@@ -14,8 +14,6 @@ from chaos.report.results_page import report
 from chaos.report.tests.results import LOST, result
 from chaos.report.tests.simulator import failover
 
-README = "# x\n<!-- promises:begin -->\n<!-- promises:end -->\n"
-
 
 def arguments_of(*arguments: str) -> argparse.Namespace:
     return _parser("chaos").parse_args(["report", *arguments])
@@ -23,10 +21,9 @@ def arguments_of(*arguments: str) -> argparse.Namespace:
 
 @pytest.fixture
 def root(tmp_path: Path) -> Path:
-    """An empty repository with the README markers and the folders that --publish writes to."""
+    """An empty repository with the folders that --publish writes to."""
     for folder in ("reference", "images"):
         (tmp_path / "docs" / folder).mkdir(parents=True)
-    (tmp_path / "README.md").write_text(README)
     return tmp_path
 
 
@@ -49,7 +46,6 @@ def test_publish_writes_the_report_and_the_committed_pages(root: Path, history: 
     assert report(root, arguments_of(str(history), "--out", str(root / "out"), "--publish")) == 0
     assert "pod-lost on postgres-0: longest downtime" in (root / "out/report.html").read_text()
     assert json.loads((root / "out/report.json").read_text())["measured"]
-    assert "| primary pod killed |" in (root / "README.md").read_text()
     assert "| 1 of 1 |" in (root / "docs/reference/results.md").read_text()
     assert (root / "docs/images/failover.svg").read_text().startswith("<svg")
     assert [run.series.experiment for run in lines(root / results_page.LINES)] == ["pod-lost"]

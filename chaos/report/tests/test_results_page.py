@@ -3,22 +3,20 @@ from pathlib import Path
 import pytest
 
 from chaos.experiment import load, names
-from chaos.report.results import Measured, ReportError, Result, lines, summarise
+from chaos.report.results import Measured, Result, lines, summarise
 from chaos.report.results_page import (
     COMMANDS,
     LINES,
     MIN_RUNS_FOR_MEDIAN,
     Promise,
-    between_markers,
     current,
-    headline,
     known,
     newest,
     page,
 )
 from chaos.report.tests.results import EXPERIMENTS, LOST, measured, result
 
-POD = Promise(experiment="pod-lost", lose="the primary's pod")
+POD = Promise(experiment="pod-lost")
 ROOT = Path(__file__).parents[3]
 AGAIN = "`kube-flask chaos report --publish` writes it"
 
@@ -83,25 +81,6 @@ def test_experiment_missing_from_promises_yaml_is_still_listed() -> None:
     assert "A pod may vanish." in page(measured(result()), [], EXPERIMENTS)
 
 
-def test_readme_table_shows_median_p95_and_conditions() -> None:
-    figures = {"write_gap.pgpool": 2.0, "write_gap.todos": 3.0}
-    text = headline(measured(*(result(number=n, figures=figures) for n in range(2))), [POD])
-    assert "| the primary's pod | 2.0 / 2.0 s | 3.0 / 3.0 s |" in text
-    assert "Release 0.1.0, 2 runs each on kind, 2 cores, profile `fast`, 100% of an" in text
-    assert "**acknowledged writes were lost**" in headline(measured(result(findings=(LOST,))), [POD])
-
-
-def test_only_what_is_between_the_markers_changes() -> None:
-    readme = "a\n<!-- promises:begin -->\nold\n<!-- promises:end -->\nb\n"
-    assert between_markers(readme, "new\n") == readme.replace("old", "new")
-
-
-@pytest.mark.parametrize("readme", ["", "<!-- promises:end --><!-- promises:begin -->"])
-def test_a_readme_without_its_markers_is_refused(readme: str) -> None:
-    with pytest.raises(ReportError, match="promises:begin"):
-        between_markers(readme, "new\n")
-
-
 @pytest.mark.parametrize("promise", known(), ids=lambda promise: promise.experiment or promise.promise)
 def test_every_promise_names_an_existing_experiment_or_test(promise: Promise) -> None:
     assert promise.experiment in {*names(), *COMMANDS, ""}
@@ -117,11 +96,6 @@ def committed() -> list[Measured]:
 def test_committed_results_page_is_up_to_date(committed: list[Measured]) -> None:
     experiments = {name: load(name) for name in names()}
     assert (ROOT / "docs/reference/results.md").read_text() == page(committed, known(), experiments), AGAIN
-
-
-def test_readme_table_is_up_to_date(committed: list[Measured]) -> None:
-    readme = (ROOT / "README.md").read_text()
-    assert readme == between_markers(readme, headline(committed, known())), AGAIN
 
 
 def test_only_runs_on_kind_are_published(committed: list[Measured]) -> None:
