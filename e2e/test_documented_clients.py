@@ -1,5 +1,6 @@
 """The examples of docs/how-to/connect.md work unmodified on a declared database, and survive a failover."""
 
+import json
 import shlex
 from collections.abc import Iterator
 from contextlib import ExitStack
@@ -17,6 +18,8 @@ from e2e.conftest import BUILD, Measured
 from e2e.support.kubectl import Kubectl, changed
 from e2e.support.platform import primary, wait_new_primary
 from e2e.support.waiting import eventually
+from ha.databases.client_host import SETTLED_S
+from ha.net.tls import CA_FILE, MOUNTED
 
 pytestmark = pytest.mark.only_on("kind")
 
@@ -97,6 +100,29 @@ def test_psql_connects_with_only_the_secrets_url(
     pod = databases.target.facts().members[0]
     output = kubectl("exec", pod, "--container=postgres", "--", "env", *variables, "sh", "-c", script)
     assert output.split() == [f"shop|shop|{expected}"]
+
+
+@pytest.mark.parametrize("key", ["LIBPQ_URL", "LIBPQ_URL_POOLED", "LIBPQ_URL_RO"])
+def test_a_client_can_verify_the_secrets_host(databases: Declared, kubectl: Kubectl, key: str) -> None:
+    url = f"{databases.secret('shop')[key]}&sslmode=verify-full&sslrootcert={MOUNTED / CA_FILE}"
+    pod = databases.target.facts().members[0]
+    output = kubectl("exec", pod, "--container=postgres", "--", "psql", url, "-qAtc", "SELECT current_user")
+    assert output.split() == ["shop"]
+
+
+@pytest.mark.full
+def test_a_secret_of_an_earlier_release_gets_the_new_host_and_keys(
+    databases: Declared, kubectl: Kubectl
+) -> None:
+    wanted = databases.secret("blog")
+    assert wanted["host"].startswith("pgpool-rw.")
+    added = [key for key in wanted if "libpq" in key.lower() or key == "PGCONNECT_TIMEOUT"]
+    earlier = {key: text.replace("pgpool-rw.", "pgpool.") for key, text in wanted.items() if key not in added}
+    patch = {"data": dict.fromkeys(added), "stringData": earlier}
+    kubectl("patch", "secret", "db-blog", "--type=merge", "--patch", json.dumps(patch))
+    eventually(
+        lambda: databases.secret("blog"), lambda found: found == wanted, within=SETTLED_S + PROPAGATED_S
+    )
 
 
 def test_an_application_sees_its_own_database_only(databases: Declared) -> None:

@@ -120,7 +120,7 @@ class Settings:
         ),
     ] = ""
     """A prefix for the names of all objects, so that a namespace can hold several deployments: with `shop`, clients
-    connect to `shop-pgpool`. It cannot be changed later, because another name is a new, empty deployment.
+    connect to `shop-pgpool-rw`. It cannot be changed later, because another name is a new, empty deployment.
     """
     patches: Patches = field(default_factory=dict)
     """Changes to the generated objects by `Kind/name`, for environment variables, volumes, sidecars, affinity and

@@ -1,7 +1,9 @@
 """PostgresCluster and TodoApp in a user's chart. Synthesis is slow, so most tests share one chart."""
 
+import json
 from collections import Counter
 from types import SimpleNamespace
+from urllib.parse import urlencode
 
 import pytest
 
@@ -119,6 +121,16 @@ def test_hosts_and_ports_are_those_of_the_services(store):
     assert {shop.port, shop.pooled_port} <= ports(shop.host)
     assert all(shop.port in ports(host) for host in (shop.read_only_host, *shop.instance_hosts))
     assert ports(store.todo.host) == {store.todo.port}
+
+
+def test_the_client_options_are_those_in_the_secrets(store):
+    shop = store.shop
+    files = store.docs[store.names.index("ConfigMap/shop-create-secret")]["data"]
+    keys = json.loads(files["role-keys.json"])
+    assert keys["host"] == shop.host
+    assert keys["LIBPQ_URL"].endswith(f"?{urlencode(shop.libpq_options)}")
+    assert f"?{urlencode(shop.jdbc_options)}&" in keys["JDBC_URL"]
+    assert shop.client_sysctls["net.ipv4.tcp_keepalive_time"] == shop.libpq_options["keepalives_idle"]
 
 
 def test_each_role_has_the_secret_that_the_job_creates(store):

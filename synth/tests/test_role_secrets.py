@@ -1,6 +1,7 @@
 """The address and the timeouts in the roles' Secrets, in a new installation and after an upgrade."""
 
 import json
+from pathlib import Path
 
 import pytest
 from psycopg2.extensions import parse_dsn
@@ -12,7 +13,7 @@ from ha.databases.role_secrets import RoleSecrets, filled
 from ha.databases.tests.test_role_secrets import Server
 from ha.net import tls, x509
 from ha.tests.certificates import DAY, NOW, OURS, mount
-from synth.client_options import LIBPQ_OPTIONS
+from synth.client_options import JDBC_OPTIONS, KEEPALIVE_SYSCTLS, LIBPQ_OPTIONS
 from synth.constructs import agent_config, certificates
 from synth.constructs.role_secrets import databases_json, secrets
 from synth.settings.load import from_mapping
@@ -47,6 +48,13 @@ def test_only_the_urls_for_libpq_and_jdbc_have_timeouts(endpoint):
     jdbc = "connectTimeout=5&tcpKeepAlive=true&user=shop&password=a%2Fb%26c"
     assert keys[f"JDBC_URL{suffix}"].endswith(jdbc)
     assert keys["PGCONNECT_TIMEOUT"] == "5"
+
+
+def test_the_manual_lists_the_options():
+    page = (Path(__file__).parents[2] / "docs" / "how-to" / "connect.md").read_text()
+    listed = [f"`{name}={value}`" for name, value in {**LIBPQ_OPTIONS, **JDBC_OPTIONS}.items()]
+    listed += [f'{{name: {name}, value: "{value}"}}' for name, value in KEEPALIVE_SYSCTLS.items()]
+    assert [one for one in listed if one not in page] == []
 
 
 @pytest.mark.parametrize("name", ["", "pgpool", "a" * 36])
