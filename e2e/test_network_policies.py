@@ -60,7 +60,7 @@ STRICT: dict[str, set[str]] = {
     "prometheus": AGENTS | {"todo:9100"},
     "copy": {"backup:8432"},
     "foreigner": set(),
-    "postgres": DATABASE | AGENTS | {"backup:8432"},
+    "postgres": DATABASE | AGENTS | {"backup:8432", "todo:8000"},
     "pgpool": DATABASE | AGENTS,
     "todo": DATABASE - {"postgres:5432"} | AGENTS,
 }

@@ -1,13 +1,15 @@
 """When a node stops answering, its pods leave their Services, and an operator can replace the node for good."""
 
-import json
 import re
 import time
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, nullcontext
 from pathlib import Path
 
 import pytest
+from lightkube import ApiError, Client, KubeConfig
+from lightkube.config.models import User
+from lightkube.resources.core_v1 import Pod
 
 from chaos.deadlines import DEADLINES
 from chaos.faults.control import Control
@@ -18,7 +20,7 @@ from chaos.targets.kind import KindTarget
 from cluster.settings import Settings
 from e2e.conftest import MULTI_NODE, Measured
 from e2e.support.documented import ROOT, CommandRunner
-from e2e.support.kubectl import Kubectl, Refused
+from e2e.support.kubectl import Kubectl
 from e2e.support.platform import primary, psql, switch_over, wait_healthy
 from e2e.support.waiting import eventually
 
@@ -70,15 +72,32 @@ def pod_network(control: Control, node: str) -> list[NodeRules]:
     return [NodeRules(node, (Rule(True, f"-d {pods}"), Rule(False, f"-s {pods}")))]
 
 
+@pytest.fixture(scope="module")
+def as_agent(settings: Settings, kubectl: Kubectl) -> Iterator[Client]:
+    """An API client with the instances' rights. `kubectl patch` would also need the right to read the pod."""
+    config = KubeConfig.from_file(settings.kubeconfig).get(settings.context)
+    user = User(token=kubectl("create", "token", "postgres").strip())
+    client = Client(
+        KubeConfig.from_one(cluster=config.cluster, user=user), settings.namespace, trust_env=False
+    )
+    yield client
+    client.close()
+
+
 @pytest.mark.no_faults
+@MULTI_NODE
 @pytest.mark.parametrize(
     ("component", "patch", "is_allowed"),
     [
         ("pgpool", UNREADY | {"metadata": {"annotations": {"kube-flask/unreachable": "10.0.0.1"}}}, True),
         ("postgres", {"metadata": {"annotations": {"kube-flask/away": "postgres-9"}}}, True),
         ("postgres", UNREADY, False),
-        ("create-secret", UNREADY, False),
-        ("pgpool", {"status": {"podIP": "10.0.0.1", "podIPs": [{"ip": "10.0.0.1"}]}}, False),
+        ("backup", UNREADY, False),
+        (
+            "pgpool",
+            {"status": {"podIP": "10.0.0.1", "podIPs": [{"ip": "10.0.0.1"}, {"$patch": "replace"}]}},
+            False,
+        ),
         (
             "pgpool",
             {"status": {"conditions": [{"type": "Ready", "status": "True", "reason": "Agent"}]}},
@@ -91,24 +110,11 @@ def pod_network(control: Control, node: str) -> list[NodeRules]:
     ],
 )
 def test_the_agents_may_only_make_pooler_and_todo_pods_unready(
-    settings: Settings, kubectl: Kubectl, component: str, patch: object, is_allowed: bool
+    target: KindTarget, as_agent: Client, component: str, patch: object, is_allowed: bool
 ) -> None:
-    pods = kubectl("get", "pods", f"--selector=app.kubernetes.io/name={component}", "--output=name").split()
-    as_agent = f"--as=system:serviceaccount:{settings.namespace}:postgres"
-    command = (
-        "patch",
-        pods[0],
-        "--subresource=status",
-        "--dry-run=server",
-        as_agent,
-        "-p",
-        json.dumps(patch),
-    )
-    if is_allowed:
-        kubectl(*command)
-    else:
-        with pytest.raises(Refused, match="the agents may only"):
-            kubectl(*command)
+    pod = target.control.kube.pods(component)[0].name
+    with nullcontext() if is_allowed else pytest.raises(ApiError, match="the agents may only"):
+        as_agent.patch(Pod.Status, pod, patch, dry_run=True)
 
 
 @pytest.mark.full

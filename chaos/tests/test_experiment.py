@@ -5,9 +5,11 @@ from typing import Any
 import pytest
 import yaml
 
+from chaos.clients.application import CONNECT
 from chaos.deadlines import DEADLINES
 from chaos.experiment import Experiment, ExperimentError, load, names
 from chaos.faults.logins import LOGIN_FAULTS
+from chaos.faults.name_servers import DNS_FAULTS
 from chaos.faults.pages import PAGE_FAULTS
 from chaos.faults.plan import clash
 from chaos.targets.clients import SUMMARIES
@@ -18,7 +20,7 @@ from chaos.targets.kind import KindTarget
 from chaos.targets.kubernetes import Snapshot, aim
 
 KINDS = KindTarget.kinds
-UNAIMED = {COMMAND, *LOGIN_FAULTS, *PAGE_FAULTS}
+UNAIMED = {COMMAND, *LOGIN_FAULTS, *PAGE_FAULTS, *DNS_FAULTS}
 EVERY = pytest.mark.parametrize("experiment", [load(name) for name in names()], ids=names())
 GOOD: dict[str, Any] = {"name": "x", "promise": "Nothing is lost.", "workloads": {"pgpool": 20}}
 
@@ -130,7 +132,7 @@ def test_unknown_name_suggests_the_nearest_or_lists_all() -> None:
 
 @EVERY
 def test_every_experiment_uses_known_workloads_and_faults(experiment: Experiment) -> None:
-    assert set(experiment.workloads) <= {*SUMMARIES, *WORKLOADS}
+    assert set(experiment.workloads) <= {*SUMMARIES, *WORKLOADS, CONNECT}
     for step in experiment.faults:
         assert step.kind in {*KINDS, *UNAIMED}
         assert step.kind == COMMAND or step.hold_s > 0 or KINDS[step.kind].heals_itself

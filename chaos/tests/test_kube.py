@@ -225,7 +225,7 @@ class FailingDelete:
 def test_delete_labelled_ignores_only_not_found_errors() -> None:
     kube = object.__new__(Kube)
     kube._client = cast(Client, FailingDelete(404))
-    assert kube.delete_labelled({"a": "b"}) == ["chaos-pgpool", "chaos-pgpool"]
+    assert kube.delete_labelled({"a": "b"}) == ["chaos-pgpool"] * 3
     kube._client = cast(Client, FailingDelete(403))
     with pytest.raises(KubeError, match=r"Cannot delete the Services of .*: 403 because"):
         kube.delete_labelled({"a": "b"})

@@ -114,7 +114,9 @@ def test_a_copy_with_another_name_may_reach_the_backup_volume(named: Platform) -
 def test_a_source_is_a_namespace_or_a_cidr_range(named: Platform) -> None:
     prometheus = {"namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": "prometheus"}}}
     assert peers(named, "exporter", 9187) == [prometheus]
-    assert peers(named, "todo", 8000) == [{"ipBlock": {"cidr": "::/0"}}]
+    instances, *browsers = peers(named, "todo", 8000)
+    assert instances["podSelector"]["matchExpressions"][0]["values"] == ["postgres"]
+    assert browsers == [{"ipBlock": {"cidr": "::/0"}}]
     for doc in named.of_kind("NetworkPolicy"):
         valid(json.dumps(doc), OLDEST)
 

@@ -75,7 +75,10 @@ def test_configured_instances_are_the_pods_of_the_stateful_set(platform: Platfor
 def test_the_application_connects_to_the_poolers(platform: Platform) -> None:
     pools = f"pgpool.{platform.settings.namespace}.svc.{platform.settings.cluster_domain}"
     assert config(platform)["pools"] == pools
-    assert dsn(platform) == f"postgresql+psycopg2://todo@{pools}:5432/todo?sslmode=prefer"
+    assert (
+        dsn(platform)
+        == f"postgresql+psycopg2://todo@{pools.replace('.', '-rw.', 1)}:5432/todo?sslmode=prefer"
+    )
 
 
 def test_the_cluster_page_queries_every_agent_with_the_read_only_token(platform: Platform) -> None:
@@ -86,7 +89,9 @@ def test_the_cluster_page_queries_every_agent_with_the_read_only_token(platform:
     )
     hosts = [agent_config["members"][0].replace("-0.", f"-{ordinal}.") for ordinal in range(5)]
     assert [agent.host for agent in requested.cluster_members] == hosts
-    assert [agent.host for agent in requested.cluster_pools] == [agent_config["pools"]]
+    assert [agent.host for agent in requested.cluster_pools] == [
+        agent_config["pools"].replace(".", "-peers.", 1)
+    ]
     assert {agent.port for agent in (*requested.cluster_members, *requested.cluster_pools)} == {
         agent_config["agent_port"]
     }

@@ -8,6 +8,7 @@ from dataclasses import asdict, replace
 import pytest
 
 from chaos.faults.kinds import KINDS
+from chaos.faults.name_servers import DNS_FAULTS
 from chaos.mutants.table import (
     MARK,
     MUTANTS,
@@ -38,7 +39,7 @@ GAPS = {
 def test_mutants_experiment_uses_supported_faults(mutant: Mutant) -> None:
     experiment = experiment_of(mutant)
     assert experiment.faults
-    assert {step.kind for step in experiment.faults} <= {*KINDS, *GROWTH}
+    assert {step.kind for step in experiment.faults} <= {*KINDS, *GROWTH, *DNS_FAULTS}
 
 
 @EVERY

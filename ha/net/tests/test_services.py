@@ -62,7 +62,7 @@ def test_a_slow_api_gets_one_request_whose_answer_serves_the_next_caller(
 
 
 def test_the_pooler_pods_come_from_the_api_else_from_dns(use: Callable[[Get], None]) -> None:
-    use({"endpoints/pgpool": ENDPOINTS}.__getitem__)
+    use({"endpoints/pgpool-peers": ENDPOINTS}.__getitem__)
     assert pool_addresses(parse()) == ["10.0.0.2", "10.0.0.3"]
     use(forbidden)
     assert pool_addresses(parse()) == CACHED
