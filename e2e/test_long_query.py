@@ -1,10 +1,12 @@
-"""Long queries on standbys are not cancelled by VACUUM, and do not delay a failover."""
+"""Long queries on standbys neither block the primary nor delay a failover, and can be protected from VACUUM."""
 
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
+from dataclasses import replace
 from functools import partial
+from pathlib import Path
 
 import psycopg2
 import pytest
@@ -12,10 +14,16 @@ import pytest
 from chaos.clients.postgres import Endpoint
 from chaos.deadlines import DEADLINES
 from chaos.targets.kind import KindTarget
+from cluster import manifests
+from cluster.deploy import APPLY
+from cluster.settings import Settings
+from cluster.shell import Shell
 from e2e.conftest import Recorded
 from e2e.support.kubectl import Kubectl
 from e2e.support.platform import log_in, primary, psql, query, wait_new_primary
+from e2e.support.release import image_tag_settings
 from e2e.support.waiting import eventually
+from e2e.test_postgres_parameters import RELOADED_S
 
 TABLE = "chaos_long_query"
 SECONDS = 60
@@ -47,6 +55,42 @@ def table(target: KindTarget) -> Iterator[str]:
     write(f"DROP TABLE {TABLE}")
 
 
+def test_a_reader_on_a_standby_does_not_block_the_primary(target: KindTarget, table: str) -> None:
+    name, clients = primary(target).name, target.access.clients
+    standby = next(clients.of(instance) for instance in clients.members if instance != name)
+    query(target, clients.of(name), "todo-rw", f"ALTER TABLE {table} SET (autovacuum_enabled = off)")
+    time.sleep(NOTICED_S)
+    with closing(log_in(target, standby, "todo-ro")) as dump, dump.cursor() as cursor:
+        cursor.execute(f"BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT count(*) FROM {table}")
+        time.sleep(NOTICED_S)
+        query(target, clients.of(name), "todo-rw", f"BEGIN; LOCK TABLE {table} NOWAIT; COMMIT")
+
+
+@pytest.fixture(params=["vacuum_truncate", "lock_tables_for_standbys"])
+def protection(
+    request: pytest.FixtureRequest,
+    target: KindTarget,
+    settings: Settings,
+    kubectl: Kubectl,
+    tmp_path: Path,
+    table: str,
+) -> Iterator[None]:
+    """Keep VACUUM from truncating the table while a standby reads it, in each way that the manual gives."""
+    if request.param == "vacuum_truncate":
+        there = target.access.clients.of(primary(target).name)
+        query(target, there, "todo-rw", f"ALTER TABLE {table} SET (vacuum_truncate = off)")
+        yield
+        return
+    usual, aside = manifests.folder(settings), replace(settings, cache=tmp_path)
+    sets = [*image_tag_settings(usual), "postgres.lock_tables_for_standbys=true"]
+    manifests.generate(Shell(settings.logs / "locks.log"), aside, settings.preset, sets, settings.synth)
+    kubectl(*APPLY[settings.preset], f"--filename={manifests.folder(aside)}")
+    time.sleep(RELOADED_S)
+    yield
+    kubectl(*APPLY[settings.preset], f"--filename={usual}")
+
+
+@pytest.mark.usefixtures("protection")
 def test_vacuum_keeps_rows_that_a_standby_transaction_needs(target: KindTarget, table: str) -> None:
     """Imitates pg_dump on a standby. Replay must continue while the transaction is open."""
     old, clients = primary(target), target.access.clients

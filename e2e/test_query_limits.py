@@ -1,6 +1,7 @@
 """Runaway queries fail without a restart of the primary, and `ha status` names a slot that was left behind."""
 
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 
 import psycopg2
 import pytest
@@ -16,6 +17,16 @@ WITH RECURSIVE endless (t) AS (SELECT repeat('x', 1000) UNION ALL SELECT t FROM 
 """
 OUT_OF_MEMORY, TERMINATED = "53200", "57P01"
 STARTED = "SELECT pg_postmaster_start_time()"
+LARGE_RECORD = (
+    "SELECT pg_logical_emit_message(true, 'e2e', repeat(repeat('x', 1 << 20), 650 + (random() * 0)::int))"
+)
+"""Replay holds this record twice, which is more than a backend may allocate."""
+REPLAYED_S = 120
+LIMITED = """
+SELECT DISTINCT replace(backend_type, ' ', '_') FROM pg_stat_activity
+WHERE backend_start < now() - interval '3 s'
+AND pg_read_file('/proc/' || pid || '/limits', 0, 4096, true) !~ 'Max data size +unlimited'
+"""
 SLOT = "e2e_left_behind"
 NAMED_S = 100
 """A slot is named after a minute without a consumer, and the agents check every 10 s."""
@@ -38,6 +49,17 @@ def test_runaway_queries_fail_and_the_primary_goes_on(target: KindTarget, kubect
         # psycopg2 may report a terminated session without a code.
         assert set(clients.map(run, range(4))) <= {OUT_OF_MEMORY, TERMINATED, None}
     assert (primary(target).name, psql(kubectl, name, STARTED)) == (name, started)
+
+
+def test_the_standbys_replay_a_large_wal_record(target: KindTarget, kubectl: Kubectl) -> None:
+    name, instances = primary(target).name, target.facts().members
+    started = [psql(kubectl, instance, STARTED) for instance in instances]
+    [(lsn,)] = query(target, target.access.clients.of(name), "todo-rw", LARGE_RECORD)
+    replayed = f"SELECT coalesce(pg_last_wal_replay_lsn() >= '{lsn}' OR NOT pg_is_in_recovery(), true)"
+    for instance in instances:
+        eventually(partial(psql, kubectl, instance, replayed), lambda seen: seen == ["t"], within=REPLAYED_S)
+        assert psql(kubectl, instance, LIMITED) == ["client_backend"]
+    assert [psql(kubectl, instance, STARTED) for instance in instances] == started
 
 
 def test_a_slot_left_on_a_standby_is_named(target: KindTarget, kubectl: Kubectl) -> None:

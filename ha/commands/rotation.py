@@ -36,6 +36,11 @@ SELECT substring(current_setting('primary_conninfo') FROM '{USER}') WHERE pg_is_
 UNION SELECT usename::text FROM pg_stat_activity WHERE application_name = 'repmgr' AND usename ~ '^repmgr'
 """
 """The roles that this instance's walreceiver and the repmgrd sessions on this instance log in as."""
+END_SESSIONS = """
+SELECT CASE WHEN wait_event = 'SyncRep' THEN true ELSE pg_terminate_backend(pid) IS NULL END AS is_spared
+FROM pg_stat_activity WHERE usename = ANY (%s)
+"""
+"""Spares the backends that wait for a standby, because their exit would make their unreplicated commits visible."""
 
 
 def answer(settings: Settings, request: dict[str, Any]) -> str:
@@ -83,11 +88,9 @@ def server_follows(settings: Settings, stage: str) -> str:
 
 
 def end_sessions(settings: Settings, users: list[str]) -> str:
-    """Terminate these roles' sessions on this instance."""
-    _as_superuser(
-        settings, "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = ANY (%s)", users
-    )
-    return ""
+    """Terminate these roles' sessions on this instance, once their commits are replicated."""
+    spared = sum(is_spared for (is_spared,) in _as_superuser(settings, END_SESSIONS, users))
+    return f"{spared} sessions are waiting for a standby to acknowledge their commits" if spared else ""
 
 
 def pool_follows(settings: Settings, stage: str) -> str:

@@ -68,7 +68,7 @@ HAVING count(*) > 0
 """Generates GRANTs that give `monitor` back the default privileges of PUBLIC that were revoked in this database."""
 LEAVE = """
 SELECT pg_terminate_backend(pid) FROM pg_stat_activity
-WHERE datname IN ('postgres', 'template1') AND application_name = 'ha'
+WHERE datname IN ('postgres', 'template1') AND application_name = 'ha' AND client_port = -1
 """
 """Terminates the agent's sessions in `postgres` and `template1`, where they would block DROP DATABASE."""
 GUARD = """

@@ -21,6 +21,7 @@ from ha.backup.report import families as backup_families
 from ha.backup.restore_from_backup import RecoveryTarget
 from ha.base.credentials import Accepted
 from ha.base.process import CommandFailed
+from ha.base.terminations import termination_families
 from ha.corruption.report import corruption_families
 from ha.failover.election import ElectionResult
 from ha.failover.election_timing import is_repmgrd_mistaken, is_upgrade_under_way
@@ -111,6 +112,7 @@ class Endpoints:
                 corruption_families(instance.status(), instance.checksum_scan.failures),
                 backup_families(instance.backups.status, time.time()),
                 expiry(instance.settings.run),
+                termination_families(),
             )
         )
 

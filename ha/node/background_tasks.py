@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import signal
 import threading
 from collections.abc import Callable
 from functools import partial
 
 from ha.base.periodic import PeriodicTask
-from ha.base.process import await_exit, send
+from ha.base.process import await_exit
+from ha.base.terminations import Reason
 from ha.corruption.scan import POLL_S as SCAN_POLL_S
 from ha.databases.maintenance import Maintenance
 from ha.failover.absent_instances import AbsenceAnnotation
@@ -26,6 +26,7 @@ from ha.failover.watchdog import BEAT_S, NO_PID, Watchdog
 from ha.net.certificate_reload import Certificate
 from ha.net.dead_clients import DeadClients
 from ha.net.kubernetes import KubernetesApi
+from ha.postgres.backends import terminate
 from ha.postgres.derived_parameters import QueryLimits
 from ha.postgres.progress import CALM_POLL_S
 from ha.postgres.query_memory import QueryMemory
@@ -44,6 +45,10 @@ WATCH_S = 10.0
 """How long to wait for the startup process or the walreceiver to exit, before their pids are looked up again."""
 CHORE_S = 5.0
 """The period of housekeeping in a healthy cluster. An event or a change of the settings makes it run at once."""
+
+
+def _terminate_dead_client(pid: int) -> None:
+    terminate(pid, Reason.DEAD_CLIENT, "its client is unreachable")
 
 
 class BackgroundTasks:
@@ -107,14 +112,12 @@ class BackgroundTasks:
             PeriodicTask("login", 1.0, login_check.check, after=owned, sooner=login_check.is_due),
         ]
 
-    def _query_limits(self) -> list[PeriodicTask]:
+    def _limits(self) -> QueryLimits:
         instance = self._instance
+        return instance.declared.now.sizing.query_limits(is_reader=instance.settings.self_member.is_reader)
 
-        def limits() -> QueryLimits:
-            return instance.declared.now.sizing.query_limits(
-                is_reader=instance.settings.self_member.is_reader
-            )
-
+    def _query_limits(self) -> list[PeriodicTask]:
+        instance, limits = self._instance, self._limits
         memory = QueryMemory(lambda: instance.server.pids, limits)
         temp_files = TempFiles(instance.volume.pgdata, lambda: instance.server.pids, limits)
         return [
@@ -124,8 +127,7 @@ class BackgroundTasks:
 
     def _housekeeping(self) -> list[PeriodicTask]:
         instance, owned = self._instance, self._owns_volume
-        # Terminate the backends of clients that have disappeared, with SIGTERM as pg_terminate_backend() does.
-        dead_clients = DeadClients((instance.settings.port,), lambda pid: send(pid, signal.SIGTERM))
+        dead_clients = DeadClients((instance.settings.port,), _terminate_dead_client)
         return [
             PeriodicTask(
                 "failovers",
@@ -148,7 +150,9 @@ class BackgroundTasks:
         follow = FollowSettings(
             actions.parameters, voter, server, sampler, actions.admission, actions.altered
         )
-        queries = StandbyQueries(instance.settings, voter, server, sampler)
+        queries = StandbyQueries(
+            instance.settings, voter, server, sampler, lambda: self._limits().locks_tables
+        )
         scan = instance.checksum_scan
         return [
             self._chore("databases", self.maintenance.keep_databases, after=owned, again_s=5.0),

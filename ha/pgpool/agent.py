@@ -19,6 +19,7 @@ from ha.base.names import named
 from ha.base.periodic import PeriodicTask
 from ha.base.process import CommandFailed, Reaper, on_termination
 from ha.base.settings import Settings, SettingsError
+from ha.base.terminations import Reason
 from ha.databases.declared import CONFIG_MAP, DeclaredSource
 from ha.net.certificate_reload import Certificate
 from ha.net.dead_clients import DeadClients
@@ -89,7 +90,9 @@ class Agent:
         """Run rounds until `stop` is set, and for DRAIN_S more while clients move away. Then stop the poolers."""
         pool = self.pool
         ports = (self._settings.port, self._settings.read_port)
-        vanished = DeadClients(ports, lambda pid: pool.pgpool.kill_children([pid]))
+        vanished = DeadClients(
+            ports, lambda pid: pool.pgpool.terminate([pid], Reason.DEAD_CLIENT, "its client is unreachable")
+        )
         logins = PeriodicTask("logins", PASSWORDS_S, self._refresh_passwords)
         logins.start()
         PeriodicTask("certificate", 5.0, self.certificate.check).start()
@@ -279,7 +282,9 @@ class Agent:
                 # Restart the timer for an unanswered control port, so that the new PCP process gets the full timeout.
                 pool.since.pop("no view", None)
             case "end-children":
-                pool.pgpool.kill_children(action.pids)
+                pool.pgpool.terminate(
+                    action.pids, Reason.LOST_INSTANCE, "it waits for an instance that is gone"
+                )
             case "detach":
                 pool.observer.pcp.detach(action.index)
             case "attach":

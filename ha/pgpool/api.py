@@ -13,6 +13,7 @@ from prometheus_client import Metric
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily
 
 from ha.base.process import CommandFailed
+from ha.base.terminations import termination_families
 from ha.net.certificate_reload import expiry
 from ha.net.http import PREFIX, Answer, Route, metrics_text, registry
 from ha.pgpool.children import Usage
@@ -41,6 +42,7 @@ def routes(pool: Pool, token: str | Callable[[str], bool], recycler: Recycler | 
             families(pool.facts, pool.agreed_s, probe.ready, pool.taken, pool.usage),
             _pooled_families(pool.pooled) if pool.pooled else (),
             expiry(pool.settings.run),
+            termination_families(),
         )
     )
 

@@ -16,6 +16,7 @@ from typing import IO
 
 from ha.base.process import Child, CommandFailed, Heartbeat, Restarts, processes, run, send
 from ha.base.settings import Settings
+from ha.base.terminations import Reason, record
 from ha.pgpool.children import wake_sleeping
 
 __all__ = ["Pgpool", "has_read_its_files", "orphaned_segments", "pcp_processes"]
@@ -148,6 +149,12 @@ class Pgpool(Child):
     def kill_pcp(self) -> None:
         """Kill pgpool's PCP processes, which pgpool replaces."""
         self.kill_children(pcp_processes(self.pids))
+
+    def terminate(self, pids: Iterable[int], reason: Reason, why: str) -> None:
+        """Terminate the clients' sessions in these child processes."""
+        for pid in pids:
+            self.kill_children([pid])
+            record(reason, f"the session of pgpool's child {pid}", why)
 
     def kill_children(self, pids: Iterable[int]) -> None:
         """Kill these child processes, which pgpool replaces.

@@ -44,9 +44,11 @@ class QueryLimits:
     parameters: Mapping[str, str] = field(default_factory=dict)
     limits_temp_files: bool = True
     process_memory_mb: int | None = None
-    """The memory of each PostgreSQL process. None derives it from the container's limit, and 0 means no limit."""
+    """The memory of each backend. None derives it from the container's limit, and 0 means no limit."""
     container_memory_mb: int = 0
     """The memory limit to assume if the container has none."""
+    locks_tables: bool = False
+    """Whether a standby's agent locks on the primary the tables that long queries read (standby_queries.py)."""
 
     @classmethod
     def parse(cls, raw: Mapping[str, Any]) -> QueryLimits:
@@ -57,6 +59,7 @@ class QueryLimits:
             bool(raw.get("limits_temp_files", True)),
             None if per_process is None else int(per_process),
             int(raw.get("container_memory_mb", 0)),
+            bool(raw.get("locks_tables")),
         )
 
 

@@ -4,29 +4,30 @@ PostgreSQL has no memory limit of its own, and the OOM kill of one backend stops
 a failed malloc(3) as an ordinary error. So the agent sets RLIMIT_DATA, which counts a process's private memory and
 neither shared memory nor the stack (getrlimit(2)). There are three levels:
 
-1. Every process has a limit, which it inherits from the postmaster. That stops a single query, however fast it grows.
+1. Every backend has a limit, which it inherits from the postmaster. That stops a single query, however fast it grows.
 2. While several large queries run, their limits are lowered so that together they fit into the container.
 3. If the container still fills up, the largest processes are terminated. A limit cannot take back memory that is
    already allocated, and does not count the shared hash tables of parallel queries.
 
-Level 3 uses SIGTERM, not a cancel request: a cancelled COMMIT reports success without waiting for the standbys.
+No level applies to PostgreSQL's own processes: an error in replay, for example, would stop all standbys together. Those
+that start after the postmaster got its limit inherit it too, and the next check lifts it.
 """
 
 from __future__ import annotations
 
 import logging
 import os
-import re
 import resource
-import signal
 import time
 from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 
-from ha.base.process import processes, send
+from ha.base.process import all_pids, process, processes
+from ha.base.terminations import Reason
 from ha.postgres import container_memory
-from ha.postgres.cpu_priority import title_of
+from ha.postgres.backends import is_own_process, is_parallel_worker, terminate, waits_for_standby
+from ha.postgres.cpu_priority import TITLE, title_of
 from ha.postgres.derived_parameters import QueryLimits
 from ha.postgres.disk_space import MB
 
@@ -37,6 +38,9 @@ AGENT_BYTES = 100 * MB
 """The memory of the agent, repmgrd and PostgreSQL's background processes."""
 MIN_BYTES = 256 * MB
 """The least memory assumed to be available for queries. It suffices for the default maintenance_work_mem."""
+MIN_PER_PROCESS = 128 * MB
+MAX_RECORD_BYTES = 1020 * MB
+"""The largest WAL record (XLogRecordMaxSize). Its writer holds it once, but replay holds it twice (xlogreader.c)."""
 SLACK_BYTES = 8 * MB
 """A lowered limit leaves this much, so that the backend can still report an error or finish a commit."""
 CHANGE_BYTES = 16 * MB
@@ -45,10 +49,6 @@ GROWTH_BYTES_S = 1024 * MB * min(max(os.cpu_count() or 1, 3), 8)
 """How fast queries are assumed to fill memory. The next check comes before they can have used it up."""
 PAUSE_S = (0.02, 1.0)
 PAGE_BYTES = resource.getpagesize()
-ESSENTIAL = re.compile(r"postgres: (\S+: )?(startup|checkpointer|background writer|walwriter|walreceiver)\b")
-"""Matches the titles of the processes in which an error would stop the server."""
-CLIENT_ADDRESS = re.compile(r"\(\d+\)|\[local\]")
-"""Distinguishes a client's title, which begins with its role's name, from those of ESSENTIAL."""
 
 
 @dataclass(frozen=True)
@@ -59,9 +59,8 @@ class Backend:
     allocated: int
     resident: int
     shared: int = 0
-    """The resident shared memory that the process has mapped, which includes shared_buffers."""
+    """For a parallel worker: its query's dynamic shared memory, such as hash tables. shared_buffers is not included."""
     is_idle: bool = False
-    is_parallel_worker: bool = False
 
     @property
     def untouched(self) -> int:
@@ -84,8 +83,11 @@ class Budget:
 
     @property
     def per_process(self) -> int:
-        """The limit of each process."""
-        return self.configured or self.for_queries * 2 // 3
+        """The limit of each backend. By default, no backend can write a WAL record that is too large for replay."""
+        replayable = max(self.for_queries * 45 // 100, MIN_PER_PROCESS)
+        return self.configured or (
+            self.for_queries * 2 // 3 if replayable >= MAX_RECORD_BYTES else replayable
+        )
 
     @property
     def large(self) -> int:
@@ -119,7 +121,7 @@ def to_terminate(
     # Buffers grow by doubling, so on average half of the untouched memory is going to be filled.
     excess = used + sum(one.untouched for one in large) // 2 - budget.emergency
     # A parallel worker's exit fails its query, which frees the query's shared hash tables.
-    sizes = {one: one.resident + one.untouched // 2 + one.shared * one.is_parallel_worker for one in backends}
+    sizes = {one: one.resident + one.untouched // 2 + one.shared for one in backends}
     chosen = []
     for one in sorted(sizes, key=lambda one: (one.pid in exiting, sizes[one]), reverse=True):
         if excess > 0 and sizes[one] >= budget.large:
@@ -139,6 +141,8 @@ class QueryMemory:
         self._budget = Budget(0, 0)
         self._inherited: tuple[int, int] | None = None
         """The postmaster and the limit that it passes on to new backends."""
+        self._known: set[int] = set()
+        """The processes that already have the right limit for their kind, or are not the postmaster's children."""
         self._lowered: Collection[int] = ()
         self._exiting: set[int] = set()
 
@@ -156,6 +160,7 @@ class QueryMemory:
             self._examine(postmaster, limits, used)
         if self._examined is None:
             return PAUSE_S[1]
+        self._exempt_own_processes(postmaster)
         # With thousands of backends, checks must not keep the agent's other threads from running.
         least_s = max(PAUSE_S[0], 4 * (time.thread_time() - began))
         return min(max((self._budget.ceiling - used) / GROWTH_BYTES_S, least_s), PAUSE_S[1])
@@ -177,19 +182,19 @@ class QueryMemory:
             limits.process_memory_mb and limits.process_memory_mb * MB,
         )
         self._limit_all(postmaster, budget.per_process)
-        backends = [one for pid in children if (one := _backend(pid, budget.large))]
+        backends = [one for pid in children if (one := _backend(pid, budget))]
         lowered = lowered_limits(budget, used, backends)
         for pid in {*self._lowered, *lowered}.intersection(children):
             _set_limit(pid, lowered.get(pid, budget.per_process))
         self._lowered = lowered.keys()
         self._exiting.intersection_update(children)
         for one in to_terminate(budget, used, backends, self._exiting):
-            log.warning(
-                "terminating pid %d, which has allocated %d MB, to prevent an OOM kill: %d of %d MB are in use",
-                *(one.pid, one.allocated // MB, used // MB, budget.limit // MB),
+            why = (
+                f"it uses {(one.allocated + one.shared) // MB} MB, "
+                f"and {used // MB} of the container's {budget.limit // MB} MB are in use"
             )
-            send(one.pid, signal.SIGTERM)
-            self._exiting.add(one.pid)
+            if terminate(one.pid, Reason.MEMORY, why):
+                self._exiting.add(one.pid)
         self._examined = (postmaster, limits, used)
 
     def _limit_all(self, postmaster: int, limit: int) -> None:
@@ -198,10 +203,24 @@ class QueryMemory:
         # The postmaster comes first, so that a backend that starts meanwhile inherits the new limit.
         _set_limit(postmaster, limit)
         for pid in _children(postmaster):
-            _set_limit(pid, limit)
-        self._inherited, self._lowered = (postmaster, limit), ()
+            _set_limit(pid, resource.RLIM_INFINITY if is_own_process(title_of(pid)) else limit)
+        self._inherited, self._lowered, self._known = (postmaster, limit), (), set()
         shown = "unlimited" if limit == resource.RLIM_INFINITY else f"{limit // MB} MB"
-        log.info("memory limit of each PostgreSQL process: %s", shown)
+        log.info("memory limit of each backend: %s", shown)
+
+    def _exempt_own_processes(self, postmaster: int) -> None:
+        """Lift the inherited limit from those of PostgreSQL's own processes that have started since the last check."""
+        present = set(all_pids())
+        self._known &= present
+        for pid, _, parent, _ in filter(None, map(process, present - self._known)):
+            if parent == postmaster:
+                title = title_of(pid)
+                if not title.startswith(TITLE):
+                    # A new process has the postmaster's title at first.
+                    continue
+                if is_own_process(title):
+                    _set_limit(pid, resource.RLIM_INFINITY)
+            self._known.add(pid)
 
 
 def _children(postmaster: int) -> list[int]:
@@ -215,19 +234,19 @@ def _statm(pid: int) -> list[int]:
     return []
 
 
-def _backend(pid: int, large: int) -> Backend | None:
-    """Return a process's memory use, or None if it has exited, is small, or is essential to the server."""
+def _backend(pid: int, budget: Budget) -> Backend | None:
+    """Return a backend's memory use, or None if it has exited, is small, or must be left alone."""
     if not (pages := _statm(pid)):
         return None
-    _, resident, shared, _, _, allocated, _ = (count * PAGE_BYTES for count in pages)
-    if max(allocated, resident) < large:
+    mapped, resident, shared, _, _, allocated, _ = (count * PAGE_BYTES for count in pages)
+    if max(allocated, resident) < budget.large:
         return None
     title = title_of(pid).rstrip()
-    is_client = CLIENT_ADDRESS.search(title) is not None
-    if not title or (ESSENTIAL.match(title) and not is_client):
+    if not title or is_own_process(title) or waits_for_standby(title):
         return None
-    is_worker = not is_client and " parallel worker " in title
-    return Backend(pid, allocated, resident - shared, shared, title.endswith(" idle"), is_worker)
+    # The postmaster maps shared_buffers too, so what a worker maps beyond that belongs to its query.
+    of_query = min(max(mapped - allocated - budget.shared, 0), shared) if is_parallel_worker(title) else 0
+    return Backend(pid, allocated, resident - shared, of_query, title.endswith(" idle"))
 
 
 def _set_limit(pid: int, limit: int) -> None:

@@ -26,6 +26,7 @@ from ha.base.atomic_file import put
 from ha.base.process import IMMEDIATE_STOP_S, POLL_S, Child, catches, on_exit, process, processes, send
 from ha.base.settings import Member, Settings
 from ha.base.template import fill
+from ha.base.terminations import Reason
 from ha.net import certificate_reload, tls
 from ha.postgres.additions import Additions
 from ha.postgres.alter_system import (
@@ -38,7 +39,8 @@ from ha.postgres.alter_system import (
     sizes,
     wal_level,
 )
-from ha.postgres.cpu_priority import BELOW_AGENT, TITLE, deprioritize_clients, title_of
+from ha.postgres.backends import is_logical_walsender, terminate
+from ha.postgres.cpu_priority import BELOW_AGENT, deprioritize_clients, title_of
 from ha.postgres.data_directory import Volume
 from ha.postgres.passfile import keep_passfile
 from ha.postgres.platform_sessions import AGENT, HOME, options
@@ -55,7 +57,6 @@ __all__ = [
     "Server",
     "clear_stale_socket",
     "conninfo",
-    "is_logical_walsender",
     "render_config",
     "render_repmgr_config",
     "slot_name",
@@ -96,8 +97,6 @@ FALLBACK_LOGIN_S = 10.0
 
 The primary's agent repairs that login's role and database, so the login may work again by then.
 """
-CONSUMER = re.compile(r"walsender \S+ \S.* (\S+\(\d+\)|\[local\])( |$)")
-"""Matches the title of a logical walsender, the only kind that names a database between user and address."""
 _RENDERING = threading.Lock()
 
 
@@ -274,7 +273,7 @@ class Server(Child):
         put(self._settings.run / STOPPING, timeout)
         for title, pid in ((title_of(pid), pid) for pid, _, parent, _ in processes() if parent in self.pids):
             if is_logical_walsender(title):
-                send(pid, signal.SIGTERM)
+                terminate(pid, Reason.SHUTDOWN, "its consumer would delay the shutdown")
             elif " walsender " in title:
                 # Signal the walsender directly, because a postmaster that is shutting down does not forward SIGHUP.
                 send(pid, signal.SIGHUP)
@@ -497,8 +496,3 @@ class Admission:
     def _write(self, state: tuple[Epoch, bool], declared: Values, added: Additions) -> None:
         settings, floor, (epoch, is_open) = self._settings, self._floor, state
         render_config(settings, floor, self._wanted, declared, epoch=epoch, is_open=is_open, additions=added)
-
-
-def is_logical_walsender(title: str) -> bool:
-    """Return whether a process title belongs to a logical walsender."""
-    return title.startswith(TITLE) and CONSUMER.search(title) is not None

@@ -1,10 +1,11 @@
-"""Protect long queries on a standby from VACUUM, and terminate those that delay an election or run too long.
+"""Terminate a standby's queries that delay an election or run too long, and optionally protect long ones from VACUUM.
 
-**VACUUM does not cancel a dump.** VACUUM truncates the empty end of a table under an exclusive lock, which standbys
-replay. Replay must then wait for the table's readers or cancel them, and PostgreSQL 17 has no server parameter that
-turns truncation off. But VACUUM skips it if the table is in use on the primary. So the agent takes read locks on the
-primary, in a dedicated session, on the tables that long transactions read on this standby. It releases them as soon as
-another session waits for one, so that no schema change waits for a standby.
+**With `postgres.lock_tables_for_standbys`, VACUUM does not cancel a dump.** VACUUM truncates the empty end of a table
+under an exclusive lock, which standbys replay. Replay must then wait for the table's readers or cancel them, and
+PostgreSQL 17 has no server parameter that turns truncation off. But VACUUM skips it if the table is in use on the
+primary. So the agent takes read locks on the primary, in a dedicated session, on the tables that long transactions read
+on this standby. It releases them as soon as another session waits for one. This is off by default, because a statement
+with NOWAIT or a short lock_timeout fails instead of waiting.
 
 **No query delays a failover.** A candidate must replay all its WAL, and a query can block replay for as long as
 max_standby_streaming_delay allows. While this standby has no upstream or is far behind, blocking sessions are
@@ -17,7 +18,7 @@ from __future__ import annotations
 
 import logging
 import time
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextlib import ExitStack
 from dataclasses import dataclass, field
 
@@ -26,6 +27,7 @@ import psycopg2.extensions
 
 from ha.base.process import CommandFailed
 from ha.base.settings import Member, Settings
+from ha.base.terminations import Reason, record
 from ha.postgres.alter_system import standby_floor
 from ha.postgres.health import Sampler
 from ha.postgres.replication import connect_to
@@ -64,9 +66,12 @@ If no table of its database is read here any more, the session is closed at once
 """
 TABLES = 500
 """The most tables to lock per database, most updated first. Each takes an entry in the primary's lock table."""
-BLOCKERS_AND_TABLES = """
-SELECT (SELECT wait_event_type FROM pg_stat_activity WHERE backend_type = 'startup'
-        AND (wait_event_type IN ('Lock', 'BufferPin') OR wait_event LIKE 'RecoveryConflict%')),
+BLOCKERS = """
+SELECT wait_event_type FROM pg_stat_activity WHERE backend_type = 'startup'
+AND (wait_event_type IN ('Lock', 'BufferPin') OR wait_event LIKE 'RecoveryConflict%')
+"""
+BLOCKERS_AND_TABLES = f"""
+SELECT ({BLOCKERS}),
        (SELECT json_object_agg(datname, tables) FROM (
           SELECT datname, json_agg(DISTINCT relation::bigint) AS tables FROM pg_locks JOIN pg_stat_activity USING (pid)
           WHERE locktype = 'relation' AND granted AND backend_type = 'client backend' AND pid <> pg_backend_pid()
@@ -78,7 +83,8 @@ SELECT (SELECT wait_event_type FROM pg_stat_activity WHERE backend_type = 'start
 With track_activities off a transaction's start time is unknown, so every transaction counts as long.
 """
 TERMINATE_BLOCKERS = """
-SELECT pg_terminate_backend(reader.pid) FROM pg_stat_activity AS reader, pg_stat_activity AS replay
+SELECT reader.pid, reader.usename, reader.datname, pg_terminate_backend(reader.pid)
+FROM pg_stat_activity AS reader, pg_stat_activity AS replay
 WHERE replay.backend_type = 'startup' AND reader.backend_type = 'client backend' AND reader.pid <> pg_backend_pid()
 AND CASE replay.wait_event_type
     WHEN 'Lock' THEN EXISTS (
@@ -87,10 +93,12 @@ AND CASE replay.wait_event_type
     ELSE reader.backend_xmin IS NOT NULL END
 """
 TERMINATE_OLD = """
-SELECT pg_terminate_backend(pid) FROM pg_stat_activity
-WHERE pg_is_in_recovery() AND backend_type = 'client backend' AND (clock_timestamp() - xact_start > '12 h'
+SELECT pid, usename, datname, pg_terminate_backend(pid) FROM pg_stat_activity
+WHERE pg_is_in_recovery() AND current_setting('hot_standby_feedback')::bool AND backend_xmin IS NOT NULL
+AND backend_type = 'client backend' AND (clock_timestamp() - xact_start > '12 h'
 OR starts_with(state, 'idle in transaction') AND clock_timestamp() - state_change > '1 h')
 """
+"""Terminates old transactions, but only those that keep the primary from vacuuming."""
 OLD_EVERY_S = 60.0
 NO_PRIMARY_S = 3.0
 """After this long without a primary, paused replay is resumed, because an election may be waiting for this standby.
@@ -163,6 +171,7 @@ class StandbyQueries:
     voter: Voter
     server: Server
     sampler: Sampler
+    locks_tables: Callable[[], bool] = lambda: False
     _talk: SqlSession = field(default_factory=SqlSession)
     _held_up: ConditionTimer = field(default_factory=ConditionTimer)
     _no_primary: ConditionTimer = field(default_factory=ConditionTimer)
@@ -189,7 +198,8 @@ class StandbyQueries:
         status, following, now = self.sampler.status, self.voter.following, time.monotonic()
         if not status.streaming or status.role != "standby":
             following = None
-        if following is None:
+        locks_tables = self.locks_tables()
+        if following is None or not locks_tables:
             self._release()
         if status.role != "standby":
             return
@@ -198,16 +208,14 @@ class StandbyQueries:
             self._resume()
         if following is None or not status.settled or now >= self._read_at + READING_EVERY_S:
             self._read_at = now
-            obstacle, tables = self._talk.ask(
-                BLOCKERS_AND_TABLES, within_s=QUERY_TIMEOUT_S, **self.server.address
-            )
+            query = BLOCKERS_AND_TABLES if locks_tables else f"SELECT ({BLOCKERS}), NULL"
+            obstacle, tables = self._talk.ask(query, within_s=QUERY_TIMEOUT_S, **self.server.address)
             self._terminate_blockers(status, obstacle, receives=following is not None)
             if following is not None:
                 self._lock_on_primary(self.voter.owner(following), tables or {})
         if now >= self._old_at + OLD_EVERY_S:
             self._old_at = now
-            if ended := self.server.query(TERMINATE_OLD):
-                log.warning("terminated %d old transactions that made the primary keep dead rows", len(ended))
+            self._terminate(TERMINATE_OLD, Reason.OLD_TRANSACTION, "it makes the primary keep dead rows")
 
     def _release_awaited(self, now: float) -> None:
         """Close this agent's sessions on the primary that block other sessions."""
@@ -232,8 +240,12 @@ class StandbyQueries:
         if obstacle is None or held_up_s < max_block_s(receives=receives, behind=behind):
             return
         # PostgreSQL rechecks the conflict only once a second, so the sessions may be gone already.
-        if ended := self.server.query(TERMINATE_BLOCKERS):
-            log.warning("terminated %d sessions that blocked the replay (%s)", len(ended), obstacle)
+        self._terminate(TERMINATE_BLOCKERS, Reason.BLOCKS_REPLAY, f"replay waits for it ({obstacle})")
+
+    def _terminate(self, statement: str, reason: Reason, why: str) -> None:
+        for pid, role, database, was_signalled in self.server.query(statement):
+            if was_signalled:
+                record(reason, f"pid {pid} of {role!r} in {database!r}", why)
 
     def _lock_on_primary(self, primary: Member, tables: Mapping[str, list[int]]) -> None:
         """Lock on the primary the tables that long transactions read on this standby."""

@@ -22,6 +22,7 @@ import psycopg2
 import psycopg2.extensions
 
 from ha.postgres.cpu_load import await_calm, is_calm
+from ha.postgres.database_locks import DATABASE_LOCKS
 from ha.postgres.server import Server
 from ha.postgres.status import NodeStatus
 
@@ -43,7 +44,10 @@ GIVE_WAY_S = 0.5
 THROTTLE = """
 SET lock_timeout = '200ms'; SET statement_timeout = '10min'; SET vacuum_cost_delay = '10ms'; SET vacuum_cost_limit = 200
 """
-DATABASES = "SELECT datname FROM pg_database WHERE datallowconn AND NOT datistemplate AND datconnlimit <> -2 ORDER BY 1"
+DATABASES = """
+SELECT datname FROM pg_database
+WHERE datallowconn AND NOT datistemplate AND datconnlimit <> -2 AND current_setting('autovacuum')::bool ORDER BY 1
+"""
 UNANALYZED = """
 SELECT format('%%I.%%I', schemaname, s.relname) FROM pg_stat_user_tables s JOIN pg_class c ON c.oid = relid
 WHERE coalesce(greatest(last_analyze, last_autoanalyze) < to_timestamp(%s), true)
@@ -53,6 +57,7 @@ AND relkind IN ('r', 'm') AND relpersistence <> 't' AND reltuples <> 0 ORDER BY 
 The time matters because a cleanly stopped instance still has outdated counts from when it was last primary.
 """
 AWAITED = "SELECT count(*) FROM pg_stat_activity WHERE wait_event_type = 'Lock' AND %s = ANY (pg_blocking_pids(pid))"
+DATABASE_AWAITED = f"SELECT FROM ({DATABASE_LOCKS}) AS locks WHERE datname = %s"
 
 
 @dataclass
@@ -139,6 +144,9 @@ class Statistics:
             for (table,) in _rows(session, UNANALYZED, (self._promoted_at,)):
                 if not leads():
                     return
+                if _is_database_awaited(session, watch):
+                    yield False
+                    return
                 yield _analyze(session, table, watch, leads)
 
 
@@ -164,12 +172,20 @@ def _analyze(
     work.start()
     work.join(GIVE_WAY_S)
     while work.is_alive():
-        if not leads() or _rows(watch, AWAITED, (session.info.backend_pid,)) != [(0,)]:
+        is_awaited = _rows(watch, AWAITED, (session.info.backend_pid,)) != [(0,)]
+        if not leads() or is_awaited or _is_database_awaited(session, watch):
             session.cancel()
         work.join(GIVE_WAY_S)
     if failed and session.closed:
         raise failed[0]
     return not failed and not any("skipping analyze" in notice for notice in session.notices)
+
+
+def _is_database_awaited(
+    session: psycopg2.extensions.connection, watch: psycopg2.extensions.connection
+) -> bool:
+    """Return whether a statement such as DROP DATABASE waits for this session to exit."""
+    return bool(_rows(watch, DATABASE_AWAITED, (session.info.dbname,)))
 
 
 def _rows(

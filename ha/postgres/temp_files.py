@@ -2,26 +2,26 @@
 
 temp_file_limit applies to each process, so several queries or parallel workers can still fill the volume together. That
 would cause a switchover, or stop PostgreSQL at its next WAL write. The sessions get SIGTERM, not a cancel request: an
-idle session with an open cursor ignores that, and a cancelled COMMIT reports success without waiting for the standbys.
+idle session with an open cursor ignores that.
 """
 
 from __future__ import annotations
 
-import logging
 import re
-import signal
 from collections import Counter
 from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 from pathlib import Path
 
-from ha.base.process import process, send
+from ha.base.process import process
+from ha.base.terminations import Reason
+from ha.postgres.backends import is_own_process, terminate, waits_for_standby
+from ha.postgres.cpu_priority import title_of
 from ha.postgres.derived_parameters import QueryLimits
 from ha.postgres.disk_space import MB, DiskSpace, disk_space_of
 
 __all__ = ["TempFiles", "to_terminate"]
 
-log = logging.getLogger("ha.temp_files")
 OWNER = re.compile(r"pgsql_tmp(\d+)\.")
 """Finds the pid in the name of a temporary file, or of a parallel query's folder (fd.c, fileset.c)."""
 MIN_BYTES = 16 * MB
@@ -61,6 +61,7 @@ class TempFiles:
         self._pgdata = pgdata
         self._postmaster = postmaster
         self._limits = limits
+        self._exiting: set[int] = set()
 
     def run_once(self) -> float:
         """Check the free space, and return the seconds until the next check. Raises OSError."""
@@ -71,13 +72,12 @@ class TempFiles:
             pause_s = min(max(spare / WRITE_BYTES_S, PAUSE_S[0]), PAUSE_S[1])
             return pause_s if pause_s >= UNUSED_PAUSE_S or self._entries() else UNUSED_PAUSE_S
         held = self._held()
+        self._exiting.intersection_update(held)
         # Measure again: files that were deleted meanwhile must not count as missing space.
         for pid in to_terminate(disk_space_of(self._pgdata), held):
-            log.warning(
-                "terminating pid %d, which has %d MB of temporary files: only %d MB of the volume are free",
-                *(pid, held[pid] // MB, space.free // MB),
-            )
-            send(pid, signal.SIGTERM)
+            why = f"it has {held[pid] // MB} MB of temporary files, and only {space.free // MB} MB are free"
+            if pid not in self._exiting and terminate(pid, Reason.TEMP_FILES, why):
+                self._exiting.add(pid)
         return PAUSE_S[0] if held else UNUSED_PAUSE_S
 
     def _entries(self) -> list[Path]:
@@ -86,7 +86,7 @@ class TempFiles:
         return []
 
     def _held(self) -> dict[int, int]:
-        """Return the bytes of temporary files of each running backend."""
+        """Return the bytes of temporary files of each running backend that may be terminated."""
         held: Counter[int] = Counter()
         for entry in self._entries():
             if owner := OWNER.match(entry.name):
@@ -94,4 +94,9 @@ class TempFiles:
                     files = entry.iterdir() if entry.is_dir() else (entry,)
                     held[int(owner[1])] += sum(file.stat().st_size for file in files)
         running = filter(None, map(process, held))
-        return {pid: held[pid] for pid, _, parent, _ in running if parent in self._postmaster()}
+        titles = {pid: title_of(pid) for pid, _, parent, _ in running if parent in self._postmaster()}
+        return {
+            pid: held[pid]
+            for pid, title in titles.items()
+            if not (is_own_process(title) or waits_for_standby(title))
+        }

@@ -10,9 +10,11 @@ import subprocess
 import tempfile
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import AbstractContextManager, closing, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Any
 
 import psycopg2
 import psycopg2.extensions
@@ -62,6 +64,54 @@ def local_postgres(new_database: Callable[[Path], None]) -> Iterator[Postgres]:
         process.send_signal(signal.SIGINT)  # "fast": does not wait for clients
         process.wait(START_S)
         shutil.rmtree(folder)
+
+
+def standby_of(primary: Postgres) -> AbstractContextManager[Postgres]:
+    """Run a streaming standby of this server."""
+
+    def clone(data: Path) -> None:
+        source = f"--dbname=host={primary.folder} port={primary.port} user=postgres"
+        flags = "--write-recovery-conf", "--checkpoint=fast", "--no-sync"
+        command = [str(BINARIES[-1].with_name("pg_basebackup")), f"--pgdata={data}", source, *flags]
+        subprocess.run(command, user="postgres" if os.getuid() == 0 else None, cwd="/", check=True)
+
+    return local_postgres(clone)
+
+
+def await_row(postgres: Postgres, query: str) -> tuple[Any, ...]:
+    """Repeat a query until it returns a row, and return that row."""
+    deadline = time.monotonic() + START_S
+    with closing(postgres.connect()) as session, session.cursor() as cursor:
+        while True:
+            cursor.execute(query)
+            if cursor.rowcount:
+                return cursor.fetchall()[0]
+            assert time.monotonic() < deadline, f"no row: {query}"
+            time.sleep(0.01)
+
+
+@contextmanager
+def unacknowledged_commit(
+    postgres: Postgres, session: psycopg2.extensions.connection, statement: str
+) -> Iterator[None]:
+    """Keep the statement's commit waiting for a synchronous standby. Afterwards, raise any error that it gets."""
+    with closing(postgres.connect()) as admin, admin.cursor() as cursor, ThreadPoolExecutor(1) as thread:
+
+        def require(standby: str) -> None:
+            cursor.execute("ALTER SYSTEM SET synchronous_standby_names = %s", (standby,))
+            cursor.execute("SELECT pg_reload_conf()")
+
+        require("absent")
+        try:
+            # Commits wait only once the checkpointer has reloaded, which it does before it starts a checkpoint.
+            await_row(postgres, "SELECT WHERE current_setting('synchronous_standby_names') <> ''")
+            cursor.execute("CHECKPOINT")
+            commit = thread.submit(session.cursor().execute, statement)
+            await_row(postgres, "SELECT FROM pg_stat_activity WHERE wait_event = 'SyncRep'")
+            yield
+        finally:
+            require("")
+    commit.result()
 
 
 def _await(postgres: Postgres) -> None:

@@ -61,6 +61,8 @@ def query_limits(settings: Settings) -> dict[str, Any]:
         "limits_temp_files": parameters.integer_value(postgres.parameters, "temp_file_limit") != -1,
         "process_memory_mb": postgres.query_memory_mb,
     }
+    if postgres.lock_tables_for_standbys:
+        common["locks_tables"] = True
     readers = settings.readers.resources if postgres.readers else postgres.resources
     return {
         name: common | {"container_memory_mb": memory_mb(resources.memory_limit)}

@@ -55,7 +55,9 @@ def _above_limits(settings: Settings, values: Mapping[str, str]) -> Iterator[tup
     spare_mb = memory_mb(resources.memory_limit) - settings.postgres.shared_buffers_mb
     # The agent measures the shared memory, so this is an estimate of the limit that it derives.
     configured = settings.postgres.query_memory_mb
-    per_process = (spare_mb - derive.NODE_AGENT_MB) * 2 // 3 if configured is None else configured
+    per_process = (
+        _default_query_memory_mb(spare_mb - derive.NODE_AGENT_MB) if configured is None else configured
+    )
     for name in PER_OPERATION:
         if parameters.integer_value(values, name) >> 10 >= spare_mb:
             why = f"so one operation can exceed postgres.resources.memory_limit ({resources.memory_limit})"
@@ -66,6 +68,12 @@ def _above_limits(settings: Settings, values: Mapping[str, str]) -> Iterator[tup
                 name,
                 f"is {(derived | dict(values))[name]}, {why}; lower it or raise postgres.query_memory_mb",
             )
+
+
+def _default_query_memory_mb(for_queries_mb: int) -> int:
+    """Return the limit that `Budget.per_process` in ha/postgres/query_memory.py derives."""
+    replayable = max(for_queries_mb * 45 // 100, 128)
+    return for_queries_mb * 2 // 3 if replayable >= 1020 else replayable
 
 
 def _of_features(settings: Settings, values: Mapping[str, str]) -> Iterator[tuple[str, str]]:

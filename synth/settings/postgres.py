@@ -100,19 +100,23 @@ class Postgres:
     PostgreSQL sees a pooler's address instead of its client's; see docs/reference/postgresql.md.
     """
     query_memory_mb: Annotated[int | None, IntRange(0, 1 << 24, "MB")] = None
-    """The private memory that one PostgreSQL process may allocate; a query that needs more fails. If not set, it is
-    two thirds of what `resources.memory_limit` leaves beside shared memory. 0 turns off all limits on queries' memory.
+    """The private memory that one backend may allocate; a query that needs more fails. If not set, it is derived from
+    `resources.memory_limit`; see docs/reference/interventions.md. 0 turns off all limits on queries' memory.
     """
     version: Number = versions.DEFAULT
     """The major version of PostgreSQL; docs/reference/postgresql.md lists them. On a running cluster, a higher version
     only rolls out the image for it. The data keeps its version until you run `ha upgrade`.
+    """
+    lock_tables_for_standbys: Flag = False
+    """Whether a standby's agent takes read locks on the primary for long queries, so that VACUUM cannot cancel them.
+    `LOCK ... NOWAIT` on these tables then fails. On PostgreSQL 18, use the parameter `vacuum_truncate: off` instead.
     """
 
     def __post_init__(self) -> None:
         require(
             not self.query_memory_mb or self.query_memory_mb >= MIN_QUERY_MEMORY_MB,
             "query_memory_mb",
-            f"is {self.query_memory_mb}; autovacuum and index builds need more: choose at least "
+            f"is {self.query_memory_mb}; VACUUM and index builds need more: choose at least "
             f"{MIN_QUERY_MEMORY_MB}, or 0 for no limit",
         )
         require(

@@ -18,6 +18,7 @@ USUAL = {"temp_file_limit": "3072MB"}
         ("postgres.derive_parameters=never", QueryLimits(USUAL, True, None, 3072)),
         ("storage.size=64Ti", QueryLimits({"temp_file_limit": "2097151MB"}, True, None, 3072)),
         ("postgres.parameters.temp_file_limit=-1", QueryLimits(USUAL, False, None, 3072)),
+        ("postgres.lock_tables_for_standbys=true", QueryLimits(USUAL, True, None, 3072, locks_tables=True)),
         ("postgres.query_memory_mb=0", QueryLimits(USUAL, True, 0, 3072)),
         ("postgres.resources.memory_limit=8Gi", QueryLimits(USUAL, True, None, 8192)),
     ],
@@ -26,7 +27,7 @@ def test_the_limits_follow_the_settings(setting: str, expected: QueryLimits) -> 
     assert QueryLimits.parse(query_limits(load(sets=[setting]))["postgres"]) == expected
 
 
-def test_a_limit_too_low_for_autovacuum_is_refused() -> None:
+def test_a_limit_too_low_for_vacuum_is_refused() -> None:
     with pytest.raises(UsageError, match="at least 128, or 0"):
         load(sets=["postgres.query_memory_mb=64"])
 

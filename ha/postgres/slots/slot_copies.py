@@ -21,6 +21,7 @@ import psycopg2
 import psycopg2.errors
 
 from ha.base.settings import Member, Settings
+from ha.base.terminations import Reason, record
 from ha.postgres.replication import connect_to
 from ha.postgres.server import Server
 from ha.postgres.wal.wal_names import parse_lsn, show_lsn
@@ -122,6 +123,7 @@ class SlotCopies:
     def _drop(self, slot: Slot) -> None:
         if slot.reader is not None:
             self._server.query(TERMINATE, (slot.reader,))
+            record(Reason.STALE_SLOT, f"pid {slot.reader}", f"it reads slot {slot.name} on a former primary")
         self._server.query(DROP, (slot.name,))
         log.info(
             "dropped slot %s from this instance's time as primary, so that it can be synchronized", slot.name

@@ -5,20 +5,23 @@ from __future__ import annotations
 import os
 import resource
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
 from pathlib import Path
 
 import psycopg2.errors
 import pytest
 
+from ha.base.terminations import Reason, counts
 from ha.postgres import container_memory, query_memory
 from ha.postgres.derived_parameters import QueryLimits
 from ha.postgres.disk_space import MB
 from ha.postgres.query_memory import Backend, Budget, QueryMemory, lowered_limits, to_terminate
-from ha.tests.local_postgres import Postgres, local_postgres
+from ha.tests.local_postgres import Postgres, await_row, local_postgres, standby_of, unacknowledged_commit
 
-BUDGET = Budget(limit=2000 * MB, shared=400 * MB)
-"""1500 MB are for queries: 1000 for one process. The ceiling is at 1775 MB, and an emergency begins at 1880."""
+BUDGET = Budget(limit=2000 * MB, shared=400 * MB, configured=1000 * MB)
+"""1500 MB are for queries. The ceiling is at 1775 MB, and an emergency begins at 1880."""
+HOLD = "DECLARE held CURSOR FOR SELECT repeat(repeat('x', 1 << 20), 30)"
 
 
 def backend(pid: int, allocated_mb: int, resident_mb: int | None = None, **more) -> Backend:
@@ -46,11 +49,11 @@ def test_large_queries_share_the_free_memory(used_mb, backends, expected_mb) -> 
         pytest.param(1870, [backend(1, 900)], (), [], id="below the threshold"),
         pytest.param(1900, [backend(1, 400), backend(2, 900)], (), [2], id="only the largest"),
         pytest.param(1900, [backend(1, 400), backend(2, 900)], (1,), [], id="another is exiting"),
-        pytest.param(1990, [backend(1, 5, shared=400 * MB)], (), [], id="never a small session"),
+        pytest.param(1990, [backend(1, 5)], (), [], id="never a small session"),
         pytest.param(900, [backend(pid, 900, 100) for pid in (1, 2, 3, 4)], (), [1, 2], id="being filled"),
         pytest.param(
             1900,
-            [backend(1, 50), backend(2, 5, shared=900 * MB, is_parallel_worker=True)],
+            [backend(1, 50), backend(2, 5, shared=900 * MB)],
             (),
             [2],
             id="hash",
@@ -62,18 +65,12 @@ def test_backends_are_terminated_only_in_an_emergency(used_mb, backends, exiting
 
 
 @pytest.mark.parametrize(
-    ("title", "is_limited"),
-    [
-        ("postgres: postgres-0: startup recovering 000000010000000000000005", False),
-        ("postgres: postgres-0: checkpointer ", False),
-        ("postgres: postgres-0: startup shop 10.0.0.1(4711) SELECT", True),
-        ("postgres: postgres-0: postgres postgres [local] SELECT", True),
-        ("postgres: postgres-0: parallel worker for PID 7", True),
-    ],
+    ("limit_mb", "shared_mb", "expected_mb"), [(512, 200, 128), (2048, 148, 810), (3072, 572, 1600)]
 )
-def test_essential_processes_are_left_alone(title, is_limited, monkeypatch) -> None:
-    monkeypatch.setattr(query_memory, "title_of", lambda _: title)
-    assert (query_memory._backend(os.getpid(), MB) is not None) == is_limited
+def test_replay_can_hold_any_record_that_a_backend_can_write(limit_mb, shared_mb, expected_mb) -> None:
+    budget = Budget(limit_mb * MB, shared_mb * MB)
+    assert budget.per_process == expected_mb * MB
+    assert 2 * min(budget.per_process, query_memory.MAX_RECORD_BYTES) <= budget.for_queries
 
 
 @pytest.mark.parametrize(
@@ -151,9 +148,7 @@ def test_a_query_over_the_limit_fails_until_the_limit_is_turned_off(postgres, mo
 def test_a_full_container_stops_only_the_large_session(postgres, monkeypatch) -> None:
     limited = Limited(postgres, monkeypatch)
     with closing(postgres.connect()) as large, closing(postgres.connect()) as small:
-        large.cursor().execute(
-            "BEGIN; DECLARE held CURSOR FOR SELECT repeat(repeat('x', 1 << 20), 30); SAVEPOINT s"
-        )
+        large.cursor().execute(f"BEGIN; {HOLD}; SAVEPOINT s")
         limited.check(used_mb=1800)
         assert length(small, 20) == 20
         with pytest.raises(psycopg2.errors.OutOfMemory):
@@ -161,7 +156,76 @@ def test_a_full_container_stops_only_the_large_session(postgres, monkeypatch) ->
         large.cursor().execute("ROLLBACK TO s")
         limited.check(used_mb=500)
         assert length(large, 40) == 40
+        before = counts()[Reason.MEMORY]
         limited.check(used_mb=2000)
+        assert counts()[Reason.MEMORY] == before + 1
         with pytest.raises(psycopg2.OperationalError):
             length(large, 1)
         assert length(small, 1) == 1
+
+
+@pytest.mark.full
+def test_a_backend_that_waits_for_a_standby_is_not_terminated(postgres, monkeypatch) -> None:
+    limited = Limited(postgres, monkeypatch)
+    # PL/pgSQL variables outlive a COMMIT inside their block, so the backend is large while it waits.
+    block = "DO $$DECLARE held text = repeat(repeat('x', 1 << 20), 40); BEGIN CREATE TABLE hidden (); COMMIT; END$$"
+    with closing(postgres.connect()) as session, unacknowledged_commit(postgres, session, block):
+        assert query_memory._statm(session.info.backend_pid)[5] * query_memory.PAGE_BYTES > 40 * MB
+        before = counts()
+        limited.check(used_mb=2000)
+        assert counts() == before
+        await_row(postgres, "SELECT WHERE to_regclass('hidden') IS NULL")
+
+
+@pytest.mark.full
+def test_replay_and_replication_have_no_limit(postgres, monkeypatch) -> None:
+    on_primary = Limited(postgres, monkeypatch)
+    on_primary.check(per_process_mb=48)
+    with standby_of(postgres) as standby, closing(postgres.connect()) as session, session.cursor() as cursor:
+        on_standby = Limited(standby, monkeypatch)
+        await_row(postgres, "SELECT FROM pg_stat_replication WHERE state = 'streaming'")
+        for server, limited in ((postgres, on_primary), (standby, on_standby)):
+            limited.check(per_process_mb=48)
+            own = "SELECT array_agg(pid) FROM pg_stat_activity WHERE backend_type <> 'client backend'"
+            [pids] = await_row(server, f"{own} AND backend_type <> 'autovacuum worker'")
+            with as_owner_of(limited.pid):
+                limits = {resource.prlimit(pid, resource.RLIMIT_DATA)[0] for pid in pids}
+            assert limits == {resource.RLIM_INFINITY}
+        cursor.execute(
+            "SELECT pg_logical_emit_message(true, 'x', repeat(repeat('x', 1 << 20), 30 + (random() * 0)::int))"
+        )
+        await_row(standby, f"SELECT WHERE pg_last_wal_replay_lsn() >= '{cursor.fetchone()[0]}'")
+        before = counts()
+        on_standby.check(used_mb=2000, per_process_mb=48)
+        assert counts() == before
+
+
+@pytest.mark.full
+def test_a_parallel_workers_size_counts_hash_tables_but_not_shared_buffers(postgres, monkeypatch) -> None:
+    Limited(postgres, monkeypatch).check(per_process_mb=0)
+    parallel = (
+        "SET parallel_setup_cost = 0; SET parallel_tuple_cost = 0; SET parallel_leader_participation = off"
+    )
+    pages = query_memory._statm(int((postgres.folder / "data" / "postmaster.pid").read_text().split()[0]))
+    budget = Budget(1024 * MB, (pages[0] - pages[5]) * query_memory.PAGE_BYTES)
+    with closing(postgres.connect()) as session, session.cursor() as cursor, ThreadPoolExecutor(1) as thread:
+
+        def size_of_worker(query: str) -> int:
+            """Measure the only worker while it sleeps at the last row."""
+            running = thread.submit(cursor.execute, query)
+            try:
+                [pid] = await_row(postgres, "SELECT pid FROM pg_stat_activity WHERE wait_event = 'PgSleep'")
+                return query_memory._backend(pid, budget).shared
+            finally:
+                session.cancel()
+                assert isinstance(running.exception(), psycopg2.errors.QueryCanceled)
+
+        cursor.execute(
+            "CREATE TABLE wide WITH (parallel_workers = 4) AS "
+            "SELECT n, repeat('x', 1000) AS t FROM generate_series(1, 25000) n"
+        )
+        cursor.execute(f"ANALYZE wide; {parallel}; SET work_mem = '200MB'; SET max_parallel_workers = 1")
+        sleeps = "CASE WHEN {} THEN pg_sleep(60)::text END IS NULL"
+        assert size_of_worker(f"SELECT count(*) FROM wide WHERE {sleeps.format('n = 25000')}") < 4 * MB
+        join = "SELECT max(a.t || b.t) FROM wide a JOIN wide b USING (n)"
+        assert size_of_worker(f"{join} WHERE {sleeps.format('a.n + b.n = 50000')}") > 20 * MB

@@ -12,13 +12,13 @@ import pytest
 
 from ha.base.settings import Settings
 from ha.postgres import server as postgres
+from ha.postgres.backends import is_logical_walsender
 from ha.postgres.data_directory import Volume
 from ha.postgres.platform_sessions import AGENT
 from ha.postgres.server import (
     Admission,
     clear_stale_socket,
     conninfo,
-    is_logical_walsender,
     render_config,
     upstream_settings,
 )

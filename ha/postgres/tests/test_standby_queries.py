@@ -1,7 +1,7 @@
 """Tests for protecting long standby queries from VACUUM, and for terminating those that block replay.
 
-The agent locks on the primary the tables that are read on the standby. Here one real server plays both roles, so the
-agent's lock shows up as a second lock on the same table.
+With its setting on, the agent locks on the primary the tables that are read on the standby. Here one real server plays
+both roles, so the agent's lock shows up as a second lock on the same table.
 """
 
 from __future__ import annotations
@@ -22,6 +22,7 @@ import pytest
 from ha.base.settings import Member, Settings
 from ha.postgres import standby_queries
 from ha.postgres.data_directory import Volume
+from ha.postgres.derived_parameters import QueryLimits
 from ha.postgres.health import Sampler
 from ha.postgres.standby_queries import (
     BEHIND_BYTES,
@@ -29,13 +30,14 @@ from ha.postgres.standby_queries import (
     MAX_BLOCK_S,
     RESUME,
     TERMINATE_BLOCKERS,
+    TERMINATE_OLD,
     StandbyQueries,
     max_block_s,
 )
 from ha.postgres.status import NodeStatus
 from ha.quorum.vote_record import Voter
 from ha.tests import stand_ins
-from ha.tests.local_postgres import Postgres, local_postgres
+from ha.tests.local_postgres import Postgres, await_row, local_postgres, standby_of
 from ha.tests.stand_ins import FIVE
 
 READ = "SELECT count(*) FROM pg_locks WHERE relation = 'queue'::regclass AND granted"
@@ -86,7 +88,10 @@ class Standby:
         self.server.where = {"host": str(primary.folder), "port": primary.port, "user": "postgres"}
         self.sampler, self.voter = Sampler(self.server, settings.me), Voter(settings)
         self.voter.following = FIVE
-        self.readers = StandbyQueries(settings, self.voter, self.server, self.sampler)
+        self.readers = StandbyQueries(
+            settings, self.voter, self.server, self.sampler, lambda: self.locks_tables
+        )
+        self.locks_tables = True
         self._sockets: dict[psycopg2.extensions.connection, socket.socket] = {}
 
     def connect(self, _: Settings, __: Member, ___: float, dbname: str) -> psycopg2.extensions.connection:
@@ -139,6 +144,33 @@ def test_tables_are_locked_on_the_primary_while_the_standby_reads_them(
         standby.look()
     standby.look()
     assert run(primary, READ) == [(0,)]
+
+
+def test_without_the_setting_a_reader_does_not_block_the_primary(standby: Standby, primary: Postgres) -> None:
+    with reading(primary):
+        standby.look()
+        standby.locks_tables = QueryLimits().locks_tables
+        standby.look()
+        standby.look()
+    run(primary, "BEGIN; LOCK TABLE queue NOWAIT; COMMIT")
+
+
+@pytest.mark.full
+@pytest.mark.parametrize(
+    ("feedback", "isolation", "is_terminated"),
+    [("on", "REPEATABLE READ", True), ("on", "READ COMMITTED", False), ("off", "REPEATABLE READ", False)],
+)
+def test_an_old_transaction_is_terminated_only_if_it_holds_back_vacuum(
+    primary: Postgres, feedback: str, isolation: str, is_terminated: bool
+) -> None:
+    with standby_of(primary) as real, closing(real.connect()) as reader:
+        run(real, f"ALTER SYSTEM SET hot_standby_feedback = {feedback}")
+        run(real, "SELECT pg_reload_conf()")
+        await_row(real, f"SELECT WHERE current_setting('hot_standby_feedback') = '{feedback}'")
+        reader.cursor().execute(f"BEGIN ISOLATION LEVEL {isolation}; SELECT 1")
+        assert run(real, TERMINATE_OLD) == []
+        terminated = [(reader.info.backend_pid, "postgres", "postgres", True)]
+        assert run(real, TERMINATE_OLD.replace("'1 h'", "'0 s'")) == (terminated if is_terminated else [])
 
 
 def test_a_schema_change_does_not_wait_for_a_standby(standby: Standby, primary: Postgres) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import threading
 import time
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from pathlib import Path
 from types import SimpleNamespace
@@ -16,7 +17,7 @@ from ha.postgres import statistics
 from ha.postgres.statistics import CALM_WITHIN_S, FIRST_S, RETRY_S, ROUNDS, AnalyzeSchedule, Statistics
 from ha.postgres.status import NodeStatus
 from ha.quorum.record import Epoch
-from ha.tests.local_postgres import Postgres, local_postgres
+from ha.tests.local_postgres import Postgres, await_row, local_postgres
 
 ANALYZED = "SELECT relname FROM pg_stat_user_tables WHERE last_analyze IS NOT NULL ORDER BY 1"
 FUNCTION = """
@@ -28,8 +29,8 @@ SLOW = f"""
 """
 """Creates a table whose ANALYZE takes 30 s, because it evaluates a slow index expression for every row."""
 TABLES = """
-CREATE TABLE one WITH (autovacuum_enabled = off) AS SELECT 1 AS i;
-CREATE TABLE "Two" WITH (autovacuum_enabled = off) AS SELECT 2 AS i;
+CREATE TABLE one WITH (autovacuum_analyze_threshold = 1000) AS SELECT 1 AS i;
+CREATE TABLE "Two" WITH (autovacuum_analyze_threshold = 1000) AS SELECT 2 AS i;
 CREATE TABLE empty (i int);
 """
 
@@ -112,3 +113,35 @@ def test_an_analyze_from_before_the_promotion_does_not_count(postgres: Postgres)
     for _ in range(2):
         assert not counter.count(lambda: True)
         assert query(postgres, "SELECT analyze_count FROM pg_stat_user_tables WHERE relname = 'one'") == [2]
+
+
+def statistics_of(postgres: Postgres) -> Statistics:
+    server = SimpleNamespace(connect=lambda name="": postgres.connect(name or "postgres"), pids={1})
+    return Statistics(cast(Any, server), lambda: NodeStatus("postgres-0", "primary"))
+
+
+@pytest.mark.full
+@pytest.mark.parametrize(
+    "statement",
+    ["DROP DATABASE shop", "ALTER DATABASE shop RENAME TO old", "CREATE DATABASE copy TEMPLATE shop"],
+)
+def test_analyze_leaves_a_database_that_a_statement_needs(postgres: Postgres, statement: str) -> None:
+    query(postgres, "CREATE DATABASE shop")
+    with closing(postgres.connect("shop")) as session:
+        session.cursor().execute(f"{SLOW} CREATE TABLE next AS SELECT 1")
+    with ThreadPoolExecutor(1) as thread:
+        are_left = thread.submit(statistics_of(postgres).count, lambda: True)
+        await_row(
+            postgres, "SELECT FROM pg_stat_activity WHERE query LIKE 'ANALYZE%held' AND state = 'active'"
+        )
+        query(postgres, statement)
+        assert are_left.result()
+
+
+@pytest.mark.full
+def test_nothing_is_analyzed_while_autovacuum_is_off(postgres: Postgres) -> None:
+    for statement in (TABLES, "ALTER SYSTEM SET autovacuum = off", "SELECT pg_reload_conf()"):
+        query(postgres, statement)
+    await_row(postgres, "SELECT WHERE NOT current_setting('autovacuum')::bool")
+    assert not statistics_of(postgres).count(lambda: True)
+    assert query(postgres, ANALYZED) == []

@@ -8,11 +8,12 @@ from contextlib import closing
 import psycopg2
 import pytest
 
+from ha.base.terminations import Reason, counts
 from ha.postgres import temp_files
 from ha.postgres.derived_parameters import DerivedParameters, QueryLimits, Sizing
 from ha.postgres.disk_space import MB, DiskSpace
 from ha.postgres.temp_files import TempFiles, to_terminate
-from ha.tests.local_postgres import local_postgres
+from ha.tests.local_postgres import local_postgres, unacknowledged_commit
 
 
 @pytest.mark.parametrize(
@@ -55,7 +56,12 @@ def test_only_the_session_with_the_files_is_terminated(new_database, monkeypatch
         (data / "base" / "pgsql_tmp" / f"pgsql_tmp{os.getpid()}.0").write_bytes(bytes(2 * MB))
         TempFiles(data, lambda: postmaster, lambda: QueryLimits(limits_temp_files=False)).run_once()
         holder.cursor().execute("FETCH c")
+        before = counts()[Reason.TEMP_FILES]
+        with unacknowledged_commit(postgres, holder, "CREATE TABLE hidden ()"):
+            TempFiles(data, lambda: postmaster, QueryLimits).run_once()
+        assert counts()[Reason.TEMP_FILES] == before
         TempFiles(data, lambda: postmaster, QueryLimits).run_once()
+        assert counts()[Reason.TEMP_FILES] == before + 1
         with pytest.raises(psycopg2.OperationalError):
             holder.cursor().execute("FETCH c")
         other.cursor().execute("SELECT 1")
