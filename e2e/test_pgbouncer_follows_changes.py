@@ -4,15 +4,22 @@ import time
 from contextlib import closing
 from functools import partial
 
-import psycopg2
+import psycopg2.errors
 import pytest
 
-from e2e.support.platform import log_in, pgbouncer_endpoints, primary, psql
+from e2e.support.kubectl import Refused
+from e2e.support.platform import log_in, pgbouncer_endpoints, pgpool_endpoints, primary, psql
 from e2e.test_pooled_sessions import PID, execute
+from ha.tests.busy_clients import busy_clients
 
 pytestmark = pytest.mark.full
 NAME = "follows"
 WITHIN_S = 5
+NEED_IT_UNUSED = (
+    f"DROP DATABASE {NAME}",
+    f"ALTER DATABASE {NAME} RENAME TO {NAME}_renamed",
+    f"CREATE DATABASE {NAME}_copy TEMPLATE {NAME}",
+)
 
 
 @pytest.fixture
@@ -73,6 +80,27 @@ def test_idle_server_connections_do_not_block_a_copy_a_rename_or_a_drop(sql, cli
     sql(f"ALTER DATABASE {NAME}_copy RENAME TO {NAME}_renamed")
     assert once(client, "TABLE items", f"{NAME}_renamed") == [(1,)]
     sql(f"DROP DATABASE {NAME}_renamed")
+
+
+@pytest.mark.parametrize("port", [5432, 6432])
+def test_a_database_with_an_idle_client_is_in_use(target, sql, port):
+    first, *_ = pgpool_endpoints(target) if port == 5432 else pgbouncer_endpoints(target).values()
+    with closing(log_in(target, first, NAME, dbname=NAME)) as idle:
+        before = execute(idle, PID)
+        for statement in NEED_IT_UNUSED:
+            with pytest.raises(Refused, match="is being accessed by other users"):
+                sql(statement)
+        assert execute(idle, PID) == before
+    sql(NEED_IT_UNUSED[0])
+
+
+def test_a_database_with_busy_clients_is_in_use_and_no_client_fails(target, sql):
+    logins = [partial(log_in, target, one, NAME, dbname=NAME) for one in pgbouncer_endpoints(target).values()]
+    with closing(logins[0]()) as first, busy_clients(logins * 4, 0.02):
+        execute(first, PID)
+        for statement in NEED_IT_UNUSED:
+            with pytest.raises(Refused, match="is being accessed by other users"):
+                sql(statement)
 
 
 def test_ha_reconnect_replaces_a_server_connection_after_its_transaction(target, kubectl, client):

@@ -13,6 +13,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
+from ha.postgres.database_locks import DATABASE_LOCKS
 from ha.postgres.sql import QueryFailed, SqlSession
 
 __all__ = ["ACTIVITY", "LOGIN_STATE", "LoginState", "SchemaWatch"]
@@ -25,13 +26,10 @@ TRUSTED_S = 1.5
 """A schema watch whose digest may have been outdated for this long no longer counts."""
 
 # The snapshot changes with every commit that wrote something, so no digest has to be read while it stays the same.
-# CREATE DATABASE ... TEMPLATE, DROP DATABASE and ALTER DATABASE ... RENAME hold these locks while they wait up to 5 s
-# for the database's sessions to exit.
-ACTIVITY = """
+ACTIVITY = f"""
 SELECT pg_current_snapshot()::text || current_setting('TimeZone'),
-       ARRAY(SELECT datname::text FROM pg_locks JOIN pg_database ON pg_database.oid = objid
-             WHERE locktype = 'object' AND classid = 'pg_database'::regclass
-             AND mode IN ('ShareLock', 'AccessExclusiveLock'))
+       (SELECT coalesce(json_agg(json_build_array(datname, pid, virtualtransaction)), '[]')
+        FROM ({DATABASE_LOCKS}) AS locks)
 """
 # LOGIN, VALID UNTIL and passwords are left out: `auth_query` checks them for each new client, and recycling would
 # disconnect the role's open clients, which PostgreSQL does not do. Memberships count for every database, because a role
@@ -40,15 +38,19 @@ LOGIN_STATE = """
 WITH settings AS (SELECT setdatabase, setrole, hashtextextended(s::text, 0) AS hash FROM pg_db_role_setting s),
      by_database AS (SELECT setdatabase AS oid, sum(hash) FROM settings WHERE setrole = 0 GROUP BY 1),
      by_role AS (SELECT setrole AS oid, sum(hash) FROM settings GROUP BY 1)
-SELECT (SELECT json_object_agg(datname, md5(ROW(oid, datdba, datacl, datallowconn, datconnlimit, sum,
-            (SELECT sum FROM by_database WHERE oid = 0), current_setting('TimeZone'),
-            (SELECT sum(hashtextextended(m::text, 0)) FROM pg_auth_members m))::text))
+SELECT (SELECT json_object_agg(datname, md5(ROW(oid, datdba, datacl, datallowconn, datconnlimit, sum)::text))
         FROM pg_database LEFT JOIN by_database USING (oid)),
        (SELECT json_object_agg(rolname, md5(ROW(oid, rolsuper, rolinherit, rolconnlimit, sum)::text))
         FROM pg_roles LEFT JOIN by_role USING (oid)),
        ARRAY(SELECT datname::text FROM pg_database WHERE datallowconn AND datconnlimit = -1),
        ARRAY(SELECT datname::text FROM pg_database WHERE has_database_privilege(oid, 'CONNECT')),
-       ARRAY(SELECT rolname::text FROM pg_roles WHERE rolcanlogin AND rolconnlimit = -1)
+       ARRAY(SELECT rolname::text FROM pg_roles WHERE rolcanlogin AND rolconnlimit = -1),
+       md5(ROW((SELECT sum FROM by_database WHERE oid = 0), current_setting('TimeZone'),
+               (SELECT sum(hashtextextended(m::text, 0)) FROM pg_auth_members m))::text),
+       ARRAY(SELECT datname::text FROM pg_database LEFT JOIN by_database USING (oid)
+             WHERE datacl IS NULL AND datallowconn AND datconnlimit = -1 AND sum IS NULL),
+       ARRAY(SELECT rolname::text FROM pg_roles LEFT JOIN by_role USING (oid)
+             WHERE NOT rolsuper AND rolinherit AND rolconnlimit = -1 AND sum IS NULL)
 """
 # Users' objects have OIDs from 16384. The digest ignores temporary objects, indexes, TRUNCATE and VACUUM, which are
 # frequent and change no statement's types. The last column tells whether only few connection slots are free.
@@ -80,6 +82,8 @@ class LoginState:
     databases, roles: a digest by name.
     unlimited_databases, unlimited_roles: those that allow logins and have no connection limit.
     open_to_monitor: the databases on which `monitor` has CONNECT.
+    common: a digest of what applies to all logins.
+    default_databases, default_roles: those without settings, limits or privileges of their own.
     """
 
     databases: Mapping[str, str] = field(default_factory=dict)
@@ -87,11 +91,22 @@ class LoginState:
     unlimited_databases: list[str] = field(default_factory=list)
     open_to_monitor: list[str] = field(default_factory=list)
     unlimited_roles: list[str] = field(default_factory=list)
+    common: str = ""
+    default_databases: list[str] = field(default_factory=list)
+    default_roles: list[str] = field(default_factory=list)
 
-    def differs(self, other: LoginState, database: str, role: str) -> bool:
-        """Return whether a login of this role to this database may have another result in the other state."""
-        mine = self.databases.get(database), self.roles.get(role)
-        return mine != (other.databases.get(database), other.roles.get(role))
+    def differs(self, earlier: LoginState, database: str, role: str) -> bool:
+        """Return whether a login of this role to this database may have had another result since the earlier state."""
+        return (
+            self.common != earlier.common
+            or _has_changed(database, earlier.databases, self.databases, self.default_databases)
+            or _has_changed(role, earlier.roles, self.roles, self.default_roles)
+        )
+
+
+def _has_changed(name: str, before: Mapping[str, str], after: Mapping[str, str], defaults: list[str]) -> bool:
+    """Compare one object's digests. A new object that still has its defaults has not changed since any login."""
+    return before.get(name) != after.get(name) and (name in before or name not in defaults)
 
 
 class SchemaWatch:

@@ -325,10 +325,10 @@ class PooledPort:
                 log.warning("stopping PgBouncer without waiting for its transactions: %s", error)
             self.pgbouncer.stop()
 
-    def reconnect(self, database: str, *, interrupt_logins: bool = False) -> bool:
+    def reconnect(self, database: str) -> bool:
         """Recycle a database's server connections. Return False if that has to wait. Raises QueryFailed."""
         with self._lock:
-            return not self.is_held and self.pgbouncer.reconnect(database, interrupt_logins=interrupt_logins)
+            return not self.is_held and self.pgbouncer.reconnect(database)
 
     def find_peers(self) -> None:
         """Look up the addresses of all pooler pods. While DNS fails, keep the previous ones."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 import time
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from typing import Any
 
 from ha.pgpool.connection_budget import Budget, Limits, PoolUsage, limits, over_their_share
@@ -33,6 +33,8 @@ class Limiter:
         self.limits = limits(budget, ())
         self.least_pool = 1
         """A lower bound for the pool size."""
+        self.spared: Collection[str] = ()
+        """The databases that must keep their connections, because these make a waiting DROP DATABASE fail."""
         self._applied: Limits | None = None
         self._usual_idle_s: str | None = None
         self._reconnect_at = 0.0
@@ -89,7 +91,7 @@ class Limiter:
         self.forget()
         self._execute("SET default_pool_size = 1")
         logging_in = {row["database"] for row in self._execute("SHOW POOLS") if row["sv_login"]}
-        for database in databases - logging_in:
+        for database in databases.difference(logging_in, self.spared):
             log.debug("taking back server connections of the database %r", database)
             self._execute('RECONNECT "' + database.replace('"', '""') + '"')
         self._apply()

@@ -24,6 +24,7 @@ from ha.base.atomic_file import put
 from ha.base.process import Child, Restarts, process
 from ha.base.settings import Pooled, Secrets, Settings
 from ha.base.template import fill
+from ha.base.terminations import Reason, record
 from ha.databases.pgbouncer_auth_query import LOOKUP_ROLES
 from ha.net.certificate_reload import ensure, files
 from ha.pgpool.config import own_passwords
@@ -373,17 +374,19 @@ class Pgbouncer(Child):
             return 0
         servers = [row for row in self.execute("SHOW SERVERS") if row["close_needed"] and row["link"]]
         stale = {row["link"] for row in servers if not self.redirects.is_on_source(row["database"])}
-        clients = [row["id"] for row in self.execute("SHOW CLIENTS") if row["ptr"] in stale] if stale else []
+        clients = [row for row in self.execute("SHOW CLIENTS") if row["ptr"] in stale] if stale else []
         for client in clients:
             try:
-                self.execute(f"KILL_CLIENT {client}")
+                self.execute(f"KILL_CLIENT {client['id']}")
+                session = f"the PgBouncer client {client['user']!r} in {client['database']!r}"
+                record(Reason.FORMER_PRIMARY, session, "its transaction is on a former primary")
             except QueryFailed as silence:
                 # An error only means that this client has disconnected meanwhile.
                 if not silence.answered:
                     raise
         return len(clients)
 
-    def reconnect(self, database: str, *, interrupt_logins: bool) -> bool:
+    def reconnect(self, database: str) -> bool:
         """Close a database's server connections after their transactions. Return False while one is logging in.
 
         If RECONNECT interrupts a server login, PgBouncer refuses clients until the next one succeeds. A pool size of 1
@@ -392,7 +395,7 @@ class Pgbouncer(Child):
 
         def must_wait() -> bool:
             pools = [row for row in self.execute("SHOW POOLS") if row["database"] == database]
-            return not interrupt_logins and any(row["sv_login"] for row in pools)
+            return any(row["sv_login"] for row in pools)
 
         if must_wait():
             return False
@@ -425,6 +428,10 @@ class Pgbouncer(Child):
             if waiting or not all(stale):
                 return False
             self.execute(f"KILL {HOME}")
+            for _ in stale:
+                record(
+                    Reason.FORMER_PRIMARY, "a PgBouncer login", "its password lookup is on a former primary"
+                )
         self.execute(f"RESUME {HOME}")
         self.limiter.least_pool = 1
         return True

@@ -5,6 +5,10 @@ statements, and is visible only inside its database. So a database with many ser
 statements gets a schema watch, which is one more session. In the other databases, such server connections are recycled
 GAP_S after any commit. A short `server_lifetime` would cost a busy pool throughput all the time, and would leave
 PgBouncer's cached login response as it is.
+
+PostgreSQL refuses to drop, rename or copy a database that has sessions, and server connections stand for PgBouncer's
+clients in that check. So while such a statement waits, they are closed if the database has no clients, and are not
+recycled for any reason if it has.
 """
 
 from __future__ import annotations
@@ -14,7 +18,7 @@ import math
 import time
 from collections import Counter
 from collections.abc import Callable, Mapping
-from typing import Any
+from typing import Any, NamedTuple
 
 from ha.base.settings import Settings
 from ha.pgpool.catalog_digests import ACTIVITY, LOGIN_STATE, LoginState, SchemaWatch
@@ -24,7 +28,7 @@ from ha.pgpool.servers import as_pool_agent
 from ha.postgres.platform_sessions import HOME
 from ha.postgres.sql import QueryFailed, SqlSession
 
-__all__ = ["Recycler", "is_due"]
+__all__ = ["DatabaseLock", "Recycler", "is_due", "is_unused"]
 
 log = logging.getLogger("ha.pooled")
 IDLE_S, BUSY_S = 0.5, 0.2
@@ -40,6 +44,22 @@ LINGER_S, RETRY_S = 5.0, 60.0
 """How long a schema watch outlives its database's clients, and how long after a failure the next one may start."""
 REQUEST_S = 10.0
 Row = dict[str, Any]
+
+
+class DatabaseLock(NamedTuple):
+    """A statement that needs a database without other sessions: a row of DATABASE_LOCKS."""
+
+    database: str
+    pid: int
+    transaction: str
+
+
+def is_unused(lock: DatabaseLock, pools: list[Row], servers: list[Row]) -> bool:
+    """Return whether the database has no client, idle or not, except the one that sent the statement."""
+    clients: int = sum(
+        row["cl_active"] + row["cl_waiting"] for row in pools if row["database"] == lock.database
+    )
+    return clients <= any((row["database"], row["remote_pid"]) == lock[:2] for row in servers)
 
 
 def is_due(*, changed: bool, suspected_s: float | None, recycled_s: float, has_clients: bool) -> bool:
@@ -67,7 +87,9 @@ class Recycler:
         self._snapshot = ""
         self._asked_at = self._retry_at = -math.inf
         self._upstream: Upstream | None = None
-        self._locked: list[str] = []
+        self._locks = set[DatabaseLock]()
+        self._released = set[DatabaseLock]()
+        """The statements for which the server connections were already closed."""
         self._changed = set[str]()
         self._suspected_at: dict[str, float] = {}
         self._recycled: dict[str, tuple[float, str]] = {}
@@ -84,9 +106,10 @@ class Recycler:
             {row["database"] for row in self._show("POOLS") if database in (None, row["database"])}
         )
         deadline, left = time.monotonic() + REQUEST_S, names
-        while left := [name for name in left if not self._pooled.reconnect(name)]:
+        while left := [name for name in left if self._is_locked(name) or not self._pooled.reconnect(name)]:
             if time.monotonic() > deadline:
-                raise QueryFailed(f"PgBouncer is paused or still logging in to {', '.join(left)}; try again")
+                busy = f"PgBouncer is paused or still logging in to {', '.join(left)}"
+                raise QueryFailed(f"{busy}, or a statement has locked the database; try again")
             time.sleep(BUSY_S)
         return names
 
@@ -97,14 +120,12 @@ class Recycler:
             return IDLE_S
         servers = [row for row in self._show("SERVERS") if not row["close_needed"] and row["state"] != "new"]
         prepared = Counter(row["database"] for row in servers if row["prepared_statements"])
-        if now >= self._retry_at and (prepared or self._watches or now - self._asked_at >= ACTIVITY_S):
+        is_busy = prepared or self._watches or self._changed or self._locks
+        if now >= self._retry_at and (is_busy or now - self._asked_at >= ACTIVITY_S):
             self._read_primary(upstream, now)
-        for name in {row["database"] for row in servers}.intersection(self._locked):
-            # A login to a locked database waits for the lock, so it is of no use to wait for that login.
-            self._recycle(name, "a statement waits for its sessions to exit", interrupt_logins=True)
         if not (prepared or self._watches or self._changed):
             self._suspected_at.clear()
-            return IDLE_S
+            return BUSY_S if self._locks else IDLE_S
         clients = {row["database"] for row in self._show("POOLS") if row["cl_active"] + row["cl_waiting"]}
         self._needed_at.update(dict.fromkeys(clients & prepared.keys(), now))
         self._close_watches(upstream, now)
@@ -137,9 +158,10 @@ class Recycler:
         return as_pool_agent(self._settings) | {"host": host, "hostaddr": upstream.address}
 
     def _read_primary(self, upstream: Upstream, now: float) -> None:
-        dsn, self._asked_at, self._locked = self._dsn(upstream), now, []
+        dsn, self._asked_at = self._dsn(upstream), now
         try:
-            snapshot, self._locked = self._session.ask(ACTIVITY, within_s=QUERY_S, **dsn)
+            snapshot, locks = self._session.ask(ACTIVITY, within_s=QUERY_S, **dsn)
+            self._update_locks({DatabaseLock(*row) for row in locks})
             if snapshot == self._snapshot:
                 return
             state = LoginState(*self._session.ask(LOGIN_STATE, within_s=QUERY_S, **dsn))
@@ -148,6 +170,7 @@ class Recycler:
             if error.ended:
                 log.warning("cannot check %s for changes, retrying in %g s: %s", upstream.name, GAP_S, error)
                 self._retry_at = now + GAP_S
+                self._update_locks(set())
             return
         if state != self._state:
             pools = {(row["database"], row["user"]) for row in self._show("POOLS")}
@@ -157,18 +180,38 @@ class Recycler:
                     del known[name]
         self._snapshot, self._state = snapshot, state
 
+    def _is_locked(self, name: str) -> bool:
+        return any(lock.database == name for lock in self._locks)
+
+    def _update_locks(self, locks: set[DatabaseLock]) -> None:
+        """Close the sessions in each database that has no clients and for which a statement waits."""
+        # A statement that PostgreSQL refuses holds its lock only for an instant, so it is not seen twice.
+        waiting, self._locks = (locks & self._locks) - self._released, locks
+        self._released &= locks
+        self._pooled.pgbouncer.limiter.spared = {lock.database for lock in locks}
+        if not waiting:
+            return
+        pools, servers = self._show("POOLS"), self._show("SERVERS")
+        for lock in waiting:
+            if not is_unused(lock, pools, servers):
+                continue
+            if watch := self._watches.pop(lock.database, None):
+                watch.close()
+            has_servers = any(row["database"] == lock.database for row in servers)
+            if not has_servers or self._recycle(lock.database, "it has no clients, and a statement waits"):
+                self._released.add(lock)
+
     def _close_watches(self, upstream: Upstream, now: float) -> None:
         has_moved, self._upstream = upstream != self._upstream, upstream
         for name, watch in list(self._watches.items()):
             if watch.has_failed:
                 self._failed_at[name] = now
-            is_unused = now - self._needed_at.get(name, -math.inf) > LINGER_S
-            if watch.has_failed or has_moved or is_unused or name in self._locked:
+            if watch.has_failed or has_moved or now - self._needed_at.get(name, -math.inf) > LINGER_S:
                 self._watches.pop(name).close()
 
     def _open_watch(self, upstream: Upstream, name: str, roles: set[str], now: float) -> None:
         """Start a schema watch, unless it would use up a connection limit or no login is known for it."""
-        if name in self._watches or len(self._watches) >= MAX_WATCHES or name in self._locked:
+        if name in self._watches or len(self._watches) >= MAX_WATCHES or self._is_locked(name):
             return
         if (
             name not in self._state.unlimited_databases
@@ -191,7 +234,7 @@ class Recycler:
 
     def _recycle_due(self, clients: set[str], now: float) -> None:
         for name in self._changed | self._suspected_at.keys():
-            if is_due(
+            if not self._is_locked(name) and is_due(
                 changed=name in self._changed,
                 suspected_s=now - self._suspected_at[name] if name in self._suspected_at else None,
                 recycled_s=now - self._recycled.get(name, (-math.inf,))[0],
@@ -199,10 +242,12 @@ class Recycler:
             ):
                 self._recycle(name, "it has changed" if name in self._changed else "")
 
-    def _recycle(self, name: str, why: str, *, interrupt_logins: bool = False) -> None:
-        if self._pooled.reconnect(name, interrupt_logins=interrupt_logins):
-            self._recycled[name] = time.monotonic(), self._snapshot
-            self._changed.discard(name)
-            self._suspected_at.pop(name, None)
-            if why:
-                log.info("recycling PgBouncer's server connections to %s: %s", name, why)
+    def _recycle(self, name: str, why: str) -> bool:
+        if not self._pooled.reconnect(name):
+            return False
+        self._recycled[name] = time.monotonic(), self._snapshot
+        self._changed.discard(name)
+        self._suspected_at.pop(name, None)
+        if why:
+            log.info("recycling PgBouncer's server connections to %s: %s", name, why)
+        return True

@@ -5,7 +5,7 @@ from contextlib import closing
 import pytest
 
 from ha.pgpool.catalog_digests import LOGIN_STATE, SCHEMA, LoginState
-from ha.pgpool.recycling import is_due
+from ha.pgpool.recycling import DatabaseLock, is_due, is_unused
 from ha.tests.local_postgres import local_postgres
 
 SETUP = """
@@ -73,6 +73,31 @@ def test_schema_changes(cursor, change, counts):
 def test_changes_of_a_login(cursor, change, counts):
     before, after = around(cursor, LOGIN_STATE, change)
     assert LoginState(*after).differs(LoginState(*before), "postgres", "shop") == counts
+
+
+@pytest.mark.parametrize(("options", "counts"), [("", False), ("CONNECTION LIMIT 5", True)])
+def test_a_new_role_counts_as_changed_only_without_the_defaults(cursor, options, counts):
+    before, after = around(cursor, LOGIN_STATE, f"CREATE ROLE added LOGIN {options}")
+    assert LoginState(*after).differs(LoginState(*before), "postgres", "added") == counts
+
+
+@pytest.mark.parametrize(
+    ("active", "waiting", "server_pid", "unused"),
+    [
+        pytest.param(0, 0, 8, True, id="the clients have left"),
+        pytest.param(1, 0, 8, False, id="an idle or busy client"),
+        pytest.param(0, 1, 8, False, id="a waiting client"),
+        pytest.param(1, 0, 7, True, id="only the statement's own client"),
+        pytest.param(2, 0, 7, False, id="its own client and another"),
+    ],
+)
+def test_when_a_database_is_unused(active, waiting, server_pid, unused):
+    pools = [
+        {"database": "shop", "cl_active": active, "cl_waiting": waiting},
+        {"database": "blog", "cl_active": 5, "cl_waiting": 0},
+    ]
+    servers = [{"database": "shop", "remote_pid": server_pid}, {"database": "blog", "remote_pid": 7}]
+    assert is_unused(DatabaseLock("shop", 7, "3/14"), pools, servers) == unused
 
 
 @pytest.mark.parametrize(
