@@ -7,8 +7,10 @@ from functools import partial
 import psycopg2.errors
 import pytest
 
+from chaos.deadlines import DEADLINES
 from e2e.support.kubectl import Refused
 from e2e.support.platform import log_in, pgbouncer_endpoints, pgpool_endpoints, primary, psql
+from e2e.support.waiting import eventually
 from e2e.test_pooled_sessions import PID, execute
 from ha.tests.busy_clients import busy_clients
 
@@ -96,8 +98,11 @@ def test_a_database_with_an_idle_client_is_in_use(target, sql, port):
 
 def test_a_database_with_busy_clients_is_in_use_and_no_client_fails(target, sql):
     logins = [partial(log_in, target, one, NAME, dbname=NAME) for one in pgbouncer_endpoints(target).values()]
-    with closing(logins[0]()) as first, busy_clients(logins * 4, 0.02):
-        execute(first, PID)
+    sessions = partial(
+        sql, f"SELECT count(*) >= {4 * len(logins)} FROM pg_stat_activity WHERE datname = '{NAME}'"
+    )
+    with busy_clients(logins * 4):
+        eventually(sessions, lambda seen: seen == ["t"], within=DEADLINES.served)
         for statement in NEED_IT_UNUSED:
             with pytest.raises(Refused, match="is being accessed by other users"):
                 sql(statement)

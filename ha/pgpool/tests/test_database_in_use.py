@@ -11,6 +11,7 @@ from types import SimpleNamespace
 import psycopg2.errors
 import pytest
 
+from ha.pgpool import recycling
 from ha.pgpool.pgbouncer_control import Upstream
 from ha.pgpool.recycling import Recycler
 from ha.pgpool.tests import test_budget_with_pgbouncer as budgets
@@ -61,8 +62,9 @@ def database(server, pooler):
 
 @pytest.mark.parametrize("statement", STATEMENTS)
 def test_busy_clients_keep_their_database_and_their_connections(server, pooler, database, statement):
-    with busy_clients([partial(pooler.log_in, "shop", database)] * 8, 0.02), direct(server, "shop") as owner:
-        await_row(server, f"SELECT FROM pg_stat_activity WHERE datname = '{database}'")
+    with busy_clients([partial(pooler.log_in, "shop", database)] * 8), direct(server, "shop") as owner:
+        # A login that waits for the statement's lock would keep the recycler from acting, so let the pool fill first.
+        await_row(server, f"SELECT FROM pg_stat_activity WHERE datname = '{database}' HAVING count(*) = 8")
         with pytest.raises(psycopg2.errors.ObjectInUse):
             owner(statement.format(database))
 
@@ -108,7 +110,10 @@ def test_force_drops_a_database_with_clients(server, pooler, database):
         owner(f"DROP DATABASE {database} WITH (FORCE)")
 
 
-def test_denied_statements_close_no_server_connection(server, pooler, database):
+def test_denied_statements_close_no_server_connection(server, pooler, database, monkeypatch):
+    # A denied statement holds its lock only for an instant, so poll often enough to see it.
+    for interval in ("ACTIVITY_S", "IDLE_S", "BUSY_S"):
+        monkeypatch.setattr(recycling, interval, 0.005)
     before, until = pooler.run("shop", database, "SELECT pg_backend_pid()"), time.monotonic() + 5
 
     def repeat(run, statement):
