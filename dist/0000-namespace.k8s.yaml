@@ -447,6 +447,120 @@ metadata:
   annotations:
     kube-flask/platform: kube-flask/kube-flask
   labels:
+    app.kubernetes.io/component: primary-last
+    app.kubernetes.io/instance: kube-flask
+    app.kubernetes.io/managed-by: kube-flask
+    app.kubernetes.io/name: primary-last
+    app.kubernetes.io/part-of: kube-flask
+    app.kubernetes.io/version: 0.13.0
+  name: primary-last
+  namespace: kube-flask
+rules:
+  - apiGroups:
+      - ""
+    resourceNames:
+      - postgres-0
+      - postgres-1
+      - postgres-2
+      - postgres-3
+    resources:
+      - pods/eviction
+    verbs:
+      - create
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  annotations:
+    kube-flask/platform: kube-flask/kube-flask
+  labels:
+    app.kubernetes.io/component: primary-last
+    app.kubernetes.io/instance: kube-flask
+    app.kubernetes.io/managed-by: kube-flask
+    app.kubernetes.io/name: primary-last
+    app.kubernetes.io/part-of: kube-flask
+    app.kubernetes.io/version: 0.13.0
+  name: primary-last
+  namespace: kube-flask
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: Role
+  name: primary-last
+subjects:
+  - kind: ServiceAccount
+    name: postgres
+    namespace: kube-flask
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  annotations:
+    kube-flask/platform: kube-flask/kube-flask
+  labels:
+    app.kubernetes.io/component: kube-flask
+    app.kubernetes.io/instance: kube-flask
+    app.kubernetes.io/managed-by: kube-flask
+    app.kubernetes.io/name: kube-flask
+    app.kubernetes.io/part-of: kube-flask
+    app.kubernetes.io/version: 0.13.0
+  name: kube-flask-primary-last
+spec:
+  failurePolicy: Ignore
+  matchConditions:
+    - expression: request.userInfo.username == 'system:serviceaccount:kube-system:statefulset-controller'
+      name: rollout
+  matchConstraints:
+    objectSelector:
+      matchLabels:
+        app.kubernetes.io/name: postgres
+        app.kubernetes.io/part-of: kube-flask
+    resourceRules:
+      - apiGroups:
+          - ""
+        apiVersions:
+          - v1
+        operations:
+          - DELETE
+        resources:
+          - pods
+        scope: "*"
+  validations:
+    - expression: "!variables.last || !variables.ready"
+      messageExpression: request.name + ' is the primary, so the rollout replaces it after the standbys'
+  variables:
+    - expression: has(oldObject.metadata.annotations) && 'kube-flask/replace-last' in oldObject.metadata.annotations && oldObject.metadata.annotations['kube-flask/replace-last'] == 'true'
+      name: last
+    - expression: has(oldObject.status.conditions) && oldObject.status.conditions.exists(one, one.type == 'Ready' && one.status == 'True')
+      name: ready
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  annotations:
+    kube-flask/platform: kube-flask/kube-flask
+  labels:
+    app.kubernetes.io/component: kube-flask
+    app.kubernetes.io/instance: kube-flask
+    app.kubernetes.io/managed-by: kube-flask
+    app.kubernetes.io/name: kube-flask
+    app.kubernetes.io/part-of: kube-flask
+    app.kubernetes.io/version: 0.13.0
+  name: kube-flask-primary-last
+spec:
+  matchResources:
+    namespaceSelector:
+      matchLabels:
+        kubernetes.io/metadata.name: kube-flask
+  policyName: kube-flask-primary-last
+  validationActions:
+    - Deny
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  annotations:
+    kube-flask/platform: kube-flask/kube-flask
+  labels:
     app.kubernetes.io/component: rollouts-wait
     app.kubernetes.io/instance: kube-flask
     app.kubernetes.io/managed-by: kube-flask

@@ -1,6 +1,7 @@
 """A rolling restart of all workloads: clients wait for a switchover, and no acknowledged write is lost.
 
-On every Kubernetes version, a rollout must not delete a second instance while one is down.
+On every Kubernetes version, a rollout must not delete a second instance while one is down, and it switches over
+once.
 """
 
 from collections.abc import Sequence
@@ -12,7 +13,7 @@ from chaos.targets.health import WORKLOADS
 from chaos.targets.kind import KindTarget
 from e2e.conftest import Recorded
 from e2e.support.kubectl import Kubectl, Refused
-from e2e.support.platform import primary, wait_healthy
+from e2e.support.platform import primary, switch_over, wait_healthy
 from e2e.support.waiting import eventually
 
 ROLLOUT_S = 600
@@ -43,6 +44,23 @@ def test_a_rolling_restart_of_all_workloads_loses_no_writes(
         assert live.wait_healthy() == []
 
 
+@pytest.mark.parametrize("ordinal", [-1, 1, 0], ids=["last", "second", "first"])
+def test_a_rollout_switches_over_once_wherever_the_primary_is(
+    target: KindTarget, kubectl: Kubectl, ordinal: int
+) -> None:
+    name, kube = target.facts().members[ordinal], target.access.kube
+    if primary(target).name != name:
+        switch_over(target, kubectl, name)
+        wait_healthy(target)
+    old, before = primary(target), {pod.uid for pod in kube.pods("postgres")}
+    kubectl("rollout", "restart", "statefulset/postgres")
+    eventually(
+        lambda: {pod.uid for pod in kube.pods("postgres")} & before, lambda left: not left, within=ROLLOUT_S
+    )
+    wait_healthy(target)
+    assert primary(target).timeline == old.timeline + 1
+
+
 def deletion_errors(kubectl: Kubectl, members: Sequence[str]) -> list[str]:
     """Dry-run the controller's deletion of each pod. Return the error for each, or "" if it is allowed."""
     errors = []
@@ -56,7 +74,10 @@ def deletion_errors(kubectl: Kubectl, members: Sequence[str]) -> list[str]:
 
 
 def test_no_instance_is_deleted_while_another_is_down(target: KindTarget, kubectl: Kubectl) -> None:
-    members, primary_name = target.facts().members, primary(target).name
+    members = target.facts().members
+    # A primary in any other pod is also protected while all instances are healthy.
+    if (primary_name := members[0]) != primary(target).name:
+        switch_over(target, kubectl, primary_name)
     lost = next(instance for instance in members if instance != primary_name)
     others = [instance for instance in members if instance != lost]
     eventually(lambda: deletion_errors(kubectl, members), lambda errors: not any(errors), within=SOON_S)

@@ -28,6 +28,7 @@ from ha.failover.phases import Phases
 from ha.failover.rejoin import Rejoin, Resync
 from ha.failover.resizing import Resizing
 from ha.failover.restore_in_place import InPlaceRestore
+from ha.failover.rollout_order import reported_limits
 from ha.failover.switchover import DiskSpaceGuard, Switchover
 from ha.net.kubernetes import KubernetesApi
 from ha.net.reachability import Reachability
@@ -147,7 +148,7 @@ class Instance:
             advancing=self.actions.prober.advancing(),
             handing_over=voter.handing_over,
             assured=self.watcher.assured,
-            limits=self.actions.admission.limits,
+            limits=reported_limits(self.actions.admission.limits, self.peers.all_statuses()),
             archived=archived.name if archived else "",
             started_with=len(voter.started_with.members),
             resizing_to=self.resizing.plan.announced,

@@ -25,7 +25,7 @@ from dataclasses import dataclass
 import psycopg2
 
 from ha.base.process import CommandFailed
-from ha.base.settings import Settings
+from ha.base.settings import MAX_VOTERS, Member, Settings
 from ha.failover.actions import Actions
 from ha.failover.election import ElectionResult
 from ha.failover.election_timing import is_election_under_way
@@ -70,6 +70,8 @@ TAKE_OVER_S = 6.0
 TRY_FOR_S = 8.0
 """How long the old primary tries to find a successor. After that any instance may start an election."""
 POLL_S = 0.1
+SMALL_LAG_BYTES = 16 * MB
+"""A standby replays this much WAL while the primary shuts down, so a smaller lag does not slow a switchover."""
 
 
 @dataclass(frozen=True)
@@ -109,16 +111,26 @@ def with_higher_limits(answers: Answers) -> list[str]:
 
 
 def candidates(
-    replicas: Iterable[Replica], wanted: str | None, short: Collection[str] = (), large: Collection[str] = ()
+    replicas: Iterable[Replica],
+    wanted: str | None,
+    short: Collection[str] = (),
+    large: Collection[str] = (),
+    ordinal: int = 0,
 ) -> list[str]:
     """Return the streaming standbys, best switchover target first.
 
     Those low on disk space or with corrupt pages (`short`) come last, and before them those with higher limits than
-    others (`large`). Ties go to the smallest lag. Any of them will do: a fast shutdown waits until each has
-    flushed all WAL.
+    others (`large`), or with much WAL to replay. Ties go to the next ordinal above the primary's, which a rollout has
+    updated already, and else to the lowest, which it reaches last. Any of them will do: a fast shutdown waits until
+    each has flushed all WAL.
     """
     able = [r for r in replicas if r.state == "streaming" and wanted in (None, r.name)]
-    return [r.name for r in sorted(able, key=lambda r: (r.name in short, r.name in large, r.lag_bytes))]
+
+    def rank(replica: Replica) -> tuple[int, ...]:
+        name, turn = replica.name, (Member(replica.name).ordinal - ordinal) % MAX_VOTERS
+        return name in short, name in large, max(replica.lag_bytes, SMALL_LAG_BYTES), turn
+
+    return [replica.name for replica in sorted(able, key=rank)]
 
 
 def checkpoint_holders(
@@ -204,7 +216,8 @@ class Switchover:
                 self._actions.pace.alert()
                 log.info("decision hand over %s to %s", epoch, wanted or "the best standby")
                 statuses = self._answers()
-                able = candidates(self._replicas(), wanted, _unfit(statuses), with_higher_limits(statuses))
+                unfit, large = _unfit(statuses), with_higher_limits(statuses)
+                able = candidates(self._replicas(), wanted, unfit, large, self._settings.self_member.ordinal)
                 self._release_reserve()
                 self._actions.stop("switchover in progress")
             # The vote lock is released here: if a standby is down, the election needs this instance's own vote.

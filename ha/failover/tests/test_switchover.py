@@ -56,7 +56,7 @@ def test_the_first_target_is_the_streaming_standby_with_the_least_lag(
     wanted: str | None, able: list[str]
 ) -> None:
     replicas = [
-        Replica("postgres-0", "streaming", "quorum", 9),
+        Replica("postgres-0", "streaming", "quorum", 17 * MB),
         Replica("postgres-1", "catchup", "async", 0),
         Replica("postgres-2", "streaming", "quorum", 0),
     ]
@@ -87,8 +87,8 @@ def test_a_standby_with_higher_limits_than_another_is_the_second_choice(
         name: None if has is None else NodeStatus(name, "standby", limits=has) for name, has in limits.items()
     }
     assert with_higher_limits(answers) == large
-    replicas = [Replica(name, "streaming", "quorum", lag) for lag, name in enumerate(limits)]
-    assert candidates(replicas, None, large=["a"]) == ["b", "a"]
+    replicas = [Replica(f"postgres-{i}", "streaming", "quorum", 0) for i in (1, 2)]
+    assert candidates(replicas, None, large=["postgres-1"]) == ["postgres-2", "postgres-1"]
 
 
 def test_the_command_targets_the_primary_with_the_highest_epoch() -> None:
