@@ -8,7 +8,7 @@ from functools import partial
 import pytest
 
 from chaos.deadlines import DEADLINES
-from chaos.faults.pages import DATABASE, DROP, OVERWRITE, PAGE_CORRUPTED, PREPARE, READ, ROWS
+from chaos.faults.pages import DATABASE, DROP, PAGE_CORRUPTED, PREPARE, READ, ROWS, overwrite
 from chaos.targets.kind import KindTarget
 from e2e.conftest import Recorded
 from e2e.support.kubectl import Kubectl, Refused
@@ -63,9 +63,9 @@ def table_file(target: KindTarget, kubectl: Kubectl) -> Iterator[str]:
 
 
 def overwrite_page(kubectl: Kubectl, file: str, *instances: str) -> None:
-    statement = f"COPY (SELECT 'not what was written') TO PROGRAM '{OVERWRITE.format(file=file)}'"
+    """Damage pages in the ways that pg_basebackup does not notice."""
     for name in instances:
-        psql(kubectl, name, statement)
+        psql(kubectl, name, overwrite(file, ["header", "zeroes"]))
 
 
 def corrupt(kubectl: Kubectl, file: str, primary_name: str, *standbys: str) -> None:

@@ -1,9 +1,9 @@
-"""A fault that corrupts one data page on the primary, in a database of its own."""
+"""A fault that corrupts data pages on the primary, in a database of its own."""
 
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import closing, contextmanager
 
 import psycopg2
@@ -15,7 +15,7 @@ from chaos.clients.postgres import Endpoint, Login, open_connection
 from chaos.faults.control import FaultError
 
 PAGE_CORRUPTED = "page-corrupted"
-PAGE_FAULTS = {PAGE_CORRUPTED: "one page of a table is overwritten on the primary, and a client reads it"}
+PAGE_FAULTS = {PAGE_CORRUPTED: "pages of a table are overwritten on the primary, and a client reads them"}
 DATABASE, ROWS = "chaos_pages", 5000
 READ = "SELECT count(*) FROM pages WHERE digest = md5(n::text)"
 """Counts the intact rows."""
@@ -30,22 +30,37 @@ PREPARE = (
 
 Without ANALYZE, the agent of a newly promoted primary would analyze the table and so read it into shared buffers again.
 """
-OVERWRITE = "rm -f ../repairs.json; dd of={file} bs=1 seek=30000 conv=notrunc,nocreat status=none"
-"""Runs in PGDATA. It also resets the agent's count of repairs, which would suspend the repair in repeated runs."""
+DAMAGES = {
+    "middle": "echo not what was written | dd seek=30000",
+    "header": "yes not what was written | dd seek=40960 count=512",
+    "zeroes": "dd if=/dev/zero seek=57344 count=4096",
+}
+"""Each damages another page: its rows, its header, or its first 4 kB. pg_basebackup notices only the first."""
+
+
+def overwrite(file: str, damages: Iterable[str] = DAMAGES) -> str:
+    """Return the statement that damages a file of PGDATA.
+
+    It also resets the agent's count of repairs, which would suspend the repair in repeated runs.
+    """
+    commands = [f"{DAMAGES[name]} of={file} bs=1 conv=notrunc,nocreat status=none" for name in damages]
+    return f"COPY (SELECT WHERE false) TO PROGRAM '{' && '.join(['rm -f ../repairs.json', *commands])}'"
 
 
 class PageCorrupted:
-    """Overwrites part of a page in a table's file, on whichever of the instances is the primary."""
+    """Overwrites parts of pages in a table's file, on whichever of the instances is the primary."""
 
     name, on = PAGE_CORRUPTED, "cluster"
     isolates: tuple[str, ...] = ()
 
-    def __init__(self, instances: Sequence[Endpoint], superuser: Login) -> None:
-        self._instances, self._superuser = instances, superuser
+    def __init__(
+        self, instances: Sequence[Endpoint], superuser: Login, damages: Iterable[str] = DAMAGES
+    ) -> None:
+        self._instances, self._superuser, self._damages = instances, superuser, damages
         self._is_injected = False
 
     def inject(self) -> float:
-        """Corrupt the page, and read it as a client would. Raises FaultError."""
+        """Corrupt the pages, and read them as a client would. Raises FaultError."""
         with self._session("Cannot create a database") as session:
             session.execute(DROP)
             session.execute(f"CREATE DATABASE {DATABASE}")
@@ -55,9 +70,7 @@ class PageCorrupted:
                 session.execute(statement)
             [(file,)] = session.fetchall()
             at = time.monotonic()
-            session.execute(
-                "COPY (SELECT 'not what was written') TO PROGRAM %s", (OVERWRITE.format(file=file),)
-            )
+            session.execute(overwrite(file, self._damages))
             try:
                 session.execute(READ)
             except psycopg2.errors.DataCorrupted:

@@ -100,6 +100,13 @@ class DataFiles:
         except GONE:
             return []
 
+    def is_written_since(self, path: str, since: float) -> bool:
+        """Return whether the file was modified at or after that Unix time."""
+        try:
+            return (self._pgdata / path).stat().st_mtime >= since
+        except GONE:
+            return False
+
     def batches(self, path: str, start: int = 0) -> list[range]:
         """Return the file's present pages from `start` on, divided into reads."""
         try:

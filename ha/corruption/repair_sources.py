@@ -1,5 +1,7 @@
 """Clone from the primary, or from a standby or the backup if the primary has corrupt pages.
 
+Each copy is verified, and one with an invalid page counts as a corrupt source.
+
 An epoch is the numbered term of one elected primary. An instance's floor is the newest epoch that it has followed.
 """
 
@@ -17,8 +19,9 @@ from ha.backup.pgbackrest import PgBackRest
 from ha.backup.restore_from_backup import Unreachable
 from ha.base.process import CommandFailed
 from ha.base.settings import Settings, SettingsError
+from ha.corruption.verify_copy import CorruptCopy, invalid_files
 from ha.postgres.clone import Abandoned, fetch, fetch_standby
-from ha.postgres.clone_replay import replay_to_primary
+from ha.postgres.clone_replay import checkpoint_for_replay, replay_to_primary
 from ha.postgres.data_directory import Volume
 from ha.postgres.status import Answers, NodeStatus
 from ha.quorum.record import Epoch, Record
@@ -35,8 +38,10 @@ class NoIntactSource(RuntimeError):
 
 
 def is_corrupt_source(error: Exception) -> bool:
-    """Return whether pg_basebackup failed because of the source's pages."""
-    return isinstance(error, CommandFailed) and CORRUPT.search(error.output) is not None
+    """Return whether a copy failed because of the source's pages."""
+    if isinstance(error, CommandFailed):
+        return CORRUPT.search(error.output) is not None
+    return isinstance(error, CorruptCopy)
 
 
 def is_out_of_space(error: Exception) -> bool:
@@ -74,6 +79,7 @@ class Clone:
 
     statuses: returns the cached statuses of the other instances. status_now: fetches one instance's status.
     unwanted: returns a reason to abandon the clone. announce: is called with each source before it is copied.
+    request_scan: asks an instance to verify its pages, so that it finds and repairs its damage.
     """
 
     settings: Settings
@@ -85,6 +91,7 @@ class Clone:
     beat: Callable[[], None]
     unwanted: Callable[[], str | None]
     announce: Callable[[str], None]
+    request_scan: Callable[[str], None]
 
     def run(self) -> None:
         """Try the sources in turn. Raises NoIntactSource, CommandFailed, Abandoned, psycopg2.Error and OSError."""
@@ -98,13 +105,15 @@ class Clone:
             except Abandoned:
                 self.volume.clear_incoming(self.beat)
                 raise
-            except (CommandFailed, Unreachable, SettingsError, psycopg2.Error, OSError) as error:
+            except (CommandFailed, CorruptCopy, Unreachable, SettingsError, psycopg2.Error, OSError) as error:
                 self.volume.clear_incoming(self.beat)
                 # A primary that is slow or down is no reason to use another source.
                 if is_out_of_space(error) or (source == self.primary and not is_corrupt_source(error)):
                     raise
                 log.warning("the copy of %s failed: %s", source, error)
                 failed[source] = error
+                if isinstance(error, CorruptCopy) and source != BACKUP:
+                    self.request_scan(source)
         reasons = (
             f"{source}: {'corrupt pages' if is_corrupt_source(error) else error}"
             for source, error in failed.items()
@@ -112,22 +121,34 @@ class Clone:
         raise NoIntactSource(f"there is no intact source ({'; '.join(reasons)}): see `ha restore --help`")
 
     def _copy(self, source: str) -> None:
-        settings, volume, primary = self.settings, self.volume, self.settings.member(self.primary)
+        """Copy a source and verify the copy. Only a replay tells a corrupt page from one copied during a write."""
+        data, primary = self.volume.incoming, self.settings.member(self.primary)
+        restore_command = self._fetch(source)
+        suspect = invalid_files(data, self.beat, self.unwanted)
+        if suspect:
+            checkpoint_for_replay(self.settings, primary, self.beat)
+        if suspect or source != self.primary:
+            replay_to_primary(
+                self.settings, data, primary, self.epoch, self.beat, self.unwanted, restore_command
+            )
+        if suspect and (damaged := invalid_files(data, self.beat, self.unwanted, suspect)):
+            raise CorruptCopy(f"{len(damaged)} file(s) have invalid pages, such as {damaged[0]}")
+
+    def _fetch(self, source: str) -> str:
+        """Copy a source's files, and return the restore_command for its WAL, if it needs one."""
+        settings, volume = self.settings, self.volume
         if source == self.primary:
-            return fetch(settings, volume, primary, self.epoch, self.beat, self.unwanted)
+            fetch(settings, volume, settings.member(source), self.epoch, self.beat, self.unwanted)
+            return ""
         log.warning("decision clone from %s: %s has corrupt pages", source, self.primary)
-        restore_command = ""
         if source == BACKUP:
             tool = PgBackRest(settings, beat=self.beat)
-            restore_command = copy_backup(tool, volume, self._lineage(), self.beat, self.unwanted)
-        else:
-            fetch_standby(settings, volume, settings.member(source), self.beat, self.unwanted)
-            # A floor never falls, so the standby has received WAL from no other primary during the copy.
-            if not _follows(self.status_now(source), self.epoch):
-                raise Unreachable(f"it no longer reports that it follows epoch {self.epoch}")
-        return replay_to_primary(
-            settings, volume.incoming, primary, self.epoch, self.beat, self.unwanted, restore_command
-        )
+            return copy_backup(tool, volume, self._lineage(), self.beat, self.unwanted)
+        fetch_standby(settings, volume, settings.member(source), self.beat, self.unwanted)
+        # A floor never falls, so the standby has received WAL from no other primary during the copy.
+        if not _follows(self.status_now(source), self.epoch):
+            raise Unreachable(f"it no longer reports that it follows epoch {self.epoch}")
+        return ""
 
     def _lineage(self) -> str:
         """Return the name under which the primary stores its backups."""

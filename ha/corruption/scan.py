@@ -76,6 +76,8 @@ class ChecksumScan:
         self._suspect: dict[int, str] = {}
         self._search_again_at: dict[int, float] = {}
         self._rescans: dict[str, Job] = {}
+        self._written_since: float | None = None
+        self._written: Job | None = None
         self._poll_at = self._save_at = self._rename_at = 0.0
         self.failures = 0
         """The sum of pg_stat_database.checksum_failures."""
@@ -113,6 +115,11 @@ class ChecksumScan:
             self._is_requested = True
             self.is_due.set()
 
+    def verify_files_written_since(self, since: float) -> None:
+        """Verify the files that were modified after a Unix time, at the higher rate, once PostgreSQL runs."""
+        # File times come from a coarser clock.
+        self._written_since = since - 1.0
+
     def run_once(self) -> float:
         """Read about one megabyte if a job is due, and return the pause until the next call."""
         try:
@@ -145,7 +152,7 @@ class ChecksumScan:
             self._save()
 
     def _drop_jobs(self) -> None:
-        self._pass, self._searches, self._rescans, self._poll_at = None, {}, {}, 0.0
+        self._pass, self._written, self._searches, self._rescans, self._poll_at = None, None, {}, {}, 0.0
 
     def _poll(self) -> bool:
         """Check the counters and the findings if that is due. Return whether the pages have checksums."""
@@ -206,7 +213,9 @@ class ChecksumScan:
 
     def _work(self) -> float:
         """Advance the most urgent job, and return the pause."""
-        urgent = [*self._rescans.values(), *self._searches.values()]
+        if self._written is None and self._written_since is not None:
+            self._written = self._verify_written(self._written_since)
+        urgent = [*self._rescans.values(), *self._searches.values(), *filter(None, [self._written])]
         job = urgent[0] if urgent else self._pass
         if job is None:
             return POLL_S
@@ -262,6 +271,16 @@ class ChecksumScan:
         self._search_again_at[database] = time.monotonic() + SEARCH_AGAIN_S
         del self._searches[database]
         self._save()
+
+    def _verify_written(self, since: float) -> Job:
+        for path in self._files.paths():
+            yield FILE_BYTES
+            if self._files.is_written_since(path, since):
+                for pages in self._files.batches(path):
+                    yield from self._verify(path, pages)
+        self._written = None
+        if self._written_since == since:
+            self._written_since = None
 
     def _rescan(self, path: str, finding: Finding) -> Job:
         """Remove a finding whose page is gone or valid again, unless the file has another invalid page."""

@@ -113,7 +113,9 @@ class Instance:
         self.resizing = Resizing(self.wanted, self.status, self.peers, self.switchover)
         self.once = LogOnce()
         self.rejoin = Rejoin(settings, self.voter, self.actions, self.once)
-        self.resync = Resync(settings, self.voter, self.actions, self.volume, self.peers, self.ending)
+        self.resync = Resync(
+            settings, self.voter, self.actions, self.volume, self.peers, self.ending, self.checksum_scan
+        )
 
     def wanted(self) -> Settings:
         """Return the settings with the most recently applied numbers of voting instances and read replicas."""

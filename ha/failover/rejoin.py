@@ -22,9 +22,11 @@ from functools import partial
 from ha.base.process import CommandFailed, back_off_s, beating
 from ha.base.settings import Settings
 from ha.corruption.repair_sources import Clone, is_out_of_space
+from ha.corruption.scan import ChecksumScan
+from ha.corruption.verify_copy import has_checksums
 from ha.failover.actions import Actions
 from ha.failover.election_timing import next_step
-from ha.failover.peers import Peers
+from ha.failover.peers import TIMEOUT_S, Peers
 from ha.postgres.clone import (
     STALLED_S,
     Abandoned,
@@ -267,6 +269,7 @@ class Resync:
         volume: Volume,
         peers: Peers,
         ending: threading.Event,
+        scan: ChecksumScan,
     ) -> None:
         self._settings = settings
         self._voter = voter
@@ -274,7 +277,10 @@ class Resync:
         self._volume = volume
         self._peers = peers
         self._ending = ending
+        self._scan = scan
         self._ran_out = False
+        self._scan_needed_at: float | None = None
+        """When a clone first had to delete the old data, which then waits for a verified source."""
 
     def run(self, plan: Plan) -> None:
         """Run the rewind or clone.
@@ -288,6 +294,7 @@ class Resync:
         if plan.way is RejoinMethod.LINK and self._link(plan):
             return
         self._ensure_space(plan)
+        self._scan_needed_at = None
         unled, alone = ConditionTimer(), ConditionTimer()
 
         def why_stop() -> str | None:
@@ -318,7 +325,11 @@ class Resync:
             beat=self._actions.beat,
             unwanted=why_stop,
             announce=lambda source: self._actions.sampler.idle("starting", f"clone from {source}"),
+            request_scan=self._request_scan,
         )
+
+    def _request_scan(self, name: str) -> None:
+        self._peers.post(self._settings.member(name), "verify", {}, TIMEOUT_S)
 
     def _rewind(self, plan: Plan) -> bool:
         """Run pg_rewind, and return whether it succeeded.
@@ -330,6 +341,7 @@ class Resync:
                 raise Abandoned(why)
             source, memory = self._settings.member(plan.primary), self._voter.record
             assert isinstance(memory, Record)
+            began = time.time()
             try:
                 fork = fork_point(memory.history, plan.history)
                 rewind(self._settings, self._volume, source, self._actions.beat, fork)
@@ -338,6 +350,8 @@ class Resync:
                 self._actions.sampler.idle("starting", f"clone from {plan.primary}")
                 return False
             self._record(plan)
+            # pg_rewind verifies no page that it copies. They replace only diverged pages, which could not be kept.
+            self._scan.verify_files_written_since(began)
             return True
 
     def _link(self, plan: Plan) -> bool:
@@ -357,7 +371,7 @@ class Resync:
                 log.info("decision link: the data now has the major version of %s", plan.primary)
                 work.swap(between=hold)
                 self._record(plan)
-        except (CannotLink, CommandFailed) as error:
+        except (CannotLink, CommandFailed, OSError) as error:
             log.warning("decision clone: the upgrade with hard links failed: %s", error)
             self._actions.sampler.idle("starting", f"clone from {plan.primary}")
             work.recover()
@@ -385,6 +399,10 @@ class Resync:
                 )
             if where is Place.BESIDE:
                 return
+            if self._volume.whole and not self._has_verified_source(plan):
+                raise NotEnoughSpace(
+                    f"{sizes}; the old data is kept until another instance passes a checksum scan"
+                )
             with self._voter.locked():
                 if why := why_not_follow(self._voter.record, plan.epoch):
                     raise Abandoned(why)
@@ -395,6 +413,29 @@ class Resync:
                 log.warning("decision give up the old data: %s, and other standbys have all of it", sizes)
                 self._volume.note(rewinding=True)
             self._volume.remove_data(self._actions.beat)
+
+    def _has_verified_source(self, plan: Plan) -> bool:
+        """Return whether a source has passed a checksum scan since the old data was to be deleted. If not, request one.
+
+        The copy cannot be verified before that deletion, and the old data may have the last intact version of a page.
+        """
+        try:
+            if not has_checksums(self._volume.pgdata):
+                return True
+        except (CommandFailed, OSError):
+            return True  # Nothing can be recovered from data without a readable pg_control.
+        self._scan_needed_at = self._scan_needed_at or time.monotonic()
+        waited_s = time.monotonic() - self._scan_needed_at
+        sources = [
+            one
+            for one in self._peers.all_statuses().values()
+            if one and not one.corrupt and (one.name == plan.primary or one.following == plan.epoch)
+        ]
+        if any(one.verified_ago_s is not None and one.verified_ago_s <= waited_s for one in sources):
+            return True
+        for one in sources:
+            self._request_scan(one.name)
+        return False
 
     def _why_abandon(self, plan: Plan, unled: ConditionTimer, alone: ConditionTimer) -> str | None:
         if self._ending.is_set():

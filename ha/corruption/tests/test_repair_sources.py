@@ -13,10 +13,12 @@ import pytest
 
 from chaos.clients.postgres import Endpoint, Login
 from chaos.faults.control import FaultError
-from chaos.faults.pages import DATABASE, READ, ROWS, PageCorrupted
+from chaos.faults.pages import DAMAGES, DATABASE, READ, ROWS, PageCorrupted
 from ha.backup import pgbackrest
+from ha.corruption import repair_sources
 from ha.corruption.repair_sources import BACKUP, Clone, NoIntactSource
 from ha.corruption.tests.test_repair_decision import EPOCH, P0, P1, P2, cluster
+from ha.corruption.verify_copy import invalid_files
 from ha.postgres import clone, clone_replay, private_server
 from ha.postgres.data_directory import Volume
 from ha.tests.local_cluster import CONFIG, USER, Postgres, until
@@ -82,13 +84,11 @@ def back_up(primary, settings, monkeypatch):
     subprocess.run(tool.command("--start-fast", "backup", lineage=LINEAGE), check=True)
 
 
-@pytest.mark.parametrize("source", [P2, pytest.param(BACKUP, marks=NEEDS_PGBACKREST), None])
-def test_a_clone_falls_back_and_has_every_write_of_the_primary(servers, settings, monkeypatch, source):
-    primary, mine, standby = servers
-    backup = replace(settings.backup, kind="volume") if source == BACKUP else settings.backup
-    settings = replace(settings, volume=mine.folder, run=mine.folder, backup=backup)
-    (settings.run / "kube-flask.conf").write_text(CONFIG)
-    named = {each.folder.name: each for each in servers}
+@pytest.fixture
+def settings(servers, settings, monkeypatch):
+    """The settings of the instance with the empty volume, from which the others are reached by their sockets."""
+    mine, named = servers[1], {each.folder.name: each for each in servers}
+    (mine.folder / "kube-flask.conf").write_text(CONFIG)
 
     def conninfo(_, member, **extra):
         return " ".join([f"host={named[member.name].folder} user=postgres", *map("=".join, extra.items())])
@@ -96,21 +96,79 @@ def test_a_clone_falls_back_and_has_every_write_of_the_primary(servers, settings
     monkeypatch.setattr(clone, "conninfo", conninfo)
     monkeypatch.setattr(private_server, "command_line", lambda _: [])
     for module in (clone, clone_replay):
-        monkeypatch.setattr(module, "connect_to", lambda _, member: named[member.name].connect())
+        monkeypatch.setattr(module, "connect_to", lambda _, member, **__: named[member.name].connect())
+    return replace(settings, volume=mine.folder, run=mine.folder)
+
+
+def new_clone(settings, statuses):
+    """Return a clone, the sources that it tries, and the instances that it asks to scan their pages."""
+    tried, scanned, volume = [], [], Volume(settings.volume)
+    callbacks = (lambda: statuses, statuses.get, lambda: None, lambda: None, tried.append, scanned.append)
+    return Clone(settings, volume, P0, EPOCH, *callbacks), tried, scanned
+
+
+def test_a_page_that_was_copied_during_a_write_is_no_corruption(servers, settings, monkeypatch):
+    primary = servers[0]
+    primary.sql("CREATE TABLE busy AS SELECT generate_series(1, 5000) AS n")
+    file = primary.sql("SELECT pg_relation_filepath('busy')")
+
+    def fetch_torn(*arguments):
+        clone.fetch(*arguments)
+        primary.sql("UPDATE busy SET n = 0 WHERE n = 1")
+        with (copy.volume.incoming / file).open("r+b") as torn:
+            torn.write(bytes(4096))
+
+    monkeypatch.setattr(repair_sources, "fetch", fetch_torn)
+    copy, tried, scanned = new_clone(settings, cluster({}, None, None))
+    copy.run()
+    assert (tried, scanned, invalid_files(copy.volume.incoming, lambda: None, lambda: None)) == ([P0], [], [])
+
+
+@pytest.mark.parametrize("has_checksums", [True, False])
+def test_an_intact_copy_of_the_primary_is_not_replayed(servers, settings, monkeypatch, has_checksums):
+    primary = servers[0]
+    if not has_checksums:
+        primary.crash(signal.SIGINT)
+        subprocess.run(
+            ["pg_checksums", "--disable", "--no-sync", primary.data], capture_output=True, check=True
+        )
+        primary.start()
+    primary.sql("CREATE TABLE written AS SELECT generate_series(1, 5000)")
+    monkeypatch.delattr(repair_sources, "replay_to_primary")
+    copy, tried, _ = new_clone(settings, cluster({}, None, {}))
+    copy.run()
+    assert tried == [P0]
+
+
+@pytest.mark.parametrize(
+    ("source", "damage"),
+    [
+        *((P2, damage) for damage in DAMAGES),
+        pytest.param(BACKUP, "header", marks=NEEDS_PGBACKREST),
+        (None, "middle"),
+        (None, "zeroes"),
+    ],
+)
+def test_a_clone_falls_back_and_has_every_write_of_the_primary(
+    servers, settings, monkeypatch, source, damage
+):
+    primary, mine, standby = servers
     if source == BACKUP:
+        settings = replace(settings, backup=replace(settings.backup, kind="volume"))
         back_up(primary, settings, monkeypatch)
-    fault = PageCorrupted([Endpoint(str(primary.folder), 5432)], Login("postgres", "", "postgres"))
+    fault = PageCorrupted([Endpoint(str(primary.folder), 5432)], Login("postgres", "", "postgres"), [damage])
     fault.inject()
+    # The read has logged hint bits, which the WAL writer flushes only up to the middle of a record.
+    primary.sql("CHECKPOINT")
     until(lambda: standby.lsn("pg_last_wal_replay_lsn") >= primary.lsn("pg_current_wal_flush_lsn"))
     standby.sql("ALTER SYSTEM SET primary_conninfo = ''")
     standby.sql("SELECT pg_reload_conf()")
     until(lambda: not standby.sql("SELECT count(*) FROM pg_stat_wal_receiver"))
     primary.sql("CREATE TABLE only_on_the_primary AS SELECT 7")
-    statuses, tried, volume = cluster({}, None, {} if source == P2 else None), [], Volume(mine.folder)
+    statuses = cluster({}, None, {} if source == P2 else None)
     statuses[P0] = replace(statuses[P0], memory=replace(statuses[P0].memory, lineage=LINEAGE))
-    copy = Clone(
-        settings, volume, P0, EPOCH, lambda: statuses, statuses.get, lambda: None, lambda: None, tried.append
-    )
+    copy, tried, scanned = new_clone(settings, statuses)
+    volume = copy.volume
     if source is None:
         with pytest.raises(NoIntactSource, match="postgres-0: corrupt pages"):
             copy.run()
@@ -119,6 +177,9 @@ def test_a_clone_falls_back_and_has_every_write_of_the_primary(servers, settings
         return
     copy.run()
     assert tried == [P0, source]
+    assert scanned == ([] if damage == "middle" else [P0]), (
+        "the primary counts only what pg_basebackup notices"
+    )
     primary.crash()
     volume.adopt_incoming()
     volume.make_standby()

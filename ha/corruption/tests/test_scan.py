@@ -78,7 +78,7 @@ class Site:
         """Run the scan until a condition holds, or else until it is idle."""
         for _ in range(2000):
             self.step()
-            has_job = self.scan._pass or self.scan._searches or self.scan._rescans
+            has_job = self.scan._pass or self.scan._searches or self.scan._rescans or self.scan._written
             if until() if until else not has_job:
                 return self.scan.corrupt
         raise AssertionError("the scan does not finish")
@@ -160,6 +160,18 @@ def test_a_failed_query_leads_to_the_relation_and_dropping_it_clears_the_report(
     site.sql("DROP TABLE orders")
     assert site.run() == ()
     assert site.scan.suspect == ()
+
+
+def test_after_a_rewind_only_the_written_files_are_verified_at_once(site):
+    site.sql(f"CREATE TABLE untouched {ROWS}")
+    untouched = site.path("'untouched'")
+    for path in (site.orders, untouched):
+        site.flip(path)
+    os.utime(site.volume.pgdata / untouched, (0, 0))
+    assert site.run() == ()
+    site.scan.verify_files_written_since(time.time() - 60)
+    assert site.run() == ("postgres.public.orders",)
+    assert site.step() == POLL_S
 
 
 def test_indexes_toast_and_forks_are_named_and_a_reindex_clears_the_report(site):

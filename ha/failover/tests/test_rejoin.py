@@ -216,7 +216,7 @@ class Copying:
         """For each clone: whether the vote lock was held, and whether the old data could still vote."""
         self.fails: CommandFailed | None = None
         world.remember(BOUND)
-        world.others.say["postgres-2"] = replace(LEADER, confirming=1)
+        world.others.say["postgres-2"] = replace(LEADER, confirming=1, verified_ago_s=0.0)
         monkeypatch.setattr(self.instance.voter, "locked", self._alone)
         monkeypatch.setattr(self.volume, "disk_space", lambda: DiskSpace(self.free_mb * MB, 400 * MB))
         monkeypatch.setattr(self.volume, "old_bytes", lambda beat: 300 * MB)
@@ -225,6 +225,8 @@ class Copying:
         monkeypatch.setattr(rejoin, "need", lambda _: Need(300 * MB, 50 * MB))
         monkeypatch.setattr(rejoin, "is_held_by_others", lambda *_: self.held)
         monkeypatch.setattr(repair_sources, "fetch", self._fetch)
+        monkeypatch.setattr(repair_sources, "invalid_files", lambda *_: [])
+        monkeypatch.setattr(rejoin, "has_checksums", lambda _: True)
 
     def run(self) -> None:
         self.instance.resync.run(PLAN)
@@ -279,6 +281,52 @@ def test_old_data_is_not_deleted_unless_other_standbys_have_it(copying: Copying)
     with pytest.raises(NotEnoughSpace, match="is kept until enough other standbys acknowledge"):
         copying.run()
     assert (copying.data, copying.volume.whole, copying.during) == ("old", True, [])
+
+
+def test_old_data_is_not_deleted_before_a_source_has_passed_a_new_scan(copying: Copying) -> None:
+    copying.free_mb, others, asked = 100, copying.world.others, []
+    others.reply = lambda name, body: asked.append(name)
+    for change in ({"verified_ago_s": None}, {"verified_ago_s": 600.0}, {"corrupt": ("shop.orders",)}):
+        others.say["postgres-2"] = replace(LEADER, **change)
+        with pytest.raises(NotEnoughSpace, match="until another instance passes a checksum scan"):
+            copying.run()
+        copying.world.sleep(10)
+    assert (copying.data, copying.volume.whole, asked) == ("old", True, ["postgres-2"] * 2)
+    others.say["postgres-2"] = replace(LEADER, verified_ago_s=25.0)
+    copying.run()
+    assert copying.data == "new"
+
+
+def test_a_corrupt_copy_replaces_nothing(copying: Copying, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(repair_sources, "invalid_files", lambda *_: ["base/5/16384"])
+    for name in ("checkpoint_for_replay", "replay_to_primary"):
+        monkeypatch.setattr(repair_sources, name, lambda *_: None)
+    with pytest.raises(repair_sources.NoIntactSource, match="postgres-2: corrupt pages"):
+        copying.run()
+    assert (copying.data, copying.volume.whole, copying.volume.incoming.exists()) == ("old", True, False)
+
+
+def test_a_standby_that_cannot_link_its_files_is_cloned(
+    copying: Copying, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def link(*_: Any) -> None:
+        raise PermissionError("the file system has no hard links")
+
+    monkeypatch.setattr(rejoin.CatalogArchive, "fetch", lambda *_: None)
+    monkeypatch.setattr(rejoin.CatalogArchive, "link", link)
+    copying.instance.resync.run(replace(PLAN, way=RejoinMethod.LINK))
+    assert (copying.data, copying.volume.whole) == ("new", True)
+
+
+def test_the_files_that_a_rewind_has_written_are_verified(
+    copying: Copying, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    times: list[float] = []
+    monkeypatch.setattr(rejoin, "rewind", lambda *_: times.append(time.time()))
+    monkeypatch.setattr(copying.instance.checksum_scan, "verify_files_written_since", times.append)
+    copying.instance.resync.run(replace(PLAN, way=RejoinMethod.REWIND))
+    rewound_at, since = times
+    assert since <= rewound_at
 
 
 def test_after_a_clone_runs_out_of_space_the_next_one_replaces_the_old_data(copying: Copying) -> None:
