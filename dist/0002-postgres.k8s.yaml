@@ -65,6 +65,23 @@ rules:
     verbs:
       - get
   - apiGroups:
+      - apps
+    resourceNames:
+      - postgres
+    resources:
+      - statefulsets
+    verbs:
+      - get
+  - apiGroups:
+      - apps
+    resourceNames:
+      - pgpool
+      - todo
+    resources:
+      - deployments
+    verbs:
+      - get
+  - apiGroups:
       - ""
     resourceNames:
       - pgpool
@@ -80,20 +97,12 @@ rules:
   - apiGroups:
       - ""
     resourceNames:
-      - ha
       - create-secret
+      - ha
       - kube-flask-tls
       - kube-flask-tls-copy
     resources:
       - configmaps
-    verbs:
-      - get
-  - apiGroups:
-      - apps
-    resourceNames:
-      - todo
-    resources:
-      - deployments
     verbs:
       - get
 ---
@@ -208,7 +217,7 @@ data:
       }
     }
   objects.json: |
-    {"services": ["postgres", "pgpool", "pgpool-ro", "pgpool-external"], "config_maps": ["ha", "create-secret"], "services_of_deployments": ["todo"], "marked_secrets": ["kube-flask-tls", "kube-flask-tls-copy"], "own_secret": ""}
+    {"services": ["postgres", "pgpool", "pgpool-ro", "pgpool-external"], "config_maps": ["create-secret", "ha"], "stateful_sets": ["postgres"], "deployments": ["pgpool"], "services_of_deployments": ["todo"], "marked_secrets": ["kube-flask-tls", "kube-flask-tls-copy"], "own_secret": ""}
   parameters.json: |
     {}
   sizing.json: |
@@ -249,6 +258,8 @@ data:
         }
       }
     }
+  inventory.json: |
+    [{"kind": "Namespace", "group": "", "name": "kube-flask"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-postgres-nodes"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-postgres-nodes"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-tls-mode"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-tls-mode"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-postgres-scale"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-postgres-scale"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-one-platform"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-one-platform"}, {"kind": "ValidatingWebhookConfiguration", "group": "admissionregistration.k8s.io", "name": "kube-flask-keeps-data"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-keeps-data"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-keeps-data"}, {"kind": "Role", "group": "rbac.authorization.k8s.io", "name": "primary-last"}, {"kind": "RoleBinding", "group": "rbac.authorization.k8s.io", "name": "primary-last"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-primary-last"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-primary-last"}, {"kind": "Role", "group": "rbac.authorization.k8s.io", "name": "rollouts-wait"}, {"kind": "RoleBinding", "group": "rbac.authorization.k8s.io", "name": "rollouts-wait"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-rollouts-wait"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-rollouts-wait"}, {"kind": "ServiceAccount", "group": "", "name": "create-secret"}, {"kind": "Role", "group": "rbac.authorization.k8s.io", "name": "create-secret"}, {"kind": "RoleBinding", "group": "rbac.authorization.k8s.io", "name": "create-secret"}, {"kind": "ConfigMap", "group": "", "name": "create-secret"}, {"kind": "Job", "group": "batch", "name": "create-secret-715cf172e6"}, {"kind": "ServiceAccount", "group": "", "name": "certificates"}, {"kind": "Role", "group": "rbac.authorization.k8s.io", "name": "certificates"}, {"kind": "RoleBinding", "group": "rbac.authorization.k8s.io", "name": "certificates"}, {"kind": "Job", "group": "batch", "name": "certificates-89ca61d59a"}, {"kind": "Job", "group": "batch", "name": "certificates-9e98d106bf"}, {"kind": "CronJob", "group": "batch", "name": "certificates"}, {"kind": "ServiceAccount", "group": "", "name": "postgres"}, {"kind": "Role", "group": "rbac.authorization.k8s.io", "name": "postgres"}, {"kind": "RoleBinding", "group": "rbac.authorization.k8s.io", "name": "postgres"}, {"kind": "ConfigMap", "group": "", "name": "ha"}, {"kind": "Service", "group": "", "name": "postgres", "pods": true}, {"kind": "PodDisruptionBudget", "group": "policy", "name": "postgres"}, {"kind": "StatefulSet", "group": "apps", "name": "postgres", "pods": true}, {"kind": "ServiceAccount", "group": "", "name": "pgpool"}, {"kind": "Role", "group": "rbac.authorization.k8s.io", "name": "pgpool"}, {"kind": "RoleBinding", "group": "rbac.authorization.k8s.io", "name": "pgpool"}, {"kind": "Service", "group": "", "name": "pgpool", "pods": true}, {"kind": "Service", "group": "", "name": "pgpool-ro", "pods": true}, {"kind": "Service", "group": "", "name": "pgpool-external", "pods": true}, {"kind": "PodDisruptionBudget", "group": "policy", "name": "pgpool"}, {"kind": "Deployment", "group": "apps", "name": "pgpool", "pods": true}, {"kind": "NetworkPolicy", "group": "networking.k8s.io", "name": "kube-flask-jobs"}, {"kind": "NetworkPolicy", "group": "networking.k8s.io", "name": "kube-flask-postgres"}, {"kind": "NetworkPolicy", "group": "networking.k8s.io", "name": "kube-flask-pgpool"}, {"kind": "NetworkPolicy", "group": "networking.k8s.io", "name": "kube-flask-backup"}, {"kind": "NetworkPolicy", "group": "networking.k8s.io", "name": "kube-flask-todo"}, {"kind": "NetworkPolicy", "group": "networking.k8s.io", "name": "kube-flask-exporter"}, {"kind": "Job", "group": "batch", "name": "migrate-a1ea3e5017"}, {"kind": "Service", "group": "", "name": "todo", "pods": true}, {"kind": "PodDisruptionBudget", "group": "policy", "name": "todo"}, {"kind": "Deployment", "group": "apps", "name": "todo", "pods": true}]
 ---
 apiVersion: v1
 kind: Service

@@ -1,4 +1,7 @@
-"""`ha status` names a deleted Service, ConfigMap or certificate Secret, and the next apply brings it back."""
+"""The status commands name a deleted object, and the next apply brings it back."""
+
+import subprocess
+import sys
 
 import pytest
 
@@ -45,3 +48,32 @@ def test_deleted_objects_are_named_and_come_back(
     eventually(finished_jobs, lambda seen: seen == jobs, within=DEADLINES.healthy)
     assert named() == []
     assert kubectl.get("secret", secret)["data"] == before
+
+
+@pytest.mark.full
+@pytest.mark.only_on("kind")
+def test_kube_flask_status_names_deleted_objects_of_any_kind(
+    target: KindTarget, settings: Settings, kubectl: Kubectl
+) -> None:
+    deleted = [
+        *("StatefulSet/postgres", "PodDisruptionBudget/pgpool", "CronJob/certificates", "Service/pgpool-ro"),
+        *("RoleBinding/create-secret", f"ValidatingAdmissionPolicyBinding/{settings.namespace}-primary-last"),
+    ]
+    cluster = (f"--kubeconfig={settings.kubeconfig}", f"--context={settings.context}")
+    command = [sys.executable, "-m", "cluster", "status", *cluster, f"--namespace={settings.namespace}"]
+
+    def run() -> subprocess.CompletedProcess[str]:
+        return subprocess.run(command, cwd=settings.root, capture_output=True, text=True, check=False)
+
+    try:
+        kubectl("delete", *deleted, "--cascade=orphan")
+        done, why = run(), status(kubectl, primary(target).name)["why"]
+    finally:
+        kubectl(*APPLY[settings.preset], f"--filename={folder(settings)}")
+    missing = done.stdout.partition("problem: missing: ")[2].partition("\n")[0]
+    assert (done.returncode, set(missing.split(", "))) == (1, {one.replace("/", " ") for one in deleted}), (
+        done
+    )
+    assert any("the Service pgpool-ro is missing" in text for text in why)
+    assert any("the StatefulSet postgres is missing" in text for text in why)
+    eventually(run, lambda done: done.returncode == 0, within=DEADLINES.healthy)

@@ -54,7 +54,8 @@ def test_a_deleted_service_stops_no_writes(target: KindTarget, kubectl: Kubectl,
                 lambda seen: any("Service postgres " in one for one in seen["warnings"]),
                 within=CACHE_S + DEADLINES.healthy,
             )
-            assert (report["why"], primary(target).name) == ([], before)
+            # Only the missing Service, which clients without a pooler need, makes the cluster unhealthy.
+            assert (set(report["why"]) - set(report["warnings"]), primary(target).name) == (set(), before)
             writers.wait_for_each()
         assert (writers.failed(), writers.lost()) == ([], set())
 

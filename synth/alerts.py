@@ -65,6 +65,21 @@ def _availability(settings: Settings) -> list[Alert]:
             "There is no primary, or Prometheus cannot scrape it: run `ha status`",
         ),
         Alert(
+            "NoPooler",
+            "absent(kube_flask_pool_ready == 1)",
+            "1m",
+            "critical",
+            "No pooler pod serves clients, or Prometheus cannot scrape one: run `kube-flask status`",
+        ),
+        Alert(
+            "PgBouncerDown",
+            # The agent omits the number of clients while it cannot query PgBouncer.
+            "kube_flask_pool_ready == 1 unless kube_flask_pool_pooled_clients",
+            "1m",
+            "critical",
+            "PgBouncer in {{ $labels.pod }} does not answer, although the pod gets clients: read its log",
+        ),
+        Alert(
             "WritesBlocked",
             f"max(kube_flask_confirming_standbys) < {settings.sync_standbys}",
             "1m",

@@ -17,7 +17,7 @@ OTHER_CLUSTERS = "for a cluster of your own, add --context NAME"
 
 
 def show(settings: Settings, console: Console) -> int:
-    """Print the status. Return 0 if the kind cluster is healthy and the todo application works, else 1."""
+    """Print the status. Return 0 if the kind cluster, the installation and the todo application work, else 1."""
     shell = Shell(settings.logs / "status.log")
     if shutil.which("docker") is None or (running := docker.engine(shell)) is None:
         console.print(typed(f"Docker engine: not reachable (`{settings.words('up')}` starts one)"))
@@ -39,10 +39,11 @@ def show(settings: Settings, console: Console) -> int:
         console.print(
             f"application {settings.url}: {problem or 'a todo was written and read back'}", markup=False
         )
-    console.print(ha_status(shell, settings), soft_wrap=True, markup=False)
-    for text in any_cluster.problems(_installation(settings), shell):
+    table, healthy = _ha_status(shell, settings)
+    found = any_cluster.problems(_installation(settings), shell)
+    for text in (table, *map(any_cluster.paragraph, found)):
         console.print(text, soft_wrap=True, markup=False)
-    return 0 if problem is None else 1
+    return 0 if problem is None and healthy and any_cluster.is_sound(found) else 1
 
 
 def pod_table(shell: Shell, settings: Settings) -> str:
@@ -53,8 +54,12 @@ def pod_table(shell: Shell, settings: Settings) -> str:
 
 def ha_status(shell: Shell, settings: Settings) -> str:
     """Return the output of `ha status` from the first postgres pod that responds. Each reports on all instances."""
+    return _ha_status(shell, settings)[0]
+
+
+def _ha_status(shell: Shell, settings: Settings) -> tuple[str, bool]:
     selector = _installation(settings).selector("postgres")
-    return any_cluster.ha_status(shell.kubectl(settings.namespaced_kubectl), selector)[0]
+    return any_cluster.ha_status(shell.kubectl(settings.namespaced_kubectl), selector)
 
 
 def _installation(settings: Settings) -> Installation:

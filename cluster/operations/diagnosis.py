@@ -20,11 +20,12 @@ AGAIN = "run kube-flask synth, apply, and run this command again"
 
 @dataclass(frozen=True)
 class Problem:
-    """What is wrong, and what to do about it."""
+    """What is wrong, and what to do about it. A note does not make the installation unhealthy."""
 
     what: str
     remedy: str
     command: str = ""
+    is_note: bool = False
 
 
 def diagnose(

@@ -10,11 +10,22 @@ from cluster.operations import contexts
 from cluster.settings import Settings
 from cluster.shell import Shell, StepFailed, as_step_failure
 
-__all__ = ["PART_OF", "SAVED_STATEFUL_SET", "STATEFUL_SET", "Installation", "find", "search", "select"]
+__all__ = [
+    "CONFIG_MAP",
+    "PART_OF",
+    "SAVED_STATEFUL_SET",
+    "STATEFUL_SET",
+    "Installation",
+    "find",
+    "search",
+    "select",
+]
 
 STATEFUL_SET = "postgres"
 SAVED_STATEFUL_SET = "postgres-grow"
 """The ConfigMap in which `grow` saves the StatefulSet while it recreates it."""
+CONFIG_MAP = "ha"
+"""The agents' ConfigMap, by which an installation is found even if its StatefulSet has been deleted."""
 PART_OF = "app.kubernetes.io/part-of"
 
 
@@ -77,9 +88,11 @@ def search(kubectl: Kubectl, cluster: str, namespace: str | None, name: str | No
     scope = f"--namespace={namespace}" if namespace else "--all-namespaces"
     advice = "" if namespace else "--namespace NAME, if you lack permission to list all namespaces"
     with as_step_failure(cluster, advice):
-        # After an interrupted `grow`, the ConfigMap may exist without the StatefulSet.
+        # After an interrupted `grow` or a deletion, only a ConfigMap may be left.
         found = kubectl.get(
-            "statefulsets,configmaps", scope, f"--selector=app.kubernetes.io/name={STATEFUL_SET}"
+            "statefulsets,configmaps",
+            scope,
+            f"--selector=app.kubernetes.io/name in ({STATEFUL_SET},kube-flask)",
         )
     return select(found["items"], f"namespace {namespace} of {cluster}" if namespace else cluster, name)
 
@@ -103,6 +116,7 @@ def _installation_of(metadata: Mapping[str, Any]) -> tuple[str, str] | None:
     """Return the namespace and name of the object's installation, or None if it is another application's."""
     part_of = metadata.get("labels", {}).get(PART_OF, "")
     prefix = part_of.removesuffix("kube-flask")
-    if prefix == part_of or metadata["name"] not in (prefix + STATEFUL_SET, prefix + SAVED_STATEFUL_SET):
+    names = [prefix + name for name in (STATEFUL_SET, SAVED_STATEFUL_SET, CONFIG_MAP)]
+    if prefix == part_of or metadata["name"] not in names:
         return None
     return metadata["namespace"], prefix.removesuffix("-")

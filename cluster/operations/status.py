@@ -1,46 +1,56 @@
-"""`kube-flask status` on any cluster: an installation's pods, why they do not start, and `ha status`."""
+"""`kube-flask status` on any cluster: the pods, why they do not start, missing objects, and `ha status`."""
 
 import shlex
 
 from rich.console import Console
 
 from cluster.kubectl import Kubectl, KubectlError
-from cluster.operations.diagnosis import KINDS, diagnose
+from cluster.operations import inventory
+from cluster.operations.diagnosis import KINDS, Problem, diagnose
 from cluster.operations.installation import STATEFUL_SET, Installation
 from cluster.shell import Shell, as_step_failure
 from kube_flask.typed import typed
 
-__all__ = ["ha_status", "problems", "show"]
+__all__ = ["ha_status", "is_sound", "paragraph", "problems", "show"]
 
 HA_STATUS_S = 20
 
 
 def show(installation: Installation, shell: Shell, console: Console) -> int:
-    """Print the status. Return 0 if `ha status` succeeds and every pod can start, else 1. Raises StepFailed."""
+    """Print the status. Return 0 if `ha status` succeeds and there is no problem, else 1. Raises StepFailed."""
     kubectl = installation.kubectl(shell, log_output=False)
     with as_step_failure(installation.cluster):
         pods = kubectl.run("get", "pods", installation.selector(), "--output=wide").strip()
     table, healthy = ha_status(kubectl, installation.selector(STATEFUL_SET))
     found = problems(installation, shell)
-    for text in (str(installation), pods or "no pods", table, *found):
+    for text in (str(installation), pods or "no pods", table, *map(paragraph, found)):
         console.print(text, markup=False, soft_wrap=True)
-    return 0 if healthy and not found else 1
+    return 0 if healthy and is_sound(found) else 1
 
 
-def problems(installation: Installation, shell: Shell) -> list[str]:
-    """Return a paragraph for each reason why pods do not start. Raises StepFailed."""
+def problems(installation: Installation, shell: Shell) -> list[Problem]:
+    """Return why pods do not start, and which objects are missing or have no ready pod. Raises StepFailed."""
     kubectl = installation.kubectl(shell, log_output=False)
     with as_step_failure(installation.cluster):
         objects = kubectl.get(KINDS, installation.selector())["items"]
         events = kubectl.get("events", "--sort-by=.lastTimestamp")["items"]
+        absent = inventory.check(installation, kubectl)
     found = diagnose(
         objects, events, shlex.join(["kubectl", *installation.program[1:]]), installation.namespace
     )
-    return [
-        f"\nproblem: {one.what}\ntry: {typed(one.remedy)}"
-        + (f":\n\n    {one.command}" if one.command else "")
-        for one in found
-    ]
+    # The command that corrects a failed start comes last, where the user looks for it.
+    return [*absent, *found]
+
+
+def is_sound(found: list[Problem]) -> bool:
+    """Return whether there are at most notes."""
+    return all(one.is_note for one in found)
+
+
+def paragraph(problem: Problem) -> str:
+    """Format a problem with its remedy."""
+    text = f"\n{'note' if problem.is_note else 'problem'}: {problem.what}\ntry: {typed(problem.remedy)}"
+    return text + (f":\n\n    {problem.command}" if problem.command else "")
 
 
 def ha_status(kubectl: Kubectl, selector: str) -> tuple[str, bool]:

@@ -10,7 +10,8 @@ from collections.abc import Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, replace
 from functools import partial
-from itertools import chain
+from http import HTTPStatus
+from itertools import chain, compress
 from operator import itemgetter
 from typing import Any
 
@@ -251,6 +252,24 @@ def collect(settings: Settings) -> Report:
     return Report(tuple(node_answers), tuple(pool_answers), why, settings.backup, tuple(services))
 
 
+def _pgbouncer_problems(settings: Settings) -> list[str]:
+    """Return a message for each pooler pod whose agent cannot query its PgBouncer."""
+
+    def is_down(address: str) -> bool:
+        try:
+            return (
+                call("GET", settings, address, "pooled", TIMEOUT_S).status_code
+                == HTTPStatus.SERVICE_UNAVAILABLE
+            )
+        except RequestError:
+            return False  # `collect` reports an unreachable pod.
+
+    addresses = pool_addresses(settings) if settings.pooled else []
+    with ThreadPoolExecutor(len(addresses) or 1) as threads:
+        down = compress(addresses, threads.map(is_down, addresses))
+        return [f"PgBouncer does not answer in the pooler pod at {address}: read its log" for address in down]
+
+
 def current_settings(settings: Settings, nodes: Sequence[AgentStatus]) -> Settings:
     """Return the settings with the current number of instances, as the agents report it.
 
@@ -316,7 +335,7 @@ def render(report: Report, cluster: str, console: Console) -> None:
         console.print(line, highlight=False, markup=False)
     for message in report.why:
         console.print(f"✗ {message}", style="red", highlight=False, markup=False)
-    for message in report.warnings:
+    for message in (one for one in report.warnings if one not in report.why):
         console.print(f"! {message}", style="yellow", highlight=False, markup=False)
     if report.healthy:
         count = len(report.nodes)
@@ -364,7 +383,8 @@ def status(settings: Settings, as_json: bool = False) -> int:
     missing = MissingObjects()
     report = collect(settings)
     # The API server's answer replaces what `collect` has inferred from DNS.
-    report = replace(report, services=missing.warnings() or report.services)
+    why = (*report.why, *_pgbouncer_problems(settings), *missing.problems())
+    report = replace(report, why=why, services=missing.warnings() or report.services)
     if as_json:
         print(json.dumps(report.to_json(), indent=2))
     else:

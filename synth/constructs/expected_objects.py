@@ -1,17 +1,26 @@
-"""The objects whose deletion `ha status` reports (ha/commands/missing_objects.py), and the permission to get them."""
+"""The lists of objects whose deletion the status commands report, derived from the manifests.
+
+Both are files of the agents' ConfigMap. `kube-flask status` checks every object of inventory.json with the user's
+rights (cluster/operations/inventory.py). `ha status` checks objects.json, which has what clients and a failover need,
+with the agents' rights (ha/commands/missing_objects.py).
+"""
 
 from __future__ import annotations
 
 import json
+from collections.abc import Mapping, Sequence
+from typing import Any
 
+from cdk8s import ApiObject, JsonPatch
 from cdk8s_plus_33 import k8s
 
 from synth.settings import Settings
-from synth.settings.monitoring import EXPORTER
 
-__all__ = ["expected_objects_file", "expected_objects_rules", "issued_secrets"]
+__all__ = ["expected_objects_file", "expected_objects_rules", "issued_secrets", "record_objects"]
 
+Manifest = Mapping[str, Any]
 READERS, TODO = "postgres-reader", "todo"
+WORKLOADS = ("StatefulSet", "Deployment")
 
 
 def issued_secrets(settings: Settings) -> list[str]:
@@ -20,11 +29,13 @@ def issued_secrets(settings: Settings) -> list[str]:
     return [settings.tls_secret, f"{settings.tls_secret}-copy"] if is_issued else []
 
 
-def expected_objects_file(settings: Settings) -> dict[str, str]:
-    """Return objects.json, a file of the agents' ConfigMap."""
+def expected_objects_file(settings: Settings, manifests: Sequence[Manifest] = ()) -> dict[str, str]:
+    """Return objects.json. `record_objects` completes it once the manifests exist."""
     expected = {
-        "services": _services(settings),
-        "config_maps": _config_maps(settings),
+        "services": _names(manifests, "Service"),
+        "config_maps": _names(manifests, "ConfigMap"),
+        "stateful_sets": [settings.named("postgres")],
+        "deployments": [settings.named("pgpool")],
         # A cdk8s app may leave out TodoApp although `todo.enabled` is true, so its Deployment decides.
         "services_of_deployments": _todo(settings),
         "marked_secrets": issued_secrets(settings),
@@ -34,37 +45,63 @@ def expected_objects_file(settings: Settings) -> dict[str, str]:
 
 
 def expected_objects_rules(settings: Settings) -> list[k8s.PolicyRule]:
-    """Return the RBAC rules for those queries. They give no access to any Secret."""
-    # Always include the read replicas' Service, so that scaling needs no RBAC change.
-    services = sorted({*_services(settings), *_todo(settings), settings.named(READERS)})
+    """Return the RBAC rules for the workloads of objects.json. The primary also reads its StatefulSet in a rollout."""
     return [
-        k8s.PolicyRule(api_groups=[group], resources=[resource], resource_names=names, verbs=["get"])
-        for group, resource, names in (
-            ("", "services", services),
-            ("", "configmaps", [*_config_maps(settings), *issued_secrets(settings)]),
-            ("apps", "deployments", _todo(settings)),
+        k8s.PolicyRule(api_groups=["apps"], resources=[resource], resource_names=names, verbs=["get"])
+        for resource, names in (
+            ("statefulsets", [settings.named("postgres")]),
+            ("deployments", [settings.named("pgpool"), *_todo(settings)]),
         )
-        # A rule without names would cover all objects of the kind.
-        if names
     ]
 
 
-def _services(settings: Settings) -> list[str]:
-    optional = {
-        READERS: settings.postgres.readers is not None,
-        "backup": settings.backup.kind == "volume" and not settings.backup.namespace,
+def record_objects(settings: Settings, objects: Sequence[ApiObject], *, is_cluster: bool) -> None:
+    """Write the lists into the agents' ConfigMap, if it is among the objects.
+
+    is_cluster: these are the objects of a PostgresCluster alone, from which objects.json and its permissions follow.
+    """
+    manifests = [one.to_json() for one in objects]
+    named = {(doc["kind"], doc["metadata"]["name"]): one for doc, one in zip(manifests, objects, strict=True)}
+    if (config := named.get(("ConfigMap", settings.named("ha")))) is None:
+        return
+    files = {"inventory.json": json.dumps([_entry(doc, manifests) for doc in manifests]) + "\n"}
+    if is_cluster:
+        files |= expected_objects_file(settings, manifests)
+        rules = (JsonPatch.add("/rules/-", rule) for rule in _core_rules(settings, manifests))
+        named["Role", settings.named("postgres")].add_json_patch(*rules)
+    config.add_json_patch(*(JsonPatch.add(f"/data/{name}", text) for name, text in files.items()))
+
+
+def _core_rules(settings: Settings, manifests: Sequence[Manifest]) -> list[dict[str, list[str]]]:
+    """Return the RBAC rules for the Services and ConfigMaps of objects.json. They give no access to any Secret."""
+    # Always include the read replicas' Service, so that scaling needs no RBAC change.
+    services = {*_names(manifests, "Service"), *_todo(settings), settings.named(READERS)}
+    config_maps = {*_names(manifests, "ConfigMap"), *issued_secrets(settings)}
+    return [
+        {"apiGroups": [""], "resources": [resource], "resourceNames": sorted(names), "verbs": ["get"]}
+        for resource, names in (("services", services), ("configmaps", config_maps))
+    ]
+
+
+def _entry(doc: Manifest, manifests: Sequence[Manifest]) -> dict[str, Any]:
+    """Describe one object. `pods` is true for a workload or a Service that must have a ready pod."""
+    running = [one for one in manifests if one["kind"] in WORKLOADS and one["spec"].get("replicas", 1)]
+    selector = doc["spec"].get("selector") if doc["kind"] == "Service" else None
+    has_pods = doc in running or any(
+        selector and selector.items() <= one["spec"]["template"]["metadata"]["labels"].items()
+        for one in running
+    )
+    entry = {
+        "kind": doc["kind"],
+        "group": doc["apiVersion"].rpartition("/")[0],
+        "name": doc["metadata"]["name"],
     }
-    return _named(settings, ["postgres", "pgpool", "pgpool-ro", "pgpool-external"], optional)
+    return entry | ({"pods": True} if has_pods else {})
 
 
-def _config_maps(settings: Settings) -> list[str]:
-    optional = {EXPORTER: settings.monitoring.exporter, "kube-flask-dashboard": settings.monitoring.dashboard}
-    return _named(settings, ["ha", "create-secret"], optional)
+def _names(manifests: Sequence[Manifest], kind: str) -> list[str]:
+    return [doc["metadata"]["name"] for doc in manifests if doc["kind"] == kind]
 
 
 def _todo(settings: Settings) -> list[str]:
-    return _named(settings, [], {TODO: settings.todo.enabled})
-
-
-def _named(settings: Settings, always: list[str], optional: dict[str, bool]) -> list[str]:
-    return [settings.named(name) for name in (*always, *(name for name, is_on in optional.items() if is_on))]
+    return [settings.named(TODO)] if settings.todo.enabled else []

@@ -9,6 +9,7 @@ from cdk8s import ApiObject, Chart, JsonPatch
 from constructs import Construct
 
 from synth.constructs.api_objects import api_objects_below
+from synth.constructs.expected_objects import record_objects
 from synth.constructs.patches import apply_patches
 from synth.settings import Settings, SettingsError
 from synth.settings.sources import UsageError
@@ -36,6 +37,7 @@ class PartsConstruct(Construct):
             add(part, settings)
             self._parts[name] = api_objects_below(part)
         fit_to_chart(self.api_objects, Chart.of(self))
+        record_objects(settings, self.api_objects, is_cluster=True)
         with as_usage_error():
             self._matched_patches = apply_patches(self, settings)
 

@@ -6,6 +6,7 @@ from cdk8s import Chart
 from constructs import Construct
 
 from synth.constructs.chart_settings import SettingsSource, settings_for_chart
+from synth.constructs.expected_objects import record_objects
 from synth.constructs.parts import AddPart, PartsConstruct
 from synth.constructs.postgres_cluster import PostgresCluster
 from synth.constructs.todo import NAME, add_migration, add_todo
@@ -35,6 +36,7 @@ class TodoApp(PartsConstruct):
         super().__init__(scope, id, settings, PARTS)
         if isinstance(cluster, PostgresCluster):
             self.node.add_dependency(cluster)
+            record_objects(settings, [*cluster.api_objects, *self.api_objects], is_cluster=False)
 
     @property
     def host(self) -> str:

@@ -1,18 +1,131 @@
-"""`ha status` knows every Service and ConfigMap of the manifests, and may look for them."""
+"""The status commands name every object of the manifests that is deleted or has no ready pod."""
 
 import json
 
-from synth.constructs.expected_objects import expected_objects_file
+import pytest
+
+from cluster.kubectl import Kubectl, KubectlError
+from cluster.operations import inventory
+from cluster.operations.installation import Installation, select
+from synth.settings.load import load
+from synth.tests.platform import Platform
+
+EVERYTHING = [
+    *(
+        "name=shop",
+        "backup.kind=volume",
+        "postgres.readers=1",
+        "network.policies=all",
+        "network.monitoring=prometheus",
+    ),
+    *(f"monitoring.{name}=true" for name in ("exporter", "alerts", "dashboard", "pod_monitor")),
+]
+LITTLE = ["cluster_scoped=false", "todo.enabled=false", "postgres.readers=0", "tls.mode=disable"]
+WORKLOADS = ("StatefulSet", "Deployment")
 
 
-def test_every_service_and_config_map_is_expected_and_readable(platform):
-    expected = json.loads(expected_objects_file(platform.settings)["objects.json"])
-    rules = platform.one("Role", "postgres")["rules"]
+@pytest.fixture(
+    scope="module",
+    params=[None, *(pytest.param(sets, marks=pytest.mark.full) for sets in (EVERYTHING, LITTLE))],
+)
+def applied(request, release, tmp_path_factory):
+    if request.param is None:
+        return release
+    return Platform.written(load(sets=request.param), tmp_path_factory.mktemp("objects") / "out")
+
+
+def title(doc):
+    return f"{doc['kind']} {doc['metadata']['name']}"
+
+
+def pod_of(workload):
+    name, is_deployment = workload["metadata"]["name"], workload["kind"] == "Deployment"
+    owner = (
+        {"kind": "ReplicaSet", "name": f"{name}-5d4f"}
+        if is_deployment
+        else {"kind": "StatefulSet", "name": name}
+    )
+    return {
+        "kind": "Pod",
+        "metadata": workload["spec"]["template"]["metadata"] | {"ownerReferences": [owner]},
+        "status": {"conditions": [{"type": "Ready", "status": "True"}]},
+    }
+
+
+def status(platform, *, deleted=None, down=None, errors=None):
+    """Return the problems of a cluster with these manifests. `errors` has kubectl's error for a resource."""
+    docs = [doc for doc in platform.docs if doc is not deleted]
+    running = [doc for doc in docs if doc["kind"] in WORKLOADS and doc["spec"].get("replicas", 1)]
+
+    class Cluster(Kubectl):
+        def run(self, verb, resource, *words, **_):
+            kind = resource.partition(".")[0]
+            if kind in (errors or {}):
+                raise KubectlError(words, "failed", 1, stderr=errors[kind])
+            if resource == "services,pods":
+                pods = [pod_of(doc) for doc in running if doc is not down]
+                return json.dumps({"items": [*(doc for doc in docs if doc["kind"] == "Service"), *pods]})
+            found = [doc for doc in docs if doc["kind"].lower() == kind and doc["metadata"]["name"] in words]
+            if "--output=json" in words:
+                return "".join(map(json.dumps, found))
+            return "\n".join(f"{resource}/{doc['metadata']['name']}" for doc in found)
+
+    return inventory.check(
+        Installation((), platform.settings.namespace, "", platform.settings.name), Cluster()
+    )
+
+
+def test_a_complete_installation_has_no_problem(applied):
+    assert status(applied) == []
+
+
+def test_every_deleted_object_is_named(applied):
+    for doc in applied.docs:
+        first = status(applied, deleted=doc)[0]
+        assert first.what.partition(",")[0] == f"missing: {title(doc)}"
+        assert first.is_note is (doc["kind"] == "Job")
+
+
+def test_every_workload_and_service_without_a_ready_pod_is_named(applied):
+    running = [doc for doc in applied.docs if doc["kind"] in WORKLOADS and doc["spec"].get("replicas", 1)]
+    for doc in running:
+        labels = doc["spec"]["template"]["metadata"]["labels"].items()
+        services = [one for one in applied.of_kind("Service") if one["spec"]["selector"].items() <= labels]
+        [problem] = status(applied, down=doc)
+        assert set(problem.what.removeprefix("no ready pod: ").split(", ")) == set(
+            map(title, [doc, *services])
+        )
+        assert not problem.is_note
+
+
+def test_only_a_refusal_by_rbac_is_no_problem(release):
+    [note] = status(release, errors={"namespace": "Error from server (Forbidden): namespaces"})
+    assert (note.what, note.is_note) == ("not checked, for lack of permission: Namespace", True)
+    [problem] = status(
+        release, errors={"cronjob": 'error: the server doesn\'t have a resource type "cronjob"'}
+    )
+    assert problem.what == "missing: CronJob certificates"
+    with pytest.raises(KubectlError):
+        status(release, errors={"role": "Unable to connect to the server"})
+
+
+def test_an_installation_is_found_without_its_stateful_set(applied):
+    settings = applied.settings
+    assert select(applied.of_kind("ConfigMap"), "here", None) == (settings.namespace, settings.name)
+
+
+def test_ha_status_expects_and_may_read_every_service_and_config_map(applied):
+    named = applied.settings.named
+    expected = json.loads(applied.one("ConfigMap", named("ha"))["data"]["objects.json"])
+    rules = applied.one("Role", named("postgres"))["rules"]
     for kind, names in (
         ("Service", expected["services"] + expected["services_of_deployments"]),
         ("ConfigMap", expected["config_maps"]),
+        ("StatefulSet", expected["stateful_sets"]),
+        ("Deployment", expected["deployments"]),
     ):
-        assert set(names) == {doc["metadata"]["name"] for doc in platform.of_kind(kind)}
+        present = {doc["metadata"]["name"] for doc in applied.of_kind(kind)}
+        assert set(names) <= present if kind in WORKLOADS else set(names) == present
         resources = [f"{kind.lower()}s"]
         assert set(names) <= {
             name for one in rules if one["resources"] == resources for name in one["resourceNames"]

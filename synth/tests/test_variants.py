@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
@@ -245,7 +246,11 @@ def test_cluster_scoped_objects_can_be_omitted(tmp_path: Path, release: Platform
     (tmp_path / "0000-namespace.k8s.yaml").write_text(release.files["0000-namespace.k8s.yaml"])
     write(load(sets=["cluster_scoped=false"]), tmp_path)
     left = {path.name: path.read_text() for path in tmp_path.iterdir()}
-    assert release.files == left | {"0000-namespace.k8s.yaml": release.files["0000-namespace.k8s.yaml"]}
+    assert release.files.keys() - left.keys() == {"0000-namespace.k8s.yaml"}
+    for name, text in left.items():
+        # The inventory lists only the objects that are applied.
+        mine, usual = (re.sub(r"inventory.json: \|\n.*", "", each) for each in (text, release.files[name]))
+        assert mine == usual
     docs = [doc for text in left.values() for doc in yaml.load_all(text, yaml.CSafeLoader)]
     assert all(doc["metadata"]["namespace"] == "kube-flask" for doc in docs)
     # A namespace admin cannot write pods/status, and RBAC forbids granting permissions that one lacks.

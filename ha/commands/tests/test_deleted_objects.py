@@ -9,19 +9,22 @@ import pytest
 
 from ha.commands import missing_objects, renew_certificate
 from ha.commands.missing_objects import MissingObjects
+from ha.failover.rollout_order import Pods
 from ha.net import tls
-from ha.net.kubernetes import KubernetesApi
 
 JOBS = {"tls": "jobs/first", "tls-copy": "jobs/second"}
+NEEDED = ("services/pgpool", "statefulsets/postgres", "deployments/pgpool", "configmaps/ha")
 EXPECTED = {
     "services": ["pgpool"],
-    "config_maps": ["ha"],
+    "config_maps": ["ha", "create-secret"],
+    "stateful_sets": ["postgres"],
+    "deployments": ["pgpool"],
     "services_of_deployments": ["todo"],
     "marked_secrets": list(JOBS),
 }
 
 
-class Cluster(KubernetesApi):
+class Cluster(Pods):
     """An API server in memory, with a garbage collector."""
 
     def __init__(self, folder):
@@ -60,7 +63,7 @@ class Cluster(KubernetesApi):
 
     def apply(self):
         """Create what is missing. As in Kubernetes, only a new Job runs."""
-        for path in ("services/pgpool", "services/todo", "deployments/todo", "configmaps/ha"):
+        for path in (*NEEDED, "services/todo", "deployments/todo", "configmaps/create-secret"):
             self.add(path)
         for owner, job in JOBS.items():
             if job not in self.objects:
@@ -93,6 +96,9 @@ def cluster(tmp_path, monkeypatch):
         ("configmaps/ha", "ConfigMap ha"),
         ("services/pgpool", "Service pgpool"),
         ("services/todo", "Service todo"),
+        ("configmaps/create-secret", "ConfigMap create-secret"),
+        ("statefulsets/postgres", "StatefulSet postgres"),
+        ("deployments/pgpool", "Deployment pgpool"),
     ],
 )
 def test_a_deleted_object_is_named_and_comes_back_with_the_same_certificate(cluster, path, named):
@@ -100,6 +106,7 @@ def test_a_deleted_object_is_named_and_comes_back_with_the_same_certificate(clus
     for _ in range(2):
         cluster.delete(path)
         assert cluster.missing() == [f"the {named}"]
+        assert bool(MissingObjects(cluster, cluster.expected).problems()) is (path in NEEDED)
         cluster.apply()
         assert (cluster.missing(), cluster.data()) == ([], before)
 
