@@ -11,6 +11,7 @@ import logging
 import time
 from collections.abc import Callable
 
+from ha.failover.rollout_order import Pods, RolloutOrder
 from ha.net.kubernetes import ApiError, KubernetesApi
 from ha.postgres.status import Answers, ConditionTimer
 
@@ -37,18 +38,27 @@ def absent_names(answers: Answers) -> str:
 
 
 class AbsenceAnnotation:
-    """Keeps this pod's annotation up to date. statuses: returns the latest statuses of the other voting instances."""
+    """Keeps this pod's annotations for rollouts up to date. statuses: returns those of the other voting instances."""
 
-    def __init__(self, me: str, statuses: Callable[[], Answers], api: KubernetesApi) -> None:
+    def __init__(
+        self, me: str, statuses: Callable[[], Answers], api: KubernetesApi, pods: Pods | None = None
+    ) -> None:
         self._me, self._statuses, self._api = me, statuses, api
         self._written: str | None = None
         """None until the first write, because an earlier agent process in this pod may have left an annotation."""
         self._refused, self._retry_at = "", 0.0
         self._gone = ConditionTimer()
+        self._order = RolloutOrder(me, pods or Pods())
 
     def update(self) -> None:
-        """Write the annotation if it has changed. If that fails, try again after RETRY_S."""
-        now = absent_names(self._statuses())
+        """Write the annotations that have changed, and take the primary's next step in a rollout."""
+        answers = self._statuses()
+        absent = absent_names(answers)
+        self._list(absent)
+        self._order.update(answers, all_in_service=not absent)
+
+    def _list(self, now: str) -> None:
+        """Write the names of the instances that are down. If that fails, try again after RETRY_S."""
         gone_s = self._gone.update(now != "")
         if now == self._written or (now and gone_s < SETTLED_S) or time.monotonic() < self._retry_at:
             return

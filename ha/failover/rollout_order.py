@@ -35,7 +35,9 @@ REFUSED_S = 60.0
 RETRY_S = 30.0
 """The delay after the API server has refused a request."""
 POLL_S = 0.5
-"""The delay between two checks during a rollout."""
+"""The least delay between two checks during a rollout."""
+IDLE_S = 4.0
+"""The least delay between two checks whether a rollout has begun."""
 
 
 @dataclass(frozen=True)
@@ -93,7 +95,7 @@ class Pods(KubernetesApi):
 
     def annotate(self, name: str, annotations: dict[str, str]) -> None:
         """Add or change annotations. An agent may patch only the status subresource, which accepts them, too."""
-        self._call("PATCH", f"pods/{name}/status", {"metadata": {"annotations": annotations}})
+        self.patch_pod_status(name, {"metadata": {"annotations": annotations}})
 
     def stateful_set(self, name: str) -> Mapping[str, Any]:
         """Return a StatefulSet."""
@@ -135,22 +137,19 @@ class RolloutOrder:
         self._released = ""
         """The revision whose rollout has been left to the controller."""
         self._steady, self._refused = ConditionTimer(), ConditionTimer()
-        self._retry_at, self._error = 0.0, ""
-        self._is_rolling = False
+        self._next_at, self._error = 0.0, ""
 
-    def update(self, answers: Answers, *, all_in_service: bool) -> float | None:
-        """Take the next step, given the other voting instances' statuses. Return the delay during a rollout."""
-        self._is_rolling = False
-        if Member(self._me).ordinal == 0 or time.monotonic() < self._retry_at:
-            return None
+    def update(self, answers: Answers, *, all_in_service: bool) -> None:
+        """Take the next step if one is due, given the other voting instances' statuses."""
+        if Member(self._me).ordinal == 0 or time.monotonic() < self._next_at:
+            return
         try:
             if (step := self._decide(answers, all_in_service=all_in_service)) not in (None, self._written):
                 self._pods.annotate(self._me, {LAST: step.value})
                 self._written = step
         except ApiError as error:
-            self._retry_at = time.monotonic() + (RETRY_S if error.answered else STEADY_S)
+            self._next_at = time.monotonic() + (RETRY_S if error.answered else STEADY_S)
             self._report(error)
-        return POLL_S if self._is_rolling else None
 
     def _decide(self, answers: Answers, *, all_in_service: bool) -> Step | None:
         """Return the annotation that this pod should have, or None to leave it."""
@@ -183,8 +182,9 @@ class RolloutOrder:
         ):
             self._released = "" if update == self._revision else self._released
             self._steady.update(False)
+            self._next_at = time.monotonic() + IDLE_S
             return Step.HOLD
-        self._is_rolling = True
+        self._next_at = time.monotonic() + POLL_S
         pods = {
             name: self._pods.pod(name)
             for name in (f"{self._stateful_set}-{i}" for i in range(spec["replicas"]))

@@ -96,4 +96,4 @@ def test_the_annotation_is_written_through_the_status_subresource(monkeypatch: p
     asked: list[tuple[object, ...]] = []
     monkeypatch.setattr(KubernetesApi, "_call", lambda self, *words: asked.append(words))
     AbsenceAnnotation("postgres-2", dict, KubernetesApi()).update()
-    assert asked == [("PATCH", "pods/postgres-2/status", {"metadata": {"annotations": {AWAY: ""}}})]
+    assert asked[0] == ("PATCH", "pods/postgres-2/status", {"metadata": {"annotations": {AWAY: ""}}})

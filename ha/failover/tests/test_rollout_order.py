@@ -30,7 +30,7 @@ class Cluster(Pods):
     def _create(self, name, ready_at):
         ready_at = float("inf") if self.revision == self.broken else ready_at
         self.pods[name] = {"revision": self.revision, "ready_at": ready_at, "annotations": {}}
-        self.agents[name] = AbsenceAnnotation(name, lambda: self._statuses(name), self)
+        self.agents[name] = AbsenceAnnotation(name, lambda: self._statuses(name), self, self)
 
     def _is_ready(self, name, for_s=0):
         return self.pods[name]["ready_at"] + for_s <= self.now
@@ -137,7 +137,7 @@ def test_a_scale_down_or_a_switchover_clears_the_annotation(change, monkeypatch)
     cluster = Cluster(5, 4, monkeypatch)
     assert cluster.pods["postgres-4"]["annotations"][LAST] == "true"
     vars(cluster).update(change)
-    cluster.run(1)
+    cluster.run(5)
     assert cluster.pods["postgres-4"]["annotations"][LAST] == ""
 
 
