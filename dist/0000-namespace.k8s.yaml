@@ -700,15 +700,15 @@ spec:
           - pods/status
         scope: "*"
   validations:
-    - expression: (variables.instance || variables.removable) && dyn(object.metadata).all(key, key in ['annotations', 'managedFields'] || key in dyn(oldObject.metadata) && dyn(object.metadata)[key] == dyn(oldObject.metadata)[key]) && dyn(oldObject.metadata).all(key, key in ['annotations', 'managedFields'] || key in dyn(object.metadata)) && variables.newAnnotations.all(key, key in [variables.annotation] || key in variables.oldAnnotations && variables.newAnnotations[key] == variables.oldAnnotations[key]) && variables.oldAnnotations.all(key, key in [variables.annotation] || key in variables.newAnnotations) && dyn(object.status).all(key, key in ['conditions'] || key in dyn(oldObject.status) && dyn(object.status)[key] == dyn(oldObject.status)[key]) && dyn(oldObject.status).all(key, key in ['conditions'] || key in dyn(object.status)) && variables.newConditions.all(one, one in variables.oldConditions || variables.removable && one.type == 'Ready' && one.status == 'False') && variables.oldConditions.all(one, variables.newConditions.exists(other, other.type == one.type))
+    - expression: (variables.instance || variables.removable) && dyn(object.metadata).all(key, key in ['annotations', 'managedFields'] || key in dyn(oldObject.metadata) && dyn(object.metadata)[key] == dyn(oldObject.metadata)[key]) && dyn(oldObject.metadata).all(key, key in ['annotations', 'managedFields'] || key in dyn(object.metadata)) && variables.newAnnotations.all(key, key in variables.annotations || key in variables.oldAnnotations && variables.newAnnotations[key] == variables.oldAnnotations[key]) && variables.oldAnnotations.all(key, key in variables.annotations || key in variables.newAnnotations) && dyn(object.status).all(key, key in ['conditions'] || key in dyn(oldObject.status) && dyn(object.status)[key] == dyn(oldObject.status)[key]) && dyn(oldObject.status).all(key, key in ['conditions'] || key in dyn(object.status)) && variables.newConditions.all(one, one in variables.oldConditions || variables.removable && one.type == 'Ready' && one.status == 'False') && variables.oldConditions.all(one, variables.newConditions.exists(other, other.type == one.type))
       messageExpression: "'the agents may only annotate the pods of their deployment, and make a pooler or todo pod unready'"
   variables:
     - expression: request.name in ['postgres-0', 'postgres-1', 'postgres-2', 'postgres-3', 'postgres-4', 'postgres-reader-0', 'postgres-reader-1', 'postgres-reader-2', 'postgres-reader-3']
       name: instance
     - expression: oldObject.metadata.?labels[?'app.kubernetes.io/part-of'].orValue('') == 'kube-flask' && oldObject.metadata.?labels[?'app.kubernetes.io/name'].orValue('') in ['pgpool', 'todo']
       name: removable
-    - expression: "variables.instance ? 'kube-flask/away' : 'kube-flask/unreachable'"
-      name: annotation
+    - expression: "variables.instance ? ['kube-flask/away', 'kube-flask/replace-last'] : ['kube-flask/unreachable']"
+      name: annotations
     - expression: object.metadata.?annotations.orValue({})
       name: newAnnotations
     - expression: oldObject.metadata.?annotations.orValue({})

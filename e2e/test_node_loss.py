@@ -91,6 +91,7 @@ def as_agent(settings: Settings, kubectl: Kubectl) -> Iterator[Client]:
     [
         ("pgpool", UNREADY | {"metadata": {"annotations": {"kube-flask/unreachable": "10.0.0.1"}}}, True),
         ("postgres", {"metadata": {"annotations": {"kube-flask/away": "postgres-9"}}}, True),
+        ("postgres", {"metadata": {"annotations": {"kube-flask/replace-last": "any"}}}, True),
         ("postgres", UNREADY, False),
         ("backup", UNREADY, False),
         (

@@ -24,7 +24,7 @@ from ha.base.settings import MAX_VOTERS, NO_BACKUPS, Backup, Member, Settings
 from ha.commands.missing_objects import MissingObjects
 from ha.corruption.report import corruption_problems, corruption_warnings
 from ha.net.http import HttpStatusError, RequestError, RequestTimeout, call
-from ha.net.services import missing_services, pool_addresses
+from ha.net.services import missing_services, running_pool_addresses
 from ha.postgres.disk_space import MB, DiskSpace
 from ha.postgres.login_check import SLOW_LOGIN_S
 from ha.postgres.status import CLOSED
@@ -235,7 +235,7 @@ def collect(settings: Settings) -> Report:
     """Query all instances and pooler pods in parallel. Raises SettingsError if the read token is missing."""
     settings.secrets.require("read_token")
     targets = [(member.name, member.host) for member in settings.instances]
-    pools = [(address, address) for address in pool_addresses(settings)]
+    pools = [(address, address) for address in running_pool_addresses(settings)]
     with ThreadPoolExecutor(len(targets) + len(pools)) as threads:
         answers = list(threads.map(lambda target: _fetch_status(settings, *target), [*targets, *pools]))
         by_instance = dict(zip(settings.instances, answers, strict=False))
@@ -264,7 +264,7 @@ def _pgbouncer_problems(settings: Settings) -> list[str]:
         except RequestError:
             return False  # `collect` reports an unreachable pod.
 
-    addresses = pool_addresses(settings) if settings.pooled else []
+    addresses = running_pool_addresses(settings) if settings.pooled else []
     with ThreadPoolExecutor(len(addresses) or 1) as threads:
         down = compress(addresses, threads.map(is_down, addresses))
         return [f"PgBouncer does not answer in the pooler pod at {address}: read its log" for address in down]

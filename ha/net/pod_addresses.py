@@ -77,13 +77,13 @@ class PodAddresses:
         return "" if status.get("phase") in ("Succeeded", "Failed") else str(status.get("podIP", ""))
 
     def of_service(self, name: str, within_s: float) -> list[str] | None:
-        """Return the addresses behind a Service; none if it does not exist."""
+        """Return the addresses behind a Service, ready or not; none if it does not exist."""
         # Read Endpoints, because EndpointSlices have generated names, to which an RBAC Role cannot be limited.
         endpoints = self._read(f"endpoints/{name}", within_s)
         if endpoints is None:
             return None
-        subsets = endpoints.get("subsets") or ()
-        return sorted({one["ip"] for subset in subsets for one in subset.get("addresses") or ()})
+        subsets, keys = endpoints.get("subsets") or (), ("addresses", "notReadyAddresses")
+        return sorted({one["ip"] for subset in subsets for key in keys for one in subset.get(key) or ()})
 
     def _read(self, path: str, within_s: float) -> dict[str, Any] | None:
         with self._lock:

@@ -10,7 +10,7 @@ from ha.base.settings import Member, Settings
 from ha.net.hosts_file import TRY_S, addresses, lookup
 from ha.net.pod_addresses import PODS
 
-__all__ = ["for_each_pool", "missing_services", "pool_addresses"]
+__all__ = ["for_each_pool", "missing_services", "pool_addresses", "running_pool_addresses"]
 
 API_S = 1.0
 
@@ -18,6 +18,11 @@ API_S = 1.0
 def pool_addresses(settings: Settings) -> list[str]:
     """Return the pooler pods' addresses from the Kubernetes API, else from DNS, whose answer may be 30 s old."""
     return _published(settings) or _resolved(settings)
+
+
+def running_pool_addresses(settings: Settings) -> list[str]:
+    """Leave out terminating pods if the API answers. On a dead node, a replaced pod stays terminating for ever."""
+    return PODS.of_service(settings.pools.partition(".")[0], API_S) or pool_addresses(settings)
 
 
 def for_each_pool(settings: Settings, action: Callable[[str], None]) -> None:

@@ -13,7 +13,7 @@ from ha.base.tests.test_settings import parse
 from ha.net.hosts_file import GONE, LookupResult
 from ha.net.kubernetes import ApiError
 from ha.net.pod_addresses import PodAddresses
-from ha.net.services import for_each_pool, missing_services, pool_addresses
+from ha.net.services import for_each_pool, missing_services, pool_addresses, running_pool_addresses
 
 ENDPOINTS = {"subsets": [{"addresses": [{"ip": "10.0.0.2"}, {"ip": "10.0.0.3"}]}]}
 CACHED = ["10.0.0.1", "10.0.0.2"]
@@ -59,6 +59,12 @@ def test_a_slow_api_gets_one_request_whose_answer_serves_the_next_caller(
     assert [pods.of_pod("postgres-0", 0.01) for _ in range(3)] == [None] * 3
     release.set()
     assert (pods.of_pod("postgres-0", 60), len(requests)) == ("10.0.0.1", 1)
+
+
+def test_running_pooler_pods_include_the_unready_but_not_the_terminating(use: Callable[[Get], None]) -> None:
+    running = {"subsets": [{"notReadyAddresses": [{"ip": "10.0.0.2"}]}]}
+    use({"endpoints/pgpool": running, "endpoints/pgpool-peers": ENDPOINTS}.__getitem__)
+    assert running_pool_addresses(parse()) == ["10.0.0.2"]
 
 
 def test_the_pooler_pods_come_from_the_api_else_from_dns(use: Callable[[Get], None]) -> None:

@@ -10,6 +10,7 @@ from cdk8s_plus_33 import k8s
 from constructs import Construct
 
 from synth.constructs.admission.policy import add_policy, rule
+from synth.constructs.admission.primary_last import LAST
 from synth.constructs.admission.rollout import AWAY
 from synth.constructs.rbac import INSTANCES, add_role
 from synth.settings import Settings
@@ -41,12 +42,12 @@ def _same_except(new: str, old: str, keys: str) -> str:
 
 
 def _limit_the_agents(chart: Construct, settings: Settings) -> None:
-    """Let the agents change one annotation, and make the pooler and demo application pods unready."""
+    """Let the agents change their own annotations, and make the pooler and demo application pods unready."""
     variables = {
         "instance": f"request.name in {[settings.named(one) for one in INSTANCES]}",
         "removable": f"oldObject.metadata.?labels[?'{PART_OF}'].orValue('') == '{settings.part_of}' && "
         f"oldObject.metadata.?labels[?'{NAME_LABEL}'].orValue('') in {COMPONENTS}",
-        "annotation": f"variables.instance ? '{AWAY}' : '{UNREACHABLE}'",
+        "annotations": f"variables.instance ? {[AWAY, LAST]} : {[UNREACHABLE]}",
         "newAnnotations": "object.metadata.?annotations.orValue({})",
         "oldAnnotations": "oldObject.metadata.?annotations.orValue({})",
         "newConditions": "object.status.?conditions.orValue([])",
@@ -55,7 +56,7 @@ def _limit_the_agents(chart: Construct, settings: Settings) -> None:
     checks = (
         "(variables.instance || variables.removable)",
         _same_except("dyn(object.metadata)", "dyn(oldObject.metadata)", "['annotations', 'managedFields']"),
-        _same_except("variables.newAnnotations", "variables.oldAnnotations", "[variables.annotation]"),
+        _same_except("variables.newAnnotations", "variables.oldAnnotations", "variables.annotations"),
         _same_except("dyn(object.status)", "dyn(oldObject.status)", "['conditions']"),
         "variables.newConditions.all(one, one in variables.oldConditions || "
         "variables.removable && one.type == 'Ready' && one.status == 'False')",
