@@ -242,7 +242,14 @@ def _add_bench(parser: argparse.ArgumentParser) -> None:
         default=plan.RUNS,
         metavar="N",
         help=f"valid runs of each fault on each platform (default: {plan.RUNS}); "
-        f"the other stages use at most {plan.FEW_RUNS}",
+        f"the stages overhead and size use at most {plan.FEW_RUNS}",
+    )
+    add(
+        "--patroni-runs",
+        type=_count,
+        default=plan.FEW_RUNS,
+        metavar="N",
+        help=f"the most runs of each fault on Patroni in the stage recovery (default: {plan.FEW_RUNS})",
     )
     add(
         "--stages",

@@ -53,11 +53,11 @@ def _measure(settings: Settings, ours: KubeFlask, progress: Progress, args: argp
     setup = Setup(facts.version, facts.profile, base, image.version, records.processor())
     session = Session(cluster.root / "build" / "bench", setup, command_line(args), progress)
     kubectl, few = Kubectl(cluster.namespaced_kubectl), min(args.runs, FEW_RUNS)
+    cases = list(dict.fromkeys(args.faults))
     if {RECOVERY, DOWNTIME, OVERHEAD} & set(args.stages):
-        cases = list(dict.fromkeys(args.faults))
         with patroni.installed(cluster, ours, image, _sizing(ours, kubectl), progress) as peer:
             if RECOVERY in args.stages:
-                measure_faults(session, RECOVERY, args.runs, cases, [ours, peer])
+                measure_faults(session, RECOVERY, min(args.runs, args.patroni_runs), cases, [ours, peer])
             if DOWNTIME in args.stages:
                 measure_faults(
                     session, DOWNTIME, args.runs, [one for one in cases if one in FAULTS], [ours, peer]
@@ -65,6 +65,8 @@ def _measure(settings: Settings, ours: KubeFlask, progress: Progress, args: argp
             if OVERHEAD in args.stages:
                 overhead.measure_idle(session, [ours, peer])
                 overhead.measure_throughput(session, few, ours, peer, image.name)
+    if RECOVERY in args.stages:
+        measure_faults(session, RECOVERY, args.runs, cases, [ours])
     if SIZE in args.stages:
         for gigabytes in sorted(set(args.gigabytes)):
             Sized(session, ours, kubectl, gigabytes).measure(few)

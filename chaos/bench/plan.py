@@ -30,12 +30,12 @@ class Case:
 
 
 CASES: Mapping[str, Case] = {
-    "node-cut": Case(FAULTS["node-cut"], "node-cut", 35),
-    "standby-node-cut": Case("standby's node cut off", "node-cut", 35, hits_primary=False),
+    "node-cut": Case(FAULTS["node-cut"], "node-cut", 30),
+    "standby-node-cut": Case("standby's node cut off", "node-cut", 30, hits_primary=False),
     "dns-node-cut": Case(
         "standby's node with CoreDNS cut off", "node-cut", 70, hits_primary=False, hits_dns=True
     ),
-    "node-killed": Case(FAULTS["node-killed"], "node-killed", 35),
+    "node-killed": Case(FAULTS["node-killed"], "node-killed", 30),
     **{name: Case(FAULTS[name], name, 15) for name in ("node-drained", "pod-lost", "postmaster-killed")},
 }
 APPLICATION_RATE = 4.0
@@ -82,6 +82,7 @@ def command_line(args: argparse.Namespace) -> str:
     """Return the command that repeats a measurement. Options with their default value are left out."""
     options = {
         "runs": ([args.runs], [RUNS]),
+        "patroni-runs": ([args.patroni_runs], [FEW_RUNS]),
         "stages": (args.stages, DEFAULT_STAGES),
         "faults": (args.faults, CASES),
         "gigabytes": (args.gigabytes, GIGABYTES),
