@@ -301,7 +301,9 @@ class KindTarget(KubernetesTarget):
 
     def application_pod(self) -> ApplicationPod:
         """Describe the pod of the workload `application`, and load its image. Raises TargetError."""
-        [image] = self.access.kube.images("statefulset", "postgres")[:1]
+        # Both images have psycopg2, and the demo application's is much smaller.
+        workload = ("deployment", APPLICATION) if self.has_application else ("statefulset", "postgres")
+        [image] = self.access.kube.images(*workload)[:1]
         services = Services(
             "pgpool-rw", (5432, 6432), "pgpool-ro", APPLICATION if self.has_application else ""
         )
