@@ -11,7 +11,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.13.0
+    app.kubernetes.io/version: 0.14.0
   name: kube-flask
 ---
 apiVersion: admissionregistration.k8s.io/v1
@@ -25,7 +25,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.13.0
+    app.kubernetes.io/version: 0.14.0
   name: kube-flask-postgres-nodes
 spec:
   failurePolicy: Fail
@@ -68,7 +68,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.13.0
+    app.kubernetes.io/version: 0.14.0
   name: kube-flask-postgres-nodes
 spec:
   matchResources:
@@ -90,7 +90,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.13.0
+    app.kubernetes.io/version: 0.14.0
   name: kube-flask-tls-mode
 spec:
   failurePolicy: Fail
@@ -138,7 +138,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.13.0
+    app.kubernetes.io/version: 0.14.0
   name: kube-flask-tls-mode
 spec:
   matchResources:
@@ -160,7 +160,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.13.0
+    app.kubernetes.io/version: 0.14.0
   name: kube-flask-postgres-scale
 spec:
   failurePolicy: Fail
@@ -193,7 +193,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.13.0
+    app.kubernetes.io/version: 0.14.0
   name: kube-flask-postgres-scale
 spec:
   matchResources:
@@ -215,7 +215,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.13.0
+    app.kubernetes.io/version: 0.14.0
   name: kube-flask-one-platform
 spec:
   failurePolicy: Fail
@@ -320,7 +320,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.13.0
+    app.kubernetes.io/version: 0.14.0
   name: kube-flask-one-platform
 spec:
   matchResources:
@@ -342,7 +342,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.13.0
+    app.kubernetes.io/version: 0.14.0
   name: kube-flask-keeps-data
 webhooks:
   - admissionReviewVersions:
@@ -383,7 +383,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.13.0
+    app.kubernetes.io/version: 0.14.0
   name: kube-flask-keeps-data
 spec:
   failurePolicy: Fail
@@ -427,7 +427,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.13.0
+    app.kubernetes.io/version: 0.14.0
   name: kube-flask-keeps-data
 spec:
   matchResources:
@@ -452,7 +452,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: primary-last
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.13.0
+    app.kubernetes.io/version: 0.14.0
   name: primary-last
   namespace: kube-flask
 rules:
@@ -479,7 +479,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: primary-last
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.13.0
+    app.kubernetes.io/version: 0.14.0
   name: primary-last
   namespace: kube-flask
 roleRef:
@@ -502,7 +502,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.13.0
+    app.kubernetes.io/version: 0.14.0
   name: kube-flask-primary-last
 spec:
   failurePolicy: Ignore
@@ -544,7 +544,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.13.0
+    app.kubernetes.io/version: 0.14.0
   name: kube-flask-primary-last
 spec:
   matchResources:
@@ -566,7 +566,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: rollouts-wait
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.13.0
+    app.kubernetes.io/version: 0.14.0
   name: rollouts-wait
   namespace: kube-flask
 rules:
@@ -594,7 +594,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: rollouts-wait
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.13.0
+    app.kubernetes.io/version: 0.14.0
   name: rollouts-wait
   namespace: kube-flask
 roleRef:
@@ -617,7 +617,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.13.0
+    app.kubernetes.io/version: 0.14.0
   name: kube-flask-rollouts-wait
 spec:
   failurePolicy: Ignore
@@ -659,7 +659,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.13.0
+    app.kubernetes.io/version: 0.14.0
   name: kube-flask-rollouts-wait
 spec:
   matchResources:
@@ -681,7 +681,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.13.0
+    app.kubernetes.io/version: 0.14.0
   name: kube-flask-agents-pod-status
 spec:
   failurePolicy: Fail
@@ -729,7 +729,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.13.0
+    app.kubernetes.io/version: 0.14.0
   name: kube-flask-agents-pod-status
 spec:
   matchResources:
@@ -751,7 +751,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.13.0
+    app.kubernetes.io/version: 0.14.0
   name: kube-flask-unreachable-pods
 spec:
   failurePolicy: Ignore
@@ -793,7 +793,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.13.0
+    app.kubernetes.io/version: 0.14.0
   name: kube-flask-unreachable-pods
 spec:
   matchResources:
@@ -815,7 +815,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: unreachable-pods
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.13.0
+    app.kubernetes.io/version: 0.14.0
   name: unreachable-pods
   namespace: kube-flask
 rules:
@@ -837,7 +837,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: unreachable-pods
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.13.0
+    app.kubernetes.io/version: 0.14.0
   name: unreachable-pods
   namespace: kube-flask
 roleRef:

@@ -30,7 +30,7 @@ __all__ = [
     "sources_of",
 ]
 
-COMMIT = "268db31b3c5e0962ee76a8652a05e94828488bfd"
+COMMIT = "036f29d6f55e54c4d8f48c719b4aa8b7c86ece7c"
 """The commit of the latest release. A new release changes only this line."""
 SECOND = "23ec6ff5db4f5ce7901897d3b88edffd3aaaebbc"
 """The commit of the last release that cannot change its number of instances."""
