@@ -23,6 +23,7 @@ __all__ = [
     "COMMIT",
     "FIRST",
     "SECOND",
+    "THIRD",
     "git",
     "image_tag_settings",
     "manifests_of",
@@ -32,6 +33,8 @@ __all__ = [
 
 COMMIT = "036f29d6f55e54c4d8f48c719b4aa8b7c86ece7c"
 """The commit of the latest release. A new release changes only this line."""
+THIRD = "268db31b3c5e0962ee76a8652a05e94828488bfd"
+"""The commit of the last release with the former module names of `synth` and `chaos`."""
 SECOND = "23ec6ff5db4f5ce7901897d3b88edffd3aaaebbc"
 """The commit of the last release that cannot change its number of instances."""
 FIRST = "21225d96ffd03f8e1a018954c9786cb1db9fc354"
