@@ -8,19 +8,17 @@ A dead standby's walsender must go: it keeps the replication slot active, and lo
 
 from __future__ import annotations
 
-import logging
 import signal
 import time
 from collections.abc import Iterable
 
 from ha.base.process import send
 from ha.base.settings import Settings
+from ha.base.terminations import Reason, record
 from ha.postgres.progress import Walsender
 from ha.postgres.status import Answers, NodeStatus
 
 __all__ = ["DeadWalsenders", "is_vouched_for"]
-
-log = logging.getLogger("ha.node")
 
 
 def is_vouched_for(standby: NodeStatus | None) -> bool:
@@ -45,8 +43,7 @@ class DeadWalsenders:
         for key, one in ours.items():
             silent_s = now - self._since[key]
             if silent_s >= self._timeout_s and not is_vouched_for(answers.get(one.name)):
-                log.warning(
-                    "terminating the walsender of %s, which has been silent for %.0f s", one.name, silent_s
-                )
+                why = f"it has been silent for {silent_s:.0f} s"
+                record(Reason.SILENT_STANDBY, f"the walsender of {one.name}", why)
                 send(one.pid, signal.SIGTERM)
                 self._since[key] = now

@@ -7,7 +7,6 @@ it would also disconnect healthy clients that read a long result slowly.
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Callable, Collection, Iterator
 from pathlib import Path
 
@@ -15,7 +14,6 @@ from ha.base.process import processes, socket_owners
 
 __all__ = ["DeadClients", "unacknowledged"]
 
-log = logging.getLogger("ha.clients")
 PROC = Path("/proc")
 REPEATED = 9
 """A client is dead after this many retransmissions, which take about 100 s (0.2, 0.6, 1.4 s and so on)."""
@@ -43,7 +41,7 @@ def _retransmitted(proc: Path) -> str | None:
 
 
 class DeadClients:
-    """Finds the processes that serve dead clients, and calls `end` with the pid of each."""
+    """Finds the processes that serve dead clients, and calls `end` with the pid of each. `end` logs."""
 
     def __init__(self, ports: Collection[int], end: Callable[[int], None], proc: Path = PROC) -> None:
         self._ports, self._end, self._proc = ports, end, proc
@@ -64,5 +62,4 @@ class DeadClients:
             return
         owners = socket_owners([pid for pid, *_ in processes(self._proc)], self._proc)
         for pid in sorted({owners[inode] for inode in gone if inode in owners}):
-            log.warning("the client of process %d is unreachable: terminating its session", pid)
             self._end(pid)
