@@ -76,7 +76,8 @@ def decide(
 
 def pods_of(endpoints: Mapping[str, Any], port_name: str) -> list[ServicePod]:
     """Return the pods in an Endpoints object, which omits terminating pods; none if it is a user's own Service."""
-    if endpoints["metadata"].get("labels", {}).get("app.kubernetes.io/managed-by") != "kube-flask":
+    labels = endpoints.get("metadata", {}).get("labels", {})
+    if labels.get("app.kubernetes.io/managed-by") != "kube-flask":
         return []
     return [
         ServicePod(one["targetRef"]["name"], one["ip"], port["port"], key == "addresses")
