@@ -19,6 +19,7 @@ FOLDERS = (
     "corruption",
     "pgpool",
     "backup",
+    "loader",
     "databases",
     "postgres",
     "quorum",
