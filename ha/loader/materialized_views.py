@@ -17,13 +17,14 @@ from ha.loader.session import Session
 __all__ = ["fill_views", "filled_views"]
 
 VIEWS = """
-SELECT c.oid::regclass::text, relispopulated, rolsuper FROM pg_class c JOIN pg_roles r ON r.oid = relowner
+SELECT identity, relispopulated, rolsuper
+FROM pg_class c JOIN pg_roles r ON r.oid = relowner, pg_catalog.pg_identify_object(c.tableoid, c.oid, 0)
 WHERE relkind = 'm' ORDER BY c.oid
 """
 
 
 def filled_views(source: Session) -> list[str]:
-    """Return the names of the materialized views that have been filled. The session needs an empty search path."""
+    """Return the qualified names of the materialized views that have been filled."""
     return [name for name, is_filled, _ in source.rows(VIEWS) if is_filled]
 
 

@@ -83,7 +83,8 @@ TEMPLATES = {
     "CREATE AGGREGATE {t}(int) (SFUNC = {t}_f, STYPE = {t}_d, INITCOND = '1')",
     "range_difference": "CREATE FUNCTION {t}_f(int, int) RETURNS float8 IMMUTABLE RETURN {f};"
     "CREATE TYPE {t}_r AS RANGE (SUBTYPE = int, SUBTYPE_DIFF = {t}_f);"
-    "CREATE TABLE {t} (id int PRIMARY KEY, a {t}_r); CREATE INDEX ON {t} USING gist (a);"
+    "CREATE TABLE {t} (id int PRIMARY KEY, a {t}_r) WITH (autovacuum_enabled = off);"
+    "CREATE INDEX ON {t} USING gist (a);"
     "INSERT INTO {t} SELECT n, {t}_r(n, n + 1) FROM generate_series(1, 400) n",
 }
 PLACES = {
