@@ -166,6 +166,11 @@ def _define_restore(command: argparse.ArgumentParser) -> None:
     command.add_argument(
         "--lineage", default="", help="restore from this lineage instead of the current one; see `ha backups`"
     )
+    command.add_argument(
+        "--allow-publication",
+        action="store_true",
+        help="load the table even if a publication FOR ALL TABLES sends its rows to subscribers",
+    )
     _add_installation_options(command)
 
 
@@ -311,7 +316,10 @@ def _restore(args: argparse.Namespace, settings: Settings, target: dict[str, Any
     names = restore_names.names(args.table, args.database, args.new_name, datetime.now(UTC))
     logs = settings.logs / "restore"
     found = installation.find(Shell(logs / "preflight.log"), settings, **target)
-    request = {**names, "at": args.at, "lineage": args.lineage}
+    request: dict[str, Any] = {**names, "at": args.at, "lineage": args.lineage}
+    # Pods of an earlier release do not know this key.
+    if args.allow_publication:
+        request["allow_publication"] = True
     return partial_restore.PartialRestore(found, request, console, logs / "restore.log").run()
 
 

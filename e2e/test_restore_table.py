@@ -38,7 +38,9 @@ def test_a_dropped_table_comes_back(target: KindTarget, kubectl: Kubectl, settin
         psql(kubectl, pod, "DROP TABLE orders", database=NAME)
         where = f"--kubeconfig={settings.kubeconfig}", f"--context={settings.context}"
         what = f"--namespace={settings.namespace}", f"--table={NAME}.orders", f"--at={at}", "--as=back"
-        assert "back.orders" in output_of([sys.executable, "-m", "cluster", "restore", *where, *what])
+        printed = output_of([sys.executable, "-m", "cluster", "restore", *where, *what])
+        assert "back.orders" in printed
+        assert "equal the backup's" in printed
         owner = "SELECT tableowner FROM pg_tables WHERE tablename = 'orders'"
         assert psql(kubectl, pod, "TABLE back.orders", owner, database=NAME) == ["42", NAME]
         eventually(

@@ -62,12 +62,19 @@ def next_steps(request: Mapping[str, str], result: Mapping[str, Any], exec_comma
     else:
         where, database = f"The database is now {new}", "postgres"
         back, drop = f"ALTER DATABASE {new} RENAME TO {old};", f"DROP DATABASE {new};"
+    # Pods of an earlier release compare nothing, and send no statements.
+    back = " ".join(result.get("put_back", [back]))
+    equal = "Its definitions, rows, owners and privileges equal the backup's"
+    equal += ", except for what is not restored." if result["left_out"] else "."
     return [
         f"{where}, owned by {result['owner']}.",
+        *([equal] if result.get("differences") == [] else []),
+        *(f"Differs from the backup: {what}" for what in result.get("differences", ())),
         *(f"Not restored: {what}" for what in result["left_out"]),
         f"Next: {shlex.join([*exec_command, 'env', f'PGDATABASE={database}', 'psql', '--host=/run/postgresql'])}",
         f"  if the original is gone, put the copy in its place: {back}",
         f"  or delete the copy when you have what you need:     {drop}",
+        *([f"Caution: {result['caution']}"] if result.get("caution") else []),
     ]
 
 
@@ -75,7 +82,7 @@ class PartialRestore:
     """One run of the command. `request` has the fields of ha.backup.partial.request.Request, except `run`."""
 
     def __init__(
-        self, installation: Installation, request: Mapping[str, str], console: Console, log: Path
+        self, installation: Installation, request: Mapping[str, Any], console: Console, log: Path
     ) -> None:
         self._installation, self._console = installation, console
         self._request = {**request, "run": secrets.token_hex(4)}

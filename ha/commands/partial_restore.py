@@ -33,6 +33,7 @@ from ha.base.settings import Settings
 from ha.commands.backup import reader
 from ha.commands.restore import RestoreRefused, find_backups
 from ha.commands.status import collect, primary_among
+from ha.loader.login import Loader
 from ha.postgres.data_directory import Volume
 
 __all__ = ["main", "run_step"]
@@ -75,7 +76,7 @@ def _export(settings: Settings, request: Request) -> None:
 
     def dump(folder: Path, _: Connect) -> None:
         shown = replace(request, at=parse_point(request.at).spoken)
-        export(Sessions(folder, here.port, request.role), shown, sys.stdout.buffer)
+        export(Sessions(Loader(folder, here.port, request.role)), shown, sys.stdout.buffer)
 
     restoring = Restoring(here, Volume(here.volume), lambda: None, threading.Event(), dump)
     restoring.run(RecoveryTarget(request.lineage, request.at))
@@ -83,12 +84,14 @@ def _export(settings: Settings, request: Request) -> None:
 
 def _load(settings: Settings, request: Request) -> None:
     """On the primary, load what `export` has printed, and print what the user needs to know about the result."""
-    # Unbuffered, so that pg_restore reads on exactly where the manifest ends.
-    with open(sys.stdin.fileno(), "rb", buffering=0, closefd=False) as stream:
-        manifest = Manifest(**json.loads(stream.readline()))
-        load.check_space(manifest.size, shutil.disk_usage(settings.volume).free)
-        load.load(_local(settings, request), request, manifest, stream)
-    print(json.dumps({key: getattr(manifest, key) for key in ("owner", "tables", "origin", "left_out")}))
+    try:
+        manifest = Manifest(**json.loads(sys.stdin.buffer.readline()))
+    except TypeError as error:
+        raise Refused("the scratch pod and the primary run different releases; finish the upgrade") from error
+    load.check_space(manifest.size, shutil.disk_usage(settings.volume).free)
+    outcome = load.load(_local(settings, request), request, manifest, sys.stdin.buffer)
+    keys = "owner", "tables", "origin", "put_back", "caution"
+    print(json.dumps({key: getattr(manifest, key) for key in keys} | asdict(outcome)))
 
 
 def _discard(settings: Settings, request: Request) -> None:
@@ -97,7 +100,7 @@ def _discard(settings: Settings, request: Request) -> None:
 
 
 def _local(settings: Settings, request: Request) -> Sessions:
-    return Sessions(settings.run, settings.port, request.role)
+    return Sessions(Loader(settings.run, settings.port, request.role))
 
 
 STEPS = {"primary": _primary, "plan": _plan, "export": _export, "load": _load, "discard": _discard}

@@ -12,7 +12,7 @@ from pathlib import Path
 
 from ha.loader.session import Session
 
-__all__ = ["HEAD_BYTES", "keep_search_path", "keep_search_path_in", "read_search_path"]
+__all__ = ["HEAD_BYTES", "keep_search_path", "keep_search_path_in", "read_search_path", "split_names"]
 
 HEAD_BYTES = 4096
 """The statement is in the third entry of the table of contents, which is never compressed."""
@@ -46,5 +46,10 @@ def keep_search_path_in(archive: Path) -> None:
 def read_search_path(source: Session, role: str, more: Sequence[str] = ()) -> list[str]:
     """Return the schemas that a role's sessions search in this database, followed by `public` and `more`."""
     configured = next(iter(source.column(CONFIGURED, (role,))), '"$user"')
-    names = [role if name == "$user" else name for name in source.column(NAMES, (configured,))]
+    names = [role if name == "$user" else name for name in split_names(source, configured)]
     return [name for name in dict.fromkeys((*names, "public", *more)) if name and not name.startswith("pg_")]
+
+
+def split_names(session: Session, value: str) -> list[str]:
+    """Return the names in the stored value of a parameter such as search_path, without their quotes."""
+    return session.column(NAMES, (value,))

@@ -12,7 +12,7 @@ from psycopg2.extensions import encrypt_password, make_dsn
 from ha.loader.session import Session, quoted
 from ha.postgres.platform_sessions import PINNED_PARAMETERS, options
 
-__all__ = ["PREFIXES", "Loader"]
+__all__ = ["LOGIN_S", "PREFIXES", "Loader"]
 
 PREFIXES = ("kube_flask.loader.", "kube_flask.restore.")
 """pg_hba.conf rejects roles with these prefixes over TCP. A secret password would not do: a role may change its own."""

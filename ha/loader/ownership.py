@@ -36,7 +36,7 @@ WITH every (catalog, id, sub, owner, acl, keyword, kind) AS (
     UNION ALL SELECT tableoid, oid, 0, proowner, proacl, 'ROUTINE', 'f' FROM pg_proc
     UNION ALL SELECT tableoid, oid, 0, typowner, typacl, 'TYPE', 'T' FROM pg_type
     UNION ALL SELECT 'pg_largeobject'::regclass, oid, 0, lomowner, lomacl, 'LARGE OBJECT', 'L'
-        FROM pg_largeobject_metadata
+        FROM pg_largeobject_metadata WHERE %(schema)s = ''
     UNION ALL SELECT tableoid, oid, 0, collowner, NULL, 'COLLATION', NULL FROM pg_collation WHERE oid >= 16384
         AND collnamespace <> 'pg_catalog'::regnamespace
     UNION ALL SELECT tableoid, oid, 0, conowner, NULL, 'CONVERSION', NULL FROM pg_conversion

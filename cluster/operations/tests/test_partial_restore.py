@@ -9,7 +9,7 @@ import pytest
 from rich.console import Console
 
 from cluster.operations.installation import Installation
-from cluster.operations.partial_restore import PartialRestore
+from cluster.operations.partial_restore import PartialRestore, next_steps
 from cluster.operations.restore_names import names
 from cluster.shell import StepFailed
 
@@ -102,3 +102,20 @@ def test_a_signal_during_the_start_of_a_step_leaves_no_process(restore, monkeypa
     [load] = loads
     assert load.returncode is not None
     assert load.stdin.closed
+
+
+@pytest.mark.parametrize(
+    ("differences", "says"),
+    [
+        ([], "privileges equal the backup's."),
+        (["the rows of b.t"], "Differs from the backup: the rows of b.t"),
+    ],
+)
+def test_the_verdict_and_the_sql_come_from_the_pod(differences, says):
+    result = {"owner": "shop", "tables": ["b.t"], "origin": "public", "left_out": [], "caution": "mind"}
+    result |= {"put_back": ["BEGIN;", "COMMIT;"], "differences": differences}
+    lines = next_steps({"new_name": "b", "database": "shop"}, result, ["kubectl"])
+    assert lines[1].endswith(says)
+    assert lines[2].startswith("Next: ")
+    assert lines[3].endswith("place: BEGIN; COMMIT;")
+    assert lines[-1] == "Caution: mind"

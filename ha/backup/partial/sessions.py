@@ -2,54 +2,68 @@
 
 from __future__ import annotations
 
-import secrets
-from collections.abc import Iterator
+import os
+from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager
-from dataclasses import dataclass, field
-from pathlib import Path
+from dataclasses import dataclass
 
 import psycopg2
-import psycopg2.extensions
+from psycopg2.extensions import make_dsn
 
+from ha.loader.login import LOGIN_S, Loader
 from ha.loader.session import Session
-from ha.postgres.platform_sessions import PINNED_PARAMETERS, SUPERUSER_PARAMETERS, options
+from ha.postgres.platform_sessions import HOME, SUPERUSER_PARAMETERS, options
 
-__all__ = ["Session", "Sessions"]
+__all__ = ["LOAD_S", "PARAMETERS", "Session", "Sessions"]
 
-LOGIN_S = 120
-"""The timeout of a login. It is long, because a checkpoint saturates the disk after a replay."""
-LOCK_TIMEOUT = "60s"
+LOAD_S = 24 * 3600
+"""The limit for each long step, and the lifetime of the temporary role."""
+PARAMETERS = {
+    "lock_timeout": "60s",
+    # Both sides must write and read values alike, whatever the databases' own settings are.
+    "lc_monetary": "C",
+    "array_nulls": "on",
+}
 
 
 @dataclass(frozen=True)
 class Sessions:
     """A server, and the temporary role on it."""
 
-    folder: Path
-    port: int
-    role: str
-    password: str = field(default_factory=lambda: secrets.token_hex(24), repr=False)
+    loader: Loader
 
-    def create_role(self, session: Session) -> None:
-        """Create the temporary role, without any privileges."""
-        session.run(f"CREATE ROLE {{}} LOGIN PASSWORD '{self.password}'", self.role)
+    @property
+    def environment(self) -> dict[str, str]:
+        """The environment of a program that logs in as the temporary role."""
+        return {**os.environ, "PGPASSWORD": self.loader.password}
 
-    def dsn(self, database: str, user: str = "") -> str:
-        """Return a connection string without the password, by default for the temporary role."""
-        pinned = options(SUPERUSER_PARAMETERS if user else PINNED_PARAMETERS, lock_timeout=LOCK_TIMEOUT)
-        return psycopg2.extensions.make_dsn(
-            host=str(self.folder),
-            port=self.port,
-            user=user or self.role,
+    def admin_dsn(self, database: str, **parameters: str) -> str:
+        """Return the superuser's connection string."""
+        return make_dsn(
+            host=str(self.loader.folder),
+            port=self.loader.port,
+            user="postgres",
             dbname=database,
             connect_timeout=LOGIN_S,
-            options=pinned,
+            options=options(SUPERUSER_PARAMETERS, **PARAMETERS | parameters),
         )
 
     @contextmanager
-    def open(self, database: str, *, superuser: bool) -> Iterator[Session]:
-        """Open a session. That of the superuser must not plan or run anything on users' tables."""
-        dsn = self.dsn(database, "postgres" if superuser else "")
-        with closing(psycopg2.connect(dsn, password=self.password)) as connection:
+    def admin(self, database: str = HOME) -> Iterator[Session]:
+        """Open a superuser's session, which must not plan or run anything on users' tables."""
+        with closing(psycopg2.connect(self.admin_dsn(database))) as connection:
+            connection.autocommit = True
+            yield Session(connection)
+
+    @contextmanager
+    def as_loader(self, database: str, search_path: Sequence[str]) -> Iterator[Session]:
+        """Open the temporary role's only session. The role cannot log in again until it is admitted."""
+        dsn = self.loader.dsn(database, search_path, **PARAMETERS)
+        with self.admin() as home:
+            self.loader.lock_out(home)
+            self.loader.admit(home)
+            connection = psycopg2.connect(dsn, password=self.loader.password)
+            home.run("ALTER ROLE {} NOLOGIN", self.loader.role)
+        with closing(connection):
             connection.autocommit = True
             yield Session(connection)
