@@ -33,6 +33,7 @@ from ha.postgres.statistics import Statistics
 from ha.postgres.status import NodeStatus
 from ha.quorum.record import Epoch
 from ha.tests.local_postgres import BINARIES, Postgres, local_postgres
+from ha.tests.planted_functions import PLACES
 
 PRIMARY = NodeStatus("postgres-1", "primary", leads=Epoch(4))
 OWNERS_CODE = """
@@ -176,7 +177,12 @@ def run_the_restore_test(platform: Platform) -> None:
     restore_test.RestoreTest(platform.settings).check(platform.postgres.folder, platform.server.connect)
 
 
-def test_no_superuser_session_runs_a_users_code(platform: Platform) -> None:
+@pytest.mark.parametrize(
+    "places", [pytest.param({}, id="some"), pytest.param(PLACES, id="everywhere", marks=pytest.mark.full)]
+)
+def test_no_superuser_session_runs_a_users_code(platform: Platform, places: dict[str, str]) -> None:
+    platform.query(";".join(("SET ROLE shop; SET search_path = public", *places.values())))
+    platform.calls()
     # Only PostgreSQL 17 can turn event triggers off for a session, and has login triggers.
     if "event_triggers" in platform_sessions.SUPERUSER_PARAMETERS:
         for event in ("ddl_command_start", "login"):
