@@ -82,6 +82,7 @@ SELECT nspname FROM pg_namespace WHERE nspname !~ '^pg_' AND %(schema)s IN ('', 
 AND NOT has_schema_privilege(%(role)s, oid, 'USAGE')
 """
 KEYWORDS = re.compile(r"[A-Z]+( [A-Z]+)*")
+FIRST_ARGUMENT = re.compile(r'^(?:[^"(]|"[^"]*")*\((?!\))')
 BATCH = 100
 """The objects per transaction. One transaction for all could exceed max_locks_per_transaction."""
 
@@ -150,7 +151,7 @@ def apply_ownership(
     """
     roles = {*roles, *inside.column("SELECT rolname FROM pg_roles WHERE rolname ^@ 'pg_'")}
     changes = [
-        f"ALTER {here.keyword} {here.identity} OWNER TO {quoted(owner)}"
+        f"ALTER {_name(here)} OWNER TO {quoted(owner)}"
         for one, here in _pairs(inside, wanted, schema)
         if here.kind == "own" and (owner := one.owner if one.owner in roles else heir) != here.owner
     ]
@@ -199,13 +200,20 @@ def _pairs(inside: Session, wanted: Sequence[Owned], schema: str) -> list[tuple[
     return [(one, present[one[:3]]) for one in wanted if one[:3] in present]
 
 
+def _name(here: Owned) -> str:
+    """Return the object as a statement names it."""
+    # Without a mode on any argument, PostgreSQL also matches procedures by their OUT arguments.
+    identity = FIRST_ARGUMENT.sub(r"\g<0>IN ", here.identity) if here.keyword == "ROUTINE" else here.identity
+    return f"{here.keyword} {identity}"
+
+
 def _privileges(one: Owned, here: Owned) -> str:
     """Return the statements that replace an object's present privileges."""
     column = f" ({quoted(here.column)})" if here.column else ""
-    target = f"{column} ON {here.keyword} {here.identity}"
+    target = f"{column} ON {_name(here)}"
     holders = dict.fromkeys(_grantee(grant.grantee) for grant in here.grants)
     statements = [f"REVOKE ALL{target} FROM {', '.join(holders)} CASCADE"] if holders else []
-    for grantor, statement in _grants(_grantors_first(one), column, f"{here.keyword} {here.identity}"):
+    for grantor, statement in _grants(_grantors_first(one), column, _name(here)):
         is_owner = grantor == here.owner
         statements.append(statement if is_owner else f"SET ROLE {quoted(grantor)}; {statement}; RESET ROLE")
     return "; ".join(statements)

@@ -32,6 +32,9 @@ SET search_path = public, "Private";
 CREATE TABLE "Private".t (id serial, n int GENERATED ALWAYS AS IDENTITY, "a b" text,
   c text GENERATED ALWAYS AS (address("a b")) STORED);
 INSERT INTO t ("a b") VALUES ('A');
+CREATE PROCEDURE "p("(OUT a int, b int) LANGUAGE sql AS 'SELECT b';
+CREATE PROCEDURE "p("(a int, b int) LANGUAGE sql AS 'SELECT b';
+GRANT EXECUTE ON ALL PROCEDURES IN SCHEMA public TO guest;
 GRANT USAGE ON SCHEMA "Private" TO clerk;
 GRANT SELECT ON t TO guest;
 GRANT SELECT, UPDATE ON t TO clerk WITH GRANT OPTION;
