@@ -147,6 +147,7 @@ class Settings:
         validate_databases(self.all_databases, self.roles, self.postgres.packages, self.postgres.version)
         require_reachable(self.network, self.pgpool, self.monitoring)
         self.move.check(self.databases, self.logins, self.tls.mode)
+        self.move.check_hosts(self.named, self.namespace, self.cluster_domain)
         self._check_secret_name()
         self._check_extensions()
         pg_hba.check(self.postgres.pg_hba, self.logins, self.own_roles, self.tls.mode)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Iterable
+from collections.abc import Callable, Collection, Iterable
 from dataclasses import field
 from typing import Annotated, Any
 
@@ -14,7 +14,8 @@ from synth.settings.value_types import Text, group, name, require
 
 __all__ = ["Move", "MoveSetting"]
 
-EXAMPLE = '"host=old-postgresql.web user=postgres"'
+EXAMPLE = '"host=old-postgresql.web.svc.cluster.local user=postgres"'
+OWN_SERVICES = ("postgres", "postgres-reader", "pgpool", "pgpool-ro", "pgpool-external")
 HOST = r"[A-Za-z0-9:]([-A-Za-z0-9_.:]{0,252})"
 KEYWORDS = {
     "host": (re.compile(rf"{HOST}(,{HOST})*"), "host names or IP addresses, separated by commas"),
@@ -50,6 +51,10 @@ class Move:
     databases: dict[DatabaseName, SourceDatabase] = field(default_factory=dict)
     """The databases to move, each with its name on the source: `{shop: postgres}`.
     If empty, all of `databases` move under their own names.
+    """
+    allow_unlimited_slot: Annotated[bool, Strict()] = False
+    """Move although the source has no `max_slot_wal_keep_size`, for a service that lacks this parameter.
+    The source's disk then fills up if the move stalls.
     """
 
     def __post_init__(self) -> None:
@@ -88,6 +93,8 @@ class Move:
             require(one in declared, f"move.databases.{one}", "is not listed in `databases`; add it there")
         why = "needs tls.mode: prefer until it is removed; PgBouncer would verify the source with kube-flask's CA"
         require(tls_mode != "require", "move.from", why)
+        why = "has sslmode=require, but with tls.mode: disable PgBouncer would not encrypt; set tls.mode: prefer"
+        require((self._keywords().get("sslmode"), tls_mode) != ("require", "disable"), "move.from", why)
         for login in logins:
             staying = [one for one in login.databases if one not in moving]
             require(
@@ -96,6 +103,21 @@ class Move:
                 f"includes {', '.join(staying)}, but the role cannot log in here until the move's switch; list only"
                 " databases that move, or only others",
             )
+
+    def check_hosts(self, named: Callable[[str], str], namespace: str, cluster_domain: str) -> None:
+        """Raise SettingsError if a host is one of this deployment's Services, or a pod behind one."""
+        domains = ("", namespace, f"{namespace}.svc", f"{namespace}.svc.{cluster_domain}")
+        for host in self._keywords()["host"].lower().split(",") if self.source else ():
+            for service in map(named, OWN_SERVICES):
+                names = {f"{service}.{domain}".rstrip(".") for domain in domains}
+                pod, _, rest = host.rstrip(".").partition(".")
+                is_pod = rest in names and (rest != service or pod.startswith(f"{service}-"))
+                require(
+                    host.rstrip(".") not in names and not is_pod,
+                    "move.from",
+                    f"names the Service {service} in {namespace}, which these manifests would take over from the"
+                    " source; set `name` to give this deployment's objects a prefix, or use another `namespace`",
+                )
 
     def ha_json(self, declared: Iterable[str]) -> dict[str, Any]:
         """Return the key `move` of ha.json, or nothing without a move."""
@@ -107,7 +129,9 @@ class Move:
             "port": int(found.get("port", 5432)),
             "user": found["user"],
         }
-        more = {"sslmode": found.get("sslmode", "prefer"), "secret": self.secret}
+        more: dict[str, Any] = {"sslmode": found.get("sslmode", "prefer"), "secret": self.secret}
+        if self.allow_unlimited_slot:
+            more["allow_unlimited_slot"] = True
         return {"move": source | more | {"databases": self.moving(declared)}}
 
 

@@ -43,9 +43,30 @@ def test_databases_can_be_chosen_and_renamed() -> None:
         ([*VALID, "databases.blog=", "move.databases.blog=a", "move.databases.shop=a"], "twice"),
         ([*VALID, "tls.mode=require"], "needs tls.mode: prefer"),
         ([*VALID, "roles.report="], "includes todo"),
+        ([*VALID, "tls.mode=disable", f"{SOURCE} sslmode=require"], "would not encrypt"),
     ],
 )
 def test_a_mistake_is_explained_without_repeating_a_password(sets: list[str], message: str) -> None:
     with pytest.raises(UsageError, match=message) as error:
         load(sets=sets)
     assert "hunter2" not in str(error.value)
+
+
+@pytest.mark.parametrize(
+    "host",
+    ["postgres", "postgres.db", "old.web,Postgres.db.svc.cluster.local.", "postgres-0.postgres", "pgpool.db.svc"],
+)
+def test_the_source_cannot_be_one_of_our_services(host: str) -> None:
+    sets = [*VALID, "namespace=db", f"move.from=host={host} user=postgres"]
+    with pytest.raises(UsageError, match="set `name`"):
+        load(sets=sets)
+    assert load(sets=[*sets, "name=new"]).move.source
+
+
+@pytest.mark.parametrize("host", ["postgres.web", "old.postgres", "postgres.db.example.com", "old.db"])
+def test_a_similar_host_is_accepted(host: str) -> None:
+    assert load(sets=[*VALID, "namespace=db", f"move.from=host={host} user=postgres"]).move.source
+
+
+def test_the_slot_limit_can_be_waived() -> None:
+    assert ha_json(load(sets=[*VALID, "move.allow_unlimited_slot=true"]))["move"]["allow_unlimited_slot"]
