@@ -31,11 +31,7 @@ OLD = "old-postgresql-ha-postgresql-0"
 PROPAGATED_S = 30
 """Timeout for a password change to take effect when no session uses the old password."""
 ROWS = 10_000
-USERS = (
-    "CREATE ROLE shop LOGIN PASSWORD {shop}",
-    "CREATE ROLE report LOGIN PASSWORD {report}",
-    "CREATE DATABASE shop OWNER shop",
-)
+REPORTER = "CREATE ROLE report LOGIN PASSWORD 'of the reporter'"
 FILL = (
     "CREATE EXTENSION pg_trgm",
     "CREATE TABLE notes AS SELECT 'of the superuser' AS note",
@@ -92,8 +88,7 @@ def chart(target: KindTarget, kubectl: Kubectl, tmp_path: Path) -> Iterator[Char
         kubectl("apply", f"--namespace={WEB}", f"--filename={tmp_path}/layout.yaml")
         kubectl("wait", "--for=condition=Ready", f"pod/{OLD}", f"--namespace={WEB}", "--timeout=50s")
         old = Chart(kubectl)
-        passwords = {"shop": "'shop''s \"old\" one'", "report": "'of the reporter'"}
-        old.psql(*(statement.format(**passwords) for statement in USERS), database="postgres")
+        old.psql(REPORTER)
         old.psql(*FILL)
         yield old
 

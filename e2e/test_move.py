@@ -38,9 +38,10 @@ UNCOMMITTED_STEPS = (
 COMMITTED_STEPS = ("target opened", "clients released")
 SWITCHES = 20
 CAN_LOG_IN = "SELECT rolcanlogin FROM pg_roles WHERE rolname = 'shop'"
+IS_READY = "{.items[0].status.containerStatuses[0].ready}"
 LEFTOVERS = """
 SELECT slot_name FROM pg_replication_slots WHERE slot_type = 'logical' UNION ALL SELECT pubname FROM pg_publication
-UNION ALL SELECT subname FROM pg_subscription UNION ALL SELECT rolname FROM pg_roles WHERE rolname ~ 'kube_flask_move'
+UNION ALL SELECT subname FROM pg_subscription UNION ALL SELECT rolname FROM pg_roles WHERE rolname ~ '^kube_flask.*move'
 """
 BULK_TABLES, BULK_ROWS = 4, 1_750_000
 BULK = """
@@ -113,6 +114,7 @@ def test_an_application_moves_without_an_error(migration: Migration, measured: M
     measured("longest_wait_s", round(switch(migration), 2))
     assert migration.source_sql(LEFTOVERS) == migration.target_sql(LEFTOVERS) == ""
     assert migration.target_sql("SELECT has_table_privilege('report', 'orders', 'SELECT')") == "t"
+    assert "true" in migration.there("get", "pods", "--selector=role=data", f"--output=jsonpath={IS_READY}")
     logs = migration.here("logs", "--selector=app.kubernetes.io/name in (postgres, pgpool)", "--tail=-1")
     assert "move step" in logs
     assert SOURCE_PASSWORD not in logs + migration.ha("move", "--json") + migration.ha("status", "--json")

@@ -1,5 +1,5 @@
-# Imitates a release named `old` of Bitnami's postgresql-ha chart: its object names, Secrets, port, users, database and
-# data directory. The test replaces IMAGE with this project's PostgreSQL image, which is based on Debian's packages.
+# Imitates a release named `old` of Bitnami's postgresql-ha chart: its object names, Secrets, port, users, database, data
+# directory and readiness probe. The test replaces IMAGE with this project's PostgreSQL image.
 apiVersion: v1
 kind: Secret
 metadata: {name: old-postgresql-ha-postgresql, namespace: web}
@@ -46,6 +46,9 @@ spec:
           initdb --username=postgres --auth=scram-sha-256 --pwfile=/opt/bitnami/postgresql/secrets/postgres-password \
             --locale=en_US.UTF-8
           echo 'host all all all scram-sha-256' >> "$PGDATA/pg_hba.conf"
+          password=$(sed "s/'/''/g" /opt/bitnami/postgresql/secrets/password)
+          printf '%s\n' "CREATE ROLE shop LOGIN PASSWORD '$password'" 'CREATE DATABASE shop OWNER shop' |
+            postgres --single postgres
           exec postgres -c listen_addresses='*' -c unix_socket_directories=/tmp
       env:
         - {name: PGDATA, value: /bitnami/postgresql/data}
@@ -53,8 +56,14 @@ spec:
           valueFrom: {secretKeyRef: {name: old-postgresql-ha-postgresql, key: postgres-password}}
       ports: [{name: postgresql, containerPort: 5432}]
       readinessProbe:
-        exec: {command: [pg_isready, --host=/tmp]}
-        periodSeconds: 1
+        exec:
+          command:
+            - bash
+            - -ec
+            - PGPASSWORD=$(< /opt/bitnami/postgresql/secrets/password) psql -w -U shop -d shop -h 127.0.0.1 -c "SELECT 1"
+        periodSeconds: 2
+        timeoutSeconds: 5
+        failureThreshold: 6
       volumeMounts:
         - {name: data, mountPath: /bitnami/postgresql}
         - {name: secrets, mountPath: /opt/bitnami/postgresql/secrets}

@@ -34,11 +34,8 @@ CLIENTS = ROOT / "e2e" / "clients"
 NAMESPACE, WEB = "kube-flask-move", "kube-flask-move-web"
 OLD = "old-postgresql-ha-postgresql-0"
 SHOP_PASSWORD = 'shop\'s "old" one'
-USERS = (
-    "CREATE ROLE shop LOGIN PASSWORD '{}'".format(SHOP_PASSWORD.replace("'", "''")),
-    "CREATE ROLE report LOGIN PASSWORD 'of the reporter'",
-    "CREATE DATABASE shop OWNER shop",
-)
+REPORTER = "CREATE ROLE report LOGIN PASSWORD 'of the reporter'"
+PREPARE = "1. Prepare the source"
 SETTINGS = (f"namespace={NAMESPACE}", "cluster_scoped=false", "backup.kind=volume")
 OPTIONS = (*SMALL, *(f"--set={one}" for one in SETTINGS), "--allow-failpoints")
 SQL_S = 1800
@@ -76,7 +73,7 @@ class Migration:
         return self.kubectl(f"--namespace={WEB}", *arguments)
 
     def deploy_source(self) -> None:
-        """Start the source with the application's data, and the application on it."""
+        """Start the source with the manual's chart values and the application's data, and the application on it."""
         tags = builder.loaded_tags(self.settings)
         image = _source_image(self.settings, f"kube-flask/postgres:{tags['postgres']}")
         text = (CLIENTS / "bitnami.yaml").read_text().replace("namespace: web", f"namespace: {WEB}")
@@ -92,9 +89,12 @@ class Migration:
         )
         # Without a request, the source gets almost no CPU on a busy node.
         chart[-1]["spec"]["containers"][0]["resources"] = {"requests": {"cpu": "200m"}}
+        values = yaml.safe_load(PAGE[PREPARE][0].text)["postgresql"]
+        probe = values["customReadinessProbe"] | {"periodSeconds": 1}
+        chart[-1]["spec"]["containers"][0]["readinessProbe"] = probe
         self._apply(chart)
         self.there("wait", "--for=condition=Ready", f"pod/{OLD}", "--timeout=50s")
-        self.source_sql(*USERS, database="postgres")
+        self.source_sql(REPORTER)
         self.source_sql("CREATE EXTENSION pg_trgm")
         self._apply([application])
         self.there("rollout", "status", "deployment/shop")
@@ -137,7 +137,7 @@ class Migration:
         }
         output = ""
         for block in PAGE[heading]:
-            if block.language == "yaml":
+            if block.language == "yaml" and heading != PREPARE:
                 self.write_settings(yaml.safe_load(block.text.replace(".web", f".{WEB}")) | more)
             elif block.language == "sql":
                 output += self.source_sql(*block.text.splitlines(), database="postgres")

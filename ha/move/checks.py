@@ -6,15 +6,17 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from ha.databases.declared import Declared
-from ha.move.catalog import RELATIONS, USER_OBJECT
 from ha.move.source import OLDEST
+from ha.move.source_fence import OPEN_WRITER
+from ha.move.traps import TRAPS
 
-__all__ = ["TRAPS", "DatabaseFacts", "Finding", "RoleFacts", "ServerFacts", "findings", "is_same_locale"]
+__all__ = ["DatabaseFacts", "Finding", "RoleFacts", "ServerFacts", "findings", "is_same_locale"]
 
 MB = 1 << 20
 USABLE = 0.7
 """The share of the target's free space that the copy may take. The rest is for its WAL."""
 SHOWN = 5
+OWN_ROLE = "docs/how-to/move.md has the SQL under 'If the application logs in as postgres'"
 DATA_GROUPS = ("pg_read_all_data", "pg_write_all_data")
 
 
@@ -27,119 +29,6 @@ class Finding:
 
 
 @dataclass(frozen=True)
-class Trap:
-    """A query for the names of troublesome objects in one database, and the message for each name."""
-
-    query: str
-    message: str
-    blocks: bool = True
-
-
-TRAPS = {
-    "no key": Trap(
-        f"""{RELATIONS} SELECT name FROM relations r WHERE relkind = 'r' AND relreplident <> 'f' AND NOT EXISTS (
-        SELECT FROM pg_index WHERE indrelid = r.oid AND indimmediate AND indisvalid
-        AND CASE relreplident WHEN 'd' THEN indisprimary WHEN 'i' THEN indisreplident END)""",
-        "{0} has no usable primary key, so publishing it would make UPDATE and DELETE fail. Add one that is not"
-        " deferrable, or run on the source: SET lock_timeout = '1s'; ALTER TABLE {0} REPLICA IDENTITY FULL",
-    ),
-    "no equality": Trap(
-        f"""{RELATIONS} SELECT DISTINCT name FROM relations r JOIN pg_attribute ON attrelid = r.oid AND NOT attisdropped
-        WHERE relkind = 'r' AND relreplident = 'f'
-        AND atttypid::regtype::text ~ '^(json|xml|point|line|lseg|box|path|polygon|circle)(\\[\\])?$'""",
-        "{0} has REPLICA IDENTITY FULL and a column that cannot be compared, such as json. Give it a primary key,"
-        " and run on the source: ALTER TABLE {0} REPLICA IDENTITY DEFAULT",
-    ),
-    "no index": Trap(
-        f"""{RELATIONS} SELECT name FROM relations r WHERE relkind = 'r' AND relreplident = 'f' AND reltuples > 100000
-        AND NOT EXISTS (SELECT FROM pg_index WHERE indrelid = r.oid)""",
-        "{0} is large and has no index, so the target scans it for each updated or deleted row",
-        blocks=False,
-    ),
-    "unlogged": Trap(
-        f"{RELATIONS} SELECT name FROM relations WHERE relkind = 'r' AND relpersistence = 'u'",
-        "{0} is unlogged, so it cannot be replicated. Drop it, or run on the source, which locks and rewrites it:"
-        " ALTER TABLE {0} SET LOGGED",
-    ),
-    "large objects": Trap(
-        "SELECT count(*)::text FROM pg_largeobject_metadata HAVING count(*) > 0",
-        "it has {0} large objects, which cannot be replicated. Convert them to bytea, or migrate with a dump",
-    ),
-    "always trigger": Trap(
-        f"""{RELATIONS} SELECT format('%s ENABLE TRIGGER %I', name, tgname)
-        FROM relations r JOIN pg_trigger ON tgrelid = r.oid WHERE tgenabled IN ('A', 'R')""",
-        "an ALWAYS or REPLICA trigger would fire on both sides. Run on the source: ALTER TABLE {0}",
-    ),
-    "superuser object": Trap(
-        f"""SELECT format('function %s', p.oid::regprocedure) FROM pg_proc p JOIN pg_language l ON l.oid = prolang
-        WHERE NOT lanpltrusted AND prokind <> 'a' AND {USER_OBJECT.format("p", "pronamespace")}
-        AND NOT EXISTS (SELECT FROM pg_depend WHERE classid = p.tableoid AND objid = p.oid AND deptype = 'i')
-        UNION ALL SELECT format('operator class %I', opcname) FROM pg_opclass c
-        WHERE {USER_OBJECT.format("c", "opcnamespace")}
-        UNION ALL SELECT format('foreign server %I', srvname) FROM pg_foreign_server""",
-        "only a superuser can create the {0}, and the move loads nothing as a superuser."
-        " Drop it, or migrate with a dump",
-    ),
-    "subscription": Trap(
-        """SELECT quote_ident(subname) FROM pg_subscription JOIN pg_database d ON d.oid = subdbid
-        WHERE datname = current_database() AND subenabled""",
-        "its subscription would keep writing after the switch. Run on the source: ALTER SUBSCRIPTION {0} DISABLE",
-    ),
-    "other move": Trap(
-        "SELECT nspname::text FROM pg_namespace WHERE nspname ~ '^kube_flask_move_[0-9a-f]+$'",
-        "another deployment is moving it. If that one is gone, drop the publication, the schema and the role {0},"
-        " and the replication slots that start with that name",
-    ),
-    "read-only": Trap(
-        """SELECT quote_ident(datname) FROM pg_db_role_setting JOIN pg_database d ON d.oid = setdatabase
-        WHERE datname = current_database() AND setrole = 0 AND setconfig::text ~ 'default_transaction_read_only='""",
-        "it may have been moved already. If not, run on the source:"
-        " ALTER DATABASE {0} RESET default_transaction_read_only",
-    ),
-    "not owner": Trap(
-        f"""{RELATIONS} SELECT DISTINCT format('%s TO %I', owner::regrole, current_user) FROM (
-        SELECT relowner FROM relations
-        UNION SELECT datdba FROM pg_database WHERE datname = current_database()) o (owner)
-        WHERE NOT pg_has_role(owner, 'USAGE')""",
-        "the user in move.from needs the privileges of every owner. Run on the source: GRANT {0}",
-    ),
-    "row security": Trap(
-        f"{RELATIONS} SELECT name FROM relations WHERE relkind = 'r' AND row_security_active(oid)",
-        "row-level security hides rows of {0} from the user in move.from. Give that user BYPASSRLS",
-    ),
-    "unreadable": Trap(
-        f"""{RELATIONS} SELECT name FROM relations JOIN pg_roles o ON o.oid = relowner
-        WHERE relkind IN ('r', 'p', 'S') AND rolsuper
-        AND current_setting('is_superuser')::boolean AND current_setting('server_version_num')::int < 140000""",
-        "on PostgreSQL 13, the move cannot read a superuser's table. Run on the source: ALTER TABLE {0} OWNER TO"
-        " followed by the application's role",
-    ),
-    "enum": Trap(
-        f"""SELECT t.oid::regtype::text FROM pg_type t
-        WHERE typtype = 'e' AND {USER_OBJECT.format("t", "typnamespace")}""",
-        "the enum {0} gets another OID. Restart applications whose driver caches type OIDs, after the switch",
-        blocks=False,
-    ),
-    "materialized view": Trap(
-        f"{RELATIONS} SELECT name FROM relations WHERE relkind = 'm'",
-        "the materialized view {0} is filled once, during the copy. Refresh it after the switch",
-        blocks=False,
-    ),
-    "event trigger": Trap(
-        """SELECT quote_ident(evtname) FROM pg_event_trigger t
-        WHERE NOT EXISTS (SELECT FROM pg_depend WHERE classid = t.tableoid AND objid = t.oid AND deptype = 'e')""",
-        "the event trigger {0} is not copied. Create it as postgres after the switch",
-        blocks=False,
-    ),
-    "extension table": Trap(
-        "SELECT id::regclass::text FROM pg_extension, unnest(extconfig) id",
-        "rows that you have added to the extension's table {0} are not copied",
-        blocks=False,
-    ),
-}
-
-
-@dataclass(frozen=True)
 class RoleFacts:
     """A role on the source. `refusal` is the error of a login with the password from its Secret."""
 
@@ -149,6 +38,10 @@ class RoleFacts:
     refusal: str = ""
     cannot_close: str = ""
     other_databases: Sequence[str] = ()
+    attributes: Sequence[str] = ()
+    """Those of BYPASSRLS, CREATEDB and CREATEROLE that the role has only on the source."""
+    inherits_only_here: Sequence[str] = ()
+    """The groups whose privileges the role has here, and on the source only after SET ROLE."""
 
 
 @dataclass(frozen=True)
@@ -161,8 +54,14 @@ class DatabaseFacts:
     target_locale: str = "en_US.UTF-8"
     missing_extensions: Sequence[str] = ()
     used_roles: Collection[str] = ()
-    """The roles that own something or have a privilege, except for owners that are superusers or the administrator."""
+    """The roles that own something or have a privilege, except for administrators, and those that a policy names."""
     traps: Mapping[str, Sequence[str]] = field(default_factory=dict)
+    ctype: str = ""
+    target_ctype: str = ""
+    open_writers: Sequence[str] = ()
+    exposed: Sequence[tuple[str, bool]] = ()
+    """The administrators' tables on which the new owner would gain rights, and whether each has row security."""
+    notes: Sequence[str] = ()
 
 
 @dataclass(frozen=True)
@@ -182,6 +81,7 @@ class ServerFacts:
     target_free: int = 1 << 40
     target_workers: int = 4
     synchronous_standby_names: str = ""
+    is_bitnami: bool = False
 
 
 def is_same_locale(one: str, other: str) -> bool:
@@ -189,9 +89,24 @@ def is_same_locale(one: str, other: str) -> bool:
     return one.lower().replace("-", "") == other.lower().replace("-", "")
 
 
-def findings(facts: ServerFacts, declared: Declared, roles: Collection[str]) -> list[Finding]:
+def findings(
+    facts: ServerFacts, declared: Declared, roles: Collection[str], *, allow_unlimited_slot: bool = False
+) -> list[Finding]:
     """Return all findings. `roles` are the declared roles that may connect to the moving databases."""
     found = [*map(Finding, _server(facts)), *_roles(facts, declared, roles)]
+    if not facts.limits_slots:
+        text = (
+            "a replication slot could fill the source's disk. Choose a limit that fits its free space, and run on the"
+            " source: ALTER SYSTEM SET max_slot_wal_keep_size = '4GB'; then SELECT pg_reload_conf()."
+            " If the source lacks that parameter, set move.allow_unlimited_slot and watch its disk"
+        )
+        found.append(Finding(text, not allow_unlimited_slot))
+    if facts.is_bitnami:
+        text = (
+            "the probes of Bitnami's chart log in as the application's role, which the switch locks out."
+            " Replace them before the switch, as in step 1 of docs/how-to/move.md"
+        )
+        found.append(Finding(text, blocks=False))
     for name, database in facts.databases.items():
         found += [
             Finding(f"database {name}: {one.text}", one.blocks)
@@ -213,11 +128,6 @@ def _server(facts: ServerFacts) -> Iterator[str]:
         yield (
             f"{facts.user} cannot open a replication connection ({facts.replication_refusal})."
             " Give it REPLICATION (RDS: GRANT rds_replication)"
-        )
-    if not facts.limits_slots:
-        yield (
-            "a replication slot could fill the source's disk. Choose a limit that fits its free space, and run on the"
-            " source: ALTER SYSTEM SET max_slot_wal_keep_size = '10GB'; then SELECT pg_reload_conf()"
         )
     if "*" in facts.synchronous_standby_names:
         yield (
@@ -241,15 +151,15 @@ def _roles(facts: ServerFacts, declared: Declared, roles: Collection[str]) -> It
     if facts.user in (declared.databases[name].owner for name in facts.databases):
         yield Finding(f"the switch locks {facts.user} out of the source. Name another user in move.from")
     used = {role for database in facts.databases.values() for role in database.used_roles}
-    for name, role in facts.roles.items():
-        if name == facts.user:
-            continue
-        if name in roles:
-            yield from _declared_role(name, role, declared.roles[name].member_of, {*used, *DATA_GROUPS})
-        elif role.can_login and not role.is_superuser and {*roles, "pg_write_all_data"} & set(role.groups):
-            yield Finding(
-                f"the role {name} could still write on the source after the switch. Declare it in `roles`"
-            )
+    moving = {name: role for name, role in facts.roles.items() if name in roles and name != facts.user}
+    for name, role in moving.items():
+        yield from _declared_role(name, role, declared.roles[name].member_of, {*used, *DATA_GROUPS})
+    if not any(role.can_login for name, role in facts.roles.items() if name in roles):
+        yield Finding(
+            f"none of the declared roles can log in to the source. Create the application's role; {OWN_ROLE}"
+        )
+    writers = {role for database in facts.databases.values() for role in database.open_writers}
+    yield from (Finding(OPEN_WRITER.format(role)) for role in sorted(writers))
 
 
 def _declared_role(
@@ -274,6 +184,17 @@ def _declared_role(
             yield Finding(
                 f"the role {name} is in {group} on the source. Add that to roles.{name}.in", group in used
             )
+    for group in role.inherits_only_here:
+        yield Finding(
+            f"the role {name} has the privileges of {group} here, and on the source only after SET ROLE."
+            f" Run here as postgres: GRANT {group} TO {name} WITH INHERIT FALSE"
+        )
+    if role.attributes:
+        attributes = " ".join(role.attributes)
+        yield Finding(
+            f"attributes are not copied. If needed, run here as postgres: ALTER ROLE {name} {attributes}",
+            False,
+        )
     if role.other_databases:
         others = ", ".join(role.other_databases)
         yield Finding(
@@ -287,11 +208,21 @@ def _database(
     if facts.encoding != "UTF8":
         yield Finding(f"its encoding is {facts.encoding}, and a move needs UTF8. Migrate it with a dump")
     if not is_same_locale(facts.locale, facts.target_locale):
+        case = (
+            "" if is_same_locale(facts.ctype, facts.target_ctype) else "; upper and lower case may differ too"
+        )
         yield Finding(
-            f"text sorts by {facts.locale} on the source, and by {facts.target_locale} here."
+            f"text sorts by {facts.locale} on the source, and by {facts.target_locale} here{case}."
             f" Set databases.{name}.locale to the one that you want",
             blocks=not declared.databases[name].locale,
         )
+    elif not is_same_locale(facts.ctype, facts.target_ctype):
+        yield Finding(
+            f"upper and lower case follow {facts.ctype} on the source, and {facts.target_ctype} here."
+            f" Set databases.{name}.locale to {facts.ctype}"
+        )
+    yield from _exposed(facts.exposed, declared.databases[name].owner)
+    yield from (Finding(note, blocks=False) for note in facts.notes)
     for extension in facts.missing_extensions:
         yield Finding(f"the extension {extension} is missing here. Add it to databases.{name}.extensions")
     for role in sorted(set(facts.used_roles) - {*roles, "postgres"}):
@@ -303,3 +234,21 @@ def _database(
         yield from (Finding(trap.message.format(one), trap.blocks) for one in names[:SHOWN])
         if len(names) > SHOWN:
             yield Finding(f"the same holds for {len(names) - SHOWN} more ({kind})", trap.blocks)
+
+
+def _exposed(tables: Sequence[tuple[str, bool]], owner: str) -> Iterator[Finding]:
+    for table, has_policies in tables[:SHOWN]:
+        gain = (
+            "skip its row-level security"
+            if has_policies
+            else "get privileges on it that it lacks on the source"
+        )
+        yield Finding(
+            f"{table} belongs to an administrator and would go to {owner}, which would then {gain}. Give it to"
+            " another declared role on the source, or accept that by running there:"
+            f" ALTER TABLE {table} OWNER TO {owner}"
+        )
+    if len(tables) > SHOWN:
+        yield Finding(
+            f"the same holds for {len(tables) - SHOWN} more. To give everything to {owner}, {OWN_ROLE}"
+        )

@@ -28,10 +28,13 @@ def _query(table: Table) -> str:
         row = ", ".join(f"r.{quoted(column)}" for column in sorted(columns))
         return f"hashtextextended(ROW({row})::text, 0)"
 
-    hashes = [f"(0, {digest(table.columns)})", *([f"({BUCKETS}, {digest(table.key)})"] if table.key else [])]
+    hashes = [
+        f"(0, {digest([*table.columns, *table.generated])})",
+        *([f"({BUCKETS}, {digest(table.key)})"] if table.key else []),
+    ]
     return (
-        f"SELECT first + (hash & {BUCKETS - 1}), count(*), sum(hash) FROM ONLY {table.sql} r,"
-        f" LATERAL (VALUES {', '.join(hashes)} OFFSET 0) hashes (first, hash) GROUP BY 1"
+        f"SELECT hashes.first + (hashes.hash & {BUCKETS - 1}), count(*), sum(hashes.hash)"
+        f" FROM ONLY {table.sql} r, LATERAL (VALUES {', '.join(hashes)} OFFSET 0) hashes (first, hash) GROUP BY 1"
     )
 
 

@@ -12,6 +12,7 @@ import psycopg2
 
 from ha.base.settings import Settings, SettingsError
 from ha.databases.declared import Declared
+from ha.move import catalog
 from ha.move import state as states
 from ha.move.poolers import Poolers
 from ha.move.replica import Replica
@@ -127,9 +128,8 @@ class Context:
         login = Source(
             state.name, move["user"], self.platform.source_password(), move["port"], move["sslmode"]
         )
-        source = locate(
-            scope, replace(login, address=state.address), move["hosts"], next(iter(state.databases.values()))
-        )
+        database, domain = next(iter(state.databases.values())), self.settings.pools.split(".", 2)[2:]
+        source = locate(scope, replace(login, address=state.address), move["hosts"], database, *domain)
         return source, state if source.address == state.address else self.save(
             replace(state, address=source.address)
         )
@@ -142,7 +142,7 @@ class Context:
         return [
             f"the database {name} is not empty here ({found}). Leave it out of move.databases, or empty it"
             for name in databases
-            if (found := self.target.first_object(scope, name))
+            if (found := catalog.first_object(self.target.admin(scope, name)))
         ]
 
     def logins(self, state: State) -> dict[str, tuple[str, str]]:

@@ -9,10 +9,14 @@ from pathlib import Path
 
 import psycopg2
 
-from ha.move.checks import TRAPS, DatabaseFacts, RoleFacts, ServerFacts
+from ha.move import privileges
+from ha.move.catalog import RELATIONS
+from ha.move.checks import DatabaseFacts, RoleFacts, ServerFacts
 from ha.move.scope import Scope, Session, brief
 from ha.move.source import Source
+from ha.move.source_fence import ADMINISTRATOR, open_writers
 from ha.move.target import Target
+from ha.move.traps import TRAPS
 
 __all__ = ["LOCALE", "collect", "login_refusal"]
 
@@ -21,7 +25,8 @@ SELECT current_setting('wal_level'), current_setting('max_slot_wal_keep_size') <
     least(current_setting('max_replication_slots')::int - (SELECT count(*) FROM pg_replication_slots),
         current_setting('max_wal_senders')::int - (SELECT count(*) FROM pg_stat_replication)),
     pg_has_role('pg_read_all_stats', 'USAGE') AND pg_has_role('pg_signal_backend', 'USAGE'),
-    current_setting('synchronous_standby_names')
+    current_setting('synchronous_standby_names'),
+    EXISTS (SELECT FROM pg_settings WHERE name = 'data_directory' AND setting ~ '^/bitnami/')
 """
 ROLES = """
 SELECT rolname, rolcanlogin, rolsuper,
@@ -34,12 +39,36 @@ LOCALE = """
 SELECT coalesce(to_jsonb(d) ->> 'datlocale', to_jsonb(d) ->> 'daticulocale', datcollate)
 FROM pg_database d WHERE datname = current_database()
 """
-USED_ROLES = """
-SELECT DISTINCT rolname FROM pg_shdepend JOIN pg_roles r ON r.oid = refobjid AND refclassid = 'pg_authid'::regclass
-WHERE dbid = (SELECT oid FROM pg_database WHERE datname = current_database()) AND rolname !~ '^(pg_|kube_flask_move_)'
-AND NOT (deptype = 'o' AND (rolsuper OR rolname = current_user)) AND deptype IN ('o', 'a', 'r')
+CTYPE = """
+SELECT coalesce(to_jsonb(d) ->> 'datlocale', to_jsonb(d) ->> 'daticulocale', datctype)
+FROM pg_database d WHERE datname = current_database()
 """
-EXTENSIONS = "SELECT extname FROM pg_extension"
+DATABASE = """
+SELECT pg_database_size(oid), current_setting('server_encoding'), pg_get_userbyid(datdba)
+FROM pg_database WHERE datname = current_database()
+"""
+RIGHTS = """
+SELECT rolname, array_remove(ARRAY[CASE WHEN rolbypassrls THEN 'BYPASSRLS' END,
+        CASE WHEN rolcreatedb THEN 'CREATEDB' END, CASE WHEN rolcreaterole THEN 'CREATEROLE' END], NULL),
+    ARRAY(SELECT pg_get_userbyid(roleid)::text FROM pg_auth_members
+        WHERE member = r.oid AND pg_has_role(r.oid, roleid, 'USAGE'))
+FROM pg_roles r
+"""
+ADMINISTRATORS = f"SELECT rolname FROM pg_roles r WHERE {ADMINISTRATOR.format('r')} OR rolname ~ '^pg_'"
+POLICY_ROLES = (
+    "SELECT rolname FROM pg_policy JOIN pg_roles r ON r.oid = ANY (polroles) WHERE rolname !~ '^pg_'"
+)
+EXPOSED = f"""{RELATIONS.replace("%", "%%")}
+SELECT name, relrowsecurity FROM relations t, pg_roles heir
+WHERE heir.rolname = %s AND relkind IN ('r', 'p', 'v', 'm') AND pg_get_userbyid(relowner) = ANY (%s)
+AND NOT pg_has_role(heir.oid, relowner, 'USAGE') AND (relrowsecurity OR EXISTS (
+    SELECT FROM unnest(CASE WHEN relkind IN ('r', 'p') THEN '{{SELECT,INSERT,UPDATE,DELETE}}'::text[]
+        ELSE '{{SELECT}}' END) needed
+    WHERE NOT has_table_privilege(heir.oid, coalesce(pg_partition_root(t.oid), t.oid), needed)))
+ORDER BY 2 DESC, 1
+"""
+"""Finds those of some roles' tables whose new owner would gain rights. A partition is used through its root."""
+EXTENSIONS = "SELECT extname, extversion FROM pg_extension"
 TARGET = """
 SELECT current_setting('server_version_num')::int / 10000, current_setting('max_logical_replication_workers')::int
 """
@@ -50,15 +79,16 @@ def collect(
     source: Source,
     target: Target,
     databases: Mapping[str, str],
+    owners: Mapping[str, str],
     logins: Mapping[str, tuple[str, str]],
     volume: Path,
 ) -> ServerFacts:
     """Return the facts. `logins` has each moving role's password, and a database on the source that it may use."""
     first = next(iter(databases.values()))
     admin = source.admin(scope, first)
-    [(wal_level, limits_slots, free_slots, sees_sessions, standby_names)] = admin.rows(SERVER)
+    [(wal_level, limits_slots, free_slots, sees_sessions, standby_names, is_bitnami)] = admin.rows(SERVER)
     [(target_major, target_workers)] = target.admin(scope).rows(TARGET)
-    roles = _roles(admin, databases.values())
+    roles = _roles(admin, target.admin(scope), databases.values())
     for name, (password, database) in logins.items():
         if name in roles and roles[name].can_login and name != source.user:
             roles[name] = replace(
@@ -71,7 +101,7 @@ def collect(
         source.major,
         target_major,
         {
-            ours: _database(source.admin(scope, theirs), target.admin(scope, ours))
+            ours: _database(source.admin(scope, theirs), target.admin(scope, ours), logins, owners[ours])
             for ours, theirs in databases.items()
         },
         roles,
@@ -83,6 +113,7 @@ def collect(
         shutil.disk_usage(volume).free,
         target_workers,
         standby_names,
+        is_bitnami,
     )
 
 
@@ -93,11 +124,22 @@ def login_refusal(scope: Scope, source: Source, role: str, password: str, databa
     )[2]
 
 
-def _roles(admin: Session, databases: Collection[str]) -> dict[str, RoleFacts]:
-    return {
-        name: RoleFacts(can_login, is_superuser, groups, other_databases=others)
-        for name, can_login, is_superuser, groups, others in admin.rows(ROLES, (list(databases),))
-    }
+def _roles(there: Session, here: Session, databases: Collection[str]) -> dict[str, RoleFacts]:
+    theirs, ours = ({name: rest for name, *rest in side.rows(RIGHTS)} for side in (there, here))
+    found = {}
+    for name, can_login, is_superuser, groups, others in there.rows(ROLES, (list(databases),)):
+        (attributes, inherited), (our_attributes, our_inherited) = (
+            one.get(name, ((), ())) for one in (theirs, ours)
+        )
+        found[name] = RoleFacts(
+            can_login,
+            is_superuser,
+            groups,
+            other_databases=others,
+            attributes=[one for one in attributes if one not in our_attributes],
+            inherits_only_here=[one for one in groups if one in our_inherited and one not in inherited],
+        )
+    return found
 
 
 def _rehearse_closing(admin: Session, role: str) -> str:
@@ -107,18 +149,31 @@ def _rehearse_closing(admin: Session, role: str) -> str:
     return error
 
 
-def _database(there: Session, here: Session) -> DatabaseFacts:
-    [(size, encoding)] = there.rows(
-        "SELECT pg_database_size(current_database()), current_setting('server_encoding')"
-    )
+def _database(there: Session, here: Session, roles: Collection[str], owner: str) -> DatabaseFacts:
+    [(size, encoding, old_owner)] = there.rows(DATABASE)
+    administrators = set(there.column(ADMINISTRATORS)) - set(roles)
+    ownership = privileges.read(there, builtin=True)
+    theirs, ours = dict(there.rows(EXTENSIONS)), dict(here.rows(EXTENSIONS))
+    versions = [
+        f"{name} {old} becomes {ours[name]}" for name, old in theirs.items() if ours.get(name, old) != old
+    ]
     return DatabaseFacts(
         size,
         encoding,
         there.column(LOCALE)[0],
         here.column(LOCALE)[0],
-        sorted(set(there.column(EXTENSIONS)) - set(here.column(EXTENSIONS))),
-        there.column(USED_ROLES),
+        sorted(theirs.keys() - ours.keys()),
+        privileges.used_roles(ownership) - administrators | set(there.column(POLICY_ROLES)),
         {kind: sorted(there.column(trap.query)) for kind, trap in TRAPS.items()},
+        there.column(CTYPE)[0],
+        here.column(CTYPE)[0],
+        open_writers(there, roles),
+        there.rows(EXPOSED, (owner, list(administrators))),
+        [
+            *([] if old_owner == owner else [f"its owner is {owner} here, and {old_owner} on the source"]),
+            *privileges.notes(ownership, roles, owner),
+            *(f"the extension {one}" for one in versions),
+        ],
     )
 
 

@@ -9,63 +9,77 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Collection, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass
+from contextlib import suppress
+from dataclasses import dataclass, field
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
 import psycopg2.errors
 
-from ha.backup.partial.ownership import owners
-from ha.move import catalog
-from ha.move.catalog import Table
-from ha.move.scope import MoveError, Program, Scope, Session, quoted
-from ha.move.source import Source
-from ha.move.target import Target
+from ha.loader.archive import keep_search_path_in, read_search_path
+from ha.loader.empty_database import prepare_database, remove_guard
+from ha.loader.ownership import Owned, apply_ownership
+from ha.move import catalog, parameters, privileges, schema_dump
+from ha.move.catalog import RELATIONS, Table
+from ha.move.scope import MoveError, Program, Scope, Session, brief, quoted
+from ha.move.source import VALUE_FORMATS, Source
+from ha.move.target import Target, force_row_security
 
-__all__ = ["InitialCopy", "copy_sequences", "loadable"]
+__all__ = ["InitialCopy", "Loaded", "copy_sequences", "loadable"]
 
 STREAMS = 2
 MB = 1 << 20
+LOAD_S = 30 * 24 * 3600
+"""The loader's password expires after this time, in case no agent ever drops the role."""
+LOAD_PARAMETERS = VALUE_FORMATS | {"synchronous_commit": "local"}
 PSQL = ("psql", "--no-psqlrc", "--quiet", "--no-password", "--set=ON_ERROR_STOP=1")
 ENTRY = re.compile(r"(\d+); (\d+) \d+ (.*)")
-"""A line of `pg_restore --list`: the entry's number, its catalog's OID, and a description that ends in the owner."""
-PG_DEFAULT_ACL, NOT_LOADED = "826", ("2615", "3079", "3466")
+"""A line of `pg_restore --list`: the entry's number, its catalog's OID, and a description."""
+NOT_LOADED = ("2615", "3079", "3466")
 """Schemas and extensions are created separately, and only a superuser can create an event trigger."""
-NOT_LOADED_TEXTS = ("COMMENT - EXTENSION ", "COMMENT - EVENT TRIGGER ", "ACL pg_catalog ")
-SCHEMAS = "SELECT nspname FROM pg_namespace WHERE nspname !~ '^(pg_|information_schema$|kube_flask_move)'"
-EXTENSIONS = "SELECT extname, nspname FROM pg_extension JOIN pg_namespace n ON n.oid = extnamespace"
-DEFAULTS = """
-SELECT coalesce(rolname, ''), split_part(setting, '=', 1), substr(setting, strpos(setting, '=') + 1)
-FROM pg_db_role_setting LEFT JOIN pg_roles r ON r.oid = setrole, unnest(setconfig) setting
-WHERE setdatabase IN (0, (SELECT oid FROM pg_database WHERE datname = current_database()))
-ORDER BY setdatabase
+NOT_LOADED_TEXTS = ("COMMENT - EXTENSION ", "COMMENT - EVENT TRIGGER ", "MATERIALIZED VIEW DATA ")
+SCHEMAS = """
+SELECT nspname FROM pg_namespace n WHERE nspname !~ '^(pg_|information_schema$|kube_flask_move)'
+AND NOT EXISTS (SELECT FROM pg_depend WHERE classid = n.tableoid AND objid = n.oid AND deptype = 'e')
 """
-"""The values of ALTER ROLE SET and ALTER DATABASE SET. Those for this database come last, so that they win."""
-CONTEXT = "SELECT context FROM pg_settings WHERE lower(name) = lower(%s)"
+EXTENSIONS = (
+    "SELECT extname, nspname FROM pg_extension e JOIN pg_namespace n ON n.oid = extnamespace ORDER BY e.oid"
+)
+VIEWS = f"""{RELATIONS}
+SELECT nspname, relname, pg_get_userbyid(relowner), relispopulated FROM relations WHERE relkind = 'm'
+"""
 SETVAL = """
 SELECT count(setval(name::regclass, value, is_called))
 FROM unnest(%s::text[], %s::bigint[], %s::boolean[]) AS sequences (name, value, is_called)
 """
 
 
-def loadable(listing: str, roles: Collection[str]) -> list[str]:
-    """Return the numbers of the archive's entries that a role without superuser rights loads."""
+def loadable(listing: str) -> list[str]:
+    """Return the numbers of the archive's entries that the loader loads."""
     entries = [match.groups() for line in listing.split("\n") if (match := ENTRY.fullmatch(line))]
     return [
         number
         for number, kind, text in entries
-        if kind not in NOT_LOADED
-        and not text.startswith(NOT_LOADED_TEXTS)
-        and (kind != PG_DEFAULT_ACL or text.rpartition(" ")[2] in roles)
+        if kind not in NOT_LOADED and not text.startswith(NOT_LOADED_TEXTS)
     ]
 
 
-def copy_sequences(reader: Session, loader: Session, names: Sequence[str]) -> None:
+def copy_sequences(there: Session, here: Session, names: Sequence[str]) -> None:
     """Give the target's sequences the source's values, and read them back. Raises MoveError."""
-    values = catalog.sequence_values(reader, names)
-    loader.rows(SETVAL, (list(names), [value for value, _ in values], [called for _, called in values]))
-    if catalog.sequence_values(loader, names) != values:
+    values = catalog.sequence_values(there, names)
+    here.rows(SETVAL, (list(names), [value for value, _ in values], [called for _, called in values]))
+    if catalog.sequence_values(here, names) != values:
         raise MoveError("the target's sequences differ from the source's")
+
+
+@dataclass
+class Loaded:
+    """What an initial copy has made: the target's schema, the intended owners and privileges, and notes."""
+
+    entries: schema_dump.Entries = field(default_factory=dict)
+    ownership: Sequence[Owned] = ()
+    defaults: dict[tuple[str, str], str] = field(default_factory=dict)
+    notes: list[str] = field(default_factory=list)
 
 
 @dataclass(frozen=True)
@@ -84,7 +98,9 @@ class InitialCopy:
     roles: Collection[str]
     report: Callable[[str], None]
 
-    def run(self, slot: str, tables: Sequence[Table], on_slot: Callable[[], None]) -> None:
+    def run(
+        self, slot: str, tables: Sequence[Table], sequences: Sequence[str], on_slot: Callable[[], None]
+    ) -> Loaded:
         """Copy and subscribe. `on_slot` is called when the slot exists. Raises MoveError and psycopg2.Error."""
         self.report("waiting for the source's open transactions, to create a replication slot")
         walsender = self.source.walsender(self.scope, self.theirs)
@@ -95,86 +111,100 @@ class InitialCopy:
         except psycopg2.errors.LockNotAvailable as error:
             raise MoveError("a transaction on the source stays open for over a minute; end it") from error
         on_slot()
+        self._load(walsender, snapshot, tables)
+        self.report("setting owners, privileges and parameters")
+        there, here = self.source.admin(self.scope, self.theirs), self.target.admin(self.scope, self.ours)
+        ownership = self._hand_over(there, here)
+        entries = self.target.dump(self.scope, self.ours, self.source.name)
+        self.target.let_read(here, tables, sequences)
+        notes = self._copy_parameters(there, here)
+        self.report("filling materialized views")
+        self._refresh_views([row[:2] for row in there.rows(VIEWS) if row[3]], here)
+        force_row_security(here, tables, forced=False)
+        loaded = Loaded(entries, ownership, parameters.defaults(here, self.roles), notes)
+        self.scope.close(there, here)
+        self.target.subscribe(self.scope, self.source, self.ours, self.theirs, slot)
+        return loaded
+
+    def _load(self, walsender: Session, snapshot: str, tables: Sequence[Table]) -> None:
+        """Do everything that evaluates users' expressions as the loader, which owns all objects meanwhile."""
+        loader = self.target.loader
         with TemporaryDirectory(prefix="move-") as folder:
             archive = Path(folder, "schema")
             self.report("copying the schema")
             before_rows, after_rows = self._dump_schema(archive, snapshot)
-            self._create_schemas()
-            self._restore(archive, before_rows, f"--role={self.owner}")
-            self._set_owners()
-            self._copy_rows(tables, snapshot)
+            path = self._prepare()
+            self._restore(archive, before_rows, path)
+            dsn = loader.dsn(self.ours, path, **LOAD_PARAMETERS)
+            self._copy_rows(tables, snapshot, dsn)
             # The snapshot keeps VACUUM on the source from removing dead rows.
             self.scope.close(walsender)
             self.report("creating indexes and constraints")
-            self._restore(archive, after_rows, f"--jobs={STREAMS}")
-        self._set_owners()
-        self._copy_defaults()
-        bypass = any(table.forces_row_security for table in tables)
-        self.target.subscribe(self.scope, self.source, self.ours, self.theirs, slot, bypass=bypass)
+            self._restore(archive, after_rows, path, f"--jobs={STREAMS}")
+        self.report("collecting statistics")
+        session = self.scope.connect(dsn, loader.password)
+        session.rows("ANALYZE")
+        self.scope.close(session)
 
     def _dump_schema(self, archive: Path, snapshot: str) -> tuple[list[str], list[str]]:
         """Write the archive, and return the entries to load before the rows and after them."""
         dump = [
-            *("pg_dump", "--no-password", "--format=custom", "--section=pre-data", "--section=post-data"),
-            *("--no-publications", "--no-subscriptions", "--no-security-labels", "--lock-wait-timeout=60s"),
+            *(*schema_dump.DUMP, "--format=custom", "--no-acl", "--section=pre-data", "--section=post-data"),
             *(f"--exclude-schema={self.source.name}", f"--snapshot={snapshot}", f"--file={archive}"),
-            f"--dbname={self.source.reader_dsn(self.theirs)}",
+            f"--dbname={self.source.dsn(self.theirs, self.source.user)}",
         ]
-        self.scope.run(Program(dump, self.source.reader_login[1]))
+        self.scope.run(Program(dump, self.source.password))
+        keep_search_path_in(archive)
 
         def entries(*flags: str) -> list[str]:
-            return loadable(
-                self.scope.run(Program(["pg_restore", "--list", *flags, str(archive)])), self.roles
-            )
+            return loadable(self.scope.run(Program(["pg_restore", "--list", *flags, str(archive)])))
 
-        # Privileges come after the owners are set, because a change of the owner rewrites them.
-        first = entries("--section=pre-data", "--no-acl")
+        first = entries("--section=pre-data")
         loaded = set(first)
         return first, [number for number in entries() if number not in loaded]
 
-    def _restore(self, archive: Path, entries: Iterable[str], flag: str) -> None:
-        listing = archive.with_name("entries")
+    def _prepare(self) -> list[str]:
+        """Create the loader, the schemas and the extensions as on the source. Return the loader's search path."""
+        there, here = self.source.admin(self.scope, self.theirs), self.target.admin(self.scope, self.ours)
+        self.target.loader.create(here, LOAD_S)
+        schemas, theirs, ours = (
+            there.column(SCHEMAS),
+            dict(there.rows(EXTENSIONS)),
+            dict(here.rows(EXTENSIONS)),
+        )
+        extensions = {name: schema for name, schema in theirs.items() if name in ours}
+        # Not every extension can change its schema. The database is empty, so nothing depends on one.
+        for name in (name for name, schema in extensions.items() if schema != ours[name]):
+            here.run("DROP EXTENSION IF EXISTS {} CASCADE", name)
+        extensions |= {name: schema for name, schema in ours.items() if name not in theirs}
+        if "public" not in (*schemas, *extensions.values()):
+            with suppress(psycopg2.errors.DependentObjectsStillExist):
+                here.rows("DROP SCHEMA IF EXISTS public")
+        prepare_database(here, self.target.loader, schemas, extensions.items())
+        path = read_search_path(there, self.owner)
+        self.scope.close(there, here)
+        return path
+
+    def _restore(self, archive: Path, entries: Iterable[str], path: Sequence[str], *flags: str) -> None:
+        listing, loader = archive.with_name("entries"), self.target.loader
         listing.write_text("".join(f"{number};\n" for number in entries), encoding="ascii")
-        restore = [
-            *("pg_restore", "--no-password", "--exit-on-error", "--no-owner", "--no-tablespaces", flag),
-            *(f"--use-list={listing}", f"--dbname={self.target.dsn(self.ours)}", str(archive)),
-        ]
-        self.scope.run(Program(restore, self.target.loader_password))
+        restore = loader.restore_command(self.ours, listing, path, **LOAD_PARAMETERS)
+        self.scope.run(Program([*restore, *flags, str(archive)], loader.password))
 
-    def _create_schemas(self) -> None:
-        """Create the schemas, and move each extension into the one that it has on the source."""
-        there, here = self.source.admin(self.scope, self.theirs), self.target.admin(self.scope, self.ours)
-        for schema in there.column(SCHEMAS):
-            here.run("CREATE SCHEMA IF NOT EXISTS {} AUTHORIZATION {}", schema, self.owner)
-        for extension, schema in set(there.rows(EXTENSIONS)) - set(here.rows(EXTENSIONS)):
-            here.run("ALTER EXTENSION {} SET SCHEMA {}", extension, schema)
-        self.scope.close(there, here)
-
-    def _set_owners(self) -> None:
-        """Set the owners. The superuser runs only text from the target's own catalog, never from the source."""
-        there, here = self.source.admin(self.scope, self.theirs), self.target.admin(self.scope, self.ours)
-        on_source = {statement.rpartition(" OWNER TO ")[0]: role for role, statement in owners(there)}
-        for present, statement in owners(here):
-            alter = statement.rpartition(" OWNER TO ")[0]
-            wanted = on_source[alter] if on_source.get(alter) in self.roles else self.owner
-            if alter in on_source and wanted != present.replace("pg_database_owner", self.owner):
-                here.rows(f"{alter} OWNER TO {quoted(wanted)}")
-        self.scope.close(there, here)
-
-    def _copy_rows(self, tables: Sequence[Table], snapshot: str) -> None:
+    def _copy_rows(self, tables: Sequence[Table], snapshot: str, dsn: str) -> None:
         done: list[Table] = []
         total_mb = sum(table.size for table in tables) // MB
 
         def copy(table: Table) -> None:
             done_mb = sum(one.size for one in done) // MB
             self.report(f"copying rows: {len(done)} of {len(tables)} tables, {done_mb} of {total_mb} MB")
-            self._copy_table(table, snapshot)
+            self._copy_table(table, snapshot, dsn)
             done.append(table)
 
         with ThreadPoolExecutor(STREAMS, thread_name_prefix="move-copy") as threads:
             list(threads.map(copy, tables))
 
-    def _copy_table(self, table: Table, snapshot: str) -> None:
+    def _copy_table(self, table: Table, snapshot: str, dsn: str) -> None:
         columns = f" ({', '.join(map(quoted, table.columns))})" if table.columns else ""
         # The binary format saves both servers the conversion of every value to and from text.
         encoding = "FORMAT binary" if table.has_plain_types else "FORMAT text"
@@ -185,25 +215,59 @@ class InitialCopy:
             f"--command=COPY {table.sql}{columns} TO STDOUT ({encoding})",
         ]
         write = [
-            *(*PSQL, f"--dbname={self.target.dsn(self.ours)}", "--single-transaction"),
+            *(*PSQL, f"--dbname={dsn}", "--single-transaction"),
             f"--command=TRUNCATE ONLY {table.sql}",
             f"--command=COPY {table.sql}{columns} FROM STDIN ({encoding}, FREEZE)",
         ]
         self.scope.run(
-            Program(read, self.source.reader_login[1]), Program(write, self.target.loader_password)
+            Program(read, self.source.reader_login[1]), Program(write, self.target.loader.password)
         )
 
-    def _copy_defaults(self) -> None:
-        """Copy the roles' and the database's defaults that any user may set, such as search_path."""
-        there, here = self.source.admin(self.scope, self.theirs), self.target.admin(self.scope, self.ours)
-        for role, name, value in there.rows(DEFAULTS):
-            context = here.column(CONTEXT, (name,))
-            if (role and role not in self.roles) or not (
-                context == ["user"] or (not context and "." in name)
-            ):
-                continue
-            whose = f"ROLE {quoted(role)} IN DATABASE" if role else "DATABASE"
-            alter = f"ALTER {whose} {quoted(self.ours)} SET {quoted(name)} FROM CURRENT".replace("%", "%%")
-            # FROM CURRENT keeps a list such as search_path intact. The value lasts only for this transaction.
-            here.rows(f"SELECT set_config(%s, %s, true); {alter}", (name, value))
-        self.scope.close(there, here)
+    def _hand_over(self, there: Session, here: Session) -> list[Owned]:
+        """Lock the loader out, set the owners and privileges, and drop the loader. Return what was set."""
+        loader = self.target.loader
+        loader.lock_out(here)
+        remove_guard(here, loader)
+        adds_maintain = self.source.major < 17 <= here.connection.server_version // 10000
+        found = privileges.restrictions(privileges.read(there, builtin=True), here)
+        wanted = privileges.wanted(found, self.roles, self.owner, adds_maintain=adds_maintain)
+        apply_ownership(here, wanted, {*self.roles, "postgres"}, self.owner)
+        loader.release(here, self.owner)
+        loader.drop(here)
+        privileges.copy_database_privileges(there, here, self.ours, self.roles)
+        return wanted
+
+    def _copy_parameters(self, there: Session, here: Session) -> list[str]:
+        notes = list(parameters.copy_defaults(there, here, self.ours, self.roles))
+        values = (
+            self.source.session_values(self.scope, self.theirs),
+            self.target.session_values(self.scope, self.ours),
+        )
+        return [*notes, *parameters.copy_server_values(*values, here, self.ours)]
+
+    def _refresh_views(self, names: Collection[tuple[str, str]], here: Session) -> None:
+        """Fill materialized views, each with its owner's privileges and row security policies.
+
+        PostgreSQL runs REFRESH as a security-restricted operation, in which no function can change the role.
+        """
+        waiting = [(quoted(*row[:2]), row[2]) for row in here.rows(VIEWS) if row[:2] in names]
+        session = self.target.admin(self.scope, self.ours)
+        while waiting:
+            errors = [(one, why) for one in waiting if (why := _refresh(session, *one))]
+            # A view that reads another one fails until that one is filled.
+            if len(errors) == len(waiting):
+                raise MoveError(
+                    f"its owner cannot fill the materialized view {errors[0][0][0]}: {errors[0][1]}"
+                )
+            waiting = [one for one, _ in errors]
+        self.scope.close(session)
+
+
+def _refresh(session: Session, view: str, owner: str) -> str:
+    try:
+        session.rows(
+            f"SET LOCAL SESSION AUTHORIZATION {quoted(owner)}; REFRESH MATERIALIZED VIEW {view}; ANALYZE {view}"
+        )
+    except psycopg2.Error as error:
+        return brief(error)
+    return ""

@@ -68,7 +68,7 @@ class Mover:
             "differences": replica and replica.differences,
             "ready": bool(state and state.phase == "following" and not self._move.why_not_ready()),
             "blockers": memory.blockers,
-            "notes": memory.notes,
+            "notes": list(dict.fromkeys([*memory.notes, *(replica.notes if replica else ())])),
             "direct_clients": memory.direct_clients,
             "restarted_because": memory.restarted_because,
             "retry_in_s": max(0, round(memory.retry_at - time.monotonic())),

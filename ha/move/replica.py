@@ -3,24 +3,27 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Callable, Collection, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from functools import partial
 
-from ha.move import catalog
+from ha.move import catalog, parameters, privileges, schema_dump
 from ha.move.catalog import Table
 from ha.move.compare import SNAPSHOT, Sums, differs_while_written, read_both
-from ha.move.initial_copy import InitialCopy, copy_sequences
+from ha.move.initial_copy import InitialCopy, Loaded, copy_sequences
+from ha.move.marks import applied_position, arrived_position, arrives, write_mark
 from ha.move.scope import Job, MoveError, Scope, Session
-from ha.move.source import Source, create_reader, publish, write_mark
+from ha.move.source import Source, create_reader, publish
 from ha.move.state import State
-from ha.move.target import Target, read_mark
+from ha.move.target import Target, force_row_security
 
 __all__ = ["Database", "Replica"]
 
 CATCH_UP_S = 3600.0
 MARK_S = 1.0
 """A target is ready for the switch only if a mark arrives within this time."""
+FAILURES = 5
+"""The copy starts again when replication has failed this often in a row at one position."""
 USABLE_SLOTS = "SELECT slot_name FROM pg_replication_slots WHERE wal_status IS DISTINCT FROM 'lost'"
 
 
@@ -31,18 +34,30 @@ class Database:
     ours: str
     theirs: str
     slot: str
+    roles: Collection[str]
     digest: str
     schema: Mapping[str, str]
     tables: Sequence[Table]
     sequences: Sequence[str]
     has_slot: bool = False
-    is_subscribed: bool = False
+    loaded: Loaded | None = None
+    """None until the database is subscribed."""
+    compared_digest: str = ""
+    """The digest of the target's schema at the last comparison."""
+    marks: list[tuple[int, float]] = field(default_factory=list)
+    """The marks that have not arrived, each with the time at which it was written."""
+    failed_at: list[int] = field(default_factory=list)
+    """The position of each failure of replication since a mark last arrived."""
 
-    def schema_change(self, admin: Session) -> str:
-        """Return what has changed in the source's schema since then, or ""."""
-        if catalog.schema_digest(admin) == self.digest:
+    def read_digest(self, admin: Session) -> str:
+        """Return the digest of the schema on either side."""
+        return str(admin.column(catalog.digest_query(admin, self.roles))[0])
+
+    def schema_change(self, admin: Session, digest: str = "") -> str:
+        """Return what has changed in the source's schema since then, or "". `digest` saves reading it."""
+        if (digest or self.read_digest(admin)) == self.digest:
             return ""
-        changed = {name for name, _ in self.schema.items() ^ catalog.read_schema(admin).items()}
+        changed = {name for name, _ in self.schema.items() ^ catalog.read_schema(admin, self.roles).items()}
         return f"the schema of {self.theirs} changed on the source ({', '.join(sorted(changed)[:3])})"
 
 
@@ -68,23 +83,27 @@ class Replica:
         self.lag_s: float | None = None
         self.differences: list[str] | None = None
         """None until a comparison has finished."""
+        self.notes: list[str] = []
 
-    @staticmethod
-    def _describe(admin: Session, ours: str, theirs: str, slot: str) -> Database:
-        digest, schema = catalog.schema_digest(admin), catalog.read_schema(admin)
-        return Database(ours, theirs, slot, digest, schema, catalog.tables(admin), catalog.sequences(admin))
+    def _describe(self, admin: Session, ours: str, theirs: str, slot: str) -> Database:
+        [digest] = admin.column(catalog.digest_query(admin, self._roles))
+        schema, tables = catalog.read_schema(admin, self._roles), catalog.tables(admin)
+        return Database(ours, theirs, slot, self._roles, digest, schema, tables, catalog.sequences(admin))
 
     @property
     def is_busy(self) -> bool:
         """Whether the initial copy or a comparison is running."""
         return self.job is not None and self.job.is_running
 
-    def start(self, scope: Scope, owners: Mapping[str, str], source_roles: Sequence[str]) -> None:
-        """Create the reader and the loader, and start the initial copy."""
-        theirs = [one.theirs for one in self.databases]
-        password = create_reader(self.source.admin(scope, theirs[0]), self.source, theirs, source_roles)
+    def start(self, scope: Scope, owners: Mapping[str, str]) -> None:
+        """Create the move's roles on both sides, and start the initial copy."""
+        password = create_reader(scope, self.source, [one.theirs for one in self.databases])
         self.source = replace(self.source, reader_password=password)
-        self._target.create_loader(scope, self._roles)
+        if not password:
+            self.notes.append(
+                f"because of row-level security, the source's tables are read as {self.source.user}"
+            )
+        self._target.create_roles(scope, self._roles)
         self.job = Job(own := Scope(), lambda: self._copy(own, owners))
 
     def start_comparison(self) -> None:
@@ -108,44 +127,50 @@ class Replica:
                 return change
             if one.has_slot and one.slot not in admin.column(USABLE_SLOTS):
                 return "the source has dropped the replication slot; raise its max_slot_wal_keep_size"
+            if one.failed_at and one.failed_at.count(one.failed_at[-1]) >= FAILURES:
+                return f"replication of {one.ours} keeps failing at one change; see the primary's log"
         return self.job.error if self.job and self.copy_s is None and not self.is_busy else ""
 
     def follow(self, scope: Scope) -> None:
         """Restart subscriptions that have failed, and measure the lag. Raises MoveError after such a failure."""
-        subscribed = [one for one in self.databases if one.is_subscribed]
+        subscribed = [one for one in self.databases if one.loaded]
         for one in subscribed:
+            here = self._target.admin(scope, one.ours)
+            # A switch that was given up may have turned it on.
+            force_row_security(here, one.tables, forced=False)
             if self._target.resume_subscription(scope, self.source, one.ours, one.theirs):
                 self.lag_s = None
+                one.failed_at.append(applied_position(here, one.slot))
                 raise MoveError(f"replication of {one.ours} failed and was restarted; see the primary's log")
         lags = [self._lag_s(scope, one) for one in subscribed]
         self.lag_s = max(lags) if len(lags) == len(self.databases) else None
 
     def _lag_s(self, scope: Scope, database: Database) -> float:
-        loader, name = self._target.loader(scope, database.ours), self.source.name
-        mark = write_mark(self.source.admin(scope, database.theirs), name)
-        if scope.wait(lambda: read_mark(loader, name) >= mark, MARK_S):
-            return max(0.0, time.time() - mark / 1000)
-        return min(time.time() - read_mark(loader, name) / 1000, time.monotonic() - self.began)
+        """Write a mark, and return the age of the oldest one that had not arrived, or else the time that it took."""
+        there, here = self.source.admin(scope, database.theirs), self._target.admin(scope, database.ours)
+        began, mark = time.monotonic(), write_mark(there, self.source.name)
+        if arrives(scope, there, here, self.source.name, database.slot, mark, MARK_S):
+            database.marks, database.failed_at = [], []
+            return time.monotonic() - began
+        arrived = arrived_position(here, database.slot)
+        database.marks = [*(one for one in database.marks if one[0] > arrived), (mark, began)]
+        return time.monotonic() - database.marks[0][1]
 
     def _copy(self, scope: Scope, owners: Mapping[str, str]) -> None:
         for one in self.databases:
             report = partial(self._report, one.ours)
             report("publishing the tables")
             admin = self.source.admin(scope, one.theirs)
-            publish(admin, self.source.name, one.tables)
+            publish(admin, self.source, one.tables, one.sequences)
             scope.close(admin)
             self._announce("published")
             copy = InitialCopy(
                 scope, self.source, self._target, one.ours, one.theirs, owners[one.ours], self._roles, report
             )
-            copy.run(one.slot, one.tables, partial(self._note_slot, one))
-            one.is_subscribed = True
+            one.loaded = copy.run(one.slot, one.tables, one.sequences, partial(self._note_slot, one))
+            self.notes += [f"database {one.ours}: {note}" for note in one.loaded.notes]
             self._announce("subscribed")
-        copy_s = time.monotonic() - self.began
-        for one in self.databases:
-            self._report(one.ours, "collecting statistics")
-            self._target.loader(scope, one.ours).rows("ANALYZE")
-        self.copy_s = copy_s
+        self.copy_s = time.monotonic() - self.began
         self._compare(scope)
 
     def _note_slot(self, database: Database) -> None:
@@ -158,34 +183,56 @@ class Replica:
     def _compare(self, scope: Scope) -> None:
         found = []
         for one in self.databases:
-            admin, reader = self.source.admin(scope, one.theirs), self.source.reader(scope, one.theirs)
-            loader = self._target.loader(scope, one.ours)
-            lines = catalog.schema_difference(one.schema, catalog.read_schema(loader))
-            copy_sequences(reader, loader, one.sequences)
+            admins = self.source.admin(scope, one.theirs), self._target.admin(scope, one.ours)
+            readers = self.source.reader(scope, one.theirs), self._target.reader(scope, one.ours)
+            self._report(one.ours, "comparing the schema")
+            lines = self._schema_differences(scope, one, admins[1])
+            copy_sequences(*readers, one.sequences)
             for number, table in enumerate(one.tables):
                 self._report(one.ours, f"comparing rows: {number} of {len(one.tables)} tables")
-                if differs_while_written(partial(self._read_pair, scope, admin, reader, loader, table)):
+                if differs_while_written(partial(self._read_pair, scope, one.slot, admins, readers, table)):
                     lines.append(f"the rows of {table} differ")
             found += [f"database {one.ours}: {line}" for line in lines]
-            scope.close(admin, reader, loader)
+            scope.close(*admins, *readers)
         self.differences = found
         self._announce("compared")
 
+    def _schema_differences(self, scope: Scope, database: Database, here: Session) -> list[str]:
+        """Compare definitions, owners, privileges and parameters."""
+        loaded = database.loaded
+        assert loaded is not None
+        force_row_security(here, database.tables, forced=False)
+        database.compared_digest = database.read_digest(here)
+        entries = self.source.dump(scope, database.theirs)
+        if respelled := schema_dump.respelled(entries, loaded.entries):
+            names = privileges.listed(respelled)
+            note = f"PostgreSQL has loaded the source's text of {names}, but prints it differently"
+            self.notes = list(dict.fromkeys([*self.notes, f"database {database.ours}: {note}"]))
+        defaults = parameters.defaults(here, self._roles).items() ^ loaded.defaults.items()
+        changed = {name for (_, name), _ in defaults} | {*self.differing_parameters(scope, database)}
+        return [
+            *schema_dump.differences(
+                entries, self._target.dump(scope, database.ours, self.source.name), loaded.entries
+            ),
+            *privileges.differences(loaded.ownership, privileges.read(here)),
+            *(f"the parameter {name} differs" for name in sorted(changed)),
+        ]
+
+    def differing_parameters(self, scope: Scope, database: Database) -> list[str]:
+        """Return the parameters that change results, and that a new session has differently on both sides."""
+        source = self.source.session_values(scope, database.theirs)
+        return parameters.differing(source, self._target.session_values(scope, database.ours))
+
     def _read_pair(
-        self, scope: Scope, admin: Session, reader: Session, loader: Session, table: Table
+        self, scope: Scope, slot: str, admins: Sequence[Session], readers: Sequence[Session], table: Table
     ) -> tuple[Sums, Sums]:
-        """Read a table in two snapshots that are as close together as replication allows."""
-
-        def catch_up() -> None:
-            mark = write_mark(admin, self.source.name)
-            if not scope.wait(lambda: read_mark(loader, self.source.name) >= mark, CATCH_UP_S):
+        """Read a table in two snapshots that are as close together as replication allows. The source's comes first."""
+        (there, here), name = admins, self.source.name
+        for reader in readers:
+            if not arrives(scope, there, here, name, slot, write_mark(there, name), CATCH_UP_S):
                 raise MoveError("the target does not catch up with the source")
-
-        catch_up()
-        reader.rows(SNAPSHOT)
-        catch_up()
-        loader.rows(SNAPSHOT)
-        sums = read_both(reader, loader, table)
-        reader.rows("COMMIT")
-        loader.rows("COMMIT")
+            reader.rows(SNAPSHOT)
+        sums = read_both(readers[0], readers[1], table)
+        for reader in readers:
+            reader.rows("COMMIT")
         return sums

@@ -16,7 +16,7 @@ from typing import Any, Self
 
 import psycopg2
 
-from ha.backup.partial.sessions import Session
+from ha.loader.session import Session, quoted
 
 __all__ = ["Job", "MoveError", "Program", "Scope", "Session", "brief", "quoted"]
 
@@ -26,11 +26,6 @@ POLL_S = 0.002
 
 class MoveError(Exception):
     """A step of the move cannot go on. The message is shown by `ha move`."""
-
-
-def quoted(*names: str) -> str:
-    """Return a quoted identifier, qualified if there are several names."""
-    return ".".join('"' + name.replace('"', '""') + '"' for name in names)
 
 
 def brief(error: BaseException) -> str:

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+import ipaddress
 import secrets
 import socket
-import time
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
@@ -16,12 +16,13 @@ import psycopg2.errors
 from psycopg2.extensions import encrypt_password, make_dsn
 from psycopg2.extras import LogicalReplicationConnection
 
-from ha.move.catalog import Table
+from ha.move import parameters, schema_dump
+from ha.move.catalog import RELATIONS, Table
 from ha.move.scope import MoveError, Scope, Session, brief, quoted
 from ha.postgres.platform_sessions import PINNED_PARAMETERS, options
 
 __all__ = [
-    "MARKS",
+    "CLOSED_SCHEMAS",
     "OLDEST",
     "VALUE_FORMATS",
     "Source",
@@ -29,7 +30,6 @@ __all__ = [
     "locate",
     "publish",
     "remove_objects",
-    "write_mark",
 ]
 
 LOGIN_S = 5
@@ -38,17 +38,23 @@ VALUE_FORMATS = {"timezone": "UTC", "extra_float_digits": "3", "lc_monetary": "C
 ADDED_IN = {"idle_session_timeout": 14, "transaction_timeout": 17}
 """An older server refuses a login that sets one of these."""
 OLDEST = 13
-ADMIN_PARAMETERS = {"statement_timeout": "30s", "lock_timeout": "3s", "synchronous_commit": "local"}
+ADMIN_PARAMETERS = {
+    "statement_timeout": "30s",
+    "lock_timeout": "3s",
+    "synchronous_commit": "local",
+    "jit": "off",
+}
 IDENTIFY = """
 SELECT current_setting('server_version_num')::int / 10000, current_setting('is_superuser')::boolean,
     CASE WHEN NOT pg_is_in_recovery() THEN left(pg_walfile_name(pg_current_wal_lsn()), 8) END
 """
-MARKS = "CREATE TABLE {0}.mark (one boolean PRIMARY KEY, at_ms bigint NOT NULL); INSERT INTO {0}.mark VALUES (true, 0)"
-"""One row that the mover updates. When an update reaches the target, all earlier commits have reached it too."""
 SLOTS = "SELECT slot_name, active_pid FROM pg_replication_slots WHERE starts_with(slot_name, %s)"
 READER_SESSIONS = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = %s"
-GRANTED_CONNECT = """
-SELECT datname FROM pg_database, aclexplode(datacl) JOIN pg_roles r ON r.oid = grantee WHERE rolname = %s
+ROLE = "SELECT FROM pg_roles WHERE rolname = %s"
+ROW_SECURITY = f"{RELATIONS} SELECT FROM relations WHERE relkind = 'r' AND relrowsecurity LIMIT 1"
+CLOSED_SCHEMAS = f"""{RELATIONS.replace("%", "%%")}
+SELECT DISTINCT nspname FROM relations
+WHERE relkind IN ('r', 'S') AND NOT has_schema_privilege(%s, relnamespace, 'USAGE')
 """
 
 
@@ -70,10 +76,10 @@ class Source:
 
     @property
     def reader_login(self) -> tuple[str, str]:
-        """The role and password for reading tables. An administrator that is not a superuser reads them itself."""
-        return (self.name, self.reader_password) if self.is_superuser else (self.user, self.password)
+        """The role and password for reading tables. Without a reader, the administrator reads them itself."""
+        return (self.name, self.reader_password) if self.reader_password else (self.user, self.password)
 
-    def dsn(self, database: str, user: str, **parameters: str) -> str:
+    def dsn(self, database: str, user: str, **more: str) -> str:
         """Return a connection string without the password."""
         pinned = {
             name: text for name, text in PINNED_PARAMETERS.items() if ADDED_IN.get(name, 0) <= self.major
@@ -90,7 +96,7 @@ class Source:
             keepalives_idle=10,
             keepalives_interval=5,
             keepalives_count=6,
-            options=options(pinned | VALUE_FORMATS, **parameters),
+            options=options(pinned | VALUE_FORMATS, **more),
         )
 
     def admin(self, scope: Scope, database: str) -> Session:
@@ -105,18 +111,31 @@ class Source:
         """Open a session for reading users' tables."""
         return scope.connect(self.reader_dsn(database), self.reader_login[1])
 
+    def dump(self, scope: Scope, database: str) -> schema_dump.Entries:
+        """Dump the schema. pg_dump reads only the catalog for that."""
+        return schema_dump.dump(scope, self.dsn(database, self.user), self.password, self.name)
+
+    def session_values(self, scope: Scope, database: str) -> dict[str, str]:
+        """Return the parameters that change results, as a new session has them."""
+        user, password = self.reader_login
+        session = scope.connect(make_dsn(self.dsn(database, user), options=""), password)
+        values = parameters.session_values(session)
+        scope.close(session)
+        return values
+
     def walsender(self, scope: Scope, database: str) -> Session:
         """Open a replication connection. Creating a slot on it waits a minute at most for open transactions."""
         dsn = self.dsn(database, self.user, lock_timeout="60s")
         return scope.connect(dsn, self.password, connection_factory=LogicalReplicationConnection)
 
 
-def locate(scope: Scope, login: Source, hosts: Sequence[str], database: str) -> Source:
+def locate(scope: Scope, login: Source, hosts: Sequence[str], database: str, domain: str = "") -> Source:
     """Return the only primary among all addresses of these hosts. Raises MoveError.
 
     While no name resolves, `login.address` is tried, so that a DNS failure cannot keep a closed source from reopening.
+    `domain` is that of the cluster's Services, such as svc.cluster.local.
     """
-    candidates = {address: host for host in hosts for address in _addresses(host)}
+    candidates = {address: host for host in hosts for address in _resolve(host, domain)}
     if not candidates and login.address:
         candidates = {login.address: hosts[0]}
     if not candidates:
@@ -146,6 +165,14 @@ def locate(scope: Scope, login: Source, hosts: Sequence[str], database: str) -> 
     return primaries[0]
 
 
+def _resolve(host: str, domain: str) -> list[str]:
+    """Look for a Service first. The pods' resolver would ask public DNS first, where `old.prod` may exist too."""
+    with suppress(ValueError):
+        return _addresses(str(ipaddress.ip_address(host)))
+    is_short = domain and "." in host and not host.endswith((".", f".{domain}"))
+    return (_addresses(f"{host.removesuffix('.svc')}.{domain}.") if is_short else []) or _addresses(host)
+
+
 def _addresses(host: str) -> list[str]:
     """Return a host's addresses of one family, so that a dual-stack server does not count as two."""
     with suppress(socket.gaierror):
@@ -155,42 +182,48 @@ def _addresses(host: str) -> list[str]:
     return []
 
 
-def create_reader(admin: Session, source: Source, databases: Iterable[str], roles: Collection[str]) -> str:
-    """Create the reader if the administrator is a superuser, and return its password."""
-    if not source.is_superuser:
+def create_reader(scope: Scope, source: Source, databases: Collection[str]) -> str:
+    """Create the reader, which has no memberships, and return its password.
+
+    Only a superuser can always give it BYPASSRLS. If it would need that and cannot get it, there is no reader.
+    """
+    admins = [source.admin(scope, database) for database in databases]
+    if not source.is_superuser and any(one.rows(ROW_SECURITY) for one in admins):
         return ""
-    password = secrets.token_hex(24)
+    admin, password = admins[0], secrets.token_hex(24)
     verifier = encrypt_password(password, source.name, admin.connection, "scram-sha-256")
-    admin.rows(f"CREATE ROLE {source.name} LOGIN BYPASSRLS PASSWORD %s", (verifier,))
-    # PostgreSQL 13 has no pg_read_all_data.
-    for group in ["pg_read_all_data"] if source.major > OLDEST else roles:
-        admin.run("GRANT {} TO {}", group, source.name)
+    # Without being a superuser, the administrator needs the reader's privileges for DROP OWNED.
+    option = "BYPASSRLS" if source.is_superuser else f"ROLE {quoted(source.user)}"
+    admin.rows(f"CREATE ROLE {source.name} LOGIN {option} PASSWORD %s", (verifier,))
     for database in databases:
         if not admin.column("SELECT has_database_privilege(%s, %s, 'CONNECT')", (source.name, database))[0]:
             admin.run("GRANT CONNECT ON DATABASE {} TO {}", database, source.name)
     return password
 
 
-def publish(admin: Session, name: str, tables: Iterable[Table]) -> None:
-    """Publish exactly these tables. With FOR ALL TABLES, a new table without a key would refuse UPDATE and DELETE."""
-    admin.run(f"CREATE SCHEMA {{0}}; {MARKS}; CREATE PUBLICATION {{0}} FOR TABLE {{0}}.mark", name)
+def publish(admin: Session, source: Source, tables: Iterable[Table], sequences: Iterable[str]) -> None:
+    """Publish exactly these tables, and let the reader read them and the sequences.
+
+    With FOR ALL TABLES, a new table without a key would refuse UPDATE and DELETE.
+    """
+    name = quoted(source.name)
+    admin.rows(f"CREATE SCHEMA {name}; CREATE SEQUENCE {name}.mark; CREATE PUBLICATION {name}")
     # One transaction for each table, so that a wait for one lock holds no other.
     for table in tables:
-        admin.rows(f"ALTER PUBLICATION {quoted(name)} ADD TABLE ONLY {table.sql}")
-
-
-def write_mark(admin: Session, name: str) -> int:
-    """Commit a new mark, and return it."""
-    update = f"UPDATE {name}.mark SET at_ms = greatest(at_ms + 1, %s) RETURNING at_ms"
-    return int(admin.column(update, (time.time_ns() // 1_000_000,))[0])
+        grant = f"GRANT SELECT ON {table.sql} TO {name}" if source.reader_password else ""
+        admin.rows(f"ALTER PUBLICATION {name} ADD TABLE ONLY {table.sql}; {grant}")
+    if source.reader_password:
+        for sequence in sequences:
+            admin.rows(f"GRANT SELECT ON SEQUENCE {sequence} TO {name}")
+        for schema in admin.column(CLOSED_SCHEMAS, (source.name,)):
+            admin.run("GRANT USAGE ON SCHEMA {} TO {}", schema, source.name)
 
 
 def remove_objects(scope: Scope, source: Source, databases: Mapping[str, str]) -> None:
     """Drop the move's slots, publications, schemas and reader, as far as they exist."""
     admins = [source.admin(scope, database) for database in databases.values()]
     admin = admins[0]
-    if source.is_superuser:
-        admin.rows(READER_SESSIONS, (source.name,))
+    admin.rows(READER_SESSIONS, (source.name,))
 
     def drop_slots() -> bool:
         slots = admin.rows(SLOTS, (source.name,))
@@ -206,7 +239,7 @@ def remove_objects(scope: Scope, source: Source, databases: Mapping[str, str]) -
         raise MoveError("a replication slot of the move is still in use on the source")
     for one in admins:
         one.run("DROP PUBLICATION IF EXISTS {0}; DROP SCHEMA IF EXISTS {0} CASCADE", source.name)
-    if source.is_superuser:
-        for database in admin.column(GRANTED_CONNECT, (source.name,)):
-            admin.run("REVOKE CONNECT ON DATABASE {} FROM {}", database, source.name)
-        admin.run("DROP ROLE IF EXISTS {}", source.name)
+    if admin.rows(ROLE, (source.name,)):
+        for one in admins:
+            one.run("DROP OWNED BY {}", source.name)
+        admin.run("DROP ROLE {}", source.name)

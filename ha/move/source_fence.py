@@ -11,7 +11,18 @@ from collections.abc import Collection
 from ha.move.catalog import RELATIONS
 from ha.move.scope import MoveError, Scope, Session, quoted
 
-__all__ = ["await_standbys", "close", "direct_clients", "login_roles", "other_writers", "reopen", "terminate"]
+__all__ = [
+    "ADMINISTRATOR",
+    "OPEN_WRITER",
+    "await_standbys",
+    "close",
+    "direct_clients",
+    "login_roles",
+    "open_writers",
+    "other_writers",
+    "reopen",
+    "terminate",
+]
 
 WAIT_S = 5.0
 STARTING = """
@@ -38,6 +49,23 @@ AND application_name <> %s AND EXISTS (
     AND has_table_privilege(usesysid, oid, 'INSERT, UPDATE, DELETE, TRUNCATE'))
 UNION ALL SELECT format('the prepared transaction %%L', gid) FROM pg_prepared_xacts WHERE database = current_database()
 """
+ADMINISTRATOR = """
+({0}.rolsuper OR {0}.rolname = current_user OR {0}.rolname ~ '^(rds(_|admin|repladmin|topmgr)|cloudsql)')
+"""
+"""The condition for a superuser, the user in move.from, or a role of RDS or Cloud SQL. It takes pg_roles' alias."""
+OPEN_WRITERS = f"""{RELATIONS.replace("%", "%%")}
+SELECT quote_ident(rolname) FROM pg_roles r
+WHERE rolcanlogin AND rolname <> ALL (%s) AND rolname !~ '^kube_flask_move_' AND NOT {ADMINISTRATOR.format("r")}
+AND has_database_privilege(r.oid, current_database(), 'CONNECT') AND EXISTS (
+    SELECT FROM (SELECT oid FROM pg_roles g WHERE pg_has_role(r.oid, g.oid, 'MEMBER') OFFSET 0) g, relations t
+    WHERE relkind IN ('r', 'p', 'v') AND (has_any_column_privilege(g.oid, t.oid, 'INSERT, UPDATE')
+        OR has_table_privilege(g.oid, t.oid, 'DELETE, TRUNCATE')))
+ORDER BY 1
+"""
+OPEN_WRITER = (
+    "the role {0} could still write on the source after the switch. Declare it in `roles`, or run on the source:"
+    " ALTER ROLE {0} NOLOGIN"
+)
 OTHER_MOVERS = """
 SELECT pg_terminate_backend(pid) FROM pg_stat_activity
 WHERE application_name = %s AND usename = current_user AND backend_type = 'client backend' AND pid <> pg_backend_pid()
@@ -95,6 +123,11 @@ def reopen(
 def other_writers(admin: Session, name: str, roles: Collection[str]) -> list[str]:
     """Return the sessions and prepared transactions that could write to this database although `roles` are closed."""
     return admin.column(WRITERS, (list(roles), name))
+
+
+def open_writers(admin: Session, roles: Collection[str]) -> list[str]:
+    """Return the other login roles that may write here: themselves, as PUBLIC, or through any chain of memberships."""
+    return admin.column(OPEN_WRITERS, (list(roles),))
 
 
 def direct_clients(

@@ -17,7 +17,7 @@ from ha.move.replica import Replica
 from ha.move.scope import MoveError, Scope, quoted
 from ha.move.source import Source, remove_objects
 from ha.move.state import State
-from ha.move.target import LOADER
+from ha.move.target import SUBSCRIBER
 
 __all__ = ["reopen", "run_step"]
 
@@ -60,7 +60,7 @@ def _claim(move: Context, scope: Scope) -> list[str]:
     databases = move.config["databases"]
     if blockers := move.why_occupied(scope, databases):
         return blockers
-    move.save(State(f"{LOADER}_{secrets.token_hex(4)}", databases, lineage=move.memory.lineage))
+    move.save(State(f"{SUBSCRIBER}_{secrets.token_hex(4)}", databases, lineage=move.memory.lineage))
     return []
 
 
@@ -84,14 +84,16 @@ def _check(move: Context, scope: Scope, state: State) -> list[str]:
         return blockers
     _apply_locales(move, scope, state, declared)
     replica, logins = Replica(scope, source, move.target, state, move.announce), move.logins(state)
-    seen = facts.collect(scope, source, move.target, state.databases, logins, move.settings.volume)
-    found = findings(seen, declared, logins)
+    owners = {name: declared.databases[name].owner for name in state.databases}
+    seen = facts.collect(scope, source, move.target, state.databases, owners, logins, move.settings.volume)
+    found = findings(
+        seen, declared, logins, allow_unlimited_slot=move.config.get("allow_unlimited_slot", False)
+    )
     memory.notes = [one.text for one in found if not one.blocks]
     if (blockers := [one.text for one in found if one.blocks]) or time.monotonic() < memory.retry_at:
         return blockers
     move.save(replace(state, phase="copying", copies=state.copies + 1, is_loaded=True, is_published=True))
-    owners = {name: declared.databases[name].owner for name in state.databases}
-    replica.start(scope, owners, [role for role in logins if role in seen.roles and role != source.user])
+    replica.start(scope, owners)
     memory.replica = replica
     return []
 
@@ -121,6 +123,7 @@ def _follow(move: Context, scope: Scope, state: State) -> list[str]:
     admin, theirs = source.admin(scope, replica.databases[0].theirs), list(state.databases.values())
     poolers = move.platform.poolers.addresses()
     memory.direct_clients = source_fence.direct_clients(admin, state.name, state.roles, theirs, poolers)
+    memory.notes = list(dict.fromkeys([*memory.notes, *replica.notes]))
     replica.follow(scope)
     if replica.job and not replica.is_busy and replica.job.error:
         return [f"the comparison failed ({replica.job.error}); run `ha move compare`"]
@@ -145,7 +148,7 @@ def _discard(move: Context, scope: Scope, state: State) -> list[str]:
         if state.is_loaded and move.is_known:
             _require_unused(move, scope, state)
             move.target.drop_databases(scope, state.databases)
-            move.target.drop_loader(scope, state.name, ())
+            move.target.drop_roles(scope, state.name, ())
             state = move.save(replace(state, is_loaded=False), open_roles=is_stopping)
     if is_stopping:
         move.save(replace(state, phase="stopped"), open_roles=True)
@@ -181,7 +184,7 @@ def _finish(move: Context, scope: Scope, state: State) -> list[str]:
         move.target.unsubscribe(scope, state.databases)
         if memory.final_comparison and memory.final_comparison.is_running:
             return []
-        move.target.drop_loader(scope, state.name, state.databases)
+        move.target.drop_roles(scope, state.name, state.databases)
         result, is_equal = _verdict(memory), memory.differing_tables == []
         log.log(logging.INFO if is_equal else logging.ERROR, "move: %s", result)
         state = move.save(replace(state, is_loaded=False, result=result, is_equal=is_equal))

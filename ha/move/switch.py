@@ -9,15 +9,16 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Collection, Sequence
+from typing import NamedTuple
 
 from ha.move import catalog, source_fence
 from ha.move.compare import SNAPSHOT, differing_buckets, read_both
 from ha.move.initial_copy import copy_sequences
+from ha.move.marks import arrives, write_mark
 from ha.move.poolers import Poolers
-from ha.move.replica import MARK_S, Replica
-from ha.move.scope import MoveError, Scope
-from ha.move.source import write_mark
-from ha.move.target import Target, read_mark
+from ha.move.replica import MARK_S, Database, Replica
+from ha.move.scope import MoveError, Scope, Session
+from ha.move.target import Target, force_row_security
 
 __all__ = ["Switch", "drain", "why_not_ready"]
 
@@ -53,6 +54,15 @@ def drain(poolers: Poolers, addresses: Collection[str], hold: Callable[[bool], N
     raise MoveError("a transaction through PgBouncer stays open; try again when it has finished")
 
 
+class Sessions(NamedTuple):
+    """The sessions for one database: the administrators' and the readers', on the source and on the target."""
+
+    database: Database
+    there: Session
+    here: Session
+    readers: tuple[Session, Session]
+
+
 class Switch:
     """One attempt. All sessions are opened first, so that no login adds to the write downtime."""
 
@@ -60,24 +70,32 @@ class Switch:
         self, scope: Scope, replica: Replica, target: Target, announce: Callable[[str], None]
     ) -> None:
         source = replica.source
-        self._scope, self._announce, self._name = scope, announce, source.name
+        self._scope, self._replica, self._announce, self._name = scope, replica, announce, source.name
         self._sessions = [
-            (
+            Sessions(
                 one,
                 source.admin(scope, one.theirs),
-                source.reader(scope, one.theirs),
-                target.loader(scope, one.ours),
+                target.admin(scope, one.ours),
+                (source.reader(scope, one.theirs), target.reader(scope, one.ours)),
             )
             for one in replica.databases
         ]
-        self._admin = self._sessions[0][1]
+        self._admin = self._sessions[0].there
         self._databases = [one.theirs for one in replica.databases]
 
     def check(self, roles: Collection[str]) -> list[str]:
         """Return the roles to close. Raises MoveError if the switch would be unsafe."""
-        for database, _, _, loader in self._sessions:
-            if lines := catalog.schema_difference(database.schema, catalog.read_schema(loader)):
-                raise MoveError(f"database {database.ours}: {lines[0]}")
+        for database, there, here, _ in self._sessions:
+            if database.read_digest(here) != database.compared_digest:
+                raise MoveError(f"the schema of {database.ours} has changed here; run `ha move compare`")
+            if names := self._replica.differing_parameters(self._scope, database):
+                raise MoveError(
+                    f"database {database.ours}: the parameter {names[0]} differs; run `ha move start`"
+                )
+            if writers := source_fence.open_writers(there, roles):
+                raise MoveError(source_fence.OPEN_WRITER.format(writers[0]))
+            # The query takes longer to plan than to run, and runs again while the clients wait.
+            there.rows(f"PREPARE digest AS {catalog.digest_query(there, database.roles)}")
         closed = source_fence.login_roles(self._admin, roles)
         if not closed:
             raise MoveError("none of the declared roles can log in to the source")
@@ -94,33 +112,33 @@ class Switch:
         self._announce("sessions terminated")
         self._await_marks()
         self._announce("changes arrived")
-        for database, _, reader, loader in self._sessions:
-            copy_sequences(reader, loader, database.sequences)
-            reader.rows(SNAPSHOT)
-            loader.rows(SNAPSHOT)
+        for database, _, here, readers in self._sessions:
+            force_row_security(here, database.tables, forced=True)
+            copy_sequences(*readers, database.sequences)
+            for reader in readers:
+                reader.rows(SNAPSHOT)
         self._announce("sequences copied")
 
     def _await_marks(self) -> None:
-        marks = [(loader, write_mark(admin, self._name)) for _, admin, _, loader in self._sessions]
-        if not self._scope.wait(
-            lambda: all(read_mark(one, self._name) >= mark for one, mark in marks), ARRIVAL_S
-        ):
-            raise MoveError(f"the source's last changes did not arrive within {ARRIVAL_S:g} s")
+        marks = [(one, write_mark(one.there, self._name)) for one in self._sessions]
+        for (database, there, here, _), mark in marks:
+            if not arrives(self._scope, there, here, self._name, database.slot, mark, ARRIVAL_S):
+                raise MoveError(f"the source's last changes did not arrive within {ARRIVAL_S:g} s")
 
     def _require_unchanged(self, closed: Collection[str]) -> None:
-        for database, admin, _, _ in self._sessions:
-            if writers := source_fence.other_writers(admin, self._name, closed):
+        for database, there, _, _ in self._sessions:
+            if writers := source_fence.other_writers(there, self._name, closed):
                 raise MoveError(
                     f"these could still write to {database.theirs}; end them first: {', '.join(writers)}"
                 )
-            if change := database.schema_change(admin):
+            if change := database.schema_change(there, there.column("EXECUTE digest")[0]):
                 raise MoveError(change)
 
     def differing_tables(self) -> list[str]:
         """Compare the snapshots that were taken while neither side accepted writes."""
         return [
             f"{database.ours}: {table}"
-            for database, _, reader, loader in self._sessions
+            for database, _, _, readers in self._sessions
             for table in database.tables
-            if differing_buckets(*read_both(reader, loader, table))
+            if differing_buckets(*read_both(*readers, table))
         ]

@@ -1,36 +1,43 @@
-"""Open sessions on this primary, close its roles, and create and remove the loader and the subscriptions."""
+"""Open sessions on this primary, close its roles, and create and remove the move's roles and subscriptions."""
 
 from __future__ import annotations
 
-import secrets
 from collections.abc import Collection, Iterable
-from dataclasses import dataclass, field
+from dataclasses import dataclass
+from functools import cached_property
 from pathlib import Path
 
-from psycopg2.extensions import encrypt_password, make_dsn
+from psycopg2.extensions import make_dsn
 
 from ha.base.atomic_file import put
-from ha.move import catalog
-from ha.move.scope import Scope, Session
-from ha.move.source import MARKS, VALUE_FORMATS, Source
+from ha.loader.login import Loader
+from ha.move import parameters, schema_dump
+from ha.move.catalog import Table
+from ha.move.scope import Scope, Session, quoted
+from ha.move.source import CLOSED_SCHEMAS, VALUE_FORMATS, Source
 from ha.postgres.passfile import passfile_line
-from ha.postgres.platform_sessions import HOME, NO_TIMEOUTS, PINNED_PARAMETERS, SUPERUSER_PARAMETERS, options
+from ha.postgres.platform_sessions import HOME, NO_TIMEOUTS, SUPERUSER_PARAMETERS, options
 
-__all__ = ["LOADER", "Target", "read_mark"]
+__all__ = ["SUBSCRIBER", "Target", "force_row_security"]
 
-LOADER = "kube_flask_move"
-"""The name of the loader, and of the subscription in each database."""
+SUBSCRIBER = "kube_flask_move"
+"""The name of the subscription in each database, and of the role that owns it."""
 LOGIN_S = 30
+READER_S = 10 * 365 * 24 * 3600
+"""The reader is needed until the switch, which has no deadline."""
 SUBSCRIBE = f"""
-CREATE SUBSCRIPTION {LOADER} CONNECTION %(dsn)s PUBLICATION {{name}} WITH (connect = false, slot_name = %(slot)s,
-    disable_on_error = true, streaming = off, password_required = false, run_as_owner = %(bypass)s);
-ALTER SUBSCRIPTION {LOADER} OWNER TO {LOADER}
+CREATE SUBSCRIPTION {SUBSCRIBER} CONNECTION %(dsn)s PUBLICATION {{name}} WITH (slot_name = %(slot)s,
+    create_slot = false, copy_data = false, enabled = false, disable_on_error = true, streaming = off,
+    password_required = false);
+ALTER SUBSCRIPTION {SUBSCRIBER} OWNER TO {SUBSCRIBER}
 """
-"""The owner is the loader, so that the apply worker is not a superuser. The worker normally acts as each table's
-owner, which fails for a table with FORCE ROW LEVEL SECURITY; `run_as_owner` then makes it act as the loader."""
+"""The apply worker changes each table as that table's owner, in a mode in which no function can change the role."""
 SUBSCRIPTION = f"""
 SELECT subenabled, subconninfo FROM pg_subscription JOIN pg_database d ON d.oid = subdbid
-WHERE subname = '{LOADER}' AND datname = current_database()
+WHERE subname = '{SUBSCRIBER}' AND datname = current_database()
+"""
+FORCED = """
+SELECT nspname, relname FROM pg_class JOIN pg_namespace n ON n.oid = relnamespace WHERE relforcerowsecurity
 """
 CONNECTABLE = "SELECT datname FROM pg_database WHERE datname = ANY (%s) AND datconnlimit <> -2"
 """The limit -2 marks a database whose DROP DATABASE was interrupted."""
@@ -47,37 +54,52 @@ class Target:
 
     run: Path
     port: int
-    loader_password: str = field(default_factory=lambda: secrets.token_hex(24), repr=False)
 
-    def dsn(self, database: str, user: str = LOADER, synchronous_commit: str = "local") -> str:
-        """Return a connection string without the password."""
-        pinned = PINNED_PARAMETERS if user == LOADER else SUPERUSER_PARAMETERS
+    @cached_property
+    def loader(self) -> Loader:
+        """The role that makes the initial copy."""
+        return Loader(self.run, self.port, "kube_flask.loader.move")
+
+    @cached_property
+    def _reader(self) -> Loader:
+        return Loader(self.run, self.port, "kube_flask.loader.move.reader")
+
+    def _dsn(self, database: str, synchronous_commit: str = "local") -> str:
+        # The short deadlock_timeout cancels an autovacuum that is in the way of the switch.
+        more = {"synchronous_commit": synchronous_commit, "deadlock_timeout": "10ms"}
         return make_dsn(
             host=str(self.run),
             port=self.port,
-            user=user,
+            user="postgres",
             dbname=database,
-            application_name=LOADER,
+            application_name=SUBSCRIBER,
             connect_timeout=LOGIN_S,
-            options=options(pinned | VALUE_FORMATS, synchronous_commit=synchronous_commit),
+            options=options(SUPERUSER_PARAMETERS | VALUE_FORMATS, **more),
         )
 
     def admin(self, scope: Scope, database: str = HOME, synchronous_commit: str = "local") -> Session:
         """Open a superuser's session, which must not query users' tables."""
-        return scope.connect(self.dsn(database, "postgres", synchronous_commit))
+        return scope.connect(self._dsn(database, synchronous_commit))
 
-    def loader(self, scope: Scope, database: str) -> Session:
-        """Open a session for reading and writing users' tables."""
-        return scope.connect(self.dsn(database), self.loader_password)
+    def reader(self, scope: Scope, database: str) -> Session:
+        """Open a session for reading users' tables and setting their sequences."""
+        dsn = self._reader.dsn(database, row_security="off", synchronous_commit="local", **VALUE_FORMATS)
+        return scope.connect(dsn, self._reader.password)
+
+    def dump(self, scope: Scope, database: str, move: str) -> schema_dump.Entries:
+        """Dump the schema. pg_dump reads only the catalog for that."""
+        return schema_dump.dump(scope, self._dsn(database), "", move)
+
+    def session_values(self, scope: Scope, database: str) -> dict[str, str]:
+        """Return the parameters that change results, as a new session has them."""
+        session = scope.connect(make_dsn(self._reader.dsn(database), options=""), self._reader.password)
+        values = parameters.session_values(session)
+        scope.close(session)
+        return values
 
     def existing(self, scope: Scope, databases: Iterable[str]) -> list[str]:
         """Return those of the databases that exist."""
         return self.admin(scope).column(CONNECTABLE, (list(databases),))
-
-    def first_object(self, scope: Scope, database: str) -> str:
-        """Return the description of one object that a user has created, or "" if the database is empty."""
-        objects = catalog.read_schema(self.admin(scope, database))
-        return max((one for one in objects if not one.startswith("extension ")), default="")
 
     def open_roles(self, scope: Scope, roles: Collection[str]) -> list[str]:
         """Return those of the roles that can log in."""
@@ -92,37 +114,44 @@ class Target:
                 admin.run("ALTER ROLE {} NOLOGIN", role)
             admin.rows(TERMINATE, (opened,))
 
-    def create_loader(self, scope: Scope, roles: Collection[str]) -> None:
-        """Create the loader, with the privileges of the applications' roles."""
+    def create_roles(self, scope: Scope, roles: Collection[str]) -> None:
+        """Create the reader and the subscriptions' owner. An apply worker needs LOGIN, but no client can use it."""
         admin = self.admin(scope)
-        verifier = encrypt_password(self.loader_password, LOADER, admin.connection, "scram-sha-256")
-        admin.rows(f"CREATE ROLE {LOADER} LOGIN BYPASSRLS PASSWORD %s", (verifier,))
+        admin.rows(f"CREATE ROLE {SUBSCRIBER} LOGIN CONNECTION LIMIT 0")
         for role in roles:
-            admin.run("GRANT {} TO {}", role, LOADER)
+            admin.run("GRANT {} TO {}", role, SUBSCRIBER)
         # The apply worker takes its parameters from the role.
         for name, value in (NO_TIMEOUTS | VALUE_FORMATS).items():
-            admin.rows(f"ALTER ROLE {LOADER} SET {name} = %s", (value,))
+            admin.rows(f"ALTER ROLE {SUBSCRIBER} SET {name} = %s", (value,))
+        self._reader.create(admin, READER_S)
+        admin.run("ALTER ROLE {} BYPASSRLS", self._reader.role)
 
-    def subscribe(
-        self, scope: Scope, source: Source, ours: str, theirs: str, slot: str, *, bypass: bool
-    ) -> None:
-        """Stream the changes from an existing slot. `bypass` is for tables that force row-level security."""
+    def let_read(self, admin: Session, tables: Collection[Table], sequences: Iterable[str]) -> None:
+        """Give the reader the privileges that it needs in the session's database, and no others."""
+        role = quoted(self._reader.role)
+        admin.run("GRANT CONNECT ON DATABASE {} TO {}", admin.connection.info.dbname, self._reader.role)
+        for table in tables:
+            admin.rows(f"GRANT SELECT ON {table.sql} TO {role}")
+        for sequence in sequences:
+            admin.rows(f"GRANT SELECT, UPDATE ON SEQUENCE {sequence} TO {role}")
+        for schema in admin.column(CLOSED_SCHEMAS, (self._reader.role,)):
+            admin.run("GRANT USAGE ON SCHEMA {} TO {}", schema, self._reader.role)
+
+    def subscribe(self, scope: Scope, source: Source, ours: str, theirs: str, slot: str) -> None:
+        """Stream the changes from an existing slot. The worker would skip a table that is added after ENABLE."""
         admin = self.admin(scope, ours)
-        admin.run(f"CREATE SCHEMA {{0}} AUTHORIZATION {{1}}; {MARKS}", source.name, LOADER)
-        admin.run("ALTER TABLE {}.mark OWNER TO {}", source.name, LOADER)
-        values = {"dsn": self._conninfo(source, theirs), "slot": slot, "bypass": bypass}
-        admin.rows(SUBSCRIBE.format(name=source.name), values)
-        admin.rows(f"ALTER SUBSCRIPTION {LOADER} ENABLE")
-        admin.rows(f"ALTER SUBSCRIPTION {LOADER} REFRESH PUBLICATION WITH (copy_data = false)")
+        admin.rows(SUBSCRIBE.format(name=source.name), {"dsn": self._conninfo(source, theirs), "slot": slot})
+        admin.rows(f"ALTER SUBSCRIPTION {SUBSCRIBER} ENABLE")
+        scope.close(admin)
 
     def resume_subscription(self, scope: Scope, source: Source, ours: str, theirs: str) -> bool:
         """Point the subscription at the source's present address. Return whether an error had disabled it."""
         admin, conninfo = self.admin(scope, ours), self._conninfo(source, theirs)
         [(is_enabled, present)] = admin.rows(SUBSCRIPTION)
         if present != conninfo:
-            admin.rows(f"ALTER SUBSCRIPTION {LOADER} CONNECTION %s", (conninfo,))
+            admin.rows(f"ALTER SUBSCRIPTION {SUBSCRIBER} CONNECTION %s", (conninfo,))
         if not is_enabled:
-            admin.rows(f"ALTER SUBSCRIPTION {LOADER} ENABLE")
+            admin.rows(f"ALTER SUBSCRIPTION {SUBSCRIBER} ENABLE")
         return not is_enabled
 
     def _conninfo(self, source: Source, database: str) -> str:
@@ -146,9 +175,9 @@ class Target:
         for database in self.existing(scope, databases):
             admin = self.admin(scope, database)
             if admin.rows(SUBSCRIPTION):
-                admin.rows(f"ALTER SUBSCRIPTION {LOADER} DISABLE")
-                admin.rows(f"ALTER SUBSCRIPTION {LOADER} SET (slot_name = NONE)")
-                admin.rows(f"DROP SUBSCRIPTION {LOADER}")
+                admin.rows(f"ALTER SUBSCRIPTION {SUBSCRIBER} DISABLE")
+                admin.rows(f"ALTER SUBSCRIPTION {SUBSCRIBER} SET (slot_name = NONE)")
+                admin.rows(f"DROP SUBSCRIPTION {SUBSCRIBER}")
         self.remove_password()
 
     def drop_databases(self, scope: Scope, databases: Iterable[str]) -> None:
@@ -158,15 +187,26 @@ class Target:
             admin.run("DROP DATABASE IF EXISTS {} WITH (FORCE)", database)
             admin.rows(FORGET_DATABASE, (database,))
 
-    def drop_loader(self, scope: Scope, name: str, databases: Iterable[str]) -> None:
-        """Drop the loader and the schema `name` with its marks."""
+    def drop_roles(self, scope: Scope, name: str, databases: Iterable[str]) -> None:
+        """Drop the move's roles, with their privileges in these databases."""
         admin = self.admin(scope)
-        admin.rows(TERMINATE, ([LOADER],))
+        admin.rows(TERMINATE, ([SUBSCRIBER],))
+        for role in (self.loader, self._reader):
+            role.lock_out(admin)
         for database in self.existing(scope, databases):
-            self.admin(scope, database).run("DROP SCHEMA IF EXISTS {} CASCADE", name)
-        admin.run("DROP ROLE IF EXISTS {}", LOADER)
+            inside = self.admin(scope, database)
+            # A move that an earlier release began has a table of marks in this schema.
+            inside.run("DROP SCHEMA IF EXISTS {} CASCADE", name)
+            self._reader.release(inside)
+        admin.run("DROP ROLE IF EXISTS {}, {}, {}", SUBSCRIBER, self.loader.role, self._reader.role)
 
 
-def read_mark(loader: Session, name: str) -> int:
-    """Return the last mark that has arrived from the source."""
-    return int(loader.column(f"SELECT at_ms FROM {name}.mark")[0])
+def force_row_security(admin: Session, tables: Iterable[Table], *, forced: bool) -> None:
+    """Turn FORCE ROW LEVEL SECURITY on or off for the tables that have it on the source.
+
+    It is off until the switch, because the apply worker acts as the owner and refuses a table whose policies apply.
+    """
+    if names := {(table.schema, table.name) for table in tables if table.forces_row_security}:
+        present = set(admin.rows(FORCED))
+        for name in names - present if forced else names & present:
+            admin.rows(f"ALTER TABLE ONLY {quoted(*name)} {'' if forced else 'NO '}FORCE ROW LEVEL SECURITY")

@@ -54,7 +54,13 @@ def test_a_mistake_is_explained_without_repeating_a_password(sets: list[str], me
 
 @pytest.mark.parametrize(
     "host",
-    ["postgres", "postgres.db", "old.web,Postgres.db.svc.cluster.local.", "postgres-0.postgres", "pgpool.db.svc"],
+    [
+        "postgres",
+        "postgres.db",
+        "old.web,Postgres.db.svc.cluster.local.",
+        "postgres-0.postgres",
+        "pgpool.db.svc",
+    ],
 )
 def test_the_source_cannot_be_one_of_our_services(host: str) -> None:
     sets = [*VALID, "namespace=db", f"move.from=host={host} user=postgres"]

@@ -1,24 +1,32 @@
 import os
 import shutil
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 
 from ha.base.atomic_file import put
 from ha.base.settings import Settings
+from ha.loader import login
 from ha.move import target
 from ha.move.tests.servers import USER, Move, server
 from ha.postgres import platform_sessions
 from ha.tests.local_postgres import BINARIES
 
 SUBSCRIBE_BEFORE_16 = (
-    f"CREATE SUBSCRIPTION {target.LOADER} CONNECTION %(dsn)s PUBLICATION {{name}}"
-    " WITH (connect = false, slot_name = %(slot)s, disable_on_error = true)"
+    f"CREATE SUBSCRIPTION {target.SUBSCRIBER} CONNECTION %(dsn)s PUBLICATION {{name}}"
+    " WITH (slot_name = %(slot)s, create_slot = false, copy_data = false, enabled = false, disable_on_error = true)"
 )
 
 
 @pytest.fixture
-def move(settings: Settings, monkeypatch: pytest.MonkeyPatch) -> Iterator[Move]:
+def source_data() -> Path | None:
+    """The data directory that the source starts from, if it is not a new one."""
+    return None
+
+
+@pytest.fixture
+def move(settings: Settings, monkeypatch: pytest.MonkeyPatch, source_data: Path | None) -> Iterator[Move]:
     """A move between two new servers. The installed PostgreSQL may be older than any real target."""
     if not BINARIES:
         pytest.skip("PostgreSQL is not installed under /usr/lib/postgresql")
@@ -28,7 +36,7 @@ def move(settings: Settings, monkeypatch: pytest.MonkeyPatch) -> Iterator[Move]:
         if USER:
             shutil.chown(file, USER)
 
-    with server("SOURCE") as there, server("TARGET") as here:
+    with server("SOURCE", copy_of=source_data) as there, server("TARGET") as here:
         monkeypatch.setenv("PATH", f"{here.programs}{os.pathsep}{os.environ['PATH']}")
         monkeypatch.setattr(target, "put", put_for_server)
         if here.major < 17:
@@ -37,7 +45,7 @@ def move(settings: Settings, monkeypatch: pytest.MonkeyPatch) -> Iterator[Move]:
                 older = {
                     key: value for key, value in known if key not in ("transaction_timeout", "event_triggers")
                 }
-                monkeypatch.setattr(target, name, older)
+                monkeypatch.setattr(login if name == "PINNED_PARAMETERS" else target, name, older)
         if here.major < 16:
             monkeypatch.setattr(target, "SUBSCRIBE", SUBSCRIBE_BEFORE_16)
         made = Move(settings, there, here)

@@ -138,8 +138,6 @@ def _template(programs: Path) -> Path:
     atexit.register(shutil.rmtree, folder)
     options = "--no-sync", "--locale=C.UTF-8", "--username=postgres", "--auth-local=trust", "--auth-host=md5"
     Server(programs, folder, 0).run("initdb", f"--pgdata={folder}/data", *options)
-    with (folder / "data" / "postgresql.conf").open("a") as conf:
-        conf.write(PARAMETERS)
     return folder / "data"
 
 
@@ -151,8 +149,8 @@ def _new_folder() -> Path:
 
 
 @contextmanager
-def server(side: str, standby_of: Server | None = None) -> Iterator[Server]:
-    """Run a new server for the SOURCE or the TARGET."""
+def server(side: str, standby_of: Server | None = None, copy_of: Path | None = None) -> Iterator[Server]:
+    """Run a new server for the SOURCE or the TARGET. `copy_of` is a data directory to start from."""
     folder = _new_folder()
     with socket.socket() as listener:
         listener.bind(("127.0.0.1", 0))
@@ -164,7 +162,11 @@ def server(side: str, standby_of: Server | None = None) -> Iterator[Server]:
             where = f"--host={standby_of.folder}", f"--port={standby_of.port}", "--username=postgres"
             made.run("pg_basebackup", data, *where, "--write-recovery-conf", "--checkpoint=fast", "--no-sync")
         else:
-            subprocess.run(["cp", "--archive", _template(made.programs), folder / "data"], check=True)
+            subprocess.run(
+                ["cp", "--archive", copy_of or _template(made.programs), folder / "data"], check=True
+            )
+            with (folder / "data" / "postgresql.conf").open("a") as conf:
+                conf.write(PARAMETERS)
         made.start()
         yield made
     finally:
@@ -246,7 +248,15 @@ class Move:
 
     def until_ready(self) -> dict[str, Any]:
         """Run steps until the switch is possible."""
-        return self.run_until(lambda status: status["ready"])
+        status = self.run_until(lambda status: status["ready"] or status["differences"])
+        assert status["ready"], status
+        return status
+
+    def blockers(self) -> str:
+        """Run steps until the checks have refused the source, and return their messages."""
+        status = self.run_until(lambda status: status["source"] and (status["blockers"] or status["step"]))
+        assert status["phase"] == "checking", status
+        return "\n".join(status["blockers"])
 
     def switch(self) -> dict[str, Any]:
         """Switch, and run steps until the move has finished."""

@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from ha.databases.declared import Database, Declared, Role
-from ha.move import switch
+from ha.move import schema_dump, source, switch
 from ha.move.checks import DatabaseFacts, RoleFacts, ServerFacts, findings
 from ha.move.compare import differs_while_written
 from ha.move.initial_copy import loadable
@@ -84,7 +84,16 @@ def test_only_a_recent_failover_of_the_source_closes_it_again(timeline, now, clo
         ({"roles": {"shop": RoleFacts(groups=["pg_read_all_data"])}}, "roles.shop.in", True),
         ({"roles": {"shop": RoleFacts(groups=["rds_iam"])}}, "roles.shop.in", False),
         ({"roles": {"shop": RoleFacts(other_databases=["blog"])}}, "out of these databases", False),
-        ({"roles": {"job": RoleFacts(groups=["pg_write_all_data"])}}, "could still write", True),
+        ({"roles": {"shop": RoleFacts(attributes=["BYPASSRLS"])}}, "ALTER ROLE shop BYPASSRLS", False),
+        ({"roles": {"shop": RoleFacts(inherits_only_here=["report"])}}, "WITH INHERIT FALSE", True),
+        ({"roles": {}}, "If the application logs in as postgres", True),
+        ({"is_bitnami": True}, "probes", False),
+        ({"databases": {"shop": DatabaseFacts(open_writers=["job"])}}, "could still write", True),
+        (
+            {"databases": {"shop": DatabaseFacts(ctype="C.UTF-8", target_ctype="C")}},
+            "locale to C.UTF-8",
+            True,
+        ),
     ],
 )
 def test_each_trap_gives_one_finding(changes, text, blocks):
@@ -111,11 +120,9 @@ def test_entries_that_need_a_superuser_are_not_loaded():
 2; 3079 16386 EXTENSION - pg_trgm
 3; 0 0 COMMENT - EXTENSION pg_trgm
 4; 1259 16390 TABLE public EXTENSION shop
-5; 826 16400 DEFAULT ACL - DEFAULT PRIVILEGES FOR TABLES postgres
-6; 826 16401 DEFAULT ACL - DEFAULT PRIVILEGES FOR TABLES shop
 7; 3466 16402 EVENT TRIGGER - audit postgres
 """
-    assert loadable(listing, ["shop"]) == ["4", "6"]
+    assert loadable(listing) == ["4"]
 
 
 @pytest.mark.parametrize(
@@ -155,3 +162,42 @@ def test_a_pipeline_fails_if_its_first_program_does():
 def test_the_time_limit_kills_a_program():
     with Scope(0.05) as scope, pytest.raises(MoveError, match="interrupted"):
         scope.run(Program(["sleep", "30"]))
+
+
+def test_a_missing_slot_limit_can_be_waived():
+    [found] = findings(replace(FACTS, limits_slots=False), DECLARED, ["shop"], allow_unlimited_slot=True)
+    assert not found.blocks
+
+
+@pytest.mark.parametrize(
+    ("host", "asked"),
+    [
+        ("old.prod", ["old.prod.svc.cluster.local.", "old.prod"]),
+        ("old.prod.svc", ["old.prod.svc.cluster.local.", "old.prod.svc"]),
+        ("old.prod.svc.cluster.local", ["old.prod.svc.cluster.local"]),
+        ("db.example.", ["db.example."]),
+        ("old", ["old"]),
+        ("192.0.2.1", ["192.0.2.1"]),
+    ],
+)
+def test_a_service_is_looked_up_before_a_public_name(host, asked, monkeypatch):
+    names = []
+    monkeypatch.setattr(source, "_addresses", lambda name: names.append(name) or [])
+    with Scope() as scope, pytest.raises(MoveError, match="no host"):
+        source.locate(scope, source.Source("move", "postgres", ""), [host], "shop", "svc.cluster.local")
+    assert names == asked
+
+
+@pytest.mark.parametrize(
+    ("loaded", "target", "lines"),
+    [
+        ({"view v": ["a"]}, {"view v": ["a"]}, []),
+        ({"view v": ["b"]}, {"view v": ["b"]}, []),
+        ({"view v": ["a"]}, {"view v": ["b"]}, ["the definition of view v differs"]),
+        ({}, {}, ["the target lacks view v"]),
+        ({"view w": ["a"]}, {"view v": ["a"], "view w": ["a"]}, ["only the target has view w"]),
+        ({"extension e": ["a"]}, {"view v": ["a"], "extension e": ["a"]}, []),
+    ],
+)
+def test_a_definition_may_differ_only_as_it_did_directly_after_the_load(loaded, target, lines):
+    assert schema_dump.differences({"view v": ["a"]}, target, loaded) == lines

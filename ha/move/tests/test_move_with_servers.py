@@ -2,7 +2,6 @@
 
 import logging
 import os
-import re
 import signal
 import threading
 from contextlib import closing, contextmanager
@@ -229,7 +228,7 @@ def test_stop_undoes_both_sides_and_start_begins_again(ready):
         ("UPDATE ledger SET note = 'wrong' WHERE id = 2", "the rows of public.ledger differ"),
         # The writer updates this row all the time.
         ("DELETE FROM ledger WHERE id = 1", "the rows of public.ledger differ"),
-        ("ALTER TABLE ledger ADD more int", "only the target has column public.ledger.more integer"),
+        ("ALTER TABLE ledger ADD more int", "the definition of table ledger in public differs"),
     ],
 )
 def test_a_difference_is_found_under_a_writer_and_blocks_the_switch(ready, damage, found):
@@ -409,22 +408,3 @@ def test_a_restored_backup_does_not_touch_the_source(ready):
     ready.epoch, ready.lineage = 2, "restored"
     assert "from a backup" in ready.tick()["blockers"][0]
     assert (ready.source.sql(LEFTOVERS), ready.mover.route()) == (before, {})
-
-
-def test_no_superuser_runs_a_users_code(move):
-    move.source.sql("""
-        SET ROLE shop;
-        CREATE FUNCTION planted() RETURNS int LANGUAGE plpgsql IMMUTABLE
-            AS $$BEGIN RAISE WARNING 'planted for %', session_user; RETURN 1; END$$;
-        CREATE TABLE items (a int PRIMARY KEY CHECK (a >= public.planted()));
-        CREATE INDEX ON items ((a + planted())) WHERE a >= planted();
-        CREATE MATERIALIZED VIEW one AS SELECT planted(); INSERT INTO items VALUES (1)""")
-    known = len(move.source.log)
-    move.until_ready()
-    if move.target.major >= 16:
-        with closing(move.source.log_in()) as session:
-            rows(session, "INSERT INTO items VALUES (2)")
-    assert move.switch()["equal"]
-    callers = set(re.findall(r"WARNING: +planted for (\w+)", move.source.log[known:] + move.target.log))
-    assert "kube_flask_move" in callers
-    assert "postgres" not in callers

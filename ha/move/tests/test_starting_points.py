@@ -1,0 +1,70 @@
+"""Moves that start from Bitnami's defaults, or from what the previous release has left."""
+
+import re
+from contextlib import closing
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from ha.move.state import State
+from ha.move.tests.servers import PASSWORDS, rows
+from ha.move.tests.test_move_with_servers import LEDGER, LEFTOVERS, ids
+
+pytestmark = pytest.mark.full
+
+PAGE = Path(__file__).parents[3] / "docs" / "how-to" / "move.md"
+NAME = "kube_flask_move_0a1b2c3d"
+MARKS = f"CREATE SCHEMA {NAME}; CREATE TABLE {NAME}.mark (one boolean PRIMARY KEY, at_ms bigint NOT NULL)"
+
+
+def own_role_statements():
+    section = PAGE.read_text().partition("## If the application logs in as postgres")[2]
+    script = re.search("```sql\n(.*?)```", section, re.DOTALL)[1]
+    return script.replace("choose one", PASSWORDS["shop"]).split("\n", 2)
+
+
+def test_the_manuals_sql_prepares_an_application_that_logs_in_as_postgres(move):
+    move.source.sql("DROP DATABASE shop", "postgres")
+    move.source.sql(
+        """DROP ROLE shop, report; CREATE EXTENSION pg_trgm; CREATE SCHEMA app; CREATE TYPE app.mood AS ENUM ('ok');
+        CREATE TYPE pair AS (a int); CREATE DOMAIN amount AS int; CREATE SEQUENCE invoice;
+        CREATE TABLE ledger (id serial PRIMARY KEY, n int GENERATED ALWAYS AS IDENTITY, how app.mood);
+        CREATE TABLE parts (id int PRIMARY KEY) PARTITION BY LIST (id); CREATE TABLE part PARTITION OF parts DEFAULT;
+        CREATE VIEW app.v AS TABLE ledger; CREATE FUNCTION f() RETURNS int LANGUAGE sql AS 'SELECT 1'""",
+        "postgres",
+    )
+    move.config["databases"] = {"shop": "postgres"}
+    assert "If the application logs in as postgres" in move.blockers()
+    for statement in own_role_statements():
+        move.source.sql(statement, "postgres")
+    assert not [note for note in move.until_ready()["notes"] if "becomes the owner" in note]
+    with closing(move.source.log_in(database="postgres")) as session:
+        rows(session, "INSERT INTO app.v (how) VALUES ('ok'); INSERT INTO parts VALUES (nextval('invoice'))")
+    assert move.switch()["equal"]
+    assert ids(move.target) == {1}
+
+
+@pytest.mark.parametrize("phase", ["following", "switching", "switched"])
+def test_a_move_of_the_previous_release_is_finished_or_copied_again(move, phase):
+    closed = [] if phase == "following" else list(PASSWORDS)
+    move.source.sql(f"""{LEDGER}; RESET ROLE; {MARKS}; CREATE PUBLICATION {NAME} FOR TABLE {NAME}.mark, ledger;
+        CREATE ROLE {NAME} LOGIN BYPASSRLS IN ROLE shop; GRANT CONNECT ON DATABASE shop TO {NAME};
+        {"".join(f"ALTER ROLE {role} NOLOGIN;" for role in closed)}""")
+    move.source.sql(f"SELECT pg_create_logical_replication_slot('{NAME}_1_0', 'pgoutput')")
+    move.tick()
+    move.target.sql(f"""{LEDGER}; RESET ROLE; CREATE ROLE kube_flask_move LOGIN BYPASSRLS IN ROLE shop, report;
+        {MARKS}; ALTER SCHEMA {NAME} OWNER TO kube_flask_move; ALTER TABLE {NAME}.mark OWNER TO kube_flask_move;
+        CREATE SUBSCRIPTION kube_flask_move CONNECTION '' PUBLICATION {NAME} WITH (connect = false)""")
+    if phase != "switched":
+        move.target.sql("ALTER ROLE shop NOLOGIN; ALTER ROLE report NOLOGIN")
+    state = State(NAME, {"shop": "shop"}, phase, "first", "127.0.0.1", sorted(PASSWORDS), closed, 1)
+    move.context.save(replace(state, is_loaded=True, is_published=True))
+    move.epoch += 1
+    if phase == "switched":
+        move.run_until(lambda status: status["finished"])
+    else:
+        move.until_ready()
+        assert move.switch()["equal"]
+    assert (move.source.is_open, move.target.is_open, ids(move.target)) == (False, True, {1})
+    assert move.source.sql(LEFTOVERS) == move.target.sql(LEFTOVERS) == []
