@@ -99,7 +99,8 @@ class Switch:
         closed = source_fence.login_roles(self._admin, roles)
         if not closed:
             raise MoveError("none of the declared roles can log in to the source")
-        self._require_unchanged(closed)
+        self._require_no_writers(closed)
+        self._require_same_schema()
         return closed
 
     def freeze_source(self, closed: Collection[str]) -> None:
@@ -108,9 +109,12 @@ class Switch:
         self._announce("source closed")
         source_fence.terminate(self._scope, self._admin, closed, self._databases)
         source_fence.await_standbys(self._scope, self._admin)
-        self._require_unchanged(closed)
+        self._require_no_writers(closed)
         self._announce("sessions terminated")
-        self._await_marks()
+        marks = [write_mark(one.there, self._name) for one in self._sessions]
+        # The marks travel meanwhile.
+        self._require_same_schema()
+        self._await_marks(marks)
         self._announce("changes arrived")
         for database, _, here, readers in self._sessions:
             force_row_security(here, database.tables, forced=True)
@@ -119,18 +123,20 @@ class Switch:
                 reader.rows(SNAPSHOT)
         self._announce("sequences copied")
 
-    def _await_marks(self) -> None:
-        marks = [(one, write_mark(one.there, self._name)) for one in self._sessions]
-        for (database, there, here, _), mark in marks:
+    def _await_marks(self, marks: Sequence[int]) -> None:
+        for (database, there, here, _), mark in zip(self._sessions, marks, strict=True):
             if not arrives(self._scope, there, here, self._name, database.slot, mark, ARRIVAL_S):
                 raise MoveError(f"the source's last changes did not arrive within {ARRIVAL_S:g} s")
 
-    def _require_unchanged(self, closed: Collection[str]) -> None:
+    def _require_no_writers(self, closed: Collection[str]) -> None:
         for database, there, _, _ in self._sessions:
             if writers := source_fence.other_writers(there, self._name, closed):
                 raise MoveError(
                     f"these could still write to {database.theirs}; end them first: {', '.join(writers)}"
                 )
+
+    def _require_same_schema(self) -> None:
+        for database, there, _, _ in self._sessions:
             if change := database.schema_change(there, there.column("EXECUTE digest")[0]):
                 raise MoveError(change)
 
