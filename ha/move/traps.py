@@ -129,6 +129,14 @@ TRAPS = {
         "the replica identity of {0} has a generated column, which is not replicated. Give it a unique index on other"
         " columns, and run on the source: ALTER TABLE {0} REPLICA IDENTITY USING INDEX followed by that index",
     ),
+    "ambiguous procedure": Trap(
+        f"""SELECT format('%s(%s)', p.oid::regproc, pg_get_function_identity_arguments(p.oid)) FROM pg_proc p
+        WHERE prokind = 'p' AND {USER_OBJECT.format("p", "pronamespace")} AND EXISTS (
+            SELECT FROM pg_proc o WHERE (o.proname, o.pronamespace) = (p.proname, p.pronamespace) AND o.oid <> p.oid
+            AND array_to_string(o.proargtypes, ' ') = array_to_string(p.proallargtypes, ' '))""",
+        "the procedure {0} differs from another routine only by OUT parameters, so the move cannot set their owners."
+        " Rename it",
+    ),
     "consumer": Trap(
         """SELECT slot_name::text FROM pg_replication_slots
         WHERE database = current_database() AND slot_name !~ '^kube_flask_move_'""",

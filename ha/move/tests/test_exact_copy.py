@@ -208,7 +208,11 @@ def test_what_only_a_superuser_can_create_is_refused_by_name(move):
         CREATE FUNCTION quiet() RETURNS int SET log_statement = none LANGUAGE sql AS 'SELECT 1';
         CREATE TYPE mood AS ENUM ('ok'); CREATE CAST (varchar AS mood) WITH INOUT;
         SET ROLE shop; CREATE TABLE derived (a int, b int GENERATED ALWAYS AS (a) STORED PRIMARY KEY)""")
+    if move.source.major >= 14:
+        move.source.sql("""CREATE PROCEDURE twin(OUT a int, b int) LANGUAGE sql AS 'SELECT 1';
+            CREATE PROCEDURE twin(a int, b int) LANGUAGE sql AS '';""")
     blockers = move.blockers()
+    assert ("public.twin(OUT a integer" in blockers) == (move.source.major >= 14)
     for name in ("cast from character varying to uuid", "public.tight()", "public.quiet()", "public.derived"):
         assert name in blockers
     assert "mood" not in blockers

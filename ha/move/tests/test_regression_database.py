@@ -21,6 +21,7 @@ pytestmark = [pytest.mark.full, pytest.mark.skipif(not DATA, reason="MOVE_REGRES
 
 REMEDIES = {
     "superuser object": "DROP {} CASCADE",
+    "ambiguous procedure": "DROP PROCEDURE {}",
     "large objects": "SELECT lo_unlink(oid) FROM pg_largeobject_metadata",
     "unlogged": "DROP TABLE {} CASCADE",
     "generated key": "DROP TABLE {} CASCADE",
@@ -66,4 +67,3 @@ def test_the_regression_database_arrives_equal(move, monkeypatch):
     assert status["tables"] > 300
     monkeypatch.setattr("ha.move.commands.fits_verifier", lambda *_: True)
     assert move.switch()["equal"]
-    print(status)

@@ -31,6 +31,7 @@ def test_the_manuals_sql_prepares_an_application_that_logs_in_as_postgres(move):
         CREATE TYPE pair AS (a int); CREATE DOMAIN amount AS int; CREATE SEQUENCE invoice;
         CREATE TABLE ledger (id serial PRIMARY KEY, n int GENERATED ALWAYS AS IDENTITY, how app.mood);
         CREATE TABLE parts (id int PRIMARY KEY) PARTITION BY LIST (id); CREATE TABLE part PARTITION OF parts DEFAULT;
+        CREATE PROCEDURE p(a int) LANGUAGE sql AS '';
         CREATE VIEW app.v AS TABLE ledger; CREATE FUNCTION f() RETURNS int LANGUAGE sql AS 'SELECT 1'""",
         "postgres",
     )
