@@ -22,7 +22,7 @@ from cluster.shell import Shell
 from e2e.support.other_deployment import OtherDeployment
 from e2e.support.upgraded_deployment import NEW, OLD, PooledWriters, UpgradedDeployment, expected_wait_s
 from e2e.support.waiting import eventually
-from ha.upgrade.checks import ICU_VERSION
+from ha.upgrade.remaining_tasks import ICU_VERSION
 
 pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
 
@@ -36,9 +36,13 @@ DATA = (
     "INSERT INTO still (note, place) SELECT repeat(md5(i::text), i % 200), ARRAY[i, 1] FROM generate_series(1, 2000) i",
     "CREATE INDEX ON still USING hnsw (place vector_l2_ops)",
     'CREATE INDEX sorted_by_icu ON still (left(note, 9) COLLATE "en-x-icu")',
+    "CREATE TABLE words AS SELECT U&'\\0264a' COLLATE pg_c_utf8 AS word",
+    "CREATE INDEX in_new_unicode ON words (upper(word))",
     "CREATE UNLOGGED TABLE cache (id serial PRIMARY KEY)",
     "SELECT lo_from_bytea(4242, 'a large object')",
 )
+REBUILD = "REINDEX INDEX CONCURRENTLY public.in_new_unicode"
+"""The indexed letter has an upper case only in the Unicode version of PostgreSQL 18."""
 CHANGE = "UPDATE still SET note = clock_timestamp() WHERE id % 7 = 0"
 """No later write touches this table, so a standby that was linked too early would differ for good."""
 CONTENT = "SELECT md5(string_agg(still::text, '' ORDER BY id)), lo_get(4242), current_setting('work_mem') FROM still"
@@ -181,6 +185,9 @@ def test_an_upgrade_then_a_failover_and_restores_of_both_versions(platform):
     needs_reindex = platform.sql("postgres-0", ICU_VERSION) != icu_version
     assert ("REINDEX INDEX CONCURRENTLY public.sorted_by_icu" in output) is needs_reindex
     new_lineage, primary = platform.wait_for_backup(), platform.wait_healthy()[0]["name"]
+    assert "pg_upgrade warns: " in output
+    assert f"To do: in the database shop: {REBUILD}" in output
+    platform.sql(primary, REBUILD)
     assert new_lineage != platform.old_lineage
 
     platform.kill(platform.containers([primary]))

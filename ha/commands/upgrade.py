@@ -42,7 +42,7 @@ def upgrade(
         return _failed("no instance is primary; see `ha status`")
     try:
         plan = _follow(settings, primary, {**waivers, "is_confirmed": False})
-        print(_description(plan))
+        print(*_findings(plan), _description(plan), sep="\n")
         if check:
             print("The check has passed. Next: ha upgrade")
             return 0
@@ -55,6 +55,18 @@ def upgrade(
     # Without a terminal, the typed answer leaves no line break.
     print()
     return _carry_out(settings, primary, plan, waivers)
+
+
+def _findings(plan: Mapping[str, Any]) -> list[str]:
+    """Return the lines about what the upgrade leaves to do. An older agent reports none."""
+    lines = [f"pg_upgrade warns: {warning}" for warning in plan.get("warnings", ())]
+    if notes := plan.get("notes"):
+        lines += [
+            f"PostgreSQL {plan['to']} treats some text differently. "
+            "After the upgrade, searches can miss rows until you have done this:",
+            *(f"  {note}" for note in notes),
+        ]
+    return lines
 
 
 def _description(plan: Mapping[str, Any]) -> str:

@@ -28,20 +28,22 @@ from ha.failover.start_decision import StartStandby
 from ha.failover.switchover import checkpoint_holders, newer_primary
 from ha.postgres.clone import Abandoned
 from ha.postgres.data_directory import read_control
+from ha.postgres.disk_space import disk_space_of
 from ha.postgres.status import epochs_seen, is_confirmed
 from ha.postgres.version import major_of, wanted_major
 from ha.quorum.candidacy import close, start_election
 from ha.quorum.record import NEVER, Epoch, Record
 from ha.quorum.vote import Bound, Facts
-from ha.upgrade import checks
+from ha.upgrade import checks, estimates, remaining_tasks
 from ha.upgrade.catalog_archive import CatalogArchive, Origin
 from ha.upgrade.checks import UpgradeRefused
 from ha.upgrade.last_wal import archive_last_wal
 from ha.upgrade.pg_upgrade import PgUpgrade
 from ha.upgrade.trial_load import trial_load
+from ha.upgrade.untrusted_code import untrusted_code
 from ha.upgrade.work_folder import WorkFolder
 
-__all__ = ["MajorUpgrade", "Request", "expected_wait_s", "time_limit_s"]
+__all__ = ["MajorUpgrade", "Request"]
 
 log = logging.getLogger("ha.upgrade")
 POLL_S = 0.02
@@ -51,19 +53,7 @@ REPLAY_S = 30.0
 STATUS_S = 3.0
 MAKE_WAY_S = 60.0
 """How long a primary without upgraded standbys stays down, so that they abandon their clones and hold an election."""
-MIN_LIMIT_S, LIMIT_FACTOR = 300.0, 10.0
-FIXED_S, LOAD_FACTOR = 6.0, 2.0
 FAILURES = (RuntimeError, psycopg2.Error, OSError, SettingsError)
-
-
-def expected_wait_s(trial_s: float) -> float:
-    """Return how long clients will probably wait, given the duration of the schema's trial load."""
-    return FIXED_S + LOAD_FACTOR * trial_s
-
-
-def time_limit_s(expected_s: float) -> float:
-    """Return how long the primary may be down before the old version continues. A slow disk must fit into it."""
-    return max(MIN_LIMIT_S, LIMIT_FACTOR * expected_s)
 
 
 @dataclass(frozen=True)
@@ -73,6 +63,16 @@ class Request:
     is_confirmed: bool = False
     no_way_back: bool = False
     trust_functions: bool = False
+
+
+@dataclass(frozen=True)
+class Prepared:
+    """The result of the quick checks. `tasks` are for the operator to do after the upgrade."""
+
+    pg_upgrade: PgUpgrade
+    counts: estimates.Counts
+    warnings: list[str]
+    tasks: list[str]
 
 
 class MajorUpgrade:
@@ -127,20 +127,22 @@ class MajorUpgrade:
     def _check(self, request: Request) -> dict[str, Any]:
         """Run all checks, and a trial load of the schema, while the primary serves."""
         self._checked = None
-        self._prepare(request)
+        prepared = self._prepare(request)
         self._step(f"loading the schema into a scratch PostgreSQL {self._new}")
-        expected_s = expected_wait_s(
-            trial_load(self._instance.settings, self._work, self._new, self._why_stop)
-        )
+        settings, counts = self._instance.settings, prepared.counts
+        trial = trial_load(settings, self._work, self._new, counts.large_objects, self._why_stop_writing)
+        expected_s = estimates.expected_wait_s(trial, counts)
         self._checked = self._epoch, expected_s
         return {
             "from": self._old,
             "to": self._new,
             "expected_s": expected_s,
-            "limit_s": time_limit_s(expected_s),
+            "limit_s": estimates.time_limit_s(expected_s),
+            "warnings": prepared.warnings,
+            "notes": prepared.tasks,
         }
 
-    def _prepare(self, request: Request) -> PgUpgrade:
+    def _prepare(self, request: Request) -> Prepared:
         """Run the quick checks, and create the new version's empty data. Raises UpgradeRefused."""
         instance, me = self._instance, self._instance.status()
         self._step("checking the instances, backups and databases")
@@ -148,24 +150,27 @@ class MajorUpgrade:
         self._deadline = time.monotonic() + CHECK_LIMIT_S
         if why := checks.version_problem(self._old, self._new):
             raise UpgradeRefused(why)
+        counts = estimates.count_objects(instance.server)
         self._require(
-            *self._instance_problems(),
+            *self._instance_problems(counts),
             *(() if request.no_way_back else checks.backup_problems(instance.backups.status)),
             *checks.database_problems(instance.server),
-            *(() if request.trust_functions else checks.untrusted_code(instance.server)),
+            *(() if request.trust_functions else untrusted_code(instance.server)),
         )
         self._step("running pg_upgrade --check")
-        pg_upgrade = PgUpgrade(instance.settings, self._work, self._old, self._new, self._why_stop)
+        pg_upgrade = PgUpgrade(instance.settings, self._work, self._old, self._new, self._why_stop_writing)
         pg_upgrade.initialize()
-        pg_upgrade.check()
-        return pg_upgrade
+        warnings = pg_upgrade.check()
+        tasks = remaining_tasks.text_tasks(instance.server, warnings.relations)
+        return Prepared(pg_upgrade, counts, warnings.messages, tasks)
 
-    def _instance_problems(self) -> list[str]:
+    def _instance_problems(self, counts: estimates.Counts) -> list[str]:
         instance = self._instance
         others = [one for one in instance.wanted().instances if one.name != instance.settings.me]
         statuses = {one.name: instance.peers.fetch_status(one, STATUS_S) for one in others}
         scaling = [f"scaling is unfinished: {why}" for why in [instance.resizing.plan.why] if why]
-        return [*checks.instance_problems(instance.status(), statuses, self._new), *scaling]
+        needed = partial(estimates.needed_bytes, counts)
+        return [*checks.instance_problems(instance.status(), statuses, self._new, needed), *scaling]
 
     @staticmethod
     def _require(*problems: str) -> None:
@@ -181,6 +186,10 @@ class MajorUpgrade:
             return newer.why
         return "it has reached its time limit" if time.monotonic() > self._deadline else None
 
+    def _why_stop_writing(self) -> str | None:
+        """Return why a program that writes into the work folder must stop now. It must never fill the volume."""
+        return self._why_stop() or estimates.why_low_on_space(disk_space_of(self._work.root))
+
     def _await(self, is_done: Callable[[], Any]) -> None:
         while not is_done():
             if why := self._why_stop():
@@ -193,18 +202,21 @@ class MajorUpgrade:
         if checked is None or checked[0] != instance.voter.leads:
             raise UpgradeRefused("the primary has changed since the check: run the command again")
         self._checked = None
-        pg_upgrade = self._prepare(request)
+        prepared = self._prepare(request)
         self._step("writing a checkpoint")
         self._work.sync()
-        limit_s, icu_version = time_limit_s(checked[1]), checks.icu_version(instance.server)
+        limit_s, icu_version = (
+            estimates.time_limit_s(checked[1]),
+            remaining_tasks.icu_version(instance.server),
+        )
         try:
             with instance.switchover.prepared():
-                self._require(*self._instance_problems())
+                self._require(*self._instance_problems(prepared.counts))
                 archive = instance.backups.archiving.position
                 self._step("pausing PgBouncer")
                 with instance.switchover.pools.paused(for_s=limit_s), instance.voter.locked():
                     began = time.monotonic()
-                    origin = self._replace_data(pg_upgrade, began + limit_s)
+                    origin = self._replace_data(prepared.pg_upgrade, began + limit_s)
             self._await(self._is_elected)
         finally:
             instance.upgrading_until = 0.0
@@ -212,7 +224,10 @@ class MajorUpgrade:
         self._await_acknowledgement()
         waited_s = time.monotonic() - began
         log.info("decision upgraded to PostgreSQL %d: clients waited %.1f s", self._new, waited_s)
-        notes = self._finish(archive, origin, icu_version)
+        notes = list(dict.fromkeys([*prepared.tasks, *self._finish(archive, origin, icu_version)]))
+        # The operator may have closed the terminal.
+        for note in notes:
+            log.warning("to do after the upgrade: %s", note)
         return {"waited_s": waited_s, "old_lineage": archive.lineage if archive else "", "notes": notes}
 
     def _await_acknowledgement(self) -> None:
@@ -245,7 +260,7 @@ class MajorUpgrade:
                 archive_last_wal, PgBackRest(instance.settings), archive, self._work.old, origin.wal_end
             )
             notes = _attempt(push, f"the backups of PostgreSQL {self._old} lack its last writes")
-        tasks = partial(checks.remaining_tasks, instance.server, icu_version)
+        tasks = partial(remaining_tasks.tasks_after_upgrade, instance.server, icu_version)
         return [*notes, *_attempt(tasks, "check the versions of extensions and ICU collations yourself")]
 
     def _replace_data(self, pg_upgrade: PgUpgrade, deadline: float) -> Origin:

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Any
 
-from ha.postgres.disk_space import MB
+from ha.postgres.disk_space import MB, DiskSpace
 from ha.postgres.server import Server
 from ha.postgres.status import Answers, NodeStatus
 
@@ -13,15 +13,16 @@ __all__ = [
     "UpgradeRefused",
     "backup_problems",
     "database_problems",
-    "icu_version",
+    "databases",
+    "in_each_database",
     "instance_problems",
-    "remaining_tasks",
-    "untrusted_code",
+    "named",
+    "query_catalog",
     "version_problem",
 ]
 
-NEEDED_BYTES = 512 * MB
-"""Free space for the new version's catalogs, their WAL and the archive for the standbys. Tables are not copied."""
+CATALOG_TIMEOUT = "SET statement_timeout = '10min';"
+"""Replaces the agent's usual 10 s, which are too short for millions of objects on a slow disk."""
 MAX_NAMED = 5
 DATABASES = "SELECT datname FROM pg_database WHERE datallowconn AND datconnlimit <> -2 ORDER BY 1"
 UNSUPPORTED = {
@@ -38,38 +39,14 @@ UNSUPPORTED = {
     "SELECT gid FROM pg_prepared_xacts": "prepared transactions are open ({}): commit them or roll them back",
 }
 """Maps a query for names to the error message if it finds any."""
-EVALUATED = """
-WITH expression (class, id, tree) AS (
-    SELECT 'pg_attrdef'::regclass, d.oid, d.adbin::text FROM pg_attrdef d
-    JOIN pg_attribute a ON (a.attrelid, a.attnum) = (d.adrelid, d.adnum) WHERE a.attgenerated <> ''
-    UNION ALL SELECT 'pg_class'::regclass, partrelid, partexprs::text FROM pg_partitioned_table
-    UNION ALL SELECT 'pg_constraint'::regclass, oid, conbin::text FROM pg_constraint WHERE contypid <> 0
-)
-SELECT DISTINCT pg_describe_object(class, id, 0)
-FROM expression, regexp_matches(tree, ':(?:op)?funcid (\\d+)', 'g') AS called (ids)
-JOIN pg_proc f ON f.oid = ids[1]::oid JOIN pg_roles owner ON owner.oid = f.proowner
-WHERE NOT owner.rolsuper AND f.prolang NOT IN (SELECT oid FROM pg_language WHERE lanname IN ('c', 'internal'))
-   OR f.proname ~ '^(query_to_xml.*|ts_stat|ts_rewrite)$'
-"""
-"""Finds the expressions that loading a schema may evaluate, if they call a user's function or run SQL.
-
-These are generated columns, partition keys and domain constraints. Index expressions run as the table's owner.
-"""
-OUTDATED = "SELECT quote_ident(name) FROM pg_available_extensions WHERE installed_version <> default_version"
-
-ICU_VERSION = "SELECT pg_collation_actual_version(oid) FROM pg_collation WHERE collname = 'und-x-icu'"
-ICU_INDEXES = """
-SELECT DISTINCT indexrelid::regclass::text FROM pg_index JOIN pg_collation c ON c.oid = ANY (indcollation)
-WHERE 'i' = CASE collprovider WHEN 'd' THEN (SELECT datlocprovider FROM pg_database WHERE datname = current_database())
-            ELSE collprovider END
-"""
 
 
 class UpgradeRefused(RuntimeError):
     """The upgrade cannot run or has failed, and the old version's data is intact. The message says why."""
 
 
-def _named(names: list[str]) -> str:
+def named(names: list[str]) -> str:
+    """Return the first few names, and the number of the others."""
     more = f" and {len(names) - MAX_NAMED} more" if len(names) > MAX_NAMED else ""
     return ", ".join(names[:MAX_NAMED]) + more
 
@@ -84,7 +61,9 @@ def version_problem(running: int, wanted: int) -> str | None:
     )
 
 
-def instance_problems(me: NodeStatus, others: Answers, wanted: int) -> list[str]:
+def instance_problems(
+    me: NodeStatus, others: Answers, wanted: int, needed_bytes: Callable[[DiskSpace | None], int]
+) -> list[str]:
     """Return why the instances are not ready. `others` are all other instances, read replicas included."""
     if me.leads is None:
         return [f"{me.name} is not the primary"]
@@ -98,8 +77,10 @@ def instance_problems(me: NodeStatus, others: Answers, wanted: int) -> list[str]
             problems.append(f"{name} does not stream from the primary: wait until `ha status` is healthy")
         elif status.corrupt or status.damage or status.paused:
             problems.append(f"{name} has damaged data or has paused its replay: see `ha status`")
-        elif status.free_bytes is not None and status.free_bytes < NEEDED_BYTES:
-            problems.append(f"{name} has less than {NEEDED_BYTES // MB} MB of free space: enlarge its volume")
+        elif status.free_bytes is not None and status.free_bytes < (
+            needed := needed_bytes(status.disk_space)
+        ):
+            problems.append(f"{name} has less than {needed // MB} MB of free space: enlarge its volume")
     return problems
 
 
@@ -119,40 +100,19 @@ def backup_problems(backups: Mapping[str, Any] | None) -> list[str]:
 def database_problems(server: Server) -> list[str]:
     """Return a message for each kind of object that the upgrade does not support. Raises psycopg2.Error."""
     found = {message: [name for (name,) in server.query(query)] for query, message in UNSUPPORTED.items()}
-    return [message.format(_named(names)) for message, names in found.items() if names]
+    return [message.format(named(names)) for message, names in found.items() if names]
 
 
-def _in_each_database(server: Server, query: str) -> list[tuple[str, str]]:
-    names = [name for (name,) in server.query(DATABASES)]
-    return [(name, found) for name in names for (found,) in server.query(query, dbname=name)]
+def databases(server: Server) -> list[str]:
+    """Return the databases that pg_upgrade carries over. Raises psycopg2.Error."""
+    return [name for (name,) in server.query(DATABASES)]
 
 
-def untrusted_code(server: Server) -> list[str]:
-    """Return a message if pg_upgrade would run a user's code, which it does as a superuser. Raises psycopg2.Error."""
-    found = [f"{what} in {database}" for database, what in _in_each_database(server, EVALUATED)]
-    if not found:
-        return []
-    return [
-        f"pg_upgrade could run users' functions as a superuser ({_named(found)}): "
-        "review those functions, then add --trust-functions"
-    ]
+def query_catalog(server: Server, database: str, query: str) -> list[tuple[Any, ...]]:
+    """Run a query that may take long, and return its rows. Raises psycopg2.Error."""
+    return server.query(CATALOG_TIMEOUT + query, dbname=database)
 
 
-def icu_version(server: Server) -> str:
-    """Return the version of the running server's ICU collations. Raises psycopg2.Error."""
-    return "".join(version for (version,) in server.query(ICU_VERSION))
-
-
-def remaining_tasks(server: Server, old_icu_version: str) -> list[str]:
-    """Return the statements that the operator should run after the upgrade. Raises psycopg2.Error.
-
-    Extensions keep their versions. Another ICU may sort differently, and PostgreSQL does not notice that.
-    """
-    statements = {OUTDATED: "ALTER EXTENSION {} UPDATE"}
-    if icu_version(server) != old_icu_version:
-        statements[ICU_INDEXES] = "REINDEX INDEX CONCURRENTLY {}"
-    return [
-        f"in the database {database}: {statement.format(name)}"
-        for query, statement in statements.items()
-        for database, name in _in_each_database(server, query)
-    ]
+def in_each_database(server: Server, query: str) -> list[tuple[Any, ...]]:
+    """Return the query's rows from all databases, each with the database's name first. Raises psycopg2.Error."""
+    return [(name, *row) for name in databases(server) for row in query_catalog(server, name, query)]

@@ -5,7 +5,9 @@ from __future__ import annotations
 import math
 import os
 import re
+import shutil
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass
 from pathlib import Path
 
 from ha.base.process import CommandFailed
@@ -18,7 +20,7 @@ from ha.postgres.version import binaries, program
 from ha.upgrade.checks import UpgradeRefused
 from ha.upgrade.work_folder import WorkFolder
 
-__all__ = ["BESIDE_PRIMARY", "PRIVATE", "PgUpgrade", "explain", "server_options"]
+__all__ = ["BESIDE_PRIMARY", "PRIVATE", "PgUpgrade", "Warnings", "explain", "read_warnings", "server_options"]
 
 PORT = 50432
 MAX_JOBS = 4
@@ -31,6 +33,29 @@ NOT_DURABLE = ("fsync", "full_page_writes", "synchronous_commit")
 """pg_upgrade turns these off on the new server, whose files the caller syncs afterwards."""
 SHELL_SAFE = re.compile(r"[\w.]+=[\w.,/-]*")
 MAX_DETAILS = 10
+OUTPUT = "pg_upgrade_output.d"
+WARNING = re.compile(r" warning\n(.*?)(?=^Checking |^\*Clusters|\Z)", re.MULTILINE | re.DOTALL)
+FILE_REFERENCE = re.compile(r"\s*(?:A list of|Consult the last few lines|Failure, exiting)")
+"""Where pg_upgrade begins to refer to its files, which are deleted with the work folder."""
+
+
+@dataclass(frozen=True)
+class Warnings:
+    """What a successful `pg_upgrade --check` has warned about: its messages, and relation OIDs by database."""
+
+    messages: list[str]
+    relations: dict[str, set[int]]
+
+
+def read_warnings(output: str, reports: Sequence[str]) -> Warnings:
+    """Return the warnings in pg_upgrade's output and in the content of its report files."""
+    texts = (FILE_REFERENCE.split(" ".join(text.split()))[0] for text in WARNING.findall(output))
+    relations: dict[str, set[int]] = {}
+    for report in reports:
+        for section in re.split(r"^In database: ", report, flags=re.MULTILINE)[1:]:
+            database, _, listed = section.partition("\n")
+            relations.setdefault(database, set()).update(map(int, re.findall(r"\(oid=(\d+)\)", listed)))
+    return Warnings(list(texts), relations)
 
 
 def server_options(pinned: Sequence[str], more: dict[str, str], without: Sequence[str] = ()) -> str:
@@ -53,8 +78,7 @@ def explain(output: str, reports: Sequence[str]) -> str:
     lines = [line.strip() for line in output.splitlines()]
     last_passed = max((number for number, line in enumerate(lines) if line.endswith("  ok")), default=-1)
     said = " ".join(" ".join(lines[last_passed + 1 :]).split())
-    # The files that pg_upgrade refers to are deleted with the work folder.
-    said = re.split(r"\s*(?:A list of|Consult the last few lines|Failure, exiting)", said)[0]
+    said = FILE_REFERENCE.split(said)[0]
     listed = [line.strip() for report in reports if not errors for line in report.splitlines()]
     return "; ".join([said, *(errors[:1] or listed[:MAX_DETAILS])])
 
@@ -79,16 +103,20 @@ class PgUpgrade:
         initdb(self._work.new, self._new, self._work.beat, "--no-sync")
         self._work.copy_configuration()
 
-    def check(self) -> None:
+    def check(self) -> Warnings:
         """Run pg_upgrade's own checks beside the running primary. They change neither data directory."""
-        self._run(["--check", f"--old-port={self._settings.port}"], self._settings.run, BESIDE_PRIMARY)
+        # Without --retain, pg_upgrade deletes the lists that belong to its warnings.
+        words = ["--check", "--retain", f"--old-port={self._settings.port}"]
+        warnings = read_warnings(self._run(words, self._settings.run, BESIDE_PRIMARY), self._reports())
+        shutil.rmtree(self._work.new / OUTPUT)
+        return warnings
 
     def link(self) -> None:
         """Upgrade the stopped primary's data. The result is not durable until the work folder is synced."""
         jobs = min(len(os.sched_getaffinity(0)), MAX_JOBS)
         self._run(["--no-sync", f"--jobs={jobs}", f"--old-port={PORT}"], self._work.root, {})
 
-    def _run(self, words: Sequence[str], sockets: Path, more: dict[str, str]) -> None:
+    def _run(self, words: Sequence[str], sockets: Path, more: dict[str, str]) -> str:
         work, pinned = self._work, command_line(self._settings)
         command = [
             *("nice", "-n", str(BELOW_AGENT), "env", f"--chdir={work.root}"),
@@ -102,7 +130,7 @@ class PgUpgrade:
         env = {"PGOPTIONS": options(), "PGCTLTIMEOUT": "600"}
         try:
             # pg_upgrade is idle while its child processes work, so only `unwanted` limits its duration.
-            run_copy(command, beat=work.beat, unwanted=self._unwanted, env=env, stalled_s=math.inf)
+            return run_copy(command, beat=work.beat, unwanted=self._unwanted, env=env, stalled_s=math.inf)
         except CommandFailed as error:
             if error.code and error.code < 0:
                 why = f"killed by signal {-error.code}; check whether the pod ran out of memory"
@@ -111,7 +139,7 @@ class PgUpgrade:
 
     def _reports(self) -> list[str]:
         """Return the lists of incompatible objects that pg_upgrade has written, or else the logs of its programs."""
-        folder = self._work.new / "pg_upgrade_output.d"
+        folder = self._work.new / OUTPUT
         files = sorted(folder.glob("*/*.txt")) or [
             *sorted(folder.glob("*/log/pg_upgrade_dump_*.log")),
             *folder.glob("*/log/pg_upgrade_[su]*.log"),

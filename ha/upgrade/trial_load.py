@@ -1,7 +1,8 @@
 """Load the schema into a scratch server of the new major version, while the primary keeps serving.
 
 `pg_upgrade --check` does not load the schema, so it misses objects that the new version rejects. The duration of this
-trial also predicts that of pg_upgrade, which mostly dumps and loads the same schema.
+trial also predicts that of pg_upgrade, which mostly dumps and loads the same schema. pg_upgrade also creates
+each large object, which a schema dump omits, so the trial measures a sample of those.
 """
 
 from __future__ import annotations
@@ -20,6 +21,7 @@ from ha.postgres.platform_sessions import options
 from ha.postgres.private_server import PrivateServer, is_ready, private_server
 from ha.postgres.version import program
 from ha.upgrade.checks import UpgradeRefused
+from ha.upgrade.estimates import Trial
 from ha.upgrade.pg_upgrade import BESIDE_PRIMARY, PRIVATE
 from ha.upgrade.work_folder import WorkFolder
 
@@ -30,10 +32,17 @@ LOCK_WAIT_MS = 60_000
 SCRATCH = {**PRIVATE, **BESIDE_PRIMARY, "fsync": "off", "autovacuum": "off", "cluster_name": "scratch"}
 EXISTING_ROLE = b"\nCREATE ROLE postgres;\n"
 ERROR = re.compile(r"(?:ERROR|FATAL|error): +(.*)")
+PSQL = ("--no-psqlrc", "--quiet", "--echo-errors", "--set=ON_ERROR_STOP=1", "--dbname=postgres")
+SAMPLE, BATCH = 5000, 500
+"""The number of large objects in the trial, and in each of its transactions, which lock all of theirs."""
+LARGE_OBJECT = "SELECT pg_catalog.lo_create({0}); ALTER LARGE OBJECT {0} OWNER TO pg_monitor;\n"
+"""The statements of pg_upgrade for one large object. They are sent one by one, as pg_restore does."""
 
 
-def trial_load(settings: Settings, work: WorkFolder, major: int, unwanted: Callable[[], str | None]) -> float:
-    """Load the primary's schema into the empty data in the work folder, and return the seconds that this took.
+def trial_load(
+    settings: Settings, work: WorkFolder, major: int, large_objects: int, unwanted: Callable[[], str | None]
+) -> Trial:
+    """Load the primary's schema into the empty data in the work folder, and return how long this took.
 
     That data is then unusable for pg_upgrade. Raises UpgradeRefused, Abandoned and OSError.
     """
@@ -56,19 +65,24 @@ def trial_load(settings: Settings, work: WorkFolder, major: int, unwanted: Calla
             )
             call("pg_dumpall", settings.run, *dump)
             script.write_bytes(script.read_bytes().replace(EXISTING_ROLE, b"\n", 1))
-            call(
-                "psql",
-                scratch.folder,
-                "--no-psqlrc",
-                "--quiet",
-                "--echo-errors",
-                "--set=ON_ERROR_STOP=1",
-                "--dbname=postgres",
-            )
+            call("psql", scratch.folder, *PSQL)
+            loaded, sample = time.monotonic(), min(large_objects, SAMPLE)
+            if sample:
+                script.write_text(_large_objects(sample))
+                call("psql", scratch.folder, *PSQL)
         except CommandFailed as error:
             cause = _cause(error.output) + _statement(error.output)
             raise UpgradeRefused(f"the schema does not load into PostgreSQL {major}: {cause}") from error
-        return time.monotonic() - began
+        return Trial(loaded - began, (time.monotonic() - loaded) / sample if sample else 0.0)
+
+
+def _large_objects(count: int) -> str:
+    """Return a script that creates this many large objects."""
+    statements = (
+        LARGE_OBJECT.format(oid) + ("" if oid % BATCH else "COMMIT AND CHAIN;\n")
+        for oid in range(1, count + 1)
+    )
+    return f"BEGIN;\n{''.join(statements)}COMMIT;\n"
 
 
 def _await_start(

@@ -1,15 +1,13 @@
 """What rules out an upgrade, and how pg_upgrade is called."""
 
-from contextlib import closing
 from dataclasses import replace
 
 import pytest
 
 from ha.postgres.status import NodeStatus
 from ha.quorum.record import Epoch
-from ha.tests.local_postgres import local_postgres
 from ha.upgrade import checks
-from ha.upgrade.pg_upgrade import explain, server_options
+from ha.upgrade.pg_upgrade import explain, read_warnings, server_options
 
 PRIMARY = NodeStatus("postgres-0", "primary", leads=Epoch(15), majors=(17, 18))
 STANDBY = NodeStatus("postgres-1", "standby", streaming=True, following=Epoch(15), majors=(17, 18))
@@ -29,7 +27,9 @@ BACKUPS = {"error": "", "last": 1000, "broken": False}
     ],
 )
 def test_an_instance_that_is_not_ready_is_named(standby, why):
-    [problem] = checks.instance_problems(PRIMARY, {"postgres-1": standby, "postgres-2": STANDBY}, 18)
+    [problem] = checks.instance_problems(
+        PRIMARY, {"postgres-1": standby, "postgres-2": STANDBY}, 18, lambda _: 512 << 20
+    )
     assert "postgres-1" in problem
     assert why in problem
 
@@ -67,32 +67,18 @@ def test_the_error_names_the_objects_instead_of_a_deleted_file():
     assert "cluster versions" not in why
 
 
-USERS_CODE = """
-CREATE ROLE app; GRANT ALL ON SCHEMA public TO app; SET ROLE app;
-CREATE FUNCTION f(int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN $1; END';
-CREATE OPERATOR ### (RIGHTARG = int, FUNCTION = f);
-CREATE TABLE harmless (a int DEFAULT f(1) CHECK (f(a) > 0), b int GENERATED ALWAYS AS (abs(a)) STORED);
-CREATE INDEX ON harmless (f(a));
-CREATE DOMAIN positive AS int CHECK (VALUE > 0);
-CREATE TABLE generated (a int GENERATED ALWAYS AS (### 1) STORED);
-CREATE TABLE parted (a int) PARTITION BY LIST ((a + f(1)));
-CREATE DOMAIN called AS int CHECK (f(VALUE) > 0);
-CREATE DOMAIN dynamic AS int CHECK (query_to_xml('SELECT f(1)', true, true, '') IS NOT NULL);
-"""
-
-
-@pytest.mark.full
-def test_functions_that_pg_upgrade_would_run_as_a_superuser_are_found(new_database):
-    with (
-        local_postgres(new_database) as server,
-        closing(server.connect()) as session,
-        session.cursor() as cursor,
-    ):
-        cursor.execute(USERS_CODE)
-        cursor.execute(checks.EVALUATED)
-        assert sorted(found for (found,) in cursor.fetchall()) == [
-            "constraint called_check",
-            "constraint dynamic_check",
-            "default value for column a of table generated",
-            "table parted",
-        ]
+def test_the_warnings_of_a_successful_check_are_kept():
+    output = (
+        "Checking data type usage                            ok\n"
+        "Checking for objects affected by Unicode update     warning\n\n"
+        "Your installation contains relations that might be affected\nby a new version of Unicode.\n"
+        "A list of potentially-affected relations is in the file:\n    /gone/unicode_dependent_rels.txt\n"
+        "Checking for not-null constraint inconsistencies    ok\n\n*Clusters are compatible*\n"
+    )
+    report = "In database: my shop\n  (oid=16400) public.a\n  (oid=16401) public.b\nIn database: todo\n  (oid=7) s.c\n"
+    found = read_warnings(output, [report])
+    assert found.messages == [
+        "Your installation contains relations that might be affected by a new version of Unicode."
+    ]
+    assert found.relations == {"my shop": {16400, 16401}, "todo": {7}}
+    assert read_warnings("Checking data type usage    ok\n", []).messages == []

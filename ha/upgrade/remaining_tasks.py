@@ -1,0 +1,114 @@
+"""List what the operator must do after an upgrade: rebuild what depends on text rules, and update extensions.
+
+An index that was built with other rules for case, word boundaries or sorting silently misses rows. From PostgreSQL 18
+on, full-text search and pg_trgm follow the database's locale provider instead of libc. Each major version also has a
+newer Unicode version for the builtin provider, and may come with another ICU.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+
+from ha.postgres.server import Server
+from ha.upgrade.checks import databases, in_each_database, query_catalog
+
+__all__ = ["ICU_VERSION", "icu_version", "tasks_after_upgrade", "text_tasks"]
+
+REINDEX = """
+'REINDEX INDEX ' || CASE WHEN indisexclusion THEN '' ELSE 'CONCURRENTLY ' END || indexrelid::regclass::text
+"""
+"""The statement for a row of pg_index. The index of an exclusion constraint cannot be rebuilt concurrently."""
+TEXT_TASKS = rf"""
+WITH here AS (
+    SELECT datlocprovider <> 'c' AS has_new_rules FROM pg_database WHERE datname = current_database()
+), sensitive AS (
+    -- The catalogs do not show what a user's function does, so it counts too. OIDs below 16384 are initdb's.
+    SELECT f.oid FROM pg_proc f JOIN pg_language l ON l.oid = f.prolang, here
+    WHERE has_new_rules AND (
+        f.prorettype IN ('tsvector'::regtype, 'tsquery'::regtype) OR f.probin ~ '/(pg_trgm|citext|ltree)$'
+        OR f.proname ~ '^(lower$|upper$|initcap$|ts_|regexp_|(text|bpchar|name)(ic|regex))'
+            AND 'text'::regtype = ANY (f.proargtypes)
+        OR f.oid >= 16384 AND l.lanname NOT IN ('c', 'internal'))
+), expression AS (
+    SELECT 'pg_index' AS catalog, indexrelid AS id, concat(indexprs, indpred) AS tree FROM pg_index
+    UNION ALL SELECT 'pg_attrdef', oid, adbin::text FROM pg_attrdef
+), affected AS (
+    SELECT catalog, id FROM expression, regexp_matches(tree, ':(?:op)?funcid (\d+)', 'g') AS called (ids)
+    WHERE ids[1]::oid IN (SELECT oid FROM sensitive)
+    UNION SELECT 'pg_index', indexrelid FROM pg_index JOIN pg_opclass c ON c.oid = ANY (indclass)
+    WHERE c.opcfamily IN (SELECT amprocfamily FROM pg_amproc WHERE amproc::oid IN (SELECT oid FROM sensitive))
+    UNION SELECT 'pg_index', unnest(%(warned)s::oid[])
+), relation AS (
+    SELECT oid, oid::regclass::text AS name, relkind, relowner::regrole::text AS owner FROM pg_class
+    WHERE oid >= 16384 AND relpersistence <> 't'
+), task (step, text) AS (
+    SELECT 1, {REINDEX} FROM pg_index JOIN relation ON oid = indexrelid
+    WHERE relkind = 'i' AND indexrelid IN (SELECT id FROM affected WHERE catalog = 'pg_index')
+    -- An UPDATE recomputes a generated column only if it assigns to a column that the expression reads.
+    UNION ALL SELECT 2, concat(
+        'as the role ', owner, ': UPDATE ONLY ', name, ' SET ', source, ' = ', source,
+        ' WHERE ', quote_ident(attname), '::text IS DISTINCT FROM (', pg_get_expr(adbin, adrelid), ')::text')
+    FROM pg_attrdef d JOIN pg_attribute ON (attrelid, attnum) = (adrelid, adnum) JOIN relation r ON r.oid = adrelid,
+    LATERAL (
+        SELECT min(quote_ident(s.attname)) AS source FROM pg_depend
+        JOIN pg_attribute s ON (s.attrelid, s.attnum) = (refobjid, refobjsubid)
+        WHERE (classid, objid, refclassid) = ('pg_attrdef'::regclass, d.oid, 'pg_class'::regclass)
+          AND s.attgenerated = '' AND s.attidentity <> 'a'
+    ) AS read
+    WHERE relkind = 'r' AND attgenerated = 's' AND source IS NOT NULL
+      AND d.oid IN (SELECT id FROM affected WHERE catalog = 'pg_attrdef')
+    UNION ALL SELECT 3, concat('recompute the tsvector column ', quote_ident(attname), ' of ', name)
+    FROM pg_attribute JOIN relation ON oid = attrelid, here
+    WHERE has_new_rules AND relkind = 'r' AND atttypid = 'tsvector'::regtype AND attgenerated = ''
+    UNION ALL SELECT 4, 'REFRESH MATERIALIZED VIEW ' || name FROM relation, here
+    WHERE relkind = 'm' AND (oid = ANY (%(warned)s::oid[]) OR has_new_rules
+        AND oid IN (SELECT attrelid FROM pg_attribute WHERE atttypid = 'tsvector'::regtype))
+    UNION ALL SELECT 5, concat('check that the rows of ', name, ' still satisfy its constraints and partition bounds')
+    FROM relation WHERE relkind IN ('r', 'p') AND oid = ANY (%(warned)s::oid[])
+)
+SELECT text FROM task ORDER BY step, text
+"""
+OUTDATED = """
+SELECT 'ALTER EXTENSION ' || quote_ident(name) || ' UPDATE' FROM pg_available_extensions
+WHERE installed_version <> default_version
+"""
+ICU_VERSION = "SELECT pg_collation_actual_version(oid) FROM pg_collation WHERE collname = 'und-x-icu'"
+ICU_INDEXES = f"""
+SELECT DISTINCT {REINDEX} FROM pg_index JOIN pg_collation c ON c.oid = ANY (indcollation)
+WHERE 'i' = CASE collprovider WHEN 'd' THEN (SELECT datlocprovider FROM pg_database WHERE datname = current_database())
+            ELSE collprovider END
+"""
+
+
+def _task(database: str, text: str) -> str:
+    return f"in the database {database}: {text}"
+
+
+def text_tasks(server: Server, warned: Mapping[str, Collection[int]]) -> list[str]:
+    """Return what must be rebuilt because the new version treats text differently. Raises psycopg2.Error.
+
+    warned: for each database, the OIDs of the relations that pg_upgrade has warned about.
+    """
+    return [
+        _task(database, text)
+        for database in databases(server)
+        for (text,) in query_catalog(server, database, _with_oids(warned.get(database, ())))
+    ]
+
+
+def _with_oids(oids: Collection[int]) -> str:
+    return TEXT_TASKS % {"warned": f"ARRAY{sorted(oids)}"}
+
+
+def icu_version(server: Server) -> str:
+    """Return the version of the running server's ICU collations. Raises psycopg2.Error."""
+    return "".join(version for (version,) in server.query(ICU_VERSION))
+
+
+def tasks_after_upgrade(server: Server, old_icu_version: str) -> list[str]:
+    """Return the statements that only the upgraded server can list. Raises psycopg2.Error.
+
+    Extensions keep their versions. Another ICU may sort differently, and PostgreSQL does not notice that.
+    """
+    queries = [OUTDATED, *([ICU_INDEXES] if icu_version(server) != old_icu_version else [])]
+    return [_task(*row) for query in queries for row in in_each_database(server, query)]
