@@ -1,7 +1,11 @@
 """Which schemas need `--trust-functions`, on a real server."""
 
+import subprocess
+
 import pytest
 
+from ha.tests.local_postgres import BINARIES
+from ha.tests.planted_functions import PLACES, calls, planted
 from ha.upgrade.untrusted_code import REACHED, untrusted_code
 
 pytestmark = pytest.mark.full
@@ -69,6 +73,38 @@ def test_a_stored_expression_that_reaches_a_users_code_is_found(server, case):
 @pytest.mark.parametrize("case", ACCEPTED)
 def test_ordinary_schemas_need_no_flag(server, case):
     assert reached(server, ACCEPTED[case]) == []
+
+
+NEED_NO_FLAG = ("trigger", "view", "materialized_view", "argument_default", "function_body")
+AS_OWNER = "GRANT ALL ON SCHEMA public TO owner; SET ROLE owner;"
+
+
+@pytest.fixture(scope="module")
+def owner(server):
+    server.run("CREATE ROLE owner")
+
+
+@pytest.mark.usefixtures("owner")
+@pytest.mark.parametrize("place", PLACES)
+def test_a_planted_function_needs_the_flag_outside_triggers_views_and_functions(server, place):
+    found = server.run(f"BEGIN; {AS_OWNER} {planted([place])}; RESET ROLE; {REACHED}")
+    assert bool(found) is (place not in NEED_NO_FLAG)
+
+
+@pytest.mark.usefixtures("owner")
+def test_loading_a_schema_that_needs_no_flag_runs_no_planted_function(server):
+    """A partition's constraint is added to show that this load does run the functions that it can reach."""
+    postgres, programs = server.postgres, BINARIES[-1].parent
+    login = f"--host={postgres.folder}", f"--port={postgres.port}", "--username=postgres"
+    for name in ("source", "target"):
+        server.run(f"CREATE DATABASE {name}")
+    server.run(AS_OWNER + planted([*NEED_NO_FLAG, "partition_check"]), "source")
+    dump = subprocess.check_output([programs / "pg_dump", *login, "--schema-only", "source"], text=True)
+    load = [programs / "psql", *login, "--no-psqlrc", "--set=ON_ERROR_STOP=1", "target"]
+    warnings = subprocess.run(load, input=dump, capture_output=True, text=True, check=True).stderr
+    for name in ("source", "target"):
+        server.run(f"DROP DATABASE {name} WITH (FORCE)")
+    assert {(call.place, call.role) for call in calls(warnings)} == {("partition_check", "postgres")}
 
 
 def test_the_message_names_each_function_and_its_users(server):
