@@ -198,6 +198,9 @@ def test_an_upgrade_then_a_failover_and_restores_of_both_versions(platform):
     assert platform.sql(successor, "INSERT INTO cache DEFAULT VALUES RETURNING 1") == ["1"]
     content = platform.sql(successor, CONTENT)
 
+    assert f"continues {platform.old_lineage}" in platform.ha("backups").stdout
+    declined = platform.ha("restore", "--at=latest", f"--lineage={platform.old_lineage}", typed="no\n")
+    assert (declined.returncode, "is SUPERSEDED" in declined.stdout) == (1, True), declined.stdout
     assert platform.restore(new_lineage)[0]["major"] == NEW
     assert writers.lost() == set()
     assert platform.restore(platform.old_lineage)[0]["major"] == OLD

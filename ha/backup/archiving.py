@@ -128,6 +128,8 @@ class Archiving:
         self.term: ArchiveTerm | None = None
         self.lineage = ""
         """The stanza that is written to; empty until it exists."""
+        self.continues: tuple[str, ...] = ()
+        """The earlier lineages of this data, oldest first."""
         self.is_open = False
         """Whether the standbys have acknowledged this epoch's first write, so that its WAL may be archived."""
         self.found: Stanza | None = None
@@ -272,6 +274,7 @@ class Archiving:
         if is_of_other_data(self.found, self._status().system_id):
             lineage = mint(datetime.now(UTC), [lineage])
             self.found = self._use(lineage, term, known)
+        self.continues = tuple(sorted({memory.lineage, *known} - {"", lineage}))
         # Run stanza-create only if needed, because each pgBackRest call takes CPU from clients after a failover.
         if self.found.why or not self.found.archive:
             self.tool.create(lineage)

@@ -16,8 +16,10 @@ import psycopg2
 
 from ha.backup.archiving import ArchiveTerm, Archiving
 from ha.backup.catalog import Backup, Stanza, sound
+from ha.backup.lineage import began
 from ha.backup.pgbackrest import SESSION, failed
 from ha.backup.schedule import due
+from ha.backup.succession import installation_of, left_behind
 from ha.base.process import CommandFailed, back_off_s
 from ha.base.settings import Settings, SettingsError
 from ha.databases.platform_tables import RESTORE_TESTS
@@ -36,6 +38,8 @@ AGAIN_S, MAX_PAUSE_S = 60.0, 3600.0
 """The first and the longest pause after a failure."""
 READ_EVERY_S = 3600.0
 """How often the list of backups is read again. Reads can be rare, because only the primary changes the list."""
+NEW_LINEAGE_S = 7 * 86400
+"""For how long a new lineage reports the ones that it has left behind. That may well have been deliberate."""
 NO_SPACE = "the last backup is unusable, because the volume had no free space for the WAL written during it"
 LAST = "SELECT extract(epoch FROM max(at))::bigint FROM kube_flask.restore_tests"
 PROVE = "INSERT INTO kube_flask.restore_tests (lineage, behind_s, took_s) VALUES (%s, %s, %s)"
@@ -61,6 +65,7 @@ class Backups:
         """The earliest time from which point-in-time recovery is possible without a gap."""
         self._read_at = 0.0
         self._proven: int | None = None
+        self._left_behind: list[str] = []
         self._asked, self._hurries = "", False
         """`_asked` is the type of a requested backup that is still to be made. `_hurries` skips one back-off for it."""
         self._requests = 0
@@ -109,6 +114,7 @@ class Backups:
             "damaged": [backup.label for backup in (stanza.backups if stanza else ()) if backup.damaged],
             "running": self._running or self._awaited,
             "proven": self._proven,
+            "left_behind": self._left_behind,
             "request": self._last_request,
             # Archiving and backups usually fail for the same reason, so report it once.
             "error": "; ".join(dict.fromkeys(filter(None, (archiving.error, self._error)))),
@@ -180,9 +186,19 @@ class Backups:
         tool = self.archiving.tool
         stanza = found or sound(tool.stanza(self.archiving.lineage), term.before, term.timeline)
         self._first = tool.unbroken_since(stanza, self.archiving.archived)
+        self._left_behind = self._find_left_behind()
         self._stanza, self._read_at = stanza, time.monotonic()
         self._server.query(RESTORE_TESTS, dbname="repmgr")
         [(self._proven,)] = self._server.query(LAST, dbname="repmgr")
+
+    def _find_left_behind(self) -> list[str]:
+        """Return the lineages that this cluster has recently skipped, by an empty start or by an older restore."""
+        archiving = self.archiving
+        start = began(archiving.lineage)
+        if start is None or time.time() - start.timestamp() > NEW_LINEAGE_S:
+            return []
+        stanzas, installation = archiving.tool.stanzas(), installation_of(self._settings)
+        return left_behind(stanzas, installation, archiving.lineage, archiving.continues)
 
     def _make(self, term: ArchiveTerm, kind: str, *, now: bool) -> None:
         self._running = kind
@@ -195,7 +211,7 @@ class Backups:
                 self._server.query("CHECKPOINT")
         try:
             run_copy(
-                archiving.tool.backup(archiving.lineage, kind, now=now),
+                archiving.tool.backup(archiving.lineage, kind, now=now, continues=archiving.continues),
                 beat=lambda: None,
                 env=SESSION,
                 unwanted=lambda: (

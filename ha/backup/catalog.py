@@ -20,6 +20,7 @@ __all__ = [
     "Backup",
     "Span",
     "Stanza",
+    "annotation_options",
     "archive_major",
     "choose",
     "committed",
@@ -37,6 +38,8 @@ __all__ = [
 COMMIT = re.compile(r"\b(?:COMMIT|ABORT)\b\D*(\d{4}-\d\d-\d\d \d\d:\d\d:\d\d(?:\.\d+)?) UTC")
 """Matches the end of a transaction in a line of pg_waldump whose time zone is UTC."""
 HISTORY = re.compile(r"([0-9A-F]{8})\.history")
+INSTALLATION, CONTINUES = "kube-flask-installation", "kube-flask-continues"
+"""The keys of the pgBackRest annotations that each backup gets. Older releases neither write nor read them."""
 LOOK_BACK = 16
 """The search for a commit reads every one of this many last segments.
 
@@ -79,6 +82,10 @@ class Stanza:
     """The reason why the stanza cannot be read, or "" if it can."""
     system_id: str = ""
     """The database system identifier for which the stanza was created, or "" if that is unknown."""
+    installation: str = ""
+    """The installation that made the backups, or "" if none of them says so."""
+    continues: tuple[str, ...] = ()
+    """The earlier lineages that this one's data has gone through, oldest first."""
 
     @property
     def major(self) -> int | None:
@@ -96,6 +103,12 @@ class Stanza:
         return max(
             (backup for backup in self.backups if backup.full), key=lambda backup: backup.ended, default=None
         )
+
+
+def annotation_options(installation: str, continues: Sequence[str]) -> list[str]:
+    """Return the options with which a backup records where its lineage comes from."""
+    values = {INSTALLATION: installation, CONTINUES: ",".join(continues)}
+    return [f"--annotation={key}={value}" for key, value in values.items() if value]
 
 
 def archive_major(archive: str) -> int | None:
@@ -131,7 +144,9 @@ def _stanza(raw: dict[str, Any]) -> Stanza:
     last = segment_named(newest.get("max") or "")
     system_id = str(raw["db"][-1]["system-id"]) if raw.get("db") else ""
     backups = tuple(map(_made, raw["backup"]))
-    return Stanza(str(raw["name"]), backups, str(newest.get("id", "")), last, why, system_id)
+    notes = {key: value for made in raw["backup"] for key, value in (made.get("annotation") or {}).items()}
+    origin = notes.get(INSTALLATION, ""), tuple(filter(None, notes.get(CONTINUES, "").split(",")))
+    return Stanza(str(raw["name"]), backups, str(newest.get("id", "")), last, why, system_id, *origin)
 
 
 def _made(raw: dict[str, Any]) -> Backup:

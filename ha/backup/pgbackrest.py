@@ -26,6 +26,7 @@ from ha.backup.catalog import (
     Backup,
     Span,
     Stanza,
+    annotation_options,
     archive_major,
     committed,
     newest_history,
@@ -37,8 +38,10 @@ from ha.backup.catalog import (
     unbroken_since,
 )
 from ha.backup.failure import failed
+from ha.backup.lineage import began
 from ha.backup.recovery_target import RecoveryPoint, shown
 from ha.backup.signature import Keys
+from ha.backup.succession import History, installation_of
 from ha.base.atomic_file import put
 from ha.base.credentials import decoded
 from ha.base.process import run
@@ -252,24 +255,26 @@ class PgBackRest:
         of = [f"--stanza={lineage}"] if lineage else []
         return ["pgbackrest", f"--config={self._config}", *of, *words]
 
-    def _run(self, *words: str, lineage: str = "") -> str:
-        return run(self.command(*words, lineage=lineage), timeout_s=SECONDS, beat=self._beat, env=SESSION)
+    def _run(self, *words: str, lineage: str = "", timeout_s: float = SECONDS) -> str:
+        return run(self.command(*words, lineage=lineage), timeout_s=timeout_s, beat=self._beat, env=SESSION)
 
     def create(self, lineage: str) -> None:
         """Create the stanza, or check it if it exists. This works only on the primary."""
         self._run("stanza-create", lineage=lineage)
 
-    def backup(self, lineage: str, kind: str, *, now: bool) -> list[str]:
+    def backup(self, lineage: str, kind: str, *, now: bool, continues: Sequence[str] = ()) -> list[str]:
         """Return the low-priority command for a `full` or `incr` backup. Run it with the environment SESSION.
 
         With `now` it forces a checkpoint, which causes I/O. Otherwise it waits up to 5 minutes for the next one.
+        `continues` are the earlier lineages of the data.
         """
         fast = "--start-fast" if now else "--no-start-fast"
         # The archive check is off, because it would wait for PostgreSQL's own archiver, which is not used. Resuming is
         # off, because pgBackRest compares only sizes and timestamps. Another instance's files may match in both and
         # still have other content.
         words = (f"--type={kind}", fast, "--no-archive-check", "--no-resume", "backup")
-        return ["nice", "-n", "15", *self.command(*words, lineage=lineage)]
+        origin = annotation_options(installation_of(self._settings), continues)
+        return ["nice", "-n", "15", *self.command(*origin, *words, lineage=lineage)]
 
     def push(self, lineage: str, file: Path) -> None:
         """Archive a WAL segment or a timeline history file. A file that is already archived stays unchanged."""
@@ -290,9 +295,9 @@ class PgBackRest:
         """Return PostgreSQL's restore_command for replaying the archive."""
         return " ".join(self.command(f"--pg1-path={data}", "archive-get", "%f", '"%p"', lineage=lineage))
 
-    def stanzas(self) -> list[Stanza]:
+    def stanzas(self, timeout_s: float = SECONDS) -> list[Stanza]:
         """Return the stanzas of all lineages."""
-        found = stanzas(self._run("--output=json", "info"))
+        found = stanzas(self._run("--output=json", "info", timeout_s=timeout_s))
         if away := next((each for each in found if each.lineage == AWAY), None):
             raise OSError(away.why)
         return found
@@ -300,6 +305,18 @@ class PgBackRest:
     def stanza(self, lineage: str) -> Stanza:
         """Return the stanza of this lineage, or an empty one where there is none."""
         return next((each for each in self.stanzas() if each.lineage == lineage), Stanza(lineage))
+
+    def histories(self) -> list[History]:
+        """Return all lineages, each with the time of its last archived WAL or, without any, of its beginning."""
+        found = []
+        for stanza in self.stanzas():
+            if start := began(stanza.lineage):
+                last = (
+                    self._names(stanza, within=f"/{stanza.last.name[:FOLDER_DIGITS]}") if stanza.last else {}
+                )
+                times = (about["time"] for about in last.values() if "time" in about)
+                found.append(History(stanza, max(times, default=start.timestamp())))
+        return found
 
     def timeline(self, stanza: Stanza) -> str:
         """Return the recovery_target_timeline for a replay of this stanza."""

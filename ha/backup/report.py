@@ -56,6 +56,12 @@ def warnings(nodes: Iterable[Mapping[str, Any]], settings: Backup, now: float) -
     messages = []
     if status["error"]:
         messages.append(f"backups: {status['error']}")
+    # The status of an older agent lacks this key.
+    if skipped := status.get("left_behind"):
+        messages.append(
+            f"this cluster lacks the data in the backups of {', '.join(skipped)}: "
+            f"if that is a mistake, run `ha restore --at latest --lineage {skipped[-1]}`"
+        )
     if status["broken"]:
         messages.append(
             "WAL was lost before it was archived: point-in-time recovery resumes with the next backup"

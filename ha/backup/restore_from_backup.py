@@ -25,9 +25,11 @@ import psycopg2
 import psycopg2.extensions
 
 from ha.backup.catalog import Backup, Span, Stanza, choose
+from ha.backup.empty_start import EmptyStart
 from ha.backup.lineage import mint
 from ha.backup.pgbackrest import PgBackRest, failed
 from ha.backup.recovery_target import RecoveryPoint, parse_point
+from ha.backup.succession import CURRENT, NONE, current, installation_of, newer_data_warning
 from ha.base.process import CommandFailed, ends, stop
 from ha.base.settings import Settings
 from ha.postgres.alter_system import AlterSystem, read_table, standby_floor
@@ -91,7 +93,10 @@ Connect = Callable[[str], psycopg2.extensions.connection]
 
 @dataclass(frozen=True)
 class RecoveryTarget:
-    """The lineage to restore, and the time or restore point to restore it to."""
+    """The lineage to restore, and the time or restore point to restore it to.
+
+    The lineage may be CURRENT. It is empty if the cluster has backups, but nobody has said what to do with them.
+    """
 
     lineage: str
     at: str
@@ -162,24 +167,32 @@ class Restoring:
         self._look = look
         """Called with PostgreSQL's socket folder while the restored databases run, before any client can connect."""
         self.tool = PgBackRest(settings, beat=beat)
+        self._empty_start = EmptyStart(self.tool, installation_of(settings), beat, ending)
 
     @property
     def target(self) -> RecoveryTarget | None:
-        """The lineage and target to restore, or None if the cluster starts with initdb."""
+        """The lineage and target to restore, or None if the cluster starts with initdb.
+
+        If nothing asks for either, the backup repository decides, and this waits for it for a limited time.
+        """
         try:
             return RecoveryTarget(**json.loads((self._volume.root / TARGET).read_text()))
         except FileNotFoundError:
             backup = self._settings.backup
-            return RecoveryTarget(backup.lineage, backup.at) if backup.lineage else None
+        if backup.lineage == NONE or not (backup.lineage or self._empty_start.why_not()):
+            return None
+        return RecoveryTarget(backup.lineage, backup.at)
 
     def run(self, target: RecoveryTarget) -> None:
         """Restore, replay, and swap the data in.
 
         Raises Unreachable, CommandFailed, Abandoned, SettingsError, psycopg2.Error and OSError.
         """
+        if not target.lineage:
+            raise Unreachable(self._empty_start.why_not())
         wanted, tool = self._read(target), self.tool
         tool.configure_reader()
-        stanza = tool.stanza(target.lineage)
+        stanza = tool.stanza(self._lineage(target))
         if why := why_unsupported(stanza.major, "the backup"):
             raise Unreachable(why)
         activate(stanza.major)
@@ -203,6 +216,20 @@ class Restoring:
             break
         self._volume.adopt_incoming()
         (self._volume.root / TARGET).unlink(missing_ok=True)
+
+    def _lineage(self, target: RecoveryTarget) -> str:
+        """Return the lineage to restore. If the settings ask for it, log a warning if another one has newer data."""
+        if target.lineage != self._settings.backup.lineage:
+            return target.lineage
+        try:
+            histories = self.tool.histories()
+            is_named = target.lineage != CURRENT
+            lineage = target.lineage if is_named else current(histories, installation_of(self._settings))
+        except ValueError as error:
+            raise Unreachable(str(error)) from error
+        if warning := newer_data_warning(histories, lineage):
+            log.warning("%s", warning)
+        return lineage
 
     def _read(self, target: RecoveryTarget) -> RecoveryPoint:
         try:

@@ -1,6 +1,7 @@
 """`ha backup` takes a backup now; `ha backups` lists the backups or deletes those of a former lineage.
 
-A lineage is one continuous history of the cluster in the backup repository. A restore or `ha unlock` starts a new one.
+A lineage is one continuous history of the cluster in the backup repository. A restore, a major upgrade or
+`ha unlock` starts a new one.
 """
 
 from __future__ import annotations
@@ -92,6 +93,9 @@ def backups(settings: Settings) -> int:
     console = Console(width=None if sys.stdout.isatty() else WIDTH)
     for stanza in stanzas:
         console.print(_summary(stanza, restorable[stanza.lineage]), highlight=False, markup=False)
+        if stanza.installation:
+            origin = f", continues {stanza.continues[-1]}" if stanza.continues else ""
+            console.print(f"of {stanza.installation}{origin}", highlight=False, markup=False)
         if stanza.backups:
             console.print(_table(stanza, restorable[stanza.lineage]))
     if not stanzas:

@@ -1,6 +1,7 @@
 """`ha restore`: point-in-time recovery of the whole cluster, in place. The old data is kept until `--done`.
 
-A lineage is one continuous history of the cluster in the backup repository. A restore or `ha unlock` starts a new one.
+A lineage is one continuous history of the cluster in the backup repository. A restore, a major upgrade or
+`ha unlock` starts a new one.
 """
 
 from __future__ import annotations
@@ -13,10 +14,11 @@ from typing import Any
 
 from ha.backup.catalog import Backup, choose
 from ha.backup.catch_up import catch_up
-from ha.backup.lineage import newest, recorded
+from ha.backup.lineage import recorded
 from ha.backup.pgbackrest import PgBackRest, failed
 from ha.backup.recovery_target import EXAMPLE, RecoveryPoint, parse_point, shown
 from ha.backup.report import backup_status
+from ha.backup.succession import CURRENT, current, installation_of, newer_data_warning
 from ha.base.process import CommandFailed
 from ha.base.settings import Member, Settings
 from ha.commands.backup import reader
@@ -58,7 +60,7 @@ def _confirm_target(
 ) -> dict[str, str]:
     """Validate the recovery target, have the operator confirm it, and return it as the body of the request.
 
-    Raises RestoreRefused, CommandFailed, OSError, and ValueError if the target cannot be parsed.
+    Raises RestoreRefused, CommandFailed, OSError, and ValueError if the target is malformed or ambiguous.
     """
     wanted = parse_point(at)
     nodes = _affected_instances(settings)
@@ -68,7 +70,8 @@ def _confirm_target(
         )
     tool, status = reader(settings), backup_status(nodes)
     present = str(status["lineage"]) if status else ""
-    name = lineage or present or recorded(nodes) or newest(stanza.lineage for stanza in tool.stanzas())
+    named = "" if lineage == CURRENT else lineage
+    name = named or present or recorded(nodes) or current(tool.histories(), installation_of(settings))
     primary = primary_among(nodes)
 
     def archive_all() -> str:
@@ -78,6 +81,8 @@ def _confirm_target(
     if why := too_small(chosen[0], nodes):
         raise RestoreRefused(why)
     print(_warning(settings.cluster, name, wanted))
+    if name != present and (warning := newer_data_warning(tool.histories(), name)):
+        print(f"\n{warning}\n")
     if why := why_not_confirmed(settings.cluster, prompt):
         raise RestoreRefused(why)
     # Archive all WAL up to now, so that the current state remains restorable, too.

@@ -90,8 +90,9 @@ def _carry_out(settings: Settings, primary: str, plan: Mapping[str, Any], waiver
     )
     if lineage := result["old_lineage"]:
         print(
-            f"A full backup follows. The way back to {plan['from']}: ha restore --at latest --lineage {lineage}"
+            "A full backup follows, in a new lineage. Once it is complete, a restore takes that one by default."
         )
+        print(f"The way back to {plan['from']}: ha restore --at latest --lineage {lineage}")
     for note in result["notes"]:
         print(f"To do: {note}")
     print("Next: ha status")

@@ -26,8 +26,11 @@ ENDPOINT = re.compile(r"[a-z0-9]([-a-z0-9.]*[a-z0-9])?(:[0-9]{1,5})?")
 PATH = re.compile(r"(?=.{1,200}$)(/|/?[A-Za-z0-9_][-A-Za-z0-9_.=]*(/[A-Za-z0-9_][-A-Za-z0-9_.=]*)*/?)")
 SERVICE = re.compile(r"([a-z]([-a-z0-9]{0,34}[a-z0-9])?-)?backup")
 AMAZON_REGION = re.compile(r"[.-]([a-z]{2}(?:-gov)?-[a-z]+-[0-9]+)\.")
-LINEAGE = re.compile(r"[0-9]{8}-[0-9]{6}-[0-9a-f]{4}")
-"""A lineage is the ID under which one cluster's backups are stored; ha/backup/lineage.py generates it."""
+LINEAGE = re.compile(r"[0-9]{8}-[0-9]{6}-[0-9a-f]{4}|current|none")
+"""A lineage is the ID under which one cluster's backups are stored; ha/backup/lineage.py generates it.
+
+ha/backup/succession.py interprets the two words.
+"""
 RECOVERY_TARGET = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.:+-]{0,62}")
 DATE = re.compile(r"[0-9]{4}-[0-9]{2}-[0-9]{2}")
 CLOCK = re.compile(r"([0-9]{1,2}[./][0-9]{1,2}[./][0-9]{4})? *([0-9]{1,2}:[0-9]{2}[^a-z]*)?")
@@ -216,9 +219,11 @@ class Backup:
 class Restore:
     """Restore a new cluster from a backup. These settings have no effect on a cluster that already has data."""
 
-    lineage: Annotated[str, Text(LINEAGE, "a lineage that `ha backups` shows", optional=True)] = ""
-    """The lineage to restore from: the ID under which one cluster's backups are stored, as listed by `ha backups`.
-    If empty, the cluster starts without data.
+    lineage: Annotated[
+        str, Text(LINEAGE, "a lineage that `ha backups` shows, current or none", optional=True)
+    ] = ""
+    """The lineage to restore from: `current` for this installation's newest data, or an ID that `ha backups` lists.
+    With `none`, the cluster starts without data. If empty, it does so only if the repository has none of its backups.
     """
     at: Annotated[
         str,
@@ -227,9 +232,14 @@ class Restore:
     ] = "latest"
     """The recovery target: `latest`, a timestamp with a time zone, or the name of a restore point."""
 
+    @property
+    def is_requested(self) -> bool:
+        """Whether a cluster without data is restored from a backup."""
+        return self.lineage not in ("", "none")
+
     def __post_init__(self) -> None:
         require(
-            bool(self.lineage) or self.at == "latest",
+            self.is_requested or self.at == "latest",
             "at",
-            "requires restore.lineage, which `ha backups` shows; without it the new cluster would start empty",
+            "requires restore.lineage, which `ha backups` shows; write current for the newest",
         )

@@ -37,7 +37,7 @@ def _volume(settings: Settings) -> Iterator[str]:
             f"backup.size is {backup.size} for a database volume of {data} (storage.size); it must hold "
             f"{backup.keep_d} days of compressed backups and WAL, so raise it, or use a bucket"
         )
-    if settings.restore.lineage:
+    if settings.restore.is_requested:
         yield (
             "restore.lineage is read from this deployment's own backup volume; "
             "to restore from another deployment's, set backup.namespace"

@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from synth.constructs.backup_config import ha_json_section, keys
 from synth.settings.load import UsageError, load
 
 LINEAGE = "20261218-210405-3f9c"
@@ -93,3 +94,10 @@ def test_invalid_backup_settings_are_rejected_with_a_message(tmp_path: Path, tex
     with pytest.raises(UsageError) as refused:
         load(file=given(tmp_path, text))
     assert str(refused.value).startswith(f"{tmp_path / 'my.yaml'}: {message}")
+
+
+@pytest.mark.parametrize(("lineage", "restores"), [("current", True), (LINEAGE, True), ("none", False)])
+def test_only_a_cluster_that_starts_empty_gets_a_new_passphrase(lineage: str, restores: bool) -> None:
+    settings = load(sets=["backup.kind=volume", f"restore.lineage={lineage}"])
+    assert ha_json_section(settings)["backup"]["lineage"] == lineage
+    assert bool(keys(settings)) is not restores

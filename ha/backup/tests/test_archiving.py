@@ -125,6 +125,7 @@ def test_data_with_another_system_identifier_begins_a_new_lineage(primary, syste
     opened(primary)
     assert (primary.archiving.lineage > LINEAGE) is is_new
     assert primary.known == [primary.archiving.lineage]
+    assert primary.archiving.continues == ((LINEAGE,) if is_new else ())
 
 
 def test_nothing_is_archived_before_a_standby_has_acknowledged_the_epoch(primary: Primary) -> None:

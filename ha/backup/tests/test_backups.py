@@ -14,6 +14,8 @@ from ha.backup.archiving import ArchiveTerm
 from ha.backup.backups import Backups
 from ha.backup.catalog import Backup, Stanza
 from ha.backup.failure import failed
+from ha.backup.lineage import began
+from ha.backup.report import warnings
 from ha.base.process import CommandFailed
 from ha.base.tests.test_settings import backup_settings
 from ha.postgres.clone import Abandoned
@@ -51,8 +53,13 @@ class Primary:
     ) -> str:
         assert "statement_timeout=0" in env["PGOPTIONS"]
         self.ends(unwanted)
+        self.command = command
         self.calls.append(
-            " ".join(word for word in command if word.startswith("--") and "config" not in word)
+            " ".join(
+                word
+                for word in command
+                if word.startswith("--") and "config" not in word and "annotation" not in word
+            )
         )
         self.there.append(
             Backup(
@@ -234,3 +241,26 @@ def test_a_request_reports_the_error_of_its_backup(primary: Primary) -> None:
     primary.backups.request("incr")
     primary.backups.tick()
     assert primary.backups.status["request"] == {"number": 1, "state": "failed", "detail": "ERROR: broken"}
+
+
+def test_a_backup_names_its_installation_and_the_lineages_before_it(primary: Primary) -> None:
+    primary.backups.archiving.continues = ("a", "b")
+    primary.backups.run_once()
+    assert [word for word in primary.command if "annotation" in word] == [
+        "--annotation=kube-flask-installation=kube-flask/postgres",
+        "--annotation=kube-flask-continues=a,b",
+    ]
+
+
+@pytest.mark.parametrize(("days", "warns"), [(1, True), (8, False)])
+def test_a_new_lineage_warns_about_the_backups_that_it_has_left_behind(
+    primary: Primary, monkeypatch: pytest.MonkeyPatch, days: int, warns: bool
+) -> None:
+    old, now = "20260101-000000-0000", began(LINEAGE).timestamp() + days * 86400
+    monkeypatch.setattr(time, "time", lambda: now)
+    monkeypatch.setattr(
+        primary.backups.archiving.tool, "stanzas", lambda: [Stanza(old, (Backup("F", True, 1),))]
+    )
+    primary.backups.run_once()
+    said = warnings([{"backup": primary.backups.status}], backup_settings("volume"), now)
+    assert any(f"--lineage {old}" in one for one in said) is warns

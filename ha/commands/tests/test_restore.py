@@ -11,6 +11,7 @@ import pytest
 
 from ha.backup.catalog import Backup, Span, Stanza
 from ha.backup.recovery_target import RecoveryPoint
+from ha.backup.succession import History
 from ha.base.settings import Member, Secrets, Settings
 from ha.base.tests.test_settings import backup_settings
 from ha.commands import restore as tested
@@ -31,6 +32,10 @@ class Archive:
 
     def stanza(self, lineage: str) -> Stanza:
         return Stanza(lineage, (MADE,)) if lineage == LINEAGE else Stanza(lineage)
+
+    def histories(self) -> list[History]:
+        # The former lineage is an ancestor of LINEAGE.
+        return [History(replace(one, continues=("20250101-000000-0000",)), 0) for one in self.stanzas()]
 
     until = 5000
     former: tuple[Backup, ...] = ()
@@ -296,3 +301,26 @@ def test_a_named_deployment_is_pointed_at_its_own_pod(
     agents.nodes = [{**node, "name": f"shop-{node['name']}"} for node in agents.nodes]
     assert restore(named, "latest", "", prompt=lambda _: "kube-flask") == 0
     assert "the log of shop-postgres-0" in capsys.readouterr().out
+
+
+@pytest.mark.parametrize(("named", "is_old"), [("", False), ("current", False), (LINEAGE, True)])
+def test_the_default_is_the_current_lineage_and_an_older_one_gets_a_warning(
+    agents: Agents, cluster: Settings, capsys: pytest.CaptureFixture[str], named: str, is_old: bool
+) -> None:
+    upgraded, copy = "20261220-000000-0018", "20261224-000000-c0c0"
+    stanzas = {
+        name: Stanza(name, (MADE,), installation=f"{namespace}/postgres", continues=before)
+        for name, namespace, before in (
+            (LINEAGE, "kube-flask", ()),
+            (upgraded, "kube-flask", (LINEAGE,)),
+            (copy, "again", (LINEAGE, upgraded)),
+        )
+    }
+    agents.archive.stanza = stanzas.get
+    agents.archive.histories = lambda: [History(one, 0) for one in stanzas.values()]
+    shown = []
+    assert (
+        restore(cluster, "latest", named, prompt=lambda _: shown.append(capsys.readouterr().out) or "no") == 1
+    )
+    assert f"from the backups of {LINEAGE if is_old else upgraded}" in shown[0]
+    assert ("is SUPERSEDED" in shown[0]) is is_old

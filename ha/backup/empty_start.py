@@ -1,0 +1,85 @@
+"""Keep a cluster with empty volumes from starting without data while the backup repository has its backups.
+
+Applications would use the empty databases, and its backups would then hide the real ones.
+"""
+
+from __future__ import annotations
+
+import logging
+import threading
+import time
+from collections.abc import Callable
+
+from ha.backup.catalog import Stanza
+from ha.backup.pgbackrest import PgBackRest, failed
+from ha.backup.succession import CURRENT, NONE, possibly_own
+from ha.base.process import CommandFailed
+from ha.base.settings import SettingsError
+
+__all__ = ["EmptyStart"]
+
+log = logging.getLogger("ha.restore")
+PATIENCE_S = 60.0
+"""How long a first start waits for the repository. Its pod and its Secrets are created together with the instances."""
+RETRY_S = 1.0
+RECHECK_S = 30.0
+
+
+def _refusal(own: list[Stanza]) -> str:
+    if not own:
+        return ""
+    passphrase = ""
+    if all(one.why for one in own):
+        passphrase = "They cannot be read, so first put their passphrase into the backup Secret. "
+    return (
+        f"the volumes are empty, but the backup repository has backups, the newest in {own[-1].lineage}. {passphrase}"
+        f"Restore them with `ha restore --at latest`, or set restore.lineage to {CURRENT}, or to {NONE} for an empty "
+        "cluster; after changing it, delete the PostgreSQL pods"
+    )
+
+
+class EmptyStart:
+    """Asks the repository whether this installation has backups. `beat` keeps the liveness probe passing."""
+
+    def __init__(
+        self, tool: PgBackRest, installation: str, beat: Callable[[], None], ending: threading.Event
+    ) -> None:
+        self._tool = tool
+        self._installation = installation
+        self._beat = beat
+        self._ending = ending
+        self._why: str | None = None
+        self._checked_at = 0.0
+
+    def why_not(self) -> str:
+        """Return why the cluster must not start empty, or "". The first call may take up to twice PATIENCE_S."""
+        if self._why is None:
+            self._why, self._checked_at = self._await_repository(), time.monotonic()
+        elif self._why and time.monotonic() - self._checked_at > RECHECK_S:
+            # Backups that were seen once still count while the repository is unreachable.
+            found = self._read()
+            self._why = self._why if isinstance(found, str) else _refusal(found)
+            self._checked_at = time.monotonic()
+        return self._why
+
+    def _await_repository(self) -> str:
+        """Return the refusal or "". A new cluster must not depend on its backups, so the wait is limited."""
+        log.info("checking the backup repository for backups of %s", self._installation)
+        deadline = time.monotonic() + PATIENCE_S
+        while isinstance(found := self._read(), str):
+            if self._ending.is_set():
+                return "the pod is ending"
+            if time.monotonic() > deadline:
+                log.warning("starting empty, although the backup repository may have backups: %s", found)
+                return ""
+            self._beat()
+            time.sleep(RETRY_S)
+        return _refusal(found)
+
+    def _read(self) -> list[Stanza] | str:
+        """Return the lineages that may be this installation's, or why the repository cannot be read."""
+        try:
+            self._tool.configure_reader()
+            return possibly_own(self._tool.stanzas(timeout_s=PATIENCE_S), self._installation)
+        except (CommandFailed, SettingsError, OSError, ValueError) as error:
+            return failed(error)

@@ -1,0 +1,102 @@
+"""What the first instance does with an empty volume, depending on the backup repository."""
+
+import time
+from dataclasses import replace
+
+import pytest
+
+from ha.backup.catalog import Backup, Stanza
+from ha.backup.empty_start import PATIENCE_S, RECHECK_S
+from ha.backup.restore_from_backup import RecoveryTarget, Restoring, Unreachable, keep_target
+from ha.backup.succession import History
+from ha.base.settings import SettingsError
+from ha.base.tests.test_settings import backup_settings
+
+LINEAGE, SUCCESSOR = "20261218-210405-3f9c", "20261220-000000-0018"
+OWN = Stanza(LINEAGE, (Backup("F", True, 1),), installation="kube-flask/postgres")
+AWAY = OSError("unable to get address")
+
+
+@pytest.fixture
+def restoring(world, monkeypatch):
+    """Return a function that builds a Restoring. The repository gives these answers, and then repeats the last."""
+
+    def build(*answers, lineage=""):
+        instance, left = world.instance, list(answers)
+        settings = replace(instance.settings, backup=backup_settings("volume", lineage=lineage))
+        made = Restoring(settings, instance.volume, lambda: None, instance.ending)
+
+        def stanzas(**_):
+            if isinstance(answer := left.pop(0) if len(left) > 1 else left[0], Exception):
+                raise answer
+            return answer
+
+        monkeypatch.setattr(made.tool, "configure_reader", lambda: None)
+        monkeypatch.setattr(made.tool, "stanzas", stanzas)
+        monkeypatch.setattr(time, "sleep", world.sleep)
+        return made
+
+    return build
+
+
+@pytest.mark.parametrize(
+    "found",
+    [[], [replace(OWN, installation="again/postgres")], [Stanza(LINEAGE)], [replace(OWN, lineage="main")]],
+)
+def test_a_new_installation_starts_at_once(world, restoring, found):
+    began = world.now
+    assert restoring(found).target is None
+    assert world.now == began
+
+
+@pytest.mark.parametrize(
+    ("found", "words"),
+    [
+        (OWN, "ha restore --at latest"),
+        (replace(OWN, installation=""), "restore.lineage to current"),
+        (Stanza(LINEAGE, why="another passphrase"), "put their passphrase"),
+    ],
+)
+def test_existing_backups_prevent_an_empty_start(world, restoring, found, words):
+    made = restoring(SettingsError("no passphrase yet"), AWAY, [found], AWAY)
+    for _ in range(3):
+        with pytest.raises(Unreachable, match=words):
+            made.run(made.target)
+        world.sleep(PATIENCE_S + 1)
+
+
+def test_the_cluster_starts_once_the_backups_are_deleted(world, restoring):
+    made = restoring([OWN], [])
+    assert made.target
+    world.sleep(RECHECK_S + 1)
+    assert made.target is None
+
+
+def test_an_unreachable_repository_delays_the_first_start_only_once(world, restoring, caplog):
+    made, began = restoring(AWAY), world.now
+    assert (made.target, made.target) == (None, None)
+    assert PATIENCE_S < world.now - began < PATIENCE_S + 5
+    assert "starting empty, although" in caplog.text
+
+
+def test_a_terminating_pod_does_not_start_empty(world, restoring):
+    world.instance.ending.set()
+    assert restoring(AWAY).target is not None
+
+
+def test_the_operators_choice_counts(world, restoring):
+    assert restoring([OWN], lineage="none").target is None
+    made = restoring([OWN])
+    assert made.target.lineage == ""
+    keep_target(world.instance.volume, chosen := RecoveryTarget(LINEAGE, "latest"))
+    assert made.target == chosen
+
+
+@pytest.mark.parametrize(("setting", "restored"), [("current", SUCCESSOR), (LINEAGE, LINEAGE)])
+def test_the_setting_restores_the_current_lineage_or_warns(restoring, monkeypatch, caplog, setting, restored):
+    made = restoring([], lineage=setting)
+    histories = [History(OWN, 0), History(replace(OWN, lineage=SUCCESSOR, continues=(LINEAGE,)), 1)]
+    monkeypatch.setattr(made.tool, "histories", lambda: histories)
+    with pytest.raises(Unreachable, match=f"{restored} has no backup"):
+        made.run(made.target)
+    assert ("is SUPERSEDED" in caplog.text) is (restored == LINEAGE)
