@@ -82,4 +82,5 @@ class EmptyStart:
             self._tool.configure_reader()
             return possibly_own(self._tool.stanzas(timeout_s=PATIENCE_S), self._installation)
         except (CommandFailed, SettingsError, OSError, ValueError) as error:
-            return failed(error)
+            is_late = isinstance(error, CommandFailed) and error.code is None
+            return "it does not respond" if is_late else failed(error)
