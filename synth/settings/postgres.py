@@ -109,7 +109,7 @@ class Postgres:
     """
     lock_tables_for_standbys: Flag = False
     """Whether a standby's agent takes read locks on the primary for long queries, so that VACUUM cannot cancel them.
-    `LOCK ... NOWAIT` on these tables then fails. On PostgreSQL 18, use the parameter `vacuum_truncate: off` instead.
+    `LOCK ... NOWAIT` on these tables then fails. Prefer the parameter `vacuum_truncate: off` if your version has it.
     """
 
     def __post_init__(self) -> None:

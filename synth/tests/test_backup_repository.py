@@ -45,11 +45,11 @@ def agents(*sets: str) -> AgentSettings:
 
 
 def test_the_default_manifests_do_not_mention_backups(release: Platform) -> None:
-    # The NetworkPolicies and the certificate's names are the same whichever pods exist.
+    # The NetworkPolicies and the certificate's names are the same whichever pods exist. The inventory lists the former.
     others = [
         doc for doc in release.docs if not re.match("kube-flask-|certificates", doc["metadata"]["name"])
     ]
-    assert "backup" not in str(others)
+    assert "backup" not in str(others).replace('"name": "kube-flask-backup"', "")
     assert agents().backup.on is False
 
 

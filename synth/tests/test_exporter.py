@@ -23,8 +23,9 @@ def with_exporter(tmp_path_factory: pytest.TempPathFactory) -> Platform:
 
 def test_the_exporter_is_disabled_by_default(release: Platform) -> None:
     # The instances always mount `exporter-twin-password`, so that enabling the exporter does not restart them.
+    # The inventory lists the exporter's NetworkPolicy, which always exists.
     texts = (
-        text.replace("exporter-twin-password", "")
+        text.replace("exporter-twin-password", "").replace('"name": "kube-flask-exporter"', "")
         for name, text in release.files.items()
         if "network" not in name
     )

@@ -10,6 +10,7 @@ from chaos.experiment import KIND_ONLY, NEED_LOOP_DEVICES
 from chaos.faults.control import FaultError
 from chaos.faults.disks import DISK_FAULTS
 from chaos.faults.logins import LOGIN_FAULTS, LoginStorm, SlowLogins
+from chaos.faults.name_servers import DNS_FAULTS
 from chaos.faults.pages import PAGE_FAULTS
 from chaos.observers.sql import Line, QueryFailed
 from chaos.targets.target import wait_until
@@ -18,7 +19,10 @@ SESSIONS = "SELECT sessions FROM pg_stat_database WHERE datname = current_databa
 
 
 def test_other_targets_refuse_exactly_the_disk_login_and_page_faults() -> None:
-    assert (set(DISK_FAULTS), {*DISK_FAULTS, *LOGIN_FAULTS, *PAGE_FAULTS}) == (NEED_LOOP_DEVICES, KIND_ONLY)
+    assert (set(DISK_FAULTS), {*DISK_FAULTS, *LOGIN_FAULTS, *PAGE_FAULTS, *DNS_FAULTS}) == (
+        NEED_LOOP_DEVICES,
+        KIND_ONLY,
+    )
 
 
 def test_new_logins_wait_and_open_sessions_do_not(postgres: Postgres) -> None:

@@ -71,7 +71,7 @@ def test_every_instance_is_a_backend_with_its_repmgr_node_name() -> None:
         ("reserved_connections", "5"),
         ("enable_shared_relcache", "off"),
         ("read_port", "5434"),
-        ("all_pools", "pgpool.ns.svc.cluster.local"),
+        ("all_pools", "pgpool-peers.ns.svc.cluster.local"),
         ("connect_timeout", "1000"),
     ],
 )

@@ -95,10 +95,15 @@ def test_pgpool_starts_with_the_given_backend_states(pgpool: Pgpool, tmp_path: P
 def test_the_log_is_forwarded_without_the_pcp_lines(
     capfd: pytest.CaptureFixture[str], pgpool: Pgpool
 ) -> None:
-    pgpool.stop()
-    time.sleep(0.2)
-    text = capfd.readouterr().out
-    assert "set new primary node: 1" in text
+    text = ""
+
+    def has_last_line() -> bool:
+        nonlocal text
+        text += capfd.readouterr().out
+        return "set new primary node: 1" in text
+
+    # A thread forwards the lines in order, and the PCP line comes first.
+    eventually(has_last_line)
     assert "pcp_main" not in text
 
 

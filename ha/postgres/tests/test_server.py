@@ -55,6 +55,7 @@ def test_pg_hba_rejects_clients_until_the_instance_is_open(
     render_config(settings, is_open=is_open)
     lines = [line.split() for line in (settings.run / "pg_hba.conf").read_text().splitlines()]
     own = "repmgr", "monitor", "repmgr.twin", "monitor.twin", "kube_flask.lookup", "kube_flask.lookup.twin"
+    own += ("/^kube_flask[.](loader|restore)[.]",)
     others = [line for line in lines if line[0] == "host" and line[2] not in own]
     assert ["host", "all", "all", "all", method] in others
     assert {line[-1] for line in others} == {method}
