@@ -93,17 +93,13 @@ def test_pgpool_starts_with_the_given_backend_states(pgpool: Pgpool, tmp_path: P
 
 
 def test_the_log_is_forwarded_without_the_pcp_lines(
-    capfd: pytest.CaptureFixture[str], pgpool: Pgpool
+    capfd: pytest.CaptureFixture[str], request: pytest.FixtureRequest
 ) -> None:
-    text = ""
-
-    def has_last_line() -> bool:
-        nonlocal text
-        text += capfd.readouterr().out
-        return "set new primary node: 1" in text
-
-    # A thread forwards the lines in order, and the PCP line comes first.
-    eventually(has_last_line)
+    # Start it here, because capfd loses what is written between a test's setup and its call.
+    pgpool = request.getfixturevalue("pgpool")
+    eventually(lambda: pgpool.refused)  # That line comes after the two below.
+    text = capfd.readouterr().out
+    assert "set new primary node: 1" in text
     assert "pcp_main" not in text
 
 
