@@ -5,6 +5,7 @@ import time
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, nullcontext
 from pathlib import Path
+from typing import Any
 
 import pytest
 from lightkube import ApiError, Client, KubeConfig
@@ -21,7 +22,7 @@ from cluster.settings import Settings
 from e2e.conftest import MULTI_NODE, Measured
 from e2e.support.documented import ROOT, CommandRunner
 from e2e.support.kubectl import Kubectl
-from e2e.support.platform import primary, psql, switch_over, wait_healthy
+from e2e.support.platform import primary, psql, status, switch_over, wait_healthy
 from e2e.support.waiting import eventually
 
 SERVICES = ("pgpool", "pgpool-rw", "pgpool-ro", "pgpool-external", "todo")
@@ -199,14 +200,24 @@ def test_the_platform_serves_without_a_node_and_the_manual_replaces_it(
 
         stack.callback(kubectl, "taint", "node", lost, "node.kubernetes.io/out-of-service-")
         operator.run(documented("Replace a node that never returns"))
+        emptied_at = time.time()
         spare = stack.enter_context(spare_node(settings, target, kubectl))
-        operator.run(
-            [*documented("If the volume was on that node"), *documented("The backup repository")[:-1]]
-        )
+        operator.run([*documented("If the volume was on that node"), *documented("The backup repository")])
         wait_healthy(target)
         assert control.node_of(instance) == spare
         assert psql(kubectl, instance, "SELECT n FROM after_node_loss") == ["7"]
-        operator.run(documented("The backup repository")[-1:])
+        wait_for_full_backup(kubectl, writer, emptied_at)
+
+
+def wait_for_full_backup(kubectl: Kubectl, writer: str, since: float) -> None:
+    def backups() -> Any:
+        return next((one["backup"] for one in status(kubectl, writer)["nodes"] if one.get("backup")), {})
+
+    eventually(
+        backups,
+        lambda seen: (seen.get("last_full") or 0) > since and not seen["error"],
+        within=DEADLINES.healthy,
+    )
 
 
 def move_back(target: KindTarget, kubectl: Kubectl, instance: str) -> None:

@@ -11,6 +11,7 @@ store the lineage there, so no failover waits for archiving.
 from __future__ import annotations
 
 import logging
+import re
 import threading
 import time
 from collections.abc import Callable, Iterator
@@ -71,6 +72,7 @@ SELECT CASE WHEN NOT pg_is_in_recovery() THEN current_setting('kube_flask.epoch'
        CASE WHEN NOT pg_is_in_recovery() THEN pg_walfile_name(pg_current_wal_flush_lsn()) END,
        (SELECT json_object_agg(application_name, flush_lsn) FROM pg_stat_replication WHERE state = 'streaming')
 """
+NO_STANZA = re.compile(r"FileMissingError: .*/archive\.info")
 KNOWN = "SELECT lineage FROM kube_flask.lineages"
 BEAT = """
 INSERT INTO kube_flask.heartbeat (at) VALUES (now()) ON CONFLICT (one) DO UPDATE SET at = now()
@@ -210,6 +212,9 @@ class Archiving:
         if why != self.error:
             log.warning("WAL archiving failed, retrying in %.0f s: %s", pause, why)
         self.error = why
+        if NO_STANZA.search(why):
+            # The repository has been emptied. Begin as a new primary does, which creates the stanza and a full backup.
+            self.term, self.lineage, self.is_open = None, "", False
 
     def run_once(self) -> None:
         """Archive what is due. Raises CommandFailed, psycopg2.Error, SettingsError, OSError and ValueError."""

@@ -282,3 +282,27 @@ def test_the_newer_lineage_of_vote_record_and_database_is_used(
     primary.known = ["20200101-000000-0000"]
     primary.archiving.run_once()
     assert primary.tool.made == [recorded or "20200101-000000-0000"]
+
+
+@pytest.mark.parametrize(
+    ("output", "is_emptied"),
+    [
+        (
+            "ERROR: [103]: unable:\nFileMissingError: unable to open missing file '/a/archive.info' for read",
+            True,
+        ),
+        ("ERROR: [049]: timeout", False),
+    ],
+)
+def test_only_an_emptied_repository_gets_a_new_stanza(primary, monkeypatch, output, is_emptied):
+    def refuse(*_):
+        raise CommandFailed(["pgbackrest"], 103, output)
+
+    opened(primary, up_to=5)
+    primary.tool.made, primary.tool.there = [], Stanza(LINEAGE)
+    primary.confirm(6 * SEGMENT_BYTES)
+    with monkeypatch.context() as broken:
+        broken.setattr(primary.tool, "push", refuse)
+        primary.archiving.tick()
+    primary.archiving.run_once()
+    assert primary.tool.made == [LINEAGE] * is_emptied
