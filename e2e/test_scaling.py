@@ -19,8 +19,9 @@ from chaos.faults.kinds import KINDS
 from chaos.history import stream
 from chaos.run import Recording
 from chaos.targets.health import Server
-from chaos.targets.kind import PGPOOL_PORT, KindTarget
+from chaos.targets.kind import KindTarget
 from chaos.targets.kind_growth import NEWCOMERS, InstanceScaler
+from chaos.targets.kind_node_ports import PGPOOL_PORT
 from cluster import manifests
 from cluster.settings import Settings
 from e2e.conftest import Measured, Recorded

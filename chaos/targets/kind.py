@@ -8,18 +8,14 @@ The target is entered while its `with` block runs.
 from __future__ import annotations
 
 import json
-import threading
 import time
 import uuid
-from collections import deque
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 from typing import Self
-
-from lightkube.codecs import load_all_yaml
 
 from chaos.clients.application import CONNECT
 from chaos.clients.generator import LocalLoad, build_workloads
@@ -37,7 +33,7 @@ from chaos.faults.logins import LOGIN_FAULTS, LOGIN_STORM, SLOW_LOGINS, LoginSto
 from chaos.faults.name_servers import DNS_FAULTS, NODE_CUT_SPARING_DNS, SparingDns
 from chaos.faults.pages import PAGE_CORRUPTED, PAGE_FAULTS, PageCorrupted
 from chaos.history import History
-from chaos.kube import COMPONENT, MANAGER, Kube, KubeError
+from chaos.kube import Kube, KubeError
 from chaos.observers.on_node import Place, in_container
 from chaos.observers.sql import (
     POOL_STATUS_QUERY,
@@ -53,10 +49,18 @@ from chaos.targets import clients as platform
 from chaos.targets import health
 from chaos.targets.application_pod import APPLICATION as APPLICATION_WORKLOAD
 from chaos.targets.application_pod import ApplicationLoad, ApplicationPod, Services, load_image
-from chaos.targets.clients import ANY_POOL, TODO, Addresses, Clients, Role
+from chaos.targets.clients import ANY_POOL, TODO, Clients, Role
 from chaos.targets.health import APPLICATION, Server
-from chaos.targets.kind_entry import TODO_PORT, Entry, find_entry
+from chaos.targets.kind_entry import Entry, find_entry
 from chaos.targets.kind_growth import GROWTH, Growth, InstanceScaler
+from chaos.targets.kind_node_ports import (
+    MEMBER_PORT,
+    PGPOOL_PORT,
+    NodePorts,
+    addresses,
+    member_port,
+    pooled_port,
+)
 from chaos.targets.kubernetes import (
     LABELS,
     KubernetesTarget,
@@ -83,12 +87,6 @@ from cluster.manifests import documents, folder
 from cluster.settings import Settings
 from cluster.shell import StepFailed
 
-PGPOOL_PORT = 30432
-MEMBER_PORT = 30440
-POOL_PORT = 30460
-PORT = Path(__file__).with_name("kind_port.yaml.j2")
-POOLS_MAX = 16
-"""How many NodePorts are reserved for individual pooler pods. A rollout briefly needs more than one per replica."""
 SYN_TIMEOUT_SYSCTL = "/proc/sys/net/netfilter/nf_conntrack_tcp_timeout_syn_sent"
 SYN_TIMEOUT_S = 5
 """The conntrack timeout for unanswered SYNs. Clients give up after 1 s, but by default Linux keeps the entry for
@@ -451,69 +449,3 @@ def _wait_for_pgpool(monitor: Monitor) -> None:
             retry_call(lambda: line.query(POOL_STATUS_QUERY), QueryFailed, DEADLINES.service)
         except QueryFailed as error:
             raise TargetError(f"No pgpool answers within {DEADLINES.service:g} s: {error}.") from error
-
-
-# -- NodePorts: clients never connect through `kubectl port-forward` -------------------------------
-
-
-def member_port(member: str, first_port: int = MEMBER_PORT) -> int:
-    """Return the NodePort of one PostgreSQL instance."""
-    return first_port + int(member.rsplit("-", 1)[1])
-
-
-def pooled_port(pool_port: int) -> int:
-    """Return the NodePort of PgBouncer in the pod whose pgpool has the NodePort `pool_port`."""
-    return pool_port + POOLS_MAX
-
-
-def addresses(host: str, members: Sequence[str], todo_port: int = TODO_PORT) -> Addresses:
-    """Return the NodePort addresses of the instances, pgpool and the demo application on this host."""
-    direct = {member: Endpoint(host, member_port(member)) for member in members}
-    return Addresses(direct, Endpoint(host, PGPOOL_PORT), Endpoint(host, todo_port))
-
-
-class NodePorts:
-    """A run's NodePorts: for the pgpool Service, each instance and each pooler pod. Methods raise KubeError."""
-
-    def __init__(self, kube: Kube, members: Sequence[str]) -> None:
-        self._kube, self._members = kube, tuple(members)
-        self._lock = threading.Lock()
-        self.pools: dict[str, int] = {}
-        """The NodePort of each pooler pod by name, as of the last refresh."""
-        self._ip_by_port: dict[int, str] = {}
-        # Reuse a freed port as late as possible. Until kube-proxy sees a change, the port still forwards to its
-        # previous pod, which would be mistaken for the new one.
-        self._free = deque(range(POOL_PORT, POOL_PORT + POOLS_MAX))
-
-    def open(self) -> None:
-        """Create the Services, or update those that an earlier run left."""
-        self._apply_service("chaos-pgpool", PGPOOL_PORT, {COMPONENT: "pgpool"})
-        for member in self._members:
-            selector = {"statefulset.kubernetes.io/pod-name": member}
-            self._apply_service(f"chaos-{member}", member_port(member), selector)
-        self.refresh()
-
-    def refresh(self) -> dict[str, int]:
-        """Give each pooler pod that has an IP address a NodePort, and return the ports by pod name.
-
-        After its node was killed, a pod returns with the same name and a new IP, and another pod may get the old IP. So
-        a port is updated whenever its pod's IP changes. Pods beyond POOLS_MAX get no port.
-        """
-        addresses = {pod.name: pod.ip for pod in self._kube.pods("pgpool") if pod.ip}
-        with self._lock:
-            for gone in self.pools.keys() - addresses.keys():
-                self._free.append(self.pools.pop(gone))
-            for name, ip in addresses.items():
-                if name not in self.pools and self._free:
-                    self.pools[name] = self._free.popleft()
-                port = self.pools.get(name)
-                if port and self._ip_by_port.get(port) != ip:
-                    self._apply_service(f"chaos-pool-{port - POOL_PORT}", port, ip=ip)
-                    self._ip_by_port[port] = ip
-            return dict(self.pools)
-
-    def _apply_service(
-        self, name: str, port: int, selector: Mapping[str, str] | None = None, ip: str = ""
-    ) -> None:
-        values = {"name": name, "port": port, "pooled": pooled_port(port), "selector": selector, "ip": ip}
-        self._kube.apply(*load_all_yaml(PORT.read_text(), values | {"labels": LABELS, "manager": MANAGER}))

@@ -23,7 +23,7 @@ from chaos.faults.tests.fakes import FakeCluster
 from chaos.history import History, read
 from chaos.observers import watch
 from chaos.targets.clients import Clients
-from chaos.targets.kind import addresses
+from chaos.targets.kind_node_ports import addresses
 from chaos.targets.loads import pgbench_load
 
 

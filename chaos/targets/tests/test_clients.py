@@ -6,7 +6,7 @@ from chaos.clients.postgres import Endpoint
 from chaos.clients.tests.driving import attempt, drive
 from chaos.conftest import Postgres, free_port
 from chaos.targets.clients import POOLED, SUMMARIES, Clients, Role
-from chaos.targets.kind import addresses
+from chaos.targets.kind_node_ports import addresses
 from chaos.targets.target import TargetError
 
 MEMBERS = ("postgres-0", "postgres-1")

@@ -8,7 +8,7 @@ import pytest
 from chaos.conftest import free_port
 from chaos.faults import kind_nodes
 from chaos.faults.tests.fakes import FakeCluster
-from chaos.targets import kind, kind_entry
+from chaos.targets import kind_entry, kind_node_ports
 from chaos.targets.kind_entry import LOOPBACK, TEST_PORTS, Entry, answers, find_entry
 from chaos.targets.target import TargetError
 from cluster.kind import kind_cluster
@@ -56,8 +56,13 @@ def test_only_a_listening_port_answers():
 
 
 def test_every_node_port_of_a_run_is_published():
-    last_pooler = kind.POOL_PORT + kind.POOLS_MAX - 1
-    used = {kind.PGPOOL_PORT, kind.member_port("postgres-0"), kind.POOL_PORT, kind.pooled_port(last_pooler)}
+    last_pooler = kind_node_ports.POOL_PORT + kind_node_ports.POOLS_MAX - 1
+    used = {
+        kind_node_ports.PGPOOL_PORT,
+        kind_node_ports.member_port("postgres-0"),
+        kind_node_ports.POOL_PORT,
+        kind_node_ports.pooled_port(last_pooler),
+    }
     assert used <= set(TEST_PORTS)
 
 

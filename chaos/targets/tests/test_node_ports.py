@@ -5,7 +5,8 @@ from lightkube.resources.discovery_v1 import EndpointSlice
 
 from chaos.kube import Kube, PodInfo
 from chaos.targets.clients import Clients
-from chaos.targets.kind import POOL_PORT, POOLS_MAX, Access, NodePorts, addresses, member_port, pooled_port
+from chaos.targets.kind import Access
+from chaos.targets.kind_node_ports import POOL_PORT, POOLS_MAX, NodePorts, addresses, member_port, pooled_port
 
 
 def test_every_instance_has_its_own_node_port() -> None:

@@ -24,8 +24,9 @@ from chaos.targets.client_plan import Plan
 from chaos.targets.clients import HTTP, TODO, Addresses, Clients, Role, role_of
 from chaos.targets.gke.gke_target import GkeTarget, job
 from chaos.targets.gke.tests.test_run import MEMBER, SETTINGS, Cluster
-from chaos.targets.kind import KindTarget, addresses
+from chaos.targets.kind import KindTarget
 from chaos.targets.kind_entry import LOOPBACK, Entry
+from chaos.targets.kind_node_ports import addresses
 from chaos.targets.kubernetes import password_of, workload_counts
 from chaos.targets.target import TargetError
 from cluster.settings import Settings as ClusterSettings
