@@ -20,7 +20,7 @@ FAULTS: Mapping[str, str] = {
 
 @dataclass(frozen=True)
 class Case:
-    """A fault of the stage `recovery`, with its name in the tables. `hold_s` is the time until it is healed."""
+    """A fault of the stage `recovery`, with its name in the tables. It lasts `hold_s`, and until writes succeed."""
 
     title: str
     fault: str
@@ -30,12 +30,12 @@ class Case:
 
 
 CASES: Mapping[str, Case] = {
-    "node-cut": Case(FAULTS["node-cut"], "node-cut", 30),
-    "standby-node-cut": Case("standby's node cut off", "node-cut", 30, hits_primary=False),
+    "node-cut": Case(FAULTS["node-cut"], "node-cut", 22),
+    "standby-node-cut": Case("standby's node cut off", "node-cut", 22, hits_primary=False),
     "dns-node-cut": Case(
-        "standby's node with CoreDNS cut off", "node-cut", 70, hits_primary=False, hits_dns=True
+        "standby's node with CoreDNS cut off", "node-cut", 60, hits_primary=False, hits_dns=True
     ),
-    "node-killed": Case(FAULTS["node-killed"], "node-killed", 30),
+    "node-killed": Case(FAULTS["node-killed"], "node-killed", 22),
     **{name: Case(FAULTS[name], name, 15) for name in ("node-drained", "pod-lost", "postmaster-killed")},
 }
 APPLICATION_RATE = 4.0

@@ -19,7 +19,7 @@ from chaos.deadlines import DEADLINES
 from chaos.experiment import Experiment
 from chaos.faults.name_servers import place_name_server
 from chaos.history import stream
-from chaos.progress import Progress
+from chaos.progress import Progress, RunError
 from chaos.report.results import verdict_path
 from chaos.run import recording
 
@@ -43,6 +43,11 @@ def measure(platform: Platform, name: str, folder: Path, progress: Progress) -> 
         live.hold(BEFORE_S)
         live.inject(case.fault, instance)
         live.hold(case.hold_s)
+        try:
+            live.wait_steady(DEADLINES.served)
+        except RunError as error:
+            # The run still counts: leaving it out would hide the worst recovery time.
+            progress.note(str(error))
         progress.step(f"healing {case.fault}")
     verdict = judge(stream(path))
     verdict_path(path).write_text(json.dumps(verdict.to_json(), indent=2) + "\n")
