@@ -2,26 +2,19 @@
 
 from __future__ import annotations
 
-import json
 import random
 from pathlib import Path
 
-from chaos.bench.downtime import BEFORE_S
+from chaos.bench.fault_run import run_fault
 from chaos.bench.plan import APPLICATION_RATE, CASES, Case
 from chaos.bench.platforms import KubeFlask, Platform
 from chaos.bench.session import Outcome, wait_healthy
-from chaos.campaign import new_history
-from chaos.checkers.judge import judge
 from chaos.checkers.recovery import PREFIX
 from chaos.checkers.verdict import Verdict
 from chaos.clients.application import CONNECT
-from chaos.deadlines import DEADLINES
-from chaos.experiment import Experiment
+from chaos.experiment import Experiment, FaultStep
 from chaos.faults.name_servers import place_name_server
-from chaos.history import stream
-from chaos.progress import Progress, RunError
-from chaos.report.results import verdict_path
-from chaos.run import recording
+from chaos.progress import Progress
 
 KEPT = (PREFIX, "until.", "redundancy", "busy_mean", "steal_max", "pace")
 
@@ -37,21 +30,8 @@ def measure(platform: Platform, name: str, folder: Path, progress: Progress) -> 
         promise="The application recovers, and no acknowledged write is lost.",
         workloads={CONNECT: APPLICATION_RATE},
     )
-    path = new_history(folder / experiment.name)
-    with recording(platform, experiment, path, progress=progress) as live:
-        live.wait_steady(DEADLINES.served)
-        live.hold(BEFORE_S)
-        live.inject(case.fault, instance)
-        live.hold(case.hold_s)
-        try:
-            live.wait_steady(DEADLINES.served)
-        except RunError as error:
-            # The run still counts: leaving it out would hide the worst recovery time.
-            progress.note(str(error))
-        progress.step(f"healing {case.fault}")
-    verdict = judge(stream(path))
-    verdict_path(path).write_text(json.dumps(verdict.to_json(), indent=2) + "\n")
-    return outcome_of(verdict, str(path.relative_to(folder)))
+    step = FaultStep(kind=case.fault, on=instance, hold_s=case.hold_s)
+    return outcome_of(*run_fault(platform, experiment, step, folder, progress))
 
 
 def _choose_instance(platform: Platform, case: Case, progress: Progress) -> str:

@@ -1,0 +1,46 @@
+"""One run of a fault under clients, which the stages `recovery` and `downtime` share."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+from chaos.bench.platforms import Platform
+from chaos.campaign import new_history
+from chaos.checkers.judge import judge
+from chaos.checkers.verdict import Verdict
+from chaos.deadlines import DEADLINES
+from chaos.experiment import Experiment, FaultStep
+from chaos.history import stream
+from chaos.progress import Progress, RunError
+from chaos.report.results import verdict_path
+from chaos.run import recording
+
+BEFORE_S = 2.0
+"""Extra time of undisturbed writes before the fault, in which the health check's load ends."""
+
+
+def run_fault(
+    platform: Platform, experiment: Experiment, fault: FaultStep, folder: Path, progress: Progress
+) -> tuple[Verdict, str]:
+    """Inject a fault, and heal it once its time is up and the clients succeed. Return the verdict and its history.
+
+    The clients run until the platform is healthy, so problems that the recovery causes count too. Every fault is healed
+    before this returns or raises. Raises RunError and TargetError.
+    """
+    path = new_history(folder / experiment.name)
+    with recording(platform, experiment, path, progress=progress) as live:
+        live.wait_steady(DEADLINES.served)
+        live.hold(BEFORE_S)
+        live.inject(fault.kind, fault.on)
+        live.hold(fault.hold_s)
+        try:
+            live.wait_steady(DEADLINES.served)
+        except RunError as error:
+            # The run still counts: leaving it out would hide the worst result.
+            progress.note(str(error))
+        # Leaving the block heals the fault, with retries and with Ctrl-C deferred.
+        progress.step(f"healing {fault.kind}")
+    verdict = judge(stream(path))
+    verdict_path(path).write_text(json.dumps(verdict.to_json(), indent=2) + "\n")
+    return verdict, str(path.relative_to(folder))
