@@ -6,7 +6,6 @@ from typing import Any
 from urllib.parse import urlencode
 
 from synth.client_options import CONNECT_TIMEOUT_S, JDBC_OPTIONS, LIBPQ_OPTIONS
-from synth.constructs.create_secret import for_role
 from synth.settings import Settings
 from synth.settings.databases import Login
 from synth.settings.ports import POOLED_PORT, PORT
@@ -136,7 +135,9 @@ def _identity(login: Login) -> dict[str, str]:
 
 
 def _for_role(templates: dict[str, str], login: Login) -> dict[str, str]:
-    return for_role(templates, _identity(login))
+    # The Job's script does the same. It cannot be imported here, because the wheel has it unchanged, for the ConfigMap.
+    user, dbname = _identity(login).values()
+    return {key: text.replace("{user}", user).replace("{dbname}", dbname) for key, text in templates.items()}
 
 
 def _roles_with_secret(settings: Settings) -> list[Login]:
