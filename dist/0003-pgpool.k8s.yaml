@@ -116,7 +116,6 @@ spec:
     - name: pooled
       port: 6432
       targetPort: pooled
-  publishNotReadyAddresses: false
   selector:
     app.kubernetes.io/name: pgpool
     app.kubernetes.io/part-of: kube-flask

@@ -26,7 +26,7 @@ def add_headless_service(
     """Add a headless Service, by default with the component's name and with DNS records for unready pods too."""
     spec = k8s.ServiceSpec(
         cluster_ip="None",
-        publish_not_ready_addresses=not only_ready,
+        publish_not_ready_addresses=None if only_ready else True,
         selector=selector_labels(component, settings.part_of),
         ports=[k8s.ServicePort(name=n, port=p, target_port=named_port(n)) for n, p in ports.items()],
     )

@@ -388,7 +388,7 @@ def test_the_read_only_service_includes_only_ready_poolers(platform: Platform) -
         "pooled": agent_config["pooled"]["port"],
     }
     assert {port["name"]: port["port"] for port in every["ports"]} == container
-    assert (every["clusterIP"], every["publishNotReadyAddresses"]) == ("None", False)
+    assert (every["clusterIP"], "publishNotReadyAddresses" in every) == ("None", False)
     assert platform.one("Service", "pgpool-peers")["spec"]["publishNotReadyAddresses"] is True
     assert [(port["port"], port["targetPort"]) for port in serving["ports"]] == [
         (agent_config["port"], "read")
