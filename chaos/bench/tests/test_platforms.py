@@ -80,7 +80,7 @@ def test_an_interrupted_run_heals_its_node(platform, cluster, fault, tmp_path, m
             raise KeyboardInterrupt
 
     monkeypatch.setattr(Recording, "wait_steady", wait_steady)
-    monkeypatch.setattr(downtime, "BEFORE_S", 0)
+    monkeypatch.setattr("chaos.bench.fault_run.BEFORE_S", 0)
     monkeypatch.setattr("chaos.run.BENCHMARK_LOOPS", 1)
     monkeypatch.setattr(platform, "observers", list)
     monkeypatch.setattr(platform, "load", lambda *_: lambda _: nullcontext(SimpleNamespace(counts=dict)))
