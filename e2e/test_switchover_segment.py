@@ -1,7 +1,7 @@
 """A switchover forks the timeline near the start of a WAL segment, so that standbys have little to stream again."""
 
 from e2e.support.platform import primary, psql, switch_over
-from ha.postgres.disk_space import MB
+from ha.postgres.limits.disk_space import MB
 from ha.postgres.wal.wal_names import SEGMENT_BYTES, parse_lsn
 
 FILL = f"SELECT pg_logical_emit_message(false, 'test', repeat('x', {12 * MB}), true)"

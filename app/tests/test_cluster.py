@@ -28,7 +28,7 @@ from ha.base.settings import Secrets
 from ha.base.settings import Settings as AgentSettings
 from ha.base.tests.test_settings import RAW
 from ha.failover.failover_log import Failovers
-from ha.postgres.status import NodeStatus, Replica
+from ha.postgres.monitoring.status import NodeStatus, Replica
 from ha.quorum.record import Epoch
 
 NAMES = ("postgres-0", "postgres-1", "postgres-2")

@@ -30,9 +30,9 @@ from ha.base.atomic_file import put
 from ha.base.process import CommandFailed, back_off_s
 from ha.base.settings import Settings, SettingsError
 from ha.databases.platform_tables import ARCHIVE
+from ha.postgres.monitoring.status import Answers, NodeStatus, primary_of
 from ha.postgres.server import Server
-from ha.postgres.sql import QueryFailed, SqlSession
-from ha.postgres.status import Answers, NodeStatus, primary_of
+from ha.postgres.sessions.sql import QueryFailed, SqlSession
 from ha.postgres.wal.wal_names import (
     SEGMENT_BYTES,
     Ancestor,

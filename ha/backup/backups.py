@@ -23,9 +23,9 @@ from ha.backup.succession import installation_of, left_behind
 from ha.base.process import CommandFailed, back_off_s
 from ha.base.settings import Settings, SettingsError
 from ha.databases.platform_tables import RESTORE_TESTS
-from ha.postgres.clone import Abandoned, run_copy
+from ha.postgres.cloning.clone import Abandoned, run_copy
+from ha.postgres.monitoring.status import Answers, NodeStatus
 from ha.postgres.server import Server
-from ha.postgres.status import Answers, NodeStatus
 from ha.quorum.record import Record
 from ha.quorum.vote_record import Voter
 

@@ -13,7 +13,7 @@ from ha.backup.archiving import BEAT
 from ha.backup.failure import failed
 from ha.base.settings import Settings
 from ha.net.http import RequestError, call
-from ha.postgres.clone import StallTimer
+from ha.postgres.cloning.clone import StallTimer
 from ha.postgres.replication import connect_to
 from ha.postgres.wal.wal_names import parse_lsn, segment_named, segment_of
 

@@ -12,7 +12,7 @@ from ha.backup.catalog import Backup, Span
 from ha.backup.pgbackrest import PgBackRest
 from ha.backup.recovery_target import parse_point
 from ha.backup.restore_from_backup import Unreachable
-from ha.postgres.clone import run_copy
+from ha.postgres.cloning.clone import run_copy
 from ha.postgres.data_directory import Volume, new_tablespace_home
 
 __all__ = ["copy_backup", "newest_intact"]

@@ -47,7 +47,7 @@ from ha.base.credentials import decoded
 from ha.base.process import run
 from ha.base.settings import Settings, SettingsError
 from ha.net.tls import ca_file
-from ha.postgres.platform_sessions import HOME, options
+from ha.postgres.sessions.platform_sessions import HOME, options
 from ha.postgres.version import program
 from ha.postgres.wal.wal_names import Segment, ancestors, history_name, parse_lsn, segment_named
 

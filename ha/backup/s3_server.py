@@ -38,7 +38,7 @@ from xml.sax.saxutils import escape
 from ha.backup.failure import STORE_FULL
 from ha.backup.signature import Keys, is_signed
 from ha.base.atomic_file import sync_folder
-from ha.postgres.disk_space import is_disk_full_error
+from ha.postgres.limits.disk_space import is_disk_full_error
 
 __all__ = ["Folder", "Server"]
 

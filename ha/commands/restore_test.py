@@ -22,9 +22,9 @@ from ha.base.process import CommandFailed
 from ha.base.settings import Settings
 from ha.commands.status import collect, primary_among
 from ha.net.http import RequestError, call
-from ha.postgres.clone import run_copy
+from ha.postgres.cloning.clone import run_copy
 from ha.postgres.data_directory import Volume
-from ha.postgres.platform_sessions import HOME
+from ha.postgres.sessions.platform_sessions import HOME
 
 __all__ = ["main"]
 

@@ -23,9 +23,9 @@ from ha.base.credentials import SETTLED, TOKENS, fingerprint
 from ha.base.settings import Settings, SettingsError
 from ha.databases.platform_passwords import ROLES, VERIFIERS, fits_verifier
 from ha.databases.twin_roles import due
-from ha.postgres.passfile import has_present_passwords
-from ha.postgres.platform_sessions import HOME
 from ha.postgres.repmgr import USER, configured_user, registered_users
+from ha.postgres.sessions.passfile import has_present_passwords
+from ha.postgres.sessions.platform_sessions import HOME
 
 __all__ = ["answer"]
 

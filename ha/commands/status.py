@@ -25,9 +25,9 @@ from ha.commands.missing_objects import MissingObjects
 from ha.corruption.report import corruption_problems, corruption_warnings
 from ha.net.http import HttpStatusError, RequestError, RequestTimeout, call
 from ha.net.services import missing_services, running_pool_addresses
-from ha.postgres.disk_space import MB, DiskSpace
-from ha.postgres.login_check import SLOW_LOGIN_S
-from ha.postgres.status import CLOSED
+from ha.postgres.limits.disk_space import MB, DiskSpace
+from ha.postgres.monitoring.login_check import SLOW_LOGIN_S
+from ha.postgres.monitoring.status import CLOSED
 from ha.postgres.wal.wal_names import parse_lsn
 from ha.quorum.record import memory_from_json
 from ha.quorum.sizes import sizes_that_count

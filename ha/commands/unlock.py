@@ -15,7 +15,7 @@ from ha.commands.status import WIDTH, AgentStatus, collect
 from ha.commands.switchover import LIMIT_S
 from ha.failover.unlock import decide_unlock
 from ha.net.http import RequestError, call
-from ha.postgres.status import NodeStatus
+from ha.postgres.monitoring.status import NodeStatus
 from ha.quorum.record import Lost
 from ha.quorum.recovery import Unlock
 from ha.quorum.sizes import newest

@@ -9,7 +9,7 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 
 from ha.base.settings import Member
-from ha.postgres.status import Answers, NodeStatus, is_steady, primary_of
+from ha.postgres.monitoring.status import Answers, NodeStatus, is_steady, primary_of
 
 __all__ = [
     "MAX_ATTEMPTS",

@@ -20,10 +20,10 @@ from ha.backup.restore_from_backup import Unreachable
 from ha.base.process import CommandFailed
 from ha.base.settings import Settings, SettingsError
 from ha.corruption.verify_copy import CorruptCopy, invalid_files
-from ha.postgres.clone import Abandoned, fetch, fetch_standby
-from ha.postgres.clone_replay import checkpoint_for_replay, replay_to_primary
+from ha.postgres.cloning.clone import Abandoned, fetch, fetch_standby
+from ha.postgres.cloning.clone_replay import checkpoint_for_replay, replay_to_primary
 from ha.postgres.data_directory import Volume
-from ha.postgres.status import Answers, NodeStatus
+from ha.postgres.monitoring.status import Answers, NodeStatus
 from ha.quorum.record import Epoch, Record
 
 __all__ = ["BACKUP", "Clone", "NoIntactSource", "is_corrupt_source", "is_out_of_space", "next_source"]

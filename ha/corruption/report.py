@@ -9,7 +9,7 @@ from prometheus_client import Metric
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily
 
 from ha.net.http import PREFIX
-from ha.postgres.status import NodeStatus
+from ha.postgres.monitoring.status import NodeStatus
 
 __all__ = ["corruption_families", "corruption_problems", "corruption_warnings"]
 

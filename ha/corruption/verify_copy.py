@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable
 from pathlib import Path
 
 from ha.corruption.relation_files import DataFiles
-from ha.postgres.clone import Abandoned
+from ha.postgres.cloning.clone import Abandoned
 from ha.postgres.data_directory import read_control
 
 __all__ = ["CorruptCopy", "has_checksums", "invalid_files"]

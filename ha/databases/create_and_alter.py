@@ -32,7 +32,7 @@ from ha.databases.pending_statements import (
 from ha.databases.platform_passwords import CLIENTS_S, new_verifier
 from ha.databases.platform_tables import APPLIED
 from ha.databases.role_secrets import Problems, RoleSecrets
-from ha.postgres.status import NodeStatus
+from ha.postgres.monitoring.status import NodeStatus
 from ha.quorum.record import Epoch
 
 __all__ = ["Databases"]

@@ -12,8 +12,8 @@ from typing import Any
 
 from ha.base.settings import CONFIG
 from ha.net.kubernetes import ApiError, KubernetesApi
-from ha.postgres.derived_parameters import Sizing
-from ha.postgres.hba_rules import valid_rules
+from ha.postgres.config.derived_parameters import Sizing
+from ha.postgres.config.hba_rules import valid_rules
 
 __all__ = ["CONFIG_MAP", "TODO", "Database", "Declared", "DeclaredSource", "Hosts", "Role"]
 

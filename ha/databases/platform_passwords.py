@@ -21,8 +21,8 @@ from psycopg2 import sql
 from ha.base import twin_logins
 from ha.base.settings import Member, Secrets, Settings
 from ha.databases.scram import ITERATIONS, verifier_of
-from ha.postgres.passfile import keep_passfile, log_in_with
-from ha.postgres.status import NodeStatus
+from ha.postgres.monitoring.status import NodeStatus
+from ha.postgres.sessions.passfile import keep_passfile, log_in_with
 from ha.quorum.record import Epoch
 
 __all__ = [

@@ -22,9 +22,9 @@ from ha.databases.pgbouncer_auth_query import LOOKUP_ROLES, keep_lookup_roles, k
 from ha.databases.platform_passwords import ROLES, VERIFIERS, set_roles
 from ha.databases.platform_tables import TABLES
 from ha.databases.twin_roles import keep_twins
-from ha.postgres.platform_sessions import AGENT, HOME, NO_TIMEOUTS
 from ha.postgres.server import Server
-from ha.postgres.sql import prepared
+from ha.postgres.sessions.platform_sessions import AGENT, HOME, NO_TIMEOUTS
+from ha.postgres.sessions.sql import prepared
 
 __all__ = ["Dumps", "PlatformRoles", "RoleFacts", "due", "ensure_roles"]
 

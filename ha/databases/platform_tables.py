@@ -27,7 +27,7 @@ TABLES = {
     "repmgr.nodes": "CREATE EXTENSION IF NOT EXISTS repmgr",
     "kube_flask.epochs": EPOCHS,
     "kube_flask.applied": APPLIED,
-    # The same definition as in ha/postgres/alter_system.py, which writes this table.
+    # The same definition as in ha/postgres/config/alter_system.py, which writes this table.
     "kube_flask.parameters": "CREATE TABLE IF NOT EXISTS kube_flask.parameters"
     " (name text PRIMARY KEY, setting text NOT NULL)",
     "kube_flask.lineages": ARCHIVE,

@@ -13,7 +13,7 @@ from collections.abc import Callable
 
 from ha.failover.rollout_order import Pods, RolloutOrder
 from ha.net.kubernetes import ApiError, KubernetesApi
-from ha.postgres.status import Answers, ConditionTimer
+from ha.postgres.monitoring.status import Answers, ConditionTimer
 
 __all__ = ["AWAY", "AbsenceAnnotation", "absent_names"]
 

@@ -27,20 +27,20 @@ from ha.failover.peers import Watcher, wake_others
 from ha.failover.phases import Phases
 from ha.failover.start_decision import Bootstrap, Resume, StartStandby
 from ha.postgres import repmgr
-from ha.postgres.alter_system import AlterSystem, Values, read_table, standby_floor
-from ha.postgres.clone import initialise
+from ha.postgres.cloning.clone import initialise
+from ha.postgres.config.alter_system import AlterSystem, Values, read_table, standby_floor
+from ha.postgres.config.settings_parameters import Parameters
+from ha.postgres.config.trial_start import TrialStart
 from ha.postgres.data_directory import Volume, logical_slots
-from ha.postgres.disk_activity import WriteRate
-from ha.postgres.health import Sampler
-from ha.postgres.login_check import LoginCheck
-from ha.postgres.progress import REFUSE_VOTES_S, Prober
+from ha.postgres.monitoring.disk_activity import WriteRate
+from ha.postgres.monitoring.health import Sampler
+from ha.postgres.monitoring.login_check import LoginCheck
+from ha.postgres.monitoring.progress import REFUSE_VOTES_S, Prober
+from ha.postgres.monitoring.status import NodeStatus
+from ha.postgres.monitoring.status_from_files import StatusFromFiles
 from ha.postgres.replication import Upstream, ensure_slots, write_epoch
 from ha.postgres.server import Admission, Server
-from ha.postgres.settings_parameters import Parameters
 from ha.postgres.slots.logical_slots import LogicalSlots, keep_wal_level
-from ha.postgres.status import NodeStatus
-from ha.postgres.status_from_files import StatusFromFiles
-from ha.postgres.trial_start import TrialStart
 from ha.postgres.version import activate, major_of, wanted_major
 from ha.postgres.wal.timeline_files import drop_unreached, find_unreached
 from ha.postgres.wal.wal_end import end_at, partial_record

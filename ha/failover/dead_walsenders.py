@@ -15,8 +15,8 @@ from collections.abc import Iterable
 from ha.base.process import send
 from ha.base.settings import Settings
 from ha.base.terminations import Reason, record
-from ha.postgres.progress import Walsender
-from ha.postgres.status import Answers, NodeStatus
+from ha.postgres.monitoring.progress import Walsender
+from ha.postgres.monitoring.status import Answers, NodeStatus
 
 __all__ = ["DeadWalsenders", "is_vouched_for"]
 

@@ -22,7 +22,7 @@ from ha.failover.actions import Actions
 from ha.failover.election_timing import STICKY_S, has_withdrawn, is_disqualified, rival, sticks_to
 from ha.failover.peers import Peers
 from ha.failover.phases import Phases
-from ha.postgres.status import NodeStatus
+from ha.postgres.monitoring.status import NodeStatus
 from ha.quorum.candidacy import Next, Verdict, close, count, lead, next_try, promised_since, start_election
 from ha.quorum.record import NEVER, Epoch, Record, Sizes
 from ha.quorum.sizes import largest, merged, sizes_that_count

@@ -29,7 +29,7 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
 from enum import Enum
 
-from ha.postgres.status import Gone, NodeStatus
+from ha.postgres.monitoring.status import Gone, NodeStatus
 from ha.quorum.candidacy import EpochState, epoch_state
 from ha.quorum.next_action import NextAction, next_action
 from ha.quorum.record import NEVER, Epoch, Memory, Quorum, Record

@@ -15,8 +15,8 @@ import logging
 
 from ha.failover.election_timing import CANDIDACY_S, next_step, progressing_standbys
 from ha.failover.instance import Instance
-from ha.postgres.login_check import SLOW_LOGIN_S, why_replace
-from ha.postgres.status import Answers, ConditionTimer, NodeStatus, peers_of, primary_of
+from ha.postgres.monitoring.login_check import SLOW_LOGIN_S, why_replace
+from ha.postgres.monitoring.status import Answers, ConditionTimer, NodeStatus, peers_of, primary_of
 from ha.quorum.next_action import StepDown
 from ha.quorum.record import NEVER, Epoch, Quorum, Record
 from ha.quorum.vote import Facts, Peer

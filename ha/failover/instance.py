@@ -32,12 +32,12 @@ from ha.failover.rollout_order import reported_limits
 from ha.failover.switchover import DiskSpaceGuard, Switchover
 from ha.net.kubernetes import KubernetesApi
 from ha.net.reachability import Reachability
-from ha.postgres.additions import Additions
+from ha.postgres.config.additions import Additions
+from ha.postgres.config.derived_parameters import DerivedParameters
 from ha.postgres.data_directory import Volume
-from ha.postgres.derived_parameters import DerivedParameters
-from ha.postgres.disk_activity import WriteCheck
+from ha.postgres.monitoring.disk_activity import WriteCheck
+from ha.postgres.monitoring.status import Answers, LogOnce, NodeStatus
 from ha.postgres.server import Server
-from ha.postgres.status import Answers, LogOnce, NodeStatus
 from ha.postgres.version import installed
 from ha.quorum.record import Epoch
 from ha.quorum.vote_record import Voter

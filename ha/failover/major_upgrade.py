@@ -26,10 +26,10 @@ from ha.base.settings import SettingsError
 from ha.failover.instance import Instance
 from ha.failover.start_decision import StartStandby
 from ha.failover.switchover import checkpoint_holders, newer_primary
-from ha.postgres.clone import Abandoned
+from ha.postgres.cloning.clone import Abandoned
 from ha.postgres.data_directory import read_control
-from ha.postgres.disk_space import disk_space_of
-from ha.postgres.status import epochs_seen, is_confirmed
+from ha.postgres.limits.disk_space import disk_space_of
+from ha.postgres.monitoring.status import epochs_seen, is_confirmed
 from ha.postgres.version import major_of, wanted_major
 from ha.quorum.candidacy import close, start_election
 from ha.quorum.record import NEVER, Epoch, Record

@@ -20,7 +20,7 @@ from ha.base.settings import MAX_VOTERS, Member, Settings
 from ha.failover.election_timing import PrimaryObservation, PrimaryState, state_of
 from ha.net.http import Interrupted, Poller, RequestError, call
 from ha.net.services import for_each_pool
-from ha.postgres.status import Gone, NodeStatus, is_steady, observed_seconds
+from ha.postgres.monitoring.status import Gone, NodeStatus, is_steady, observed_seconds
 from ha.quorum.record import Epoch, Lost, Memory
 from ha.quorum.sizes import largest_known, sizes_that_count
 from ha.quorum.vote_record import quorum_of

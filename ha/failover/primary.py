@@ -10,7 +10,7 @@ from dataclasses import replace
 
 from ha.failover.fencing import Fencing
 from ha.failover.instance import Instance
-from ha.postgres.status import Answers, peers_of
+from ha.postgres.monitoring.status import Answers, peers_of
 from ha.quorum.record import NEVER, Record
 from ha.quorum.recovery import all_back
 

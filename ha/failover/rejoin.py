@@ -27,7 +27,7 @@ from ha.corruption.verify_copy import has_checksums
 from ha.failover.actions import Actions
 from ha.failover.election_timing import next_step
 from ha.failover.peers import TIMEOUT_S, Peers
-from ha.postgres.clone import (
+from ha.postgres.cloning.clone import (
     STALLED_S,
     Abandoned,
     Place,
@@ -36,11 +36,11 @@ from ha.postgres.clone import (
     need,
     place,
 )
+from ha.postgres.cloning.rewind import rewind
 from ha.postgres.data_directory import Volume
-from ha.postgres.disk_space import MB
+from ha.postgres.limits.disk_space import MB
+from ha.postgres.monitoring.status import Answers, ConditionTimer, LogOnce, NodeStatus, is_confirmed, peers_of
 from ha.postgres.replication import connect_to
-from ha.postgres.rewind import rewind
-from ha.postgres.status import Answers, ConditionTimer, LogOnce, NodeStatus, is_confirmed, peers_of
 from ha.postgres.wal.wal_end import ends_in_later_segment, partial_record
 from ha.quorum.next_action import Release, follow, release, why_not_follow
 from ha.quorum.next_action import adopt as adopted

@@ -12,7 +12,7 @@ from ha.corruption.repair_attempts import RepairAttempts
 from ha.corruption.repair_decision import Reclone, RepairStep, SwitchOver, Verify, Wait, decide_repair
 from ha.failover.instance import Instance
 from ha.failover.peers import FRESH_S, TIMEOUT_S
-from ha.postgres.status import Answers, ConditionTimer, NodeStatus, primary_of
+from ha.postgres.monitoring.status import Answers, ConditionTimer, NodeStatus, primary_of
 from ha.quorum.timeline import RejoinMethod
 
 __all__ = ["Repair"]

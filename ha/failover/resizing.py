@@ -17,7 +17,7 @@ from dataclasses import dataclass
 from ha.base.settings import Member, Settings
 from ha.failover.peers import Peers
 from ha.failover.switchover import Resize, Switchover
-from ha.postgres.status import Answers, NodeStatus, epochs_seen, is_confirmed, primary_of
+from ha.postgres.monitoring.status import Answers, NodeStatus, epochs_seen, is_confirmed, primary_of
 from ha.quorum.next_action import why_not_follow
 from ha.quorum.record import Record
 from ha.quorum.sizes import newest

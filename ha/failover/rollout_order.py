@@ -20,7 +20,7 @@ from typing import Any
 
 from ha.base.settings import Member
 from ha.net.kubernetes import ApiError, KubernetesApi
-from ha.postgres.status import Answers, ConditionTimer, primary_of
+from ha.postgres.monitoring.status import Answers, ConditionTimer, primary_of
 
 __all__ = ["LAST", "Pod", "Pods", "RolloutOrder", "Step", "next_step", "reported_limits"]
 

@@ -22,11 +22,18 @@ from ha.failover.election_timing import (
 )
 from ha.failover.instance import Instance
 from ha.failover.resizing import is_restart_due
-from ha.postgres.disk_activity import waits_for_disk
-from ha.postgres.disk_space import should_defer_for_space
+from ha.postgres.limits.disk_space import should_defer_for_space
+from ha.postgres.monitoring.disk_activity import waits_for_disk
+from ha.postgres.monitoring.status import (
+    Answers,
+    ConditionTimer,
+    NodeStatus,
+    epochs_seen,
+    peers_of,
+    primary_of,
+)
+from ha.postgres.monitoring.status_from_files import awaited_segment
 from ha.postgres.replication import awaits_wal, connect_to, receivers, startup_process
-from ha.postgres.status import Answers, ConditionTimer, NodeStatus, epochs_seen, peers_of, primary_of
-from ha.postgres.status_from_files import awaited_segment
 from ha.postgres.wal.wal_end import segment_of, segments
 from ha.quorum.next_action import Follow, Release, StartElection, Stay, rank, release
 from ha.quorum.record import NEVER, Epoch, Record

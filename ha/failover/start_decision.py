@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from ha.postgres.data_directory import LocalData
-from ha.postgres.status import NodeStatus
+from ha.postgres.monitoring.status import NodeStatus
 from ha.quorum.record import NEVER, Lost, Memory, Quorum, Record
 from ha.quorum.recovery import restart
 

@@ -19,9 +19,9 @@ from ha.base.settings import SettingsError
 from ha.failover.election_timing import next_step
 from ha.failover.instance import Instance
 from ha.failover.start_decision import Bootstrap, Resume, StartStandby, Wait, decide_start
-from ha.postgres.disk_space import MB
+from ha.postgres.limits.disk_space import MB
+from ha.postgres.monitoring.status import Answers, ConditionTimer, brief, peers_of, primary_of
 from ha.postgres.replication import connect_to, members_listed
-from ha.postgres.status import Answers, ConditionTimer, brief, peers_of, primary_of
 from ha.quorum.next_action import Follow, Reclone, Release, release
 from ha.quorum.record import Record
 from ha.quorum.sizes import is_majority, sizes_that_count

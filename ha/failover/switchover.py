@@ -32,11 +32,11 @@ from ha.failover.election_timing import is_election_under_way
 from ha.failover.pause_pgbouncer import PgBouncerPause
 from ha.failover.peers import Peers
 from ha.postgres.checkpoint import CHECKPOINTS_S, HURRIED_S, checkpoint_before_shutdown
-from ha.postgres.cpu_load import await_calm
 from ha.postgres.data_directory import Volume
-from ha.postgres.disk_space import MB, standby_with_more_space
+from ha.postgres.limits.cpu_load import await_calm
+from ha.postgres.limits.disk_space import MB, standby_with_more_space
+from ha.postgres.monitoring.status import Answers, ConditionTimer, NodeStatus, Replica
 from ha.postgres.server import Server
-from ha.postgres.status import Answers, ConditionTimer, NodeStatus, Replica
 from ha.postgres.wal.fresh_segment import begin_fresh_segment
 from ha.quorum.record import Epoch, Record
 from ha.quorum.vote_record import Voter

@@ -6,7 +6,7 @@ import re
 from collections.abc import Collection, Mapping
 
 from ha.base.settings import Settings
-from ha.postgres.status import NodeStatus, as_peer
+from ha.postgres.monitoring.status import NodeStatus, as_peer
 from ha.quorum.record import Quorum
 from ha.quorum.recovery import Unlock, may_unlock
 

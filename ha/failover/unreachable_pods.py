@@ -21,7 +21,7 @@ from ha.base.names import named
 from ha.base.settings import Settings
 from ha.net.kubernetes import ApiError, KubernetesApi
 from ha.net.reachability import PERIOD_S, Reachability
-from ha.postgres.status import Answers
+from ha.postgres.monitoring.status import Answers
 
 __all__ = ["UNREACHABLE", "Action", "ServicePod", "UnreachablePods", "decide", "pods_of"]
 

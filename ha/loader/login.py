@@ -10,7 +10,7 @@ from pathlib import Path
 from psycopg2.extensions import encrypt_password, make_dsn
 
 from ha.loader.session import Session, quoted
-from ha.postgres.platform_sessions import PINNED_PARAMETERS, options
+from ha.postgres.sessions.platform_sessions import PINNED_PARAMETERS, options
 
 __all__ = ["LOGIN_S", "PREFIXES", "Loader"]
 

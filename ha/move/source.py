@@ -19,7 +19,7 @@ from psycopg2.extras import LogicalReplicationConnection
 from ha.move import parameters, schema_dump
 from ha.move.catalog import RELATIONS, Table
 from ha.move.scope import MoveError, Scope, Session, brief, quoted
-from ha.postgres.platform_sessions import PINNED_PARAMETERS, options
+from ha.postgres.sessions.platform_sessions import PINNED_PARAMETERS, options
 
 __all__ = [
     "CLOSED_SCHEMAS",

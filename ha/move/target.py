@@ -15,8 +15,8 @@ from ha.move import parameters, schema_dump
 from ha.move.catalog import Table
 from ha.move.scope import Scope, Session, quoted
 from ha.move.source import CLOSED_SCHEMAS, VALUE_FORMATS, Source
-from ha.postgres.passfile import passfile_line
-from ha.postgres.platform_sessions import HOME, NO_TIMEOUTS, SUPERUSER_PARAMETERS, options
+from ha.postgres.sessions.passfile import passfile_line
+from ha.postgres.sessions.platform_sessions import HOME, NO_TIMEOUTS, SUPERUSER_PARAMETERS, options
 
 __all__ = ["SUBSCRIBER", "Target", "force_row_security"]
 

@@ -31,8 +31,8 @@ from ha.net.http import Route, serve
 from ha.node.api import routes
 from ha.node.background_tasks import BackgroundTasks
 from ha.postgres.data_directory import VolumeBusy
+from ha.postgres.monitoring.status import NodeStatus, is_confirmed, is_steady, primary_of
 from ha.postgres.server import render_config
-from ha.postgres.status import NodeStatus, is_confirmed, is_steady, primary_of
 from ha.postgres.version import major_of, why_unsupported
 from ha.quorum.record import Record
 from ha.quorum.sizes import MIN_CLUSTER_SIZE

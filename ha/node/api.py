@@ -31,9 +31,9 @@ from ha.failover.unlock import decide_unlock
 from ha.net.certificate_reload import expiry
 from ha.net.http import PREFIX, Answer, Route, metrics_text, registry
 from ha.net.identity import identity_route
-from ha.postgres.disk_activity import agent_waits_for_disk
+from ha.postgres.monitoring.disk_activity import agent_waits_for_disk
+from ha.postgres.monitoring.status import ROLES, NodeStatus, epochs_seen
 from ha.postgres.replication import register_upstream
-from ha.postgres.status import ROLES, NodeStatus, epochs_seen
 from ha.postgres.version import wanted_major
 from ha.quorum.next_action import may_take_over
 from ha.quorum.record import NEVER, Epoch, Record

@@ -26,17 +26,17 @@ from ha.failover.watchdog import BEAT_S, NO_PID, Watchdog
 from ha.net.certificate_reload import Certificate
 from ha.net.dead_clients import DeadClients
 from ha.net.kubernetes import KubernetesApi
-from ha.postgres.backends import terminate
-from ha.postgres.derived_parameters import QueryLimits
-from ha.postgres.progress import CALM_POLL_S
-from ha.postgres.query_memory import QueryMemory
+from ha.postgres.config.derived_parameters import QueryLimits
+from ha.postgres.config.settings_parameters import FollowSettings
+from ha.postgres.config.upkeep import Upkeep
+from ha.postgres.limits.backends import terminate
+from ha.postgres.limits.query_memory import QueryMemory
+from ha.postgres.limits.standby_queries import StandbyQueries
+from ha.postgres.limits.temp_files import TempFiles
+from ha.postgres.monitoring.progress import CALM_POLL_S
+from ha.postgres.monitoring.status import Answers
 from ha.postgres.replication import receivers, startup_process
-from ha.postgres.settings_parameters import FollowSettings
-from ha.postgres.standby_queries import StandbyQueries
 from ha.postgres.statistics import Statistics
-from ha.postgres.status import Answers
-from ha.postgres.temp_files import TempFiles
-from ha.postgres.upkeep import Upkeep
 from ha.postgres.wal.wal_switch import WalSwitch
 
 __all__ = ["BackgroundTasks"]

@@ -21,7 +21,7 @@ from ha.pgpool.pgbouncer_control import PooledPort
 from ha.pgpool.pooler_state import Pool
 from ha.pgpool.recycling import Recycler
 from ha.pgpool.status import PoolFacts, view_primary
-from ha.postgres.sql import QueryFailed
+from ha.postgres.sessions.sql import QueryFailed
 
 __all__ = ["families", "reconnect_route", "routes"]
 

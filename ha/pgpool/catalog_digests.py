@@ -13,8 +13,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from ha.postgres.database_locks import DATABASE_LOCKS
-from ha.postgres.sql import QueryFailed, SqlSession
+from ha.postgres.sessions.database_locks import DATABASE_LOCKS
+from ha.postgres.sessions.sql import QueryFailed, SqlSession
 
 __all__ = ["ACTIVITY", "LOGIN_STATE", "LoginState", "SchemaWatch"]
 

@@ -13,7 +13,7 @@ from ha.base.template import fill
 from ha.databases.saslprep import prepare
 from ha.net.certificate_reload import ensure
 from ha.pgpool.pcp import PCP_USER, md5
-from ha.postgres.platform_sessions import HOME
+from ha.postgres.sessions.platform_sessions import HOME
 
 __all__ = ["check", "has_password", "own_passwords", "reads_spread", "render", "write"]
 

@@ -29,8 +29,8 @@ from ha.databases.scram import ITERATIONS, challenge, verifier_of
 from ha.pgpool.config import check
 from ha.pgpool.pgbouncer_process import uses_lookup_role
 from ha.pgpool.servers import as_pool_agent
-from ha.postgres.platform_sessions import HOME, REFUSED_AFTER_AUTHENTICATION
-from ha.postgres.sql import QueryFailed, ask
+from ha.postgres.sessions.platform_sessions import HOME, REFUSED_AFTER_AUTHENTICATION
+from ha.postgres.sessions.sql import QueryFailed, ask
 
 __all__ = ["Logins"]
 

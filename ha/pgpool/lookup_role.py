@@ -12,7 +12,7 @@ from ha.base import twin_logins
 from ha.base.settings import Settings
 from ha.databases.pgbouncer_auth_query import LOOKUP_ROLES
 from ha.pgpool.servers import as_pool_agent
-from ha.postgres.sql import FULL, QueryFailed, ask
+from ha.postgres.sessions.sql import FULL, QueryFailed, ask
 
 __all__ = ["LookupRole"]
 

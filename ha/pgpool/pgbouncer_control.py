@@ -28,7 +28,7 @@ from ha.pgpool.pgbouncer_limits import CALM_S
 from ha.pgpool.pgbouncer_process import CONSOLE, WAIT_S, Pgbouncer, Redirects
 from ha.pgpool.servers import as_pool_agent
 from ha.pgpool.status import PoolFacts
-from ha.postgres.sql import QueryFailed, SqlSession, ask
+from ha.postgres.sessions.sql import QueryFailed, SqlSession, ask
 
 __all__ = ["PooledPort", "Upstream", "next_upstream"]
 

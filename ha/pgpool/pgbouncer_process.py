@@ -31,8 +31,8 @@ from ha.pgpool.config import own_passwords
 from ha.pgpool.connection_budget import LOOKUPS, budget
 from ha.pgpool.lookup_role import LookupRole
 from ha.pgpool.pgbouncer_limits import CONSOLE, Limiter
-from ha.postgres.platform_sessions import HOME
-from ha.postgres.sql import QueryFailed, wait
+from ha.postgres.sessions.platform_sessions import HOME
+from ha.postgres.sessions.sql import QueryFailed, wait
 
 __all__ = [
     "AUTH_FILE",

@@ -15,8 +15,8 @@ from typing import Literal
 from ha.base import twin_logins
 from ha.base.periodic import PeriodicTask
 from ha.base.settings import Settings
-from ha.postgres.platform_sessions import HOME, REFUSED_AFTER_AUTHENTICATION
-from ha.postgres.sql import FULL, QueryFailed, SqlSession
+from ha.postgres.sessions.platform_sessions import HOME, REFUSED_AFTER_AUTHENTICATION
+from ha.postgres.sessions.sql import FULL, QueryFailed, SqlSession
 
 __all__ = ["Probe", "accepts_clients"]
 

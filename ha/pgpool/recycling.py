@@ -25,8 +25,8 @@ from ha.pgpool.catalog_digests import ACTIVITY, LOGIN_STATE, LoginState, SchemaW
 from ha.pgpool.pgbouncer_control import PooledPort, Upstream
 from ha.pgpool.pgbouncer_process import CONSOLE
 from ha.pgpool.servers import as_pool_agent
-from ha.postgres.platform_sessions import HOME
-from ha.postgres.sql import QueryFailed, SqlSession
+from ha.postgres.sessions.platform_sessions import HOME
+from ha.postgres.sessions.sql import QueryFailed, SqlSession
 
 __all__ = ["DatabaseLock", "Recycler", "is_due", "is_unused"]
 

@@ -23,8 +23,8 @@ from ha.pgpool.children import StuckSessions, is_full, read_children
 from ha.pgpool.pcp import Pcp, PcpError
 from ha.pgpool.probe import Probe
 from ha.pgpool.status import UNKNOWN_EPOCH, Backend, Node, PoolFacts, view_primary
-from ha.postgres.platform_sessions import HOME, PINNED_PARAMETERS, REFUSED_FOR_ROLE, options
-from ha.postgres.sql import FULL, LISTED, WALSENDERS, QueryFailed, SqlSession
+from ha.postgres.sessions.platform_sessions import HOME, PINNED_PARAMETERS, REFUSED_FOR_ROLE, options
+from ha.postgres.sessions.sql import FULL, LISTED, WALSENDERS, QueryFailed, SqlSession
 
 __all__ = ["Observer", "Servers", "ViewHistory", "as_pool_agent", "read_node", "record_view"]
 

@@ -22,7 +22,7 @@ from typing import Any
 
 from ha.base.atomic_file import AtomicFile, put, sync_folder
 from ha.base.process import run
-from ha.postgres.disk_space import DiskSpace, Reserve, disk_space_of, is_disk_full_error
+from ha.postgres.limits.disk_space import DiskSpace, Reserve, disk_space_of, is_disk_full_error
 from ha.postgres.version import major_of, program
 from ha.postgres.wal.wal_names import parse_lsn
 

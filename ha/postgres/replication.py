@@ -27,13 +27,13 @@ from ha.base import twin_logins
 from ha.base.process import process, send
 from ha.base.settings import Member, Settings
 from ha.postgres.data_directory import OWN_SLOT, Volume
-from ha.postgres.deadline import GRACE_S, cursor_with_deadline
-from ha.postgres.health import Sampler
-from ha.postgres.passfile import log_in_with
-from ha.postgres.platform_sessions import options
+from ha.postgres.monitoring.health import Sampler
+from ha.postgres.monitoring.status import CLOSED, NodeStatus
 from ha.postgres.server import Admission, Server, conninfo, slot_name, upstream_settings
-from ha.postgres.sql import LISTED
-from ha.postgres.status import CLOSED, NodeStatus
+from ha.postgres.sessions.deadline import GRACE_S, cursor_with_deadline
+from ha.postgres.sessions.passfile import log_in_with
+from ha.postgres.sessions.platform_sessions import options
+from ha.postgres.sessions.sql import LISTED
 from ha.postgres.wal.backlog_receiver import BacklogReceiver, LocalStandby
 from ha.postgres.wal.replay_backlog import ReplayBacklog
 from ha.postgres.wal.wal_end import has_record_after

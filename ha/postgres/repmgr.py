@@ -13,8 +13,8 @@ import psycopg2.extensions
 
 from ha.base.process import Child, CommandFailed, run
 from ha.base.settings import Member, Settings
+from ha.postgres.monitoring.status import NodeStatus
 from ha.postgres.server import Server, conninfo
-from ha.postgres.status import NodeStatus
 
 __all__ = [
     "USER",

@@ -28,8 +28,8 @@ from ha.base.settings import Member, Settings
 from ha.base.template import fill
 from ha.base.terminations import Reason
 from ha.net import certificate_reload, tls
-from ha.postgres.additions import Additions
-from ha.postgres.alter_system import (
+from ha.postgres.config.additions import Additions
+from ha.postgres.config.alter_system import (
     AGENT_PARAMETERS,
     FIXED,
     STANDBY_LIMITS,
@@ -39,15 +39,15 @@ from ha.postgres.alter_system import (
     sizes,
     wal_level,
 )
-from ha.postgres.backends import is_logical_walsender, terminate
-from ha.postgres.cpu_priority import BELOW_AGENT, deprioritize_clients, title_of
 from ha.postgres.data_directory import Volume
-from ha.postgres.passfile import keep_passfile
-from ha.postgres.platform_sessions import AGENT, HOME, options
-from ha.postgres.refusals import is_damage, reason
-from ha.postgres.sql import QueryFailed, SqlSession
-from ha.postgres.status import NodeStatus
-from ha.postgres.status_query import STATUS, read_status
+from ha.postgres.limits.backends import is_logical_walsender, terminate
+from ha.postgres.limits.cpu_priority import BELOW_AGENT, deprioritize_clients, title_of
+from ha.postgres.monitoring.status import NodeStatus
+from ha.postgres.monitoring.status_query import STATUS, read_status
+from ha.postgres.sessions.passfile import keep_passfile
+from ha.postgres.sessions.platform_sessions import AGENT, HOME, options
+from ha.postgres.sessions.refusals import is_damage, reason
+from ha.postgres.sessions.sql import QueryFailed, SqlSession
 from ha.postgres.version import active, binaries
 from ha.postgres.wal.wal_end import partial_record
 from ha.quorum.record import NEVER, Epoch

@@ -21,10 +21,10 @@ from typing import Any
 import psycopg2
 import psycopg2.extensions
 
-from ha.postgres.cpu_load import await_calm, is_calm
-from ha.postgres.database_locks import DATABASE_LOCKS
+from ha.postgres.limits.cpu_load import await_calm, is_calm
+from ha.postgres.monitoring.status import NodeStatus
 from ha.postgres.server import Server
-from ha.postgres.status import NodeStatus
+from ha.postgres.sessions.database_locks import DATABASE_LOCKS
 
 __all__ = ["AnalyzeSchedule", "Statistics"]
 

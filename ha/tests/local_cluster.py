@@ -24,10 +24,10 @@ from ha.failover.election import VoteHandler
 from ha.failover.instance import Instance
 from ha.failover.standby import Standby
 from ha.postgres import replication, server
+from ha.postgres.monitoring.status import NodeStatus
+from ha.postgres.monitoring.status_query import STATUS, read_status
 from ha.postgres.server import Server, slot_name
-from ha.postgres.sql import QueryFailed, SqlSession
-from ha.postgres.status import NodeStatus
-from ha.postgres.status_query import STATUS, read_status
+from ha.postgres.sessions.sql import QueryFailed, SqlSession
 from ha.postgres.wal.wal_end import partial_record
 from ha.postgres.wal.wal_names import parse_lsn
 from ha.quorum.record import GENESIS, NEVER, Epoch, Record, Term

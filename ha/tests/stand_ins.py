@@ -19,11 +19,11 @@ from ha.failover.instance import Instance
 from ha.failover.peers import Peers
 from ha.failover.start_decision import Bootstrap, Resume, StartStandby
 from ha.postgres import replication
-from ha.postgres.disk_activity import WriteRate
-from ha.postgres.progress import Prober
+from ha.postgres.monitoring.disk_activity import WriteRate
+from ha.postgres.monitoring.progress import Prober
+from ha.postgres.monitoring.status import Gone, NodeStatus
 from ha.postgres.server import Server
-from ha.postgres.sql import SqlSession
-from ha.postgres.status import Gone, NodeStatus
+from ha.postgres.sessions.sql import SqlSession
 from ha.quorum.record import Epoch, Record, Term
 
 FIVE = Epoch(5)

@@ -25,12 +25,14 @@ from ha.databases.extensions import create_extension
 from ha.databases.pending_statements import IMPORT, Change, Item, Statement
 from ha.databases.role_secrets import RoleSecrets
 from ha.net.kubernetes import KubernetesApi
-from ha.postgres import platform_sessions, replication, upkeep
+from ha.postgres import replication
+from ha.postgres.config import upkeep
 from ha.postgres.data_directory import Volume
+from ha.postgres.limits.standby_queries import TableLocks
+from ha.postgres.monitoring.status import NodeStatus
 from ha.postgres.server import Server
-from ha.postgres.standby_queries import TableLocks
+from ha.postgres.sessions import platform_sessions
 from ha.postgres.statistics import Statistics
-from ha.postgres.status import NodeStatus
 from ha.quorum.record import Epoch
 from ha.tests.local_postgres import BINARIES, Postgres, local_postgres
 from ha.tests.planted_functions import PLACES

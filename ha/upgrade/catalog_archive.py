@@ -16,7 +16,7 @@ from pathlib import Path
 import psycopg2.extensions
 
 from ha.base.process import run
-from ha.postgres.clone import STALLED_S
+from ha.postgres.cloning.clone import STALLED_S
 from ha.postgres.data_directory import read_control
 from ha.postgres.wal.wal_names import parse_lsn
 from ha.upgrade.work_folder import WorkFolder

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from ha.postgres.disk_space import MB, DiskSpace
+from ha.postgres.limits.disk_space import MB, DiskSpace
+from ha.postgres.monitoring.status import Answers, NodeStatus
 from ha.postgres.server import Server
-from ha.postgres.status import Answers, NodeStatus
 
 __all__ = [
     "UpgradeRefused",

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from ha.postgres.disk_space import MB, SHORT_BYTES, DiskSpace
+from ha.postgres.limits.disk_space import MB, SHORT_BYTES, DiskSpace
 from ha.postgres.server import Server
 from ha.upgrade.checks import in_each_database
 

@@ -12,10 +12,10 @@ from pathlib import Path
 
 from ha.base.process import CommandFailed
 from ha.base.settings import Settings
-from ha.postgres.alter_system import command_line
-from ha.postgres.clone import initdb, run_copy
-from ha.postgres.cpu_priority import BELOW_AGENT
-from ha.postgres.platform_sessions import options
+from ha.postgres.cloning.clone import initdb, run_copy
+from ha.postgres.config.alter_system import command_line
+from ha.postgres.limits.cpu_priority import BELOW_AGENT
+from ha.postgres.sessions.platform_sessions import options
 from ha.postgres.version import binaries, program
 from ha.upgrade.checks import UpgradeRefused
 from ha.upgrade.work_folder import WorkFolder

@@ -15,10 +15,10 @@ from pathlib import Path
 
 from ha.base.process import CommandFailed, ends
 from ha.base.settings import Settings
-from ha.postgres.clone import Abandoned, run_copy
-from ha.postgres.cpu_priority import BELOW_AGENT
-from ha.postgres.platform_sessions import options
-from ha.postgres.private_server import PrivateServer, is_ready, private_server
+from ha.postgres.cloning.clone import Abandoned, run_copy
+from ha.postgres.cloning.private_server import PrivateServer, is_ready, private_server
+from ha.postgres.limits.cpu_priority import BELOW_AGENT
+from ha.postgres.sessions.platform_sessions import options
 from ha.postgres.version import program
 from ha.upgrade.checks import UpgradeRefused
 from ha.upgrade.estimates import Trial

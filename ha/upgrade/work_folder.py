@@ -12,8 +12,8 @@ from collections.abc import Callable
 
 from ha.base.atomic_file import sync_folder
 from ha.base.process import run
-from ha.postgres import alter_system, derived_parameters
-from ha.postgres.clone import STALLED_S
+from ha.postgres.cloning.clone import STALLED_S
+from ha.postgres.config import alter_system, derived_parameters
 from ha.postgres.data_directory import Volume, remove_folder
 
 __all__ = ["WorkFolder"]

@@ -82,7 +82,7 @@ def _split(timing: Timing) -> tuple[dict[str, Any], dict[str, Any]]:
 
 
 def sizing_json(settings: Settings) -> dict[str, Any]:
-    """Return the derived parameters, grouped by the size that they follow (see ha/postgres/derived_parameters.py).
+    """Return the derived parameters, by the size that they follow (see ha/postgres/config/derived_parameters.py).
 
     They are not in parameters.json, which overrides ALTER SYSTEM and which agents of earlier releases would apply.
     """

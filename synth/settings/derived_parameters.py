@@ -1,7 +1,7 @@
 """The PostgreSQL parameters that follow from a deployment's sizes. The formulas are in synth/settings/sizing.py.
 
 The agents configure them as defaults, which `postgres.parameters` and ALTER SYSTEM override. See
-ha/postgres/derived_parameters.py for how an installation of an earlier release keeps its values.
+ha/postgres/config/derived_parameters.py for how an installation of an earlier release keeps its values.
 """
 
 from __future__ import annotations

@@ -71,7 +71,7 @@ def _above_limits(settings: Settings, values: Mapping[str, str]) -> Iterator[tup
 
 
 def _default_query_memory_mb(for_queries_mb: int) -> int:
-    """Return the limit that `Budget.per_process` in ha/postgres/query_memory.py derives."""
+    """Return the limit that `Budget.per_process` in ha/postgres/limits/query_memory.py derives."""
     replayable = max(for_queries_mb * 45 // 100, 128)
     return for_queries_mb * 2 // 3 if replayable >= 1020 else replayable
 

@@ -27,7 +27,7 @@ from ha.pgpool.api import families as pool_families
 from ha.pgpool.children import Usage
 from ha.pgpool.status import PoolFacts
 from ha.pgpool.tests.test_reconcile import nodes, view
-from ha.postgres.status import NodeStatus, Replica
+from ha.postgres.monitoring.status import NodeStatus, Replica
 from ha.quorum.record import Epoch
 from synth import dashboard
 

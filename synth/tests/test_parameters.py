@@ -8,7 +8,7 @@ import pytest
 
 from ha.base.settings import Secrets
 from ha.base.settings import Settings as AgentSettings
-from ha.postgres.alter_system import sizes
+from ha.postgres.config.alter_system import sizes
 from synth.settings import Settings
 from synth.settings.load import UsageError, load
 from synth.settings.parameter_values import known

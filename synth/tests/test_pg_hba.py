@@ -6,7 +6,7 @@ import json
 
 import pytest
 
-from ha.postgres.hba_rules import valid_rules
+from ha.postgres.config.hba_rules import valid_rules
 from synth.settings import Settings, pg_hba
 from synth.settings.load import UsageError, load
 from synth.settings.sizing_notes import sizing_notes

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from ha.postgres.derived_parameters import QueryLimits
+from ha.postgres.config.derived_parameters import QueryLimits
 from synth.settings.derived_parameters import query_limits
 from synth.settings.load import UsageError, load
 from synth.settings.parameter_warnings import parameter_warnings

@@ -6,7 +6,7 @@ import pytest
 
 from ha.base.settings import Secrets
 from ha.base.settings import Settings as AgentSettings
-from ha.postgres.alter_system import sizes
+from ha.postgres.config.alter_system import sizes
 from synth.settings import Settings, derive, parameters
 from synth.settings.derived_parameters import of_pod, of_volume
 from synth.settings.load import UsageError, load

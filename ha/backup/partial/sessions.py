@@ -12,7 +12,7 @@ from psycopg2.extensions import make_dsn
 
 from ha.loader.login import LOGIN_S, Loader
 from ha.loader.session import Session
-from ha.postgres.platform_sessions import HOME, SUPERUSER_PARAMETERS, options
+from ha.postgres.sessions.platform_sessions import HOME, SUPERUSER_PARAMETERS, options
 
 __all__ = ["LOAD_S", "PARAMETERS", "Session", "Sessions"]
 

@@ -20,7 +20,7 @@ from ha.backup.partial.export import export
 from ha.backup.partial.request import Manifest, Request
 from ha.backup.partial.sessions import Sessions
 from ha.loader.login import Loader
-from ha.postgres import platform_sessions
+from ha.postgres.sessions import platform_sessions
 from ha.tests.local_postgres import BINARIES, Postgres, local_postgres
 from ha.tests.planted_functions import Call, calls
 

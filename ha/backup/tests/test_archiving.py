@@ -15,7 +15,7 @@ from ha.backup.catalog import Backup, Stanza
 from ha.backup.pgbackrest import PgBackRest
 from ha.base.process import CommandFailed
 from ha.base.tests.test_settings import backup_settings
-from ha.postgres.status import NodeStatus
+from ha.postgres.monitoring.status import NodeStatus
 from ha.postgres.wal.wal_names import SEGMENT_BYTES, Segment
 from ha.quorum.record import Epoch, Record
 from ha.tests.stand_ins import World

@@ -18,7 +18,7 @@ from ha.backup.lineage import began
 from ha.backup.report import warnings
 from ha.base.process import CommandFailed
 from ha.base.tests.test_settings import backup_settings
-from ha.postgres.clone import Abandoned
+from ha.postgres.cloning.clone import Abandoned
 from ha.postgres.wal.wal_names import SEGMENT_BYTES, Ancestor, Segment
 from ha.quorum.record import Epoch, Record
 from ha.tests.stand_ins import World

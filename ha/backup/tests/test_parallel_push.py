@@ -11,7 +11,7 @@ from ha.backup.parallel_push import WINDOW, unbroken_end
 from ha.backup.pgbackrest import PgBackRest
 from ha.backup.tests.test_archiving import LINEAGE, Primary, opened
 from ha.base.process import CommandFailed
-from ha.postgres.status import NodeStatus
+from ha.postgres.monitoring.status import NodeStatus
 from ha.postgres.wal.wal_names import SEGMENT_BYTES, Segment
 from ha.quorum.record import Epoch
 

@@ -9,7 +9,7 @@ from ha.base.settings import Secrets
 from ha.commands import reconnect as command
 from ha.net.http import serve
 from ha.pgpool.api import reconnect_route
-from ha.postgres.sql import QueryFailed
+from ha.postgres.sessions.sql import QueryFailed
 
 
 def request(database):

@@ -15,7 +15,7 @@ from ha.base.settings import Member, Pooled, Secrets, Settings
 from ha.base.tests.test_settings import GROUPS
 from ha.commands.status import Report, collect, decisions, find_problems, render, status
 from ha.net.http import Answer, Route, serve
-from ha.postgres.status import CLOSED
+from ha.postgres.monitoring.status import CLOSED
 
 GONE: dict[str, Any] = {"error": "no answer in 2 s"}
 

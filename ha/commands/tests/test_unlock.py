@@ -15,7 +15,7 @@ from ha.base.tests.test_settings import RAW
 from ha.commands import status, unlock
 from ha.failover.unlock import decide_unlock
 from ha.net.http import Answer, Route, serve
-from ha.postgres.status import NodeStatus
+from ha.postgres.monitoring.status import NodeStatus
 from ha.quorum.record import Epoch, Lost, Record
 from ha.quorum.recovery import Unlock
 from ha.quorum.vote_record import quorum_of

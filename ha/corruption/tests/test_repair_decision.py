@@ -18,7 +18,7 @@ from ha.corruption.repair_decision import (
     decide_repair,
 )
 from ha.corruption.repair_sources import BACKUP, next_source
-from ha.postgres.status import NodeStatus, Replica
+from ha.postgres.monitoring.status import NodeStatus, Replica
 from ha.quorum.record import Epoch, Record
 
 EPOCH = Epoch(15)

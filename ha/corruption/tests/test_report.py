@@ -8,7 +8,7 @@ from ha.corruption.report import corruption_families, corruption_problems, corru
 from ha.corruption.scan import MB, pause_s
 from ha.corruption.scan_state import rest_s
 from ha.node.api import readiness
-from ha.postgres.status import NodeStatus
+from ha.postgres.monitoring.status import NodeStatus
 from ha.quorum.record import Epoch
 
 HEALTHY = NodeStatus("postgres-0", "primary", leads=Epoch(3))

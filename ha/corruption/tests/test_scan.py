@@ -21,9 +21,9 @@ from ha.corruption.catalog import Catalog
 from ha.corruption.page_checksum import PAGE
 from ha.corruption.relation_files import DataFiles
 from ha.corruption.scan import POLL_S, ChecksumScan
-from ha.postgres import platform_sessions
 from ha.postgres.data_directory import Volume
 from ha.postgres.server import Server
+from ha.postgres.sessions import platform_sessions
 from ha.tests.local_postgres import BINARIES, local_postgres
 
 ROWS = "AS SELECT n, md5(n::text) AS t FROM generate_series(1, 1000) n"

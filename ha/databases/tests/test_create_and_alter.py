@@ -20,7 +20,7 @@ from ha.databases.declared import Database, Declared, DeclaredSource, Role
 from ha.databases.platform_roles import ensure_tables
 from ha.databases.role_secrets import RoleSecrets
 from ha.net.kubernetes import KubernetesApi
-from ha.postgres.status import NodeStatus
+from ha.postgres.monitoring.status import NodeStatus
 from ha.quorum.record import Epoch
 from ha.tests.local_postgres import Postgres, local_postgres
 

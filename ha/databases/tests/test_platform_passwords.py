@@ -12,8 +12,8 @@ from ha.base.settings import Member, Secrets, Settings
 from ha.base.tests.test_credentials import mounted
 from ha.databases import platform_passwords
 from ha.databases.platform_passwords import ITERATIONS, Passwords, fits_verifier, set_roles
-from ha.postgres.passfile import passfile_line
-from ha.postgres.status import NodeStatus
+from ha.postgres.monitoring.status import NodeStatus
+from ha.postgres.sessions.passfile import passfile_line
 from ha.quorum.record import Epoch
 
 PLAIN = (

@@ -9,7 +9,7 @@ import pytest
 
 from ha.databases.platform_passwords import ROLES
 from ha.databases.platform_roles import GROUPS, Dumps, RoleFacts, due, wanted
-from ha.postgres.platform_sessions import NO_TIMEOUTS
+from ha.postgres.sessions.platform_sessions import NO_TIMEOUTS
 
 RIGHT = RoleFacts(
     {(role, ""): [f"{name}={value}" for name, value in wanted(role).items()] for role in ROLES},

@@ -9,7 +9,7 @@ import pytest
 
 from ha.failover.absent_instances import AWAY, RETRY_S, SETTLED_S, AbsenceAnnotation, absent_names
 from ha.net.kubernetes import ApiError, KubernetesApi
-from ha.postgres.status import Answers, NodeStatus
+from ha.postgres.monitoring.status import Answers, NodeStatus
 from ha.quorum.record import Epoch
 
 LEADS = NodeStatus("postgres-0", "primary", leads=Epoch(3))

@@ -13,7 +13,7 @@ from ha.base.process import CommandFailed
 from ha.base.settings import Settings
 from ha.failover import actions
 from ha.failover.instance import Instance
-from ha.postgres.status import NodeStatus
+from ha.postgres.monitoring.status import NodeStatus
 from ha.quorum.record import Epoch, Record, Term
 from ha.tests.stand_ins import BOUND, Others, Postgres, World
 

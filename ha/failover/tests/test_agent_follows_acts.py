@@ -12,7 +12,7 @@ import pytest
 from ha.failover import election
 from ha.failover.start_decision import Resume, decide_start
 from ha.postgres.data_directory import LocalData
-from ha.postgres.status import NodeStatus
+from ha.postgres.monitoring.status import NodeStatus
 from ha.quorum.record import Epoch, Quorum, Record, Store
 from ha.quorum.recovery import restart
 from ha.quorum.vote import Act, Bound, Request

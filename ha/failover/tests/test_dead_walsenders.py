@@ -8,8 +8,8 @@ import pytest
 
 from ha.failover import dead_walsenders
 from ha.failover.dead_walsenders import DeadWalsenders
-from ha.postgres.progress import Walsender
-from ha.postgres.status import NodeStatus
+from ha.postgres.monitoring.progress import Walsender
+from ha.postgres.monitoring.status import NodeStatus
 from ha.tests.stand_ins import World
 
 SENDER = Walsender("postgres-0", "streaming", 100, pid=7, replied="12:00:00")

@@ -13,7 +13,7 @@ import pytest
 from ha.base.settings import Member
 from ha.failover.election import MAX_RETRY_S, RETRY_S, UNCLAIMED_S, VoteRequests
 from ha.failover.election_timing import ELECTING_S
-from ha.postgres.status import NodeStatus
+from ha.postgres.monitoring.status import NodeStatus
 from ha.quorum.record import Epoch, Position, Record
 from ha.quorum.vote import Granted, Refused, Request, Silent
 from ha.tests.stand_ins import BOUND, FIVE, World

@@ -32,7 +32,7 @@ from ha.failover.election_timing import (
     sticks_to,
     would_lose,
 )
-from ha.postgres.status import Gone, NodeStatus
+from ha.postgres.monitoring.status import Gone, NodeStatus
 from ha.quorum.record import Epoch, Lost, Memory, Quorum, Record
 
 THREE = Quorum(1, 3, 1)

@@ -13,9 +13,9 @@ from ha.base.settings import NO_BACKUPS, Backup, Settings
 from ha.base.tests.test_settings import backup_settings
 from ha.failover.election import Campaign
 from ha.postgres import server as postgres
-from ha.postgres.alter_system import command_line
+from ha.postgres.config.alter_system import command_line
+from ha.postgres.monitoring.status import NodeStatus
 from ha.postgres.server import render_config
-from ha.postgres.status import NodeStatus
 from ha.quorum.record import Epoch, Record
 from ha.quorum.vote import Facts
 from ha.tests.stand_ins import BOUND, FIVE, HISTORY, World

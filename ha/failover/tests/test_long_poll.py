@@ -17,7 +17,7 @@ from ha.base.settings import Settings
 from ha.failover import peers as peers_module
 from ha.failover.peers import Peers
 from ha.net.http import Answer, Poller, Route, serve
-from ha.postgres.status import NodeStatus, is_steady
+from ha.postgres.monitoring.status import NodeStatus, is_steady
 from ha.quorum.record import Epoch
 from ha.tests.stand_ins import BOUND, FIVE
 

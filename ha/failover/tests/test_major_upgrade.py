@@ -10,7 +10,7 @@ from ha.failover.rejoin import choose_rejoin_method
 from ha.failover.start_decision import Resume, StartStandby, decide_start
 from ha.failover.tests.test_standby import ALONE, DOWN, LEADER, tested, ticks  # noqa: F401
 from ha.node.api import Endpoints
-from ha.postgres.clone import Abandoned
+from ha.postgres.cloning.clone import Abandoned
 from ha.postgres.data_directory import LocalData
 from ha.quorum.record import Epoch, Record, Term
 from ha.quorum.timeline import RejoinMethod

@@ -17,7 +17,7 @@ from ha.failover.peers import PERIOD_S, Peers, Watcher
 from ha.failover.tests.test_rejoin import SETTINGS
 from ha.net.hosts_file import ABSENT
 from ha.net.http import Poller
-from ha.postgres.status import MAX_POLL_GAP_S, Gone, NodeStatus
+from ha.postgres.monitoring.status import MAX_POLL_GAP_S, Gone, NodeStatus
 from ha.quorum.record import Epoch
 
 

@@ -9,7 +9,7 @@ from prometheus_client.parser import text_string_to_metric_families
 from ha.failover.phases import Phases, durations
 from ha.net.http import registry
 from ha.node.api import families
-from ha.postgres.status import NodeStatus, Replica
+from ha.postgres.monitoring.status import NodeStatus, Replica
 from ha.quorum.record import GENESIS, Epoch
 
 

@@ -11,7 +11,7 @@ import pytest
 
 from ha.failover.fencing import Fencing
 from ha.failover.primary import Primary
-from ha.postgres.status import NodeStatus
+from ha.postgres.monitoring.status import NodeStatus
 from ha.quorum.record import Epoch, Record
 from ha.tests.stand_ins import World
 

@@ -29,10 +29,10 @@ from ha.failover.rejoin import (
     choose_rejoin_method,
     why_abandon,
 )
-from ha.postgres.clone import Abandoned, Need
+from ha.postgres.cloning.clone import Abandoned, Need
 from ha.postgres.data_directory import Volume
-from ha.postgres.disk_space import MB, DiskSpace
-from ha.postgres.status import NodeStatus, as_peer, peers_of
+from ha.postgres.limits.disk_space import MB, DiskSpace
+from ha.postgres.monitoring.status import NodeStatus, as_peer, peers_of
 from ha.postgres.wal.tests.test_wal_end import write
 from ha.postgres.wal.wal_end import partial_record
 from ha.quorum.next_action import Follow, StartElection, Stay

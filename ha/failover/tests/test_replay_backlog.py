@@ -11,8 +11,8 @@ import pytest
 
 from ha.base.settings import Settings
 from ha.failover import standby
+from ha.postgres.monitoring.status import NodeStatus
 from ha.postgres.replication import receivers
-from ha.postgres.status import NodeStatus
 from ha.postgres.wal import replay_backlog
 from ha.postgres.wal.replay_backlog import ReplayBacklog
 from ha.postgres.wal.tests.test_wal_end import write

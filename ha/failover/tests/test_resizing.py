@@ -9,7 +9,7 @@ import pytest
 from ha.base.settings import Settings
 from ha.failover.non_voting import why_foreign
 from ha.failover.resizing import LAG_BYTES, is_needed, is_restart_due, plan
-from ha.postgres.status import NodeStatus, Replica
+from ha.postgres.monitoring.status import NodeStatus, Replica
 from ha.quorum.record import Epoch, Record, Term
 from ha.tests.stand_ins import World
 

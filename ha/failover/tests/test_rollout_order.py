@@ -9,7 +9,7 @@ from ha.failover.absent_instances import AbsenceAnnotation
 from ha.failover.rollout_order import LAST, Pod, Pods, Step, next_step, reported_limits
 from ha.failover.switchover import candidates, with_higher_limits
 from ha.net.kubernetes import ApiError
-from ha.postgres.status import NodeStatus, Replica
+from ha.postgres.monitoring.status import NodeStatus, Replica
 from ha.quorum.record import Epoch
 
 START_S, MIN_READY_S = 8, 5

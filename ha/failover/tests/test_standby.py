@@ -14,8 +14,8 @@ import pytest
 from ha.failover import actions, standby
 from ha.failover.election_timing import DetectionTimes
 from ha.failover.standby import NO_WAL_S, STUCK_S, Standby
-from ha.postgres.disk_space import MB, DiskSpace
-from ha.postgres.status import Gone, NodeStatus
+from ha.postgres.limits.disk_space import MB, DiskSpace
+from ha.postgres.monitoring.status import Gone, NodeStatus
 from ha.quorum.record import Epoch, Record, Term
 from ha.quorum.timeline import RejoinMethod
 from ha.tests.stand_ins import BOUND, FIVE, HISTORY, World

@@ -8,7 +8,7 @@ import pytest
 
 from ha.failover.start_decision import ELECTION_GRACE_S, Bootstrap, Resume, StartStandby, Wait, decide_start
 from ha.postgres.data_directory import LocalData
-from ha.postgres.status import NodeStatus
+from ha.postgres.monitoring.status import NodeStatus
 from ha.quorum.record import GENESIS, Epoch, Lost, Memory, Quorum, Record, Term
 
 SEAT = Quorum(0, 3, 1)

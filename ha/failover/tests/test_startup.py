@@ -13,8 +13,8 @@ from ha.failover.start_decision import Bootstrap
 from ha.failover.startup import MAX_FAILED_STARTS, Startup
 from ha.failover.tests.test_rejoin import LEADER, MINE
 from ha.postgres.data_directory import LocalData
-from ha.postgres.disk_space import MB, DiskSpace
-from ha.postgres.status import NodeStatus
+from ha.postgres.limits.disk_space import MB, DiskSpace
+from ha.postgres.monitoring.status import NodeStatus
 from ha.quorum.record import Epoch, Lost, Record, Term
 from ha.tests.stand_ins import World
 

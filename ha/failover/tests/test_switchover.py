@@ -19,8 +19,8 @@ from ha.failover.switchover import (
     newer_primary,
     with_higher_limits,
 )
-from ha.postgres.disk_space import MB
-from ha.postgres.status import NodeStatus, Replica
+from ha.postgres.limits.disk_space import MB
+from ha.postgres.monitoring.status import NodeStatus, Replica
 from ha.quorum.record import Epoch, Lost, Record
 from ha.tests.stand_ins import World
 

@@ -8,7 +8,7 @@ import pytest
 from ha.base.failpoints import OFF
 from ha.failover.unreachable_pods import UNREACHABLE, Action, ServicePod, UnreachablePods, decide, pods_of
 from ha.net.kubernetes import ApiError, KubernetesApi
-from ha.postgres.status import NodeStatus
+from ha.postgres.monitoring.status import NodeStatus
 
 A, B = ServicePod("pgpool-a", "a", 8008, True), ServicePod("pgpool-b", "b", 8008, True)
 OUT = replace(A, is_ready=False)

@@ -17,7 +17,7 @@ from ha.loader.login import Loader
 from ha.loader.materialized_views import fill_views, filled_views
 from ha.loader.ownership import apply_ownership, read_ownership
 from ha.loader.session import Session
-from ha.postgres import platform_sessions
+from ha.postgres.sessions import platform_sessions
 from ha.tests.local_postgres import BINARIES, local_postgres
 from ha.tests.planted_functions import PLACES, calls, planted
 

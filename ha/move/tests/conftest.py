@@ -10,7 +10,7 @@ from ha.base.settings import Settings
 from ha.loader import login
 from ha.move import target
 from ha.move.tests.servers import USER, Move, server
-from ha.postgres import platform_sessions
+from ha.postgres.sessions import platform_sessions
 from ha.tests.local_postgres import BINARIES
 
 SUBSCRIBE_BEFORE_16 = (

@@ -23,7 +23,7 @@ from ha.net.kubernetes import KubernetesApi
 from ha.node import agent as agent_module
 from ha.node import background_tasks
 from ha.node.agent import Agent
-from ha.postgres.status import NodeStatus
+from ha.postgres.monitoring.status import NodeStatus
 from ha.quorum.record import Epoch
 
 ALONE = ElectionResult(None, "no standby streams from this instance")

@@ -13,7 +13,7 @@ from prometheus_client.parser import text_string_to_metric_families
 from ha.net.http import PREFIX, Route, metrics_text, registry, serve
 from ha.node import api
 from ha.node.api import families as node_families
-from ha.postgres.status import NodeStatus
+from ha.postgres.monitoring.status import NodeStatus
 from ha.tests.stand_ins import World
 
 

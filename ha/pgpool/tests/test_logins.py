@@ -17,7 +17,7 @@ from ha.databases.scram import ITERATIONS, verifier_of
 from ha.net.kubernetes import ApiError, KubernetesApi
 from ha.pgpool import logins as logins_module
 from ha.pgpool.logins import REFUSED_AFTER_AUTHENTICATION, Logins
-from ha.postgres.sql import QueryFailed
+from ha.postgres.sessions.sql import QueryFailed
 
 SHOP = Role("db-shop", databases=("shop",))
 

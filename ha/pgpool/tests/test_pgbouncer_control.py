@@ -18,7 +18,7 @@ from ha.pgpool.pgbouncer_process import MAX_PEER_ID, peer_id
 from ha.pgpool.status import PoolFacts
 from ha.pgpool.tests.test_api import SETTINGS
 from ha.pgpool.tests.test_reconcile import nodes
-from ha.postgres.sql import QueryFailed
+from ha.postgres.sessions.sql import QueryFailed
 
 HERE = "127.0.0.1"
 FIRST = Upstream("postgres-0", HERE, 3)

@@ -14,7 +14,7 @@ from ha.base.settings import Pooled
 from ha.pgpool import pgbouncer_process
 from ha.pgpool.pgbouncer_process import Pgbouncer
 from ha.pgpool.tests.test_api import SETTINGS
-from ha.postgres.sql import QueryFailed
+from ha.postgres.sessions.sql import QueryFailed
 
 PAUSE = b"Q\0\0\0\x0aPAUSE\0"
 RESUME_SUSPEND = b"Q\0\0\0\x0bRESUME\0Q\0\0\0\x0cSUSPEND\0"

@@ -11,7 +11,7 @@ from ha.pgpool import probe
 from ha.pgpool.probe import Probe, accepts_clients
 from ha.pgpool.reconcile import SILENT_S
 from ha.pgpool.tests.test_servers import SETTINGS
-from ha.postgres.sql import QueryFailed, SqlSession
+from ha.postgres.sessions.sql import QueryFailed, SqlSession
 
 SLOW = QueryFailed("no answer in time")
 

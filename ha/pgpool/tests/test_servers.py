@@ -24,7 +24,7 @@ from ha.pgpool.servers import Observer, Servers, ViewHistory, read_node, record_
 from ha.pgpool.status import Node
 from ha.pgpool.tests.test_reconcile import view
 from ha.pgpool.wakeup import Wakeup
-from ha.postgres.sql import QueryFailed, SqlSession
+from ha.postgres.sessions.sql import QueryFailed, SqlSession
 
 AT = {"postgres-0": "10.0.0.1", "postgres-1": "10.0.0.2"}
 SEEN = ViewHistory(None, dict(AT), "postgres-0")

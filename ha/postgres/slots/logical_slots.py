@@ -33,14 +33,14 @@ import psycopg2.extensions
 
 from ha.base.atomic_file import put
 from ha.base.settings import Settings
-from ha.postgres.alter_system import Values, contexts, wal_level
-from ha.postgres.health import Sampler
+from ha.postgres.config.alter_system import Values, contexts, wal_level
+from ha.postgres.monitoring.health import Sampler
+from ha.postgres.monitoring.status import NodeStatus
 from ha.postgres.server import Server, slot_name
 from ha.postgres.slots.abandoned_slots import slot_warnings
 from ha.postgres.slots.absent_standby import clear_stale_xmins
 from ha.postgres.slots.slot_copies import SlotCopies
 from ha.postgres.slots.wal_limit import SlotWalLimit
-from ha.postgres.status import NodeStatus
 from ha.postgres.version import active, libraries
 from ha.quorum.record import Epoch
 from ha.quorum.vote_record import Voter

@@ -11,7 +11,7 @@ from contextlib import suppress
 
 from ha.base.atomic_file import put
 from ha.base.settings import Settings
-from ha.postgres.disk_space import MB, disk_space_of
+from ha.postgres.limits.disk_space import MB, disk_space_of
 from ha.postgres.server import Server
 from ha.postgres.wal.wal_names import SEGMENT_BYTES
 

@@ -21,7 +21,7 @@ from ha.postgres.data_directory import (
     new_tablespace_paths,
     remove_unused_tablespaces,
 )
-from ha.postgres.disk_space import DiskSpace
+from ha.postgres.limits.disk_space import DiskSpace
 
 
 @pytest.fixture

@@ -10,12 +10,12 @@ import psycopg2.errors
 import pytest
 
 from ha.base.settings import Settings
-from ha.postgres import sql
 from ha.postgres.data_directory import Volume
-from ha.postgres.progress import POSITIONS
+from ha.postgres.monitoring.progress import POSITIONS
+from ha.postgres.monitoring.status_query import STATUS
 from ha.postgres.server import Server
-from ha.postgres.sql import QueryFailed, SqlSession
-from ha.postgres.status_query import STATUS
+from ha.postgres.sessions import sql
+from ha.postgres.sessions.sql import QueryFailed, SqlSession
 from ha.tests.local_postgres import Postgres, local_postgres
 
 PID = "SELECT pg_backend_pid()"

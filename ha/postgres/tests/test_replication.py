@@ -17,7 +17,7 @@ from psycopg2.extras import PhysicalReplicationConnection
 
 from ha.base.settings import Settings
 from ha.base.tests.test_credentials import mounted
-from ha.postgres.passfile import passfile_line
+from ha.postgres.monitoring.status import CLOSED, NodeStatus
 from ha.postgres.replication import (
     ReceiverShutdown,
     Upstream,
@@ -27,8 +27,8 @@ from ha.postgres.replication import (
     receivers,
     startup_process,
 )
+from ha.postgres.sessions.passfile import passfile_line
 from ha.postgres.slots.absent_standby import DROP, RESTART_LSN, recreate_slot
-from ha.postgres.status import CLOSED, NodeStatus
 from ha.quorum.record import Epoch
 from ha.tests.local_postgres import local_postgres
 

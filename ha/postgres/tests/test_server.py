@@ -12,9 +12,8 @@ import pytest
 
 from ha.base.settings import Settings
 from ha.postgres import server as postgres
-from ha.postgres.backends import is_logical_walsender
 from ha.postgres.data_directory import Volume
-from ha.postgres.platform_sessions import AGENT
+from ha.postgres.limits.backends import is_logical_walsender
 from ha.postgres.server import (
     Admission,
     clear_stale_socket,
@@ -22,7 +21,8 @@ from ha.postgres.server import (
     render_config,
     upstream_settings,
 )
-from ha.postgres.sql import QueryFailed
+from ha.postgres.sessions.platform_sessions import AGENT
+from ha.postgres.sessions.sql import QueryFailed
 from ha.postgres.wal.tests.test_wal_end import write
 from ha.quorum.record import Epoch
 

@@ -14,8 +14,8 @@ from typing import Any, cast
 import pytest
 
 from ha.postgres import statistics
+from ha.postgres.monitoring.status import NodeStatus
 from ha.postgres.statistics import CALM_WITHIN_S, FIRST_S, RETRY_S, ROUNDS, AnalyzeSchedule, Statistics
-from ha.postgres.status import NodeStatus
 from ha.quorum.record import Epoch
 from ha.tests.local_postgres import Postgres, await_row, local_postgres
 

@@ -19,7 +19,7 @@ from typing import Any
 import psycopg2
 from psycopg2.extras import PhysicalReplicationConnection
 
-from ha.postgres.status import LogOnce
+from ha.postgres.monitoring.status import LogOnce
 from ha.postgres.wal.wal_names import ancestors, has_diverged, history_name
 from ha.postgres.wal.wal_writer import WalRange, WalWriter, next_range
 

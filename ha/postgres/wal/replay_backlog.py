@@ -12,7 +12,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from ha.base.process import CommandFailed
-from ha.postgres.status import NodeStatus
+from ha.postgres.monitoring.status import NodeStatus
 from ha.postgres.wal.wal_end import end_of_wal, has_record_after, partial_record
 
 __all__ = ["ReplayBacklog"]

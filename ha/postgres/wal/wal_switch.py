@@ -18,9 +18,9 @@ from dataclasses import dataclass
 import psycopg2
 
 from ha.base.settings import Settings
-from ha.postgres.health import Sampler
+from ha.postgres.monitoring.health import Sampler
 from ha.postgres.server import Server
-from ha.postgres.sql import QueryFailed, SqlSession
+from ha.postgres.sessions.sql import QueryFailed, SqlSession
 from ha.quorum.vote_record import Voter
 
 __all__ = ["MAX_INTERVAL_S", "WalSwitch", "Writes", "is_only_heartbeat"]

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from ha.postgres.status import NodeStatus
+from ha.postgres.monitoring.status import NodeStatus
 from ha.quorum.record import Epoch
 from ha.upgrade import checks
 from ha.upgrade.pg_upgrade import explain, read_warnings, server_options

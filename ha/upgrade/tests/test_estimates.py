@@ -6,7 +6,7 @@ from dataclasses import replace
 import pytest
 
 from ha.failover import major_upgrade
-from ha.postgres.disk_space import MB, DiskSpace
+from ha.postgres.limits.disk_space import MB, DiskSpace
 from ha.upgrade.estimates import Counts, Trial, count_objects, expected_wait_s, needed_bytes, time_limit_s
 
 SMALL = Counts(databases=4, relations=300, large_objects=0)

@@ -9,10 +9,11 @@ from typing import Any
 import pytest
 
 from ha.base.settings import Member, Settings
-from ha.postgres import clone
-from ha.postgres.clone import fetch
+from ha.postgres.cloning import clone
+from ha.postgres.cloning.clone import fetch
 from ha.postgres.data_directory import Volume
-from ha.postgres.health import Sampler
+from ha.postgres.monitoring.health import Sampler
+from ha.postgres.monitoring.status import NodeStatus, Replica
 from ha.postgres.server import render_config
 from ha.postgres.slots import logical_slots
 from ha.postgres.slots.logical_slots import (
@@ -22,7 +23,6 @@ from ha.postgres.slots.logical_slots import (
     output_plugins,
     synchronized_slots,
 )
-from ha.postgres.status import NodeStatus, Replica
 from ha.quorum.vote_record import Voter
 from ha.tests.stand_ins import FIVE, Postgres
 

@@ -8,7 +8,7 @@ import pytest
 
 from ha.base.settings import Settings
 from ha.postgres.data_directory import Volume
-from ha.postgres.disk_space import DiskSpace
+from ha.postgres.limits.disk_space import DiskSpace
 from ha.postgres.slots import wal_limit
 from ha.postgres.slots.wal_limit import GB, SlotWalLimit, allowed
 from ha.tests.stand_ins import Postgres

@@ -9,8 +9,8 @@ from unittest.mock import Mock
 import pytest
 
 from ha.base.settings import Settings
+from ha.postgres.monitoring.status import NodeStatus
 from ha.postgres.replication import Upstream
-from ha.postgres.status import NodeStatus
 from ha.postgres.wal.backlog_receiver import BacklogReceiver, LocalStandby, OtherHistory
 from ha.postgres.wal.tests.test_wal_end import write
 from ha.postgres.wal.wal_names import SEGMENT_BYTES as SEGMENT

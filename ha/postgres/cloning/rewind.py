@@ -1,0 +1,79 @@
+"""Rewind a diverged data directory with pg_rewind, so that it can follow the primary. Safe to interrupt.
+
+Data is marked as "unfinished" while a rewind or clone is in progress, so that data from an interrupted one is never
+used.
+"""
+
+from __future__ import annotations
+
+import logging
+import os
+import re
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
+
+from ha.base.process import CommandFailed, beating
+from ha.base.settings import Member, Settings
+from ha.postgres.cloning.clone import STALLED_S, run_copy
+from ha.postgres.data_directory import Volume
+from ha.postgres.replication import connect_to
+from ha.postgres.server import conninfo, point_at_config
+from ha.postgres.sessions.platform_sessions import HOME
+from ha.postgres.wal.wal_names import parse_lsn, segment_named, segment_of
+
+__all__ = ["preserved_wal", "rewind"]
+
+log = logging.getLogger("ha.provision")
+RECOVERY_S = 3600.0
+"""How long pg_rewind may do no I/O. It is idle while it waits for crash recovery in single-user mode."""
+NOTHING_DONE = "no rewind required"
+DIVERGED = re.compile(r"diverged at WAL location (\S+) on")
+
+
+def rewind(
+    settings: Settings, volume: Volume, source: Member, beat: Callable[[], None], fork: int | None = None
+) -> None:
+    """Run pg_rewind against the primary. The data stays marked as unfinished until the caller clears the mark.
+
+    fork: the LSN at which the two histories diverged. Raises psycopg2.Error and CommandFailed. It is also a failure if
+    pg_rewind finds no divergence, or one after `fork`: WAL that the primary lacks would then remain.
+    """
+    with closing(connect_to(settings, source, timeout_s=STALLED_S)) as connection, beating(beat):
+        # pg_rewind reads the primary's control file: it must already show the new timeline.
+        connection.cursor().execute("CHECKPOINT")
+    volume.note(rewinding=True)
+    # pg_rewind runs crash recovery in single-user mode, which refuses to start with standby.signal.
+    volume.make_primary()
+    server = conninfo(settings, source, dbname=HOME)
+    command = ["pg_rewind", "-D", str(volume.pgdata), "--source-server", server]
+    with preserved_wal(volume, fork):
+        output = run_copy(command, beat=beat, stalled_s=RECOVERY_S).strip()
+    log.info(output)
+    diverged = DIVERGED.search(output)
+    if NOTHING_DONE in output or (diverged and fork is not None and parse_lsn(diverged[1]) > fork):
+        raise CommandFailed(command, 0, output)
+    point_at_config(volume.pgdata, settings.run)
+    volume.make_standby()
+
+
+@contextmanager
+def preserved_wal(volume: Volume, fork: int | None) -> Iterator[None]:
+    """Keep the local WAL segments from before `fork`, the LSN of divergence, across a run of pg_rewind.
+
+    pg_rewind deletes segments that the primary lacks (pg_rewind.c). But replay after a rewind begins at the last common
+    checkpoint, and the primary may already have removed that WAL.
+    """
+    wal, kept = volume.pgdata / "pg_wal", volume.incoming
+    volume.clear_incoming()
+    kept.mkdir()
+    for file in wal.iterdir():
+        segment = segment_named(file.name)
+        if segment and fork is not None and segment.number < segment_of(fork):
+            os.link(file, kept / file.name)
+    try:
+        yield
+        for file in kept.iterdir():
+            if not (wal / file.name).exists():
+                file.rename(wal / file.name)
+    finally:
+        volume.clear_incoming()

@@ -1,0 +1,89 @@
+"""Tests for checking the result of pg_rewind, and for keeping the WAL that replay needs afterwards."""
+
+from __future__ import annotations
+
+import threading
+from contextlib import nullcontext
+from pathlib import Path
+
+import pytest
+
+from ha.base.process import CommandFailed
+from ha.pgpool.tests.test_servers import SETTINGS
+from ha.postgres.cloning.rewind import preserved_wal, rewind
+from ha.postgres.data_directory import Volume
+from ha.postgres.wal.wal_names import SEGMENT_BYTES, Segment
+
+
+class Primary:
+    """A fake connection to the primary that accepts only CHECKPOINT."""
+
+    def cursor(self) -> Primary:
+        return self
+
+    def execute(self, statement: str) -> None:
+        assert statement == "CHECKPOINT"
+
+    def close(self) -> None: ...
+
+
+@pytest.fixture
+def volume(tmp_path: Path) -> Volume:
+    found = Volume(tmp_path)
+    (found.pgdata / "pg_wal").mkdir(parents=True)
+    return found
+
+
+FORK = SEGMENT_BYTES * 3 + 100
+
+
+@pytest.mark.parametrize(
+    ("output", "fails"),
+    [
+        pytest.param("pg_rewind: no rewind required", True, id="pg_rewind finds no divergence"),
+        pytest.param(
+            "pg_rewind: servers diverged at WAL location 0/3000065 on timeline 1",
+            True,
+            id="divergence after the fork",
+        ),
+        pytest.param(
+            "pg_rewind: servers diverged at WAL location 0/3000064 on timeline 1",
+            False,
+            id="divergence at the fork",
+        ),
+    ],
+)
+def test_a_rewind_fails_if_it_leaves_diverged_wal(
+    monkeypatch: pytest.MonkeyPatch, volume: Volume, output: str, fails: bool
+) -> None:
+    monkeypatch.setattr("ha.postgres.cloning.rewind.connect_to", lambda *_, **__: Primary())
+    monkeypatch.setattr("ha.postgres.cloning.rewind.run_copy", lambda *_, **__: output)
+    with pytest.raises(CommandFailed, match=output) if fails else nullcontext():
+        rewind(SETTINGS, volume, SETTINGS.members[0], lambda: None, FORK)
+    assert not volume.whole
+
+
+def test_the_agent_stays_alive_while_a_rewind_waits_for_the_primarys_checkpoint(
+    monkeypatch: pytest.MonkeyPatch, volume: Volume
+) -> None:
+    beaten, waited = threading.Event(), []
+    monkeypatch.setattr(Primary, "execute", lambda *_: waited.append(beaten.wait(30)))
+    monkeypatch.setattr("ha.postgres.cloning.rewind.connect_to", lambda *_, **__: Primary())
+    monkeypatch.setattr("ha.postgres.cloning.rewind.run_copy", lambda *_, **__: "")
+    rewind(SETTINGS, volume, SETTINGS.members[0], beaten.set)
+    assert waited == [True]
+
+
+def test_a_rewind_keeps_the_wal_from_before_the_fork(volume: Volume) -> None:
+    """Replay needs that WAL, but pg_rewind deletes it if the primary has already removed it."""
+    wal = volume.pgdata / "pg_wal"
+    common, forked, after = (wal / Segment(number, 1).name for number in (2, 3, 4))
+    for file in (common, forked, after):
+        file.write_text(file.name)
+    with preserved_wal(volume, FORK):
+        for file in (common, forked, after):
+            file.unlink()
+    assert [file.read_text() for file in wal.iterdir()] == [common.name]
+    with pytest.raises(OSError, match="full"), preserved_wal(volume, FORK):
+        raise OSError("full")
+    assert not volume.incoming.exists()

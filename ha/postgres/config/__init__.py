@@ -1,0 +1,1 @@
+"""Write PostgreSQL's configuration, and keep it up to date."""

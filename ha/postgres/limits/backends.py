@@ -1,0 +1,61 @@
+"""Tell PostgreSQL's processes apart by their titles (ps_status.c), and terminate a backend if that is safe.
+
+Titles need no connection slot and no memory in the server, so they also work while it is overloaded.
+"""
+
+from __future__ import annotations
+
+import re
+import signal
+
+from ha.base.process import send
+from ha.base.terminations import Reason, record
+from ha.postgres.limits.cpu_priority import title_of
+
+__all__ = ["is_logical_walsender", "is_own_process", "is_parallel_worker", "terminate", "waits_for_standby"]
+
+ADDRESS = r"(\S+\(\d+\)|\[local\])"
+BACKGROUND = re.compile(
+    r"postgres: (\S+: )?(startup|checkpointer|background writer|walwriter|walreceiver|walsummarizer|archiver|logger"
+    r"|autovacuum (launcher|worker)|logical replication|slotsync worker|io worker)\b"
+)
+WALSENDER = re.compile(rf"postgres: (\S+: )?walsender \S.* {ADDRESS}( |$)")
+CONSUMER = re.compile(rf"walsender \S+ \S.* {ADDRESS}( |$)")
+"""Matches the title of a logical walsender, the only kind that names a database between user and address."""
+CLIENT = re.compile(rf" {ADDRESS}( |$)")
+"""Distinguishes a client's title, which begins with its role's name, from those of BACKGROUND."""
+SYNC_WAIT = re.compile(r" waiting for [0-9A-F]+/[0-9A-F]+\s*$")
+
+
+def is_own_process(title: str) -> bool:
+    """Return whether this is one of PostgreSQL's own processes. Parallel workers and extensions' workers are not."""
+    return bool(WALSENDER.match(title) or (BACKGROUND.match(title) and not CLIENT.search(title)))
+
+
+def is_parallel_worker(title: str) -> bool:
+    """Return whether a process works for another backend's parallel query."""
+    return " parallel worker " in title and not CLIENT.search(title)
+
+
+def is_logical_walsender(title: str) -> bool:
+    """Return whether a process title is that of a logical replication walsender."""
+    return CONSUMER.search(title) is not None
+
+
+def waits_for_standby(title: str) -> bool:
+    """Return whether a backend has committed locally and waits for a standby's acknowledgement (syncrep.c)."""
+    return SYNC_WAIT.search(title) is not None
+
+
+def terminate(pid: int, reason: Reason, why: str) -> bool:
+    """Terminate a backend as pg_terminate_backend() does, and return whether it was signalled.
+
+    A backend that waits for a standby is spared, because its exit would make its unreplicated commit visible. A cancel
+    request would be worse: the COMMIT would also report success.
+    """
+    title = title_of(pid)
+    if not title or waits_for_standby(title):
+        return False
+    send(pid, signal.SIGTERM)
+    record(reason, f"pid {pid} {title.strip()!r}", why)
+    return True

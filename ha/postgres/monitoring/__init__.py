@@ -1,0 +1,1 @@
+"""Observe the local PostgreSQL: its status, its logins, its disk and the progress of replication."""

@@ -1,0 +1,312 @@
+"""Define the status that instances report to each other, and measure for how long a condition has held.
+
+An epoch is the numbered term of one elected primary. The vote record is the election state that an instance keeps on
+its volume.
+"""
+
+from __future__ import annotations
+
+import logging
+import time
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Any, NamedTuple
+
+from ha.base.settings import Settings
+from ha.postgres.limits.disk_space import DiskSpace
+from ha.postgres.wal.wal_names import parse_lsn, show_lsn
+from ha.quorum.record import NEVER, Epoch, Lost, Memory, Record, memory_from_json, memory_to_json
+from ha.quorum.record import Position as VotePosition
+from ha.quorum.timeline import position
+from ha.quorum.vote import Peer
+
+__all__ = [
+    "CLOSED",
+    "ROLES",
+    "Answers",
+    "ConditionTimer",
+    "Gone",
+    "LogOnce",
+    "NodeStatus",
+    "Position",
+    "Replica",
+    "as_peer",
+    "brief",
+    "epochs_seen",
+    "is_confirmed",
+    "is_steady",
+    "observed_seconds",
+    "peers_of",
+    "primary_of",
+]
+
+log = logging.getLogger("ha.node")
+CLOSED = "PostgreSQL lets nobody in until it has replayed the end of a transaction with many savepoints"
+"""The status note of a standby that refuses sessions, but can still acknowledge commits, vote and be promoted.
+Do not reword it: `ha status` searches for this text in the notes of agents that may run another release.
+"""
+ROLES = ("empty", "starting", "stopped", "standby", "primary")
+
+
+class Position(NamedTuple):
+    """An instance's timeline and LSN, for display and logs. Elections compare epochs instead."""
+
+    timeline: int
+    lsn: int
+
+    def __str__(self) -> str:
+        return f"{self.timeline}@{show_lsn(self.lsn)}"
+
+
+@dataclass(frozen=True)
+class Replica:
+    """A standby as its primary sees it; lag in bytes of WAL not yet replayed there."""
+
+    name: str
+    state: str
+    sync_state: str
+    lag_bytes: int
+
+
+UNREAD = Lost("the agent has just started")
+
+
+@dataclass(frozen=True)
+class NodeStatus:
+    """The status that one instance reports about itself.
+
+    Attributes:
+        role: `empty` (no data), `starting` (PostgreSQL does not answer yet), `stopped`, `standby` or `primary`.
+        settled: all local WAL is replayed and no clone or rewind is unfinished, so `lsn` may be compared.
+        received: the LSN up to which a standby has received WAL since it was started.
+        paused: WAL replay is paused.
+        streaming: a walreceiver is connected, so this instance may acknowledge commits of its upstream.
+        memory: the vote record.
+        leads: the epoch of which this instance is the primary.
+        following: the epoch for which its upstream is configured.
+        whole: no clone or rewind is unfinished.
+        confirming: the number of standbys that acknowledge this primary's commits.
+        handing_over: a switchover away from this instance is under way.
+        assured: the epoch of the followed primary, if that primary has just reported replication progress.
+        free_bytes: the volume's free space; None, like `size_bytes`, if it is unknown.
+        limits: the parameter values that a standby must not have lower than its primary, always in the same order.
+        archived: the segment up to which the archive is complete; empty from an older agent that is not primary.
+        started_with: the number of voting instances in synchronous_standby_names; an older agent reports 0.
+        resizing_to: the number of voting instances after the next switchover.
+        advancing: the number of standbys whose replication makes progress, however slowly.
+        damage: why this instance cannot open its databases; empty if it can.
+        login_s: how long a new login takes.
+        corrupt: the display names of the first few relations that have a page with a confirmed checksum failure.
+        suspect: the databases with a checksum failure whose relation the scan is still searching for.
+        verified_ago_s: how long ago the last complete checksum scan began, if it found no damage and none has been
+            found since. None without such a scan of the present data directory, and from an older agent.
+        major: the major version of the data; 0 from an older agent.
+        majors: the major versions that the image can run.
+        upgrading: this instance was primary, and is down for a major upgrade.
+        reaches: whether each pooler and demo application pod answers this instance, by address.
+
+    """
+
+    name: str
+    role: str
+    timeline: int = 0
+    lsn: int = 0
+    settled: bool = False
+    received: int = 0
+    paused: bool = False
+    streaming: bool = False
+    receiving_from: str | None = None
+    sync_state: str | None = None
+    lag_bytes: int | None = None
+    system_id: str | None = None
+    note: str = ""
+    memory: Memory = UNREAD
+    leads: Epoch | None = None
+    following: Epoch | None = None
+    whole: bool = True
+    confirming: int = 0
+    handing_over: bool = False
+    assured: Epoch | None = None
+    free_bytes: int | None = None
+    size_bytes: int | None = None
+    limits: tuple[int, ...] = ()
+    archived: str = ""
+    started_with: int = 0
+    resizing_to: int = 0
+    advancing: int = 0
+    damage: str = ""
+    login_s: float = 0.0
+    corrupt: tuple[str, ...] = ()
+    suspect: tuple[str, ...] = ()
+    verified_ago_s: float | None = None
+    major: int = 0
+    majors: tuple[int, ...] = ()
+    upgrading: bool = False
+    reaches: Mapping[str, bool] = field(default_factory=dict, hash=False)
+    replicas: tuple[Replica, ...] = field(default=())
+
+    @property
+    def position(self) -> Position:
+        """The timeline and LSN. Compare them only between instances that have replayed all their WAL."""
+        return Position(self.timeline, self.lsn)
+
+    @property
+    def disk_space(self) -> DiskSpace | None:
+        """The free space and size of the instance's volume; None if it does not report them."""
+        return (
+            None
+            if self.free_bytes is None or not self.size_bytes
+            else DiskSpace(self.free_bytes, self.size_bytes)
+        )
+
+    @property
+    def in_recovery(self) -> bool:
+        """Whether PostgreSQL runs as a standby."""
+        return self.role == "standby"
+
+    def to_json(self) -> dict[str, Any]:
+        """Return the body of GET /status."""
+        # This runs for every poll, and asdict would copy each value deeply first.
+        raw = {name: getattr(self, name) for name in self.__dataclass_fields__}
+        raw["replicas"] = [vars(replica) for replica in self.replicas]
+        raw |= {"memory": memory_to_json(self.memory), "lsn": show_lsn(self.lsn)}
+        return {**raw, "in_recovery": self.in_recovery}
+
+    @classmethod
+    def from_json(cls, raw: Any) -> NodeStatus:
+        """Parse a peer's response to GET /status. Raises ValueError if it is malformed."""
+        try:
+            if raw["role"] not in ROLES:
+                raise ValueError(f"unknown role {raw['role']!r}")
+            known = {name: raw[name] for name in cls.__dataclass_fields__ if name in raw}
+            known["lsn"] = parse_lsn(raw["lsn"])
+            known["memory"] = memory_from_json(raw["memory"])
+            for name in ("leads", "following", "assured"):
+                known[name] = None if raw[name] is None else Epoch(raw[name])
+            for name in ("limits", "corrupt", "suspect", "majors"):
+                known[name] = tuple(raw.get(name, ()))
+            known["reaches"] = dict(raw.get("reaches", {}))
+            known["replicas"] = tuple(Replica(**replica) for replica in raw.get("replicas", ()))
+            return cls(**known)
+        except (KeyError, TypeError, AttributeError) as error:
+            raise ValueError(f"not a node status: {error}") from error
+
+
+def as_peer(status: NodeStatus, ordinal: int) -> Peer:
+    """Convert another instance's status into the input of the election logic."""
+    memory, where = status.memory, VotePosition(NEVER, 0)
+    replayed = status.role == "standby" and status.settled
+    if replayed and isinstance(memory, Record):
+        where = position(memory, status.lsn)
+    return Peer(
+        ordinal,
+        status.memory,
+        leads=status.leads if status.role == "primary" else None,
+        position=where,
+        whole=status.whole,
+        replayed=replayed,
+        receiving=status.streaming,
+        confirming=status.confirming,
+        lsn=status.lsn,
+    )
+
+
+@dataclass(frozen=True)
+class Gone:
+    """Means that an instance's agent refused the connection: its address is reachable, but no agent runs there."""
+
+
+Answers = Mapping[str, NodeStatus | None]
+"""The latest status of every other instance by name; None if it did not answer."""
+MAX_POLL_GAP_S = 1.5
+"""The most time that ConditionTimer counts between two polls. It exceeds a request's timeout plus the poll interval."""
+
+
+class ConditionTimer:
+    """Measures for how many seconds a condition has held without interruption, as observed by this process.
+
+    At most MAX_POLL_GAP_S counts between two polls, so that a pause of this process is not mistaken for an outage of
+    the other instances.
+    """
+
+    def __init__(self) -> None:
+        self._polled_at: float | None = None
+        self._held = 0.0
+
+    def update(self, holds: bool) -> float:
+        """Note whether the condition holds now, and return the seconds since it began."""
+        now = time.monotonic()
+        self._held = (
+            self._held + observed_seconds(self._polled_at, now)
+            if holds and self._polled_at is not None
+            else 0.0
+        )
+        self._polled_at = now if holds else None
+        return self._held
+
+
+def observed_seconds(since: float, now: float) -> float:
+    """Return how much of the time between two polls counts as observed."""
+    return min(now - since, MAX_POLL_GAP_S)
+
+
+class LogOnce:
+    """Logs a message once, as long as it stays the same."""
+
+    def __init__(self) -> None:
+        self.last = ""
+
+    def say(self, what: str) -> None:
+        """Log the message, unless it equals the previous one."""
+        if what != self.last:
+            log.info("%s", what)
+            self.last = what
+
+
+def peers_of(settings: Settings, answers: Answers) -> list[Peer]:
+    """Return the instances that answered, as input for the election logic."""
+    return [as_peer(answer, settings.member(name).ordinal) for name, answer in answers.items() if answer]
+
+
+def primary_of(answers: Answers) -> NodeStatus | None:
+    """Return the status of the primary with the highest epoch, or None."""
+    leaders = [answer for answer in answers.values() if answer and answer.leads is not None]
+    return max(leaders, key=lambda answer: answer.leads or 0, default=None)
+
+
+def is_confirmed(primary: NodeStatus, sync_standbys: int = 1) -> bool:
+    """Return whether enough standbys acknowledge a primary's commits.
+
+    sync_standbys: the required number, used if the primary's agent is too old to report `started_with`.
+    """
+    return primary.confirming >= (primary.started_with // 2 or sync_standbys)
+
+
+def is_steady(status: NodeStatus) -> bool:
+    """Return whether an instance is a working primary or a streaming standby, with no election or switchover ahead."""
+    if not isinstance(status.memory, Record) or status.memory.holds or status.damage:
+        return False
+    if status.role == "primary":
+        return (
+            status.leads is not None
+            and is_confirmed(status)
+            and not (status.handing_over or status.resizing_to)
+        )
+    return status.role == "standby" and status.streaming and status.following is not None
+
+
+def epochs_seen(answers: Answers) -> tuple[Epoch, ...]:
+    """Return the highest epoch known to each instance. A candidate must choose a higher one than all of them."""
+    return tuple(a.memory.highest for a in answers.values() if a and isinstance(a.memory, Record))
+
+
+def brief(answers: Answers) -> str:
+    """Return the answers as one line for the log."""
+    return ", ".join(f"{name}={_one(answer)}" for name, answer in answers.items())
+
+
+def _one(answer: NodeStatus | None) -> str:
+    if answer is None:
+        return "silent"
+    leads = "" if answer.leads is None else f" leads {answer.leads}"
+    return f"{answer.role} {answer.position}{leads}"
