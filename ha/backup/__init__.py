@@ -5,8 +5,8 @@ timeline, one after the other, choose the same new timeline number. One file of 
 replace a file of the first, and pgBackRest would refuse the next file for ever. Four rules keep the archive a single
 line of history. They are numbered as in docs/design/wal-archiving.md.
 
-- B1: A primary archives WAL only after its synchronous standbys have flushed it in the current epoch (the primary's
-  term of office). Any later primary then has that WAL too, because one of those instances takes part in its election.
+- B1: A primary archives WAL only after its synchronous standbys have flushed it in the current epoch.
+  Any later primary then has that WAL too, because one of those instances takes part in its election.
   The later primary therefore chooses a higher timeline, and no file name ever has two contents. The model checker in
   ha.quorum.model checks this rule.
 - B2: A segment counts as archived only when all earlier ones are. A new primary continues at that point, and every

@@ -3,9 +3,8 @@
 PostgreSQL's own archiver would delay every switchover. With `archive_mode` on, a primary that shuts down fills its last
 segment and waits until the standbys have all 16 MB of it.
 
-An epoch is one primary's term of office. A lineage is one continuous history of a cluster, and has its own pgBackRest
-stanza. The vote record is the file in which an agent stores its election state. This code locks the vote record only to
-store the lineage there, so no failover waits for archiving.
+A lineage is one continuous history of a cluster, and has its own pgBackRest stanza. This code locks the vote record
+only to store the lineage there, so no failover waits for archiving.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """Name lineages. A lineage is one continuous history of a cluster, and its backups are stored under that name.
 
-The name is stored in the database and in the vote record, the file with an agent's election state. The newer of the two
-names counts, because either can be outdated. Agents of older releases drop the name from the vote record, and a
-restored database still has the name of the cluster that was backed up.
+The name is stored in the database and in the vote record. The newer of the two names counts, because either can be
+outdated. Agents of older releases drop the name from the vote record, and a restored database still has the name of the
+cluster that was backed up.
 """
 
 from __future__ import annotations

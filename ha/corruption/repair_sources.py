@@ -2,7 +2,7 @@
 
 Each copy is verified, and one with an invalid page counts as a corrupt source.
 
-An epoch is the numbered term of one elected primary. An instance's floor is the newest epoch that it has followed.
+An instance's floor is the newest epoch that it has followed.
 """
 
 from __future__ import annotations

@@ -1,9 +1,6 @@
 """Carry out the agent's decisions: start, stop and promote PostgreSQL, and stop it from receiving WAL.
 
-An epoch is the number of one election, and of its winner's term as primary. The vote record is the file in which an
-instance stores its votes and the primaries that it has followed. The epoch's row is the row that a new primary first
-writes to `kube_flask.epochs`. The vote lock serializes votes with every change to PostgreSQL and to the stored election
-state.
+The epoch's row is the row that a new primary first writes to `kube_flask.epochs`.
 """
 
 from __future__ import annotations

@@ -1,8 +1,4 @@
-"""Both sides of an election: a candidate requests votes, and a voter answers (failover.md, rules 2 and 4 to 9).
-
-An epoch is the number of one election, and of its winner's term as primary. The vote lock serializes votes with every
-change to PostgreSQL and to the stored election state.
-"""
+"""Both sides of an election: a candidate requests votes, and a voter answers (failover.md, rules 2 and 4 to 9)."""
 
 from __future__ import annotations
 

@@ -16,8 +16,6 @@ rules aim at one candidate at a time:
 10. `is_election_under_way`: a switchover does not turn to a second standby while the first may still win.
 11. `is_repmgrd_mistaken`: repmgrd may not depose a primary that the agent can still see.
 12. `is_upgrade_under_way`: standbys wait for a primary that is down for a major upgrade.
-
-An epoch is the number of one election, and of its winner's term as primary.
 """
 
 from __future__ import annotations

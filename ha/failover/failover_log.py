@@ -2,8 +2,6 @@
 
 Every agent also stores the failovers that the others report, because the winner may be gone by the time an operator
 reads them. decision_log.py saves them on the volume.
-
-An epoch is the number of one election, and of its winner's term as primary.
 """
 
 from __future__ import annotations

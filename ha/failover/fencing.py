@@ -4,9 +4,6 @@ A primary stops when it is deposed (a newer epoch has a primary, or its standbys
 isolated from its standbys and from the majority of agents, or when it accepts no new connections. It could get no
 commit acknowledged after a failover anyway, but it would serve stale reads. If the agent itself hangs, watchdog.py
 stops the primary. See docs/design/failover.md, "Fencing".
-
-An epoch is the number of one election, and of its winner's term as primary. The vote lock serializes votes with every
-change to PostgreSQL and to the stored election state.
 """
 
 from __future__ import annotations

@@ -3,9 +3,6 @@
 pg_upgrade begins the new WAL above the end of the old. To an election the new data is therefore WAL of the old epoch
 that no standby has acknowledged. Either it wins, or a clone replaces it, and neither loses an acknowledged write
 (docs/design/major-upgrade.md). The standbys' side is in rejoin.py.
-
-An epoch is the number of one election, and of its winner's term as primary. The vote lock serializes votes with every
-change to PostgreSQL and to the stored election state.
 """
 
 from __future__ import annotations

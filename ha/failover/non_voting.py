@@ -2,9 +2,6 @@
 
 The primary keeps replication slots for those that the settings list. A non-voting instance that starts on the volume of
 an earlier cluster is cloned.
-
-An epoch is the number of one election, and of its winner's term as primary. The vote record is the file in which an
-instance stores its votes and the primaries that it has followed.
 """
 
 from __future__ import annotations

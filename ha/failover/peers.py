@@ -1,8 +1,6 @@
 """Communicate with the other instances' agents: poll their status, send requests, and watch the followed primary.
 
 Each peer is polled in its own thread, so that an unresponsive one delays no other. A status of None means no response.
-
-An epoch is the number of one election, and of its winner's term as primary.
 """
 
 from __future__ import annotations

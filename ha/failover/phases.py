@@ -1,7 +1,6 @@
 """Time the phases of a failover, from detecting the primary's failure to the first acknowledged write.
 
-An epoch is the number of one election, and of its winner's term as primary. The epoch's row is the row that a new
-primary first writes to `kube_flask.epochs`.
+The epoch's row is the row that a new primary first writes to `kube_flask.epochs`.
 """
 
 from __future__ import annotations

@@ -3,10 +3,6 @@
 See failover.md, rules 11 and 12. A clone may take hours, and an election may need this instance's vote meanwhile. So
 the clone runs without the vote lock. If the primary fails while the old data is still here, the clone is abandoned and
 the instance votes with its old data.
-
-The vote record is the file in which an instance stores its votes and the primaries that it has followed. The vote lock
-serializes votes with every change to PostgreSQL and to the stored election state. An epoch is the number of one
-election, and of its winner's term as primary.
 """
 
 from __future__ import annotations

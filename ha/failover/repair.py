@@ -1,7 +1,4 @@
-"""Repair this instance's corrupt pages with a switchover and a reclone (ha/corruption/repair_decision.py).
-
-The vote lock serializes votes with every change to PostgreSQL and to the stored election state.
-"""
+"""Repair this instance's corrupt pages with a switchover and a reclone (ha/corruption/repair_decision.py)."""
 
 from __future__ import annotations
 

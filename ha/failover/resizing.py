@@ -3,8 +3,6 @@
 `synchronous_standby_names` is on PostgreSQL's command line, where ALTER SYSTEM cannot change it. So the primary
 announces the new number first, and its standbys restart one at a time with the new list while the others acknowledge
 commits. That only saves time: a winner whose list does not match its epoch restarts before it is promoted (actions.py).
-
-An epoch is the number of one election, and of its winner's term as primary.
 """
 
 from __future__ import annotations

@@ -2,8 +2,6 @@
 
 The command runs two steps on all instances. First PostgreSQL stops everywhere, so that no election can happen. Only
 then is any data moved. An instance that does not receive the second step restarts with its old data.
-
-The vote record is the file in which an instance stores its votes and the primaries that it has followed.
 """
 
 from __future__ import annotations

@@ -1,7 +1,6 @@
 """The main loop's tick while PostgreSQL is down: report why it exited, rewind or clone if necessary, and start it.
 
-The vote lock serializes votes with every change to PostgreSQL and to the stored election state. A tick is one iteration
-of the agent's main loop.
+A tick is one iteration of the agent's main loop.
 """
 
 from __future__ import annotations

@@ -7,9 +7,6 @@ failover, has no effect.
 
 The wait for low CPU load is for drains. A drain evicts all pods of a node at once, so their replacements start just
 when the switchover would run, and each of its steps would wait for a CPU. The primary serves clients during that wait.
-
-An epoch is the number of one election, and of its winner's term as primary. The vote lock serializes votes with every
-change to PostgreSQL and to the stored election state.
 """
 
 from __future__ import annotations

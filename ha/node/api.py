@@ -1,7 +1,4 @@
-"""The agent's HTTP API: probes, metrics, status and votes for other agents, `ha` commands and repmgrd's hooks.
-
-An epoch is the number of one election, and of its winner's term as primary.
-"""
+"""The agent's HTTP API: probes, metrics, status and votes for other agents, `ha` commands and repmgrd's hooks."""
 
 from __future__ import annotations
 

@@ -2,5 +2,5 @@
 
 The agent works in rounds. Each round queries every PostgreSQL instance, compares the answers with pgpool's view (its
 list of backends with their status and role), and corrects pgpool if they differ. "The truth" is the instance that is
-really the primary. An epoch is the number of an election; a higher epoch means a newer primary.
+really the primary.
 """

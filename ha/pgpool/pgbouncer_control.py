@@ -3,8 +3,7 @@
 Before a switchover, the agent that supervises the primary requests the hold (ha/failover/pause_pgbouncer.py). After a
 primary failure, this module starts the hold by itself.
 
-A round is one pass of the pooler agent's loop, and its facts are the instances' answers in that pass. An epoch is the
-number of an election; a higher epoch means a newer primary.
+A round is one pass of the pooler agent's loop, and its facts are the instances' answers in that pass.
 """
 
 from __future__ import annotations

@@ -1,8 +1,7 @@
 """Decide how to correct pgpool when its view of the backends differs from the instances' state. Pure functions.
 
 pgpool's view is its list of backends with their status and role. A round is one pass of the pooler agent's loop, which
-reads that view and queries every instance. An epoch is the number of an election. A primary is deposed once another
-instance reports a higher epoch.
+reads that view and queries every instance. A primary is deposed once another instance reports a higher epoch.
 
 The log and the metric kube_flask_pool_actions_total refer to the rules by number:
 

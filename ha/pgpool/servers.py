@@ -1,7 +1,6 @@
 """Collect the facts of a round: each instance's state, over a session that stays open, and pgpool's view of them.
 
-A round is one pass of the pooler agent's loop. pgpool's view is its list of backends with their status and role. An
-epoch is the number of an election; a higher epoch means a newer primary.
+A round is one pass of the pooler agent's loop. pgpool's view is its list of backends with their status and role.
 """
 
 from __future__ import annotations

@@ -1,7 +1,6 @@
 """The facts of one round: pgpool's view, each instance's own answer, and which instance is really the primary.
 
 A round is one pass of the pooler agent's loop. pgpool's view is its list of backends, read over its control port (PCP).
-An epoch is the number of an election; a higher epoch means a newer primary.
 """
 
 from __future__ import annotations

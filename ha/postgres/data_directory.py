@@ -1,8 +1,8 @@
 """Manage PGDATA and the rest of the volume: the lock file, the "unfinished" mark, clones and tablespaces.
 
 Data is marked as "unfinished" while a rewind or clone is in progress, so that data from an interrupted one is never
-used. The reserve file is disk space preallocated for emergencies. The vote record is the election state that the agent
-keeps on the volume. The `beat` callbacks keep the liveness probe passing during long operations.
+used. The reserve file is disk space preallocated for emergencies. The `beat` callbacks keep the liveness probe passing
+during long operations.
 """
 
 from __future__ import annotations

@@ -1,8 +1,7 @@
 """Set this standby's upstream, reliably stop it from receiving WAL, and manage the agents' replication slots.
 
 The upstream is the primary that this standby streams from. A standby must stop receiving WAL before it votes in an
-election. An epoch is the numbered term of one elected primary. The vote lock is the agent's mutex that keeps this
-instance's state from changing while it votes in an election.
+election.
 
 PostgreSQL starts no walreceiver while it still has WAL in pg_wal to replay (a replay backlog). During that time the
 agent receives WAL itself, with a BacklogReceiver.

@@ -1,8 +1,7 @@
 """Run one PostgreSQL as the agent's child: write its configuration files, start and stop it, read its status.
 
-An epoch is the numbered term of one elected primary. The run folder (`settings.run`) holds the generated configuration
-files and the Unix socket. "Limits" are the parameters, such as max_connections, that must not be lower on a standby
-than on its primary.
+The run folder (`settings.run`) holds the generated configuration files and the Unix socket. "Limits" are the
+parameters, such as max_connections, that must not be lower on a standby than on its primary.
 """
 
 from __future__ import annotations

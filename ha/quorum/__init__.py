@@ -5,7 +5,8 @@ The rule numbers and the invariants I0 to I6 refer to docs/design/failover.md.
 Terms. An *epoch* numbers one election attempt, and the term of the primary that wins it. Each instance stores a *vote
 record* on disk. It contains the *promise* (the instance votes only for higher epochs), the *holds* (epochs that it
 voted for and that may still produce a primary) and the *floor* (the highest epoch in which it was or followed a
-primary). A *position* is the pair (epoch that wrote the last flushed WAL record, flushed LSN).
+primary). A *position* is the pair (epoch that wrote the last flushed WAL record, flushed LSN). The *vote lock*
+serializes votes with every change to PostgreSQL and to the vote record.
 
 Promoting the standby with the highest LSN is not safe. Between the comparison and the promotion, another standby that
 still reaches the old primary can acknowledge more commits. So a voter first stops receiving WAL. It does not reconnect

@@ -1,8 +1,6 @@
 """Decide which WAL may be archived: only what enough standbys have flushed in the current epoch (backup rule B1).
 
 A commit at the end of such WAL would be acknowledged, so the WAL is part of every later primary's history.
-
-An epoch is the number of one election, and of its winner's term as primary.
 """
 
 from __future__ import annotations

@@ -2,10 +2,8 @@
 
 Each attempt has its own epoch, which ends either promoted or permanently closed (failover.md, rules 2, 7 to 9 and 19).
 
-An epoch is the number of one election, and of its winner's term as primary. The vote record is the file in which an
-instance stores its votes and the primaries that it has followed. A hold is a vote in an election that may still be won;
-it forbids the voter to follow an older primary. N is the number of voting instances (the cluster size), and k the
-number of standbys that must acknowledge a commit.
+A hold is a vote in an election that may still be won; it forbids the voter to follow an older primary. N is the number
+of voting instances (the cluster size), and k the number of standbys that must acknowledge a commit.
 """
 
 from __future__ import annotations

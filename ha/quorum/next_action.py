@@ -2,9 +2,7 @@
 
 The agent calls `next_action` in every iteration of its loop and carries out the result.
 
-An epoch is the number of one election, and of its winner's term as primary. The vote record is the file in which an
-instance stores its votes and the primaries that it has followed. A hold is a vote in an election that may still be won;
-it forbids the voter to follow an older primary.
+A hold is a vote in an election that may still be won; it forbids the voter to follow an older primary.
 """
 
 from __future__ import annotations

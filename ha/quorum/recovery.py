@@ -1,9 +1,7 @@
 """Recover from a restart, a lost vote record, or a lost quorum (failover.md, rules 13, 1 and 16).
 
-An epoch is the number of one election, and of its winner's term as primary. The vote record is the file in which an
-instance stores its votes and the primaries that it has followed. A hold is a vote in an election that may still be won;
-it forbids the voter to follow an older primary. A cluster size, the number of voting instances, counts if an election
-needs a quorum of that size; during a resize two sizes count.
+A hold is a vote in an election that may still be won; it forbids the voter to follow an older primary. A cluster size,
+the number of voting instances, counts if an election needs a quorum of that size; during a resize two sizes count.
 """
 
 from __future__ import annotations

@@ -2,9 +2,6 @@
 
 N belongs to an epoch and changes only through an election. A record's `sizes` map each N to the newest epoch that has
 it. A record without sizes comes from an agent of an older release, whose cluster has never been resized.
-
-An epoch is the number of one election, and of its winner's term as primary. The vote record is the file in which an
-instance stores its votes and the primaries that it has followed.
 """
 
 from __future__ import annotations

@@ -4,8 +4,7 @@
 the epoch of every flushed record is known, even if the primary crashed before it wrote the epoch's row in
 `kube_flask.epochs`.
 
-An epoch is the number of one election, and of its winner's term as primary. The epoch's row is the row that a new
-primary first writes to `kube_flask.epochs`.
+The epoch's row is the row that a new primary first writes to `kube_flask.epochs`.
 """
 
 from __future__ import annotations

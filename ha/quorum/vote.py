@@ -2,9 +2,7 @@
 
 `consider` decides whether to vote. `answer` reports the WAL position once the voter has stopped receiving.
 
-The epoch's row is the row that a new primary first writes to `kube_flask.epochs`. An epoch is the number of one
-election, and of its winner's term as primary. The record (vote record) is the file in which an instance stores its
-votes.
+The epoch's row is the row that a new primary first writes to `kube_flask.epochs`.
 """
 
 from __future__ import annotations

@@ -1,9 +1,7 @@
 """An instance's vote record in memory, the lock that guards every decision, and its current role.
 
-An epoch is the number of one election, and of its winner's term as primary. The vote record is the file in which an
-instance stores its votes and the primaries that it has followed. The epoch's row is the row that a new primary first
-writes to `kube_flask.epochs`. N is the number of voting instances, and k the number of standbys that must acknowledge a
-commit.
+The epoch's row is the row that a new primary first writes to `kube_flask.epochs`. N is the number of voting instances,
+and k the number of standbys that must acknowledge a commit.
 """
 
 from __future__ import annotations

@@ -1,8 +1,4 @@
-"""Rejoining: when a clone is abandoned for an election, when it is retried, and what happens to the old data.
-
-An epoch is the number of one election, and of its winner's term as primary. The vote lock serializes votes with every
-change to PostgreSQL and to the stored election state.
-"""
+"""Rejoining: when a clone is abandoned for an election, when it is retried, and what happens to the old data."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
 """Querying the instances: parsing their answers, when a round stops waiting, and the state kept between rounds.
 
-A round queries all instances once. An epoch is the number of an election; a higher epoch means a newer primary.
+A round queries all instances once.
 """
 
 from __future__ import annotations

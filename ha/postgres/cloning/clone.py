@@ -1,8 +1,6 @@
 """Create the data directory with initdb, or clone it with pg_basebackup. Both are safe to interrupt.
 
 The `beat` callbacks are the agent's heartbeat, which keeps the liveness probe passing during long operations.
-
-An epoch is the numbered term of one elected primary.
 """
 
 from __future__ import annotations

@@ -3,8 +3,6 @@
 A copy of the primary has every write that this instance has ever acknowledged. A copy from another source may not, and
 an instance that voted with it could help to elect a primary without those writes. So a private PostgreSQL, which has no
 clients and acknowledges no commits, first replays the primary's WAL on that copy.
-
-An epoch is the numbered term of one elected primary.
 """
 
 from __future__ import annotations

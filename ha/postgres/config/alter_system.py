@@ -8,8 +8,7 @@ The kube-flask setting `postgres.parameters` (the "declared" parameters) overrid
 written as a second line in postgresql.auto.conf: PostgreSQL uses the last line, and the next ALTER SYSTEM of that
 parameter removes both.
 
-"Limits" are the parameters, such as max_connections, that must not be lower on a standby than on its primary. The vote
-lock is the agent's mutex that keeps this instance's state from changing while it votes in an election.
+"Limits" are the parameters, such as max_connections, that must not be lower on a standby than on its primary.
 """
 
 from __future__ import annotations

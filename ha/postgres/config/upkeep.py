@@ -1,7 +1,4 @@
-"""Keep a running PostgreSQL's ALTER SYSTEM settings and locales up to date.
-
-The vote lock is the agent's mutex that keeps this instance's state from changing while it votes in an election.
-"""
+"""Keep a running PostgreSQL's ALTER SYSTEM settings and locales up to date."""
 
 from __future__ import annotations
 

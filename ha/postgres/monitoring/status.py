@@ -1,8 +1,4 @@
-"""Define the status that instances report to each other, and measure for how long a condition has held.
-
-An epoch is the numbered term of one elected primary. The vote record is the election state that an instance keeps on
-its volume.
-"""
+"""Define the status that instances report to each other, and measure for how long a condition has held."""
 
 from __future__ import annotations
 

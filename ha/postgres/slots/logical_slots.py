@@ -1,7 +1,7 @@
 """Let consumers of logical replication slots with `failover` resume after a failover without missing changes.
 
 PostgreSQL synchronizes these slots to each standby (sync_replication_slots). The agents guarantee the rest. Below, k is
-the number of standbys that must acknowledge a commit, and an epoch is one primary's term.
+the number of standbys that must acknowledge a commit.
 
 **A consumer never receives a change that the next primary lacks.** PostgreSQL sends a change once every slot in
 synchronized_standby_slots has flushed it. The list names the standbys that stream in this epoch, if there are at least
@@ -17,8 +17,6 @@ primary (slot_copies.py). Until then a former primary might be reelected, and wo
 
 **None of this delays a failover.** It runs in separate threads without the vote lock, and changes no parameter that an
 election depends on.
-
-The vote lock is the agent's mutex that keeps this instance's state from changing while it votes in an election.
 """
 
 from __future__ import annotations

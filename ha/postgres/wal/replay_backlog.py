@@ -1,7 +1,6 @@
 """Find the end of the WAL that a standby has flushed and not replayed yet (docs/design/failover.md, rule 4).
 
-That WAL is the backlog. The vote lock is the agent's mutex that keeps this instance's state from changing while it
-votes in an election.
+That WAL is the backlog.
 """
 
 from __future__ import annotations

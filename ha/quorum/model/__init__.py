@@ -3,8 +3,7 @@
 `python -m ha.quorum.model` explores the same configurations as the unit tests, and `--deep` larger ones. `--weak`
 weakens one rule at a time and prints how that loses a write. The images and the wheel do not contain this package.
 
-An epoch is the number of one election. A hold is a vote in an election that may still be won. A record is the file in
-which an instance stores its votes. A size is a number of voting instances.
+A hold is a vote in an election that may still be won. A size is a number of voting instances.
 
 The model simplifies the following, without hiding any failure:
 

@@ -1,8 +1,7 @@
 """Check that no file in the WAL archive can get two different contents, whichever primary archives it.
 
 The model archives a file as soon as that is allowed. Archiving later would show nothing new, because such a file never
-changes again. One WAL record in the model stands for one WAL segment. An epoch is the number of one election, and of
-its winner's term as primary.
+changes again. One WAL record in the model stands for one WAL segment.
 """
 
 from __future__ import annotations

@@ -1,7 +1,4 @@
-"""Check liveness: from any state, the cluster must elect a primary once all agents run and all messages arrive.
-
-An epoch is the number of one election, and of its winner's term as primary.
-"""
+"""Check liveness: from any state, the cluster must elect a primary once all agents run and all messages arrive."""
 
 from __future__ import annotations
 

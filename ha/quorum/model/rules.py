@@ -1,8 +1,4 @@
-"""The decision functions that the model calls, and weakened versions for which it must find counterexamples.
-
-An epoch is the number of one election, and of its winner's term as primary. The vote record is the file in which an
-instance stores its votes and the primaries that it has followed.
-"""
+"""The decision functions that the model calls, and weakened versions for which it must find counterexamples."""
 
 from __future__ import annotations
 

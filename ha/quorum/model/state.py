@@ -1,7 +1,6 @@
 """The model's configuration, its state, and the invariants that must hold in every state.
 
-An epoch is the number of one election, and of its winner's term as primary. The epoch's row is the row that a new
-primary first writes to `kube_flask.epochs`.
+The epoch's row is the row that a new primary first writes to `kube_flask.epochs`.
 """
 
 from __future__ import annotations

@@ -1,8 +1,7 @@
 """The state transitions of a single instance. The real decision functions determine which are allowed.
 
-An epoch is the number of one election, and of its winner's term as primary. A hold is a vote in an election that may
-still be won; it forbids the voter to follow an older primary. The epoch's row is the row that a new primary first
-writes to `kube_flask.epochs`.
+A hold is a vote in an election that may still be won; it forbids the voter to follow an older primary. The epoch's row
+is the row that a new primary first writes to `kube_flask.epochs`.
 """
 
 from __future__ import annotations

@@ -4,9 +4,7 @@ The network may lose, delay or reorder any message, also in one direction only: 
 receiver may act on it now, later or never. A paused or dead instance takes no steps, and a crash loses whatever is not
 on disk. There are no clocks: every timeout and back-off may expire at any time, so all timings are covered.
 
-An epoch is the number of one election, and of its winner's term as primary. The vote record is the file in which an
-instance stores its votes and the primaries that it has followed. k is the number of standbys that must acknowledge a
-commit.
+k is the number of standbys that must acknowledge a commit.
 """
 
 from __future__ import annotations
