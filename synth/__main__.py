@@ -9,12 +9,12 @@ import tempfile
 from collections.abc import Sequence
 from pathlib import Path
 
-from kube_flask.typed import typed
 from synth.output import write
 from synth.settings import Settings
 from synth.settings.load import UsageError, load
 from synth.settings.presets import PRESETS
 from synth.toolchain import ToolchainError
+from synth.typed import typed
 
 __all__ = ["main"]
 

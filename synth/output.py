@@ -10,15 +10,13 @@ from pathlib import Path
 
 from synth import toolchain
 from synth.object_size import check_sizes
-from synth.settings import Settings, Tags, versions
-from synth.settings.images import is_for_other_major
+from synth.settings import Settings
 from synth.settings.sources import UsageError, to_stderr
+from synth.unusable import refuse_unusable
 
 __all__ = ["refuse_unusable", "write"]
 
 FILE = re.compile(r"[0-9]{4}-(.+)\.k8s\.yaml")
-RELEASE = "dist"
-"""The name of the folder whose manifests are committed and that users apply."""
 
 
 def write(settings: Settings, out: Path, say: Callable[[str], object] = to_stderr) -> list[str]:
@@ -30,6 +28,7 @@ def write(settings: Settings, out: Path, say: Callable[[str], object] = to_stder
     """
     refuse_unusable(settings, out)
     toolchain.prepare()
+    # Importing cdk8s starts the Node.js that `prepare` has selected.
     from synth.constructs.charts import build
 
     with tempfile.TemporaryDirectory(prefix="kube-flask-synth-") as staging:
@@ -50,21 +49,6 @@ def write(settings: Settings, out: Path, say: Callable[[str], object] = to_stder
     return [path.name for path in generated]
 
 
-def refuse_unusable(settings: Settings, out: Path, option: str = "--out") -> None:
-    """Raise UsageError if valid settings must not become manifests in `out`, which the user chose with `option`."""
-    if out.resolve().name == RELEASE and (unsafe := _unsafe(settings)):
-        raise UsageError(f"{option} {out}: {unsafe} must not be written to dist; choose another folder")
-    # The manifests would be the same as without the packages, so running pods would keep their image. `load` cannot
-    # check this, because `kube-flask images` loads the same settings to build the image.
-    major, image = settings.postgres.version, settings.image("postgres")
-    tag = settings.images.tag.of("postgres", major)
-    fix = "build one with `kube-flask images` and the same settings, which prints the images.tag.postgres to set"
-    if settings.postgres.packages and tag == Tags().of("postgres", major):
-        raise UsageError(f"postgres.packages: {image} has the tag of the image without extra packages; {fix}")
-    if major != versions.DEFAULT and is_for_other_major(tag, major):
-        raise UsageError(f"postgres.version: {image} is not an image for PostgreSQL {major}; {fix}")
-
-
 def _is_ours(file: Path) -> bool:
     """Return whether synth wrote this file. Check name and content, as another cdk8s app's file may match in one."""
     from synth.constructs.charts import CHARTS
@@ -72,10 +56,3 @@ def _is_ours(file: Path) -> bool:
 
     name = FILE.fullmatch(file.name)
     return name is not None and name[1] in dict(CHARTS) and f"{PLATFORM}: ".encode() in file.read_bytes()
-
-
-def _unsafe(settings: Settings) -> str:
-    """Describe the active test-only settings, or return an empty string if there are none."""
-    if settings.failpoints.active:
-        return f"failpoints ({', '.join(settings.failpoints.active)})"
-    return f"unsafe timings (profile {settings.timing.profile})" if settings.timing.unsafe else ""

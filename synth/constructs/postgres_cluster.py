@@ -22,12 +22,12 @@ from synth.constructs.secret_job import add_secret_job
 from synth.constructs.shared_namespace import share_namespace
 from synth.constructs.todo import add_todo
 from synth.object_size import check_objects
-from synth.output import refuse_unusable
 from synth.settings import Settings
 from synth.settings.load import UsageError
 from synth.settings.patch_rules import require_matched
 from synth.settings.ports import POOLED_PORT, PORT
 from synth.settings.sources import to_stderr
+from synth.unusable import refuse_unusable
 
 __all__ = ["PARTS", "PostgresCluster"]
 
