@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import logging
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import replace
 from typing import Any
@@ -18,7 +18,7 @@ from ha.backup.archiving import ArchiveTerm, Archiving
 from ha.backup.catalog import Backup, Stanza, sound
 from ha.backup.lineage import began
 from ha.backup.pgbackrest import SESSION, failed
-from ha.backup.schedule import due
+from ha.backup.schedule import due, rescheduled
 from ha.backup.succession import installation_of, left_behind
 from ha.base.process import CommandFailed, back_off_s
 from ha.base.settings import Settings, SettingsError
@@ -55,8 +55,10 @@ class Backups:
         server: Server,
         answers: Callable[[], Answers],
         status: Callable[[], NodeStatus],
+        declared: Callable[[], Mapping[str, Any]] = dict,
     ) -> None:
         self._settings = settings
+        self._declared, self._schedule = declared, settings.backup
         self._voter = voter
         self._server = server
         self.archiving = Archiving(settings, voter, server, answers, status)
@@ -156,6 +158,7 @@ class Backups:
 
     def run_once(self) -> None:
         """Make a backup if one is due. Raises CommandFailed, psycopg2.Error, OSError and ValueError."""
+        self._follow_schedule()
         archiving = self.archiving
         term = archiving.term
         if term is None or not archiving.is_open:
@@ -171,7 +174,7 @@ class Backups:
         assert complete is not None
         if self._awaited and not archiving.broken:
             return
-        kind = due(self._settings.backup, complete, time.time(), broken=archiving.broken)
+        kind = due(self._schedule, complete, time.time(), broken=archiving.broken)
         # A due full backup outranks a request, because an incremental backup needs a full one as its base.
         kind = self._asked if self._asked and kind != "full" else kind
         if kind:
@@ -180,6 +183,13 @@ class Backups:
         else:
             # No backup is due, so an earlier failure came from reading the repository, which has now succeeded.
             self._failures, self._error = 0, ""
+
+    def _follow_schedule(self) -> None:
+        new = rescheduled(self._schedule, self._declared())
+        if new != self._schedule:
+            self._schedule = new
+            values = (new.every_h, new.full_every_d, new.keep_d)
+            log.info("backups are now made every %d h, in full every %d days, kept for %d days", *values)
 
     def _read(self, term: ArchiveTerm, found: Stanza | None = None) -> None:
         """Read the stanza, unless it is given as `found`, and the time of the last restore test."""
@@ -211,7 +221,9 @@ class Backups:
                 self._server.query("CHECKPOINT")
         try:
             run_copy(
-                archiving.tool.backup(archiving.lineage, kind, now=now, continues=archiving.continues),
+                archiving.tool.backup(
+                    archiving.lineage, kind, self._schedule.keep_d, now=now, continues=archiving.continues
+                ),
                 beat=lambda: None,
                 env=SESSION,
                 unwanted=lambda: (

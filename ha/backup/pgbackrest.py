@@ -138,7 +138,6 @@ def configuration(settings: Settings, lineage: str, mounted: Path = MOUNTED) -> 
         "repo1-bundle": "y",
         "repo1-block": "y",
         "repo1-retention-full-type": "time",
-        "repo1-retention-full": str(settings.backup.keep_d),
         **_store(settings, secret, mounted),
         **_trusted_cas(settings, mounted),
         "compress-type": "zst",
@@ -262,11 +261,13 @@ class PgBackRest:
         """Create the stanza, or check it if it exists. This works only on the primary."""
         self._run("stanza-create", lineage=lineage)
 
-    def backup(self, lineage: str, kind: str, *, now: bool, continues: Sequence[str] = ()) -> list[str]:
+    def backup(
+        self, lineage: str, kind: str, keep_d: int, *, now: bool, continues: Sequence[str] = ()
+    ) -> list[str]:
         """Return the low-priority command for a `full` or `incr` backup. Run it with the environment SESSION.
 
         With `now` it forces a checkpoint, which causes I/O. Otherwise it waits up to 5 minutes for the next one.
-        `continues` are the earlier lineages of the data.
+        `continues` are the earlier lineages of the data. Afterwards it expires what `keep_d` days no longer need.
         """
         fast = "--start-fast" if now else "--no-start-fast"
         # The archive check is off, because it would wait for PostgreSQL's own archiver, which is not used. Resuming is
@@ -274,7 +275,12 @@ class PgBackRest:
         # still have other content.
         words = (f"--type={kind}", fast, "--no-archive-check", "--no-resume", "backup")
         origin = annotation_options(installation_of(self._settings), continues)
-        return ["nice", "-n", "15", *self.command(*origin, *words, lineage=lineage)]
+        return [
+            "nice",
+            "-n",
+            "15",
+            *self.command(*origin, f"--repo1-retention-full={keep_d}", *words, lineage=lineage),
+        ]
 
     def push(self, lineage: str, file: Path) -> None:
         """Archive a WAL segment or a timeline history file. A file that is already archived stays unchanged."""

@@ -1,13 +1,32 @@
-"""Decide which backup is due."""
+"""Decide which backup is due, by a schedule that may change while the agent runs."""
 
 from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import asdict, replace
+from typing import Any
 
 from ha.backup.catalog import Stanza
 from ha.base.settings import Backup
 
-__all__ = ["due"]
+__all__ = ["due", "rescheduled"]
 
 HOUR_S, DAY_S = 3600, 86400
+RELOADED = ("every_h", "full_every_d", "keep_d")
+LOCATION = ("kind", "host", "port", "bucket", "path")
+
+
+def rescheduled(settings: Backup, section: Mapping[str, Any]) -> Backup:
+    """Return the settings with the schedule and retention of `section`, the group `backup` of a newer ha.json.
+
+    A section for another repository is ignored: its retention must not expire the backups in this one.
+    """
+    own = asdict(settings)
+    if any(section.get(name, "") != own[name] for name in LOCATION):
+        return settings
+    values: dict[str, Any] = {name: section.get(name) for name in RELOADED}
+    is_valid = all(type(value) is int and value > 0 for value in values.values())
+    return replace(settings, **values) if is_valid else settings
 
 
 def due(settings: Backup, stanza: Stanza, now: float, *, broken: bool = False) -> str | None:

@@ -67,6 +67,7 @@ class Declared:
     instances: tuple[int, int] | None = None
     sizing: Sizing = field(default_factory=Sizing)
     pg_hba: tuple[str, ...] = ()
+    backup: Mapping[str, Any] = field(default_factory=dict)
 
     @classmethod
     def parse(cls, files: Mapping[str, str]) -> Declared:
@@ -80,6 +81,7 @@ class Declared:
                 instances=_instances(json.loads(files.get("ha.json", "{}"))),
                 sizing=Sizing.parse(json.loads(files.get("sizing.json", "{}"))),
                 pg_hba=valid_rules(json.loads(files.get("pg_hba.json", "[]"))),
+                backup=dict(json.loads(files.get("ha.json", "{}")).get("backup", {})),
             )
         except (KeyError, TypeError, AttributeError) as error:
             raise ValueError(f"databases.json: {error!r}") from error

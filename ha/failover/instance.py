@@ -101,7 +101,12 @@ class Instance:
         if settings.backup.on:
             self.actions.restoring = Restoring(settings, self.volume, self.heartbeat.beat, self.ending)
         self.backups = Backups(
-            settings, self.voter, self.server, self.peers.voter_statuses, self.actions.status
+            settings,
+            self.voter,
+            self.server,
+            self.peers.voter_statuses,
+            self.actions.status,
+            lambda: self.declared.now.backup,
         )
         self.in_place_restore = InPlaceRestore(self.voter, self.actions, self.volume, self.peers)
         self.back_off = ElectionBackOff()

@@ -18,6 +18,8 @@ __all__ = ["CONFIG_MAP", "data", "ha_json", "read_at_start", "sizing_json"]
 
 CONFIG_MAP = "ha"
 ONLY_FOR_SYNTH = ("allow_unsafe", "child_nodes_disconnect_s")
+BACKUP_SCHEDULE = ("every_h", "full_every_d", "keep_d", "test_every_d")
+"""The agents reload the first three (ha/backup/schedule.py). Only the `ha` command reads the last."""
 
 
 def ha_json(settings: Settings) -> dict[str, Any]:
@@ -123,10 +125,15 @@ def read_at_start(settings: Settings, component: str, resources: Resources | Non
     of_poolers = ("readers", "pooled", "pooled_reset")
     reloaded = ("members", "sync_standbys", *(("postgres_version",) if component == "pgpool" else of_poolers))
     at_start = {key: value for key, value in ha_json(settings).items() if key not in reloaded}
+    if backup := at_start.get("backup"):
+        at_start["backup"] = {key: value for key, value in backup.items() if key not in BACKUP_SCHEDULE}
     files = {"ha.json": json.dumps(at_start, indent=2) + "\n"}
     needs_restart = parameters.read_at_start(settings.postgres.parameters) if component == "postgres" else {}
     if component == "postgres":
         files |= _sizing_at_start(settings, resources or settings.postgres.resources)
+        if identity := settings.backup.identity:
+            # EKS gives a pod its ServiceAccount's role only when the pod is created.
+            files["identity"] = json.dumps(identity, sort_keys=True)
     return files | ({"parameters.json": json.dumps(needs_restart)} if needs_restart else {})
 
 

@@ -114,7 +114,10 @@ def _recovery_target(value: Any) -> Any:
 
 @group
 class Backup:
-    """Backups and WAL archiving, for point-in-time recovery to any time in the last `keep_d` days."""
+    """Backups and WAL archiving, for point-in-time recovery to any time in the last `keep_d` days.
+
+    Changing an interval or `keep_d` restarts no pod; changing `lose_at_most_s` or the repository does.
+    """
 
     kind: Literal["none", "volume", "s3", "gcs", "azure"] = "none"
     """The type of backup repository. With `none`, no backups are taken.
@@ -147,7 +150,7 @@ class Backup:
     full_every_d: Annotated[int, IntRange(1, 90, "days")] = 7
     """Interval between full backups. A restore reads the last full backup and what followed it."""
     keep_d: Annotated[int, IntRange(1, 3650, "days")] = 14
-    """Retention: how far back point-in-time recovery is possible."""
+    """Retention: how far back point-in-time recovery is possible. Each backup expires what is older."""
     lose_at_most_s: Annotated[int, IntRange(10, 3600, "seconds")] = 60
     """The RPO if all instances and their volumes are lost at once: how long a commit may remain unarchived."""
     test_every_d: Annotated[int, IntRange(0, 90, "days")] = 7

@@ -79,3 +79,23 @@ def test_a_doubtful_setting_gets_one_note(sets, note):
 )
 def test_sound_settings_get_no_note(preset, sets):
     assert backup_notes(load(preset, sets=sets)) == []
+
+
+@pytest.mark.parametrize(
+    ("change", "restarted"),
+    [
+        ("backup.every_h=6", []),
+        ("backup.full_every_d=2", []),
+        ("backup.keep_d=35", []),
+        ("backup.test_every_d=0", []),
+        (f"{IDENTITY}2", ["postgres"]),
+        ("backup.lose_at_most_s=10", ["postgres", "pgpool", "backup"]),
+        ("backup.path=other", ["postgres", "pgpool", "backup"]),
+    ],
+)
+def test_a_change_restarts_only_the_pods_that_read_it_at_startup(change, restarted):
+    from synth.constructs.agent_config import read_at_start
+
+    old, new = (load(sets=[*AWS, IDENTITY, *more]) for more in ([], [change]))
+    components = ("postgres", "pgpool", "backup")
+    assert [one for one in components if read_at_start(old, one) != read_at_start(new, one)] == restarted

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
-from dataclasses import replace
+from dataclasses import asdict, replace
 from typing import Any
 
 import pytest
@@ -34,7 +34,10 @@ class Primary:
         settings = replace(world.instance.settings, backup=backup_settings("volume"))
         self.voter = world.instance.voter
         self.voter.leads = FOUR
-        self.backups = Backups(settings, self.voter, world.postgres, dict, world.instance.status)
+        self.declared = asdict(settings.backup)
+        self.backups = Backups(
+            settings, self.voter, world.postgres, dict, world.instance.status, lambda: self.declared
+        )
         archiving = self.backups.archiving
         archiving.term, archiving.lineage, archiving.is_open = ArchiveTerm(FOUR, 2, BEFORE, 0), LINEAGE, True
         archiving.archived = Segment(10, 2)
@@ -58,7 +61,8 @@ class Primary:
             " ".join(
                 word
                 for word in command
-                if word.startswith("--") and "config" not in word and "annotation" not in word
+                if word.startswith("--")
+                and not any(one in word for one in ("config", "annotation", "retention"))
             )
         )
         self.there.append(
@@ -264,3 +268,20 @@ def test_a_new_lineage_warns_about_the_backups_that_it_has_left_behind(
     primary.backups.run_once()
     said = warnings([{"backup": primary.backups.status}], backup_settings("volume"), now)
     assert any(f"--lineage {old}" in one for one in said) is warns
+
+
+@pytest.mark.parametrize(
+    ("other", "applies"),
+    [({}, True), ({"bucket": "other"}, False), ({"path": "/other"}, False), ({"full_every_d": "7"}, False)],
+)
+def test_a_changed_schedule_applies_unless_it_is_invalid_or_for_another_repository(
+    primary: Primary, other: dict[str, str], applies: bool
+) -> None:
+    primary.there.append(Backup("x", True, int(time.time()) - 2 * 3600, first=9, last=9, timeline=2))
+    primary.backups.run_once()
+    primary.declared |= {"every_h": 1, "keep_d": 3, **other}
+    primary.backups.run_once()
+    assert len(primary.calls) == applies
+    primary.backups.request("full")
+    primary.backups.run_once()
+    assert f"--repo1-retention-full={3 if applies else 14}" in primary.command
