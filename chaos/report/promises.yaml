@@ -1,5 +1,5 @@
 # The guarantees in docs/reference/results.md, in order. An experiment's own file has its `promise` unless one is given here.
-# measured: a test's figures in `release`, entered by hand.
+# measured: a test's figures in `release`, entered by hand. The page shows a test only if it has them.
 - experiment: pod-lost
 - experiment: node-killed
 - experiment: node-cut
@@ -88,14 +88,10 @@
   tests: ["e2e/test_requests.py -m full"]
   release: 0.12.0
   measured: "0 of 4,771 failed at 20 writes/s. Write downtime 0.2 to 1.7 s, slowest request 2.0 s"
-- promise: A request that is retried with its idempotency key after a todo pod fails takes effect once.
-  tests: ["e2e/test_requests.py -m full -k served_once"]
+- promise: A request that is retried with its idempotency key takes effect once, when a todo pod or its node fails.
+  tests: ["e2e/test_requests.py -m full -k 'served_once or node_is_lost'"]
   release: 0.12.0
-  measured: "201 of 201. Write downtime 0.41 s, slowest request 0.57 s"
-- promise: Retried requests also take effect once when a todo pod's node fails.
-  tests: ["e2e/test_requests.py -m full -k node_is_lost"]
-  release: 0.12.0
-  measured: "778 of 778. Write downtime 1.7 s, slowest request 13.2 s, because Kubernetes keeps routing to the node"
+  measured: "Pod: 201 of 201, slowest request 0.57 s. Node: 778 of 778, slowest request 13.2 s"
 - promise: Under overload, excess HTTP requests get an immediate 503 with `Retry-After`, and the others succeed.
   tests: ["e2e/test_requests.py -m full -k refused"]
   release: 0.12.0
@@ -111,6 +107,6 @@
 - promise: Idle database and pooler pods together use at most 0.1 of a core.
   tests: ["e2e/test_idle_cost.py -m full"]
   release: 0.13.0
-  measured: "**Missed.** One minute from the pods' cgroups: 0.107 of a core in the latest benchmark run. The pods wake about 500 times a second for status polls, replication probes and Kubernetes probes, and a wake-up costs this virtual machine 0.2 to 0.3 ms. Earlier builds of this release took 0.093 to 0.169 as the machine's speed varied twofold, and 0.209 with 100 databases"
+  measured: "**Missed.** 0.093 to 0.169 of a core, as the machine's speed varied twofold, and 0.209 with 100 databases. The pods wake about 500 times a second for polls and probes"
 - promise: Point-in-time recovery works across failovers, in place and into a new cluster.
   tests: ["e2e/test_restore.py -m full"]

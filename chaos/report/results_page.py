@@ -143,6 +143,9 @@ def page(
     return TEMPLATES.get_template("results.md.j2").render(
         promises=[*promises, *more],
         shown=shown,
+        unmeasured=[
+            one.experiment for one in (*promises, *more) if one.experiment and one.experiment not in shown
+        ],
         experiments=experiments,
         failovers=failovers,
         steps=STEPS,

@@ -9,6 +9,7 @@ from synth.settings import RELEASE
 
 ROOT = Path(__file__).parents[2]
 PAGES = [ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md"))]
+BESIDE_THE_CODE = ("CONTRIBUTING.md", "chaos/README.md", "chaos/bench/README.md", "ha/pgpool/fork/README.md")
 LINK = re.compile(r"""\]\(([^)\s]+)\)|src="([^"]+)\"""")
 
 
@@ -18,7 +19,9 @@ def headings(page: Path) -> set[str]:
     return {re.sub(r"[^\w\- ]", "", heading.lower()).strip().replace(" ", "-") for heading in found}
 
 
-@pytest.mark.parametrize("page", PAGES, ids=lambda page: page.name)
+@pytest.mark.parametrize(
+    "page", [*PAGES, *(ROOT / name for name in BESIDE_THE_CODE)], ids=lambda page: page.name
+)
 def test_every_link_resolves(page: Path) -> None:
     broken = []
     for link in (a or b for a, b in LINK.findall(page.read_text())):

@@ -31,7 +31,7 @@ def test_row_shows_passed_runs_and_downtime() -> None:
     runs = (result(gap, number=n) for n, gap in enumerate([2.0, 3.0, 9.0]))
     assert row(*runs) == [
         "A pod may vanish.",
-        "0.1.0",
+        "0.1.0, fast, 0%",
         "3 of 3",
         "3.0 / 9.0 s",
         "4 / 6 s, **missed**",
@@ -48,14 +48,15 @@ def test_row_highlights_failed_runs() -> None:
 @pytest.mark.parametrize("other", [{"cluster": "dsn"}, {"profile": "bitnami"}, {"valid": False}])
 def test_other_targets_the_baseline_profile_and_invalid_runs_are_not_listed(other: dict[str, object]) -> None:
     text = page(measured(result(**other)), [POD], EXPERIMENTS)
-    assert "| A pod may vanish. | `kube-flask chaos run pod-lost --repeats 20` |" in text
+    assert "A pod may vanish." not in text
+    assert "These experiments have no current figures: pod-lost." in text
 
 
 def test_the_newest_series_is_published() -> None:
     old, new = result(8.0, number=1, release="0.1.0+abc"), result(2.0, number=2, release="0.2.0")
     assert newest(measured(new, old))["pod-lost"].series.release == "0.2.0"
     text = page(measured(new, old), [POD], EXPERIMENTS)
-    assert "| pod-lost | 2026-11-24 | fast | 100% | 0% | 1% | 4 ms |  |" in text
+    assert "| A pod may vanish. | 0.2.0, fast, 0% |" in text
     assert "0.1.0" not in text
 
 

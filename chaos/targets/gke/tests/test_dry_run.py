@@ -100,9 +100,9 @@ def test_user_option_reaches_every_login(tools: Tools, capsys: Out) -> None:
         assert part in output
 
 
-def test_example_experiment_from_the_gke_guide_works(tools: Tools, capsys: Out, tmp_path: Path) -> None:
+def test_example_experiment_for_gke_works(tools: Tools, capsys: Out, tmp_path: Path) -> None:
     (text,) = re.findall(
-        r"```yaml\n(name: .*?)```", (ROOT / "docs" / "how-to" / "gke.md").read_text(), re.DOTALL
+        r"```yaml\n(name: node-recreated.*?)```", (ROOT / "chaos" / "README.md").read_text(), re.DOTALL
     )
     (tmp_path / "node-recreated.yaml").write_text(text)
     code, output = called(capsys, "run", str(tmp_path / "node-recreated.yaml"), "--dry-run")
