@@ -1,7 +1,7 @@
 """`kube-flask chaos mutants`: verifies that the checkers detect each disabled safety mechanism.
 
 Each mutant takes three runs: the original platform with the fault (the control), the mutant without the fault, and the
-mutant with the fault. The original is then restored. Results go to docs/reference/mutants.md and
+mutant with the fault. The original is then restored. Results go to results/mutants.md and
 build/chaos/mutants.json.
 
 A mutant is the platform with one safety mechanism disabled.
@@ -39,10 +39,10 @@ from cluster.settings import Settings as ClusterSettings
 ORIGINAL = "original"
 TRIES = 3
 """Attempts to get a valid run, since the machine may be too busy for one of them."""
-DOCS = Path("docs/reference/mutants.md")
+DOCS = Path("results/mutants.md")
 JSON = Path("build/chaos/mutants.json")
 PAGE = Path(__file__).with_name("page.md")
-"""The template of docs/reference/mutants.md. ROWS is replaced by the table's rows."""
+"""The template of results/mutants.md. ROWS is replaced by the table's rows."""
 UNTRIED = "not tried yet"
 RETIRED = {"health-check-off": "pgpool's health check is always off"}
 """Removed mutants, with the reason. Their names are still accepted but select nothing."""

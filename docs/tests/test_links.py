@@ -9,7 +9,13 @@ from synth.settings import RELEASE
 
 ROOT = Path(__file__).parents[2]
 PAGES = [ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md"))]
-BESIDE_THE_CODE = ("CONTRIBUTING.md", "chaos/README.md", "chaos/bench/README.md", "ha/pgpool/fork/README.md")
+BESIDE_THE_CODE = (
+    "CONTRIBUTING.md",
+    "results/mutants.md",
+    "chaos/README.md",
+    "chaos/bench/README.md",
+    "ha/pgpool/fork/README.md",
+)
 LINK = re.compile(r"""\]\(([^)\s]+)\)|src="([^"]+)\"""")
 
 
