@@ -1,9 +1,10 @@
-"""Run periodic tasks beside a process's main loop, each in a thread of its own."""
+"""Run periodic tasks beside a process's main loop, alone in a thread or taking turns in one."""
 
 from __future__ import annotations
 
 import logging
 import threading
+import time
 from collections.abc import Callable
 
 import psycopg2
@@ -11,11 +12,14 @@ import psycopg2
 from ha.base.poll_interval import CALM_PERIOD_S, Pace
 from ha.base.process import CommandFailed
 
-__all__ = ["PeriodicTask"]
+__all__ = ["PeriodicTask", "TaskThread"]
+
+EARLY = 0.1
+"""A task may run early by this share of its pause if its thread is awake anyway. Each wake-up costs CPU time."""
 
 
 class PeriodicTask:
-    """Calls `task` in its own thread every `period_s` seconds, and logs any exception instead of ending.
+    """Calls `task` every `period_s` seconds, and logs any exception instead of ending.
 
     If `task` returns a number, that is the next pause in seconds. The options are:
 
@@ -23,7 +27,6 @@ class PeriodicTask:
     - sooner: an event that ends the current pause.
     - again_s: the pause after a failure, if it differs from `period_s`.
     - pace: tracks whether the cluster is healthy and quiet. While it is, the pause is at least `calm_s`.
-    - cleanup: called in the task's thread after its last run, to close what the task keeps open between runs.
     """
 
     def __init__(
@@ -37,25 +40,20 @@ class PeriodicTask:
         again_s: float | None = None,
         pace: Pace | None = None,
         calm_s: float = CALM_PERIOD_S,
-        cleanup: Callable[[], None] | None = None,
     ) -> None:
-        self._name, self._period_s, self._task = name, period_s, task
-        self._after, self._sooner = after, sooner or threading.Event()
-        self._again_s = period_s if again_s is None else again_s
-        self._stopped, self._cleanup = False, cleanup
-        self._pace, self._calm_s = pace, calm_s
-        if pace is not None:
-            pace.wakes(self._sooner)
+        self.name, self._period_s, self._task = name, period_s, task
+        self.after, self.sooner, self.pace = after, sooner, pace
+        self._again_s, self._calm_s = period_s if again_s is None else again_s, calm_s
         self.log = logging.getLogger(f"ha.{name}")
+        self._is_stopped = False
 
     def start(self) -> None:
-        """Start the thread."""
-        threading.Thread(target=self._loop, name=self._name, daemon=True).start()
+        """Run the task in a thread of its own."""
+        TaskThread(self, needed=lambda: not self._is_stopped).start()
 
     def stop(self) -> None:
-        """Let the current run finish, and start no further one."""
-        self._stopped = True
-        self._sooner.set()
+        """After `start`, let the current run finish, and begin no further one."""
+        self._is_stopped = True
 
     def once(self) -> float:
         """Run the task once, and return the seconds until its next run."""
@@ -68,14 +66,57 @@ class PeriodicTask:
         else:
             if pause is not None:
                 return pause
-            return self._pace.pause_s(self._period_s, self._calm_s) if self._pace else self._period_s
+            return self.pace.pause_s(self._period_s, self._calm_s) if self.pace else self._period_s
         return self._again_s
 
-    def _loop(self) -> None:
-        if self._after is not None:
-            self._after.wait()
-        while not self._stopped:
-            self._sooner.clear()
-            self._sooner.wait(self.once())
-        if self._cleanup is not None:
+
+class TaskThread:
+    """Runs tasks in turn, so one that blocks delays the others. The thread has the first task's name and `after`.
+
+    - needed: the thread exists only while this is true. `start` may be called again at any time.
+    - cleanup: called in the thread before it exits, to close what the tasks keep open between runs.
+
+    Only one task may have `sooner`. That event and an alert of `pace` both wake all tasks that have either option.
+    """
+
+    def __init__(
+        self,
+        *tasks: PeriodicTask,
+        needed: Callable[[], bool] = lambda: True,
+        cleanup: Callable[[], None] = lambda: None,
+    ) -> None:
+        self.tasks, self._needed, self._cleanup = tasks, needed, cleanup
+        (self._woken,) = {task.sooner for task in tasks if task.sooner} or {threading.Event()}
+        for pace in {task.pace for task in tasks if task.pace}:
+            pace.wakes(self._woken)
+        self._is_running = threading.Lock()
+
+    def start(self) -> None:
+        """Start the thread if it is needed and does not run."""
+        if self._needed() and self._is_running.acquire(blocking=False):
+            try:
+                threading.Thread(target=self._run, name=self.tasks[0].name, daemon=True).start()
+            except RuntimeError:
+                self._is_running.release()
+                raise
+
+    def _run(self) -> None:
+        try:
+            if after := self.tasks[0].after:
+                after.wait()
+            self._take_turns()
             self._cleanup()
+        finally:
+            self._is_running.release()
+
+    def _take_turns(self) -> None:
+        due = dict.fromkeys(self.tasks, (0.0, 0.0))
+        while self._needed():
+            if is_woken := self._woken.is_set():
+                self._woken.clear()
+            for task, (earliest, _) in due.items():
+                if time.monotonic() >= earliest or (is_woken and (task.sooner or task.pace)):
+                    pause_s = task.once() if task.after is None or task.after.is_set() else CALM_PERIOD_S
+                    latest = time.monotonic() + pause_s
+                    due[task] = latest - EARLY * pause_s, latest
+            self._woken.wait(min(latest for _, latest in due.values()) - time.monotonic())

@@ -9,9 +9,7 @@ from __future__ import annotations
 
 import logging
 import time
-from collections.abc import Callable
 
-from ha.failover.rollout_order import Pods, RolloutOrder
 from ha.net.kubernetes import ApiError, KubernetesApi
 from ha.postgres.monitoring.status import Answers, ConditionTimer
 
@@ -38,32 +36,22 @@ def absent_names(answers: Answers) -> str:
 
 
 class AbsenceAnnotation:
-    """Keeps this pod's annotations for rollouts up to date. statuses: returns those of the other voting instances."""
+    """Keeps the annotation of the pod `me` up to date."""
 
-    def __init__(
-        self, me: str, statuses: Callable[[], Answers], api: KubernetesApi, pods: Pods | None = None
-    ) -> None:
-        self._me, self._statuses, self._api = me, statuses, api
+    def __init__(self, me: str, api: KubernetesApi) -> None:
+        self._me, self._api = me, api
         self._written: str | None = None
         """None until the first write, because an earlier agent process in this pod may have left an annotation."""
         self._refused, self._retry_at = "", 0.0
         self._gone = ConditionTimer()
-        self._order = RolloutOrder(me, pods or Pods())
 
-    def update(self) -> None:
-        """Write the annotations that have changed, and take the primary's next step in a rollout."""
-        answers = self._statuses()
-        absent = absent_names(answers)
-        self._list(absent)
-        self._order.update(answers, all_in_service=not absent)
-
-    def _list(self, now: str) -> None:
-        """Write the names of the instances that are down. If that fails, try again after RETRY_S."""
+    def update(self, now: str) -> None:
+        """Write the result of `absent_names` if it has changed. If that fails, try again after RETRY_S."""
         gone_s = self._gone.update(now != "")
         if now == self._written or (now and gone_s < SETTLED_S) or time.monotonic() < self._retry_at:
             return
         try:
-            self._api.patch_pod_status(self._me, {"metadata": {"annotations": {AWAY: now}}})
+            self._api.annotate(self._me, {AWAY: now})
         except ApiError as error:
             # The pod's RBAC Role may still be that of an earlier release, which does not allow this patch.
             if self._refused != str(error):

@@ -27,8 +27,6 @@ __all__ = ["PERIOD_S", "Heard", "Peers", "Watcher", "wake_others", "wake_peers"]
 
 log = logging.getLogger("ha.peers")
 PERIOD_S = 0.25
-UNEXPECTED_S = 60.0
-"""The poll interval for an ordinal that neither votes nor is in the settings. `Peers.extend` ends the wait early."""
 TIMEOUT_S = 1.0
 WAKE_S = 0.5
 FRESH_S = 2.25
@@ -122,8 +120,6 @@ class Peers:
         In a healthy cluster this is a long poll: the other agent responds after a second, or as soon as its state
         changes.
         """
-        if not self.is_expected(peer):
-            return UNEXPECTED_S
         at, is_awaited = time.monotonic(), peer.name in self._awaited
         self._awaited.discard(peer.name)
         hold_s = CALM_PERIOD_S if self._pace.is_calm else 0.0

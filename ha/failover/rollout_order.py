@@ -91,11 +91,7 @@ def reported_limits(limits: tuple[int, ...], answers: Answers) -> tuple[int, ...
 
 
 class Pods(KubernetesApi):
-    """Reads, annotates and evicts the instances' pods. Every method raises ApiError."""
-
-    def annotate(self, name: str, annotations: dict[str, str]) -> None:
-        """Add or change annotations. An agent may patch only the status subresource, which accepts them, too."""
-        self.patch_pod_status(name, {"metadata": {"annotations": annotations}})
+    """Also reads and evicts the instances' pods. Every method raises ApiError."""
 
     def stateful_set(self, name: str) -> Mapping[str, Any]:
         """Return a StatefulSet."""

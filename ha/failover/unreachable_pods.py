@@ -102,12 +102,16 @@ class UnreachablePods:
         self._acted_at: dict[tuple[Action, ServicePod], float] = {}
         self._warned = False
 
+    def probe(self) -> float:
+        """Test the pods without calling the API server. Return the seconds until the next call. Raises OSError."""
+        self._own.check({pod.address: pod.port for pods in self._services for pod in pods})
+        return self._pause_s()
+
     def run_once(self) -> float:
-        """Test the pods, act if a majority agrees, and return the seconds until the next call. Raises OSError."""
+        """Read which pods exist, act if a majority agrees, and return the seconds until the next call."""
         try:
             if time.monotonic() - self._read_at >= REFRESH_S:
                 self._read()
-            self._own.check({pod.address: pod.port for pods in self._services for pod in pods})
             if due := self._due():
                 self._acted_at |= dict.fromkeys(due, time.monotonic())
                 # A pod may have been deleted, or removed by another instance, since the last read.
@@ -118,6 +122,9 @@ class UnreachablePods:
             if not self._warned:
                 log.warning("an unreachable pod may stay in its Services until Kubernetes notices: %s", error)
             self._warned = True
+        return self._pause_s()
+
+    def _pause_s(self) -> float:
         is_alert = self._own.is_waiting or not all(self._own.results.values())
         return ALERT_PERIOD_S if is_alert else PERIOD_S
 
@@ -146,7 +153,7 @@ class UnreachablePods:
 
     def _act(self, action: Action, pod: ServicePod) -> None:
         if action is Action.RELEASE:
-            self._api.patch_pod_status(pod.name, {"metadata": {"annotations": {UNREACHABLE: None}}})
+            self._api.annotate(pod.name, {UNREACHABLE: None})
             return
         why = f"{pod.address} accepts no TCP connection from a majority of the PostgreSQL instances"
         condition = {"type": "Ready", "status": "False", "reason": "Unreachable", "message": why}

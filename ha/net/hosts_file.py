@@ -33,7 +33,7 @@ import dns.name
 import dns.rdatatype
 import dns.resolver
 
-from ha.base.periodic import PeriodicTask
+from ha.base.periodic import PeriodicTask, TaskThread
 from ha.base.settings import Member, Settings
 from ha.net.address_choice import Hint, choose
 from ha.net.identity import IdentityCheck, Reply
@@ -45,8 +45,6 @@ log = logging.getLogger("ha.dns")
 
 PERIOD_S = 0.5
 """The interval between two lookups of an instance that does not answer."""
-UNEXPECTED_S = 5.0
-"""How often to check whether an instance has been added. Until then its name is resolved by DNS."""
 API_S = 0.25
 """How long a lookup waits for the Kubernetes API before it asks DNS."""
 FORMER = 4
@@ -256,7 +254,7 @@ NOWHERE = Hosts(None)
 
 
 class Names:
-    """Tracks each instance's address, in one thread per instance.
+    """Tracks each instance's address, in one thread per instance that is expected or still has an address.
 
     - hosts: the file to maintain. It also has the addresses that this pod knew before its container restarted.
     - changed: called when a lookup's outcome differs from the previous one.
@@ -285,25 +283,27 @@ class Names:
         self._question = question
         self._known = {m.name: _restored(hosts.known.get(m.host, "")) for m in members}
         self._learning = threading.Lock()
-        self._lookups: list[PeriodicTask] = []
+        self._is_stopped = False
+        self._looked_up = {m.name: threading.Event() for m in members}
+        self._threads = [
+            TaskThread(
+                PeriodicTask("names", PERIOD_S, partial(self._track, m)),
+                needed=partial(self._is_tracked, m),
+                cleanup=self._checks[m.name].close if settings else lambda: None,
+            )
+            for m in members
+        ]
 
     def start(self) -> None:
         """Look up every name once, waiting at most SLOW_S, and then continue in the background."""
-        first = [threading.Event() for _ in self._members]
-        for member, done in zip(self._members, first, strict=True):
-            track, check = partial(self._track, member, done), self._checks.get(member.name)
-            self._lookups.append(
-                PeriodicTask("names", PERIOD_S, track, cleanup=check.close if check else None)
-            )
-            self._lookups[-1].start()
+        self._start_threads()
         deadline = time.monotonic() + SLOW_S
-        for done in first:
-            done.wait(max(0.0, deadline - time.monotonic()))
+        for member in filter(self._is_tracked, self._members):
+            self._looked_up[member.name].wait(max(0.0, deadline - time.monotonic()))
 
     def stop(self) -> None:
         """Stop the lookups. Each thread closes its connection when it exits."""
-        for each in self._lookups:
-            each.stop()
+        self._is_stopped = True
 
     def of(self, name: str) -> LookupResult:
         """Return the latest outcome for this instance."""
@@ -315,15 +315,21 @@ class Names:
         held, known = self._hosts.held, self._known
         return dns_is_failing([known[m.name] for m in self._members if m.host not in held], time.monotonic())
 
-    def _track(self, member: Member, done: threading.Event) -> float:
+    def _is_tracked(self, member: Member) -> bool:
+        return not self._is_stopped and (self._is_expected(member) or self.of(member.name) != LookupResult())
+
+    def _start_threads(self) -> None:
+        for thread in self._threads:
+            thread.start()
+
+    def _track(self, member: Member) -> float:
         """Update one instance's address, and return the seconds until the next update."""
+        # An instance may have been added. Until its thread starts, DNS resolves its name.
+        self._start_threads()
         before, check = self.of(member.name), self._checks.get(member.name)
         is_expected, began = self._is_expected(member), time.monotonic()
-        if not is_expected and before == LookupResult():
-            done.set()
-            return UNEXPECTED_S
         now = self._end(member.name, self._find(member) if is_expected else LookupResult())
-        done.set()
+        self._looked_up[member.name].set()
         if is_expected and now != before:
             self._changed()
         if check and now.verified:

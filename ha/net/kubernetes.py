@@ -55,6 +55,10 @@ class KubernetesApi:
         """Patch a pod's status subresource, which accepts annotations too. Conditions are merged by their type."""
         self._call("PATCH", f"pods/{name}/status", patch)
 
+    def annotate(self, name: str, annotations: Mapping[str, str | None]) -> None:
+        """Set a pod's annotations; None removes one. An agent may patch only the status subresource."""
+        self.patch_pod_status(name, {"metadata": {"annotations": annotations}})
+
     def secret(self, name: str) -> tuple[dict[str, bytes], bool]:
         """Return the values of a Secret of this namespace, and whether the platform made it."""
         reply = self._call("GET", f"secrets/{name}")

@@ -1,4 +1,8 @@
-"""The periodic tasks that run next to the agent's main loop, each in its own thread."""
+"""The periodic tasks that run next to the agent's main loop, and which of them share a thread.
+
+Housekeeping is grouped by what can block it. A task that detects a failure, fences, archives or guards a resource never
+shares a thread with housekeeping.
+"""
 
 from __future__ import annotations
 
@@ -6,12 +10,12 @@ import threading
 from collections.abc import Callable
 from functools import partial
 
-from ha.base.periodic import PeriodicTask
+from ha.base.periodic import PeriodicTask, TaskThread
 from ha.base.process import await_exit
 from ha.base.terminations import Reason
 from ha.corruption.scan import POLL_S as SCAN_POLL_S
 from ha.databases.maintenance import Maintenance
-from ha.failover.absent_instances import AbsenceAnnotation
+from ha.failover.absent_instances import AbsenceAnnotation, absent_names
 from ha.failover.dead_walsenders import DeadWalsenders
 from ha.failover.decision_log import History
 from ha.failover.election_timing import DetectionTimes, PrimaryState
@@ -21,15 +25,16 @@ from ha.failover.instance import TICK_S, Instance
 from ha.failover.non_voting import NonVotingInstances
 from ha.failover.peers import PERIOD_S
 from ha.failover.repair import Repair
+from ha.failover.rollout_order import Pods, RolloutOrder
 from ha.failover.unreachable_pods import UnreachablePods
 from ha.failover.watchdog import BEAT_S, NO_PID, Watchdog
 from ha.net.certificate_reload import Certificate
 from ha.net.dead_clients import DeadClients
-from ha.net.kubernetes import KubernetesApi
 from ha.postgres.config.derived_parameters import QueryLimits
 from ha.postgres.config.settings_parameters import FollowSettings
 from ha.postgres.config.upkeep import Upkeep
 from ha.postgres.limits.backends import terminate
+from ha.postgres.limits.cpu_priority import ClientPriorities
 from ha.postgres.limits.query_memory import QueryMemory
 from ha.postgres.limits.standby_queries import StandbyQueries
 from ha.postgres.limits.temp_files import TempFiles
@@ -52,7 +57,7 @@ def _terminate_dead_client(pid: int) -> None:
 
 
 class BackgroundTasks:
-    """Lists the periodic tasks with their periods in seconds. The agent creates one more, which updates /etc/hosts.
+    """Lists the periodic tasks with their periods in seconds. The agent also tracks each instance's address.
 
     owns_volume: set when the agent holds the volume's lock and has read the vote record. Most tasks wait for that
     event, or for PostgreSQL's first start. A task's name is also the name of its logger, `ha.NAME`.
@@ -66,129 +71,165 @@ class BackgroundTasks:
             settings, instance.volume, instance.server, instance.databases, instance.status
         )
         self.watchdog = Watchdog(DetectionTimes.of(settings.timing.profile).silent_s, self._watched_pid)
-        api = KubernetesApi()
-        self._absence = AbsenceAnnotation(settings.me, self._other_voters, api)
+        api = Pods()
+        self._absence, self._rollout = AbsenceAnnotation(settings.me, api), RolloutOrder(settings.me, api)
         self._unreachable = UnreachablePods(settings, instance.reachability, self._other_voters, api)
         self.certificate = Certificate(settings, settings.self_member.host, instance.server.reload)
         self.history = History(settings.volume, instance.failovers, instance.decisions)
         self._dead_walsenders = DeadWalsenders(settings)
 
-    def create(self) -> list[PeriodicTask]:
-        """Return the tasks that this instance needs, not yet started."""
-        settings = self._instance.settings
+    def create(self) -> list[TaskThread]:
+        """Return the threads that this instance needs, not yet started."""
+        return [*self._failure_detection(), *self._guards(), *self._backups(), *self._housekeeping()]
+
+    def _failure_detection(self) -> list[TaskThread]:
+        instance, owned, started = self._instance, self._owns_volume, self._started
+        actions, pace, logins = instance.actions, instance.pace, instance.actions.login_check
+        on_demand = self._on_demand()
+
+        def start_on_demand() -> None:
+            for thread in on_demand:
+                thread.start()
+
+        fence = PeriodicTask(
+            "fence", 0.25, self._fencing.kill_if_deposed, after=started, pace=pace, calm_s=CHORE_S
+        )
         return [
-            *self._failure_detection(),
-            *self._query_limits(),
-            *self._housekeeping(),
-            *self._database_maintenance(),
-            *(() if settings.self_member.is_reader else self._for_voting_instances()),
-            *(self._for_backups() if settings.backup.on else ()),
+            TaskThread(PeriodicTask("watchdog", BEAT_S, self.watchdog.beat, pace=pace, calm_s=CHORE_S)),
+            TaskThread(PeriodicTask("sampler", 0.25, actions.sampler.sample, pace=pace)),
+            TaskThread(PeriodicTask("prober", 0.25, self._probe, after=owned, pace=pace, calm_s=CALM_POLL_S)),
+            TaskThread(PeriodicTask("login", 1.0, logins.check, after=owned, sooner=logins.is_due)),
+            TaskThread(PeriodicTask("on_demand", 0.25, start_on_demand, pace=pace, calm_s=CHORE_S), fence),
+            # The first task waits only during recovery, and the second has work only after it. Its period is short,
+            # because logical replication consumers stall from a standby's failure until its next run.
+            TaskThread(
+                PeriodicTask("recovery", 1.0, self._watch_recovery, after=started, pace=pace, calm_s=60.0),
+                PeriodicTask("slots", 0.5, actions.logical_slots.run_once, pace=pace),
+            ),
+            *on_demand,
         ]
 
-    def _failure_detection(self) -> list[PeriodicTask]:
-        instance, owned, started = self._instance, self._owns_volume, self._started
-        peers, pace = instance.peers, instance.pace
-        sampler, login_check = instance.actions.sampler, instance.actions.login_check
+    def _on_demand(self) -> list[TaskThread]:
+        """Return the failure detectors whose threads exist only while they have work."""
+        instance, owned = self._instance, self._owns_volume
+        peers = instance.peers
         polls = [
-            PeriodicTask(
-                f"ask-{name}",
-                PERIOD_S,
-                partial(peers.poll, instance.settings.member(name)),
-                after=owned,
-                sooner=now,
+            TaskThread(
+                PeriodicTask(f"ask-{name}", PERIOD_S, partial(peers.poll, peer), after=owned, sooner=now),
+                needed=partial(peers.is_expected, peer),
             )
             for name, now in peers.poll_events.items()
+            for peer in [instance.settings.member(name)]
         ]
         return [
-            PeriodicTask("watchdog", BEAT_S, self.watchdog.beat, pace=pace, calm_s=CHORE_S),
-            PeriodicTask("sampler", 0.25, sampler.sample, pace=pace),
-            # Check free space and writes in separate threads, so that a hung disk does not look like a hung PostgreSQL.
-            PeriodicTask("room", 1.0, sampler.measure_free_space),
-            PeriodicTask("write_check", 0.5, self._check_disk, after=owned, pace=pace, calm_s=60.0),
             *polls,
-            PeriodicTask("recovery", 1.0, self._watch_recovery, after=started, pace=pace, calm_s=60.0),
-            PeriodicTask("prober", 0.25, self._probe, after=owned, pace=pace, calm_s=CALM_POLL_S),
-            PeriodicTask("fence", 0.25, self._fencing.kill_if_deposed, after=started, pace=pace, calm_s=60.0),
-            PeriodicTask("login", 1.0, login_check.check, after=owned, sooner=login_check.is_due),
+            # While the primary reports no progress, a standby tests its own disk to learn which of them is stalled.
+            TaskThread(
+                PeriodicTask("write_check", 0.5, instance.write_check.run),
+                needed=lambda: instance.watcher.observation.state is PrimaryState.NO_PROGRESS,
+            ),
         ]
 
     def _limits(self) -> QueryLimits:
         instance = self._instance
         return instance.declared.now.sizing.query_limits(is_reader=instance.settings.self_member.is_reader)
 
-    def _query_limits(self) -> list[PeriodicTask]:
-        instance, limits = self._instance, self._limits
-        memory = QueryMemory(lambda: instance.server.pids, limits)
-        temp_files = TempFiles(instance.volume.pgdata, lambda: instance.server.pids, limits)
+    def _guards(self) -> list[TaskThread]:
+        instance, limits, started = self._instance, self._limits, self._started
+        settings, voter, server, sampler = (
+            instance.settings,
+            instance.voter,
+            instance.server,
+            instance.actions.sampler,
+        )
+        memory = QueryMemory(lambda: server.pids, limits)
+        temp_files = TempFiles(instance.volume.pgdata, lambda: server.pids, limits)
+        priorities = ClientPriorities(lambda: server.pids, settings.me)
+        queries = StandbyQueries(settings, voter, server, sampler, lambda: limits().locks_tables)
+        wal_switch = PeriodicTask("wal_switch", 1.0, WalSwitch(settings, voter, server, sampler).run_once)
+        reachability = PeriodicTask("presence", 1.0, self._unreachable.probe, after=self._owns_volume)
         return [
-            PeriodicTask("query_memory", 1.0, memory.run_once, after=self._started),
-            PeriodicTask("temp_files", 1.0, temp_files.run_once, after=self._started),
+            TaskThread(PeriodicTask("query_memory", 1.0, memory.run_once, after=started)),
+            # The sampler does not measure free space, so that a hung disk does not look like a hung PostgreSQL.
+            TaskThread(
+                PeriodicTask("room", 1.0, sampler.measure_free_space),
+                PeriodicTask("temp_files", 1.0, temp_files.run_once, after=started),
+                PeriodicTask("priority", 1.0, priorities.run_once),
+            ),
+            # The first task has work only on a standby, and the second only on a primary.
+            TaskThread(
+                PeriodicTask("queries", 0.25, queries.poll, after=started, pace=instance.pace),
+                *([wal_switch] if settings.backup.on else []),
+            ),
+            *([] if settings.self_member.is_reader else [TaskThread(reachability)]),
         ]
 
-    def _housekeeping(self) -> list[PeriodicTask]:
+    def _backups(self) -> list[TaskThread]:
+        instance, owned, backups = self._instance, self._owns_volume, self._instance.backups
+        if not instance.settings.backup.on:
+            return []
+        return [
+            TaskThread(PeriodicTask("archive", 0.5, backups.archiving.tick, after=owned, pace=instance.pace)),
+            TaskThread(PeriodicTask("backup", 2.0, backups.tick, after=owned)),
+        ]
+
+    def _housekeeping(self) -> list[TaskThread]:
+        return [
+            TaskThread(*self._api_calls()),
+            TaskThread(*self._short_chores()),
+            TaskThread(*self._long_chores()),
+        ]
+
+    def _api_calls(self) -> list[PeriodicTask]:
+        """Return the tasks that a slow API server delays, but neither PostgreSQL nor its volume."""
         instance, owned = self._instance, self._owns_volume
-        dead_clients = DeadClients((instance.settings.port,), _terminate_dead_client)
+        presence = PeriodicTask("presence", 1.0, self._report_to_kubernetes, after=owned)
         return [
-            PeriodicTask(
-                "failovers",
-                FETCH_EVERY_S,
-                lambda: instance.failovers.fetch(instance.voter.peers),
-                after=owned,
-                pace=instance.pace,
-                calm_s=60.0,
-            ),
-            PeriodicTask("repair", 1.0, Repair(instance).run_once, after=self._started),
             PeriodicTask("certificate", 5.0, self.certificate.check),
-            self._chore("history", self.history.save, after=owned, again_s=30.0),
-            PeriodicTask("vanished", 10.0, dead_clients.check, after=owned),
+            *([] if instance.settings.self_member.is_reader else [presence]),
+            PeriodicTask("declared", 5.0, self._read_settings, after=owned, sooner=instance.databases.begins),
         ]
 
-    def _database_maintenance(self) -> list[PeriodicTask]:
-        instance, owned, started = self._instance, self._owns_volume, self._started
-        voter, server, actions, pace = instance.voter, instance.server, instance.actions, instance.pace
-        sampler, slots, databases = actions.sampler, actions.logical_slots, instance.databases
+    def _short_chores(self) -> list[PeriodicTask]:
+        """Return the tasks that wait only for the vote lock, a small file or a short local statement."""
+        instance, started = self._instance, self._started
+        voter, server, actions = instance.voter, instance.server, instance.actions
+        upkeep = Upkeep(voter, server, actions.sampler, actions.altered)
         follow = FollowSettings(
-            actions.parameters, voter, server, sampler, actions.admission, actions.altered
+            actions.parameters, voter, server, actions.sampler, actions.admission, actions.altered
         )
-        queries = StandbyQueries(
-            instance.settings, voter, server, sampler, lambda: self._limits().locks_tables
-        )
-        scan = instance.checksum_scan
-        return [
-            self._chore("databases", self.maintenance.keep_databases, after=owned, again_s=5.0),
-            PeriodicTask("declared", 5.0, self._read_settings, after=owned, sooner=databases.begins),
-            PeriodicTask("repmgr", 5.0, self.maintenance.keep_repmgr, after=owned),
-            PeriodicTask("statistics", 5.0, Statistics(server, instance.status).run_once, after=owned),
-            PeriodicTask(
-                "upkeep", 1.0, Upkeep(voter, server, sampler, actions.altered).run_once, after=started
-            ),
-            PeriodicTask(
-                "checksums", SCAN_POLL_S, scan.run_once, after=owned, sooner=scan.is_due, again_s=10.0
-            ),
-            self._chore("parameters", follow.run_once, after=started),
-            PeriodicTask("queries", 0.25, queries.poll, after=started, pace=pace),
-            # Keep this period short: after a failed standby's connection has closed, logical replication consumers
-            # stall until the next run.
-            PeriodicTask("slots", 0.5, slots.run_once, after=started, pace=pace),
-            PeriodicTask("slots", 10.0, slots.keep, after=started),
-        ]
-
-    def _for_voting_instances(self) -> list[PeriodicTask]:
-        instance, owned, started = self._instance, self._owns_volume, self._started
-        non_voting = NonVotingInstances(instance.wanted, instance.status, instance.server)
-        return [
-            PeriodicTask("presence", 1.0, self._report_to_kubernetes, after=owned),
+        dead_clients = DeadClients((instance.settings.port,), _terminate_dead_client)
+        non_voting = NonVotingInstances(instance.wanted, instance.status, server)
+        statistics = Statistics(server, instance.status)
+        # ANALYZE may take hours, so it gets a thread for as long as a new primary needs one.
+        analyze = TaskThread(PeriodicTask("statistics", 5.0, statistics.run_once), needed=statistics.has_work)
+        for_voters = [
             self._chore("resizing", instance.resizing.run_once, after=started),
             self._chore("non_members", non_voting.sync, after=started),
         ]
-
-    def _for_backups(self) -> list[PeriodicTask]:
-        instance, owned, started = self._instance, self._owns_volume, self._started
-        wal_switch = WalSwitch(instance.settings, instance.voter, instance.server, instance.actions.sampler)
         return [
-            PeriodicTask("archive", 0.5, instance.backups.archiving.tick, after=owned, pace=instance.pace),
-            PeriodicTask("backup", 2.0, instance.backups.tick, after=owned),
-            PeriodicTask("wal_switch", 1.0, wal_switch.run_once, after=started),
+            self._chore("history", self.history.save, after=self._owns_volume, again_s=30.0),
+            PeriodicTask("upkeep", 1.0, upkeep.run_once, after=started),
+            self._chore("parameters", follow.run_once, after=started),
+            PeriodicTask("repair", 1.0, Repair(instance).run_once, after=started),
+            PeriodicTask("analyze", 5.0, analyze.start),
+            PeriodicTask("vanished", 10.0, dead_clients.check),
+            *([] if instance.settings.self_member.is_reader else for_voters),
+        ]
+
+    def _long_chores(self) -> list[PeriodicTask]:
+        """Return the tasks that may wait for long statements, bulk I/O or another instance."""
+        instance, owned, scan = self._instance, self._owns_volume, self._instance.checksum_scan
+
+        def fetch_failovers() -> None:
+            instance.failovers.fetch(instance.voter.peers)
+
+        return [
+            PeriodicTask("repmgr", 5.0, self.maintenance.keep_repmgr, after=owned),
+            self._chore("databases", self.maintenance.keep_databases, after=owned, again_s=5.0),
+            PeriodicTask("slots", 10.0, instance.actions.logical_slots.keep, after=self._started),
+            PeriodicTask("checksums", SCAN_POLL_S, scan.run_once, sooner=scan.is_due, again_s=10.0),
+            PeriodicTask("failovers", FETCH_EVERY_S, fetch_failovers, pace=instance.pace, calm_s=60.0),
         ]
 
     def _chore(
@@ -199,9 +240,12 @@ class BackgroundTasks:
         return PeriodicTask(name, 1.0, task, after=after, again_s=again_s, pace=pace, calm_s=CHORE_S)
 
     def _report_to_kubernetes(self) -> float:
-        """Mark the instances that are down and the pods that are unreachable. Return the next pause."""
-        self._absence.update()
-        return self._unreachable.run_once()
+        """Mark the pods that are unreachable and the instances that are down, and order a rollout."""
+        pause_s, answers = self._unreachable.run_once(), self._other_voters()
+        absent = absent_names(answers)
+        self._absence.update(absent)
+        self._rollout.update(answers, all_in_service=not absent)
+        return pause_s
 
     def _read_settings(self) -> None:
         """Read the settings and the roles' Secrets, and wake the tasks that apply them if they have changed."""
@@ -228,11 +272,6 @@ class BackgroundTasks:
             instance.actions.sampler.query_status()
             instance.wake.set()
         return 0.0
-
-    def _check_disk(self) -> None:
-        """Test this standby's own disk while the primary reports no progress, to learn which of them is stalled."""
-        if self._instance.watcher.observation.state is PrimaryState.NO_PROGRESS:
-            self._instance.write_check.run()
 
     def _other_voters(self) -> Answers:
         """Return the statuses of the other voting instances, or none if this instance does not vote.

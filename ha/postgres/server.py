@@ -40,7 +40,7 @@ from ha.postgres.config.alter_system import (
 )
 from ha.postgres.data_directory import Volume
 from ha.postgres.limits.backends import is_logical_walsender, terminate
-from ha.postgres.limits.cpu_priority import BELOW_AGENT, deprioritize_clients, title_of
+from ha.postgres.limits.cpu_priority import BELOW_AGENT, title_of
 from ha.postgres.monitoring.status import NodeStatus
 from ha.postgres.monitoring.status_query import STATUS, read_status
 from ha.postgres.sessions.passfile import keep_passfile
@@ -228,7 +228,6 @@ class Server(Child):
         command = ["postgres", "-D", str(self._volume.pgdata)]
         ident = ["-c", f"ident_file={self._settings.run / 'pg_ident.conf'}"]
         child = self._spawn([*command, *ident, *command_line(self._settings)], below=BELOW_AGENT)
-        deprioritize_clients(child.pid, self._settings.me)
         on_exit(child.pid, self.exited)
         log.info("postgres started, pid %d", child.pid)
 

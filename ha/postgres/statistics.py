@@ -94,6 +94,11 @@ class Statistics:
         self._promoted_at = 0.0
         """When this instance was first seen as primary, in Unix seconds."""
 
+    def has_work(self) -> bool:
+        """Return whether this instance is a primary with rounds to come."""
+        term = self._term()
+        return term is not None and (term != self._plan.term or self._plan.rounds < ROUNDS)
+
     def run_once(self) -> None:
         """On a primary, run a round if one is due."""
         term, now = self._term(), time.monotonic()

@@ -59,41 +59,39 @@ def clock(monkeypatch: pytest.MonkeyPatch) -> Callable[[float], None]:
     return go_on
 
 
-def watch(presence: AbsenceAnnotation, seconds: float, clock: Callable[[float], None]) -> None:
+def watch(presence: AbsenceAnnotation, absent: str, seconds: float, clock: Callable[[float], None]) -> None:
     for _ in range(int(seconds)):
-        presence.update()
+        presence.update(absent)
         clock(1.0)
 
 
 def test_each_change_is_written_once_and_the_first_state_always(clock: Callable[[float], None]) -> None:
-    answers: dict[str, NodeStatus | None] = {"postgres-0": LEADS, "postgres-1": STREAMS}
     pods = Written()
-    presence = AbsenceAnnotation("postgres-2", lambda: answers, pods)
-    presence.update()
-    presence.update()
-    answers["postgres-1"] = None
+    presence = AbsenceAnnotation("postgres-2", pods)
+    presence.update("")
+    presence.update("")
     # The annotation waits until a failover would be over, because a failover needs the CPU.
-    watch(presence, SETTLED_S, clock)
+    watch(presence, "postgres-1", SETTLED_S, clock)
     assert pods.all == [("postgres-2", {AWAY: ""})]
-    watch(presence, 3, clock)
+    watch(presence, "postgres-1", 3, clock)
     assert pods.all == [("postgres-2", {AWAY: ""}), ("postgres-2", {AWAY: "postgres-1"})]
 
 
 def test_a_rejected_annotation_is_retried(clock: Callable[[float], None]) -> None:
     pods = Written()
-    presence = AbsenceAnnotation("postgres-2", lambda: {"postgres-0": None}, pods)
-    watch(presence, SETTLED_S, clock)
+    presence = AbsenceAnnotation("postgres-2", pods)
+    watch(presence, "postgres-0", SETTLED_S, clock)
     pods.refuses = True
-    presence.update()
+    presence.update("postgres-0")
     pods.refuses = False
-    watch(presence, RETRY_S, clock)
+    watch(presence, "postgres-0", RETRY_S, clock)
     assert pods.all == []
-    presence.update()
+    presence.update("postgres-0")
     assert pods.all == [("postgres-2", {AWAY: "postgres-0"})]
 
 
 def test_the_annotation_is_written_through_the_status_subresource(monkeypatch: pytest.MonkeyPatch) -> None:
     asked: list[tuple[object, ...]] = []
     monkeypatch.setattr(KubernetesApi, "_call", lambda self, *words: asked.append(words))
-    AbsenceAnnotation("postgres-2", dict, KubernetesApi()).update()
+    AbsenceAnnotation("postgres-2", KubernetesApi()).update("")
     assert asked[0] == ("PATCH", "pods/postgres-2/status", {"metadata": {"annotations": {AWAY: ""}}})

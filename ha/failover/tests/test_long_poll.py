@@ -11,7 +11,7 @@ from dataclasses import replace
 import pytest
 
 from ha.base import poll_interval as pace_module
-from ha.base.periodic import PeriodicTask
+from ha.base.periodic import PeriodicTask, TaskThread
 from ha.base.poll_interval import Pace
 from ha.base.settings import Settings
 from ha.failover import peers as peers_module
@@ -107,6 +107,7 @@ def test_a_connection_that_closes_during_a_poll_is_retried_at_once(
 def test_a_periodic_task_slows_down_while_the_cluster_is_healthy_and_wakes_at_an_event() -> None:
     pace = calm()
     task = PeriodicTask("test", 0.25, lambda: None, pace=pace, calm_s=5.0)
-    assert (task.once(), task._sooner.is_set()) == (5.0, False)
+    woken = TaskThread(task)._woken
+    assert (task.once(), woken.is_set()) == (5.0, False)
     pace.alert()
-    assert (task.once(), task._sooner.is_set()) == (0.25, True)
+    assert (task.once(), woken.is_set()) == (0.25, True)

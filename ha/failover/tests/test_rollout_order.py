@@ -5,8 +5,8 @@ from dataclasses import replace
 
 import pytest
 
-from ha.failover.absent_instances import AbsenceAnnotation
-from ha.failover.rollout_order import LAST, Pod, Pods, Step, next_step, reported_limits
+from ha.failover.absent_instances import absent_names
+from ha.failover.rollout_order import LAST, Pod, Pods, RolloutOrder, Step, next_step, reported_limits
 from ha.failover.switchover import candidates, with_higher_limits
 from ha.net.kubernetes import ApiError
 from ha.postgres.monitoring.status import NodeStatus, Replica
@@ -30,7 +30,7 @@ class Cluster(Pods):
     def _create(self, name, ready_at):
         ready_at = float("inf") if self.revision == self.broken else ready_at
         self.pods[name] = {"revision": self.revision, "ready_at": ready_at, "annotations": {}}
-        self.agents[name] = AbsenceAnnotation(name, lambda: self._statuses(name), self, self)
+        self.agents[name] = RolloutOrder(name, self)
 
     def _is_ready(self, name, for_s=0):
         return self.pods[name]["ready_at"] + for_s <= self.now
@@ -89,7 +89,8 @@ class Cluster(Pods):
             self._control()
             for name in list(self.agents):
                 if self._is_ready(name):
-                    self.agents[name].update()
+                    answers = self._statuses(name)
+                    self.agents[name].update(answers, all_in_service=not absent_names(answers))
 
     @property
     def revisions(self):

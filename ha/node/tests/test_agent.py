@@ -12,6 +12,7 @@ from typing import NoReturn
 import pytest
 
 from ha.base import poll_interval
+from ha.base.periodic import TaskThread
 from ha.base.settings import Settings
 from ha.base.tests.test_settings import backup_settings
 from ha.databases.declared import Declared
@@ -74,8 +75,8 @@ def test_every_background_task_tolerates_an_instance_without_postgresql(
     monkeypatch.setattr(KubernetesApi, "_call", lambda *_: {})
     monkeypatch.setattr(Watchdog, "beat", lambda _: None)
     agent = Agent(replace(settings, backup=backup_settings("volume")))
-    for each in agent._tasks.create():
-        assert each.once() > 0
+    for thread in agent._tasks.create():
+        assert all(task.once() > 0 for task in thread.tasks)
     assert [record.message for record in caplog.records if record.exc_info] == []
 
 
@@ -106,5 +107,6 @@ def test_housekeeping_is_rare_in_a_healthy_cluster_until_the_settings_change(
     monkeypatch.setattr(agent._instance.declared, "refresh", lambda: now)
     chore = agent._tasks._chore("test", lambda: None, after=threading.Event())
     assert chore.once() == background_tasks.CHORE_S
+    woken = TaskThread(chore)._woken
     agent._tasks._read_settings()
-    assert chore._sooner.is_set() is has_changed
+    assert woken.is_set() is has_changed

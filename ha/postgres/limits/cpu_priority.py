@@ -11,21 +11,19 @@ An idle backend keeps its priority: a fast shutdown waits for every backend, whi
 from __future__ import annotations
 
 import os
-import select
-import threading
+from collections.abc import Callable, Collection
 from pathlib import Path
 
 from ha.base.process import all_pids, process
 from ha.base.twin_logins import twin
 from ha.postgres.sessions.platform_sessions import AGENT
 
-__all__ = ["BELOW_AGENT", "TITLE", "deprioritize_clients", "is_for_clients", "is_idle", "title_of"]
+__all__ = ["BELOW_AGENT", "TITLE", "ClientPriorities", "is_for_clients", "is_idle", "title_of"]
 
 BELOW_AGENT = 5
 """PostgreSQL's nice value relative to the agent's. At +5 a process gets a third of the CPU time of one at 0."""
 BELOW_SERVER = 10
 """The nice value of client backends relative to PostgreSQL's own processes. At +10 they get a tenth of the CPU time."""
-PRIORITY_EVERY_S = 1.0
 TITLE = "postgres: "
 SERVER_PROCESSES = {
     "startup",
@@ -63,30 +61,21 @@ def title_of(pid: int) -> str:
         return ""
 
 
-def deprioritize_clients(postmaster: int, cluster: str) -> None:
-    """Start a thread that lowers the priority of client backends until the postmaster exits."""
-    try:
-        # Use a pidfd, not waitpid(2): the agent's main loop must be the one to collect the exit status.
-        pidfd = os.pidfd_open(postmaster)
-    except ProcessLookupError:
-        return
-    threading.Thread(
-        target=_keep_priorities, args=(postmaster, pidfd, cluster), name="priority", daemon=True
-    ).start()
+class ClientPriorities:
+    """Lowers the priority of client backends. `postmaster` returns its pid, or nothing while it is down."""
 
+    def __init__(self, postmaster: Callable[[], Collection[int]], cluster: str) -> None:
+        self._postmaster, self._cluster = postmaster, cluster
+        self._known: set[int] = set()
 
-def _keep_priorities(postmaster: int, pidfd: int, cluster: str) -> None:
-    nice = os.getpriority(os.PRIO_PROCESS, 0) + BELOW_AGENT + BELOW_SERVER
-    known: set[int] = set()
-    end = select.poll()
-    end.register(pidfd, select.POLLIN)
-    while not end.poll(PRIORITY_EVERY_S * 1000):
-        present = set(all_pids())
-        known &= present
-        for pid, state, parent, _ in filter(None, map(process, present - known)):
-            if parent != postmaster or _prioritised(pid, state, cluster, nice):
-                known.add(pid)
-    os.close(pidfd)
+    def run_once(self) -> None:
+        """Check the processes that are new or have been idle so far."""
+        nice = os.getpriority(os.PRIO_PROCESS, 0) + BELOW_AGENT + BELOW_SERVER
+        present, postmaster = set(all_pids()), self._postmaster()
+        self._known &= present
+        for pid, state, parent, _ in filter(None, map(process, present - self._known if postmaster else ())):
+            if parent not in postmaster or _prioritised(pid, state, self._cluster, nice):
+                self._known.add(pid)
 
 
 def is_idle(title: str, state: str) -> bool:

@@ -4,18 +4,16 @@ from __future__ import annotations
 
 import os
 import sys
-import threading
 import time
 from pathlib import Path
 
 import pytest
 
 from ha.base.process import Child, processes
-from ha.postgres.limits import cpu_priority
 from ha.postgres.limits.cpu_priority import (
     BELOW_AGENT,
     BELOW_SERVER,
-    deprioritize_clients,
+    ClientPriorities,
     is_for_clients,
     is_idle,
 )
@@ -74,37 +72,21 @@ def nice_values(parent: int) -> dict[str, int]:
     return {kind: os.getpriority(os.PRIO_PROCESS, pid) for pid, kind in kinds.items()}
 
 
-def test_postgresql_runs_below_the_agent_and_client_backends_below_postgresql(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    monkeypatch.setattr(cpu_priority, "PRIORITY_EVERY_S", 0.05)
+def test_postgresql_runs_below_the_agent_and_client_backends_below_postgresql() -> None:
     mine, child = os.getpriority(os.PRIO_PROCESS, 0), Child(lambda: None)
     server = min(mine + BELOW_AGENT, 19)
     wanted = {"todo": min(mine + BELOW_AGENT + BELOW_SERVER, 19), "walsender": server}
     postmaster = child._spawn(
         [sys.executable, "-c", POSTMASTER, CLIENT, WALSENDER], below=BELOW_AGENT, process_group=0
     )
-    deprioritize_clients(postmaster.pid, "postgres-0")
+    priorities = ClientPriorities(lambda: {postmaster.pid}, "postgres-0")
     try:
         deadline = time.monotonic() + 60
         while (seen := nice_values(postmaster.pid)) != wanted and time.monotonic() < deadline:
+            priorities.run_once()
             time.sleep(0.05)
         assert seen == wanted
         assert os.getpriority(os.PRIO_PROCESS, postmaster.pid) == server
     finally:
         os.killpg(postmaster.pid, 9)
         postmaster.wait()
-
-
-def test_the_priority_thread_does_not_consume_the_postmasters_exit_status(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    monkeypatch.setattr(cpu_priority, "PRIORITY_EVERY_S", 0.05)
-    child = Child(lambda: None)
-    postmaster = child._spawn([sys.executable, "-c", "import time; time.sleep(0.3); raise SystemExit(3)"])
-    others = set(threading.enumerate())
-    deprioritize_clients(postmaster.pid, "postgres-0")
-    [keeper] = [thread for thread in threading.enumerate() if thread not in others]
-    keeper.join(60)
-    assert not keeper.is_alive()
-    assert postmaster.wait(60) == 3
