@@ -193,6 +193,17 @@ class _Server(ThreadingHTTPServer):
     request_queue_size = 64
     context: Callable[[], ssl.SSLContext] | None = None
 
+    def server_activate(self) -> None:
+        """Accept a connection once it has data or is a second old. A reachability probe then wakes no thread."""
+        self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_DEFER_ACCEPT, 1)
+        super().server_activate()
+
+    def shutdown(self) -> None:
+        """Stop serving. Shutting the socket down wakes the thread, so that it need not poll for this."""
+        with suppress(OSError):
+            self.socket.shutdown(socket.SHUT_RD)
+        super().shutdown()
+
     def finish_request(self, request: Any, client_address: Any) -> None:
         """Serve TLS and plain HTTP on one port, because probes and older agents connect without TLS."""
         request.settimeout(REQUEST_S)
@@ -239,7 +250,7 @@ def serve(
     kind = _Server if host or not socket.has_dualstack_ipv6() else _DualStack
     server = kind((host, port), partial(_Handler, routes, others, requires_tls))
     server.context = context
-    threading.Thread(target=server.serve_forever, name="http", daemon=True).start()
+    threading.Thread(target=server.serve_forever, args=(3600,), name="http", daemon=True).start()
     return server
 
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 import errno
 import select
 import socket
+import struct
 import time
 from collections.abc import Mapping
 
@@ -68,6 +69,8 @@ class Reachability:
             return errno.EINPROGRESS
         connection = socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET)
         connection.setblocking(False)
+        # Close with a reset: a server that defers accepts then never sees this connection.
+        connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
         self._pending[address], self._began[address] = connection, now
         if (error := connection.connect_ex((address, port))) != errno.EINPROGRESS:
             self._close(address)

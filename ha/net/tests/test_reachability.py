@@ -6,6 +6,7 @@ from contextlib import ExitStack
 
 import pytest
 
+from ha.net.http import serve
 from ha.net.reachability import FRESH_S, PERIOD_S, SILENT_S, Reachability
 
 HERE = "127.0.0.1"
@@ -47,3 +48,17 @@ def test_an_address_is_unreachable_only_after_the_timeout_and_then_returns(clock
         tests.check(ports)
         assert tests.results == {HERE: True}
     assert (tests.results, tests.is_waiting) == ({}, False)
+
+
+def test_a_probe_does_not_wake_an_agents_server():
+    server, accepted = serve(0, [], HERE), []
+    server.verify_request = lambda _, address: accepted.append(address)
+    with server:
+        tests = Reachability()
+        tests.check({HERE: server.server_port})
+        assert tests.results == {HERE: True}
+        with socket.create_connection((HERE, server.server_port), timeout=30) as client:
+            # The server refuses this connection after any earlier one, although the client sends nothing.
+            assert client.recv(1) == b""
+            assert accepted == [client.getsockname()]
+        server.shutdown()
