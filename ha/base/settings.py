@@ -55,12 +55,12 @@ class Member:
 
     host: str
 
-    @property
+    @cached_property
     def name(self) -> str:
         """Pod name, which is also repmgr's node_name and the application_name of its walreceiver."""
         return self.host.split(".", 1)[0]
 
-    @property
+    @cached_property
     def is_reader(self) -> bool:
         """Whether this is a read replica, which never votes or becomes primary."""
         return self.name.rsplit("-", 1)[0].endswith(READER)
@@ -211,7 +211,7 @@ class Settings:
         more += [[f"{stem}{READER}-{i}", *service, *domain[1:]] for i in range(MAX_READ_REPLICAS)]
         return (*self.members, *(Member(".".join(parts)) for parts in more))
 
-    @property
+    @cached_property
     def instances(self) -> tuple[Member, ...]:
         """The voting instances, followed by the read replicas."""
         return (*self.members, *self.possible[MAX_VOTERS:][: self.readers])
@@ -223,7 +223,7 @@ class Settings:
             return self
         return replace(self, members=self.possible[:members], sync_standbys=members // 2, readers=readers)
 
-    @property
+    @cached_property
     def self_member(self) -> Member:
         """The instance that this agent runs. Raises SettingsError if the pod's name is not an instance's."""
         for member in self.possible:
@@ -232,7 +232,7 @@ class Settings:
         names = ", ".join(m.name for m in self.members)
         raise SettingsError(f"POD_NAME {self.me!r} is not one of the members in ha.json ({names})")
 
-    @property
+    @cached_property
     def peers(self) -> tuple[Member, ...]:
         """The other voting instances."""
         return tuple(m for m in self.members if m.name != self.me)

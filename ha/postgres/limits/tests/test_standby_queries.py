@@ -233,3 +233,18 @@ def test_replay_paused_by_a_user_is_resumed_without_a_primary(
     assert not hasattr(standby.server, "asked")
     standby.look(paused=True, receives=False)
     assert (standby.server.asked[-1] == RESUME) is resumed
+
+
+@pytest.mark.parametrize(
+    ("settled", "streaming", "polls"), [(True, True, False), (False, True, True), (True, False, True)]
+)
+def test_blockers_are_looked_for_unless_replay_waits_for_the_primarys_wal(
+    settings: Settings, monkeypatch: pytest.MonkeyPatch, settled: bool, streaming: bool, polls: bool
+) -> None:
+    server, voter, asked = Server(settings, Volume(settings.volume), lambda: None), Voter(settings), []
+    server.where, voter.following = {}, FIVE
+    status = NodeStatus("postgres-1", "standby", streaming=streaming, settled=settled)
+    monkeypatch.setattr(Sampler, "status", status)
+    monkeypatch.setattr(standby_queries.SqlSession, "ask", lambda *sql, **_: (asked.append(sql), None))
+    StandbyQueries(settings, voter, server, Sampler(server, settings.me)).run_once()
+    assert bool(asked) is polls
