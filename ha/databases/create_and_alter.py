@@ -32,6 +32,7 @@ from ha.databases.pending_statements import (
 from ha.databases.platform_passwords import CLIENTS_S, new_verifier
 from ha.databases.platform_tables import APPLIED
 from ha.databases.role_secrets import Problems, RoleSecrets
+from ha.databases.secret_copies import SecretCopies
 from ha.postgres.monitoring.status import NodeStatus
 from ha.quorum.record import Epoch
 
@@ -95,6 +96,7 @@ class Databases:
         connect: Callable[[str], psycopg2.extensions.connection],
     ) -> None:
         self._source, self._secrets, self._connect = source, secrets, connect
+        self._copies = SecretCopies(secrets.api)
         self._leads: Epoch | None = None
         self._wanted: tuple[Declared, Mapping[str, str]] | None = None
         self._refreshed_in: Epoch | None = None
@@ -118,7 +120,8 @@ class Databases:
         """One message for each declared item that this primary could not apply."""
         if self._leads is None:
             return ()
-        return (*filter(None, [self.own_trouble]), *self._secrets.problems.lines, *self._problems.lines)
+        of_secrets = *self._secrets.problems.lines, *self._copies.problems.lines
+        return (*filter(None, [self.own_trouble]), *of_secrets, *self._problems.lines)
 
     def passwords(self) -> dict[str, str]:
         """Return the known passwords of the declared roles."""
@@ -130,16 +133,18 @@ class Databases:
         self._due_at = 0.0
 
     def refresh(self) -> bool:
-        """Read the settings and, on the primary, the roles' Secrets. Return whether either has changed."""
+        """Read the settings and, on the primary, read and copy the roles' Secrets. Return whether any changed."""
         before = self._source.now, self._secrets.passwords(self._source.now.roles)
         declared = self._source.refresh()
         leads = self._leads
         if leads != self._refreshed_in:
             # The primary has changed. Reread all Secrets, so that no password cached before then is applied again.
             self._secrets.hurry(declared.roles)
+            self._copies.forget()
             self._refreshed_in = leads
         if leads is not None:
             self._secrets.refresh(declared.roles, update_keys=True)
+            self._copies.refresh(declared.roles, self._secrets.values)
         return (declared, self._secrets.passwords(declared.roles)) != before
 
     def follow(self, me: NodeStatus) -> None:

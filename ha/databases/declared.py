@@ -45,6 +45,7 @@ class Role:
     - secret: the Secret whose key `password` is its password. If empty, the mounted file `NAME-password` is used.
     - keys: templates for the Secret's other keys. {password} is the URL-encoded password, and {plain} the literal one.
     - twin_of: the role that its sessions switch to with SET ROLE.
+    - namespaces: the other namespaces that get a copy of its Secret.
     """
 
     secret: str = ""
@@ -55,6 +56,7 @@ class Role:
     replication: bool = False
     twin_of: str = ""
     hosts: Hosts = Hosts()
+    namespaces: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True)
@@ -125,6 +127,7 @@ def _roles(raw: Mapping[str, Any], secrets: Mapping[str, Any]) -> dict[str, Role
             replication=one.get("replication", False),
             twin_of=one.get("twin_of", ""),
             hosts=hosts if one.get("keys") else Hosts(),
+            namespaces=tuple(one.get("namespaces", ())),
         )
         for name, one in raw.items()
     }

@@ -16,7 +16,7 @@ from ha.databases.client_host import ClientHost
 from ha.databases.declared import Role
 from ha.net.kubernetes import ApiError, KubernetesApi
 
-__all__ = ["Problems", "RoleSecrets", "filled", "outdated"]
+__all__ = ["KEY", "Problems", "RoleSecrets", "filled", "outdated"]
 
 log = logging.getLogger("ha.declared")
 KEY = "password"
@@ -54,7 +54,8 @@ class RoleSecrets:
     """
 
     def __init__(self, api: KubernetesApi, mounted: Secrets, known: Mapping[str, str] | None = None) -> None:
-        self._api, self._mounted = api, mounted
+        self.api, self._mounted = api, mounted
+        self._values: dict[str, Mapping[str, bytes]] = {}
         self._known = dict(known or {})
         self._read: dict[str, Role] = {}
         """The roles whose Secrets were valid, least recently read first."""
@@ -68,6 +69,11 @@ class RoleSecrets:
             for name, role in roles.items()
         }
         return {name: password for name, password in found.items() if password.strip()}
+
+    @property
+    def values(self) -> dict[str, Mapping[str, bytes]]:
+        """The contents of the Secrets by role, without those whose last read has failed or is outdated."""
+        return {name: self._values[name] for name in self._read}
 
     def hurry(self, names: Iterable[str]) -> None:
         """Make the next refresh read the Secrets of these roles, out of turn."""
@@ -101,15 +107,17 @@ class RoleSecrets:
         self.problems.now(undone)
 
     def _read_secret(self, name: str, role: Role, *, update_keys: bool) -> None:
-        values, is_ours = self._api.secret(role.secret)
+        values, is_ours = self.api.secret(role.secret)
         where = f"{role.secret}, key {KEY}"
         password = decoded(where, values.get(KEY, b""))
         if not password.strip():
             raise SettingsError(f"secret {where}: empty or missing")
         self._known = self._known | {name: password}
         if update_keys and is_ours and (changes := outdated(self._keys(role, values), values, password)):
-            self._api.change_secret(role.secret, changes)
+            self.api.change_secret(role.secret, changes)
             log.info("secret %s: updated outdated keys: %s", role.secret, ", ".join(sorted(changes)))
+            values = values | {key: text.encode() for key, text in changes.items()}
+        self._values[name] = values
 
     def _keys(self, role: Role, values: Mapping[str, bytes]) -> Mapping[str, str]:
         """Return the role's key templates with the host name that its Secret should have now."""

@@ -13,8 +13,9 @@ from synth.constructs.metadata import object_metadata
 from synth.constructs.role_secrets import secrets
 from synth.settings import Settings
 
-__all__ = ["INSTANCES", "add_agent_service_account", "add_role"]
+__all__ = ["INSTANCES", "RBAC", "add_agent_service_account", "add_bound_role", "add_role"]
 
+RBAC = "rbac.authorization.k8s.io"
 INSTANCES = [*(f"postgres-{i}" for i in range(5)), *(f"postgres-reader-{i}" for i in range(4))]
 """Every pod name that an instance can have, so that scaling needs no RBAC change."""
 SERVICES = ["postgres", "postgres-reader", "pgpool", "pgpool-peers"]
@@ -76,16 +77,20 @@ def add_role(
     chart: Construct, settings: Settings, name: str, rules: Sequence[k8s.PolicyRule], account: str = ""
 ) -> None:
     """Add a Role and bind it to the ServiceAccount `account`, by default the one with the Role's name."""
-    meta = object_metadata(settings, name)
+    add_bound_role(chart, settings, object_metadata(settings, name), rules, account or name)
+
+
+def add_bound_role(
+    chart: Construct, settings: Settings, meta: k8s.ObjectMeta, rules: Sequence[k8s.PolicyRule], account: str
+) -> None:
+    """Add a Role and its RoleBinding, in the namespace of `meta`, for one of the deployment's ServiceAccounts."""
     k8s.KubeRole(chart, "role", metadata=meta, rules=list(rules))
     k8s.KubeRoleBinding(
         chart,
         "binding",
         metadata=meta,
-        role_ref=k8s.RoleRef(api_group="rbac.authorization.k8s.io", kind="Role", name=settings.named(name)),
+        role_ref=k8s.RoleRef(api_group=RBAC, kind="Role", name=str(meta.name)),
         subjects=[
-            k8s.Subject(
-                kind="ServiceAccount", name=settings.named(account or name), namespace=settings.namespace
-            )
+            k8s.Subject(kind="ServiceAccount", name=settings.named(account), namespace=settings.namespace)
         ],
     )

@@ -15,6 +15,7 @@ __all__ = [
     "first_host",
     "identities",
     "key_templates",
+    "other_namespaces",
     "secret_keys",
     "secret_name",
     "secrets",
@@ -52,6 +53,11 @@ def identities(settings: Settings) -> dict[str, dict[str, str]]:
     return {settings.named(secret_name(one.name)): _identity(one) for one in _roles_with_secret(settings)}
 
 
+def other_namespaces(settings: Settings, login: Login) -> list[str]:
+    """Return the namespaces that get a copy of the role's Secret. The deployment's own has the original."""
+    return [one for one in dict.fromkeys(login.role.namespaces) if one != settings.namespace]
+
+
 def databases_json(settings: Settings) -> dict[str, Any]:
     """Return the contents of databases.json. The agents create and alter these databases and roles but drop none."""
     databases = {
@@ -69,6 +75,7 @@ def databases_json(settings: Settings) -> dict[str, Any]:
             "connections": one.role.connections,
             "replication": one.role.replication,
             **({"twin_of": one.role.twin_of} if one.role.twin_of else {}),
+            **({"namespaces": copies} if (copies := other_namespaces(settings, one)) else {}),
         }
         for one in settings.logins
     }

@@ -11,7 +11,7 @@ from typing import Annotated
 from pydantic import Field
 
 from synth.settings.extensions import extension_error
-from synth.settings.value_types import Flag, IntRange, SettingsError, Text, group, require
+from synth.settings.value_types import Flag, IntRange, SettingsError, Text, group, label, require
 from synth.settings.versions import DEFAULT
 
 __all__ = [
@@ -98,6 +98,10 @@ class Role:
     """Makes this role a second login for the named role, with its privileges and databases.
     `kube-flask rotate --role` alternates between the two to rotate passwords.
     """
+    namespaces: tuple[Annotated[str, label("a namespace")], ...] = ()
+    """Existing namespaces that get a copy of the role's Secret, with the CA certificate as `ca.crt`.
+    The copy follows password changes and rotations.
+    """
 
 
 @dataclass(frozen=True)
@@ -179,6 +183,8 @@ def _check_twins(databases: Mapping[str, Database], roles: Mapping[str, Role]) -
         is_plain = not (role.member_of or role.databases or name in with_privileges)
         why = f"gives {name} exactly the privileges of {other}; use {other} for `in`, `databases` and `owner`"
         require(is_plain, setting, why)
+        why = f"is set for a twin; set it for {other}, whose copies always hold the login that is in use"
+        require(not role.namespaces, f"roles.{name}.namespaces", why)
         current = f"{other}-current".replace("_", "-")
         why = f"needs the Secret db-{current}, which belongs to another role; rename that role"
         require(current not in secrets, setting, why)

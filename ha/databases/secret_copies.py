@@ -1,0 +1,205 @@
+"""Keep a copy of a role's Secret, with the CA certificate, in each namespace of `roles.NAME.namespaces`.
+
+The copy is created by server-side apply, whose URL names the object, so that RBAC can limit `create` to that name.
+Its owner is the Role that grants this right. Kubernetes therefore deletes the copy when that Role is deleted or pruned.
+"""
+
+from __future__ import annotations
+
+import base64
+import http.client
+import json
+import logging
+import time
+from collections.abc import Callable, Mapping
+from contextlib import closing
+from dataclasses import dataclass, field
+from http import HTTPStatus
+from typing import Any
+
+from ha.databases.declared import Role
+from ha.databases.role_secrets import KEY, Problems
+from ha.net import tls
+from ha.net.kubernetes import PART_OF, ApiError, KubernetesApi
+
+__all__ = ["OtherNamespaces", "SecretCopies", "may_write"]
+
+log = logging.getLogger("ha.declared")
+COPY_OF, LOGIN = "kube-flask/copy-of", "kube-flask/login"
+"""The annotations of a copy: its source as NAMESPACE/NAME, and the role whose credentials it holds."""
+CHECK_S, AGAIN_S = 60.0, 10.0
+"""How often an unchanged copy is checked for deletion or edits, and how soon a failed one is tried again."""
+Values = Mapping[str, bytes]
+Manifest = Mapping[str, Any]
+
+
+class OtherNamespaces(KubernetesApi):
+    """Requests to other namespaces. They are rare, so each has its own connection. Raises ApiError."""
+
+    @property
+    def own(self) -> str:
+        """The pod's namespace."""
+        try:
+            return (self._account / "namespace").read_text().strip()
+        except OSError as error:
+            raise ApiError(str(error)) from error
+
+    def request(self, path: str, applied: Manifest | None = None) -> dict[str, Any]:
+        """Return the object at this path, after applying the manifest if one is given."""
+        method, body = ("PATCH", json.dumps(applied)) if applied else ("GET", None)
+        try:
+            token = (self._account / "token").read_text().strip()
+            headers = {"Authorization": f"Bearer {token}", "Content-Type": "application/apply-patch+yaml"}
+            with closing(self._connect()) as connection:
+                connection.request(method, path, body, headers)
+                answer = connection.getresponse()
+                status, reply = answer.status, dict(json.loads(answer.read()))
+        except (OSError, http.client.HTTPException, ValueError) as error:
+            raise ApiError(f"the API server does not answer ({error})") from error
+        if status not in (HTTPStatus.OK, HTTPStatus.CREATED):
+            why = f"the API server said {status}: {reply.get('message')}"
+            raise ApiError(why, answered=True, status=status)
+        return reply
+
+
+@dataclass(frozen=True)
+class Attempt:
+    """The last attempt to update a copy. `why` is empty if it succeeded."""
+
+    values: Values = field(repr=False)
+    again_at: float
+    why: str = ""
+
+
+def may_write(existing: Manifest, source: str, password: bytes) -> bool:
+    """Return whether an existing Secret is our copy of `source`, or an up-to-date one that a user made by hand."""
+    metadata = existing["metadata"]
+    if copy_of := (metadata.get("annotations") or {}).get(COPY_OF):
+        return bool(copy_of == source)
+    is_labelled = (metadata.get("labels") or {}).get(PART_OF, "").endswith("kube-flask")
+    is_current = (existing.get("data") or {}).get(KEY) == base64.b64encode(password).decode()
+    return is_labelled and is_current and not metadata.get("ownerReferences")
+
+
+class SecretCopies:
+    """Updates the copies. Only the primary's agent calls it, after it has read the roles' Secrets."""
+
+    def __init__(
+        self,
+        api: KubernetesApi,
+        others: OtherNamespaces | None = None,
+        clock: Callable[[], float] = time.monotonic,
+    ) -> None:
+        self._api, self._others, self._clock = api, others or OtherNamespaces(), clock
+        self._attempts: dict[tuple[str, str], Attempt] = {}
+        self.problems = Problems()
+
+    def forget(self) -> None:
+        """Check every copy at the next refresh, because another primary may have written it."""
+        self._attempts = {}
+
+    def refresh(self, roles: Mapping[str, Role], secrets: Mapping[str, Values]) -> None:
+        """Update the copies whose source has changed or whose check is due. `secrets` has the sources by role."""
+        wanted = {(name, namespace) for name, role in roles.items() for namespace in role.namespaces}
+        self._attempts = {copy: last for copy, last in self._attempts.items() if copy in wanted}
+        try:
+            for name in sorted({name for name, _ in wanted}):
+                self._refresh_role(name, roles, secrets)
+        except ApiError as error:
+            log.debug("the copies of Secrets stay as they are: %s", error)
+        self.problems.now(
+            {
+                f"{name} in {namespace}": f"role {name}: cannot update its Secret in {namespace}: {last.why}"
+                for (name, namespace), last in self._attempts.items()
+                if last.why
+            }
+        )
+
+    def _refresh_role(self, name: str, roles: Mapping[str, Role], secrets: Mapping[str, Values]) -> None:
+        """Raises ApiError if the API server is down, so that no further request waits for the same timeout."""
+        role = roles[name]
+        try:
+            login = self._login_in_use(name, roles)
+        except ApiError as error:
+            self._attempts |= {(name, one): Attempt({}, 0, _refusal(error)) for one in role.namespaces}
+            return
+        if login not in secrets:
+            return
+        values = {**_ca_certificate(), **secrets[login]}
+        for namespace in role.namespaces:
+            last = self._attempts.get((name, namespace))
+            if last and last.values == values and self._clock() < last.again_at:
+                continue
+            is_delivered = last is not None and last.values == values and not last.why
+            try:
+                why = self._deliver(namespace, role.secret, login, values, is_delivered=is_delivered)
+            except ApiError as error:
+                why = f"{_refusal(error)}; check that the namespace exists, and apply the manifests again"
+            again_at = self._clock() + (AGAIN_S if why else CHECK_S)
+            self._attempts[name, namespace] = Attempt(values, again_at, why)
+
+    def _login_in_use(self, name: str, roles: Mapping[str, Role]) -> str:
+        """Return the role, or its twin if `kube-flask rotate` has switched the application to that."""
+        twin = next((other for other, role in roles.items() if role.twin_of == name), None)
+        if twin is None:
+            return name
+        current, _ = self._api.versioned_secret(f"{roles[name].secret}-current")
+        return twin if current.get("user") == twin.encode() else name
+
+    def _deliver(self, namespace: str, name: str, login: str, values: Values, *, is_delivered: bool) -> str:
+        """Create or update one copy. Return the reason for leaving it alone, or "". Raises ApiError."""
+        own, path = self._others.own, f"/api/v1/namespaces/{namespace}/secrets/{name}"
+        source, existing = f"{own}/{name}", self._existing(path)
+        if existing and not may_write(existing, source, values[KEY]):
+            return f"another Secret named {name} is there; delete it, or remove {namespace} from the settings"
+        before = existing.get("data") or {}
+        # A pod that has just started may not have the certificate yet, and clients must not lose it meanwhile.
+        data = {key: text for key, text in before.items() if key == tls.CA_FILE}
+        data |= {key: base64.b64encode(value).decode() for key, value in values.items()}
+        if is_delivered and data.items() <= before.items():
+            return ""
+        owner = self._others.request(
+            f"/apis/rbac.authorization.k8s.io/v1/namespaces/{namespace}/roles/{own}.{name}"
+        )
+        manifest = _manifest(name, {COPY_OF: source, LOGIN: login}, owner, data)
+        # Without `force`, a Secret that has appeared since the check is a conflict. With it, the version is compared.
+        if existing:
+            manifest["metadata"]["resourceVersion"] = existing["metadata"]["resourceVersion"]
+        self._others.request(
+            f"{path}?fieldManager=kube-flask-agent{'&force=true' * bool(existing)}", manifest
+        )
+        if not data.items() <= before.items():
+            log.info("secret %s/%s: has the credentials of the role %s", namespace, name, login)
+        return ""
+
+    def _existing(self, path: str) -> Manifest:
+        try:
+            return self._others.request(path)
+        except ApiError as error:
+            if error.status != HTTPStatus.NOT_FOUND:
+                raise
+            return {}
+
+
+def _manifest(
+    name: str, annotations: Mapping[str, str], owner: Manifest, data: Mapping[str, str]
+) -> dict[str, Any]:
+    reference = {key: owner[key] for key in ("apiVersion", "kind")}
+    reference |= {key: owner["metadata"][key] for key in ("name", "uid")}
+    metadata = {"name": name, "annotations": annotations, "ownerReferences": [reference]}
+    return {"apiVersion": "v1", "kind": "Secret", "metadata": metadata, "type": "Opaque", "data": data}
+
+
+def _refusal(error: ApiError) -> str:
+    """Return the API server's reason, or raise the error again if the server did not answer."""
+    if not error.answered:
+        raise error
+    return str(error)
+
+
+def _ca_certificate() -> dict[str, bytes]:
+    try:
+        certificate = (tls.MOUNTED / tls.CA_FILE).read_bytes()
+    except OSError:
+        return {}
+    return {tls.CA_FILE: certificate} if certificate else {}

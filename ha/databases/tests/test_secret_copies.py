@@ -1,0 +1,158 @@
+"""Copies of a role's Secret in other namespaces: when they are written, and which Secrets are left alone."""
+
+from __future__ import annotations
+
+import base64
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from ha.base.settings import Secrets
+from ha.databases.declared import Role
+from ha.databases.role_secrets import RoleSecrets
+from ha.databases.secret_copies import AGAIN_S, CHECK_S, OtherNamespaces, SecretCopies, may_write
+from ha.databases.tests.test_role_secrets import KEYS, Server, stored
+from ha.net import tls
+from ha.net.kubernetes import PART_OF, ApiError
+
+SHOP = Role("db-shop", KEYS, namespaces=("web",))
+COPY, OWNER = "/api/v1/namespaces/web/secrets/db-shop", "/namespaces/web/roles/pg.db-shop"
+LABELS = {PART_OF: "kube-flask"}
+
+
+class Namespaces(OtherNamespaces):
+    """A fake API server with the Role in `web`. It fails with `error` if that is set."""
+
+    own = "pg"
+
+    def __init__(self) -> None:
+        self.copy: dict[str, Any] = {}
+        self.error: ApiError | None = None
+        self.requests: list[str] = []
+
+    def request(self, path: str, applied: Any = None) -> dict[str, Any]:
+        self.requests.append(path)
+        if self.error:
+            raise self.error
+        if path.endswith(OWNER):
+            return {"apiVersion": "rbac/v1", "kind": "Role", "metadata": {"name": "pg.db-shop", "uid": "7"}}
+        assert path.startswith(COPY)
+        if applied:
+            assert ("force=true" in path) == bool(self.copy) == ("resourceVersion" in applied["metadata"])
+            self.copy = applied | {"metadata": applied["metadata"] | {"resourceVersion": "1"}}
+        if not self.copy:
+            raise ApiError("not found", answered=True, status=404)
+        return self.copy
+
+
+class World(Server):
+    """The primary's agent, and the Secrets of its own namespace."""
+
+    def __init__(self) -> None:
+        super().__init__(db_shop=(stored("x"), True), db_twin=(stored("t"), True))
+        self.roles, self.current, self.now = {"shop": SHOP}, dict[str, bytes](), 0.0
+        self.others, self.sources = Namespaces(), RoleSecrets(self, Secrets())
+        self.copies = SecretCopies(self, self.others, lambda: self.now)
+
+    def versioned_secret(self, name: str) -> tuple[dict[str, bytes], str]:
+        assert name == "db-shop-current"
+        return self.current, ""
+
+    def refresh(self, after_s: float = 0) -> dict[str, bytes]:
+        """Let the time pass, run the agent once, and return the copy's values."""
+        self.now += after_s
+        self.others.requests.clear()
+        self.sources.refresh(self.roles, update_keys=True)
+        self.copies.refresh(self.roles, self.sources.values)
+        return {key: base64.b64decode(text) for key, text in self.others.copy.get("data", {}).items()}
+
+
+@pytest.fixture
+def world(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> World:
+    monkeypatch.setattr(tls, "MOUNTED", tmp_path)
+    return World()
+
+
+def test_the_copy_follows_the_password_with_its_derived_keys_in_one_write(world: World) -> None:
+    assert world.refresh() == stored("x")
+    assert [owner["uid"] for owner in world.others.copy["metadata"]["ownerReferences"]] == ["7"]
+    world.secrets["db-shop"] = stored("new", of="x"), True
+    assert world.refresh() == stored("new")
+
+
+def test_the_ca_certificate_is_added_and_outlasts_a_pod_that_lacks_it(world: World, tmp_path: Path) -> None:
+    world.refresh()
+    for authority in (b"first", b"second"):
+        (tmp_path / tls.CA_FILE).write_bytes(authority)
+        assert world.refresh()["ca.crt"] == authority
+    (tmp_path / tls.CA_FILE).unlink()
+    assert world.refresh()["ca.crt"] == b"second"
+
+
+def test_an_unchanged_copy_costs_one_request_a_minute_and_a_deleted_one_returns(world: World) -> None:
+    world.refresh()
+    world.refresh(CHECK_S - 1)
+    assert world.others.requests == []
+    world.refresh(1)
+    assert world.others.requests == [COPY]
+    world.others.copy = {}
+    assert world.refresh(CHECK_S) == stored("x")
+
+
+def test_the_copy_holds_the_login_that_a_rotation_has_chosen(world: World) -> None:
+    world.roles["twin"] = Role("db-twin", KEYS, twin_of="shop")
+    assert world.refresh()["password"] == b"x"
+    for user, password in (("twin", b"t"), ("shop", b"x"), ("twin", b"t")):
+        world.current = {"user": user.encode()}
+        assert world.refresh()["password"] == password
+        assert world.others.copy["metadata"]["annotations"]["kube-flask/login"] == user
+    del world.roles["twin"]
+    assert world.refresh()["password"] == b"x"
+
+
+def test_another_secret_stays_and_is_reported_until_the_setting_is_removed(world: World) -> None:
+    world.others.copy = {"metadata": {}, "data": {"password": "bWluZQ=="}}
+    assert world.refresh() == {"password": b"mine"}
+    [line] = world.copies.problems.lines
+    assert line.startswith("role shop: cannot update its Secret in web: another Secret named db-shop")
+    world.roles["shop"] = replace(SHOP, namespaces=())
+    world.refresh(CHECK_S)
+    assert (world.copies.problems.lines, world.others.requests) == ((), [])
+
+
+def test_a_missing_namespace_is_reported_and_an_api_server_that_is_down_is_not(world: World) -> None:
+    world.roles["shop"] = replace(SHOP, namespaces=("web", "more"))
+    world.others.error = ApiError("silent")
+    world.refresh()
+    assert (world.others.requests, world.copies.problems.lines) == ([COPY], ())
+    world.roles["shop"], world.others.error = SHOP, ApiError("403", answered=True, status=403)
+    world.refresh()
+    assert "403; check that the namespace exists" in world.copies.problems.lines[0]
+    world.others.error = None
+    assert (world.refresh(AGAIN_S), world.copies.problems.lines) == (stored("x"), ())
+
+
+def test_values_that_could_not_be_read_again_are_not_written(world: World) -> None:
+    world.refresh()
+    world.others.copy["data"]["password"] = base64.b64encode(b"from a later primary").decode()
+    world.secrets["db-shop"] = ApiError("500", answered=True)
+    assert world.refresh(CHECK_S)["password"] == b"from a later primary"
+
+
+@pytest.mark.parametrize(
+    ("metadata", "password", "expected"),
+    [
+        ({"annotations": {"kube-flask/copy-of": "pg/db-shop"}}, b"changed", True),
+        ({"annotations": {"kube-flask/copy-of": "other/db-shop"}, "labels": LABELS}, b"x", False),
+        ({"labels": LABELS}, b"x", True),
+        ({"labels": LABELS}, b"of another deployment", False),
+        ({"labels": LABELS, "ownerReferences": [{"kind": "ExternalSecret"}]}, b"x", False),
+        ({}, b"x", False),
+    ],
+)
+def test_only_our_copy_or_a_current_manual_one_is_written(
+    metadata: dict[str, Any], password: bytes, expected: bool
+) -> None:
+    assert may_write({"metadata": metadata, "data": {"password": "eA=="}}, "pg/db-shop", password) == expected
