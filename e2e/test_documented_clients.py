@@ -12,7 +12,7 @@ import yaml
 from chaos.deadlines import DEADLINES
 from chaos.targets.kind import KindTarget
 from cluster.settings import Settings
-from e2e.clients.declared import Declared, declared, namespace
+from e2e.clients.declared import Declared, declared
 from e2e.clients.programs import PAGE, PROGRAMS, Running
 from e2e.conftest import BUILD, Measured
 from e2e.support.kubectl import Kubectl, changed
@@ -26,8 +26,6 @@ pytestmark = pytest.mark.only_on("kind")
 HEADINGS = list(PAGE)
 EXAMPLES = HEADINGS[HEADINGS.index("Examples") + 1 : HEADINGS.index("When the primary is lost")]
 PSQL, *OTHERS = EXAMPLES
-APP_NAMESPACE = "web"
-"""The namespace of the manual's example application."""
 APPLICATIONS = {"shop": "Django", "blog": "Spring, and JDBC"}
 ROWS = 50
 """The number of rows to write before a fault, and again after it."""
@@ -67,15 +65,9 @@ def test_a_database_changes_nothing_else_in_the_cluster(databases: Declared) -> 
     assert changed(CHANGES.read_text()) == DATABASE
 
 
-def test_the_documented_commands_copy_the_secret_to_another_namespace(
-    databases: Declared, kubectl: Kubectl
-) -> None:
-    with namespace(kubectl, APP_NAMESPACE):
-        databases.run_blocks(MORE)
-        kubectl("annotate", "secret", "db-shop", "e2e/changed=since", "--overwrite")
-        databases.run_blocks(MORE)
-        copied = kubectl.get("secret", "db-shop", f"--namespace={APP_NAMESPACE}")["data"]
-        assert copied == kubectl.get("secret", "db-shop")["data"]
+def test_the_documented_command_opens_psql(databases: Declared) -> None:
+    [command] = MORE
+    assert "as shop" in databases.run_blocks([f"{command} -c \"SELECT 'as ' || current_user\""])
 
 
 def test_a_changed_password_takes_effect_without_drift_from_the_manifests(databases: Declared) -> None:

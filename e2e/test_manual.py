@@ -106,7 +106,7 @@ class Application:
     image: str
 
     def start(self) -> None:
-        """Copy the Secret and recreate the pod, because a running pod does not see changed variables."""
+        """Recreate the pod, because a running pod does not see changed variables."""
         shown = [block.text for block in sections(ROOT / CONNECT)[OWN] if "envFrom" in block.text]
         container = yaml.safe_load(shown[0])["containers"][0]
         container |= {"image": self.image, "command": ["sleep", "infinity"]}
@@ -116,7 +116,6 @@ class Application:
         )
         self.user.run(
             [
-                command_with(CONNECT, OWN, "get secret db-shop -o yaml"),
                 "kubectl -n web replace --force --grace-period=1 -f pod.json",
                 "kubectl -n web wait --for=condition=Ready pod/shop --timeout=60s",
             ]
@@ -181,6 +180,8 @@ def test_from_the_readme_to_the_removal(user: Newcomer, settings: Settings, meas
     probe = command_with(CONNECT, OWN, "exec -it") + " -c \"SELECT 'as ' || current_user\""
     user.run(["kubectl create namespace web"])
     user.follow(CONNECT, OWN, meant=DATABASE, applied=lambda: user.until(probe, "as shop", within=CREATED_S))
+    user.follow(CONNECT, "In another namespace")
+    user.run([command_with(CONNECT, OWN, "kube-flask synth"), APPLY])
     shop = Application(user, f"kube-flask/postgres:{builder.loaded_tags(settings)['postgres']}")
     shop.start()
     user.run([shop.psql_command("CREATE TABLE orders AS SELECT 'a lamp' AS item")])

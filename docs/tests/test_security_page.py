@@ -20,6 +20,8 @@ REPOSITORIES = (
 SETTINGS = {"own-keys": "backup.credentials"}
 """The page refers to a user-supplied Secret by the setting that names it."""
 ALL = "*"
+OF_A_ROTATION = re.compile(r"rotation|\w+-twin-password|other-\w+-token")
+"""The temporary keys, which the page describes below the table."""
 
 
 @pytest.fixture(scope="module")
@@ -47,7 +49,8 @@ def pods(objects: list[Doc]) -> list[tuple[str, Doc]]:
     specs = (doc.get("spec", {}) for doc in objects)
     specs = (spec["jobTemplate"]["spec"] if "jobTemplate" in spec else spec for spec in specs)
     found = (spec["template"] for spec in specs if "template" in spec)
-    return [(pod["metadata"]["labels"]["app.kubernetes.io/name"], pod["spec"]) for pod in found]
+    named = ((pod["metadata"]["labels"]["app.kubernetes.io/name"], pod["spec"]) for pod in found)
+    return [(name.removesuffix("-reader"), spec) for name, spec in named]
 
 
 def test_the_table_of_secrets_matches_the_mounts(objects: list[Doc]) -> None:
@@ -59,6 +62,7 @@ def test_the_table_of_secrets_matches_the_mounts(objects: list[Doc]) -> None:
         if (secret := source.get("secret"))
         for name in [secret.get("name") or secret["secretName"]]
         for item in secret.get("items", [{"key": ALL}])
+        if not OF_A_ROTATION.fullmatch(item["key"])
     }
     assert table("Secrets", 3) == mounted
     in_variables = {pod for pod, spec in pods(objects) if re.search("secretKeyRef|secretRef", str(spec))}
@@ -76,7 +80,7 @@ def test_the_table_of_permissions_matches_the_roles(objects: list[Doc]) -> None:
     bindings = [doc for doc in objects if doc["kind"] == "RoleBinding"]
     assert {binding["roleRef"]["kind"] for binding in bindings} == {"Role"}
     rights = {
-        (subject["name"], verb, resource, re.sub("-[0-9a-f]{10}$", "-HASH", name))
+        (subject["name"], verb, resource, re.sub(r"-\d$", "-N", re.sub("-[0-9a-f]{10}$", "-HASH", name)))
         for binding, role in product(bindings, roles)
         if binding["roleRef"]["name"] == role["metadata"]["name"]
         for subject, rule in product(binding["subjects"], role["rules"])
@@ -84,6 +88,6 @@ def test_the_table_of_permissions_matches_the_roles(objects: list[Doc]) -> None:
             rule["verbs"], rule["resources"], rule.get("resourceNames", [ALL])
         )
     }
-    documented = table("Rights in Kubernetes", 5)
-    assert {row[:2] for row in documented} == set(users)
-    assert {(row[0], *row[2:]) for row in documented} == rights
+    documented = table("Rights in Kubernetes", 4)
+    assert {(row[0], row[0]) for row in documented} == set(users)
+    assert documented == rights
