@@ -6,10 +6,10 @@ from collections.abc import Mapping
 
 from cdk8s_plus_33 import k8s
 
+from synth.settings.patch_rules import UID
+
 __all__ = ["CONTAINER_SECURITY_CONTEXT", "UID", "pod_security_context"]
 
-UID = 999
-"""The user and group of every container: `postgres` in the images, never root."""
 CONTAINER_SECURITY_CONTEXT = k8s.SecurityContext(
     allow_privilege_escalation=False,
     capabilities=k8s.Capabilities(drop=["ALL"]),

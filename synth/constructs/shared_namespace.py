@@ -7,6 +7,8 @@ from constructs import Construct
 
 from synth.constructs.api_objects import api_objects_below
 from synth.constructs.parts import fit_to_chart
+from synth.settings.prune_protection import NO_PRUNING, SYNC_OPTIONS, harmful, is_protected, protected
+from synth.settings.sources import to_stderr
 
 __all__ = ["share_namespace"]
 
@@ -30,8 +32,20 @@ def share_namespace(owner: Construct, namespace: ApiObject) -> ApiObject:
             # The chart's labels yield to kube-flask's, by which the admission policies select the Namespace.
             if present.get(field, {}).get(key) in (None, chart.labels.get(key)):
                 add(key, value)
+    if is_protected(annotations := metadata.get("annotations", {})):
+        _protect(shared, present.get("annotations", {}), annotations[SYNC_OPTIONS])
     owner.node.add_dependency(shared)
     return shared
+
+
+def _protect(namespace: ApiObject, present: dict[str, str], options: str) -> None:
+    """Add the protection from pruning to a Namespace that may have the same annotations with other values."""
+    merged = protected({SYNC_OPTIONS: f"{present.get(SYNC_OPTIONS, '')},{options}"})
+    for key in NO_PRUNING:
+        namespace.metadata.add_annotation(key, merged[key])
+    for key in harmful(present):
+        outcome = "it is overruled" if key in NO_PRUNING else "remove it"
+        to_stderr(f"{namespace.node.path}: {key} would let a GitOps tool delete all data; {outcome}")
 
 
 def _find(chart: Chart, name: str) -> ApiObject | None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 
 from synth.settings.backup import Backup, is_amazon
@@ -15,6 +16,19 @@ __all__ = ["backup_notes"]
 
 TRIAL_SIZES = (PRESETS["kind"]["backup"]["size"], Storage.size)
 """The sizes of the backup and data volumes in the preset `kind`, whose volumes do not enforce their size."""
+IDENTITIES = {
+    "s3": (
+        "eks.amazonaws.com/role-arn",
+        r"arn:aws[-a-z]*:iam::[0-9]{12}:role/\S+",
+        "arn:aws:iam::111122223333:role/NAME",
+    ),
+    "gcs": (
+        "iam.gke.io/gcp-service-account",
+        r"\S+@\S+\.gserviceaccount\.com",
+        "NAME@PROJECT.iam.gserviceaccount.com",
+    ),
+}
+"""By kind, the annotation that the cloud reads, with the pattern of its value and an example."""
 
 
 def backup_notes(settings: Settings) -> list[str]:
@@ -62,6 +76,12 @@ def _identity(backup: Backup) -> Iterator[str]:
     """Warn about workload identity that is unused, or needed and not set up."""
     if backup.identity and backup.kind in ("volume", "azure"):
         yield f"backup.identity has no effect on backups while backup.kind is {backup.kind}"
+    if backup.identity and backup.kind in IDENTITIES:
+        key, pattern, example = IDENTITIES[backup.kind]
+        if key not in backup.identity:
+            yield f"backup.identity lacks the key {key}, which kind {backup.kind} needs; write {{{key}: {example}}}"
+        elif not re.fullmatch(pattern, backup.identity[key]):
+            yield f"backup.identity has {backup.identity[key][:200]!r} for {key}; write a value such as {example}"
     if backup.kind != "s3" or backup.credentials:
         return
     if not is_amazon(backup.endpoint):

@@ -13,6 +13,7 @@ from typing import Any
 import yaml
 
 from synth.settings import Pgpool, Settings, SettingsError, derive
+from synth.settings.architecture_notes import architecture_notes
 from synth.settings.backup_notes import backup_notes
 from synth.settings.combinations import check_demo_login, ineffective, without_unusable_preset_values
 from synth.settings.config_size import check_config_size
@@ -25,10 +26,12 @@ from synth.settings.dotted_names import (
     settings_of,
     type_of,
 )
+from synth.settings.exposure_notes import exposure_notes
 from synth.settings.files import parse_yaml, read, without_spelling
 from synth.settings.hints import why_foreign
 from synth.settings.implied_defaults import with_implied_defaults
 from synth.settings.input_limits import within_limits
+from synth.settings.patch_notes import patch_notes
 from synth.settings.presets import PRESETS
 from synth.settings.sizing_notes import sizing_notes
 from synth.settings.sources import (
@@ -110,9 +113,15 @@ def _combine(
     try:
         check_demo_login(settings)
         check_config_size(settings)
+        risks = [*exposure_notes(settings, given), *patch_notes(settings), *architecture_notes(settings)]
     except SettingsError as error:
         raise _usage_error(error, given) from None
-    for line in (*ineffective(settings, written), *backup_notes(settings), *sizing_notes(settings, given)):
+    for line in (
+        *ineffective(settings, written),
+        *backup_notes(settings),
+        *sizing_notes(settings, given),
+        *risks,
+    ):
         say(line)
     return settings
 

@@ -19,7 +19,7 @@ from synth.settings.monitoring import EXPORTER, Monitoring
 from synth.settings.move import Move, MoveSetting
 from synth.settings.network import Network
 from synth.settings.parameter_values import known
-from synth.settings.patches import Patches
+from synth.settings.patches import Patches, entries, pod_patch, value_at
 from synth.settings.pgpool import Pgpool
 from synth.settings.pods import Pods, Resources, Toleration
 from synth.settings.postgres import Postgres, Readers, Storage
@@ -74,8 +74,7 @@ class Settings:
     """The namespace of all objects."""
     cluster_scoped: Flag = True
     """If false, the Namespace and the admission policies are omitted, for users without cluster-wide permissions.
-    The namespace must then exist, and nothing blocks changes that lose data, such as deleting the namespace;
-    docs/how-to/delivery.md lists them.
+    The namespace must then exist, and nothing blocks its deletion; see docs/how-to/delivery.md.
     """
     cluster: Annotated[str, label("the database cluster")] = "kube-flask"
     """Name of the database cluster in repmgr and the agents."""
@@ -119,14 +118,11 @@ class Settings:
             optional=True,
         ),
     ] = ""
-    """A prefix for the names of all objects, so that a namespace can hold several deployments: with `shop`, clients
-    connect to `shop-pgpool-rw`. It cannot be changed later, because another name is a new, empty deployment.
+    """A prefix for all objects, as in `shop-pgpool-rw`, so that a namespace can hold several deployments.
+    Another name is a new, empty deployment.
     """
     patches: Patches = field(default_factory=dict)
-    """Changes to the generated objects by `Kind/name`, for environment variables, volumes, sidecars, affinity and
-    labels: `{Deployment/pgpool: {spec: ...}}`. Names have no prefix, and `"*"` adds labels and annotations to every
-    object. See docs/how-to/patches.md.
-    """
+    """Changes to the generated objects by `Kind/name`, such as variables and sidecars; see docs/how-to/patches.md."""
     min_zones: Annotated[int, IntRange(1, 3)] = 1
     """The fewest zones that the voting instances must use, even if one must stay Pending until an autoscaler adds a
     node; 3 survives the failure of any zone. Volumes cannot move between zones, so raise it on a running cluster only
@@ -157,22 +153,57 @@ class Settings:
         )
         need = derive.pgpool_memory_mb(self.num_init_children)
         self._check_memory_limit("pgpool", self.pgpool.resources, need, f"{self.num_init_children} clients")
+        self._check_connections_for_todo()
         self._check_parameters(self.postgres.parameters)
+        self._check_io_method()
         self._check_pgbouncer()
         self._check_todo()
 
+    @property
+    def _todo_connections(self) -> int:
+        todo = self.todo
+        return derive.app_connections(todo.replicas, todo.workers, todo.pool_size) if todo.enabled else 0
+
+    def _check_connections_for_todo(self) -> None:
+        """Require a `max_connections` that does not shrink the poolers below what the demo application needs."""
+        need, pools = self._todo_connections, self.pgpool.replicas
+        if not self.num_init_children < need <= self.wanted_children:
+            return
+        extra = sum(parameters.extra_reserved(self.postgres.parameters).values())
+        enough = derive.max_connections(self.postgres.nodes, pools, self.wanted_children)
+        least = next((one for one in range(enough) if derive.children_within(one, pools) >= need), enough)
+        alone = derive.max_connections(self.postgres.nodes, pools, MIN_CHILDREN)
+        raise SettingsError(
+            "postgres.parameters.max_connections",
+            f"is {self.connection_limit}; kube-flask needs {alone + extra}, for its poolers, agents and backups, and "
+            f"{least + extra} with the demo application; raise it, or set todo.enabled: false",
+        )
+
     def _check_todo(self) -> None:
-        is_lowered = self.num_init_children < self.wanted_children
-        limit = "postgres.parameters.max_connections" if is_lowered else "pgpool.clients_per_s"
-        need = self.todo.enabled and derive.app_connections(
-            self.todo.replicas, self.todo.workers, self.todo.pool_size
-        )
-        require(
-            need <= self.num_init_children,
-            "todo.pool_size",
-            f"is {self.todo.pool_size}, so the application can open {need} connections, but one pooler pod "
-            f"accepts only {self.num_init_children}; lower it, or raise {limit}",
-        )
+        todo, need, has = self.todo, self._todo_connections, self.num_init_children
+        changed = [
+            one for one in ("pool_size", "workers", "replicas") if getattr(todo, one) > getattr(Todo, one)
+        ]
+        why = f"the application can open {need} connections, but one pooler pod accepts only {has}"
+        for name in changed:
+            fix = "lower it, or raise pgpool.clients_per_s"
+            require(need <= has, f"todo.{name}", f"is {getattr(todo, name)}, so {why}; {fix}")
+        why = f"is {self.pgpool.clients_per_s}, too low for the demo: {why}; raise it, or set todo.enabled: false"
+        require(need <= has, "pgpool.clients_per_s", why)
+
+    def _check_io_method(self) -> None:
+        """Refuse io_uring, unless patches give all instances another seccomp profile."""
+        if parameters.normalized(self.postgres.parameters).get("io_method", "").lower() != "io_uring":
+            return
+        for name in ("postgres", "postgres-reader") if self.postgres.readers else ("postgres",):
+            containers = entries(pod_patch(self.patches.get(f"StatefulSet/{name}", {})), "containers")
+            main = next((one for one in containers if one.get("name") == "postgres"), None)
+            require(
+                value_at(main, "securityContext", "seccompProfile", "type") in ("Localhost", "Unconfined"),
+                "postgres.parameters.io_method",
+                "is io_uring, which the pods' seccomp profile RuntimeDefault blocks, so PostgreSQL would not start; "
+                "write worker",
+            )
 
     def _check_extensions(self) -> None:
         values = parameters.normalized(self.postgres.parameters)

@@ -15,7 +15,15 @@ from synth.settings.value_types import Text, group, name, require
 __all__ = ["Move", "MoveSetting"]
 
 EXAMPLE = '"host=old-postgresql.web.svc.cluster.local user=postgres"'
-OWN_SERVICES = ("postgres", "postgres-reader", "pgpool", "pgpool-ro", "pgpool-external")
+OWN_SERVICES = (
+    "postgres",
+    "postgres-reader",
+    "pgpool",
+    "pgpool-rw",
+    "pgpool-ro",
+    "pgpool-peers",
+    "pgpool-external",
+)
 HOST = r"[A-Za-z0-9:]([-A-Za-z0-9_.:]{0,252})"
 KEYWORDS = {
     "host": (re.compile(rf"{HOST}(,{HOST})*"), "host names or IP addresses, separated by commas"),

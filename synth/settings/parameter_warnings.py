@@ -30,6 +30,7 @@ LIMITED_BY = {
     "min_wal_size": ("max_wal_size", 512),
 }
 """Parameters that PostgreSQL silently caps at another one, with that one's name and default."""
+MAX_STACK_KB = 8192 - 512
 PER_OPERATION = ("work_mem", "maintenance_work_mem", "autovacuum_work_mem", "logical_decoding_work_mem")
 
 
@@ -86,6 +87,11 @@ def _of_features(settings: Settings, values: Mapping[str, str]) -> Iterator[tupl
         yield (
             "ssl",
             "is off, so connections to PostgreSQL are not encrypted despite tls.mode: prefer; remove it",
+        )
+    if parameters.integer_value(values, "max_stack_depth") > MAX_STACK_KB:
+        yield (
+            "max_stack_depth",
+            "exceeds the usual stack of 8MB less a margin, so PostgreSQL may not start; write 7MB",
         )
     if is_set("track_counts", on=False):
         yield "track_counts", "is off, which also stops autovacuum; remove it"

@@ -7,13 +7,17 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from fnmatch import fnmatchcase
 from typing import Any
 
-from synth.settings.patches import ALL, merge, merge_key
+from synth.settings.patches import ALL, merge, merge_key, value_at
 from synth.settings.pods import LABEL_VALUE
+from synth.settings.prune_protection import is_protected, protected
+from synth.settings.quantity import QUANTITY, exact
 from synth.settings.value_types import LABEL, SettingsError, require
 
-__all__ = ["patched", "require_matched"]
+__all__ = ["UID", "patched", "require_matched"]
 
 Doc = dict[str, Any]
+UID = 999
+"""The user and group of every container: `postgres` in the images, never root."""
 NEEDED = "kube-flask depends on it; remove it from the patch"
 ONLY_ADD = "kube-flask depends on the generated entries; a patch may only add others"
 REPEAT = "a patch replaces this list, so repeat the generated entries beside yours"
@@ -38,7 +42,6 @@ OBJECT = {
 }
 CONTAINER = {
     **dict.fromkeys(("image", "imagePullPolicy"), "use the settings under `images`"),
-    "resources": "use the component's `resources` setting, from which other values are derived",
     **dict.fromkeys(("command", "args", "*Probe", "lifecycle", "restartPolicy"), NEEDED),
     **dict.fromkeys(("env *", "ports *", "volumeMounts *"), ONLY_ADD),
 }
@@ -54,14 +57,15 @@ POD = {
     ),
     **dict.fromkeys(("spec serviceAccount*", "spec automountServiceAccountToken", "spec dnsPolicy"), NEEDED),
     **dict.fromkeys(("spec restartPolicy", "spec nodeName", "spec enableServiceLinks"), NEEDED),
-    "spec terminationGracePeriodSeconds": "a clean shutdown depends on it; see postgres.termination_grace_s",
+    "spec terminationGracePeriodSeconds": NEEDED,
     "spec volumes *": ONLY_ADD,
     "spec topologySpreadConstraints *": "use the setting `zones`, or add a constraint with another topologyKey",
     "spec affinity pod*Affinity * *": REPEAT,
 }
 WORKLOAD = {
-    "spec replicas": "use postgres.nodes, postgres.readers, pgpool.replicas or todo.replicas",
-    "spec volumeClaimTemplates": "use the settings under `storage`",
+    "spec replicas": NEEDED,
+    "spec volumeClaimTemplates": "the settings under `storage` and backup.size give the class and the sizes; labels "
+    "and annotations on claims are not supported, because the template is immutable: use `kubectl label pvc`",
     **dict.fromkeys(
         ("spec selector", "spec serviceName", "spec ordinals", "spec podManagementPolicy"), NEEDED
     ),
@@ -86,6 +90,29 @@ PROTECTED = {
     "PrometheusRule": {},
 }
 """The kinds whose content can be patched. Other kinds accept only metadata."""
+INSTEAD = {
+    "PodDisruptionBudget": "it follows the number of pods; add no second one, which makes every eviction fail",
+    "NetworkPolicy": "use the settings under `network`, or add a policy of your own",
+    "ConfigMap": "use the settings, such as postgres.parameters",
+    **dict.fromkeys(("Role", "RoleBinding"), "add a Role and a RoleBinding of your own"),
+}
+"""What to do instead of patching the content of one of the other kinds."""
+
+
+def _own_settings(group: str, replicas: str) -> dict[str, str]:
+    advice = f"use the `resources` setting under `{group}`, from which other values are derived"
+    containers = (f"spec template spec {part} * resources" for part in ("containers", "initContainers"))
+    return {"spec replicas": f"use {replicas}", **dict.fromkeys(containers, advice)}
+
+
+GRACE = {"spec template spec terminationGracePeriodSeconds": "use postgres.termination_grace_s"}
+OWN_SETTINGS = {
+    "StatefulSet/postgres": _own_settings("postgres", "postgres.nodes") | GRACE,
+    "StatefulSet/postgres-reader": _own_settings("readers", "postgres.readers") | GRACE,
+    "Deployment/pgpool": _own_settings("pgpool", "pgpool.replicas"),
+    "Deployment/todo": _own_settings("todo", "todo.replicas"),
+}
+"""The paths that have a setting. The other workloads have no `resources` setting, so a patch may change theirs."""
 
 
 def patched(doc: Doc, key: str, patch: Mapping[str, Any]) -> Doc:
@@ -96,16 +123,17 @@ def patched(doc: Doc, key: str, patch: Mapping[str, Any]) -> Doc:
         others += [name for name in patch.get("metadata") or () if name not in ("labels", "annotations")]
         require(not others, where, "accepts only metadata.labels and metadata.annotations; name one object")
     result: Doc = merge(doc, patch, where)
-    rules = OBJECT | PROTECTED.get(kind, {})
+    rules = OBJECT | PROTECTED.get(kind, {}) | OWN_SETTINGS.get(key, {})
     if kind not in PROTECTED:
-        advice = (
-            f"only the metadata of a {kind} can be patched; use the settings, or add an object of your own"
-        )
+        advice = f"only the metadata of a {kind} can be patched; {INSTEAD.get(kind, NEEDED)}"
         rules |= {name: advice for name in patch if name not in ("metadata", *OBJECT)}
     for path, advice in rules.items():
         for changed in _changes(doc, result, path.split(" "), where):
             raise SettingsError(changed, f"cannot be patched: {advice}")
     _check_metadata(result["metadata"], f"{where}.metadata")
+    if kind == "Namespace" and is_protected(doc["metadata"].get("annotations", {})):
+        annotations = protected(result["metadata"].get("annotations", {}))
+        result["metadata"] = result["metadata"] | {"annotations": annotations}
     if key != ALL and (found := _template(result)):
         path, template = found
         _check_metadata(template["metadata"], f"{where}.{path}.metadata")
@@ -173,6 +201,28 @@ def _complete_pod(pod: Doc, before: Doc, path: str, *, is_job: bool) -> None:
                 require(not is_job or part != "containers", place, why)
                 container.setdefault("securityContext", before["containers"][0]["securityContext"])
             _check_mounts(container, sorted(volumes | claims), place)
+            _check_resources(container, place)
+    _check_user(pod, path)
+
+
+def _check_user(pod: Doc, path: str) -> None:
+    main = pod["containers"][0]
+    users = (value_at(one, "securityContext", "runAsUser") for one in (main, pod))
+    user = next((one for one in users if one is not None), UID)
+    require(
+        user == UID or main["name"] not in ("postgres", "restore-test"),
+        f"{path}.containers[{main['name']}].securityContext.runAsUser",
+        f"is {user}, but the image knows PostgreSQL's user only as {UID}; remove it",
+    )
+
+
+def _check_resources(container: Doc, path: str) -> None:
+    """Refuse a request above its limit. The patch may have only one of them, and the other is then generated."""
+    for name, request in (value_at(container, "resources", "requests") or {}).items():
+        limit = value_at(container, "resources", "limits", name)
+        sizes = [exact(one, name) for one in map(str, (request, limit)) if QUANTITY.fullmatch(one)]
+        why = f"is {request}, above the limit of {limit}; set limits.{name} too"
+        require(sizes == sorted(sizes), f"{path}.resources.requests.{name}", why)
 
 
 def _check_mounts(container: Doc, volumes: Sequence[str], path: str) -> None:

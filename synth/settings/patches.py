@@ -11,7 +11,7 @@ from pydantic import AfterValidator, BeforeValidator
 
 from synth.settings.value_types import SettingsError, Text, require
 
-__all__ = ["ALL", "DELETE", "Patches", "merge", "merge_key"]
+__all__ = ["ALL", "DELETE", "Patches", "entries", "merge", "merge_key", "pod_patch", "value_at"]
 
 ALL = "*"
 """The key of the patch that adds labels and annotations to every object."""
@@ -72,6 +72,25 @@ def _not_a_job(key: str) -> str:
 Key = Annotated[str, Text(KEY, 'Kind/name, such as Deployment/pgpool, or "*"'), AfterValidator(_not_a_job)]
 Patches = dict[Key, Annotated[dict[str, Any], BeforeValidator(_patch)]]
 """Partial objects by `Kind/name`. The names are those without the prefix `name`."""
+
+
+def value_at(value: Any, *steps: str) -> Any:
+    """Return the value at a path of keys, or None if a step is missing or not a map."""
+    for step in steps:
+        value = value.get(step) if isinstance(value, Mapping) else None
+    return value
+
+
+def entries(value: Any, name: str) -> list[Mapping[str, Any]]:
+    """Return the maps in the list `value[name]`, whatever types an unchecked patch has."""
+    found = value_at(value, name)
+    return [one for one in found if isinstance(one, Mapping)] if isinstance(found, list) else []
+
+
+def pod_patch(patch: Mapping[str, Any]) -> Mapping[str, Any]:
+    """Return the part of a workload's patch that changes the spec of its pods."""
+    pod = value_at(value_at(patch, "spec", "jobTemplate") or patch, "spec", "template", "spec")
+    return pod if isinstance(pod, Mapping) else {}
 
 
 def merge_key(path: str, entries: list[Any]) -> str:

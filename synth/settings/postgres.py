@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import re
 from dataclasses import field
-from typing import Annotated, Literal
+from typing import Annotated, Any, Literal
 
-from pydantic import Strict
+from pydantic import BeforeValidator, Strict
 
 from synth.settings import parameters, versions
 from synth.settings.pods import Pods, Resources
@@ -32,6 +32,13 @@ MIN_STORAGE = "3Gi"
 """The smallest volume: a clone next to the old data, 1 GB of WAL retained by a replication slot, 0.5 GB of WAL
 between checkpoints, and the space that the agent reserves for a full disk.
 """
+
+
+def _rule_lines(value: Any) -> Any:
+    """Accept the text of a pg_hba.conf, as Helm charts take it, and return its rules."""
+    if not isinstance(value, str):
+        return value
+    return [line.strip() for line in value.splitlines() if line.partition("#")[0].strip()]
 
 
 @group
@@ -95,8 +102,8 @@ class Postgres:
     """Whether `shared_buffers` is derived too, with `shared_buffers_mb` as its minimum.
     If not set, it is true when you set `resources.memory` but not `shared_buffers_mb`.
     """
-    pg_hba: tuple[Annotated[str, Strict()], ...] = ()
-    """Rules for `pg_hba.conf`, such as `host all postgres all reject`. They take effect within seconds.
+    pg_hba: Annotated[tuple[Annotated[str, Strict()], ...], BeforeValidator(_rule_lines)] = ()
+    """Rules for `pg_hba.conf` as a list or a text block: `[host all postgres all reject]`. They apply within seconds.
     PostgreSQL sees a pooler's address instead of its client's; see docs/reference/postgresql.md.
     """
     query_memory_mb: Annotated[int | None, IntRange(0, 1 << 24, "MB")] = None

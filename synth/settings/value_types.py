@@ -103,7 +103,9 @@ def _settings_error(failure: ValidationError) -> SettingsError:
     if wanted == "string" and (read := _read_as(value)):
         return SettingsError(setting, f"{read}; put it in quotes")
     if wanted == "tuple" and isinstance(value, str):
-        return SettingsError(setting, f"is {value!r}; write a list: [{value}]")
+        if len(value.strip().splitlines()) > 1:
+            return SettingsError(setting, "is a text block; write a list with one entry for each line")
+        return SettingsError(setting, f"is {value!r}; write a list: [{value.strip()}]")
     if wanted == "dict" and setting in ("databases", "roles") and isinstance(value, list):
         names = [one if isinstance(one, str) else "NAME" for one in value] or ["NAME"]
         return SettingsError(setting, f"is a list; write {{{', '.join(f'{one}: {{}}' for one in names)}}}")

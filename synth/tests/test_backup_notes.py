@@ -11,7 +11,7 @@ from synth.settings.load import UsageError, load
 VOLUME = "backup.kind=volume"
 S3 = ["backup.kind=s3", "backup.bucket=acme-db"]
 AWS = [*S3, "backup.endpoint=s3.amazonaws.com"]
-IDENTITY = "backup.identity.example.org/role=db"
+IDENTITY = "backup.identity.eks.amazonaws.com/role-arn=arn:aws:iam::111122223333:role/db"
 COPY = [VOLUME, "backup.namespace=kube-flask"]
 RESTORE = "restore.lineage=20261218-210405-3f9c"
 
@@ -56,6 +56,9 @@ def test_a_chosen_kind_overrides_the_settings_that_it_does_not_use(preset, sets,
         ([VOLUME, IDENTITY], "backup.identity has no effect on backups"),
         ([*S3, "backup.endpoint=minio:9000"], "backup.credentials is missing"),
         (AWS, "backup.credentials and backup.identity are both missing"),
+        ([*AWS, "backup.identity.role=db"], "backup.identity lacks the key eks.amazonaws.com/role-arn"),
+        ([*AWS, IDENTITY.replace("role/", "user/")], "backup.identity has 'arn:"),
+        (["backup.kind=gcs", "backup.bucket=acme-db", IDENTITY], "backup.identity lacks the key iam.gke.io/"),
         (["tls.secret=own", "tls.names=db.example.org"], "tls.names has no effect"),
         (["tls.secret=own", "tls.authority=2"], "tls.authority has no effect"),
         (["tls.mode=disable", "tls.valid_min=600"], "tls.valid_min has no effect"),

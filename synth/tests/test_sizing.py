@@ -172,7 +172,7 @@ CRON = ("postgres.packages=postgresql-17-cron", "databases.shop.extensions=pg_cr
         (CRON, "add it to postgres.parameters.shared_preload_libraries"),
         ([*CRON, f"{P}shared_preload_libraries=pg_cron"], "cron.database_name to shop"),
         ([f"{P}ssl=off", "tls.mode=require"], "nothing could connect"),
-        ([f"{P}max_connections=183"], "todo.pool_size .* or raise postgres.parameters.max_connections"),
+        ([f"{P}max_connections=183"], "max_connections is 183; .* 184 with the demo .* todo.enabled: false"),
     ],
 )
 def test_a_setting_that_cannot_work_is_refused(sets: list[str], message: str) -> None:

@@ -19,32 +19,23 @@ from constructs import Construct
 
 from synth.constructs.admission.policy import add_policy, cluster_metadata, rule
 from synth.settings import Settings
+from synth.settings.prune_protection import NO_PRUNING, is_copy
 
 __all__ = ["add_namespace_deletion_policy", "prune_protection_annotations"]
 
 NAME = "keeps-data"
 ANNOTATION, DELETE = "kube-flask/volumes", "delete"
 """The annotation, and its value, that allow deleting the Namespace."""
-NO_PRUNING = {
-    "argocd.argoproj.io/sync-options": "Prune=false,Delete=false",
-    "kustomize.toolkit.fluxcd.io/prune": "disabled",
-}
-"""Annotations that keep Argo CD and Flux from pruning the Namespace, since they may delete the policy first."""
-
-
-def _is_copy(settings: Settings) -> bool:
-    """Return whether this deployment is a disposable copy, restored from another deployment's backup volume."""
-    return bool(settings.backup.namespace)
 
 
 def prune_protection_annotations(settings: Settings) -> dict[str, str]:
     """Return the annotations that protect the Namespace from pruning, unless a restored copy has it to itself."""
-    return {} if _is_copy(settings) and not settings.name else NO_PRUNING
+    return {} if is_copy(settings) and not settings.name else NO_PRUNING
 
 
 def add_namespace_deletion_policy(chart: Construct, settings: Settings) -> None:
     """Add both guards, unless the deployment is a restored copy."""
-    if _is_copy(settings):
+    if is_copy(settings):
         return
     # kubectl deletes in file order, so the webhook configuration must come while the policy still exists.
     webhook = _add_webhook(chart, settings)
