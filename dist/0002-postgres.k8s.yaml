@@ -320,11 +320,11 @@ metadata:
     kube-flask/platform: kube-flask/kube-flask
     kube-flask/tls: prefer/kube-flask-tls
   labels:
-    app.kubernetes.io/name: postgres
-    app.kubernetes.io/part-of: kube-flask
     app.kubernetes.io/component: postgres
     app.kubernetes.io/instance: kube-flask
     app.kubernetes.io/managed-by: kube-flask
+    app.kubernetes.io/name: postgres
+    app.kubernetes.io/part-of: kube-flask
     app.kubernetes.io/version: 0.14.0
     kube-flask/nodes: "3"
     kube-flask/resizable: "true"

@@ -5,17 +5,22 @@ The constructs are imported on first use, because importing cdk8s starts Node.js
 
 from typing import TYPE_CHECKING
 
-__all__ = ["PostgresCluster", "TodoApp", "UsageError"]
+__all__ = ["PostgresCluster", "SettingsDict", "TodoApp", "UsageError"]
 
 if TYPE_CHECKING:
     from synth.constructs.postgres_cluster import PostgresCluster
     from synth.constructs.todo_app import TodoApp
     from synth.settings.load import UsageError
+    from synth.settings.typed_dicts import SettingsDict
 else:
 
     def __getattr__(name: str) -> type:
         if name not in __all__:
             raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+        if name == "SettingsDict":
+            from synth.settings.typed_dicts import SettingsDict
+
+            return SettingsDict
         from synth.toolchain import prepare
 
         prepare()

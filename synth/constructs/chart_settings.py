@@ -5,16 +5,20 @@ from __future__ import annotations
 import os
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Any, TypeAlias
+from typing import TypeAlias
 
 from synth.settings import Settings
 from synth.settings.files import read
 from synth.settings.load import UsageError, from_mapping, load
+from synth.settings.typed_dicts import SettingsDict
 
 __all__ = ["SettingsSource", "settings_for_chart"]
 
-SettingsSource: TypeAlias = Mapping[str, Any] | str | os.PathLike[str] | Settings
-"""The content of a settings file as a mapping, the path of such a file, or settings that are already loaded."""
+SettingsSource: TypeAlias = SettingsDict | str | os.PathLike[str] | Settings
+"""The content of a settings file as a mapping, the path of such a file, or settings that are already loaded.
+
+Any mapping works at run time. The type leaves out Mapping, with which a misspelt key would pass type checking.
+"""
 
 
 def settings_for_chart(source: SettingsSource, namespace: str | None) -> Settings:

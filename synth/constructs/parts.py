@@ -72,11 +72,8 @@ def as_usage_error() -> Iterator[None]:
 
 
 def fit_to_chart(objects: list[ApiObject], chart: Chart) -> None:
-    """Correct what the objects inherit from their chart: a namespace only where it applies, and labels everywhere."""
-    namespace, labels = chart.namespace, chart.labels
+    """Remove the namespace that cluster-scoped objects inherit from their chart."""
+    namespace = chart.namespace
     for one in objects:
         if namespace and one.kind in CLUSTER_SCOPED:
             one.add_json_patch(JsonPatch.remove("/metadata/namespace"))
-        # Some objects get their metadata from a JSON patch, which replaces the labels that they have inherited.
-        if labels and labels.keys() - (own := one.to_json()["metadata"].get("labels", {})).keys():
-            one.add_json_patch(JsonPatch.add("/metadata/labels", {**labels, **own}))

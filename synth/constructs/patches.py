@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from typing import Any
 
 from cdk8s import ApiObject, JsonPatch
@@ -30,9 +30,21 @@ def apply_patches(scope: Construct, settings: Settings) -> set[str]:
         changed = {part: value for part, value in doc.items() if value != before.get(part)}
         if type(one) is not ApiObject:
             changed = as_props(doc["kind"], changed)
+        if "metadata" in changed:
+            one.add_json_patch(*_edits(before["metadata"], changed.pop("metadata"), "/metadata"))
         for part, value in changed.items():
             one.add_json_patch(JsonPatch.add(f"/{part}", value))
     return matched
+
+
+def _edits(before: Mapping[str, Any], after: Mapping[str, Any], path: str) -> Iterator[JsonPatch]:
+    """Yield a JSON patch for each changed key, which leaves in place what a cdk8s app adds to the metadata later."""
+    for name in {**before, **after}:
+        old, new, place = before.get(name), after.get(name), f"{path}/{name.replace('/', '~1')}"
+        if isinstance(old, Mapping) and isinstance(new, Mapping):
+            yield from _edits(old, new, place)
+        elif old != new:
+            yield JsonPatch.remove(place) if new is None else JsonPatch.add(place, new)
 
 
 def patch_keys(scope: Construct, settings: Settings) -> list[str]:

@@ -54,7 +54,8 @@ class PostgresCluster(PartsConstruct):
         loaded = settings_for_chart({} if settings is None else settings, chart.namespace)
         if isinstance(app, App):
             refuse_unusable(loaded, Path(app.outdir), "the app's outdir")
-        _refuse_same_name(chart, loaded)
+        _check_same_name(chart, loaded)
+        self._warns_of_namespace = not chart.namespace
         super().__init__(scope, id, loaded, PARTS)
         self._refuse_unmatched_patches()
         self._secrets: dict[str, ISecret] = {}
@@ -64,6 +65,8 @@ class PostgresCluster(PartsConstruct):
         if loaded is not settings:
             # Code that loads the settings itself also reports the warnings, as `kube-flask synth` does.
             check_objects([one.to_json() for one in self.api_objects if one.kind == "ConfigMap"], to_stderr)
+            if loaded.namespace == Settings.namespace:
+                self._warn_of_namespace()
 
     @property
     def host(self) -> str:
@@ -130,8 +133,18 @@ class PostgresCluster(PartsConstruct):
                     f"{self.node.path}: the role {role!r} has no Secret; declare it in the setting `databases` or "
                     f"`roles` (roles with a Secret: {', '.join(self.roles) or 'none'})"
                 )
+            self._warn_of_namespace()
             self._secrets[role] = Secret.from_secret_name(self, f"role-{role}", self._secret_name(role))
         return self._secrets[role]
+
+    def _warn_of_namespace(self) -> None:
+        """Warn once if the chart's other objects may end up in a namespace without the roles' Secrets."""
+        if self._warns_of_namespace:
+            self._warns_of_namespace = False
+            to_stderr(
+                f"{self.node.path}: the chart has no namespace, so the database and its Secrets are in "
+                f"{self.namespace}, but your objects may not be; give the Chart a namespace"
+            )
 
     def _refuse_unmatched_patches(self) -> None:
         """Refuse a patch that matches no object of this construct, and none that a TodoApp would have."""
@@ -149,13 +162,17 @@ class PostgresCluster(PartsConstruct):
         return self.settings.named(role_secrets.secret_name(role))
 
 
-def _refuse_same_name(chart: Chart, settings: Settings) -> None:
-    """Refuse a second cluster whose objects would overwrite those of an earlier one in the chart."""
-    others = (one for one in chart.node.find_all() if isinstance(one, PostgresCluster))
+def _check_same_name(chart: Chart, settings: Settings) -> None:
+    """Refuse a second cluster whose objects would overwrite those of an earlier one in the chart.
+
+    One in another chart gives only a warning, because that chart may be for another Kubernetes cluster.
+    """
+    others = (one for one in chart.node.root.node.find_all() if isinstance(one, PostgresCluster))
     for other in others:
-        is_same = (other.namespace, other.settings.name) == (settings.namespace, settings.name)
-        if is_same and Chart.of(other) is chart:
-            raise UsageError(
-                f"settings: name is {settings.name!r}, as for {other.node.path} in the same namespace; "
-                "give each PostgresCluster its own name"
+        if (other.namespace, other.settings.name) == (settings.namespace, settings.name):
+            same = f"settings: name is {settings.name!r}, as for {other.node.path} in the same namespace"
+            if Chart.of(other) is chart:
+                raise UsageError(f"{same}; give each PostgresCluster its own name")
+            to_stderr(
+                f"{same}; in one Kubernetes cluster they overwrite each other, so give each its own name"
             )

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from cdk8s import ApiObject, JsonPatch
+from cdk8s import ApiObject, ApiObjectMetadata, JsonPatch
 from cdk8s_plus_33 import k8s
 from constructs import Construct
 
@@ -40,5 +40,11 @@ def add_stateful_set(
     made = k8s.KubeStatefulSet.manifest(metadata=metadata, spec=spec)
     made["spec"]["volumeClaimTemplates"][0] |= CLAIM_DEFAULTS
     # Use a plain ApiObject, because KubeStatefulSet would drop the added fields.
-    plain = ApiObject(chart, name, api_version=made["apiVersion"], kind=made["kind"])
-    plain.add_json_patch(*(JsonPatch.add(f"/{part}", made[part]) for part in ("metadata", "spec")))
+    plain = ApiObject(
+        chart,
+        name,
+        api_version=made["apiVersion"],
+        kind=made["kind"],
+        metadata=ApiObjectMetadata(**made["metadata"]),
+    )
+    plain.add_json_patch(JsonPatch.add("/spec", made["spec"]))

@@ -2,7 +2,7 @@
 
 import json
 from collections import Counter
-from types import SimpleNamespace
+from types import MappingProxyType, SimpleNamespace
 from urllib.parse import urlencode
 
 import pytest
@@ -16,6 +16,7 @@ PATCHES = {
     for key in ("Namespace/store", "Deployment/pgpool", "Deployment/todo")
 }
 DEMO = {"patches": PATCHES, "monitoring": {"pod_monitor": True}}
+OPTIONS = "argocd.argoproj.io/sync-options"
 UNSAFE = {"preset": "kind", "timing": {"profile": "bitnami", "allow_unsafe": True}}
 SHOP = {"name": "shop", "databases": {"my_shop": {}}, "roles": {"report": {}}, "todo": {"enabled": False}}
 
@@ -173,7 +174,9 @@ def test_what_synth_refuses_to_write_is_refused(cdk8s, settings, message):
 
 def test_a_cluster_alone_uses_the_users_namespace_object_and_has_no_demo_application(cdk8s):
     chart = cdk8s.Chart(cdk8s.Testing.app(), "store", namespace="store")
-    metadata = cdk8s.ApiObjectMetadata(name="store", labels={"team": "web"})
+    metadata = cdk8s.ApiObjectMetadata(
+        name="store", labels={"team": "web"}, annotations={OPTIONS: "Validate=false"}
+    )
     own = cdk8s.ApiObject(chart, "own", api_version="v1", kind="Namespace", metadata=metadata)
     cluster = kube_flask.PostgresCluster(chart, "database")
     assert [one for one in cluster.api_objects if one.kind == "Namespace"] == [own]
@@ -181,9 +184,31 @@ def test_a_cluster_alone_uses_the_users_namespace_object_and_has_no_demo_applica
     merged = own.to_json()["metadata"]
     assert merged["labels"]["team"] == "web"
     assert merged["annotations"]["kustomize.toolkit.fluxcd.io/prune"] == "disabled"
+    assert merged["annotations"][OPTIONS] == "Prune=false,Delete=false,Validate=false"
 
 
 def test_an_object_too_large_for_client_side_apply_gives_synths_warning(cdk8s, capsys):
     settings = {"cluster_scoped": False, "databases": {f"tenant_{number}": {} for number in range(100)}}
     kube_flask.PostgresCluster(cdk8s.Testing.chart(), "database", settings)
     assert capsys.readouterr().err.count("add --server-side") == 1
+
+
+def test_a_chart_without_a_namespace_and_a_twin_in_another_chart_give_warnings(cdk8s, capsys, monkeypatch):
+    # Neither warning depends on the objects, which take seconds to build.
+    monkeypatch.setattr("synth.constructs.postgres_cluster.PARTS", {"namespace": lambda *_: None})
+    app = cdk8s.Testing.app()
+
+    def warnings(name, namespace, settings):
+        cluster = kube_flask.PostgresCluster(cdk8s.Chart(app, name, namespace=namespace), "db", settings)
+        at_first = capsys.readouterr().err
+        cluster.secret("shop")
+        return at_first, capsys.readouterr().err
+
+    shop = MappingProxyType({"databases": {"shop": {}}})
+    assert warnings("one", "web", shop) == warnings("named", "web", shop | {"name": "a"}) == ("", "")
+    assert "as for one/db in the same namespace" in warnings("twin", "web", shop)[0]
+    for said, is_default in (
+        (warnings("b", None, shop), True),
+        (warnings("c", None, shop | {"namespace": "c"}), False),
+    ):
+        assert ["the chart has no namespace" in one for one in said] == [is_default, not is_default]

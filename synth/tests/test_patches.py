@@ -39,6 +39,10 @@ def main(fields):
     return pod(f"containers: [{{name: postgres, {fields}}}]")
 
 
+def issuer(resources):
+    return f"spec: {{jobTemplate: {{{pod(f'containers: [{{name: certificates, resources: {{{resources}}}}}]')}}}}}"
+
+
 def apply(key, text):
     from synth.constructs.api_schema import check_fields, check_required
 
@@ -132,11 +136,29 @@ def test_the_setting_is_validated(patches, setting, why):
         (INSTANCES, pod("shareProcessNamespace: true"), "shareProcessNamespace", "depends on it"),
         (INSTANCES, pod("volumes: [{name: data, emptyDir: {}}]"), "volumes[data]", "volume claim"),
         (INSTANCES, pod("affinity: null"), "requiredDuringSchedulingIgnoredDuringExecution", "repeat"),
-        (INSTANCES, "spec: {volumeClaimTemplates: []}", "volumeClaimTemplates", "`storage`"),
+        (INSTANCES, "spec: {volumeClaimTemplates: []}", "volumeClaimTemplates", "`storage`.*labels"),
+        (INSTANCES, main("securityContext: {runAsUser: 26}"), "runAsUser", "only as 999"),
+        (
+            INSTANCES,
+            pod("securityContext: {runAsUser: 26}, containers: [{name: postgres, securityContext: null}]"),
+            "runAsUser",
+            "only as 999",
+        ),
+        (
+            "CronJob/certificates",
+            issuer("requests: {memory: 1Gi}"),
+            "requests.memory",
+            "above the limit of 128Mi",
+        ),
         ("Service/pgpool", "spec: {type: LoadBalancer}", "spec.type", "pgpool.service_type"),
         ("Service/pgpool", "spec: {ports: [{port: 5432, targetPort: 1}]}", "[5432].targetPort", "depends"),
         ("ConfigMap/ha", "data: {ha.json: '{}'}", "data", "only the metadata"),
-        ("PodDisruptionBudget/postgres", "spec: {maxUnavailable: 3}", "spec", "only the metadata"),
+        (
+            "PodDisruptionBudget/postgres",
+            "spec: {maxUnavailable: 3}",
+            "spec",
+            "only the metadata.*add no second one",
+        ),
         (
             "CronJob/certificates",
             f"spec: {{jobTemplate: {{{pod('containers: [{name: a, image: a}]')}}}}}",
@@ -163,6 +185,33 @@ def test_every_released_object_accepts_a_label():
         assert apply(key, "metadata: {labels: {team: shop}}") == expected
 
 
+@pytest.mark.parametrize(
+    ("annotations", "options"),
+    [
+        ("{argocd.argoproj.io/sync-options: Validate=false}", ",Validate=false"),
+        ("{argocd.argoproj.io/sync-options: 'Prune=true, Force=true, Replace=true'}", ",Replace=true"),
+        ("{argocd.argoproj.io/sync-options: null, kustomize.toolkit.fluxcd.io/prune: enabled}", ""),
+        ("{argocd.argoproj.io/hook: PreSync}", ""),
+    ],
+)
+def test_no_patch_lets_a_gitops_tool_delete_the_namespace(annotations, options):
+    doc, patch = (
+        released()["Namespace/kube-flask"],
+        {"metadata": {"annotations": yaml.safe_load(annotations)}},
+    )
+    expected = {"argocd.argoproj.io/sync-options": f"Prune=false,Delete=false{options}"}
+    for key in ("*", "Namespace/kube-flask"):
+        assert (
+            patched(doc, key, patch)["metadata"]["annotations"] == doc["metadata"]["annotations"] | expected
+        )
+
+
+def test_resources_without_a_setting_can_be_patched():
+    doc = apply("CronJob/certificates", issuer("requests: {cpu: 1}"))
+    [container] = doc["spec"]["jobTemplate"]["spec"]["template"]["spec"]["containers"]
+    assert container["resources"]["requests"] == {"cpu": 1, "memory": "64Mi"}
+
+
 def test_node_affinity_keeps_the_anti_affinity():
     terms = "{nodeSelectorTerms: [{matchExpressions: [{key: disk, operator: Exists}]}]}"
     doc = apply(
@@ -185,6 +234,7 @@ def test_constructs_are_patched_in_place_by_their_unprefixed_names():
     from cdk8s import Testing
     from constructs import Construct
 
+    from synth.constructs.api_objects import api_objects_below
     from synth.constructs.patches import apply_patches
     from synth.constructs.pgpool import add_pgpool
     from synth.constructs.postgres import add_postgres
@@ -216,3 +266,8 @@ def test_constructs_are_patched_in_place_by_their_unprefixed_names():
     labels = {"*": {"metadata": {"labels": {"team": "a"}}}}
     assert apply_patches(chart, SimpleNamespace(patches=labels, named=settings.named)) == {"*"}
     assert [doc["metadata"]["labels"]["team"] for doc in chart.to_json()] == ["a"] * len(expected)
+
+    [instances] = (one for one in api_objects_below(chart) if one.kind == "StatefulSet")
+    instances.metadata.add_annotation("example.org/later", "kept")
+    assert instances.name == "shop-postgres"
+    assert instances.to_json()["metadata"]["annotations"]["example.org/later"] == "kept"
