@@ -5,6 +5,8 @@ metadata:
   name: kube-flask-dashboard
   labels:
     grafana_dashboard: "1"
+  annotations:
+    kustomize.toolkit.fluxcd.io/substitute: disabled
 data:
   kube-flask.json: |
     {

@@ -51,7 +51,10 @@ def _rule(alert: Alert, settings: Settings) -> dict[str, Any]:
         "expr": expr,
         **({"for": alert.pending} if alert.pending else {}),
         "labels": {name: value for name, value in labels.items() if value},
-        "annotations": {"summary": alert.summary},
+        "annotations": {
+            "summary": alert.summary,
+            "runbook_url": f"{settings.monitoring.runbook_url}#{alert.name.lower()}",
+        },
     }
 
 

@@ -12,10 +12,11 @@ import re
 import sys
 import textwrap
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from synth.dashboard_panels import PHASES, PLAIN, ROWS, Panel
+from synth.dashboard_panels import PHASES, PLAIN, ROWS, Colors, Panel
 from synth.settings.monitoring import NAME_LABEL
 
 __all__ = ["COLUMNS", "PHASES", "ROWS", "Json", "Panel", "dashboard", "files", "main"]
@@ -33,13 +34,18 @@ metadata:
   name: kube-flask-dashboard
   labels:
     grafana_dashboard: "1"
+  annotations:
+    kustomize.toolkit.fluxcd.io/substitute: disabled
 data:
   kube-flask.json: |
 """
 
 
-def dashboard(namespace: str = "", name: str = "") -> Json:
-    """Return Grafana's JSON model for one deployment or, without a namespace, for the one that the viewer selects."""
+def dashboard(namespace: str = "", name: str = "", colors: Colors | None = None) -> Json:
+    """Return Grafana's JSON model for one deployment or, without a namespace, for the one that the viewer selects.
+
+    `colors` replaces the thresholds of some panels, which are otherwise those for the default settings.
+    """
     # A uid has at most 40 characters, and Grafana's provisioning rejects two dashboards with the same uid or title.
     deployment = "/".join(filter(None, (namespace, name)))
     digest = hashlib.sha256(deployment.encode()).hexdigest()[:16]
@@ -52,7 +58,7 @@ def dashboard(namespace: str = "", name: str = "") -> Json:
         "refresh": "30s",
         "time": {"from": "now-1h", "to": "now"},
         "templating": {"list": _variables(namespace, name)},
-        "panels": [{"id": number, **panel} for number, panel in enumerate(_layout(), 1)],
+        "panels": [{"id": number, **panel} for number, panel in enumerate(_layout(colors or {}), 1)],
     }
 
 
@@ -75,7 +81,7 @@ def _variables(namespace: str, name: str) -> list[Json]:
     ]
 
 
-def _layout() -> Iterator[Json]:
+def _layout(colors: Colors) -> Iterator[Json]:
     top = 0
     for title, lines in ROWS.items():
         place = {"x": 0, "y": top, "w": COLUMNS, "h": 1}
@@ -84,7 +90,8 @@ def _layout() -> Iterator[Json]:
         for line in lines:
             width, height = COLUMNS // len(line), 4 if all(one.kind == "stat" for one in line) else 7
             for index, panel in enumerate(line):
-                yield _panel_json(panel, {"x": index * width, "y": top, "w": width, "h": height})
+                colored = replace(panel, colors=colors.get(panel.title, panel.colors))
+                yield _panel_json(colored, {"x": index * width, "y": top, "w": width, "h": height})
             top += height
 
 

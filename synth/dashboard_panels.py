@@ -6,10 +6,13 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Literal
 
-__all__ = ["PHASES", "PLAIN", "ROWS", "Panel"]
+from synth.settings import Settings
+
+__all__ = ["PHASES", "PLAIN", "ROWS", "Colors", "Panel", "thresholds"]
 
 GREEN, ORANGE, RED, BLUE, PLAIN = "green", "orange", "red", "blue", "text"
-DAY_S = 86400
+HOUR_S, DAY_S = 3600, 86400
+Colors = Mapping[str, Mapping[float, str]]
 
 
 @dataclass(frozen=True)
@@ -30,6 +33,21 @@ class Panel:
     words: Mapping[int, tuple[str, str]] = field(default_factory=dict)
     nothing: tuple[str, str] = ("no data", RED)
     shows: Literal["value", "name"] = "value"
+
+
+def thresholds(settings: Settings) -> Colors:
+    """Return the colors that follow the settings, by the title of their panel."""
+    needed, backup = settings.sync_standbys, settings.backup
+    tolerated = settings.postgres.nodes - 1 - needed
+    return {
+        "Acknowledging standbys": {0: RED, needed: ORANGE, needed + 1: GREEN},
+        "Healthy poolers": {0: RED, 1: ORANGE, settings.pgpool.replicas: GREEN},
+        "Detached instances": {0: GREEN, 1: ORANGE, tolerated + 1: RED},
+        "Last backup age": {0: GREEN, 2 * backup.every_h * HOUR_S: RED},
+        "Last restore test age": {0: GREEN, 2 * backup.test_every_d * DAY_S: ORANGE}
+        if backup.test_every_d
+        else {0: PLAIN},
+    }
 
 
 def _rate(counter: str, by: str = "") -> str:

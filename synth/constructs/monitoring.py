@@ -12,6 +12,7 @@ from constructs import Construct
 
 from synth import alerts, dashboard
 from synth.constructs.metadata import object_metadata
+from synth.dashboard_panels import thresholds
 from synth.settings import Settings
 from synth.settings.monitoring import NAME_LABEL
 
@@ -19,6 +20,8 @@ __all__ = ["add_monitoring", "pod_monitor"]
 
 NAME, COMPONENT = "kube-flask", "monitoring"
 OPERATOR_API = "monitoring.coreos.com/v1"
+NO_SUBSTITUTION = {"kustomize.toolkit.fluxcd.io/substitute": "disabled"}
+"""Flux's `postBuild` would replace the dashboard's `${...}` variables with empty strings."""
 
 
 def add_monitoring(chart: Construct, settings: Settings) -> None:
@@ -28,11 +31,11 @@ def add_monitoring(chart: Construct, settings: Settings) -> None:
     if settings.monitoring.alerts:
         _add_custom_resource(chart, settings, "PrometheusRule", alerts.rules(settings))
     if settings.monitoring.dashboard:
-        model = dashboard.dashboard(settings.namespace, settings.name)
+        model = dashboard.dashboard(settings.namespace, settings.name, thresholds(settings))
         k8s.KubeConfigMap(
             chart,
             "dashboard",
-            metadata=_metadata(settings, f"{NAME}-dashboard", {"grafana_dashboard": "1"}),
+            metadata=_metadata(settings, f"{NAME}-dashboard", {"grafana_dashboard": "1"}, NO_SUBSTITUTION),
             # Grafana's sidecar writes all ConfigMaps into one folder, so each deployment needs its own file name.
             data={f"{model['uid']}.json": json.dumps(model, indent=1)},
         )
@@ -59,16 +62,21 @@ def _tls(settings: Settings) -> dict[str, Any]:
     return {"scheme": "https", "tlsConfig": {"serverName": settings.host("pgpool"), "ca": ca}}
 
 
-def _metadata(settings: Settings, name: str, defaults: Mapping[str, str]) -> k8s.ObjectMeta:
+def _metadata(
+    settings: Settings, name: str, defaults: Mapping[str, str], annotations: Mapping[str, str]
+) -> k8s.ObjectMeta:
     meta = object_metadata(settings, name, COMPONENT)
     labels = {**defaults, **settings.monitoring.labels, **(meta.labels or {})}
     return k8s.ObjectMeta(
-        name=meta.name, namespace=meta.namespace, labels=labels, annotations=meta.annotations
+        name=meta.name,
+        namespace=meta.namespace,
+        labels=labels,
+        annotations={**annotations, **(meta.annotations or {})},
     )
 
 
 def _add_custom_resource(chart: Construct, settings: Settings, kind: str, spec: Mapping[str, Any]) -> None:
-    meta = _metadata(settings, NAME, {})
+    meta = _metadata(settings, NAME, {}, {})
     metadata = ApiObjectMetadata(
         name=meta.name, namespace=meta.namespace, labels=meta.labels, annotations=meta.annotations
     )

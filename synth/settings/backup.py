@@ -120,8 +120,8 @@ class Backup:
     """
 
     kind: Literal["none", "volume", "s3", "gcs", "azure"] = "none"
-    """The type of backup repository. With `none`, no backups are taken.
-    `volume` is a separate volume in this Kubernetes cluster, so it is lost together with that cluster.
+    """The backup repository; `none` disables backups.
+    A `volume` is in this Kubernetes cluster, and is lost with it.
     """
     bucket: Annotated[str, Text(BUCKET, "the name of a bucket", optional=True), BeforeValidator(_bucket)] = ""
     """The bucket (`s3`, `gcs`) or container (`azure`). It must exist."""
@@ -138,7 +138,7 @@ class Backup:
     `azure` requires a Secret. Its key `ca.crt` may hold a private CA of the server.
     """
     identity: dict[LabelName, Annotation] = field(default_factory=dict)
-    """Annotations for the ServiceAccount of the PostgreSQL pods and the restore test, to set up workload identity."""
+    """Annotations of the ServiceAccount `postgres` for workload identity (IRSA). A change restarts the instances."""
     size: Memory = "20Gi"
     """Size of the backup volume, for kind `volume`."""
     namespace: Annotated[str, name("a namespace", optional=True)] = ""
@@ -155,8 +155,7 @@ class Backup:
     """The RPO if all instances and their volumes are lost at once: how long a commit may remain unarchived."""
     test_every_d: Annotated[int, IntRange(0, 90, "days")] = 7
     """Interval between restore tests; 0 disables them.
-    The schedule restarts on the first of each month, so tests can be closer together, and any value from 31 up means
-    monthly.
+    The count restarts on the first of each month, so 31 or more means monthly.
     """
     path: Annotated[
         str,
@@ -233,7 +232,7 @@ class Restore:
         Text(RECOVERY_TARGET, "latest, a time such as 2026-12-20T14:03:00+01:00, or a restore point's name"),
         BeforeValidator(_recovery_target),
     ] = "latest"
-    """The recovery target: `latest`, a timestamp with a time zone, or the name of a restore point."""
+    """The recovery target. A time needs its zone."""
 
     @property
     def is_requested(self) -> bool:

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Mapping
 from dataclasses import field, replace
+from typing import Annotated
 
 from synth.settings.databases import Database, Login, Role
 from synth.settings.pods import LabelValue
-from synth.settings.value_types import Flag, LabelName, group, require
+from synth.settings.value_types import Flag, LabelName, Text, group, require
 
 __all__ = ["EXPORTER", "NAME_LABEL", "Monitoring"]
 
@@ -19,23 +21,22 @@ NAME_LABEL = "name_prefix"
 
 @group
 class Monitoring:
-    """Objects for the Prometheus Operator and Grafana, and PostgreSQL's own statistics as metrics."""
+    """Objects for Grafana and the Prometheus Operator, which `pod_monitor` and `alerts` need."""
 
     exporter: Flag = False
-    """If true, a postgres_exporter pod runs next to each instance, with a role and a database named `exporter`.
-    Enabling it restarts no instance. After you disable it, the pods run until `kubectl delete statefulset -l
-    app.kubernetes.io/component=exporter`.
-    """
+    """If true, a postgres_exporter pod runs next to each instance; see docs/how-to/monitoring.md."""
     pod_monitor: Flag = False
-    """If true, a PodMonitor makes Prometheus scrape all pods. It needs the Prometheus Operator."""
+    """If true, a PodMonitor makes Prometheus scrape all pods."""
     alerts: Flag = False
-    """If true, a PrometheusRule holds alerts whose thresholds follow these settings. It needs the Prometheus
-    Operator.
-    """
+    """If true, a PrometheusRule holds alerts whose thresholds follow these settings."""
     dashboard: Flag = False
     """If true, a ConfigMap with the label `grafana_dashboard: "1"` holds a dashboard for Grafana's sidecar."""
     labels: dict[LabelName, LabelValue] = field(default_factory=dict)
     """Labels for those three objects, to match the selectors of Prometheus and Grafana: `{release: prometheus}`."""
+    runbook_url: Annotated[str, Text(re.compile(r"[^\s#{}$]+"), "a URL without a fragment")] = (
+        "docs/how-to/troubleshooting.md"
+    )
+    """Where your team reads that page. Each alert's `runbook_url` is this, with the alert's entry as the fragment."""
 
     def __post_init__(self) -> None:
         is_used = self.pod_monitor or self.alerts or self.dashboard

@@ -31,9 +31,7 @@ class Pgpool:
     """The pooler pods, which run pgpool and PgBouncer and route connections to the primary or to a standby."""
 
     replicas: Annotated[int, IntRange(2, 10, why="so that one can fail")] = 2
-    """Number of pooler pods. They are sized so that the rest carry all clients if one fails, so with more replicas
-    each pod is smaller.
-    """
+    """Number of pooler pods. They are sized so that the rest carry all clients if one fails."""
     clients_per_s: Annotated[int, IntRange(1, 1000)] = 20
     """New connections per second that the pooler pods must be able to hold during a failover.
     pgpool's `num_init_children` and PostgreSQL's `max_connections` are derived from it.
@@ -60,18 +58,18 @@ class Pgpool:
     resources: Resources = Resources(cpu="250m", memory="256Mi", memory_limit="512Mi")
     pods: Pods = field(default_factory=Pods)
     service_type: Literal["LoadBalancer", "NodePort", "ClusterIP"] = "ClusterIP"
-    """Type of the Service `pgpool-external`, which has the ports 5432, 5433 and 6432 for clients outside the cluster.
-    With ClusterIP it is not reachable from outside.
+    """Type of the Service `pgpool-external` (ports 5432, 5433 and 6432), for clients outside the cluster.
+    ClusterIP keeps it closed.
     """
     service_annotations: dict[LabelName, Annotation] = field(default_factory=dict)
-    """Annotations of that Service, such as your cloud's for an internal load balancer."""
+    """Annotations of that Service, such as for an internal load balancer."""
     source_ranges: tuple[Annotated[str, Strict(), AfterValidator(_cidr)], ...] = ()
     """CIDR ranges that the load balancer admits (`loadBalancerSourceRanges`). If empty, it admits every address."""
     load_balancer_class: Annotated[
         str,
         Text(CLASS, "a load balancer class such as networking.gke.io/l4-regional-internal", optional=True),
     ] = ""
-    """That Service's `loadBalancerClass`. If empty, the cluster's default is used."""
+    """That Service's `loadBalancerClass`. Empty means the cluster's default; on EKS, write `service.k8s.aws/nlb`."""
     external_traffic: Literal["Cluster", "Local"] = "Local"
     """That Service's `externalTrafficPolicy`. With Local, only nodes with a ready pooler pod accept connections, and
     the pods see the clients' addresses.

@@ -37,9 +37,9 @@ class Resources:
     """The resource requests and limits of one pod."""
 
     cpu: Cpu
-    """CPU request of each pod."""
+    """CPU request of each pod, such as `250m` or `2`."""
     memory: Memory
-    """Memory request of each pod."""
+    """Memory request of each pod, such as `512Mi` or `10Gi`."""
     memory_limit: Memory
     """Memory limit of each pod; it must cover all connections being in use at once.
     If not set, it is raised to at least `memory`.
@@ -106,9 +106,7 @@ class Pods:
     node_selector: dict[LabelName, LabelValue] = field(default_factory=dict)
     """The pods run only on nodes with these labels."""
     tolerations: tuple[Annotated[Toleration, BeforeValidator(_without_empty_fields)], ...] = ()
-    """Tolerations of the pods, each with `key`, `operator`, `value`, `effect` and `tolerationSeconds` as in
-    Kubernetes: `[{key: database, operator: Exists}]`.
-    """
+    """Tolerations as in Kubernetes: `[{key: database, operator: Exists}]`."""
     priority_class: Annotated[str, name("a PriorityClass", optional=True)] = ""
     """Name of an existing PriorityClass for the pods."""
     labels: dict[LabelName, LabelValue] = field(default_factory=dict)

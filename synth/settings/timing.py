@@ -36,7 +36,7 @@ MIN_MONITOR_INTERVAL_S = 5
 
 @group
 class Timing:
-    """How fast repmgr, PostgreSQL and pgpool detect a failed instance. `timing: fast` selects a whole profile.
+    """How fast repmgr, PostgreSQL and pgpool detect a failed instance. `timing: fast` selects a profile.
 
     The agents detect most failures earlier, with timeouts of their own.
     """
@@ -47,8 +47,8 @@ class Timing:
     allow_unsafe: Flag = False
     """For tests only: accept unsafe timeouts and the profile `bitnami`. `--allow-unsafe-timing` sets it."""
     monitor_interval_s: Annotated[int, IntRange(1, 60, "seconds")] = 1
-    """How often repmgrd checks its upstream instance.
-    A value below 5 counts as 5, unless `primary_visibility_consensus` is true.
+    """A part of the write downtime for which the pooler pods are sized.
+    repmgrd checks its upstream instance at this interval, but at most every 5 s without `primary_visibility_consensus`.
     """
     reconnect_attempts: Annotated[int, IntRange(1, 60)] = PROFILES["safe"]["reconnect_attempts"]
     """Failed connection attempts after which repmgrd considers the primary down. More tolerate a longer stall."""

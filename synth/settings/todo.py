@@ -23,12 +23,11 @@ CLASS = re.compile(r"[a-z0-9]([-a-z0-9.]*[a-z0-9])?(/[A-Za-z0-9]([-A-Za-z0-9_.]*
 
 @group
 class Todo:
-    """The todo demo application."""
+    """The demo application."""
 
     enabled: Flag = True
-    """If false, only the database is deployed, without the demo application and its role and database.
-    Existing data stays, and a deployed application runs until `kubectl delete deployment/todo service/todo
-    poddisruptionbudget/todo`.
+    """If false, the demo application and its role and database are omitted.
+    Existing data stays; docs/how-to/operations.md shows how to remove a deployed application.
     """
     replicas: Annotated[int, IntRange(2, 50, why="so that one can fail")] = 2
     """Number of application pods."""
@@ -43,11 +42,11 @@ class Todo:
     """The Service's `loadBalancerClass`. If empty, the cluster's default is used."""
     external_traffic: Literal["Cluster", "Local"] = "Cluster"
     """The Service's `externalTrafficPolicy`. With Local, only nodes with a ready pod receive traffic, so the load
-    balancer's health checks remove a failed node.
+    balancer notices a failed node.
     """
     node_port: Number = 30080
-    """The Service's NodePort: 30000 to 32767, or 0 to let Kubernetes choose.
-    In namespaces other than `kube-flask` the default is 0. With 0, an existing Service keeps its port.
+    """The Service's NodePort. With 0, the default outside the namespace `kube-flask`, Kubernetes chooses it, and an
+    existing Service keeps its port.
     """
     workers: Annotated[int, IntRange(1, 64)] = 2
     """Number of gunicorn worker processes per pod."""

@@ -45,6 +45,7 @@ RoleDict = TypedDict("RoleDict", {
     "connections": int,
     "replication": bool,
     "twin_of": str,
+    "namespaces": list[str] | tuple[str, ...],
 }, total=False)
 
 

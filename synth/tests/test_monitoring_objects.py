@@ -9,10 +9,12 @@ from pathlib import Path
 import pytest
 
 from synth import alerts, dashboard
+from synth.dashboard_panels import thresholds
 from synth.settings import Settings
 from synth.settings.load import UsageError, load
 
 PAGE = (Path(__file__).parents[2] / "docs" / "how-to" / "monitoring.md").read_text()
+RUNBOOKS = (Path(__file__).parents[2] / Settings().monitoring.runbook_url).read_text()
 ENABLED = [f"monitoring.{one}=true" for one in ("pod_monitor", "alerts", "dashboard")]
 
 
@@ -76,8 +78,36 @@ def test_every_alert_reads_only_its_own_deployment_and_is_documented():
         assert rule["expr"].count('{namespace="kube-flask", name_prefix="shop"') == rule["expr"].count(
             "kube_flask_"
         )
-    documented = re.findall(r"^\| `(\w+)` \| (\w+) \|", PAGE, re.MULTILINE)
-    assert sorted(documented) == sorted((rule["alert"], rule["labels"]["severity"]) for rule in rules)
+    # An entry has a line with the severity and the condition, and then one with what to do.
+    documented = re.findall(r"^### (\w+)\n\n(Critical|Warning): .+\n.+", RUNBOOKS, re.MULTILINE)
+    assert sorted(documented) == sorted((rule["alert"], rule["labels"]["severity"].title()) for rule in rules)
+
+
+def test_every_alert_links_to_its_own_runbook_entry():
+    page = "https://git.example/db/troubleshooting.md"
+    groups = alerts.rules(load(sets=[f"monitoring.runbook_url={page}", "backup.kind=volume"]))["groups"]
+    links = [rule["annotations"]["runbook_url"] for group in groups for rule in group["rules"]]
+    anchors = [heading.lower() for heading in re.findall(r"^### (\w+)$", RUNBOOKS, re.MULTILINE)]
+    assert sorted(links) == sorted(f"{page}#{anchor}" for anchor in anchors)
+
+
+def test_the_dashboards_thresholds_follow_the_settings_and_flux_leaves_its_variables():
+    sets = ["monitoring.dashboard=true", "postgres.nodes=5", "backup.kind=volume", "backup.every_h=168"]
+    [config_map] = objects(load(sets=sets))
+    assert config_map["metadata"]["annotations"]["kustomize.toolkit.fluxcd.io/substitute"] == "disabled"
+    [model] = map(json.loads, config_map["data"].values())
+    panels = {panel["title"]: panel for panel in model["panels"]}
+
+    def steps(title):
+        return {
+            one.get("value"): one["color"]
+            for one in panels[title]["fieldConfig"]["defaults"]["thresholds"]["steps"]
+        }
+
+    assert steps("Acknowledging standbys") == {None: "red", 2: "orange", 3: "green"}
+    assert steps("Last backup age") == {None: "green", 14 * 86400: "red"}
+    assert thresholds(Settings()).keys() <= panels.keys()
+    assert dashboard.dashboard(colors=thresholds(Settings())) == dashboard.dashboard()
 
 
 def test_the_dashboards_of_deployments_do_not_replace_each_other():

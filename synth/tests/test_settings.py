@@ -176,7 +176,11 @@ def test_every_setting_except_test_only_and_ignored_ones_has_a_description() -> 
     assert all(descriptions.values())
     hidden = ("failpoints.", "timing.allow_unsafe", "timing.health_check_", "timing.child_nodes_disconnect_s")
     names = [name for name, kind in settings_of(Settings).items() if not is_dataclass(kind)]
-    assert sorted(descriptions) == sorted(name for name in names if not name.startswith(hidden))
+    names = [name for name in names if not name.startswith(hidden)]
+    # A group that several components have gets a row for each of them, and its settings are listed once.
+    groups = {re.sub(r"(?<=\.resources)\..*|(?<=\.pods)\..*", "", name) for name in names}
+    shared = {re.sub(r"^\w+\.(?=resources\.|pods\.)", "", name) for name in names}
+    assert set(descriptions) == groups | shared
 
 
 def test_the_settings_page_mentions_nothing_that_is_only_for_tests() -> None:
