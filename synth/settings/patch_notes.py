@@ -9,7 +9,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 from synth.settings import Settings, derive
-from synth.settings.patch_rules import UID
+from synth.settings.patch_rules import RUN_POSTGRESQL, UID
 from synth.settings.patches import ALL, entries, pod_patch, value_at
 from synth.settings.prune_protection import harmful, is_copy
 from synth.settings.quantity import MEMORY, memory_mb
@@ -76,7 +76,8 @@ def _pod(key: str, pod: Mapping[str, Any]) -> Iterator[str]:
     )
     if pod.get("imagePullSecrets") and not has_sidecar:
         yield "imagePullSecrets do not reach the Jobs, which pull the same images; use images.pull_secret"
-    if value_at(pod, "securityContext", "runAsUser") not in (None, UID):
+    has_own_user = any(value_at(one, "securityContext", "runAsUser") for one in entries(pod, "containers"))
+    if value_at(pod, "securityContext", "runAsUser") not in (None, UID) and not has_own_user:
         yield f"the pod's runAsUser has no effect, because each container runs as the images' user {UID}"
 
 
@@ -88,7 +89,8 @@ def _container(container: Mapping[str, Any]) -> Iterator[str]:
     for path in (str(one.get("mountPath")) for one in entries(container, "volumeMounts")):
         if f"{path}/".startswith(FOREIGN_FOLDERS):
             yield f"files in {path} have no effect here; use postgres.parameters, postgres.pg_hba or a Job"
-    if (user := value_at(container, "securityContext", "runAsUser")) not in (None, UID):
+    user = value_at(container, "securityContext", "runAsUser")
+    if user not in (None, UID) and container["name"] not in RUN_POSTGRESQL:
         yield f"{container['name']} may fail as user {user}, because its image has only the user {UID}"
 
 

@@ -13,11 +13,13 @@ from synth.settings.prune_protection import is_protected, protected
 from synth.settings.quantity import QUANTITY, exact
 from synth.settings.value_types import LABEL, SettingsError, require
 
-__all__ = ["UID", "patched", "require_matched"]
+__all__ = ["RUN_POSTGRESQL", "UID", "patched", "require_matched"]
 
 Doc = dict[str, Any]
 UID = 999
 """The user and group of every container: `postgres` in the images, never root."""
+RUN_POSTGRESQL = ("postgres", "restore-test")
+"""The containers that cannot work as another user."""
 NEEDED = "kube-flask depends on it; remove it from the patch"
 ONLY_ADD = "kube-flask depends on the generated entries; a patch may only add others"
 REPEAT = "a patch replaces this list, so repeat the generated entries beside yours"
@@ -210,7 +212,7 @@ def _check_user(pod: Doc, path: str) -> None:
     users = (value_at(one, "securityContext", "runAsUser") for one in (main, pod))
     user = next((one for one in users if one is not None), UID)
     require(
-        user == UID or main["name"] not in ("postgres", "restore-test"),
+        user == UID or main["name"] not in RUN_POSTGRESQL,
         f"{path}.containers[{main['name']}].securityContext.runAsUser",
         f"is {user}, but the image knows PostgreSQL's user only as {UID}; remove it",
     )
