@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from typing import Any
 
@@ -49,6 +49,15 @@ STATES = {
     "gone": "down",
 }
 """An instance's `data-role` attribute, and its label on the page."""
+AGENT_STATES = {
+    "detached": "detached",
+    "candidate": "candidate",
+    "switching-over": "switching over",
+    "upgrading": "upgrading",
+    "resyncing": "resyncing",
+    "initializing": "initializing",
+}
+"""The states of an instance's agent that say more than its role, and their labels, which replace the role's."""
 POD = re.compile(r"[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?")
 
 
@@ -62,6 +71,7 @@ class InstanceStatus:
     confirming: int
     source: str
     lags: Mapping[str, int]
+    state: str = ""
 
 
 @dataclass(frozen=True)
@@ -166,6 +176,7 @@ def _status(name: str, raw: Any) -> InstanceStatus | None:
             confirming=int(raw["confirming"]),
             source=str(raw["receiving_from"]) if raw["streaming"] else "",
             lags={str(one["name"]): max(0, int(one["lag_bytes"])) for one in streaming},
+            state=str(raw.get("state", "")),
         )
     except (KeyError, TypeError, ValueError, OverflowError):
         return None
@@ -180,6 +191,11 @@ def _number(raw: Any) -> int:
 
 
 def _member(name: str, statuses: Mapping[str, InstanceStatus | None], primary: str) -> Box:
+    box, me = _by_role(name, statuses, primary), statuses[name]
+    return replace(box, word=AGENT_STATES.get(me.state, box.word)) if me else box
+
+
+def _by_role(name: str, statuses: Mapping[str, InstanceStatus | None], primary: str) -> Box:
     me, leader = statuses[name], statuses.get(primary)
     lag = leader.lags.get(name) if leader else None
     if me is None and lag is not None:

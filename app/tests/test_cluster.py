@@ -174,6 +174,12 @@ def test_arrows_go_from_the_poolers_to_the_primary_and_on_to_the_standbys() -> N
     assert [one.detail for one in shown.members] == ["2 standbys acknowledge", "2 kB behind", "2 kB behind"]
 
 
+def test_a_box_shows_the_agents_state_if_that_says_more_than_the_role():
+    states = dict(zip(NAMES, ("switching-over", "following", "<unknown>"), strict=True))
+    shown = look({name: status | {"state": states[name]} for name, status in WELL.items()})
+    assert [one.word for one in shown.members] == ["switching over", "standby", "standby"]
+
+
 def test_a_pooler_that_still_uses_the_old_primary_is_marked() -> None:
     members = WAITING | {"postgres-0": None, "postgres-1": leader("postgres-1", "postgres-2", epoch=7)}
     shown = look(members, (pool("bbbbb", "postgres-0"), pool("aaaaa", "postgres-1"), None))

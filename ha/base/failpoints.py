@@ -41,6 +41,7 @@ FAILPOINTS: Mapping[str, Failpoint] = {
         Failpoint("lock-off", "instance: concurrent decisions do not take the vote's lock"),
         Failpoint("lineage-off", "instance: a vote compares only LSNs, and ignores which primary wrote them"),
         Failpoint("fence-off", "instance: an isolated primary keeps running until it learns of a newer one"),
+        Failpoint("detection-off", "instance: only repmgrd starts an election when the primary fails"),
         Failpoint("sync-off", "instance: a write is acknowledged before any standby has it"),
         Failpoint("sync-of-three", "instance: one standby's acknowledgement suffices among five instances"),
         Failpoint("newcomers-confirm", "instance: acknowledgements of non-voting instances count"),

@@ -263,6 +263,11 @@ class Child:
         return self._child is not None and self._child.poll() is None
 
     @property
+    def has_exited(self) -> bool:
+        """Whether the process has exited by itself, and `forget` has not been called since."""
+        return self._child is not None and self._child.poll() is not None
+
+    @property
     def pids(self) -> set[int]:
         """The child's pid, which the Reaper must not wait for."""
         return {self._child.pid} if self._child else set()

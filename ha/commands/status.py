@@ -348,13 +348,17 @@ def _row(node: AgentStatus, replica: AgentStatus) -> list[str]:
     if "error" in node:
         return [node["name"], "?", f"[red]{node['error']}[/]", "", "", "", "", "", ""]
     role = node.get("role", "?")
-    state = {"primary": "running", "standby": "streaming" if node.get("streaming") else "not streaming"}
+    # An older agent reports no state.
+    state = node.get("state", role)
+    if role == "standby":
+        streams = "streaming" if node.get("streaming") else "not streaming"
+        state = streams if state == role else f"{state}, {streams}"
     lag = replica.get("lag_bytes", node.get("lag_bytes"))
     sync = replica.get("sync_state") or node.get("sync_state") or ""
     return [
         node["name"],
         f"[bold green]{role}[/]" if role == "primary" else role,
-        state.get(role, role),
+        state,
         str(node.get("timeline") or ""),
         str(node.get("lsn") or ""),
         "" if lag is None or role == "primary" else f"{lag} B",

@@ -22,6 +22,7 @@ __all__ = [
     "Verify",
     "Wait",
     "decide_repair",
+    "describe",
 ]
 
 MAX_ATTEMPTS, WINDOW_S = 3, 24 * 3600.0
@@ -93,6 +94,18 @@ def decide_repair(
     if not intact:
         return Wait("the repair waits for an intact instance")
     return Reclone() if _verified(intact, known_s) else Verify(tuple(each.name for each in intact))
+
+
+def describe(step: RepairStep) -> str:
+    """Return what the repair does or waits for, as `ha status` shows it."""
+    match step:
+        case Wait(why):
+            return why
+        case Verify(names):
+            return f"the repair waits for the checksum scan of {' or '.join(names)}"
+        case SwitchOver(to):
+            return f"the repair begins with a switchover to {to}"
+    return "it will be recloned"
 
 
 def _is_working(status: NodeStatus) -> bool:

@@ -18,6 +18,7 @@ from ha.backup.restore_from_backup import Restoring
 from ha.base.poll_interval import Pace
 from ha.base.process import CommandFailed
 from ha.base.settings import MAX_VOTERS, Settings
+from ha.base.timeouts import REFUSE_VOTES_S
 from ha.databases.platform_roles import ensure_roles
 from ha.failover.election_timing import is_settling
 from ha.failover.peers import Watcher, wake_others
@@ -32,7 +33,7 @@ from ha.postgres.data_directory import Volume, logical_slots
 from ha.postgres.monitoring.disk_activity import WriteRate
 from ha.postgres.monitoring.health import Sampler
 from ha.postgres.monitoring.login_check import LoginCheck
-from ha.postgres.monitoring.progress import REFUSE_VOTES_S, Prober
+from ha.postgres.monitoring.progress import Prober
 from ha.postgres.monitoring.status import NodeStatus
 from ha.postgres.monitoring.status_from_files import StatusFromFiles
 from ha.postgres.replication import Upstream, ensure_slots, write_epoch
@@ -260,8 +261,8 @@ class Actions:
     def promote(self, epoch: Epoch) -> None:
         """Promote PostgreSQL. The vote record must already name this instance as the primary of `epoch`.
 
-        Clients are admitted at once, or after standbys have acknowledged its data (ha/failover/primary.py). Raises
-        CommandFailed and psycopg2.Error.
+        Clients are admitted at once, or after standbys have acknowledged its data. Raises CommandFailed and
+        psycopg2.Error.
         """
         memory = self._voter.record
         assert isinstance(memory, Record)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import logging
-import threading
 import time
 from collections import Counter
 from collections.abc import Iterable, Mapping
@@ -14,8 +13,9 @@ from typing import Any
 
 from ha.backup.lineage import mint
 from ha.base.settings import Member, Settings
+from ha.base.timeouts import LOCK_S, STICKY_S, VOTE_TIMEOUT_S
 from ha.failover.actions import Actions
-from ha.failover.election_timing import STICKY_S, has_withdrawn, is_disqualified, rival, sticks_to
+from ha.failover.election_timing import has_withdrawn, is_disqualified, rival, sticks_to
 from ha.failover.peers import Peers
 from ha.failover.phases import Phases
 from ha.postgres.monitoring.status import NodeStatus
@@ -39,19 +39,11 @@ from ha.quorum.vote_record import Busy, Voter
 __all__ = ["RETRY_S", "Campaign", "ElectionResult", "VoteHandler", "VoteRequests"]
 
 log = logging.getLogger("ha.vote")
-VOTE_TIMEOUT_S = 2.0
-"""The timeout of one vote request. A voter needs 0.1 s to stop receiving WAL, and may wait 0.5 s for its vote lock; on
-a machine with threefold overload that takes up to 2.1 s. A candidate does not wait for votes that it does not need, so
-a long timeout costs nothing."""
-UNCLAIMED_S = 10.0
-"""After this instance wins an election that repmgrd requested, how long it waits for repmgrd's promote_command."""
 RETRY_S = 0.05
 """The delay before a vote request is repeated to a voter that answered "not yet". It grows by this much each time, or
 the requests would keep that voter's machine busy."""
 MAX_RETRY_S = 0.25
 """The longest such delay, and the delay for an unreachable voter, whose pod needs seconds to come back."""
-LOCK_S = 0.5
-"""How long a voter waits for its vote lock. The candidate waits 2 s for an answer, and then repeats the request."""
 STATUS_TIMEOUT_S = 0.5
 """How long a voter waits for a candidate's status. Without a response it assumes that the candidacy is still open."""
 FRESH_S = 0.25
@@ -67,7 +59,7 @@ class ElectionResult:
 
 
 class Campaign:
-    """Runs the elections in which this instance is the candidate, one at a time."""
+    """Runs the elections in which this instance is the candidate. Only the decider calls it."""
 
     def __init__(
         self, settings: Settings, voter: Voter, actions: Actions, peers: Peers, phases: Phases
@@ -78,8 +70,6 @@ class Campaign:
         self._peers = peers
         self._phases = phases
         self._failpoints = settings.failpoints
-        self._running = threading.Lock()
-        self._won_at = 0.0
 
     def run(
         self,
@@ -95,27 +85,10 @@ class Campaign:
         the number of votes that suffices for `ha unlock`. members: the new number of voting instances, if the
         switchover changes it.
         """
-        outcome = self.win(why, seen, handoff, forced, members)
-        return outcome if outcome.epoch is None else self.lead(outcome.epoch, forced=forced is not None)
-
-    def win(
-        self,
-        why: str,
-        seen: tuple[Epoch, ...] = (),
-        handoff: Epoch | None = None,
-        forced: int | None = None,
-        members: int | None = None,
-    ) -> ElectionResult:
-        """Collect the votes for a new epoch. If they suffice, the epoch stays open for the promotion."""
         if forced is None and is_disqualified(damage := self._actions.damage, self._peers.voter_statuses()):
             return ElectionResult(None, f"this instance cannot open its databases: {damage}")
-        # `ha unlock` waits for a running election; other callers give up at once.
-        if not self._running.acquire(timeout=0 if forced is None else UNCLAIMED_S):
-            return ElectionResult(None, "this instance is a candidate already")
-        try:
-            return self._win(why, seen, handoff, forced, members)
-        finally:
-            self._running.release()
+        outcome = self._win(why, seen, handoff, forced, members)
+        return outcome if outcome.epoch is None else self.lead(outcome.epoch, forced=forced is not None)
 
     def lead(self, epoch: Epoch, *, forced: bool = False) -> ElectionResult:
         """Recheck under the vote lock, record this instance as primary, and promote (failover.md, rule 8)."""
@@ -138,24 +111,6 @@ class Campaign:
         if not self._settings.backup.on:
             return record
         return replace(record, lineage=mint(datetime.now(UTC), [record.lineage]))
-
-    def close_unclaimed(self) -> None:
-        """Give up an election that repmgrd requested, if repmgrd has not promoted in time. Called at every tick."""
-        if time.monotonic() - self._won_at < UNCLAIMED_S or not self._running.acquire(blocking=False):
-            return
-        try:
-            self._close()
-        finally:
-            self._running.release()
-
-    def won(self) -> Epoch | None:
-        """Return the epoch that this instance has won but not yet been promoted for."""
-        memory = self._voter.record
-        return (
-            memory.asking
-            if isinstance(memory, Record) and time.monotonic() - self._won_at < UNCLAIMED_S
-            else None
-        )
 
     def _win(
         self,
@@ -191,7 +146,6 @@ class Campaign:
             pending = VoteRequests(Request(epoch, handoff, bound.record.sizes), forced)
             step, verdict = self._collect_votes(pending, self._voters(bound.record), began)
             if step is Next.LEAD:
-                self._won_at = time.monotonic()
                 self._phases.stamp("won")
                 log.info("won %s in %.2f s: %s", epoch, time.monotonic() - began, verdict.why)
                 return ElectionResult(epoch, verdict.why)

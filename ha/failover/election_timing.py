@@ -1,4 +1,4 @@
-"""Decide when a standby starts an election and when it holds back: failure detection times and back-off rules.
+"""Decide when a standby starts an election and when it holds back. The times are in ha/base/timeouts.py.
 
 Safety does not depend on this file; the vote provides it (docs/design/failover.md). These rules keep a failover short.
 Two concurrent candidates cancel each other's votes, and a second winner deposes the first while clients wait. So twelve
@@ -7,7 +7,7 @@ rules aim at one candidate at a time:
 1. `would_lose`: do not start an election that the others would refuse; it would only interrupt replication.
 2. `RANK_S`: the standby with the most WAL goes first, because it is the one that can win.
 3. `ElectionBackOff`: wait while another election is open, because it may be won any moment.
-4. `Standby._has_rival_candidate`: cached statuses may be a second old, so fetch them again just before an election.
+4. `Executor._elect`: cached statuses may be a second old, so fetch them again just before an election.
 5. `pause_after_failure_s`: a random delay separates two candidates that failed together.
 6. `promised_since` (ha/quorum): a candidate that has meanwhile voted for another one does not retry.
 7. `rival`, `sticks_to`: a voter stays with the candidate that it has voted for, which may have won already.
@@ -21,12 +21,25 @@ rules aim at one candidate at a time:
 from __future__ import annotations
 
 import math
-import random
 import time
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
 from enum import Enum
 
+from ha.base.timeouts import (
+    BACK_OFF_S,
+    CANDIDACY_S,
+    CUT_S,
+    DOWN_S,
+    ELECTING_S,
+    GONE_S,
+    NO_PRIMARY_S,
+    PROMOTING_S,
+    RANK_S,
+    STICKY_S,
+    SWITCHOVER_S,
+    DetectionTimes,
+)
 from ha.postgres.monitoring.status import Gone, NodeStatus
 from ha.quorum.candidacy import EpochState, epoch_state
 from ha.quorum.next_action import NextAction, next_action
@@ -34,11 +47,6 @@ from ha.quorum.record import NEVER, Epoch, Memory, Quorum, Record
 from ha.quorum.vote import Facts, Peer
 
 __all__ = [
-    "CANDIDACY_S",
-    "ELECTING_S",
-    "PROMOTING_S",
-    "STICKY_S",
-    "DetectionTimes",
     "ElectionBackOff",
     "PrimaryObservation",
     "PrimaryState",
@@ -60,36 +68,7 @@ __all__ = [
     "would_lose",
 ]
 
-RANK_S = 1.0
-"""The delay between two successive candidates: longer than collecting the votes takes (0.1 to 0.4 s)."""
-DOWN_S = 0.05
-"""The delay before an election when the primary's own agent reports that PostgreSQL is down, which is conclusive."""
-GONE_S = 0.3
-"""The delay before an election when replication has ended and the primary's agent refuses connections.
-
-It allows one more poll. The agent is PID 1 of PostgreSQL's container, so both have exited.
-"""
-CUT_S = 1.0
-"""The delay before an election when replication has ended and requests to the primary's agent time out.
-
-It allows a few more polls, because overload can cause the same symptoms.
-"""
-SWITCHOVER_S = 6.0
-"""The delay while the primary runs a switchover. It outlasts one attempt (a vote and a promotion), because a second
-candidate would depose the first. If the attempt fails or the agent exits, another state and its delay apply."""
-NO_PRIMARY_S = 1.5
-"""The delay before an election when no primary has been seen yet. In a cold start the others may still be starting."""
-CANDIDACY_S = 6.0
-"""How long an election (2 to 4 s) and a promotion may take."""
-PROMOTING_S = 20.0
-"""How long a winner's promotion may take under load. Other instances wait, as an election would depose the winner."""
-BACK_OFF_S = (0.3, 1.0)
-"""The range of the delay after a lost election, doubled by each further consecutive loss."""
 MAX_DOUBLINGS = 4
-ELECTING_S = 2.0
-"""How long a voter refuses other candidates while its own candidate's result is open. An election takes 0.1 to 2 s."""
-STICKY_S = PROMOTING_S
-"""How long a voter refuses other candidates while its own candidate has won and is being promoted."""
 
 
 class PrimaryState(Enum):
@@ -137,25 +116,6 @@ def state_of(answer: NodeStatus | Gone | None, followed: Epoch, sync_standbys: i
     # An older agent does not report its number of voting instances.
     needed = answer.started_with // 2 or sync_standbys
     return PrimaryState.HEALTHY if progressing_standbys(answer) >= needed else PrimaryState.NO_PROGRESS
-
-
-@dataclass(frozen=True)
-class DetectionTimes:
-    """The failure detection times of a timing profile, in seconds.
-
-    silent_s: the primary's agent does not respond but the replication connection is still open, as when the primary's
-    node is cut off.
-    no_progress_s: the primary responds and reports no progress, although this standby could accept its WAL. The primary
-    needs 2 to 3 s to notice a stall, so `safe` replaces it after about 15 s.
-    """
-
-    silent_s: float
-    no_progress_s: float
-
-    @classmethod
-    def of(cls, profile: str) -> DetectionTimes:
-        """Return a profile's times: `fast` tolerates pauses of a loaded machine, `safe` those of a cloud network."""
-        return cls(4.0, 9.0) if profile == "fast" else cls(6.0, 13.0)
 
 
 def candidacy_in_s(
@@ -280,9 +240,10 @@ class ElectionBackOff:
         )
 
 
-def pause_after_failure_s(failures: int) -> float:
-    """Return a random delay after a lost election. failures: the number of consecutive losses before this one."""
-    return random.uniform(*BACK_OFF_S) * 2.0 ** min(failures, MAX_DOUBLINGS)
+def pause_after_failure_s(failures: int, jitter: float) -> float:
+    """Return the delay after so many lost elections in a row. jitter: a random number from 0 to 1."""
+    least, most = BACK_OFF_S
+    return (least + jitter * (most - least)) * 2.0 ** min(failures - 1, MAX_DOUBLINGS) if failures else 0.0
 
 
 def is_settling(led_for_s: float) -> bool:

@@ -1,7 +1,4 @@
-"""Create and connect the components of one instance's agent. The main loop and the HTTP endpoints share them.
-
-A tick is one iteration of the agent's main loop.
-"""
+"""Create and connect the components of one instance's agent. The decider and the HTTP endpoints share them."""
 
 from __future__ import annotations
 
@@ -14,6 +11,7 @@ from ha.backup.restore_from_backup import Restoring
 from ha.base.names import named
 from ha.base.process import Heartbeat
 from ha.base.settings import Member, Settings
+from ha.corruption.repair_attempts import RepairAttempts
 from ha.corruption.scan import ChecksumScan
 from ha.databases.create_and_alter import Databases
 from ha.databases.declared import CONFIG_MAP, DeclaredSource
@@ -26,10 +24,10 @@ from ha.failover.failover_log import Failovers
 from ha.failover.peers import Peers, Watcher, wake_peers
 from ha.failover.phases import Phases
 from ha.failover.rejoin import Rejoin, Resync
-from ha.failover.resizing import Resizing
+from ha.failover.resizing import Plan, plan
 from ha.failover.restore_in_place import InPlaceRestore
 from ha.failover.rollout_order import reported_limits
-from ha.failover.switchover import DiskSpaceGuard, Switchover
+from ha.failover.switchover import Switchover
 from ha.net.kubernetes import KubernetesApi
 from ha.net.reachability import Reachability
 from ha.postgres.config.additions import Additions
@@ -42,9 +40,7 @@ from ha.postgres.version import installed
 from ha.quorum.record import Epoch
 from ha.quorum.vote_record import Voter
 
-__all__ = ["TICK_S", "Instance"]
-
-TICK_S = 0.25
+__all__ = ["Instance"]
 
 
 class Instance:
@@ -61,8 +57,6 @@ class Instance:
         self.heartbeat = Heartbeat()
         self.wake, self.ending = threading.Event(), threading.Event()
         """`wake` starts the loop's next tick at once. `ending` is set after SIGTERM."""
-        self.sleep_s = TICK_S
-        """How long the loop sleeps after this tick."""
         self.upgrading_until = 0.0
         """While this instance is down for a major upgrade: the monotonic time until which the others wait for it."""
         self.volume = Volume(settings.volume)
@@ -113,9 +107,10 @@ class Instance:
         self.campaign = Campaign(settings, self.voter, self.actions, self.peers, self.phases)
         self.vote_handler = VoteHandler(settings, self.voter, self.actions, self.peers)
         self.switchover = Switchover(settings, self.voter, self.actions, self.server, self.volume, self.peers)
-        self.disk_space_guard = DiskSpaceGuard(self.switchover, self.wake)
+        self.repair_attempts = RepairAttempts(settings.volume)
         self._wanted = settings
-        self.resizing = Resizing(self.wanted, self.status, self.peers, self.switchover)
+        self.scaling = Plan()
+        """The scaling plan as of the last tick."""
         self.once = LogOnce()
         self.rejoin = Rejoin(settings, self.voter, self.actions, self.once)
         self.resync = Resync(
@@ -127,6 +122,12 @@ class Instance:
         if numbers := self.declared.now.instances:
             self._wanted = self._wanted.resized(*numbers)
         return self._wanted
+
+    def scaling_plan(self, me: NodeStatus) -> Plan:
+        """Return a primary's next step towards the configured number of voting instances."""
+        if me.leads is None:
+            return Plan()
+        return plan(self.wanted().resized(me.started_with), self.wanted(), me, self.peers.all_statuses())
 
     @property
     def is_upgrading(self) -> bool:
@@ -158,7 +159,7 @@ class Instance:
             limits=reported_limits(self.actions.admission.limits, self.peers.all_statuses()),
             archived=archived.name if archived else "",
             started_with=len(voter.started_with.members),
-            resizing_to=self.resizing.plan.announced,
+            resizing_to=self.scaling.announced,
             damage=self.actions.damage,
             login_s=round(self.actions.login_check.login_s, 3),
             corrupt=self.checksum_scan.corrupt,

@@ -26,7 +26,7 @@ from ha.failover.switchover import checkpoint_holders, newer_primary
 from ha.postgres.cloning.clone import Abandoned
 from ha.postgres.data_directory import read_control
 from ha.postgres.limits.disk_space import disk_space_of
-from ha.postgres.monitoring.status import epochs_seen, is_confirmed
+from ha.postgres.monitoring.status import is_confirmed
 from ha.postgres.version import major_of, wanted_major
 from ha.quorum.candidacy import close, start_election
 from ha.quorum.record import NEVER, Epoch, Record
@@ -73,10 +73,13 @@ class Prepared:
 
 
 class MajorUpgrade:
-    """Runs one check or upgrade at a time in a separate thread, so that it survives the command that requested it."""
+    """Runs one check or upgrade at a time in a separate thread, so that it survives the command that requested it.
 
-    def __init__(self, instance: Instance) -> None:
-        self._instance = instance
+    elect: has the decider run an election, given the reason and the epoch in which this instance was primary.
+    """
+
+    def __init__(self, instance: Instance, elect: Callable[[str, Epoch], object]) -> None:
+        self._instance, self._elect = instance, elect
         self._work = WorkFolder(instance.volume, instance.heartbeat.beat)
         self._running = threading.Lock()
         self._epoch, self._deadline = NEVER, 0.0
@@ -86,12 +89,21 @@ class MajorUpgrade:
         self.progress: dict[str, Any] = {}
         """For `ha upgrade`: the `state` (running, passed or failed), the `steps` so far, and the results."""
 
-    def start(self, request: Request) -> str | None:
-        """Start the check or the upgrade. Return why that is not possible, or None."""
+    def start(self, request: Request, launch: Callable[[Callable[[], None]], str | None]) -> str | None:
+        """Start the check or the upgrade. Return why that is not possible, or None.
+
+        launch: has the decider run the upgrade as its long operation, or returns its refusal. A check changes nothing,
+        and must not delay a switchover, so it runs outside the decider.
+        """
         if not self._running.acquire(blocking=False):
             return "a check or an upgrade is running already"
-        self.progress = {"state": "running", "steps": []}
-        threading.Thread(target=self._run, args=(request,), name="upgrade", daemon=True).start()
+        self.progress, run = {"state": "running", "steps": []}, partial(self._run, request)
+        if not request.is_confirmed:
+            threading.Thread(target=run, name="upgrade", daemon=True).start()
+        elif why := launch(run):
+            self.progress = self.progress | {"state": "failed", "error": why}
+            self._running.release()
+            return why
         return None
 
     def _run(self, request: Request) -> None:
@@ -165,7 +177,7 @@ class MajorUpgrade:
         instance = self._instance
         others = [one for one in instance.wanted().instances if one.name != instance.settings.me]
         statuses = {one.name: instance.peers.fetch_status(one, STATUS_S) for one in others}
-        scaling = [f"scaling is unfinished: {why}" for why in [instance.resizing.plan.why] if why]
+        scaling = [f"scaling is unfinished: {why}" for why in [instance.scaling.why] if why]
         needed = partial(estimates.needed_bytes, counts)
         return [*checks.instance_problems(instance.status(), statuses, self._new, needed), *scaling]
 
@@ -207,13 +219,13 @@ class MajorUpgrade:
             remaining_tasks.icu_version(instance.server),
         )
         try:
-            with instance.switchover.prepared():
-                self._require(*self._instance_problems(prepared.counts))
-                archive = instance.backups.archiving.position
-                self._step("pausing PgBouncer")
-                with instance.switchover.pools.paused(for_s=limit_s), instance.voter.locked():
-                    began = time.monotonic()
-                    origin = self._replace_data(prepared.pg_upgrade, began + limit_s)
+            instance.switchover.prepare()
+            self._require(*self._instance_problems(prepared.counts))
+            archive = instance.backups.archiving.position
+            self._step("pausing PgBouncer")
+            with instance.switchover.pools.paused(for_s=limit_s), instance.voter.locked():
+                began = time.monotonic()
+                origin = self._replace_data(prepared.pg_upgrade, began + limit_s)
             self._await(self._is_elected)
         finally:
             instance.upgrading_until = 0.0
@@ -326,8 +338,7 @@ class MajorUpgrade:
         if not instance.server.running:
             raise UpgradeRefused(f"PostgreSQL {self._new} has exited; see the log of {instance.settings.me}")
         if instance.voter.leads is None and instance.actions.standby and instance.actions.facts().replayed:
-            seen = epochs_seen(instance.peers.voter_statuses())
-            instance.campaign.run(f"upgraded to PostgreSQL {self._new}", seen, self._epoch)
+            self._elect(f"upgraded to PostgreSQL {self._new}", self._epoch)
         return instance.voter.leads is not None
 
 

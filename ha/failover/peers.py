@@ -15,6 +15,7 @@ from typing import Any
 
 from ha.base.poll_interval import CALM_PERIOD_S, Pace
 from ha.base.settings import MAX_VOTERS, Member, Settings
+from ha.base.timeouts import ASSURED_S, FRESH_S
 from ha.failover.election_timing import PrimaryObservation, PrimaryState, state_of
 from ha.net.http import Interrupted, Poller, RequestError, call
 from ha.net.services import for_each_pool
@@ -29,11 +30,6 @@ log = logging.getLogger("ha.peers")
 PERIOD_S = 0.25
 TIMEOUT_S = 1.0
 WAKE_S = 0.5
-FRESH_S = 2.25
-"""How long a polled status stays valid. A long poll may delay the next one by a second, and under heavy load an agent
-needs most of another second to respond."""
-ASSURED_S = 2.0
-"""How long a standby refuses votes after its primary has reported progress."""
 GONE_WORDS = ("refused", "reset", "Network is unreachable")
 """Errors that show that no agent listens. The last comes from a deleted pod's placeholder address in /etc/hosts."""
 Heard = Callable[[Member, "NodeStatus | Gone | None", float], None]

@@ -17,6 +17,7 @@ from functools import partial
 
 from ha.base.process import CommandFailed, back_off_s, beating
 from ha.base.settings import Settings
+from ha.base.timeouts import ALONE_S, UNLED_S
 from ha.corruption.repair_sources import Clone, is_out_of_space
 from ha.corruption.scan import ChecksumScan
 from ha.corruption.verify_copy import has_checksums
@@ -50,14 +51,6 @@ from ha.upgrade.work_folder import WorkFolder
 __all__ = ["NotEnoughSpace", "Plan", "Rejoin", "Resync", "Retries", "choose_rejoin_method", "why_abandon"]
 
 log = logging.getLogger("ha.node")
-ALONE_S = 2.0
-"""After this long without acknowledging standbys, the primary may have to be replaced by an election.
-
-That election may need the vote of an instance that is being cloned.
-"""
-UNLED_S = 10.0
-"""A clone is abandoned after this long without a primary, which is longer than any poll takes. Usually the copy fails
-by itself when its primary does."""
 PAUSE_S, PAUSE_MAX_S = 1.0, 600.0
 RETRY_FACTOR, SHORT_RETRY_S = 10.0, 30.0
 """A retry delay is at most RETRY_FACTOR times the failed attempt's duration, because only long copies burden the
@@ -89,9 +82,9 @@ class Retries:
         self._epoch: Epoch | None = None
         self._failures, self._next = 0, 0.0
 
-    def is_due(self, epoch: Epoch, now: float) -> bool:
-        """Return whether an attempt with the primary of this epoch is due at the monotonic time `now`."""
-        return epoch != self._epoch or now >= self._next
+    def blocked(self, now: float) -> Epoch | None:
+        """Return the epoch with whose primary no attempt is due yet, if any."""
+        return self._epoch if now < self._next else None
 
     def failed(self, epoch: Epoch, now: float, took_s: float) -> float:
         """Count a failure that took `took_s`, and return the seconds until the next attempt."""
@@ -160,7 +153,7 @@ class Rejoin:
         )
         if way is None and facts.receiving and self._actions.upstream.backlog.is_lasting:
             self._actions.detach()
-        if way is None or (way is not RejoinMethod.STREAM and not self.is_due(primary)):
+        if way is None or (way is not RejoinMethod.STREAM and primary.leads == self.blocked_epoch):
             return False
         history = primary.memory.history
         if way is RejoinMethod.STREAM and self._needs_missing_segment(history[-1].after):
@@ -202,9 +195,10 @@ class Rejoin:
         pgdata = self._settings.volume / "pgdata"
         return any(ends_in_later_segment(pgdata, file, fork) for file in partial_record(pgdata, fork))
 
-    def is_due(self, primary: NodeStatus) -> bool:
-        """Return whether a rewind or clone from `primary` may be tried now. Each failure lengthens the delay."""
-        return primary.leads is not None and self._retries.is_due(primary.leads, time.monotonic())
+    @property
+    def blocked_epoch(self) -> Epoch | None:
+        """The epoch of a primary from which a rewind or clone has failed too recently to try again."""
+        return self._retries.blocked(time.monotonic())
 
     def plan(self, primary: NodeStatus, way: RejoinMethod) -> None:
         """Stop PostgreSQL, and plan a rewind or clone from `primary`, whose epoch the vote record already follows."""
@@ -255,7 +249,7 @@ def why_abandon(
 
 
 class Resync:
-    """Runs the planned rewind or clone while PostgreSQL is down. Only the agent's main loop calls it."""
+    """Runs the planned rewind or clone while PostgreSQL is down. Only the decider's long operation calls it."""
 
     def __init__(
         self,

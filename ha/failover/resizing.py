@@ -7,22 +7,16 @@ commits. That only saves time: a winner whose list does not match its epoch rest
 
 from __future__ import annotations
 
-import logging
-import time
-from collections.abc import Callable
 from dataclasses import dataclass
 
 from ha.base.settings import Member, Settings
-from ha.failover.peers import Peers
-from ha.failover.switchover import Resize, Switchover
-from ha.postgres.monitoring.status import Answers, NodeStatus, epochs_seen, is_confirmed, primary_of
+from ha.postgres.monitoring.status import Answers, NodeStatus, is_confirmed, primary_of
 from ha.quorum.next_action import why_not_follow
 from ha.quorum.record import Record
 from ha.quorum.sizes import newest
 
-__all__ = ["Plan", "Resizing", "is_needed", "is_restart_due", "plan"]
+__all__ = ["Plan", "is_needed", "is_restart_due", "plan"]
 
-log = logging.getLogger("ha.resizing")
 LAG_BYTES = 16 << 20
 """How far a new instance may lag before the switchover: one WAL segment.
 
@@ -35,8 +29,6 @@ BOUND_S = 10.0
 
 Its candidate gives up within this time, unless that candidate has failed. After that a switchover starts a newer epoch.
 """
-RETRY_S = 30.0
-"""The delay after a failed switchover, because each attempt briefly stops PostgreSQL."""
 
 
 @dataclass(frozen=True)
@@ -115,43 +107,3 @@ def is_needed(ordinal: int, wanted: int, me: NodeStatus, answers: Answers) -> bo
             ordinal < members and epoch >= me.memory.floor for members, epoch in me.memory.sizes
         )
     return ordinal < newest(primary.memory) or not is_confirmed(primary)
-
-
-class Resizing:
-    """Carries out the scaling plan in a background task."""
-
-    def __init__(
-        self,
-        wanted: Callable[[], Settings],
-        status: Callable[[], NodeStatus],
-        peers: Peers,
-        switchover: Switchover,
-    ) -> None:
-        self._wanted, self._status = wanted, status
-        self._peers, self._switchover = peers, switchover
-        self.plan = Plan()
-        self._since, self._not_before = 0.0, 0.0
-
-    def run_once(self) -> None:
-        """Update the plan, and run the switchover when it is due. Raises CommandFailed and OSError."""
-        planned, now = self._decide(), time.monotonic()
-        if planned != self.plan:
-            self.plan, self._since = planned, now
-            if planned.why:
-                log.info("%d voting instances are configured: %s", len(self._wanted().members), planned.why)
-        if planned.successor is None or now < max(self._not_before, self._since + planned.after_s):
-            return
-        self._not_before = now + RETRY_S
-        seen = max(epochs_seen(self._peers.all_statuses()), default=0)
-        resize = Resize(planned.announced or None, seen, lambda: self._decide() == planned)
-        outcome = self._switchover.run(planned.successor, resize=resize)
-        log.info("the switchover has finished: %s", outcome.why)
-        if outcome.epoch is not None or self._status().leads is not None:
-            self._not_before = 0.0
-        self.plan = Plan()
-
-    def _decide(self) -> Plan:
-        me, wanted = self._status(), self._wanted()
-        if me.leads is None:
-            return Plan()
-        return plan(wanted.resized(me.started_with), wanted, me, self._peers.all_statuses())

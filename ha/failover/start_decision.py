@@ -5,18 +5,13 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass
 
+from ha.base.timeouts import ELECTION_GRACE_S
 from ha.postgres.data_directory import LocalData
 from ha.postgres.monitoring.status import NodeStatus
 from ha.quorum.record import NEVER, Lost, Memory, Quorum, Record
 from ha.quorum.recovery import restart
 
 __all__ = ["Bootstrap", "Resume", "Start", "StartStandby", "Wait", "decide_start"]
-
-ELECTION_GRACE_S = 4.0
-"""How long a primary whose PostgreSQL exited stays down, so that its standbys can elect a successor.
-
-This is three times as long as an election and a promotion take. Without a successor by then, it resumes as primary.
-"""
 
 
 @dataclass(frozen=True)

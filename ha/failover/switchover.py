@@ -12,17 +12,16 @@ when the switchover would run, and each of its steps would wait for a CPU. The p
 from __future__ import annotations
 
 import logging
-import threading
 import time
 from collections import Counter
-from collections.abc import Callable, Collection, Iterable, Iterator
-from contextlib import closing, contextmanager
+from collections.abc import Callable, Collection, Iterable
+from contextlib import closing
 from dataclasses import dataclass
 
 import psycopg2
 
-from ha.base.process import CommandFailed
 from ha.base.settings import MAX_VOTERS, Member, Settings
+from ha.base.timeouts import TAKE_OVER_S, TRY_FOR_S
 from ha.failover.actions import Actions
 from ha.failover.election import ElectionResult
 from ha.failover.election_timing import is_election_under_way
@@ -31,15 +30,14 @@ from ha.failover.peers import Peers
 from ha.postgres.checkpoint import CHECKPOINTS_S, HURRIED_S, checkpoint_before_shutdown
 from ha.postgres.data_directory import Volume
 from ha.postgres.limits.cpu_load import await_calm
-from ha.postgres.limits.disk_space import MB, standby_with_more_space
-from ha.postgres.monitoring.status import Answers, ConditionTimer, NodeStatus, Replica
+from ha.postgres.limits.disk_space import MB
+from ha.postgres.monitoring.status import Answers, NodeStatus, Replica
 from ha.postgres.server import Server
 from ha.postgres.wal.fresh_segment import begin_fresh_segment
 from ha.quorum.record import Epoch, Record
 from ha.quorum.vote_record import Voter
 
 __all__ = [
-    "DiskSpaceGuard",
     "Resize",
     "Switchover",
     "candidates",
@@ -49,23 +47,6 @@ __all__ = [
 ]
 
 log = logging.getLogger("ha.handoff")
-FULL_RETRY_S = 30.0
-"""The delay after a failed switchover for lack of disk space, because each attempt briefly stops PostgreSQL."""
-FULL_COOLDOWN_S = 600.0
-"""The delay after a successful switchover for lack of disk space.
-
-A recurring query may fill the primary's volume with temporary files and free them when it ends. Such a query must not
-cause one switchover after another.
-"""
-STILL_FULL_S = 20.0
-"""A volume that stays full for this long overrides FULL_COOLDOWN_S.
-
-If temporary files had filled it, their query would have failed and freed them by then.
-"""
-TAKE_OVER_S = 6.0
-"""The timeout of one attempt: the standby's election (2 s at most) and its promotion."""
-TRY_FOR_S = 8.0
-"""How long the old primary tries to find a successor. After that any instance may start an election."""
 POLL_S = 0.1
 SMALL_LAG_BYTES = 16 * MB
 """A standby replays this much WAL while the primary shuts down, so a smaller lag does not slow a switchover."""
@@ -156,7 +137,7 @@ def newer_primary(answers: Iterable[NodeStatus | None], epoch: Epoch) -> Electio
 
 
 class Switchover:
-    """Transfers the primary role from this instance to a standby."""
+    """Transfers the primary role from this instance to a standby. Only the decider's long operation calls it."""
 
     def __init__(
         self, settings: Settings, voter: Voter, actions: Actions, server: Server, volume: Volume, peers: Peers
@@ -167,7 +148,6 @@ class Switchover:
         self._server = server
         self._volume = volume
         self._peers = peers
-        self._transferring = threading.Lock()
         self.pools = PgBouncerPause(settings, server, lambda: actions.primary)
 
     def run(
@@ -183,21 +163,18 @@ class Switchover:
             return ElectionResult(None, f"{wanted!r} is not a voting standby; choose one of {names}")
         if why := self._why_not(wanted):
             return ElectionResult(None, why)
-        with self.prepared(hurry=hurry):
-            # The checkpoint may have taken minutes, in which a standby failed or a second switchover was requested.
-            if why := self._why_not(wanted):
-                return ElectionResult(None, why)
-            return self._transfer(wanted, resize, hurry=hurry)
+        self.prepare(hurry=hurry)
+        # The checkpoint may have taken minutes, in which a standby failed.
+        if why := self._why_not(wanted):
+            return ElectionResult(None, why)
+        return self._transfer(wanted, resize, hurry=hurry)
 
-    @contextmanager
-    def prepared(self, *, hurry: bool = False) -> Iterator[None]:
-        """Prepare a short shutdown while clients are served, then keep other switchovers out during the block."""
+    def prepare(self, *, hurry: bool = False) -> None:
+        """Prepare a short shutdown while clients are served."""
         if not hurry:
             self._await_calm()
         self._release_reserve()
         self._prepare_shutdown(HURRIED_S if hurry else CHECKPOINTS_S)
-        with self._transferring:
-            yield
 
     def _transfer(self, wanted: str | None, resize: Resize | None, *, hurry: bool) -> ElectionResult:
         """Pause PgBouncer, stop PostgreSQL and have a standby take over."""
@@ -304,38 +281,3 @@ class Switchover:
                 log.warning("switchover refused by %s", why)
             time.sleep(POLL_S)
         return ElectionResult(None, f"the switchover failed, so any instance may start an election: {why}")
-
-
-class DiskSpaceGuard:
-    """Switches over to a standby with more free space when the primary's volume fills up, in a separate thread."""
-
-    def __init__(self, switchover: Switchover, wake: threading.Event) -> None:
-        self._switchover = switchover
-        self._wake = wake
-        self._not_before, self._cooldown_until = 0.0, 0.0
-        self._full = ConditionTimer()
-
-    def check(self, me: NodeStatus, answers: Answers) -> None:
-        """Start a switchover if one is due. Called at every tick of a primary."""
-        still_full = self._full.update(me.disk_space is not None and me.disk_space.is_full) >= STILL_FULL_S
-        not_before = self._not_before if still_full else max(self._not_before, self._cooldown_until)
-        streaming = {replica.name for replica in me.replicas if replica.state == "streaming"}
-        spaces = {name: status.disk_space for name, status in answers.items() if status and name in streaming}
-        target = standby_with_more_space(me.disk_space, spaces)
-        if target is None or me.leads is None or me.disk_space is None or time.monotonic() < not_before:
-            return
-        self._not_before = time.monotonic() + FULL_RETRY_S
-        log.warning(
-            "decision hand over to %s: %d MB are left on this volume", target, me.disk_space.free // MB
-        )
-        threading.Thread(target=self._switch_over, args=(target,), name="relief", daemon=True).start()
-
-    def _switch_over(self, target: str) -> None:
-        try:
-            outcome = self._switchover.run(target, hurry=True)
-            log.info("switchover for lack of disk space: %s", outcome.why)
-            if outcome.epoch is not None:
-                self._cooldown_until = time.monotonic() + FULL_COOLDOWN_S
-        except (CommandFailed, psycopg2.Error, OSError) as error:
-            log.error("the switchover for lack of disk space failed: %s", error)
-        self._wake.set()

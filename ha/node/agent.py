@@ -1,40 +1,26 @@
-"""The instance agent, PID 1 of the postgres image: its startup, main loop and shutdown.
-
-Each tick of the loop runs the handler for PostgreSQL's current state: down, standby or primary.
-
-The vote record is the file in which an instance stores its votes and the primaries that it has followed. The vote lock
-serializes votes with every change to PostgreSQL and to the stored election state.
-"""
+"""The instance agent, PID 1 of the postgres image: its startup, its main loop around the decider, and its shutdown."""
 
 from __future__ import annotations
 
 import logging
-import math
 import signal
 import threading
 import time
-from dataclasses import replace
 
-import psycopg2
-
-from ha.base.process import CommandFailed, Reaper, on_termination
+from ha.base.process import Reaper, on_termination
 from ha.base.settings import MAX_VOTERS, Settings
+from ha.base.timeouts import SCALE_DOWN_S, TICK_S
+from ha.decider.loop import Decider
 from ha.failover.fencing import Fencing
-from ha.failover.instance import TICK_S, Instance
-from ha.failover.non_voting import why_foreign
-from ha.failover.primary import Primary
+from ha.failover.instance import Instance
 from ha.failover.resizing import is_needed
-from ha.failover.standby import Standby
-from ha.failover.startup import Startup
 from ha.net.hosts_file import Hosts, Names
 from ha.net.http import Route, serve
 from ha.node.api import routes
 from ha.node.background_tasks import BackgroundTasks
 from ha.postgres.data_directory import VolumeBusy
-from ha.postgres.monitoring.status import NodeStatus, is_confirmed, is_steady, primary_of
 from ha.postgres.server import render_config
 from ha.postgres.version import major_of, why_unsupported
-from ha.quorum.record import Record
 from ha.quorum.sizes import MIN_CLUSTER_SIZE
 from ha.upgrade.work_folder import WorkFolder
 
@@ -42,24 +28,10 @@ __all__ = ["Agent", "main"]
 
 log = logging.getLogger("ha.node")
 BUSY_RETRY_S = 1.0
-LEAVE_WITHIN_S = 20.0
-"""How long a terminating primary whose switchover failed stays to vote. The pod's grace period is longer."""
-STANDBY_WITHIN_S = 8.0
-"""How long a terminating primary retries the switchover while no standby streams. Under full CPU load standbys are
-disconnected after 2 s of silence and return seconds later. Without a switchover, clients wait for a failover."""
-SCALE_DOWN_S = 45.0
-"""During a scale-down, how long a removed voting instance keeps running until the primary no longer needs it. The
-pod's grace period is longer."""
 LINGER_S = 5.0
 """How long an instance that a scale-down removed delays its exit once the primary no longer needs it.
 
 Kubernetes' cleanup of the two removed pods would otherwise take CPU just when the pooler pods restart.
-"""
-SWITCHOVER_RETRY_S = 0.25
-SERVED_WITHIN_S = 2.0
-"""How long a terminating former primary waits until the new primary has a synchronous standby.
-
-Commits wait for that standby, and Kubernetes' cleanup of an exited pod would take CPU from it.
 """
 
 
@@ -76,14 +48,12 @@ class Agent:
             is_expected=lambda one: instance.peers.is_expected(one) or one in instance.wanted().instances,
             settings=settings,
         )
-        fencing = Fencing(instance)
-        self._startup, self._primary = Startup(instance), Primary(instance, fencing)
-        self._standby = Standby(instance)
+        self._decider = Decider(instance)
         self._reaper = Reaper()
         self._awaited_scale_down = False
         self._owns_volume = threading.Event()
         """Set when this agent holds the volume's lock and has read the vote record."""
-        self._tasks = BackgroundTasks(instance, fencing, self._owns_volume)
+        self._tasks = BackgroundTasks(instance, Fencing(instance), self._owns_volume)
 
     def run(self) -> int:
         """Serve until SIGTERM, and return the exit code."""
@@ -94,7 +64,7 @@ class Agent:
         render_config(settings)
         serve(
             settings.agent_port,
-            [*routes(instance), *self._start_move()],
+            [*routes(instance, self._decider), *self._start_move()],
             others=[p.host for p in settings.possible if p.name != settings.me],
             context=lambda: self._tasks.certificate.context,
             requires_tls=settings.tls.mode == "require",
@@ -157,104 +127,23 @@ class Agent:
 
     def _run_once(self) -> None:
         instance = self._instance
-        instance.heartbeat.beat()
         instance.wake.clear()
-        instance.sleep_s = TICK_S
-        try:
-            self._tick()
-        except (CommandFailed, psycopg2.Error, RuntimeError, OSError) as error:
-            log.error("tick failed, will retry: %s", str(error).strip())
-        self._reaper.scan(instance.server.pids | self._tasks.maintenance.pids | self._tasks.watchdog.pids)
-        if instance.ending.is_set() or not is_steady(instance.status()):
-            instance.pace.alert()
-        instance.wake.wait(instance.pace.pause_s(instance.sleep_s))
-
-    def _tick(self) -> None:
-        instance = self._instance
-        self._update_cluster_size()
-        if not instance.server.running:
-            return self._startup.tick()
-        self._startup.runs()
-        instance.campaign.close_unclaimed()
-        # Read the statuses again: the call above may have waited for the vote lock, so earlier ones are stale.
-        answers = instance.peers.voter_statuses()
-        return self._primary.tick(answers) if instance.actions.primary else self._standby.tick(answers)
-
-    def _update_cluster_size(self) -> None:
-        """Update which instances to poll, and the number of voting instances that PostgreSQL starts with next."""
-        instance, me = self._instance, self._instance.status()
-        instance.peers.extend(len(instance.wanted().members), me.memory, me.lsn)
-        answers = instance.peers.voter_statuses()
-        if primary := primary_of({**answers, me.name: me}):
-            instance.actions.next_members = primary.resizing_to or primary.started_with
-        if instance.voter.quorum.ordinal >= MIN_CLUSTER_SIZE:
-            for one in answers.values():
-                if one and one.leads is not None:
-                    self._compare_with(one)
-
-    def _compare_with(self, primary: NodeStatus) -> None:
-        """Discard the local vote record and data if they are from another cluster than this primary's.
-
-        Otherwise copy the primary's lineage, the name of the cluster's history in the backup repository.
-        """
-        instance, voter = self._instance, self._instance.voter
-        with voter.locked():
-            me = instance.status()
-            if why := why_foreign(self._settings.self_member, me, primary):
-                log.warning("decision clone: %s", why)
-                instance.actions.stop(why, immediate=True)
-                instance.rejoin.planned = None
-                instance.volume.disown()
-                instance.failovers.forget()
-                voter.load(empty=False)
-            elif (
-                me.following == primary.leads
-                and me.streaming
-                and isinstance(me.memory, Record)
-                and isinstance(primary.memory, Record)
-            ):
-                voter.persist(replace(me.memory, lineage=primary.memory.lineage or me.memory.lineage))
+        # A clone or a restore sends its own heartbeats, so that the liveness probe notices if it hangs. It also reads
+        # its programs' exit codes too rarely for the reaper, which would take them for orphans.
+        if not self._decider.state.replaces_data:
+            instance.heartbeat.beat()
+            self._reaper.scan(instance.server.pids | self._tasks.maintenance.pids | self._tasks.watchdog.pids)
+        instance.wake.wait(self._decider.tick())
 
     def _shut_down(self) -> None:
-        """Stop PostgreSQL as the pod terminates. A primary first switches over, and votes for its successor."""
-        actions = self._instance.actions
+        """Stop PostgreSQL as the pod terminates. The decider first has a primary switch over."""
         self._tasks.maintenance.stop()
-        if actions.primary:
-            switching = threading.Thread(target=self._switch_over, name="handoff", daemon=True)
-            switching.start()
-            deadline = time.monotonic() + LEAVE_WITHIN_S
-            while switching.is_alive() or (time.monotonic() < deadline and not self._has_successor()):
-                self._run_once()
-            deadline = time.monotonic() + SERVED_WITHIN_S
-            while time.monotonic() < deadline and not self._has_successor(confirmed=True):
-                self._run_once()
+        while not self._decider.is_finished:
+            self._run_once()
         with self._instance.voter.locked():
-            actions.stop("the pod is terminating")
+            self._instance.actions.stop("the pod is terminating")
         if self._awaited_scale_down and not self._instance.voter.is_member:
             time.sleep(LINGER_S)
-
-    def _switch_over(self) -> None:
-        """Run a switchover, and retry it for a few seconds while this instance is still primary."""
-        deadline, logged = math.inf, ""
-        while self._instance.actions.primary:
-            try:
-                why = self._instance.switchover.run().why
-            except (CommandFailed, OSError) as error:
-                return log.error("the switchover failed: %s", error)
-            if why != logged:
-                log.info("switchover before shutdown: %s", why)
-            logged = why
-            # Count from the first refusal, which may come only after a long checkpoint.
-            deadline = min(deadline, time.monotonic() + STANDBY_WITHIN_S)
-            if time.monotonic() > deadline:
-                return None
-            time.sleep(SWITCHOVER_RETRY_S)
-        return None
-
-    def _has_successor(self, *, confirmed: bool = False) -> bool:
-        """Return whether another instance is primary; with `confirmed`, also whether its standbys acknowledge."""
-        primary = primary_of(self._instance.peers.voter_statuses())
-        return primary is not None and (not confirmed or is_confirmed(primary, self._settings.sync_standbys))
 
     def _take_lock(self) -> bool:
         """Wait for the volume's lock. Return False if the pod terminates first."""

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import logging
 import time
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import fields
+from functools import partial
 from itertools import chain
 from typing import Any
 
@@ -17,35 +17,26 @@ from ha.backup.backups import KINDS
 from ha.backup.report import families as backup_families
 from ha.backup.restore_from_backup import RecoveryTarget
 from ha.base.credentials import Accepted
-from ha.base.process import CommandFailed
 from ha.base.terminations import termination_families
+from ha.base.timeouts import COMMAND_S, DISK_LIMIT_S, HEARTBEAT_LIMIT_S, PEER_REQUEST_S
 from ha.corruption.report import corruption_families
-from ha.failover.election import ElectionResult
-from ha.failover.election_timing import is_repmgrd_mistaken, is_upgrade_under_way
+from ha.decider.loop import Decider
+from ha.decider.requests import PrimaryLost, Reply, RestoreStep, SwitchoverRequest, TakeOver, Unlock, Upgrade
+from ha.decider.state import State
 from ha.failover.instance import Instance
 from ha.failover.major_upgrade import MajorUpgrade, Request
-from ha.failover.unlock import decide_unlock
 from ha.net.certificate_reload import expiry
 from ha.net.http import PREFIX, Answer, Route, metrics_text, registry
 from ha.net.identity import identity_route
 from ha.postgres.monitoring.disk_activity import agent_waits_for_disk
-from ha.postgres.monitoring.status import ROLES, NodeStatus, epochs_seen
+from ha.postgres.monitoring.status import ROLES, NodeStatus
 from ha.postgres.replication import register_upstream
 from ha.postgres.version import wanted_major
-from ha.quorum.next_action import may_take_over
 from ha.quorum.record import NEVER, Epoch, Record
 from ha.quorum.vote import answer_to_json, request_from_json
 
-__all__ = ["families", "force_promotion", "readiness", "routes"]
+__all__ = ["families", "readiness", "routes", "state_family"]
 
-log = logging.getLogger("ha.node")
-HEARTBEAT_LIMIT_S = 20.0
-"""The liveness probe fails when the main loop has sent no heartbeat for this long.
-
-The loop sends one at every iteration and during long commands. No single blocking call takes 20 s.
-"""
-DISK_LIMIT_S = 300.0
-"""The heartbeat limit while the agent waits for its disk, as when it writes the vote record during a checkpoint."""
 FOLLOW_S = 12.0
 """How long POST /follow waits for the loop to follow the new primary; below repmgrd's standby_follow_timeout (15 s)."""
 POLL_S = 0.2
@@ -62,9 +53,9 @@ def readiness(status: NodeStatus) -> Answer:
     return Answer(503, f"{status.role}, not streaming {status.note}".strip())
 
 
-def routes(instance: Instance) -> list[Route]:
+def routes(instance: Instance, decider: Decider) -> list[Route]:
     """Return the agent's routes, each with the token that it requires."""
-    api = Endpoints(instance)
+    api = Endpoints(instance, decider)
     reads = Accepted(instance.settings.secrets, "read_token")
     orders = Accepted(instance.settings.secrets, "peer_token")
     return [
@@ -95,9 +86,11 @@ def routes(instance: Instance) -> list[Route]:
 class Endpoints:
     """The handlers of the agent's routes, one method for each."""
 
-    def __init__(self, instance: Instance) -> None:
-        self._instance = instance
-        self._upgrade = MajorUpgrade(instance)
+    def __init__(self, instance: Instance, decider: Decider) -> None:
+        self._instance, self._decider, self._ask = instance, decider, decider.requests.ask
+        self._upgrade = MajorUpgrade(
+            instance, lambda why, epoch: self._ask(TakeOver(why, epoch), PEER_REQUEST_S)
+        )
         self._registry = registry(
             lambda: chain(
                 families(
@@ -106,6 +99,7 @@ class Endpoints:
                     instance.phases.epoch,
                     instance.databases.problems,
                 ),
+                [state_family(decider.state)],
                 corruption_families(instance.status(), instance.checksum_scan.failures),
                 backup_families(instance.backups.status, time.time()),
                 expiry(instance.settings.run),
@@ -135,7 +129,8 @@ class Endpoints:
         wanted = self._instance.wanted()
         more = {
             "wanted": {"members": len(wanted.members), "readers": wanted.readers},
-            "resizing": self._instance.resizing.plan.why,
+            "state": self._decider.state.value,
+            "resizing": self._instance.scaling.why,
             "hold_pools_s": self._instance.switchover.pools.within_s,
             "hold_for_s": self._instance.switchover.pools.for_s,
             "wanted_major": wanted_major(self._instance.settings),
@@ -191,55 +186,21 @@ class Endpoints:
         members, above = body.get("members"), body.get("above", NEVER)
         if members not in (None, 3, 5) or not isinstance(above, int):
             return Answer(400, "members must be 3 or 5, and above an epoch")
-        if not may_take_over(self._instance.voter.record, handoff):
-            return Answer(
-                200, {"led": None, "why": f"this instance does not follow the primary of epoch {handoff}"}
-            )
         if not self._instance.actions.sampler.replays(checkpoint, self._instance.heartbeat.beat):
             return Answer(200, {"led": None, "why": "this instance does not have the shutdown checkpoint"})
-        outcome = _result_or_error(
-            lambda: self._instance.campaign.run(
-                f"switchover requested by the primary of epoch {handoff}",
-                (Epoch(above),),
-                handoff,
-                members=members,
-            )
-        )
-        self._instance.wake.set()
-        return Answer(200, {"led": outcome.epoch, "why": outcome.why})
+        why = f"switchover requested by the primary of epoch {handoff}"
+        reply = self._ask(TakeOver(why, handoff, Epoch(above), members), PEER_REQUEST_S)
+        return Answer(200, {"led": reply.epoch, "why": reply.why})
 
     def validate(self, _: Any) -> Answer:
-        """Handle repmgrd's failover_validation_command: allow the promotion only if this instance wins an election."""
-        if (epoch := self._instance.watcher.assured) is not None:
-            return Answer(409, f"the primary of epoch {epoch} reports that replication makes progress")
-        if is_repmgrd_mistaken(
-            observation := self._instance.watcher.observation, followed := self._instance.voter.following
-        ):
-            return Answer(409, f"this instance follows epoch {followed}: {observation.state.value}")
-        if is_upgrade_under_way(self._instance.peers.voter_statuses()):
-            return Answer(409, "the primary is down for a major upgrade")
-        if (space := self._instance.status().disk_space) is not None and space.is_full:
-            return Answer(409, "the volume of this instance is full")
-        if (
-            left := self._instance.back_off.left_s(
-                self._instance.voter.record, self._instance.peers.voter_statuses()
-            )
-        ) > 0:
-            return Answer(409, f"another election is running; this instance may start one in {left:.1f} s")
-        outcome = _result_or_error(
-            lambda: self._instance.campaign.win("repmgrd has lost contact with the primary")
-        )
-        return Answer(409 if outcome.epoch is None else 200, outcome.why)
+        """Handle repmgrd's failover_validation_command: succeed once this instance is elected and promoted."""
+        return _answer(self._ask(PrimaryLost(), PEER_REQUEST_S))
 
     def promote(self, _: Any) -> Answer:
-        """Handle repmgrd's promote_command: promote with the epoch that `validate` has won."""
+        """Handle repmgrd's promote_command, which follows a successful `validate`."""
         if self._instance.actions.primary:
             return Answer(200, "this instance is primary already")
-        won = self._instance.campaign.won()
-        if won is None:
-            return Answer(409, "this instance has not won an election for repmgrd")
-        outcome = _result_or_error(lambda: self._instance.campaign.lead(won))
-        return Answer(409 if outcome.epoch is None else 200, outcome.why)
+        return Answer(409, "this instance has not won an election for repmgrd")
 
     def follow(self, body: Any) -> Answer:
         """Handle repmgrd's follow_command: wait until the main loop follows that primary."""
@@ -272,15 +233,14 @@ class Endpoints:
     def switchover(self, body: Any) -> Answer:
         """Handle `ha switchover` on the primary."""
         wanted = body.get("to") if isinstance(body, dict) else None
-        outcome = _result_or_error(lambda: self._instance.switchover.run(wanted))
-        self._instance.wake.set()
-        return Answer(409 if outcome.epoch is None else 200, outcome.why)
+        return _answer(self._ask(SwitchoverRequest(wanted), COMMAND_S))
 
     def upgrade(self, body: Any) -> Answer:
         """Handle `ha upgrade` on the primary: start its check, or the upgrade itself."""
         if not isinstance(body, dict):
             return Answer(400, "the body must be an object")
-        why = self._upgrade.start(Request(**{f.name: body.get(f.name) is True for f in fields(Request)}))
+        request = Request(**{f.name: body.get(f.name) is True for f in fields(Request)})
+        why = self._upgrade.start(request, lambda run: self._ask(Upgrade(run), PEER_REQUEST_S).why)
         return Answer(409, why) if why else Answer(202, "started")
 
     def upgrade_progress(self, _: Any) -> Answer:
@@ -292,10 +252,8 @@ class Endpoints:
         voters = body.get("voters") if isinstance(body, dict) else None
         if not isinstance(voters, list):
             return Answer(400, "voters must be the ordinals of the instances that can vote")
-        without = [str(name) for name in body.get("without", ())]
-        outcome = _result_or_error(lambda: force_promotion(self._instance, voters, without))
-        self._instance.wake.set()
-        return Answer(409 if outcome.epoch is None else 200, outcome.why)
+        without = tuple(str(name) for name in body.get("without", ()))
+        return _answer(self._ask(Unlock(tuple(voters), without), COMMAND_S))
 
     def backup(self, body: Any) -> Answer:
         """Handle `ha backup`: start a backup now."""
@@ -327,55 +285,41 @@ class Endpoints:
     def restore(self, body: Any) -> Answer:
         """Run one step of `ha restore` on this instance."""
         order = body if isinstance(body, dict) else {}
-        in_place_restore, why = self._instance.in_place_restore, None
+        restore = self._instance.in_place_restore
+        run: Callable[[], str | None]
+        match order.get("step"):
+            case "stop" if self._instance.settings.backup.on:
+                run = restore.stop
+            case "release":
+                run = restore.release
+            case "begin" if "lineage" in order and "at" in order:
+                run = partial(restore.begin, RecoveryTarget(str(order["lineage"]), str(order["at"])))
+            case "done":
+                return self._delete_old_data()
+            case _:
+                return Answer(400, "unknown step, or backups are disabled (`backup: {kind: none}`)")
+        reply = self._ask(RestoreStep(run), COMMAND_S)
+        return Answer(200, "done") if reply.succeeded else Answer(409, reply.why)
+
+    def _delete_old_data(self) -> Answer:
+        """Delete the data from before a restore. That can take long, and is no decision."""
         try:
-            match order.get("step"):
-                case "stop" if self._instance.settings.backup.on:
-                    in_place_restore.stop()
-                case "release":
-                    in_place_restore.release()
-                case "begin":
-                    why = in_place_restore.begin(RecoveryTarget(str(order["lineage"]), str(order["at"])))
-                case "done":
-                    in_place_restore.forget()
-                case _:
-                    return Answer(400, "unknown step, or backups are disabled (`backup: {kind: none}`)")
-        except (KeyError, OSError) as error:
+            self._instance.in_place_restore.forget()
+        except OSError as error:
             return Answer(500, f"{type(error).__name__}: {error}")
-        self._instance.wake.set()
-        return Answer(409, why) if why else Answer(200, "done")
+        return Answer(200, "done")
 
 
-def _result_or_error(attempt: Any) -> ElectionResult:
-    try:
-        outcome: ElectionResult = attempt()
-    except (CommandFailed, psycopg2.Error, RuntimeError, OSError) as error:
-        return ElectionResult(None, str(error).strip())
-    return outcome
+def _answer(reply: Reply) -> Answer:
+    return Answer(200 if reply.succeeded else 409, reply.why)
 
 
-def force_promotion(instance: Instance, voters: list[int], without: Collection[str] = ()) -> ElectionResult:
-    """Promote this instance without a quorum, if `voters` are still exactly the instances that can vote.
-
-    without: instances that the operator has declared failed. Raises CommandFailed and psycopg2.Error from the
-    promotion.
-    """
-    answers = instance.peers.voter_statuses()
-    decided = decide_unlock(
-        instance.settings,
-        instance.voter.quorum,
-        {**answers, instance.settings.me: instance.status()},
-        without,
-    )
-    if isinstance(decided, str):
-        return ElectionResult(None, decided)
-    if list(decided.voters) != voters:
-        now = ", ".join(instance.settings.member_at(ordinal).name for ordinal in decided.voters)
-        return ElectionResult(None, f"the instances that can vote are now {now}; run the command again")
-    log.warning(
-        "decision unlock: an operator forces this instance's promotion with the votes of ordinals %s", voters
-    )
-    return instance.campaign.run("forced by `ha unlock`", epochs_seen(answers), forced=len(voters))
+def state_family(state: State) -> Metric:
+    """Return the metric of the instance's state."""
+    family = GaugeMetricFamily(f"{PREFIX}state", "1 for the instance's current state.", labels=["state"])
+    for each in State:
+        family.add_metric([each.value], each is state)
+    return family
 
 
 def families(

@@ -13,18 +13,18 @@ from functools import partial
 from ha.base.periodic import PeriodicTask, TaskThread
 from ha.base.process import await_exit
 from ha.base.terminations import Reason
+from ha.base.timeouts import TICK_S, DetectionTimes
 from ha.corruption.scan import POLL_S as SCAN_POLL_S
 from ha.databases.maintenance import Maintenance
 from ha.failover.absent_instances import AbsenceAnnotation, absent_names
 from ha.failover.dead_walsenders import DeadWalsenders
 from ha.failover.decision_log import History
-from ha.failover.election_timing import DetectionTimes, PrimaryState
+from ha.failover.election_timing import PrimaryState
 from ha.failover.failover_log import FETCH_EVERY_S
 from ha.failover.fencing import Fencing
-from ha.failover.instance import TICK_S, Instance
+from ha.failover.instance import Instance
 from ha.failover.non_voting import NonVotingInstances
 from ha.failover.peers import PERIOD_S
-from ha.failover.repair import Repair
 from ha.failover.rollout_order import Pods, RolloutOrder
 from ha.failover.unreachable_pods import UnreachablePods
 from ha.failover.watchdog import BEAT_S, NO_PID, Watchdog
@@ -204,14 +204,12 @@ class BackgroundTasks:
         # ANALYZE may take hours, so it gets a thread for as long as a new primary needs one.
         analyze = TaskThread(PeriodicTask("statistics", 5.0, statistics.run_once), needed=statistics.has_work)
         for_voters = [
-            self._chore("resizing", instance.resizing.run_once, after=started),
             self._chore("non_members", non_voting.sync, after=started),
         ]
         return [
             self._chore("history", self.history.save, after=self._owns_volume, again_s=30.0),
             PeriodicTask("upkeep", 1.0, upkeep.run_once, after=started),
             self._chore("parameters", follow.run_once, after=started),
-            PeriodicTask("repair", 1.0, Repair(instance).run_once, after=started),
             PeriodicTask("analyze", 5.0, analyze.start),
             PeriodicTask("vanished", 10.0, dead_clients.check),
             *([] if instance.settings.self_member.is_reader else for_voters),

@@ -202,7 +202,7 @@ def point_at_config(pgdata: Path, run: Path) -> None:
 
 
 class Server(Child):
-    """Starts, stops and queries the local PostgreSQL. Only the agent's main loop starts and stops it."""
+    """Starts, stops and queries the local PostgreSQL. Starting and stopping need the vote lock."""
 
     def __init__(self, settings: Settings, volume: Volume, beat: Callable[[], None]) -> None:
         super().__init__(beat)

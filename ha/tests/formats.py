@@ -19,8 +19,11 @@ except ImportError:  # releases up to 0.12
 try:
     try:
         from ha.postgres.monitoring.status import ROLES, NodeStatus, Replica
-    except ImportError:  # release 23ec6ff
-        from ha.instance.status import ROLES, NodeStatus, Replica
+    except ImportError:
+        try:  # releases 268db31b and 036f29d6
+            from ha.postgres.status import ROLES, NodeStatus, Replica
+        except ImportError:  # release 23ec6ff
+            from ha.instance.status import ROLES, NodeStatus, Replica
     from ha.quorum.record import Epoch, Lost, Memory, Position, Quorum, Record, Store
     from ha.quorum.vote import (
         Answer,

@@ -19,10 +19,10 @@ import psycopg2
 import pytest
 
 from ha.base.settings import Member, Settings
+from ha.decider.loop import Decider
 from ha.failover import instance as parts
 from ha.failover.election import VoteHandler
 from ha.failover.instance import Instance
-from ha.failover.standby import Standby
 from ha.postgres import replication, server
 from ha.postgres.monitoring.status import NodeStatus
 from ha.postgres.monitoring.status_query import STATUS, read_status
@@ -144,7 +144,7 @@ class Cluster:
         self.instance = Instance(self.settings, AgentsServer, Others)
         assert isinstance(self.instance.server, AgentsServer)
         self.instance.server.real = self.slow
-        self.actions, self.standby = self.instance.actions, Standby(self.instance)
+        self.actions, self.decider = self.instance.actions, Decider(self.instance)
         self.history = GENESIS.history
         self.leader: NodeStatus | None = None
 
@@ -216,7 +216,8 @@ class Cluster:
                 self.settings.member(self.leader.name), self.leader, time.monotonic()
             )
             self.actions.sampler.query_status()
-            self.standby.tick({self.leader.name: self.leader})
+            self.instance.peers.say = {self.leader.name: self.leader}
+            self.decider.tick()
             return true()
 
         until(tick)

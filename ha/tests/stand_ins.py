@@ -5,14 +5,16 @@ from __future__ import annotations
 import time
 from collections.abc import Callable
 from concurrent.futures import Future
+from types import SimpleNamespace
 from typing import Any
 
 import psycopg2
 import pytest
 
 from ha.base.settings import Member, Settings
+from ha.decider import act, observe
+from ha.decider.loop import Decider
 from ha.failover import instance as parts
-from ha.failover import standby
 from ha.failover.actions import Actions
 from ha.failover.election_timing import ElectionBackOff
 from ha.failover.instance import Instance
@@ -44,6 +46,10 @@ class Postgres(Server):
     @property
     def running(self) -> bool:
         return self.up
+
+    @property
+    def has_exited(self) -> bool:
+        return self.exit_code is not None
 
     def start(self) -> None:
         self.up = True
@@ -141,11 +147,14 @@ class World:
         monkeypatch.setattr(time, "monotonic", lambda: self.now)
         monkeypatch.setattr(time, "sleep", self.sleep)
         monkeypatch.setattr(parts, "wake_peers", lambda _: None)
-        for module in (replication, standby):
+        for module in (replication, observe):
             monkeypatch.setattr(module, "receivers", lambda *_: [])
-        monkeypatch.setattr(standby, "startup_process", lambda: None)
-        monkeypatch.setattr(standby, "awaits_wal", lambda: False)
-        monkeypatch.setattr(standby, "awaited_segment", lambda: None)
+        monkeypatch.setattr(observe, "startup_process", lambda: None)
+        monkeypatch.setattr(observe, "awaits_wal", lambda: False)
+        monkeypatch.setattr(observe, "awaited_segment", lambda: None)
+        monkeypatch.setattr(act, "threading", SimpleNamespace(Thread=self._hold_operation))
+        self.operation: Callable[[], None] | None = None
+        """The long operation that the decider has started. `finish_operation` runs it."""
         self.instance = Instance(settings, Postgres, Others, Noted)
         self.instance.back_off = ElectionBackOff(lambda: self.now)
         server, peers, actions = self.instance.server, self.instance.peers, self.instance.actions
@@ -153,8 +162,34 @@ class World:
         assert isinstance(peers, Others)
         assert isinstance(actions, Noted)
         self.postgres, self.others, self.actions = server, peers, actions
+        self.decider = Decider(self.instance)
         (settings.volume / "pgdata").mkdir()
         (settings.volume / "pgdata" / "PG_VERSION").write_text("17")
+
+    def _hold_operation(self, target: Callable[[], None], **_: Any) -> SimpleNamespace:
+        assert self.operation is None, "two long operations at once"
+        self.operation = target
+        return SimpleNamespace(start=lambda: None)
+
+    def finish_operation(self) -> None:
+        operation, self.operation = self.operation, None
+        if operation:
+            operation()
+
+    def finish_clone(self, following: Epoch) -> None:
+        """Run a planned clone that copies nothing, and start PostgreSQL as a standby of that epoch."""
+        if self.instance.rejoin.planned:
+            self.instance.resync.run = lambda plan: None
+            self.decider.tick()
+            self.finish_operation()
+        self.postgres.start()
+        self.instance.voter.following = following
+
+    def tick(self) -> None:
+        """Run the main loop until it would sleep, or has done something to PostgreSQL."""
+        done = len(self.actions.done)
+        while self.decider.tick() == 0 and len(self.actions.done) == done:
+            pass
 
     def sleep(self, seconds: float) -> None:
         self.now += seconds

@@ -14,6 +14,7 @@ FOLDERS = (
     "commands",
     "node",
     "move",
+    "decider",
     "failover",
     "upgrade",
     "corruption",

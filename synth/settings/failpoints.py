@@ -26,6 +26,8 @@ class Failpoints:
     """Elections compare WAL positions only, ignoring which primary wrote the WAL."""
     fence_off: Flag = False
     """An isolated primary is not fenced and keeps running."""
+    detection_off: Flag = False
+    """Only repmgrd starts an election when the primary fails."""
     sync_off: Flag = False
     """A commit is acknowledged before any standby has it."""
     sync_of_three: Flag = False

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import subprocess
 from contextlib import nullcontext
-from dataclasses import replace
 from datetime import UTC, datetime
 
 import pytest
@@ -15,9 +14,6 @@ from ha.backup.pgbackrest import PgBackRest
 from ha.backup.recovery_target import RecoveryPoint
 from ha.backup.restore_from_backup import RecoveryTarget, Restoring, Unreachable, recovery_options
 from ha.base.process import CommandFailed
-from ha.base.tests.test_settings import backup_settings
-from ha.failover.start_decision import Bootstrap
-from ha.failover.startup import RESTORE_AGAIN_S, Startup
 from ha.tests.stand_ins import World
 
 AT = datetime(2026, 12, 20, 13, 3, tzinfo=UTC)
@@ -160,27 +156,3 @@ def test_an_invalid_target_is_reported_and_nothing_is_copied(world: World) -> No
     restoring = Restoring(instance.settings, instance.volume, lambda: None, instance.ending)
     with pytest.raises(Unreachable, match="is not a valid time"):
         restoring.run(RecoveryTarget("20261218-210405-3f9c", "2026-12-32 10:00"))
-
-
-def test_a_failed_restore_is_reported_and_retried_later(
-    world: World, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    instance, tries = world.instance, []
-    instance.settings = replace(
-        instance.settings, backup=backup_settings("volume", lineage="20261218-210405-3f9c")
-    )
-
-    def start(decision: Bootstrap) -> None:
-        tries.append(world.now)
-        raise Unreachable("2020 is not in it, you can restore: any time from a to b")
-
-    monkeypatch.setattr(world.actions, "start", start)
-    startup = Startup(instance)
-    for _ in range(5):
-        startup._restore(Bootstrap())
-        world.sleep(1)
-    assert len(tries) == 1
-    assert instance.once.last.endswith("any time from a to b")
-    world.sleep(RESTORE_AGAIN_S)
-    startup._restore(Bootstrap())
-    assert len(tries) == 2

@@ -182,6 +182,12 @@ def test_a_standbys_row_includes_the_lag_that_its_primary_reports() -> None:
     assert rows[1].startswith("pooler pgpool-a: primary postgres-0; 50 of 50 clients; postgres-0 up")
 
 
+def test_the_table_shows_each_agents_state():
+    states = ("switching-over", "following", "candidate")
+    text = shown([one | {"state": state} for one, state in zip(NODES, states, strict=True)], [pool()])
+    assert all(state in text for state in states)
+
+
 def test_problems_are_printed() -> None:
     text = shown([node(0), node(1), {"name": "postgres-2", **GONE}], [pool(primary=None)])
     assert "no answer in 2 s" in text

@@ -100,7 +100,7 @@ def test_a_winner_with_outdated_synchronous_standby_names_restarts_before_its_pr
     acts.promote(SEVEN)
     assert (promoting.steps, acts.resuming) == ([], True)
     assert (
-        "has won already" in promoting.instance.campaign.win("repmgrd has lost contact with the primary").why
+        "has won already" in promoting.instance.campaign.run("repmgrd has lost contact with the primary").why
     )
     acts.promote(SEVEN)
     assert promoting.instance.voter.leads == SEVEN

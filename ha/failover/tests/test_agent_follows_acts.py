@@ -85,7 +85,7 @@ def test_a_candidate_stores_its_epoch_and_performs_the_acts_before_it_requests_v
     prepare(world, STANDBY)
     world.others.reply = lambda *_: {"refused": "another instance is primary", "seen": 5, "taken": True}
     trace = Trace(world, monkeypatch)
-    world.instance.campaign.win("the primary is down")
+    world.instance.campaign.run("the primary is down")
     [decision] = trace.decisions
     assert decision.acts == (Act.DETACH,)
     assert trace.events[: trace.events.index(REQUEST_VOTES)] == [decision.record, *decision.acts]

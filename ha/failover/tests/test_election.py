@@ -11,8 +11,8 @@ from typing import Any
 import pytest
 
 from ha.base.settings import Member
-from ha.failover.election import MAX_RETRY_S, RETRY_S, UNCLAIMED_S, VoteRequests
-from ha.failover.election_timing import ELECTING_S
+from ha.base.timeouts import ELECTING_S
+from ha.failover.election import MAX_RETRY_S, RETRY_S, VoteRequests
 from ha.postgres.monitoring.status import NodeStatus
 from ha.quorum.record import Epoch, Position, Record
 from ha.quorum.vote import Granted, Refused, Request, Silent
@@ -259,16 +259,3 @@ def test_a_forced_election_needs_fewer_votes(world: World) -> None:
     world.remember(BOUND)
     world.observe(ME)
     assert world.instance.campaign.run("forced by `ha unlock`", forced=1).epoch == 16
-
-
-def test_an_epoch_won_for_repmgrd_is_abandoned_if_repmgrd_does_not_promote(world: World) -> None:
-    world.remember(BOUND)
-    world.observe(ME)
-    world.others.reply = replies(BEHIND, BEHIND)
-    campaign = world.instance.campaign
-    assert (campaign.win("repmgrd has lost contact with the primary").epoch, campaign.won()) == (16, 16)
-    campaign.close_unclaimed()
-    assert campaign.won() == 16
-    world.sleep(UNCLAIMED_S)
-    campaign.close_unclaimed()
-    assert (campaign.won(), campaign.lead(Epoch(16)).epoch) == (None, None)

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from ha.failover.election_timing import (
+from ha.base.timeouts import (
     BACK_OFF_S,
     CANDIDACY_S,
     CUT_S,
@@ -19,6 +19,8 @@ from ha.failover.election_timing import (
     STICKY_S,
     SWITCHOVER_S,
     DetectionTimes,
+)
+from ha.failover.election_timing import (
     ElectionBackOff,
     PrimaryObservation,
     PrimaryState,
@@ -271,8 +273,8 @@ def test_a_candidate_that_holds_the_vote_is_a_rival_of_the_next() -> None:
 
 
 def test_a_candidate_that_loses_again_waits_longer_up_to_16_s() -> None:
-    longest = [pause_after_failure_s(failures) / BACK_OFF_S[1] for failures in (0, 1, 4, 9)]
-    assert all(most * 0.3 <= pause <= most for pause, most in zip(longest, (1, 2, 16, 16), strict=True))
+    assert [pause_after_failure_s(failures, 1.0) for failures in (0, 1, 2, 5, 9)] == [0, 1, 2, 16, 16]
+    assert pause_after_failure_s(1, 0.0) == BACK_OFF_S[0]
 
 
 def test_a_new_primary_is_protected_for_as_long_as_an_election_takes() -> None:

@@ -1,10 +1,10 @@
-"""When a primary counts as isolated, and when that stops it. test_primary.py tests fencing over whole ticks."""
+"""When a primary counts as isolated. ha/decider/tests/test_primary.py tests when that stops it."""
 
 from __future__ import annotations
 
 import pytest
 
-from ha.failover.fencing import FENCE_AFTER_S, is_isolated, should_fence
+from ha.failover.fencing import is_isolated
 from ha.quorum.record import Quorum
 
 THREE, FIVE = Quorum(0, 3, 1), Quorum(0, 5, 2)
@@ -25,7 +25,3 @@ def test_when_a_primary_counts_as_isolated(
     quorum: Quorum, confirming: int, heard: int, isolated: bool
 ) -> None:
     assert is_isolated(quorum, confirming, heard) is isolated
-
-
-def test_a_brief_isolation_does_not_fence() -> None:
-    assert [should_fence(FENCE_AFTER_S - 0.1), should_fence(FENCE_AFTER_S)] == [False, True]

@@ -4,12 +4,11 @@ from dataclasses import replace
 
 import pytest
 
+from ha.decider.tests.test_standby import ALONE, LEADER
 from ha.failover.major_upgrade import MajorUpgrade
 from ha.failover.non_voting import why_foreign
 from ha.failover.rejoin import choose_rejoin_method
 from ha.failover.start_decision import Resume, StartStandby, decide_start
-from ha.failover.tests.test_standby import ALONE, DOWN, LEADER, tested, ticks  # noqa: F401
-from ha.node.api import Endpoints
 from ha.postgres.cloning.clone import Abandoned
 from ha.postgres.data_directory import LocalData
 from ha.quorum.record import Epoch, Record, Term
@@ -17,7 +16,6 @@ from ha.quorum.timeline import RejoinMethod
 from ha.quorum.vote import Facts
 from ha.tests.stand_ins import BOUND, FIVE, HISTORY
 
-UPGRADING = replace(DOWN, upgrading=True)
 NEW = Epoch(32)
 UPGRADED = replace(
     LEADER,
@@ -30,12 +28,6 @@ UPGRADED = replace(
 OTHER_BRANCH = replace(BOUND, promise=Epoch(6), history=(*HISTORY, Term(Epoch(6), 101, 3)))
 
 
-def test_a_standby_waits_for_an_upgrade_and_no_longer(world, tested):  # noqa: F811
-    assert ticks(world, tested, 30, ALONE, UPGRADING) == []
-    assert Endpoints(world.instance).validate(None).status == 409
-    assert ticks(world, tested, 2, ALONE, DOWN) == ["promote 16"]
-
-
 def test_a_primary_stops_reporting_its_upgrade_at_the_time_limit(world):
     world.instance.upgrading_until = world.now + 300
     assert world.instance.status().upgrading
@@ -46,7 +38,7 @@ def test_a_primary_stops_reporting_its_upgrade_at_the_time_limit(world):
 def test_a_primary_without_upgraded_standbys_stops_at_the_time_limit(world):
     world.actions.run_as_primary()
     world.actions.confirmed.standbys = 0
-    upgrade = MajorUpgrade(world.instance)
+    upgrade = MajorUpgrade(world.instance, print)
     upgrade.progress, upgrade._deadline = {"steps": []}, world.now + 1
     with pytest.raises(Abandoned, match="time limit"):
         upgrade._await_acknowledgement()
@@ -62,7 +54,7 @@ def test_upgraded_data_does_not_resume_the_old_epoch_after_a_crash(world):
         return decide_start(voter.quorum, voter.load(empty=False), LocalData(present=True), peers, 60)
 
     assert isinstance(start(), Resume)
-    MajorUpgrade(world.instance)._give_up_epoch()
+    MajorUpgrade(world.instance, print)._give_up_epoch()
     assert isinstance(start(), StartStandby)
 
 

@@ -13,18 +13,11 @@ import pytest
 from ha.base.process import CommandFailed
 from ha.base.settings import Secrets, Settings
 from ha.base.tests.test_settings import RAW
+from ha.base.timeouts import ALONE_S, UNLED_S
 from ha.corruption import repair_sources
 from ha.failover import rejoin
 from ha.failover.election_timing import next_step
-from ha.failover.rejoin import (
-    ALONE_S,
-    UNLED_S,
-    NotEnoughSpace,
-    Plan,
-    Retries,
-    choose_rejoin_method,
-    why_abandon,
-)
+from ha.failover.rejoin import NotEnoughSpace, Plan, Retries, choose_rejoin_method, why_abandon
 from ha.postgres.cloning.clone import Abandoned, Need
 from ha.postgres.data_directory import Volume
 from ha.postgres.limits.disk_space import MB, DiskSpace
@@ -182,13 +175,12 @@ def test_a_clone_is_abandoned_when_an_election_needs_the_vote(
 
 def test_the_retry_delay_grows_exponentially() -> None:
     retries, five, six = Retries(), Epoch(5), Epoch(6)
-    assert retries.is_due(five, 0)
+    assert retries.blocked(0) is None
     assert [retries.failed(five, 100, 90) for _ in range(11)] == [1, 2, 4, 8, 16, 32, 64, 128, 256, 512, 600]
-    assert (retries.is_due(five, 699), retries.is_due(five, 700)) == (False, True)
-    assert retries.is_due(six, 101), "a new primary resets the back-off"
-    assert retries.failed(six, 101, 90) == 1
+    assert (retries.blocked(699), retries.blocked(700)) == (five, None)
+    assert retries.failed(six, 101, 90) == 1, "a new primary resets the back-off"
     retries.succeeded()
-    assert retries.is_due(six, 101)
+    assert retries.blocked(101) is None
 
 
 def test_an_attempt_that_fails_quickly_is_retried_soon() -> None:

@@ -9,8 +9,8 @@ from unittest.mock import Mock
 
 import pytest
 
+from ha.base import timeouts
 from ha.base.settings import Settings
-from ha.failover import standby
 from ha.postgres.monitoring.status import NodeStatus
 from ha.postgres.replication import receivers
 from ha.postgres.wal import replay_backlog
@@ -27,7 +27,7 @@ def cluster(
     settings: Settings, new_database: Callable[[Path], None], monkeypatch: pytest.MonkeyPatch
 ) -> Iterator[Cluster]:
     monkeypatch.setattr(replay_backlog, "LASTING_S", 0.0)
-    monkeypatch.setattr(standby, "BACKLOG_S", 0.01)
+    monkeypatch.setattr(timeouts, "BACKLOG_S", 0.01)
     with local_cluster(settings, new_database, monkeypatch) as running:
         yield running
 

@@ -8,7 +8,6 @@ import pytest
 
 from ha.backup.restore_from_backup import RecoveryTarget, Restoring
 from ha.failover.restore_in_place import HOLD_S, InPlaceRestore
-from ha.failover.startup import Startup
 from ha.quorum.record import Lost
 from ha.tests.stand_ins import BOUND, World
 
@@ -61,10 +60,9 @@ def test_the_second_step_may_be_repeated(in_place_restore: InPlaceRestore, world
 def test_postgresql_stays_down_between_the_steps_for_a_limited_time(
     world: World, in_place_restore: InPlaceRestore
 ) -> None:
-    startup = Startup(world.instance)
     in_place_restore.stop()
     before = list(world.actions.done)
-    startup.tick()
+    world.tick()
     assert world.actions.done == before
     world.sleep(HOLD_S + 1)
     assert not in_place_restore.holds

@@ -6,7 +6,8 @@ from typing import Any
 
 import pytest
 
-from ha.failover.start_decision import ELECTION_GRACE_S, Bootstrap, Resume, StartStandby, Wait, decide_start
+from ha.base.timeouts import ELECTION_GRACE_S
+from ha.failover.start_decision import Bootstrap, Resume, StartStandby, Wait, decide_start
 from ha.postgres.data_directory import LocalData
 from ha.postgres.monitoring.status import NodeStatus
 from ha.quorum.record import GENESIS, Epoch, Lost, Memory, Quorum, Record, Term

@@ -3,17 +3,12 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from queue import Queue
 
 import pytest
 
 from ha.commands.status import primary_among
-from ha.failover.election import ElectionResult
 from ha.failover.election_timing import is_election_under_way
 from ha.failover.switchover import (
-    FULL_COOLDOWN_S,
-    FULL_RETRY_S,
-    STILL_FULL_S,
     candidates,
     checkpoint_holders,
     newer_primary,
@@ -22,7 +17,6 @@ from ha.failover.switchover import (
 from ha.postgres.limits.disk_space import MB
 from ha.postgres.monitoring.status import NodeStatus, Replica
 from ha.quorum.record import Epoch, Lost, Record
-from ha.tests.stand_ins import World
 
 STANDBY = NodeStatus("postgres-1", "standby", lsn=101, settled=True, memory=Record(Epoch(3), Epoch(3)))
 OTHER = replace(STANDBY, name="postgres-2")
@@ -126,76 +120,3 @@ def test_an_election_is_under_way_while_an_instance_is_a_candidate_or_being_prom
     memory: Record | Lost, under_way: bool
 ) -> None:
     assert is_election_under_way([None, replace(STANDBY, memory=memory)], Epoch(3)) is under_way
-
-
-SIZE = 10240 * MB
-ME = NodeStatus(
-    "postgres-0",
-    "primary",
-    leads=Epoch(3),
-    free_bytes=100 * MB,
-    size_bytes=SIZE,
-    replicas=(Replica("postgres-1", "streaming", "quorum", 0), Replica("postgres-2", "catchup", "async", 9)),
-)
-ROOMY = NodeStatus("postgres-1", "standby", free_bytes=5000 * MB, size_bytes=SIZE)
-ANSWERS = {
-    "postgres-1": ROOMY,
-    "postgres-2": replace(ROOMY, name="postgres-2", free_bytes=9000 * MB),
-}
-
-
-@pytest.mark.parametrize(
-    ("outcome", "pause_s"),
-    [
-        (ElectionResult(None, "no standby took over"), FULL_RETRY_S),
-        (ElectionResult(Epoch(4), "postgres-1 is primary of epoch 4"), FULL_COOLDOWN_S),
-    ],
-)
-def test_a_full_primary_switches_over_to_a_streaming_standby_with_free_space(
-    world: World, monkeypatch: pytest.MonkeyPatch, outcome: ElectionResult, pause_s: float
-) -> None:
-    requested: Queue[tuple[str, bool]] = Queue()
-
-    def run(wanted: str, *, hurry: bool) -> ElectionResult:
-        requested.put((wanted, hurry))
-        return outcome
-
-    monkeypatch.setattr(world.instance.switchover, "run", run)
-    guard = world.instance.disk_space_guard
-    guard.check(replace(ME, free_bytes=SIZE), ANSWERS)
-    guard.check(replace(ME, leads=None), ANSWERS)
-    assert requested.empty()
-    for passed_s in (0, pause_s - 1, 1):
-        world.sleep(passed_s)
-        guard.check(ME, ANSWERS)
-        if passed_s != pause_s - 1:
-            assert requested.get(timeout=60) == ("postgres-1", True)
-            assert world.instance.wake.wait(60)
-            world.instance.wake.clear()
-    assert requested.empty()
-
-
-def test_a_primary_that_stays_full_switches_over_despite_a_recent_switchover(
-    world: World, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    requested: Queue[str] = Queue()
-
-    def run(wanted: str, *, hurry: bool) -> ElectionResult:
-        requested.put(wanted)
-        return ElectionResult(Epoch(4), "postgres-1 is primary of epoch 4")
-
-    monkeypatch.setattr(world.instance.switchover, "run", run)
-    guard, full = world.instance.disk_space_guard, replace(ME, free_bytes=0)
-    guard.check(full, ANSWERS)
-    assert requested.get(timeout=60) == "postgres-1"
-    assert world.instance.wake.wait(60)
-    # The instance is primary again. Repeatedly a query fills the volume, fails, and frees the space.
-    for _ in range(4):
-        for me in (*[full] * int(STILL_FULL_S - 1), ME):
-            world.sleep(1)
-            guard.check(me, ANSWERS)
-    assert requested.empty()
-    for _ in range(int(STILL_FULL_S) + 1):
-        world.sleep(1)
-        guard.check(full, ANSWERS)
-    assert requested.get(timeout=60) == "postgres-1"

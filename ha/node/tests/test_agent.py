@@ -6,7 +6,6 @@ import os
 import subprocess
 import threading
 from dataclasses import replace
-from types import SimpleNamespace
 from typing import NoReturn
 
 import pytest
@@ -17,51 +16,12 @@ from ha.base.settings import Settings
 from ha.base.tests.test_settings import backup_settings
 from ha.databases.declared import Declared
 from ha.failover import peers
-from ha.failover.election import ElectionResult
 from ha.failover.watchdog import Watchdog
 from ha.net.http import ConnectionFailed, Poller
 from ha.net.kubernetes import KubernetesApi
-from ha.node import agent as agent_module
 from ha.node import background_tasks
 from ha.node.agent import Agent
 from ha.postgres.monitoring.status import NodeStatus
-from ha.quorum.record import Epoch
-
-ALONE = ElectionResult(None, "no standby streams from this instance")
-LED = ElectionResult(Epoch(8), "postgres-1 is primary of epoch 8")
-
-
-class Leaving:
-    """A fake primary whose pod is terminating, with the result of each switchover attempt."""
-
-    def __init__(self, *outcomes: ElectionResult) -> None:
-        self.outcomes, self.primary = list(outcomes), True
-        self.actions = self.switchover = self
-
-    def run(self) -> ElectionResult:
-        outcome = self.outcomes.pop(0) if len(self.outcomes) > 1 else self.outcomes[0]
-        self.primary = outcome.epoch is None
-        return outcome
-
-
-@pytest.mark.parametrize(("outcomes", "stays"), [([ALONE, ALONE, LED], False), ([ALONE], True)])
-def test_a_terminating_primary_retries_the_switchover_until_a_standby_reconnects(
-    outcomes: list[ElectionResult], stays: bool, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(agent_module, "SWITCHOVER_RETRY_S", 0.01)
-    monkeypatch.setattr(agent_module, "STANDBY_WITHIN_S", 0.2)
-    instance = Leaving(*outcomes)
-    Agent._switch_over(SimpleNamespace(_instance=instance))  # type: ignore[arg-type]
-    assert instance.primary is stays
-
-
-def test_a_terminating_primary_also_retries_after_a_long_checkpoint(monkeypatch: pytest.MonkeyPatch) -> None:
-    instance = Leaving(ALONE, LED)
-    # The first attempt takes a minute.
-    clock = SimpleNamespace(monotonic=lambda: 0 if ALONE in instance.outcomes else 60, sleep=lambda _: None)
-    monkeypatch.setattr(agent_module, "time", clock)
-    Agent._switch_over(SimpleNamespace(_instance=instance))  # type: ignore[arg-type]
-    assert not instance.primary
 
 
 def test_every_background_task_tolerates_an_instance_without_postgresql(

@@ -53,7 +53,7 @@ def test_the_liveness_probe_waits_for_a_slow_disk(
 ) -> None:
     monkeypatch.setattr(api, "agent_waits_for_disk", lambda: waits_for_disk)
     world.sleep(stands_s)
-    assert api.Endpoints(world.instance).live(None).status == status
+    assert api.Endpoints(world.instance, world.decider).live(None).status == status
 
 
 def test_a_damaged_standby_is_not_ready_and_slow_logins_are_a_metric() -> None:

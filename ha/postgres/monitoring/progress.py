@@ -14,15 +14,14 @@ from dataclasses import dataclass
 from typing import Any
 
 from ha.base.failpoints import OFF, Failpoints
+from ha.base.timeouts import ADVANCED_FOR_S
 from ha.postgres.monitoring.disk_activity import WriteRate
 from ha.postgres.server import Server
 from ha.postgres.sessions.sql import WALSENDERS, QueryFailed, SqlSession
 from ha.postgres.wal.wal_names import parse_lsn
 
 __all__ = [
-    "ADVANCED_FOR_S",
     "CALM_POLL_S",
-    "REFUSE_VOTES_S",
     "SLOW_DISK_S",
     "Prober",
     "Progress",
@@ -32,14 +31,6 @@ __all__ = [
 log = logging.getLogger("ha.prober")
 CALM_POLL_S = 0.5
 """The pause between two polls in a healthy cluster."""
-ADVANCED_FOR_S = 1.5
-"""How long a standby counts as advancing after its flush LSN last moved. Two polls in a row may see no change."""
-REFUSE_VOTES_S = 3.0
-"""For this long after a standby's flush LSN last advanced, the primary refuses to vote for a candidate.
-
-A primary that votes must stop at once. That would be needless if the candidate is only a standby that has not yet heard
-of this primary. Refusing a vote never endangers data.
-"""
 SLOW_DISK_S = 120.0
 """How long a WAL flush may wait behind other writes to the same disk. A checkpoint fsyncs files of up to 1 GB, which
 takes 40 s at 25 MB/s."""

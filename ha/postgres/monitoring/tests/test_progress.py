@@ -8,15 +8,8 @@ from typing import Any, cast
 
 import pytest
 
-from ha.postgres.monitoring.progress import (
-    ADVANCED_FOR_S,
-    PROBE,
-    REFUSE_VOTES_S,
-    SLOW_DISK_S,
-    Prober,
-    Progress,
-    Walsender,
-)
+from ha.base.timeouts import ADVANCED_FOR_S, REFUSE_VOTES_S
+from ha.postgres.monitoring.progress import PROBE, SLOW_DISK_S, Prober, Progress, Walsender
 from ha.postgres.sessions.sql import QueryFailed
 from ha.postgres.wal.wal_names import show_lsn
 

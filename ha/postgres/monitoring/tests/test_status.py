@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from ha.failover.fencing import should_fence
+from ha.base.timeouts import FENCE_AFTER_S
 from ha.node.api import readiness
 from ha.postgres.limits.disk_space import DiskSpace
 from ha.postgres.monitoring.status import MAX_POLL_GAP_S, ConditionTimer, NodeStatus, Position, Replica
@@ -152,11 +152,11 @@ def test_a_long_pause_of_the_agent_does_not_cause_fencing(
 ) -> None:
     unheard = held(monkeypatch, [(0.0, True), (60.0, True)])
     assert unheard == [0.0, MAX_POLL_GAP_S]
-    assert not should_fence(unheard[-1])
+    assert unheard[-1] < FENCE_AFTER_S
 
 
 def test_an_isolated_primary_fences_itself_even_if_its_agent_runs_rarely(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     unheard = held(monkeypatch, [(0.0, True), (3.0, True), (6.0, True)])
-    assert [should_fence(seconds) for seconds in unheard] == [False, False, True]
+    assert [seconds >= FENCE_AFTER_S for seconds in unheard] == [False, False, True]

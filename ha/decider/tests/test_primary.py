@@ -1,7 +1,4 @@
-"""What a primary does in a tick, depending on the peers' statuses and on how long those statuses persist.
-
-A tick is one iteration of the agent's main loop.
-"""
+"""What a primary does, depending on the peers' statuses and on how long those statuses persist."""
 
 from __future__ import annotations
 
@@ -10,7 +7,6 @@ from dataclasses import replace
 import pytest
 
 from ha.failover.fencing import Fencing
-from ha.failover.primary import Primary
 from ha.postgres.monitoring.status import NodeStatus
 from ha.quorum.record import Epoch, Record
 from ha.tests.stand_ins import World
@@ -22,20 +18,19 @@ BOUND_ELSEWHERE = replace(FOLLOWER, memory=Record(SIX, FOUR, frozenset({SIX})))
 NEWER = replace(FOLLOWER, role="primary", memory=Record(SIX, SIX, leading=SIX), leads=SIX)
 
 
-@pytest.fixture
-def primary(world: World) -> Primary:
+@pytest.fixture(autouse=True)
+def primary(world: World) -> None:
     world.remember(LEADING)
     world.actions.run_as_primary()
     world.instance.voter.leads = FOUR
     world.observe(NodeStatus("postgres-1", "primary", lsn=100, settled=True))
-    return Primary(world.instance, Fencing(world.instance))
 
 
-def ticks(world: World, primary: Primary, seconds: float) -> list[str]:
+def ticks(world: World, seconds: float) -> list[str]:
     """Run four ticks a second for so many seconds, and return the actions taken."""
     until = world.now + seconds
     while world.now <= until and world.postgres.up:
-        primary.tick(world.others.voter_statuses())
+        world.tick()
         world.sleep(0.25)
     return world.actions.done
 
@@ -54,7 +49,6 @@ def ticks(world: World, primary: Primary, seconds: float) -> list[str]:
 )
 def test_when_a_primary_steps_down(
     world: World,
-    primary: Primary,
     heard: NodeStatus | None,
     confirming: int,
     after_s: float | None,
@@ -63,55 +57,49 @@ def test_when_a_primary_steps_down(
     world.others.say["postgres-0"] = heard
     world.actions.confirmed.standbys = confirming
     if why is None or after_s is None:
-        assert ticks(world, primary, 20) == []
+        assert ticks(world, 20) == []
         return
     if after_s:
-        assert ticks(world, primary, after_s - 0.5) == []
-    [done] = ticks(world, primary, 1)
+        assert ticks(world, after_s - 0.5) == []
+    [done] = ticks(world, 1)
     assert done.startswith("stop at once: ")
     assert why in done
 
 
-def test_an_unfinished_promotion_is_finished_before_clients_are_admitted(
-    world: World, primary: Primary
-) -> None:
+def test_an_unfinished_promotion_is_finished_before_clients_are_admitted(world: World) -> None:
     world.instance.voter.leads = None
-    primary.tick(world.others.voter_statuses())
+    world.tick()
     assert world.actions.done == ["finish the promotion"]
     assert not world.actions.admission.is_open
 
 
 @pytest.mark.parametrize("confirming", [0, 1])
-def test_clients_are_admitted_once_a_standby_acknowledges(
-    world: World, primary: Primary, confirming: int
-) -> None:
+def test_clients_are_admitted_once_a_standby_acknowledges(world: World, confirming: int) -> None:
     world.others.say["postgres-0"] = FOLLOWER
     world.actions.confirmed.standbys = confirming
-    primary.tick(world.others.voter_statuses())
+    world.tick()
     assert world.actions.admission.is_open is bool(confirming)
 
 
-def test_a_forced_primary_is_not_fenced_until_the_other_instances_are_back(
-    world: World, primary: Primary
-) -> None:
+def test_a_forced_primary_is_not_fenced_until_the_other_instances_are_back(world: World) -> None:
     world.remember(replace(LEADING, forced=FOUR))
     world.actions.confirmed.standbys = 0
-    assert ticks(world, primary, 20) == []
+    assert ticks(world, 20) == []
     world.actions.confirmed.standbys = 1
     for name in ("postgres-0", "postgres-2"):
         world.others.say[name] = replace(FOLLOWER, name=name)
-    primary.tick(world.others.voter_statuses())
+    world.tick()
     assert world.instance.voter.record == LEADING
     world.others.say = dict.fromkeys(world.others.say)
     world.actions.confirmed.standbys = 0
-    assert len(ticks(world, primary, 20)) == 1
+    assert len(ticks(world, 20)) == 1
 
 
-def test_a_paused_postmaster_is_stopped(world: World, primary: Primary) -> None:
+def test_a_paused_postmaster_is_stopped(world: World) -> None:
     world.others.say["postgres-0"] = FOLLOWER
     world.postgres.paused = True
-    assert ticks(world, primary, 2.5) == []
-    assert ticks(world, primary, 0.5) == ["stop at once: its postmaster has been paused for 3 s"]
+    assert ticks(world, 2.5) == []
+    assert ticks(world, 0.5) == ["stop at once: its postmaster has been paused for 3 s"]
 
 
 @pytest.mark.parametrize(
@@ -123,16 +111,16 @@ def test_a_paused_postmaster_is_stopped(world: World, primary: Primary) -> None:
     ],
 )
 def test_hanging_logins_stop_a_primary_only_if_a_standby_accepts_logins(
-    world: World, primary: Primary, standby: NodeStatus, after_s: float | None
+    world: World, standby: NodeStatus, after_s: float | None
 ) -> None:
     world.others.say["postgres-0"] = standby
-    assert ticks(world, primary, (after_s or 300) - 1) == []
-    assert len(ticks(world, primary, 2)) == bool(after_s)
+    assert ticks(world, (after_s or 300) - 1) == []
+    assert len(ticks(world, 2)) == bool(after_s)
 
 
 @pytest.mark.parametrize(("heard", "kills"), [(NEWER, [False, False, True]), (BOUND_ELSEWHERE, [False] * 3)])
 def test_a_deposed_primary_is_killed_while_the_loop_is_blocked(
-    world: World, primary: Primary, heard: NodeStatus, kills: list[bool]
+    world: World, heard: NodeStatus, kills: list[bool]
 ) -> None:
     world.others.say["postgres-0"], killed, seen = heard, [], []
     world.postgres.kill = lambda: killed.append(True)

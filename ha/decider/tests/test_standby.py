@@ -1,19 +1,17 @@
-"""What a standby does in a tick, depending on the statuses of its primary and the other standby.
-
-A tick is one iteration of the agent's main loop.
-"""
+"""What a standby does, depending on the statuses of its primary and the other standby."""
 
 from __future__ import annotations
 
 from dataclasses import replace
+from itertools import pairwise
 from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
-from ha.failover import actions, standby
-from ha.failover.election_timing import DetectionTimes
-from ha.failover.standby import NO_WAL_S, STUCK_S, Standby
+from ha.base.timeouts import NO_WAL_S, STUCK_S, DetectionTimes
+from ha.decider import observe
+from ha.failover import actions
 from ha.postgres.limits.disk_space import MB, DiskSpace
 from ha.postgres.monitoring.status import Gone, NodeStatus
 from ha.quorum.record import Epoch, Record, Term
@@ -39,8 +37,8 @@ NEWER = replace(
 )
 
 
-@pytest.fixture
-def tested(world: World) -> Standby:
+@pytest.fixture(autouse=True)
+def following(world: World) -> None:
     """A standby that has streamed from postgres-2, and for which the other standby would vote."""
     world.remember(BOUND)
     world.instance.voter.following = FIVE
@@ -48,19 +46,18 @@ def tested(world: World) -> Standby:
     world.observe(ME)
     world.hear("postgres-2", LEADER)
     world.others.say["postgres-0"] = OTHER
-    found = Standby(world.instance)
-    found.tick(world.others.voter_statuses())
-    return found
+    world.tick()
 
 
-def ticks(world: World, tested: Standby, seconds: float, says: NodeStatus, primary: Any) -> list[str]:
+def ticks(world: World, seconds: float, says: NodeStatus, primary: Any) -> list[str]:
     """Tick for so many seconds with this local status and this status of the primary, and return the actions taken."""
     until = world.now + seconds
     while world.now < until and not world.actions.done:
         world.observe(says)
         world.hear("postgres-2", primary)
-        tested.tick(world.others.voter_statuses())
-        world.sleep(0.05)
+        world.tick()
+        # Long waits take large steps, except for their last second.
+        world.sleep(0.5 if seconds >= 10 and until - world.now > 1 else 0.05)
     return world.actions.done
 
 
@@ -91,7 +88,6 @@ ALONE = replace(ME, streaming=False, receiving_from=None)
 )
 def test_when_a_standby_starts_an_election(
     world: World,
-    tested: Standby,
     primary: Any,
     other: NodeStatus | None,
     says: NodeStatus,
@@ -99,9 +95,9 @@ def test_when_a_standby_starts_an_election(
     within_s: float | None,
 ) -> None:
     world.others.say["postgres-0"] = other
-    assert ticks(world, tested, not_within_s, says, primary) == []
+    assert ticks(world, not_within_s, says, primary) == []
     if within_s is not None:
-        assert ticks(world, tested, within_s - not_within_s, says, primary) == ["promote 16"]
+        assert ticks(world, within_s - not_within_s, says, primary) == ["promote 16"]
 
 
 STALLED = replace(LEADER, confirming=0)
@@ -111,18 +107,16 @@ def own_disk(world: World, *, is_quick: bool) -> None:
     world.instance.write_check = SimpleNamespace(is_quick=is_quick)
 
 
-def test_a_primary_without_progress_is_replaced(world: World, tested: Standby) -> None:
+def test_a_primary_without_progress_is_replaced(world: World) -> None:
     own_disk(world, is_quick=True)
     no_progress_s = DetectionTimes.of(world.instance.settings.timing.profile).no_progress_s
-    assert ticks(world, tested, no_progress_s - 0.5, ME, STALLED) == []
-    assert ticks(world, tested, 1, ME, STALLED) == ["promote 16"]
+    assert ticks(world, no_progress_s - 0.5, ME, STALLED) == []
+    assert ticks(world, 1, ME, STALLED) == ["promote 16"]
 
 
-def test_a_primary_with_slow_progress_stays_and_its_standby_refuses_votes(
-    world: World, tested: Standby
-) -> None:
+def test_a_primary_with_slow_progress_stays_and_its_standby_refuses_votes(world: World) -> None:
     own_disk(world, is_quick=True)
-    assert ticks(world, tested, 60, ME, replace(STALLED, advancing=1)) == []
+    assert ticks(world, 60, ME, replace(STALLED, advancing=1)) == []
     assert world.actions.last_facts().assured == FIVE
 
 
@@ -134,29 +128,29 @@ def test_a_primary_with_slow_progress_stays_and_its_standby_refuses_votes(
     ],
 )
 def test_a_standby_that_could_not_accept_wal_does_not_blame_the_primary(
-    world: World, tested: Standby, is_quick: bool, me: NodeStatus
+    world: World, is_quick: bool, me: NodeStatus
 ) -> None:
     own_disk(world, is_quick=is_quick)
-    assert ticks(world, tested, 60, me, STALLED) == []
+    assert ticks(world, 60, me, STALLED) == []
     own_disk(world, is_quick=True)
-    assert ticks(world, tested, 5, ME, STALLED) == []
+    assert ticks(world, 5, ME, STALLED) == []
 
 
 def test_a_standby_whose_walreceiver_waits_for_the_disk_does_not_blame_the_primary(
-    world: World, tested: Standby, monkeypatch: pytest.MonkeyPatch
+    world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     own_disk(world, is_quick=True)
-    monkeypatch.setattr(standby, "receivers", lambda: [7])
-    monkeypatch.setattr(standby, "waits_for_disk", lambda pid: pid == 7)
-    assert ticks(world, tested, 60, ME, STALLED) == []
+    monkeypatch.setattr(observe, "receivers", lambda: [7])
+    monkeypatch.setattr(observe, "waits_for_disk", lambda pid: pid == 7)
+    assert ticks(world, 60, ME, STALLED) == []
 
 
 def test_one_missed_poll_after_a_long_wait_starts_no_election(
-    world: World, tested: Standby, monkeypatch: pytest.MonkeyPatch
+    world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(standby, "receivers", lambda: [7])
-    assert ticks(world, tested, 60, ME, STALLED) == []
-    assert ticks(world, tested, 2, ME, None) == []
+    monkeypatch.setattr(observe, "receivers", lambda: [7])
+    assert ticks(world, 60, ME, STALLED) == []
+    assert ticks(world, 2, ME, None) == []
 
 
 DAMAGED = replace(ME, damage='"base/16386" is not a valid data directory')
@@ -167,58 +161,52 @@ DAMAGED = replace(ME, damage='"base/16386" is not a valid data directory')
     [(OTHER, []), (replace(OTHER, damage="no files"), ["promote 16"])],
     ids=["the other standby is intact", "all are damaged"],
 )
-def test_a_damaged_standby_is_no_candidate(
-    world: World, tested: Standby, other: NodeStatus, done: list[str]
-) -> None:
+def test_a_damaged_standby_is_no_candidate(world: World, other: NodeStatus, done: list[str]) -> None:
     world.others.say["postgres-0"] = other
-    assert ticks(world, tested, 30, replace(DAMAGED, streaming=False), Gone()) == done
+    assert ticks(world, 30, replace(DAMAGED, streaming=False), Gone()) == done
 
 
-def test_no_candidate_waits_for_a_damaged_standby(world: World, tested: Standby) -> None:
+def test_no_candidate_waits_for_a_damaged_standby(world: World) -> None:
     world.others.say["postgres-0"] = replace(OTHER, lsn=101, damage="no files")
-    assert ticks(world, tested, 0.2, ME, DOWN) == ["promote 16"]
+    assert ticks(world, 0.2, ME, DOWN) == ["promote 16"]
 
 
 @pytest.mark.parametrize(
     ("leader", "done"), [(LEADER, ["stop: clone from postgres-2"]), (replace(LEADER, damage="no files"), [])]
 )
 def test_a_damaged_standby_is_cloned_from_an_intact_primary(
-    world: World, tested: Standby, leader: NodeStatus, done: list[str]
+    world: World, leader: NodeStatus, done: list[str]
 ) -> None:
-    assert ticks(world, tested, 2.5, DAMAGED, leader) == []
-    assert ticks(world, tested, 1, DAMAGED, leader) == done
+    assert ticks(world, 2.5, DAMAGED, leader) == []
+    assert ticks(world, 1, DAMAGED, leader) == done
 
 
 def test_a_standby_that_is_slow_to_answer_is_not_cloned(
-    world: World, tested: Standby, monkeypatch: pytest.MonkeyPatch
+    world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(standby, "oldest_segment", lambda *_: 0)
-    monkeypatch.setattr(standby, "awaited_segment", lambda: 0)
-    monkeypatch.setattr(standby, "awaits_wal", lambda: True)
+    monkeypatch.setattr(observe, "oldest_segment", lambda *_: 0)
+    monkeypatch.setattr(observe, "awaited_segment", lambda: 0)
+    monkeypatch.setattr(observe, "awaits_wal", lambda: True)
     monkeypatch.setattr(world.actions.sampler, "query_status", lambda: None)
-    assert ticks(world, tested, NO_WAL_S + 10, ME, LEADER) == []
+    assert ticks(world, NO_WAL_S + 10, ME, LEADER) == []
     world.others.say["postgres-0"] = NEWER
-    assert ticks(world, tested, 10, ME, Gone()) == []
+    assert ticks(world, 10, ME, Gone()) == []
 
 
-def test_a_standby_with_a_full_volume_is_no_candidate(
-    world: World, tested: Standby, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_standby_with_a_full_volume_is_no_candidate(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     full = DiskSpace(10 * MB, 10000 * MB)
     monkeypatch.setattr(world.instance.volume, "disk_space", lambda: full)
     world.actions.sampler.measure = lambda: full
     world.actions.sampler.measure_free_space()
-    assert ticks(world, tested, 5, ME, DOWN) == []
+    assert ticks(world, 5, ME, DOWN) == []
     assert "too full for a promotion" in world.instance.once.last
 
 
-def test_a_standby_follows_a_newer_primary_and_admits_clients_when_it_streams(
-    world: World, tested: Standby
-) -> None:
+def test_a_standby_follows_a_newer_primary_and_admits_clients_when_it_streams(world: World) -> None:
     assert world.actions.admission.is_open
     world.others.say["postgres-0"] = NEWER
     world.observe(ALONE)
-    tested.tick(world.others.voter_statuses())
+    world.tick()
     voter = world.instance.voter
     assert (voter.following, voter.record) == (
         SIX,
@@ -229,9 +217,9 @@ def test_a_standby_follows_a_newer_primary_and_admits_clients_when_it_streams(
     assert "node_1001_epoch_6" in stored
 
 
-def test_a_manually_promoted_standby_is_stopped_and_cloned(world: World, tested: Standby) -> None:
+def test_a_manually_promoted_standby_is_stopped_and_cloned(world: World) -> None:
     world.observe(replace(ME, role="primary"))
-    tested.tick(world.others.voter_statuses())
+    world.tick()
     [done] = world.actions.done
     assert done.startswith("stop at once: PostgreSQL was promoted manually")
     assert not world.instance.volume.whole
@@ -239,11 +227,11 @@ def test_a_manually_promoted_standby_is_stopped_and_cloned(world: World, tested:
 
 @pytest.mark.parametrize(("promise", "done"), [(FIVE, ["promote 5"]), (SIX, [])])
 def test_an_interrupted_promotion_is_finished_unless_the_instance_voted_for_a_newer_epoch(
-    world: World, tested: Standby, promise: Epoch, done: list[str]
+    world: World, promise: Epoch, done: list[str]
 ) -> None:
     world.remember(replace(BOUND, leading=FIVE, promise=promise))
     world.actions.start_to_resume()
-    tested.tick(world.others.voter_statuses())
+    world.tick()
     assert world.actions.done == done
 
 
@@ -258,34 +246,34 @@ def test_an_interrupted_promotion_is_finished_unless_the_instance_voted_for_a_ne
     ],
 )
 def test_a_standby_that_keeps_rereading_a_partial_record_restarts(
-    world: World, tested: Standby, primary: NodeStatus, received: int, done: str | None
+    world: World, primary: NodeStatus, received: int, done: str | None
 ) -> None:
-    did = ticks(world, tested, 0.5, replace(ALONE, received=received), primary)
+    did = ticks(world, 0.5, replace(ALONE, received=received), primary)
     assert [one.startswith(done or "-") for one in did] == ([True] if done else [])
 
 
-def test_only_a_replay_without_any_progress_is_restarted(world: World, tested: Standby) -> None:
+def test_only_a_replay_without_any_progress_is_restarted(world: World) -> None:
     """A restart would make a slow replay begin again from its last restartpoint."""
     behind = replace(ALONE, received=500, settled=False)
     for lsn in range(101, 151):
-        assert ticks(world, tested, 1, replace(behind, lsn=lsn), DOWN) == []
-    assert ticks(world, tested, 2 + STUCK_S, replace(behind, lsn=151), DOWN) == ["stop: WAL replay is stuck"]
+        assert ticks(world, 1, replace(behind, lsn=lsn), DOWN) == []
+    assert ticks(world, 2 + STUCK_S, replace(behind, lsn=151), DOWN) == ["stop: WAL replay is stuck"]
 
 
 def test_a_replay_that_waits_for_the_disk_is_not_restarted(
-    world: World, tested: Standby, monkeypatch: pytest.MonkeyPatch
+    world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(standby, "waits_for_disk", lambda _: True)
-    assert ticks(world, tested, 2 * STUCK_S, replace(ALONE, received=500, settled=False), DOWN) == []
+    monkeypatch.setattr(observe, "waits_for_disk", lambda _: True)
+    assert ticks(world, 2 * STUCK_S, replace(ALONE, received=500, settled=False), DOWN) == []
 
 
 @pytest.mark.parametrize(("oldest", "done"), [(0, []), (1, ["stop: clone from postgres-2"])])
 def test_a_standby_is_cloned_if_the_primary_has_removed_the_wal_that_it_needs(
-    world: World, tested: Standby, monkeypatch: pytest.MonkeyPatch, oldest: int, done: list[str]
+    world: World, monkeypatch: pytest.MonkeyPatch, oldest: int, done: list[str]
 ) -> None:
-    monkeypatch.setattr(standby, "oldest_segment", lambda *_: oldest)
-    assert ticks(world, tested, 4.9, replace(ME, streaming=False), LEADER) == []
-    assert ticks(world, tested, 0.5, replace(ME, streaming=False), LEADER) == done
+    monkeypatch.setattr(observe, "oldest_segment", lambda *_: oldest)
+    assert ticks(world, 4.9, replace(ME, streaming=False), LEADER) == []
+    assert ticks(world, 0.5, replace(ME, streaming=False), LEADER) == done
     planned = world.instance.rejoin.planned
     assert (planned and planned.way) == (RejoinMethod.CLONE if done else None)
 
@@ -300,33 +288,31 @@ def test_a_standby_is_cloned_if_the_primary_has_removed_the_wal_that_it_needs(
 )
 def test_a_flapping_walreceiver_causes_a_clone_only_if_no_wal_arrives(
     world: World,
-    tested: Standby,
     monkeypatch: pytest.MonkeyPatch,
     streams_s: float,
     brings: int,
     done: list[str],
 ) -> None:
-    monkeypatch.setattr(standby, "oldest_segment", lambda *_: 0)
+    monkeypatch.setattr(observe, "oldest_segment", lambda *_: 0)
     began, me = world.now, ME
     while world.now < began + 2 * NO_WAL_S and not world.actions.done:
         me = replace(me, received=me.received + brings)
-        ticks(world, tested, streams_s, me, LEADER)
-        ticks(world, tested, 0.5, replace(me, streaming=False), LEADER)
+        ticks(world, streams_s, me, LEADER)
+        ticks(world, 0.5, replace(me, streaming=False), LEADER)
     assert world.actions.done == done
     assert world.now - began >= NO_WAL_S
 
 
 def test_a_fresh_clone_gets_the_full_time_to_start_streaming(
-    world: World, tested: Standby, monkeypatch: pytest.MonkeyPatch
+    world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(standby, "oldest_segment", lambda *_: 0)
+    monkeypatch.setattr(observe, "oldest_segment", lambda *_: 0)
     waits = replace(ME, streaming=False)
-    assert ticks(world, tested, NO_WAL_S + 1, waits, LEADER) == ["stop: clone from postgres-2"]
+    assert ticks(world, NO_WAL_S + 1, waits, LEADER) == ["stop: clone from postgres-2"]
     world.actions.done.clear()
-    world.postgres.start()
-    world.instance.voter.following = FIVE
-    assert ticks(world, tested, NO_WAL_S - 1, waits, LEADER) == []
-    assert ticks(world, tested, 2, waits, LEADER) == ["stop: clone from postgres-2"]
+    world.finish_clone(FIVE)
+    assert ticks(world, NO_WAL_S - 1, waits, LEADER) == []
+    assert ticks(world, 2, waits, LEADER) == ["stop: clone from postgres-2"]
 
 
 REWOUND = NodeStatus("postgres-1", "starting", note="it lacks WAL", following=FIVE)
@@ -342,37 +328,60 @@ REWOUND = NodeStatus("postgres-1", "starting", note="it lacks WAL", following=FI
 )
 def test_an_inconsistent_standby_that_gets_no_wal_is_cloned(
     world: World,
-    tested: Standby,
     monkeypatch: pytest.MonkeyPatch,
     awaits: int | None,
     not_within_s: float,
     within_s: float | None,
 ) -> None:
-    monkeypatch.setattr(standby, "oldest_segment", lambda *_: 2)
-    monkeypatch.setattr(standby, "awaited_segment", lambda: awaits)
-    assert ticks(world, tested, not_within_s, REWOUND, LEADER) == []
+    monkeypatch.setattr(observe, "oldest_segment", lambda *_: 2)
+    monkeypatch.setattr(observe, "awaited_segment", lambda: awaits)
+    assert ticks(world, not_within_s, REWOUND, LEADER) == []
     if within_s is not None:
-        assert ticks(world, tested, within_s - not_within_s, REWOUND, LEADER) == [
-            "stop: clone from postgres-2"
-        ]
+        assert ticks(world, within_s - not_within_s, REWOUND, LEADER) == ["stop: clone from postgres-2"]
 
 
 def test_a_standby_with_an_unreached_timeline_restarts_before_an_election(
-    world: World, tested: Standby, monkeypatch: pytest.MonkeyPatch
+    world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(actions, "find_unreached", lambda _: ["00000003.history"])
-    [done] = ticks(world, tested, 1, ALONE, DOWN)
+    [done] = ticks(world, 1, ALONE, DOWN)
     assert done == "stop: it has the history file of a timeline from which it received no WAL"
 
 
 @pytest.mark.parametrize("went_on", [True, False])
 def test_a_standby_with_an_unreached_timeline_restarts_before_following_a_primary_without_it(
-    world: World, tested: Standby, monkeypatch: pytest.MonkeyPatch, went_on: bool
+    world: World, monkeypatch: pytest.MonkeyPatch, went_on: bool
 ) -> None:
     monkeypatch.setattr(actions, "find_unreached", lambda _: ["00000002.history"])
     assert isinstance(NEWER.memory, Record)
     history = NEWER.memory.history if went_on else (HISTORY[0], Term(SIX, 50, 2))
     world.others.say["postgres-0"] = replace(NEWER, memory=replace(NEWER.memory, history=history))
     world.observe(replace(ALONE, lsn=50))
-    tested.tick(world.others.voter_statuses())
+    world.tick()
     assert (world.instance.voter.following == SIX, bool(world.actions.done)) == (went_on, not went_on)
+
+
+def test_a_standby_waits_for_an_upgrade_and_no_longer(world):
+    assert ticks(world, 30, ALONE, replace(DOWN, upgrading=True)) == []
+    assert ticks(world, 2, ALONE, DOWN) == ["promote 16"]
+
+
+def test_lost_elections_are_retried_after_growing_delays(world, monkeypatch):
+    monkeypatch.setattr("random.random", lambda: 1.0)
+    asked = {}
+
+    def refuse(name, body):
+        asked.setdefault(body["epoch"], world.now)
+        return {"refused": "it is primary", "seen": 5, "taken": True}
+
+    world.others.reply = refuse
+    ticks(world, 18, ALONE, DOWN)
+    pauses = [round(later - earlier) for earlier, later in pairwise(asked.values())]
+    assert pauses[1:] == [2, 4, 8]
+
+
+def test_an_election_that_an_error_has_left_open_is_closed(world):
+    own = Epoch(16)
+    world.remember(replace(BOUND, promise=own, asking=own, holds=frozenset({own})))
+    world.decider.tick()
+    assert world.instance.voter.record == replace(BOUND, promise=own, closed=own)

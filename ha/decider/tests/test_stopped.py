@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from io import StringIO
 
 import pytest
 
-from ha.failover import startup
+from ha.decider import act, observe
+from ha.decider.conditions import MAX_FAILED_STARTS
+from ha.decider.state import State
 from ha.failover.rejoin import Plan
-from ha.failover.start_decision import Bootstrap
-from ha.failover.startup import MAX_FAILED_STARTS, Startup
 from ha.failover.tests.test_rejoin import LEADER, MINE
 from ha.postgres.data_directory import LocalData
 from ha.postgres.limits.disk_space import MB, DiskSpace
@@ -29,9 +28,8 @@ class Failing:
         volume = world.instance.volume
         world.postgres.up = False
         world.remember(MINE)
-        monkeypatch.setattr(startup, "restart_in_s", lambda deaths: 0.0)
-        monkeypatch.setattr(startup, "connect_to", lambda *_: StringIO())
-        monkeypatch.setattr(startup, "members_listed", lambda _: 3)
+        monkeypatch.setattr(act, "restart_in_s", lambda deaths: 0.0)
+        monkeypatch.setattr(observe, "listed_members", lambda *_: 3)
         monkeypatch.setattr(volume, "disk_space", lambda: DiskSpace(self.free_mb * MB, 10000 * MB))
         monkeypatch.setattr(
             volume, "inspect", lambda: LocalData(present=True, damaged=volume.record.rewinding)
@@ -45,11 +43,15 @@ class Failing:
 
     def ticks(self, count: int) -> list[str]:
         """Run so many ticks, one a second, and return the actions taken."""
-        tested = Startup(self.world.instance)
+        world = self.world
         for _ in range(count):
-            tested.tick()
-            self.world.postgres.exit_code = 1 if self.world.actions.done else None
-            self.world.sleep(1)
+            # A rewind or clone is planned in one tick, and begins in the next.
+            world.tick()
+            if world.instance.rejoin.planned:
+                world.tick()
+                world.finish_operation()
+            world.postgres.exit_code = 1 if world.actions.done else None
+            world.sleep(1)
         return [done for done in self.world.actions.done if not done.startswith("stop")]
 
 
@@ -122,17 +124,43 @@ def test_a_primary_that_ran_out_of_disk_space_does_not_resume_if_others_can_take
 def test_an_empty_instance_waits_while_an_older_primary_has_another_cluster_size(
     failing: Failing, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(startup, "members_listed", lambda _: 5)
+    monkeypatch.setattr(observe, "listed_members", lambda *_: 5)
     failing.world.instance.voter.record = Lost("none", blank=True)
     failing.world.others.say = {"postgres-0": replace(LEADER, leads=None), "postgres-2": LEADER}
     assert failing.ticks(1) == []
     assert "set postgres.nodes back to 5" in failing.world.instance.once.last
 
 
-def test_a_bootstrap_drops_the_earlier_failovers(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.fixture
+def blank(world):
+    """Make postgres-1 the first instance of a cluster whose volumes are all empty."""
+    world.postgres.up = False
+    (world.instance.volume.pgdata / "PG_VERSION").unlink()
+    world.instance.voter._quorum = replace(world.instance.voter.quorum, ordinal=0)
+    world.instance.voter.load(empty=True)
+    empty = NodeStatus("postgres-0", "empty", memory=Lost("none", blank=True))
+    world.others.say = {"postgres-0": empty, "postgres-2": empty}
+    world.instance.of_voters = lambda answers: answers
+
+
+def test_initdb_is_a_long_operation_that_drops_the_earlier_failovers(world, blank):
     failovers = world.instance.failovers
     failovers.merge_json({"failovers": [{"epoch": 90, "leader": "postgres-0", "at": 1.0, "seconds": {}}]})
-    monkeypatch.setattr(world.instance.volume, "inspect", lambda: LocalData(present=False))
-    monkeypatch.setattr(startup, "decide_start", lambda *_, **__: Bootstrap())
-    Startup(world.instance)._start({}, 0.0)
-    assert failovers.known == ()
+    world.tick()
+    assert world.decider.state is State.INITIALIZING
+    world.finish_operation()
+    assert (world.actions.done, failovers.known) == (["Bootstrap"], ())
+
+
+def test_a_failed_initdb_is_shown_and_retried_after_a_delay(world, blank, monkeypatch):
+    def start(how):
+        world.actions.done.append(world.now)
+        raise OSError("Read-only file system")
+
+    monkeypatch.setattr(world.actions, "start", start)
+    for _ in range(40):
+        world.tick()
+        world.finish_operation()
+        world.sleep(1)
+    assert world.actions.done == [1000, 1030]
+    assert "initdb failed, retrying in 30 s: Read-only file system" in world.instance.status().note

@@ -1,0 +1,297 @@
+"""Execute the decider's actions: short ones within the tick, and at most one long operation in a thread of its own."""
+
+from __future__ import annotations
+
+import logging
+import math
+import random
+import threading
+import time
+from concurrent.futures import Future
+from dataclasses import replace
+from functools import partial
+
+import psycopg2
+
+from ha.backup.pgbackrest import failed
+from ha.base import timeouts
+from ha.base.process import STABLE_S, restart_in_s
+from ha.base.settings import SettingsError
+from ha.decider import action as do
+from ha.decider.action import Action, Cause, Step, kind_of, operation_of
+from ha.decider.conditions import is_data_unusable, rereads_partial_record
+from ha.decider.requests import Reply, RestoreStep, Upgrade
+from ha.decider.snapshot import NEVER_TRIED, Attempt, Exits, Snapshot
+from ha.decider.state import State
+from ha.failover.instance import Instance
+from ha.failover.peers import TIMEOUT_S
+from ha.failover.start_decision import Bootstrap, Resume, StartStandby
+from ha.failover.switchover import Resize
+from ha.postgres.limits.disk_space import MB
+from ha.postgres.monitoring.status import brief, epochs_seen
+from ha.quorum.timeline import RejoinMethod
+from ha.quorum.vote import Facts
+
+__all__ = ["FAILURES", "Executor"]
+
+log = logging.getLogger("ha.node")
+FAILURES = (psycopg2.Error, RuntimeError, OSError)
+"""The errors after which the next tick decides again. Any other error within a tick ends the agent."""
+NOW_S = 0.3
+"""The timeout for fetching a responsive peer's status again. That takes 5 ms, or 100 ms under load."""
+DONE = Reply(True)
+
+
+class Executor:
+    """Executes actions, and records how they ended for later snapshots.
+
+    The caller holds the vote lock, except for an election. Elections and long operations take the lock for each step
+    that needs it, and check the vote record again.
+    """
+
+    def __init__(self, instance: Instance) -> None:
+        self._instance = instance
+        self._started_at = 0.0
+        self.operation: State | None = None
+        """The one slot for a long operation."""
+        self.attempts: dict[object, Attempt] = {}
+        self.exits = Exits()
+        self.is_finished = False
+
+    def execute(self, action: Action, now: Snapshot, reply: Future[Reply] | None) -> None:
+        """Run the action, or start it if it is a long operation. Its result goes to `reply`."""
+        operation = operation_of(action)
+        if operation is None:
+            return self._attempt(action, now, reply)
+        if isinstance(action, Upgrade) and reply:
+            reply.set_result(DONE)
+            reply = None
+        self.operation = operation
+        run = partial(self._run_operation, action, now, reply)
+        return threading.Thread(target=run, name=operation.value, daemon=True).start()
+
+    def _run_operation(self, action: Action, now: Snapshot, reply: Future[Reply] | None) -> None:
+        ended: Future[Reply] = Future()
+        try:
+            self._attempt(action, now, ended)
+        finally:
+            # Free the slot before the reply, so that the requester's next command finds it free.
+            self.operation = None
+            self._instance.wake.set()
+            if reply:
+                reply.set_result(ended.result())
+
+    def _attempt(self, action: Action, now: Snapshot, reply: Future[Reply] | None) -> None:
+        result: Reply | None = Reply(False, "the agent failed unexpectedly; see its log")
+        try:
+            result = self._run(action, now)
+        except FAILURES as error:
+            result = Reply(False, str(error).strip())
+            log.error("tick failed, will retry: %s", result.why)
+        finally:
+            if result is not None:
+                self._record(kind_of(action), succeeded=result.succeeded)
+            if reply:
+                reply.set_result(result or Reply(False, "the situation has changed; nothing was done"))
+
+    def _record(self, kind: object, *, succeeded: bool) -> None:
+        at, last = time.monotonic(), self.attempts.get(kind, NEVER_TRIED)
+        failing = (0, math.inf) if succeeded else (last.failures + 1, min(at, last.failing_since))
+        self.attempts[kind] = Attempt(at, *failing, random.random())
+
+    def _run(self, action: Action, now: Snapshot) -> Reply | None:
+        """Run one action to its end. Return None if it should not count as an attempt."""
+        instance, actions = self._instance, self._instance.actions
+        match action:
+            case Step():
+                return self._step(action, now)
+            case do.Elect():
+                return self._elect(action, now)
+            case do.SwitchOver():
+                return self._switch_over(action, now)
+            case do.Refuse(why):
+                return Reply(False, why)
+            case RestoreStep(run):
+                return Reply(False, refusal) if (refusal := run()) else DONE
+            case Upgrade(upgrade):
+                upgrade()
+            case do.Wait(why) if why:
+                instance.once.say(why)
+            case do.Persist(record):
+                instance.voter.persist(record)
+            case do.Start(how):
+                self._start(how, now)
+            case do.Restart(why):
+                log.warning("decision restart: %s", why)
+                actions.stop(why)
+            case do.StepDown(why):
+                log.warning("decision step down: %s; immediate stop", why)
+                actions.stop(why, immediate=True)
+            case do.Follow():
+                self._follow(action, now)
+            case do.Reclone(why, primary, is_repair):
+                if is_repair:
+                    instance.repair_attempts.add(now.me.role, time.time())
+                log.warning("decision clone: %s", why)
+                instance.rejoin.plan(primary, RejoinMethod.CLONE)
+            case do.Disown(why):
+                self._disown(why)
+            case do.Verify(names):
+                for name in names:
+                    instance.peers.post(now.settings.member(name), "verify", {}, TIMEOUT_S)
+        return DONE
+
+    def _step(self, step: Step, now: Snapshot) -> Reply:
+        instance, actions = self._instance, self._instance.actions
+        match step:
+            case Step.INITIALIZE:
+                return self._initialize(now)
+            case Step.RESYNC:
+                self._resync(now)
+            case Step.REPORT_EXIT:
+                self._report_exit()
+            case Step.RESUME_PROMOTION if now.record:
+                actions.promote(now.record.leading)
+            case Step.FINISH_PROMOTION:
+                actions.finish_promotion()
+            case Step.STOP_UNAUTHORISED:
+                actions.stop_unauthorised()
+            case Step.DROP_PARTIAL_RECORD:
+                actions.drop_partial_record(now.me.lsn, "it keeps rereading a long partial WAL record")
+            case Step.ADMIT_CLIENTS if now.me.leads is not None:
+                log.info("decision let clients in: %d standbys have acknowledged", now.me.confirming)
+                actions.admission.publish(now.me.leads, is_open=True)
+            case Step.ADMIT_CLIENTS if now.me.following is not None:
+                log.info("decision let clients in: streaming in epoch %s", now.me.following)
+                actions.admission.publish(now.me.following, is_open=True)
+            case Step.RENEW_LOGIN:
+                log.info("the walreceiver reconnects as another role for a password rotation")
+                actions.upstream.reconnect_with_current_role()
+            case Step.RECEIVE_WAL:
+                actions.upstream.receive_during_replay()
+            case Step.RELEASE_RESERVE:
+                # The rest stays allocated, so that the agent can still record its votes.
+                instance.volume.reserve.spend()
+                actions.sampler.measure_free_space()
+            case Step.EXIT:
+                self.is_finished = True
+        return DONE
+
+    def _report_exit(self) -> None:
+        """Log the exit, and delay the next start. On a full volume, release the space that is kept for this case."""
+        instance, volume = self._instance, self._instance.volume
+        code = instance.server.forget()
+        log.error("decision report crash: postgres exited unexpectedly with code %s", code)
+        instance.actions.ended()
+        instance.once.last = f"PostgreSQL exited unexpectedly with code {code}"
+        instance.actions.sampler.idle("stopped", instance.once.last)
+        at, space = time.monotonic(), volume.disk_space()
+        is_full = space is not None and space.is_full
+        failed_starts = 0 if at - self._started_at > STABLE_S else self.exits.failed_starts + 1
+        was_recloned = self.exits.was_recloned and failed_starts > 0
+        self.exits = Exits(failed_starts, was_recloned, is_full, at + restart_in_s(failed_starts))
+        if is_full and (freed := volume.reserve.spend() or volume.reserve.spend(last=True)):
+            log.warning("the volume is full: released %d MB of the disk reserve", freed // MB)
+        instance.actions.sampler.measure_free_space()
+
+    def _start(self, how: Bootstrap | Resume | StartStandby, now: Snapshot) -> None:
+        instance = self._instance
+        log.info("decision start %s from %s and %s", how, instance.volume.inspect(), brief(now.everyone))
+        instance.actions.start(how)
+        instance.once.last, self._started_at = "", time.monotonic()
+
+    def _initialize(self, now: Snapshot) -> Reply:
+        """Create the cluster's first data. `ha status` shows a failure until the next attempt."""
+        instance = self._instance
+        instance.failovers.restart_epochs()
+        try:
+            with instance.voter.locked():
+                instance.actions.next_members = len(now.wanted.members)
+                self._start(Bootstrap(), now)
+        except (*FAILURES, SettingsError) as error:
+            what = (
+                "the restore"
+                if instance.actions.restoring and instance.actions.restoring.target
+                else "initdb"
+            )
+            instance.once.say(f"{what} failed, retrying in {timeouts.RESTORE_AGAIN_S:.0f} s: {failed(error)}")
+            return Reply(False)
+        return DONE
+
+    def _follow(self, action: do.Follow, now: Snapshot) -> None:
+        instance = self._instance
+        if action.record is not None:
+            # Mark the data as unusable first: data that lost its vote record must never vote, even if the clone fails.
+            instance.volume.note(rewinding=True)
+            instance.voter.persist(action.record)
+        facts = instance.actions.facts() if now.is_standby else Facts(whole=False)
+        instance.rejoin.follow(action.ordinal, now.everyone, facts, lacks_wal=action.lacks_wal)
+
+    def _resync(self, now: Snapshot) -> None:
+        rejoin = self._instance.rejoin
+        plan = rejoin.planned
+        assert plan is not None
+        try:
+            self._instance.resync.run(plan)
+        except Exception as error:  # noqa: BLE001 - without the back-off, any error would repeat the clone at once
+            return rejoin.done(plan, error)
+        if is_data_unusable(now):
+            starts = self.exits.failed_starts
+            log.warning("replaced the old data: PostgreSQL exited right after its start %d times", starts)
+            self.exits = replace(self.exits, was_recloned=True)
+        return rejoin.done(plan)
+
+    def _disown(self, why: str) -> None:
+        instance = self._instance
+        log.warning("decision clone: %s", why)
+        instance.actions.stop(why, immediate=True)
+        instance.rejoin.planned = None
+        instance.volume.disown()
+        instance.failovers.forget()
+        instance.voter.load(empty=False)
+
+    def _elect(self, action: do.Elect, now: Snapshot) -> Reply | None:
+        instance = self._instance
+        if action.rank is not None and self._is_outdated(action.rank, now):
+            return None
+        if action.forced is not None:
+            log.warning(
+                "decision unlock: an operator forces this instance's promotion with %d votes", action.forced
+            )
+        result = instance.campaign.run(action.why, action.seen, action.handoff, action.forced, action.members)
+        return Reply(result.epoch is not None, result.why, result.epoch)
+
+    def _is_outdated(self, rank: int, now: Snapshot) -> bool:
+        """Fetch the statuses again, and return whether they speak against the election that the cached ones favor.
+
+        Under load the cached statuses are a second old, and two candidates cancel each other's votes.
+        """
+        instance = self._instance
+        if rank > 0:
+            members = [now.settings.member(name) for name, answer in now.known.items() if answer]
+            fresh = {**now.known, **{one.name: instance.peers.fetch_status(one, NOW_S) for one in members}}
+            if instance.back_off.left_s(instance.voter.record, fresh) > 0:
+                return True
+        me = instance.actions.sampler.query_status()
+        return me is not None and rereads_partial_record(me, now.observation)
+
+    def _switch_over(self, action: do.SwitchOver, now: Snapshot) -> Reply | None:
+        instance, cause, resize = self._instance, action.cause, None
+        if action.why:
+            log.warning("decision hand over to %s: %s", action.to, action.why)
+        if cause is Cause.CORRUPTION:
+            instance.repair_attempts.add(now.me.role, time.time())
+        if plan := action.scaling:
+            above = max(epochs_seen(now.everyone), default=0)
+            resize = Resize(
+                plan.announced or None, above, lambda: instance.scaling_plan(instance.status()) == plan
+            )
+        result = instance.switchover.run(action.to, hurry=cause is Cause.DISK_SPACE, resize=resize)
+        if not (cause is Cause.TERMINATION and now.last(cause).failures and result.epoch is None):
+            log.info("switchover %s: %s", cause.value, result.why)
+        # A scaling switchover that has not stopped PostgreSQL has cost nothing, so the next one need not wait.
+        return (
+            None
+            if resize and instance.actions.primary
+            else Reply(result.epoch is not None, result.why, result.epoch)
+        )

@@ -1,0 +1,209 @@
+"""The actions that decide.py can choose and act.py executes."""
+
+from __future__ import annotations
+
+import math
+from dataclasses import dataclass
+from enum import Enum
+
+from ha.decider.requests import RestoreStep, Upgrade
+from ha.decider.state import State
+from ha.failover.resizing import Plan
+from ha.failover.start_decision import Resume, StartStandby
+from ha.postgres.monitoring.status import NodeStatus
+from ha.quorum.record import Epoch, Record
+
+__all__ = [
+    "Action",
+    "Cause",
+    "Disown",
+    "Elect",
+    "Follow",
+    "Persist",
+    "Reclone",
+    "Refuse",
+    "Restart",
+    "Start",
+    "Step",
+    "StepDown",
+    "SwitchOver",
+    "Verify",
+    "Wait",
+    "kind_of",
+    "operation_of",
+]
+
+
+class Step(Enum):
+    """The actions without parameters."""
+
+    REPORT_EXIT = "report that PostgreSQL has exited, and delay its next start"
+    RESYNC = "run the planned rewind or clone"
+    INITIALIZE = "create the cluster's data with initdb or from a backup, and start PostgreSQL"
+    RESUME_PROMOTION = "promote a PostgreSQL that was restarted during its promotion"
+    FINISH_PROMOTION = "write the epoch's row, and announce the new primary"
+    STOP_UNAUTHORISED = "stop a PostgreSQL that was promoted manually"
+    DROP_PARTIAL_RECORD = "stop PostgreSQL, and remove the partial record at the end of its WAL"
+    ADMIT_CLIENTS = "open pg_hba.conf for clients"
+    RENEW_LOGIN = "reconnect the walreceiver with the current role"
+    RECEIVE_WAL = "receive WAL in the agent, or switch back to the walreceiver"
+    RELEASE_RESERVE = "release part of the space that is preallocated for a full volume"
+    EXIT = "end the main loop"
+
+
+class Cause(Enum):
+    """Why a primary switches over. Each cause has its own retry delay."""
+
+    OPERATOR = "on request"
+    TERMINATION = "before shutdown"
+    DISK_SPACE = "for lack of disk space"
+    CORRUPTION = "because of corrupt pages"
+    SCALING = "for scaling"
+
+
+@dataclass(frozen=True)
+class Wait:
+    """Change nothing, and decide again within `within_s`. A new `why` is logged."""
+
+    why: str = ""
+    within_s: float = math.inf
+
+
+@dataclass(frozen=True)
+class Refuse:
+    """Answer a request with an error message."""
+
+    why: str
+
+
+@dataclass(frozen=True)
+class Persist:
+    """Write the vote record."""
+
+    record: Record
+
+
+@dataclass(frozen=True)
+class Start:
+    """Start PostgreSQL."""
+
+    how: Resume | StartStandby
+
+
+@dataclass(frozen=True)
+class Restart:
+    """Stop a standby, which then starts again."""
+
+    why: str
+
+
+@dataclass(frozen=True)
+class StepDown:
+    """Stop a primary immediately."""
+
+    why: str
+
+
+@dataclass(frozen=True)
+class Follow:
+    """Stream from that primary, or plan the rewind or clone that this needs.
+
+    lacks_wal: the data will never become consistent. record: replaces a lost vote record.
+    """
+
+    ordinal: int
+    lacks_wal: bool = False
+    record: Record | None = None
+
+
+@dataclass(frozen=True)
+class Reclone:
+    """Stop a standby, and plan a clone from the primary that it follows. is_repair: count it as a repair attempt."""
+
+    why: str
+    primary: NodeStatus
+    is_repair: bool = False
+
+
+@dataclass(frozen=True)
+class Disown:
+    """Stop PostgreSQL, and discard data and a vote record that are from another cluster."""
+
+    why: str
+
+
+@dataclass(frozen=True)
+class Elect:
+    """Run an election, and promote PostgreSQL if it is won. `Campaign.run` explains the parameters.
+
+    rank: for an election that was not requested, how many instances should have started one first.
+    """
+
+    why: str
+    seen: tuple[Epoch, ...]
+    handoff: Epoch | None = None
+    forced: int | None = None
+    members: int | None = None
+    rank: int | None = None
+
+
+@dataclass(frozen=True)
+class SwitchOver:
+    """Make a standby the primary: `to`, or the best one. `why` is logged as the decision."""
+
+    cause: Cause
+    to: str | None = None
+    why: str = ""
+    scaling: Plan | None = None
+
+
+@dataclass(frozen=True)
+class Verify:
+    """Ask these instances to verify their checksums."""
+
+    names: tuple[str, ...]
+
+
+Action = (
+    Step
+    | Wait
+    | Refuse
+    | Persist
+    | Start
+    | Restart
+    | StepDown
+    | Follow
+    | Reclone
+    | Disown
+    | Elect
+    | SwitchOver
+    | Verify
+    | Upgrade
+    | RestoreStep
+)
+
+
+def operation_of(action: Action) -> State | None:
+    """Return the state in which a long operation runs, or None for an action that ends within the tick."""
+    match action:
+        case SwitchOver():
+            return State.SWITCHING_OVER
+        case Upgrade():
+            return State.UPGRADING
+        case Step.RESYNC:
+            return State.RESYNCING
+        case Step.INITIALIZE:
+            return State.INITIALIZING
+    return None
+
+
+def kind_of(action: Action) -> object:
+    """Return the key under which an action's attempts are counted. A requested election causes no back-off."""
+    match action:
+        case Step():
+            return action
+        case SwitchOver(cause):
+            return cause
+        case Elect(rank=None):
+            return None
+    return type(action)

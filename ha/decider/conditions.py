@@ -1,0 +1,344 @@
+"""The conditions that the rules in decide.py test. Each is a pure function of the snapshot."""
+
+from __future__ import annotations
+
+import math
+
+from ha.base import timeouts
+from ha.corruption.repair_decision import Reclone, RepairStep, decide_repair
+from ha.decider.action import Cause, Elect
+from ha.decider.snapshot import Snapshot, timed
+from ha.decider.state import State
+from ha.failover.election_timing import (
+    PrimaryObservation,
+    PrimaryState,
+    candidacy_in_s,
+    is_repmgrd_mistaken,
+    is_upgrade_under_way,
+    next_step,
+    pause_after_failure_s,
+    progressing_standbys,
+    would_lose,
+)
+from ha.failover.fencing import is_isolated
+from ha.failover.resizing import is_restart_due
+from ha.failover.start_decision import Resume, Start, StartStandby, decide_start
+from ha.postgres.limits.disk_space import should_defer_for_space
+from ha.postgres.monitoring.login_check import SLOW_LOGIN_S, why_replace
+from ha.postgres.monitoring.status import NodeStatus, primary_of
+from ha.quorum.next_action import StepDown, rank
+from ha.quorum.record import Record
+from ha.quorum.sizes import is_majority, proposed, sizes_that_count
+from ha.quorum.timeline import position
+from ha.quorum.vote import Facts
+
+REREAD_BYTES = 1 << 20
+"""A partial record up to this size does no harm: PostgreSQL rereads it in a few milliseconds, ten times a second."""
+MAX_FAILED_STARTS = 4
+"""After this many consecutive exits right after a start, over about 4 s, the data is considered unusable."""
+
+
+@timed
+def is_volume_full(now: Snapshot) -> bool:
+    """Return whether the volume is full."""
+    return now.me.disk_space is not None and now.me.disk_space.is_full
+
+
+@timed
+def is_terminating(now: Snapshot) -> bool:
+    """Return whether the agent has received SIGTERM."""
+    return now.is_terminating
+
+
+@timed
+def has_finished_switchover(now: Snapshot) -> bool:
+    """Return whether a terminating primary's switchover is over, and it has a successor or has waited long enough."""
+    if not now.is_terminating or now.operation or (now.is_primary and may_retry_switchover(now)):
+        return False
+    return primary_of(now.known) is not None or now.held_s(is_terminating) >= timeouts.LEAVE_WITHIN_S
+
+
+def may_retry_switchover(now: Snapshot) -> bool:
+    """Return whether a terminating primary still tries to switch over. The first refusal may come after minutes."""
+    return now.at - now.last(Cause.TERMINATION).failing_since <= timeouts.STANDBY_WITHIN_S
+
+
+@timed
+def has_corrupt_pages(now: Snapshot) -> bool:
+    """Return whether there are corrupt pages to repair."""
+    return bool(now.me.corrupt) and not now.is_terminating
+
+
+def repair_step(now: Snapshot) -> RepairStep | None:
+    """Return the next step of the repair of corrupt pages, if there are any."""
+    if not has_corrupt_pages(now) or now.me.role not in ("primary", "standby"):
+        return None
+    known_s = now.held_s(has_corrupt_pages)
+    return decide_repair(now.me, now.everyone, now.voters, known_s, now.evidence.repair_attempts)
+
+
+@timed
+def is_turn_to_reclone(now: Snapshot) -> bool:
+    """Return whether this standby is the next to be recloned because of corrupt pages."""
+    return isinstance(repair_step(now), Reclone)
+
+
+# While PostgreSQL is down.
+
+
+@timed
+def is_down(now: Snapshot) -> bool:
+    """Return whether PostgreSQL is not running."""
+    return now.postgres is State.STOPPED
+
+
+def is_data_unusable(now: Snapshot) -> bool:
+    """Return whether PostgreSQL keeps exiting on this data, so that a clone must replace it.
+
+    The data is replaced only once: if the clone does not start either, the data is not the cause. The data is not
+    replaced on a full volume, which explains the exits and has no space for a clone.
+    """
+    exits = now.exits
+    return exits.failed_starts >= MAX_FAILED_STARTS and not exits.was_recloned and not exits.was_disk_full
+
+
+def why_not_join(now: Snapshot) -> str | None:
+    """Return why an instance without a vote record must not clone the current primary."""
+    members, me = now.evidence.primary_members, now.wanted.self_member
+    if now.record or primary_of(now.known) is None:
+        return None
+    if not members:
+        return "the primary's number of voting instances is not known yet"
+    if me.ordinal >= members and me not in now.wanted.instances:
+        return (
+            f"the settings do not include {me.name}: set postgres.nodes or postgres.readers, and apply them"
+        )
+    # Older agents take the number of instances from their settings, and do not report it.
+    if members != len(now.settings.members) and any(a and not a.started_with for a in now.known.values()):
+        return f"an older agent runs; set postgres.nodes back to {members} until the upgrade is complete"
+    return None
+
+
+def how_to_start(now: Snapshot) -> Start:
+    """Return how PostgreSQL starts, or why it does not start yet."""
+    me, sizes = now.me, sizes_that_count(now.me.memory)
+    running = [now.settings.member(name).ordinal for name, one in now.everyone.items() if one and one.lsn]
+    how = decide_start(
+        now.quorum,
+        me.memory,
+        now.local_data,
+        now.voters if now.local_data.present else now.everyone,
+        now.held_s(is_down),
+        yielding=me.handing_over or now.is_terminating,
+        missed=len(sizes) > 1 and not is_majority(now.quorum, sizes, running),
+    )
+    electors = sum(bool(a and a.in_recovery and isinstance(a.memory, Record)) for a in now.voters.values())
+    has_alternative = electors >= now.quorum.needed or not has_space_to_promote(now)
+    if isinstance(how, Resume) and now.exits.was_disk_full and has_alternative:
+        # As primary, PostgreSQL would crash again at the next WAL segment. As a standby, this instance can vote for a
+        # candidate that has free space.
+        return StartStandby(how.record)
+    return how
+
+
+def has_space_to_promote(now: Snapshot) -> bool:
+    """Return whether there is enough free space for a promotion."""
+    return now.me.disk_space is None or now.me.disk_space.can_lead
+
+
+# On a standby.
+
+
+@timed
+def is_damaged(now: Snapshot) -> bool:
+    """Return whether this standby cannot open its databases."""
+    return now.is_standby and bool(now.me.damage)
+
+
+@timed
+def is_inconsistent(now: Snapshot) -> bool:
+    """Return whether PostgreSQL waits for WAL before it accepts connections. One that is merely slow does not count."""
+    return now.is_standby and now.evidence.awaits_wal
+
+
+@timed
+def stuck_lsn(now: Snapshot) -> tuple[int] | None:
+    """Return the LSN at which replay stands, although more WAL was received and streaming has ended."""
+    me = now.me
+    waits = now.is_standby and me.received > me.lsn and not (me.settled or me.streaming or me.paused)
+    return (me.lsn,) if waits and not now.evidence.replay_waits_for_disk else None
+
+
+@timed
+def has_outdated_standby_list(now: Snapshot) -> bool:
+    """Return whether this standby is the next to restart with another number of voting instances."""
+    return now.is_standby and is_restart_due(now.wanted, now.me, now.known)
+
+
+@timed
+def is_streaming(now: Snapshot) -> bool:
+    """Return whether a walreceiver is connected."""
+    return now.is_standby and now.me.streaming
+
+
+@timed
+def is_disconnected(now: Snapshot) -> bool:
+    """Return whether this standby follows a primary but does not stream."""
+    return now.postgres is State.FOLLOWING and not now.me.streaming
+
+
+@timed
+def last_wal_received(now: Snapshot) -> object:
+    """Return the position at which WAL has stopped arriving from a primary that responds.
+
+    The state "streaming" alone does not show that WAL arrives. A walreceiver also has it briefly in each attempt that
+    fails at a timeline fork or at a removed segment.
+    """
+    is_working = now.held_s(is_streaming) >= timeouts.LASTING_S or now.receives_in_agent
+    waits = now.followed and now.evidence.next_segment is not None and not now.is_silent
+    return now.received if waits and not is_working else None
+
+
+@timed
+def has_replay_backlog(now: Snapshot) -> bool:
+    """Return whether replay keeps the walreceiver from starting, while the primary lacks synchronous standbys."""
+    me, is_voting = now.me, now.quorum.ordinal < now.quorum.members
+    is_needed = is_voting and now.observation.state is PrimaryState.NO_PROGRESS
+    return is_needed and me.in_recovery and not (me.streaming or me.settled)
+
+
+def rereads_partial_record(me: NodeStatus, observation: PrimaryObservation) -> bool:
+    """Return whether the primary died while sending a long WAL record, which PostgreSQL now rereads in a loop.
+
+    That keeps the startup process so busy that it misses the request to stop receiving, so this instance cannot vote.
+    """
+    is_lost = observation.state not in (PrimaryState.HEALTHY, PrimaryState.NO_PROGRESS)
+    return is_lost and me.settled and not me.streaming and me.received - me.lsn > REREAD_BYTES
+
+
+@timed
+def has_no_primary(now: Snapshot) -> bool:
+    """Return whether this standby follows no primary."""
+    return now.is_standby and now.me.following is None
+
+
+@timed
+def blames_primary(now: Snapshot) -> bool:
+    """Return whether replication makes no progress, although this standby could accept WAL.
+
+    Otherwise this standby may be the cause of the stall, and it would be no better as primary.
+    """
+    is_able = now.evidence.has_quick_disk and (now.me.streaming or now.me.settled)
+    return now.observation.state is PrimaryState.NO_PROGRESS and is_able
+
+
+def election_in_s(now: Snapshot) -> float:
+    """Return the seconds until this standby starts an election: 0 or less for now, infinity if it starts none."""
+    me, seen, failpoints = now.me, now.observation, now.settings.failpoints
+    if seen.state is PrimaryState.HEALTHY or not (now.record and me.in_recovery and me.settled):
+        return math.inf
+    if proposed(now.quorum, now.record) is None or is_upgrade_under_way(now.known):
+        return math.inf
+    # The failpoint gate-open bypasses the vote, so it must bypass this prediction of the vote, too.
+    is_certain = seen.state in (PrimaryState.DOWN, PrimaryState.SWITCHOVER) or failpoints.on("gate-open")
+    if failpoints.on("detection-off") or (
+        not is_certain and would_lose(now.quorum, me.following, now.voters)
+    ):
+        return math.inf
+    if seen.state is PrimaryState.NO_PROGRESS:
+        seen = PrimaryObservation(seen.state, min(seen.unhealthy_s, now.held_s(blames_primary)))
+    # If the primary is unreachable, the cached status may be outdated. Then a walreceiver process must exist, too.
+    is_there = seen.state not in (PrimaryState.GONE, PrimaryState.SILENT) or now.evidence.has_walreceiver
+    lost = now.last(Elect)
+    return candidacy_in_s(
+        seen,
+        streaming=(me.streaming and is_there) or me.following != now.streamed,
+        leaderless_s=now.held_s(has_no_primary),
+        rank=candidate_rank(now),
+        back_off_s=max(
+            pause_after_failure_s(lost.failures, lost.jitter) - now.ago_s(Elect), now.other_election_s
+        ),
+        times=timeouts.DetectionTimes.of(now.settings.timing.profile),
+    )
+
+
+def candidate_rank(now: Snapshot) -> int:
+    """Return how many instances should start an election before this one.
+
+    A standby that is low on space, or has corrupt pages, goes behind the others: as primary it would soon switch over.
+    It remains a candidate, because it may have the only copy of an acknowledged write.
+    """
+    me = now.me
+    assert now.record
+    rivals = {n: a for n, a in now.known.items() if a and not a.damage and (me.corrupt or not a.corrupt)}
+    standbys = {name: one for name, one in now.voters.items() if one and one.in_recovery}
+    is_short = should_defer_for_space(me.disk_space, {name: one.disk_space for name, one in standbys.items()})
+    intact = sum(not one.corrupt for one in standbys.values()) if me.corrupt else 0
+    return (
+        rank(now.quorum, position(now.record, me.lsn), now.peers(rivals)) + is_short * len(standbys) + intact
+    )
+
+
+def why_distrust_repmgrd(now: Snapshot) -> str | None:
+    """Return why no election starts although repmgrd has lost contact with the primary, or None."""
+    if now.me.assured is not None:
+        return f"the primary of epoch {now.me.assured} reports that replication makes progress"
+    if is_repmgrd_mistaken(now.observation, now.me.following):
+        return f"this instance follows epoch {now.me.following}: {now.observation.state.value}"
+    if is_upgrade_under_way(now.known):
+        return "the primary is down for a major upgrade"
+    if is_volume_full(now):
+        return "the volume of this instance is full"
+    if now.other_election_s > 0:
+        return f"another election is running; this instance may start one in {now.other_election_s:.1f} s"
+    return None
+
+
+# On a primary.
+
+
+@timed
+def lacks_standbys(now: Snapshot) -> bool:
+    """Return whether replication makes progress to too few standbys."""
+    return now.is_primary and progressing_standbys(now.me) < now.quorum.sync_standbys
+
+
+@timed
+def is_cut_off(now: Snapshot) -> bool:
+    """Return whether this primary is isolated. That is expected after `ha unlock`, until it has had standbys."""
+    may_be_alone = now.record is not None and now.record.is_forced and now.acknowledged != now.me.leads
+    heard = sum(answer is not None for answer in now.voters.values())
+    return now.is_primary and is_isolated(now.quorum, now.me.confirming, heard) and not may_be_alone
+
+
+@timed
+def is_postmaster_paused(now: Snapshot) -> bool:
+    """Return whether a signal has stopped the postmaster. Open sessions still work."""
+    return now.evidence.is_postmaster_paused
+
+
+@timed
+def scaling_switchover(now: Snapshot) -> object:
+    """Return the scaling plan if its next step is a switchover."""
+    return now.scaling if now.scaling.successor and not now.operation else None
+
+
+def why_step_down(now: Snapshot) -> str | None:
+    """Return why the primary must stop now, or None (failover.md, "Fencing")."""
+    is_fenced = not now.settings.failpoints.on("fence-off")
+    # A standby that has voted for a higher epoch stops acknowledging, but resumes if that candidate gives up. So
+    # missing acknowledgements count only once an election would be over. A newer primary stops this one at once.
+    is_alone = is_fenced and now.held_s(lacks_standbys) >= timeouts.CANDIDACY_S
+    facts = Facts(
+        primary=True, confirming=progressing_standbys(now.me) if is_alone else now.quorum.sync_standbys
+    )
+    if isinstance(decided := next_step(now.quorum, now.me.memory, facts, now.peers(now.voters)), StepDown):
+        return decided.why
+    if is_fenced and now.held_s(is_cut_off) >= timeouts.FENCE_AFTER_S:
+        return "it is isolated, so the others may have elected a new primary"
+    if (paused_s := now.held_s(is_postmaster_paused)) > timeouts.PAUSED_S:
+        return f"its postmaster has been paused for {paused_s:.0f} s"
+    better = (
+        a for a in now.voters.values() if a and a.streaming and not a.damage and a.login_s < SLOW_LOGIN_S
+    )
+    return why_replace(now.logins, others_accept=any(better))

@@ -1,0 +1,98 @@
+"""One tick of the agent's main loop: observe, decide, act."""
+
+from __future__ import annotations
+
+import logging
+
+from ha.base.timeouts import TICK_S
+from ha.corruption.repair_decision import describe
+from ha.decider.act import FAILURES, Executor
+from ha.decider.action import Action, Elect, Wait, kind_of
+from ha.decider.conditions import repair_step
+from ha.decider.decide import decide
+from ha.decider.observe import Observer, current_state
+from ha.decider.requests import Requests
+from ha.decider.snapshot import Snapshot
+from ha.decider.state import State
+from ha.failover.election_timing import PrimaryState
+from ha.failover.instance import Instance
+from ha.postgres.monitoring.status import is_steady, primary_of
+
+__all__ = ["Decider"]
+
+log = logging.getLogger("ha.node")
+
+
+class Decider:
+    """Decides and executes one action in each tick. None of its state has to survive a restart."""
+
+    def __init__(self, instance: Instance) -> None:
+        self._instance = instance
+        self._executor = Executor(instance)
+        self._observer = Observer(instance, self._executor)
+        self._last: Action = Wait()
+        self.requests = Requests(instance.wake.set)
+
+    @property
+    def state(self) -> State:
+        """The instance's current state. Any thread may read it."""
+        return self._executor.operation or current_state(self._instance)
+
+    @property
+    def is_finished(self) -> bool:
+        """Whether a terminating agent may stop PostgreSQL and exit."""
+        return self._executor.is_finished
+
+    def tick(self) -> float:
+        """Take one action, and return the seconds until the next tick. An error is only logged."""
+        try:
+            action = self._decide_and_act()
+        except FAILURES as error:
+            log.error("tick failed, will retry: %s", str(error).strip())
+            action = Wait()
+        last, self._last = self._last, action
+        if isinstance(action, Wait):
+            return self._instance.pace.pause_s(action.within_s if 0 < action.within_s < TICK_S else TICK_S)
+        # The next action is often due at once. The same one again has probably had no effect, and must not spin.
+        return TICK_S if kind_of(action) == kind_of(last) and not self.requests.first() else 0.0
+
+    def _decide_and_act(self) -> Action:
+        instance = self._instance
+        instance.peers.extend(
+            len(instance.wanted().members), instance.voter.record, instance.actions.status().lsn
+        )
+        evidence = self._observer.gather()
+        # The vote lock keeps the vote handler and the long operation from changing what the snapshot describes.
+        with instance.voter.locked():
+            now = self._observer.snapshot(evidence, self.requests.first())
+            self._publish(now)
+            action = decide(now.state, now)
+            reply = self.requests.take() if now.request else None
+            if now.request and not reply:
+                return Wait()
+            if not isinstance(action, Elect):
+                self._executor.execute(action, now, reply)
+                return action
+        # A candidate must be able to vote for another one.
+        self._executor.execute(action, now, reply)
+        return action
+
+    def _publish(self, now: Snapshot) -> None:
+        """Pass on what follows from the snapshot, for the instance's status and for its other threads."""
+        instance, actions, me = self._instance, self._instance.actions, now.me
+        if now.is_terminating or now.evidence.is_postmaster_paused or not is_steady(me):
+            instance.pace.alert()
+        if now.postgres is State.STOPPED and not now.state.replaces_data:
+            actions.sampler.idle("stopped" if now.local_data.present else "empty", instance.once.last)
+        if primary := primary_of({**now.known, me.name: me}):
+            actions.next_members = primary.resizing_to or primary.started_with
+        if now.observation.state is PrimaryState.HEALTHY:
+            instance.phases.forget()
+        if me.leads is not None and me.confirming >= now.quorum.sync_standbys:
+            instance.phases.complete(me.leads)
+        if now.scaling.why and now.scaling != instance.scaling:
+            log.info("%d voting instances are configured: %s", len(now.wanted.members), now.scaling.why)
+        note = describe(step) if (step := repair_step(now)) else ""
+        if note and note != actions.repair_note:
+            log.warning("this instance has corrupt pages; %s", note)
+        instance.scaling, actions.repair_note = now.scaling, note

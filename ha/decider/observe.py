@@ -1,0 +1,158 @@
+"""Build the decider's snapshot from the agent's cached observations."""
+
+from __future__ import annotations
+
+import logging
+import time
+from contextlib import closing
+
+import psycopg2
+
+from ha.base import timeouts
+from ha.base.settings import Member, Settings
+from ha.decider.act import Executor
+from ha.decider.conditions import last_wal_received
+from ha.decider.requests import Request
+from ha.decider.snapshot import Evidence, Snapshot, with_durations
+from ha.decider.state import State, postgres_state
+from ha.failover.election_timing import PrimaryState
+from ha.failover.instance import Instance
+from ha.postgres.data_directory import LocalData
+from ha.postgres.monitoring.disk_activity import waits_for_disk
+from ha.postgres.monitoring.status import NodeStatus, primary_of
+from ha.postgres.monitoring.status_from_files import awaited_segment
+from ha.postgres.replication import awaits_wal, connect_to, members_listed, receivers, startup_process
+from ha.postgres.wal.wal_end import segment_of, segments
+from ha.quorum.record import NEVER, Record
+
+__all__ = ["Observer", "current_state"]
+
+log = logging.getLogger("ha.node")
+
+
+def current_state(instance: Instance) -> State:
+    """Return the state of the local PostgreSQL."""
+    voter = instance.voter
+    return postgres_state(
+        voter.record,
+        is_running=instance.server.running,
+        as_primary=instance.actions.primary,
+        leads=voter.leads,
+        following=voter.following,
+    )
+
+
+class Observer:
+    """Builds one snapshot for each tick, and remembers the previous one."""
+
+    def __init__(self, instance: Instance, executor: Executor) -> None:
+        self._instance, self._executor = instance, executor
+        self._before: Snapshot | None = None
+
+    def gather(self) -> Evidence:
+        """Read the facts that can take long. Call this without the vote lock, so that they delay no vote."""
+        instance, me = self._instance, self._instance.actions.status()
+        role = "primary" if instance.actions.primary else "standby"
+        attempts = instance.repair_attempts.count(role, time.time()) if instance.checksum_scan.corrupt else 0
+        if role == "primary":
+            return Evidence(is_postmaster_paused=instance.server.paused, repair_attempts=attempts)
+        if not instance.server.running:
+            return Evidence(primary_members=self._primary_members())
+        state, is_behind = instance.watcher.observation.state, not (me.settled or me.streaming or me.paused)
+        is_stalled = state is PrimaryState.NO_PROGRESS
+        return Evidence(
+            has_walreceiver=state in (PrimaryState.GONE, PrimaryState.SILENT) and bool(receivers()),
+            awaits_wal=me.role == "starting" and not instance.actions.sampler.is_silent and awaits_wal(),
+            replay_waits_for_disk=is_behind and waits_for_disk(startup_process()),
+            has_quick_disk=is_stalled
+            and instance.write_check.is_quick
+            and not any(map(waits_for_disk, receivers())),
+            has_lower_limits=me.paused and instance.actions.has_lower_limits_than_primary(),
+            next_segment=segment_of(me.lsn) if me.settled else awaited_segment(),
+            oldest_segment=None if me.streaming else self._oldest_segment(),
+            repair_attempts=attempts,
+        )
+
+    def _primary_members(self) -> int:
+        """Return the primary's number of voting instances, if this instance has no vote record; otherwise 0."""
+        instance = self._instance
+        primary = primary_of(instance.peers.voter_statuses())
+        if primary is None or isinstance(instance.voter.record, Record):
+            return 0
+        try:
+            return primary.started_with or listed_members(instance.wanted(), primary)
+        except psycopg2.Error as error:
+            log.warning("could not query %s: %s", primary.name, str(error).strip())
+            return 0
+
+    def _oldest_segment(self) -> int | None:
+        """Return the primary's oldest WAL segment, once no WAL has arrived for a while and if the primary answers."""
+        before = self._before
+        if not before or not before.followed or before.held_s(last_wal_received) < timeouts.MISSING_WAL_S:
+            return None
+        if before.followed.leads == before.resync_blocked:
+            return None
+        try:
+            return oldest_segment(before.settings, before.settings.member(before.followed.name))
+        except psycopg2.Error as error:
+            log.warning("could not query %s: %s", before.followed.name, str(error).strip())
+            return None
+
+    def snapshot(self, evidence: Evidence, request: Request | None) -> Snapshot:
+        """Return the snapshot. The caller holds the vote lock, so that it stays valid until the action has begun."""
+        instance, actions, before = self._instance, self._instance.actions, self._before
+        # Read the operation first: once it has ended, everything that it has changed is visible.
+        operation, postgres = self._executor.operation, current_state(instance)
+        me, known, quorum = instance.status(), instance.peers.voter_statuses(), instance.voter.quorum
+        received, streamed, acknowledged = (NEVER, 0), None, None
+        if before:
+            received, streamed, acknowledged = before.received, before.streamed, before.acknowledged
+        now = Snapshot(
+            at=time.monotonic(),
+            settings=instance.settings,
+            wanted=instance.wanted(),
+            quorum=quorum,
+            postgres=postgres,
+            operation=operation,
+            request=request,
+            me=me,
+            voters=instance.of_voters(known),
+            known=known,
+            everyone=instance.peers.all_statuses(),
+            observation=instance.watcher.observation,
+            evidence=evidence,
+            logins=actions.login_check.logins,
+            scaling=instance.scaling_plan(me),
+            exits=self._executor.exits,
+            attempts=dict(self._executor.attempts),
+            other_election_s=instance.back_off.left_s(me.memory, known) if me.in_recovery else 0.0,
+            resync_blocked=instance.rejoin.blocked_epoch,
+            received=(NEVER, 0) if me.following is None else max(received, (me.following, me.received)),
+            streamed=me.following if me.streaming and me.receiving_from else streamed,
+            acknowledged=me.leads if me.confirming >= quorum.sync_standbys else acknowledged,
+            is_terminating=instance.ending.is_set(),
+            has_exited=instance.server.has_exited,
+            local_data=LocalData(present=not instance.volume.empty, damaged=not me.whole),
+            is_resync_planned=instance.rejoin.planned is not None,
+            is_held_for_restore=instance.in_place_restore.holds,
+            is_resuming=actions.resuming,
+            is_silent=actions.sampler.is_silent,
+            admits_clients=actions.admission.is_open,
+            has_outdated_login=actions.upstream.has_outdated_role,
+            receives_in_agent=actions.upstream.in_agent,
+        )
+        self._before = now = with_durations(now, before)
+        return now
+
+
+def listed_members(settings: Settings, primary: NodeStatus) -> int:
+    """Return the number of voting instances of a primary whose agent is too old to report it. Raises psycopg2.Error."""
+    with closing(connect_to(settings, settings.member(primary.name))) as session:
+        return members_listed(session)
+
+
+def oldest_segment(settings: Settings, primary: Member) -> int | None:
+    """Return the primary's oldest WAL segment. Raises psycopg2.Error."""
+    with closing(connect_to(settings, primary)) as connection, connection.cursor() as cursor:
+        cursor.execute("SELECT name FROM pg_ls_waldir()")
+        return min(segments(name for (name,) in cursor.fetchall()), default=None)

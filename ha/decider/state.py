@@ -1,0 +1,71 @@
+"""The states of an instance, and the transitions between them. docs/design/failover.md has the diagram."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from enum import Enum
+
+from ha.quorum.record import Epoch, Memory, Record
+
+__all__ = ["TRANSITIONS", "State", "postgres_state"]
+
+
+class State(Enum):
+    """What an instance is doing. The values appear in `ha status`, in a metric and on the page /cluster.
+
+    The state is derived and never stored, so it cannot disagree with PostgreSQL. The last four are long operations. An
+    instance runs at most one of them at a time, and reports it instead of PostgreSQL's state.
+    """
+
+    STOPPED = "stopped"
+    DETACHED = "detached"
+    FOLLOWING = "following"
+    CANDIDATE = "candidate"
+    PROMOTING = "promoting"
+    PRIMARY = "primary"
+    SWITCHING_OVER = "switching-over"
+    UPGRADING = "upgrading"
+    RESYNCING = "resyncing"
+    INITIALIZING = "initializing"
+
+    @property
+    def replaces_data(self) -> bool:
+        """Whether this long operation writes the data directory, so that PostgreSQL must stay down."""
+        return self in (State.RESYNCING, State.INITIALIZING)
+
+
+TRANSITIONS: Mapping[State, Mapping[State, str]] = {
+    State.STOPPED: {
+        State.DETACHED: "starts as a standby",
+        State.PROMOTING: "resumes its epoch",
+        State.RESYNCING: "needs a rewind or clone",
+        State.INITIALIZING: "all volumes are empty",
+    },
+    State.DETACHED: {
+        State.FOLLOWING: "finds a primary",
+        State.CANDIDATE: "finds no primary",
+        State.PROMOTING: "resumes its promotion",
+    },
+    State.FOLLOWING: {State.DETACHED: "votes", State.CANDIDATE: "the primary fails or switches over"},
+    State.CANDIDATE: {State.DETACHED: "loses", State.PROMOTING: "wins"},
+    State.PROMOTING: {State.PRIMARY: "has recorded its epoch", State.DETACHED: "the promotion fails"},
+    State.PRIMARY: {State.SWITCHING_OVER: "a switchover is due", State.UPGRADING: "ha upgrade"},
+    State.SWITCHING_OVER: {State.PRIMARY: "no standby can take over", State.DETACHED: "its vote was needed"},
+    State.UPGRADING: {State.PRIMARY: "is upgraded, or refused", State.DETACHED: "is not elected again"},
+    State.RESYNCING: {},
+    State.INITIALIZING: {State.PROMOTING: "after initdb or a restore"},
+}
+"""The next states of each state, with the cause. In addition, every state can end in STOPPED."""
+
+
+def postgres_state(
+    record: Memory, *, is_running: bool, as_primary: bool, leads: Epoch | None, following: Epoch | None
+) -> State:
+    """Return the state of the local PostgreSQL, whether or not a long operation runs."""
+    if not is_running:
+        return State.STOPPED
+    if as_primary:
+        return State.PROMOTING if leads is None else State.PRIMARY
+    if isinstance(record, Record) and record.asking is not None:
+        return State.CANDIDATE
+    return State.DETACHED if following is None else State.FOLLOWING
