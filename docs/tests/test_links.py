@@ -14,6 +14,7 @@ BESIDE_THE_CODE = (
     "results/mutants.md",
     "chaos/README.md",
     "chaos/bench/README.md",
+    "ha/README.md",
     "ha/pgpool/fork/README.md",
 )
 LINK = re.compile(r"""\]\(([^)\s]+)\)|src="([^"]+)\"""")
