@@ -18,6 +18,7 @@ from chaos.bench.writer import SteadyWriter
 from chaos.clients.application import CONNECT
 from chaos.clients.generator import LocalLoad
 from chaos.clients.postgres import Endpoint, Login
+from chaos.deadlines import DEADLINES
 from chaos.events import Decision, Present
 from chaos.faults.control import Control
 from chaos.faults.heal import heal_all
@@ -150,7 +151,8 @@ class KubeFlask(Platform, KindTarget):
 
     def switch_over(self, primary: str, candidate: str) -> None:
         """Make a standby the primary. Raises TargetError."""
-        self.run_in(primary, f"ha switchover {candidate}")
+        # On a busy machine the primary first waits 12 s for the CPU load to drop.
+        self.run_in(primary, f"ha switchover {candidate}", DEADLINES.healthy)
 
     def facts(self) -> TargetFacts:
         # The benchmark does not sample the PodDisruptionBudget.

@@ -25,7 +25,7 @@ from chaos.deadlines import DEADLINES
 from chaos.events import PoolView, Present
 from chaos.experiment import LoadKind, PgbenchLoad
 from chaos.faults import disks
-from chaos.faults.control import Control, FaultError
+from chaos.faults.control import RUN_S, Control, FaultError
 from chaos.faults.heal import heal_all
 from chaos.faults.kind_nodes import DockerNodes
 from chaos.faults.kinds import KINDS, FaultKind
@@ -374,14 +374,14 @@ class KindTarget(KubernetesTarget):
         members = self.access.clients.members
         return health.judge_agents(self.run_in(members[0], health.STATUS), members[0], len(members))
 
-    def run_in(self, member: str, script: str) -> str:
+    def run_in(self, member: str, script: str, timeout_s: float = RUN_S) -> str:
         """Run a shell script in an instance's container, and return its output. Raises KubeError and FaultError."""
         access = self.access
         pod = access.kube.pod(member)
         # Use ctr instead of the API server's exec. After an exec, lightkube 1.0.1 leaves a thread reading from the
         # closed file descriptor, which steals data from the next connection that reuses it.
         enter = ["ctr", "--namespace=k8s.io", "tasks", "exec", f"--exec-id=status-{uuid.uuid4().hex[:12]}"]
-        return access.control.nodes.run(pod.node, [*enter, pod.container_id, "sh", "-c", script])
+        return access.control.nodes.run(pod.node, [*enter, pod.container_id, "sh", "-c", script], timeout_s)
 
     def present(self, run: str) -> Iterator[Present]:
         return platform.present(self.access.clients, run)
