@@ -49,7 +49,7 @@ def following(world: World) -> None:
     world.tick()
 
 
-def ticks(world: World, seconds: float, says: NodeStatus, primary: Any) -> list[str]:
+def ticks(world: World, seconds: float, says: NodeStatus, primary: Any, step_s: float = 0.05) -> list[str]:
     """Tick for so many seconds with this local status and this status of the primary, and return the actions taken."""
     until = world.now + seconds
     while world.now < until and not world.actions.done:
@@ -57,7 +57,7 @@ def ticks(world: World, seconds: float, says: NodeStatus, primary: Any) -> list[
         world.hear("postgres-2", primary)
         world.tick()
         # Long waits take large steps, except for their last second.
-        world.sleep(0.5 if seconds >= 10 and until - world.now > 1 else 0.05)
+        world.sleep(0.5 if seconds >= 10 and until - world.now > 1 else step_s)
     return world.actions.done
 
 
@@ -256,7 +256,7 @@ def test_only_a_replay_without_any_progress_is_restarted(world: World) -> None:
     """A restart would make a slow replay begin again from its last restartpoint."""
     behind = replace(ALONE, received=500, settled=False)
     for lsn in range(101, 151):
-        assert ticks(world, 1, replace(behind, lsn=lsn), DOWN) == []
+        assert ticks(world, 1, replace(behind, lsn=lsn), DOWN, step_s=0.5) == []
     assert ticks(world, 2 + STUCK_S, replace(behind, lsn=151), DOWN) == ["stop: WAL replay is stuck"]
 
 
@@ -297,8 +297,8 @@ def test_a_flapping_walreceiver_causes_a_clone_only_if_no_wal_arrives(
     began, me = world.now, ME
     while world.now < began + 2 * NO_WAL_S and not world.actions.done:
         me = replace(me, received=me.received + brings)
-        ticks(world, streams_s, me, LEADER)
-        ticks(world, 0.5, replace(me, streaming=False), LEADER)
+        ticks(world, streams_s, me, LEADER, step_s=0.5)
+        ticks(world, 0.5, replace(me, streaming=False), LEADER, step_s=0.5)
     assert world.actions.done == done
     assert world.now - began >= NO_WAL_S
 

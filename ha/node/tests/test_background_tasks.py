@@ -121,7 +121,9 @@ def test_only_instances_that_exist_are_polled_and_tracked(agent: Running) -> Non
     "hung",
     [
         pytest.param({"backup", "statistics", "checksums", "upkeep", "presence"}, id="housekeeping"),
-        pytest.param({"backup", "statistics", "databases", "repair", "declared"}, id="other housekeeping"),
+        pytest.param(
+            {"backup", "statistics", "databases", "parameters", "declared"}, id="other housekeeping"
+        ),
         pytest.param({"history", "checksums", "write_check", "room", "archive"}, id="volume"),
         pytest.param({"ask-postgres-0", "failovers"}, id="one peer"),
         pytest.param({"sampler", "login", "prober"}, id="PostgreSQL"),
