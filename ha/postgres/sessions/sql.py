@@ -85,11 +85,6 @@ class SqlSession:
             self._session.close()
         self._session = self._cursor = self._pending_since = None
 
-    @property
-    def has_input(self) -> bool:
-        """Whether the server has sent something between two queries: the end of the session, or a late answer."""
-        return self.has_input_within(0)
-
     def has_input_within(self, seconds: float) -> bool:
         """Wait up to `seconds` for the server to send something. Return False at once if there is no session."""
         return self._session is not None and any(select.select([self._session], [], [], seconds))
