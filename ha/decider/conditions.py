@@ -249,15 +249,15 @@ def election_in_s(now: Snapshot) -> float:
         seen = PrimaryObservation(seen.state, min(seen.unhealthy_s, now.held_s(blames_primary)))
     # If the primary is unreachable, the cached status may be outdated. Then a walreceiver process must exist, too.
     is_there = seen.state not in (PrimaryState.GONE, PrimaryState.SILENT) or now.evidence.has_walreceiver
-    lost = now.last(Elect)
+    lost, place = now.last(Elect), candidate_rank(now)
+    own_pause_s = pause_after_failure_s(lost.failures, lost.jitter) - now.ago_s(Elect)
     return candidacy_in_s(
         seen,
         streaming=(me.streaming and is_there) or me.following != now.streamed,
         leaderless_s=now.held_s(has_no_primary),
-        rank=candidate_rank(now),
-        back_off_s=max(
-            pause_after_failure_s(lost.failures, lost.jitter) - now.ago_s(Elect), now.other_election_s
-        ),
+        rank=place,
+        # The wait for a dead candidate ends at the same time on all standbys, so they take turns after it, too.
+        back_off_s=max(own_pause_s, now.other_election_s + place * timeouts.RANK_S),
         times=timeouts.DetectionTimes.of(now.settings.timing.profile),
     )
 

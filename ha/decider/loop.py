@@ -30,7 +30,7 @@ class Decider:
         self._instance = instance
         self._executor = Executor(instance)
         self._observer = Observer(instance, self._executor)
-        self._last: Action = Wait()
+        self._last: object = None
         self.requests = Requests(instance.wake.set)
 
     @property
@@ -50,11 +50,11 @@ class Decider:
         except FAILURES as error:
             log.error("tick failed, will retry: %s", str(error).strip())
             action = Wait()
-        last, self._last = self._last, action
+        last, self._last = self._last, (kind_of(action), self.state)
         if isinstance(action, Wait):
             return self._instance.pace.pause_s(action.within_s if 0 < action.within_s < TICK_S else TICK_S)
         # The next action is often due at once. The same one again has probably had no effect, and must not spin.
-        return TICK_S if kind_of(action) == kind_of(last) and not self.requests.first() else 0.0
+        return TICK_S if self._last == last and not self.requests.first() else 0.0
 
     def _decide_and_act(self) -> Action:
         instance = self._instance

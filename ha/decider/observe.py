@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import math
 import time
 from contextlib import closing
 
@@ -125,7 +126,7 @@ class Observer:
             scaling=instance.scaling_plan(me),
             exits=self._executor.exits,
             attempts=dict(self._executor.attempts),
-            other_election_s=instance.back_off.left_s(me.memory, known) if me.in_recovery else 0.0,
+            other_election_s=instance.back_off.left_s(me.memory, known) if me.in_recovery else -math.inf,
             resync_blocked=instance.rejoin.blocked_epoch,
             received=(NEVER, 0) if me.following is None else max(received, (me.following, me.received)),
             streamed=me.following if me.streaming and me.receiving_from else streamed,

@@ -50,8 +50,16 @@ TRANSITIONS: Mapping[State, Mapping[State, str]] = {
     State.CANDIDATE: {State.DETACHED: "loses", State.PROMOTING: "wins"},
     State.PROMOTING: {State.PRIMARY: "has recorded its epoch", State.DETACHED: "the promotion fails"},
     State.PRIMARY: {State.SWITCHING_OVER: "a switchover is due", State.UPGRADING: "ha upgrade"},
-    State.SWITCHING_OVER: {State.PRIMARY: "no standby can take over", State.DETACHED: "its vote was needed"},
-    State.UPGRADING: {State.PRIMARY: "is upgraded, or refused", State.DETACHED: "is not elected again"},
+    State.SWITCHING_OVER: {
+        State.PRIMARY: "no standby can take over",
+        State.DETACHED: "has restarted to vote",
+        State.FOLLOWING: "follows its successor",
+    },
+    State.UPGRADING: {
+        State.PRIMARY: "is upgraded, or refused",
+        State.DETACHED: "is not elected again",
+        State.FOLLOWING: "is replaced",
+    },
     State.RESYNCING: {},
     State.INITIALIZING: {State.PROMOTING: "after initdb or a restore"},
 }

@@ -230,13 +230,13 @@ class ElectionBackOff:
         self._since: dict[Epoch, float] = {}
 
     def left_s(self, memory: Memory, peers: Mapping[str, NodeStatus | None]) -> float:
-        """Return for how many more seconds this instance should not start an election."""
+        """Return for how many more seconds this instance should not start an election; negative once that is over."""
         now = self._clock()
         self._since = {epoch: self._since.get(epoch, now) for epoch in open_candidacies(memory, peers)}
         won = {p.memory.leading for p in peers.values() if p is not None and isinstance(p.memory, Record)}
         return max(
             (at + (PROMOTING_S if e in won else CANDIDACY_S) - now for e, at in self._since.items()),
-            default=0.0,
+            default=-math.inf,
         )
 
 

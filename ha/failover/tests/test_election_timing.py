@@ -212,7 +212,7 @@ def test_the_back_off_runs_once_for_each_open_election() -> None:
     back_off = ElectionBackOff(lambda: next(now))
     assert back_off.left_s(BOUND_TO_OTHER, QUIET) == CANDIDACY_S
     assert back_off.left_s(BOUND_TO_OTHER, QUIET) == CANDIDACY_S - 1
-    assert back_off.left_s(FREE, QUIET) == 0
+    assert back_off.left_s(FREE, QUIET) < 0
     assert back_off.left_s(FREE, PEER) == CANDIDACY_S
 
 
