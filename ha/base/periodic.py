@@ -14,9 +14,6 @@ from ha.base.process import CommandFailed
 
 __all__ = ["PeriodicTask", "TaskThread"]
 
-EARLY = 0.1
-"""A task may run early by this share of its pause if its thread is awake anyway. Each wake-up costs CPU time."""
-
 
 class PeriodicTask:
     """Calls `task` every `period_s` seconds, and logs any exception instead of ending.
@@ -110,13 +107,12 @@ class TaskThread:
             self._is_running.release()
 
     def _take_turns(self) -> None:
-        due = dict.fromkeys(self.tasks, (0.0, 0.0))
+        due = dict.fromkeys(self.tasks, 0.0)
         while self._needed():
             if is_woken := self._woken.is_set():
                 self._woken.clear()
-            for task, (earliest, _) in due.items():
-                if time.monotonic() >= earliest or (is_woken and (task.sooner or task.pace)):
+            for task in self.tasks:
+                if time.monotonic() >= due[task] or (is_woken and (task.sooner or task.pace)):
                     pause_s = task.once() if task.after is None or task.after.is_set() else CALM_PERIOD_S
-                    latest = time.monotonic() + pause_s
-                    due[task] = latest - EARLY * pause_s, latest
-            self._woken.wait(min(latest for _, latest in due.values()) - time.monotonic())
+                    due[task] = time.monotonic() + pause_s
+            self._woken.wait(min(due.values()) - time.monotonic())
