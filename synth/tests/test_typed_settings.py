@@ -48,9 +48,9 @@ def test_mypy_accepts_valid_settings_and_rejects_each_mistake(tmp_path):
         "part: PostgresDict = {'nodes': 5}",
     ]
     calls = [f"PostgresCluster(Testing.chart(), 'db', {one})" for one in (VALID, "'my.yaml'", *INVALID)]
-    (tmp_path / "main.py").write_text("\n".join([*head, *calls]))
+    (tmp_path / "main.py").write_text("\n".join([*head, *calls, f"wrong: SettingsDict = {INVALID[0]}"]))
     command = [sys.executable, "-m", "mypy", "--follow-imports=silent", tmp_path / "main.py"]
     said = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False).stdout
     lines = {int(one) for one in re.findall(r"main\.py:(\d+): error", said)}
-    assert lines == {len(head) + 3 + index for index in range(len(INVALID))}, said
+    assert lines == {len(head) + 3 + index for index in range(len(INVALID) + 1)}, said
     assert '"postgress"' in said
