@@ -1,0 +1,133 @@
+"""Swap the agent's edge for the fakes, in every module of ha/ that has imported it."""
+
+from __future__ import annotations
+
+import concurrent.futures
+import dataclasses
+import io
+import logging
+import os
+import random
+import socket
+import subprocess
+import sys
+import threading
+import time
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import ExitStack, contextmanager
+from functools import partial
+from typing import Any
+
+import psycopg2
+
+from ha.failover.election_timing import ElectionBackOff
+from ha.failover.instance import Instance
+from ha.postgres.cloning.clone import Need
+from ha.postgres.monitoring.status import NodeStatus
+from ha.tests.simulation import background, fakes, network, primitives, programs, rollout
+from ha.tests.simulation.fakes import Inert
+from ha.tests.simulation.network import here
+from ha.tests.simulation.scheduler import Violation
+
+INERT = """
+Accepted AlterSystem Backups Certificate Databases DerivedParameters History Hosts Maintenance MajorUpgrade Names
+Parameters Reaper RoleSecrets TrialStart WorkFolder activate begin_fresh_segment drop_unreached ensure_roles
+find_unreached for_each_pool identity_route keep_wal_level logical_slots partial_record read_table register_upstream
+registry render_config standby_floor
+"""
+FAKES = """
+Admission BacklogReceiver ChecksumScan DeclaredSource ReceiverShutdown Server Store Volume WriteCheck WriteRate
+"""
+PROGRAMS = """
+Clone await_calm await_exit connect_to end_of_wal ensure_slots initialise receivers rewind run send startup_process
+waits_for_disk
+"""
+REPLACEMENTS: dict[str, Any] = {
+    **dict.fromkeys(INERT.split(), Inert),
+    **{name: getattr(fakes, name) for name in FAKES.split()},
+    **{name: getattr(programs, name) for name in PROGRAMS.split()},
+    **dict.fromkeys(("LogicalSlots", "UnreachablePods", "Watchdog"), background.Idle),
+    **dict.fromkeys(("KubernetesApi", "Pods"), rollout.Pods),
+    "BackgroundTasks": background.FailoverTasks,
+    "Decider": background.WatchedDecider,
+    "Decisions": logging.NullHandler,
+    "ElectionBackOff": partial(ElectionBackOff, primitives.TIME.monotonic),
+    "Instance": partial(Instance, server=fakes.Server),
+    "Poller": network.Poller,
+    "RepairAttempts": lambda _: type("NoAttempts", (Inert,), {"count": lambda *_: 0})(),
+    "StatusFromFiles": type("NoFiles", (Inert,), {"read": lambda _: None}),
+    "accepts_connections": lambda *_: not here().postgres.is_paused,
+    "agent_waits_for_disk": programs.waits_for_disk,
+    "awaited_segment": lambda: None,
+    "awaits_wal": lambda: False,
+    "call": network.call,
+    "has_record_after": lambda _, lsn: here().disk.wal.end > lsn,
+    "installed": lambda: (fakes.MAJOR,),
+    "major_of": lambda _: fakes.MAJOR,
+    "need": lambda _: Need(1, 1),
+    "oldest_segment": lambda settings, primary: programs.connect_to(settings, primary) and 0,
+    "serve": network.serve,
+    "write_epoch": lambda session, *_: session.commit(),
+}
+"""The replacement for each class and function of the agent, by its name."""
+
+
+def _replace(original: Any, /, **changes: Any) -> Any:
+    """Do what dataclasses.replace does. For a NodeStatus, that function would take a sixth of the whole run."""
+    if type(original) is not NodeStatus:
+        return dataclasses.replace(original, **changes)
+    copy = object.__new__(NodeStatus)
+    vars(copy).update(vars(original), **changes)
+    return copy
+
+
+LIBRARIES = (
+    (dataclasses.replace, _replace),
+    (time, primitives.TIME),
+    (threading, primitives.THREADING),
+    (random, primitives.RANDOM),
+    (concurrent.futures.ThreadPoolExecutor, primitives.Executor),
+)
+OUTSIDE = {
+    os: ("kill", "killpg", "listdir", "scandir", "open"),
+    io: ("open",),
+    subprocess: ("Popen",),
+    socket: ("socket", "getaddrinfo"),
+    psycopg2: ("connect",),
+}
+"""What a simulated agent must never reach. Its pids are made up, and /proc would show it this machine's processes."""
+
+
+def _refuse(name: str, *_: Any, **__: Any) -> None:
+    raise Violation("missing fake", f"the agent has called {name}; add its caller to patches.py")
+
+
+@contextmanager
+def replaced(changes: Iterable[tuple[Any, str, Any]]) -> Iterator[None]:
+    """Set these attributes during the block."""
+    with ExitStack() as stack:
+        for owner, name, value in changes:
+            stack.callback(setattr, owner, name, vars(owner)[name])
+            setattr(owner, name, value)
+        yield
+
+
+@contextmanager
+def simulated_edge(planted: Mapping[str, Any] | None = None) -> Iterator[None]:
+    """Make the agent's code run against the simulation during the block. planted: more replacements, by name."""
+    planted = planted or {}
+    modules = [one for name, one in sys.modules.items() if name.startswith("ha.") and ".tests" not in name]
+    # The real Future and wait() become cooperative through their module's `threading`.
+    modules.append(concurrent.futures._base)
+    changes = [(owner, name, partial(_refuse, name)) for owner, names in OUTSIDE.items() for name in names]
+    for module in modules:
+        for name, value in vars(module).items():
+            if name in REPLACEMENTS and getattr(value, "__module__", "").startswith("ha."):
+                changes.append((module, name, REPLACEMENTS[name]))
+            if name in planted:
+                changes.append((module, name, planted[name]))
+            changes += [(module, name, fake) for real, fake in LIBRARIES if value is real]
+    unused = {*REPLACEMENTS, *planted} - {name for _, name, _ in changes}
+    assert not unused, f"the agent no longer has {sorted(unused)}"
+    with replaced(changes):
+        yield

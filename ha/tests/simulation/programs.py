@@ -1,0 +1,146 @@
+"""The programs that the agent runs, such as pg_rewind and repmgr, and the processes that it finds in /proc."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Any
+
+import psycopg2
+
+from ha.base.process import CommandFailed
+from ha.base.settings import Member, Settings
+from ha.postgres.cloning.clone import Abandoned
+from ha.quorum.record import Epoch
+from ha.tests.simulation.fakes import Session, Volume, replace_data, take
+from ha.tests.simulation.ledger import Branch, Wal
+from ha.tests.simulation.network import here
+from ha.tests.simulation.postgres import RECORD_BYTES, Postgres
+from ha.tests.simulation.primitives import sleep
+from ha.tests.simulation.scheduler import Scheduler
+
+
+class Clone:
+    """Copies the primary over the slot of its epoch."""
+
+    def __init__(self, settings: Settings, volume: Volume, primary: str, epoch: Epoch, **more: Any) -> None:
+        self._volume, self._primary, self._epoch = volume, settings.member(primary), epoch
+        self._beat, self._unwanted = more["beat"], more["unwanted"]
+
+    def run(self) -> None:
+        """Copy the data into the volume's second directory."""
+        source = _copy(self._primary, self._beat, self._unwanted)
+        if source.node.disk.slots_epoch != self._epoch:
+            raise CommandFailed(["pg_basebackup"], 1, "the replication slot does not exist")
+        self._volume.incoming = source.wal
+        here().cluster.counts["clones"] += 1
+
+
+def _copy(member: Member, beat: Callable[[], None], unwanted: Callable[[], str | None]) -> Postgres:
+    """Take the time of a copy from a primary. It fails if the connection breaks for five seconds."""
+    node, scheduler = here(), Scheduler.active
+    source = node.cluster.named(member.name)
+    primary, left_s, heard_at = (
+        source.postgres,
+        scheduler.random.uniform(0.8, 1.0) * node.cluster.copy_s,
+        scheduler.now,
+    )
+    while left_s > 0:
+        beat()
+        sleep(0.25)
+        if why := unwanted():
+            raise Abandoned(why)
+        if primary is not None and source.primary_for(node) is primary:
+            heard_at, left_s = scheduler.now, left_s - (0 if node.disk.is_stalled else 0.25)
+        elif node.cluster.network.connects(node, source) or scheduler.now - heard_at > 5:
+            raise CommandFailed(["copy"], 1, f"lost the connection to {member.name}")
+    return primary
+
+
+def rewind(settings: Settings, volume: Volume, source: Member, beat: Callable[[], None], fork: Any) -> None:
+    """Run pg_rewind. It fails if it sees no divergence, for which it compares only timeline numbers."""
+    connect_to(settings, source)
+    volume.note(rewinding=True)
+    theirs, mine = _copy(source, beat, lambda: None).wal, here().disk.wal
+    if theirs.contains(mine) or theirs.branch.timeline == mine.branch.timeline:
+        raise CommandFailed(["pg_rewind"], 0, "no rewind required")
+    replace_data(theirs)
+    here().cluster.counts["rewinds"] += 1
+
+
+def connect_to(settings: Settings, member: Member, *_: Any) -> Session:
+    """Open a session on a primary."""
+    source = here().cluster.named(member.name)
+    sleep(0.02 if source.cluster.network.connects(here(), source) else settings.timing.connect_timeout_s)
+    if (primary := source.primary_for(here())) is None:
+        raise psycopg2.OperationalError(f"could not connect to {member.name}")
+    return Session(primary)
+
+
+def initialise(settings: Settings, volume: Volume, beat: Callable[[], None]) -> None:
+    """Run initdb."""
+    take(0.5, 1.5)
+    replace_data(Wal(Branch(settings.me, 0, 1, 0, None), RECORD_BYTES))
+
+
+def run(command: Sequence[str], **_: Any) -> str:
+    """Run `repmgr standby promote` or `pg_ctl promote`."""
+    assert "promote" in command, f"the simulation lacks the command {command}"
+    take(0.05, 0.2)
+    postgres = here().postgres
+    if postgres.phase == "standby":
+        postgres.promote_at = postgres.promote_at or Scheduler.active.now + 0.05
+        if command[0] == "pg_ctl" or postgres.wait(lambda: postgres.phase == "primary", 30):
+            return ""
+    raise CommandFailed(command, 1, f"PostgreSQL is {postgres.phase}")
+
+
+def ensure_slots(session: Session, settings: Settings, epoch: Epoch) -> None:
+    """Create the replication slots of an epoch."""
+    if here().disk.slots_epoch != epoch:
+        here().disk.sync()
+        here().disk.slots_epoch = epoch
+
+
+def end_of_wal(*_: Any) -> tuple[int, int]:
+    """Run pg_waldump."""
+    take(0.05, 0.2)
+    return here().disk.wal.branch.timeline, here().disk.wal.end
+
+
+def receivers() -> list[int]:
+    """Return the walreceiver's pid."""
+    postgres = here().postgres
+    return [postgres.link.pid] if postgres and postgres.has_walreceiver else []
+
+
+def startup_process() -> int | None:
+    """Return the startup process's pid."""
+    postgres = here().postgres
+    return postgres.pid if postgres and postgres.phase in ("starting", "standby") else None
+
+
+def await_exit(pids: Sequence[int], timeout_s: float) -> bool:
+    """Wait until the startup process or the walreceiver exits."""
+
+    def has_exited() -> bool:
+        return not set(pids) <= {startup_process(), *receivers()}
+
+    here().postgres.wait(has_exited, timeout_s)
+    return has_exited()
+
+
+def waits_for_disk(pid: int | None = 0) -> bool:
+    """Return whether a process is in uninterruptible sleep."""
+    return pid is not None and (here().disk.is_stalled or here().disk.fsync_s > 0.5)
+
+
+def send(pid: int, _: int) -> None:
+    """Terminate a walsender."""
+    postgres = here().postgres
+    postgres.senders = {name: link for name, link in postgres.senders.items() if link.pid != pid}
+
+
+def await_calm() -> list[float]:
+    """Wait for low CPU load."""
+    sleep(12.0 if here().agent.lag_s else 1.5)
+    return []
