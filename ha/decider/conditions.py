@@ -258,6 +258,7 @@ def election_in_s(now: Snapshot) -> float:
         rank=place,
         # The wait for a dead candidate ends at the same time on all standbys, so they take turns after it, too.
         back_off_s=max(own_pause_s, now.other_election_s + place * timeouts.RANK_S),
+        disconnected_s=now.held_s(is_disconnected),
         times=timeouts.DetectionTimes.of(now.settings.timing.profile),
     )
 

@@ -126,6 +126,7 @@ def candidacy_in_s(
     rank: int,
     back_off_s: float,
     times: DetectionTimes,
+    disconnected_s: float = math.inf,
 ) -> float:
     """Return the seconds until this standby starts an election: 0 or less for now, infinity for a healthy primary.
 
@@ -135,6 +136,7 @@ def candidacy_in_s(
     leaderless_s: the time since this instance last followed a primary or saw one that it may follow.
     rank: how many instances should start an election before this one.
     back_off_s: the remaining delay after a lost election, or for another instance's open election.
+    disconnected_s: for how long this standby has not streamed.
     """
     waited = leaderless_s if observation.state is PrimaryState.NO_PRIMARY else observation.unhealthy_s
     match observation.state:
@@ -144,10 +146,10 @@ def candidacy_in_s(
             needed = DOWN_S
         case PrimaryState.SWITCHOVER:
             needed = SWITCHOVER_S
-        case PrimaryState.GONE if not streaming:
-            needed = GONE_S
-        case PrimaryState.SILENT if not streaming:
-            needed = CUT_S
+        case PrimaryState.GONE | PrimaryState.SILENT if not streaming:
+            needed = GONE_S if observation.state is PrimaryState.GONE else CUT_S
+            # Replication times out on all standbys at once, long after the last response. Their turns begin then.
+            waited = min(waited, needed + disconnected_s)
         case PrimaryState.GONE | PrimaryState.SILENT:
             needed = times.silent_s
         case PrimaryState.NO_PROGRESS:

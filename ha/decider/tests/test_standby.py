@@ -101,6 +101,17 @@ def test_when_a_standby_starts_an_election(
         assert ticks(world, within_s - not_within_s, says, primary) == ["promote 16"]
 
 
+@pytest.mark.parametrize(("other", "after_s"), [(OTHER, 0), (AHEAD, 1)])
+def test_standbys_take_turns_when_replication_from_a_silent_primary_times_out(
+    world, monkeypatch, other, after_s
+):
+    world.others.say["postgres-0"] = other
+    monkeypatch.setattr(observe, "receivers", lambda: [7])
+    assert ticks(world, 3, ME, None) == []
+    assert ticks(world, after_s - 0.1, ALONE, None) == []
+    assert ticks(world, 0.3, ALONE, None) == ["promote 16"]
+
+
 STALLED = replace(LEADER, confirming=0)
 
 
