@@ -221,7 +221,7 @@ class Cluster:
         scheduler = Scheduler.active
         for node in self.all_nodes:
             node.step(scheduler.now)
-        scheduler.call_in(0.02 + 0.06 * scheduler.random.random(), self._step)
+        scheduler.call_in(model.STEP_S * scheduler.random.uniform(0.4, 1.6), self._step)
 
 
 def _streams(node: Node, primary: Node) -> bool:

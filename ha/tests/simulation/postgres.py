@@ -5,7 +5,6 @@ Clients write all the time to every primary that admits them, also to a deposed 
 
 from __future__ import annotations
 
-import math
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass, field
@@ -22,6 +21,8 @@ if TYPE_CHECKING:
 RECORD_BYTES = 100
 VOLUME_BYTES = 10 << 30
 WALSENDER_TIMEOUT_S = 60.0
+STEP_S = 0.05
+"""The mean time between two steps."""
 FENCED_S = 10.0
 TCP_WINDOW_S = 0.5
 """How long WAL keeps arriving over a connection whose other direction is cut."""
@@ -95,7 +96,7 @@ class Postgres:
     must_reload: bool = False
     waiters: list[Task] = field(default_factory=list)
     """The tasks that wait for a flush, the next phase or the end of the walreceiver."""
-    _fenced_by: float = math.inf
+    _deposed_steps: int = 0
     _flush_began: float | None = None
     _commits: deque[int] = field(default_factory=deque)
 
@@ -180,7 +181,7 @@ class Postgres:
         elif self.phase in ("primary", "stopping"):
             self._write(now)
             self._commit(now)
-            self._check_fencing(now)
+            self._check_fencing()
         elif self.phase == "starting" and self.node.disk.has_synced(self.ready_at):
             self.must_reload = False
             self.upstream = self.node.disk.upstream
@@ -225,12 +226,14 @@ class Postgres:
         if is_sent and not self.has_unflushed:
             self.exit("fast shutdown")
 
-    def _check_fencing(self, now: float) -> None:
+    def _check_fencing(self) -> None:
+        """Count steps instead of time, because a frozen node serves no reads."""
         last, node = self.node.cluster.ledger.last, self.node
         is_deposed = last is not None and last.branch.epoch > self.wal.branch.epoch
         if not (is_deposed and self.phase == "primary" and self.is_open) or node.is_impaired:
-            self._fenced_by = now + FENCED_S
-        elif now > self._fenced_by:
+            return
+        self._deposed_steps += 1
+        if self._deposed_steps * STEP_S > FENCED_S:
             raise Violation("not fenced", f"the deposed {node.name} has served reads for {FENCED_S:.0f} s")
 
     def _recover(self, now: float) -> None:
