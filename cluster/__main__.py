@@ -1,11 +1,9 @@
-"""The command line of `python -m cluster up | down | status | images | grow | rotate | restore`."""
+"""The command line of `python -m cluster deploy | up | down | status | images | grow | rotate | restore`."""
 
 import argparse
-import fcntl
 import os
 import sys
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Sequence
 from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path
@@ -13,17 +11,21 @@ from typing import Any
 
 from rich.console import Console
 
+from cluster import my_yaml
 from cluster.gke import cli as gke
 from cluster.images import builder, packages, publish
+from cluster.install import command as deploy
 from cluster.kind import down, status, up_steps
 from cluster.offline import sources
 from cluster.operations import grow_volumes, installation, partial_restore, restore_names, rotate_passwords
 from cluster.operations import status as any_cluster
-from cluster.settings import IMAGE_SOURCES, PRESETS, Settings, cache_dir, for_preset
+from cluster.settings import IMAGE_SOURCES, PRESETS, Settings, cache_dir, exclusive_lock, for_preset
 from cluster.shell import Shell, StepFailed
 from cluster.steps import run_steps, selected
 from kube_flask.typed import typed
+from synth.settings import presets
 
+ROOT = Path(__file__).resolve().parent.parent
 INTERRUPTED = 130
 """The exit code that shells use for SIGINT."""
 LOCATION = ("kubeconfig", "context", "namespace")
@@ -35,6 +37,7 @@ def parser(program: str = "python -m cluster") -> argparse.ArgumentParser:
         prog=program, description="Create a kind or GKE cluster with kube-flask on it, and operate it."
     )
     commands = top.add_subparsers(dest="command", required=True)
+    _define_deploy(commands.add_parser("deploy", help="install or update kube-flask on your own cluster"))
     _define_up(commands.add_parser("up", help="create a kind or GKE cluster and deploy kube-flask on it"))
     _define_images(commands.add_parser("images", help="build and push the images that the manifests use"))
     _define_status(
@@ -49,6 +52,33 @@ def parser(program: str = "python -m cluster") -> argparse.ArgumentParser:
         )
     )
     return top
+
+
+def _define_deploy(command: argparse.ArgumentParser) -> None:
+    command.description = (
+        "Write the manifests, check the cluster, build and push the images that the registry lacks, show what will "
+        "change and restart, apply, and wait until the database is ready. Running it again changes nothing."
+    )
+    command.add_argument(
+        "--context", required=True, metavar="NAME", help="kubeconfig context; the current context is ignored"
+    )
+    _add_kubeconfig_option(command)
+    command.add_argument("--dry-run", action="store_true", help="only show what would be built and changed")
+    command.add_argument(
+        "--no-build", action="store_true", help="do not use Docker: the registry or the nodes have the images"
+    )
+    command.add_argument(
+        "--out",
+        type=Path,
+        default=Path("dist"),
+        metavar="DIR",
+        help="folder for the manifests (default: dist)",
+    )
+    command.add_argument(
+        "--timeout", type=int, default=900, metavar="SECONDS", help="how long to wait (default: %(default)s)"
+    )
+    command.add_argument("--preset", choices=sorted(presets.PRESETS), help="a preset, as for synth")
+    _add_build_options(command)
 
 
 def _define_up(command: argparse.ArgumentParser) -> None:
@@ -181,7 +211,6 @@ def _add_cluster_options(command: argparse.ArgumentParser) -> None:
     command.add_argument(
         "--preset",
         choices=PRESETS,
-        default="kind",
         help="size of the kind cluster; kind: four nodes (default), single-node: one node",
     )
 
@@ -200,7 +229,8 @@ def _add_build_options(command: argparse.ArgumentParser) -> None:
         default=[],
         type=Path,
         metavar="FILE",
-        help="a settings file, as for synth; repeatable, and later files override earlier ones",
+        help="a settings file, as for synth; repeatable, and later files override earlier ones "
+        "(default: ./my.yaml, unless --preset is given)",
     )
     command.add_argument(
         "--set",
@@ -219,45 +249,39 @@ def _add_installation_options(command: argparse.ArgumentParser) -> None:
     )
 
 
-def _add_location_options(command: argparse.ArgumentParser) -> None:
+def _add_kubeconfig_option(command: argparse.ArgumentParser) -> None:
     command.add_argument(
         "--kubeconfig",
         type=Path,
         metavar="FILE",
         help="kubeconfig to use (default: kubectl's own, and those of the clusters that `up` created)",
     )
+
+
+def _add_location_options(command: argparse.ArgumentParser) -> None:
+    _add_kubeconfig_option(command)
     command.add_argument(
         "--context",
         metavar="NAME",
         help="kubeconfig context; required if there are several, because the current context is ignored",
     )
     command.add_argument(
-        "--namespace", metavar="NAME", help="required if kube-flask is installed in several namespaces"
+        "--namespace",
+        metavar="NAME",
+        help="required if kube-flask is installed in several namespaces (default: that of ./my.yaml)",
     )
 
 
-@contextmanager
-def exclusive_lock(settings: Settings) -> Iterator[None]:
-    """Lock the cache directory, so that only one `up`, `down` or `images` uses it at a time.
-
-    Raises:
-        SystemExit: another process holds the lock.
-
-    """
-    settings.cache.mkdir(parents=True, exist_ok=True)
-    with (settings.cache / "lock").open("a") as lock:
-        try:
-            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError:
-            sys.exit("another `kube-flask` command is running on this machine; wait for it to finish")
-        yield
-
-
-def main(arguments: Sequence[str] | None = None, program: str = "python -m cluster") -> int:
+def main(
+    arguments: Sequence[str] | None = None, program: str = "python -m cluster", *, reads_my_yaml: bool = False
+) -> int:
     """Run one command and return its exit code; `program` is the name shown in the usage."""
     args = parser(program).parse_args(arguments)
     console = Console(highlight=False)
     try:
+        if reads_my_yaml:
+            kind = Settings(root=ROOT, cache=cache_dir(os.environ))
+            my_yaml.fill_in(args, has_kind_cluster=kind.kubeconfig.exists())
         return _run_on_gke(args, console) if getattr(args, "on", "kind") == "gke" else _run(args, console)
     except KeyboardInterrupt:
         again = "start over" if args.command == "restore" else "resume"
@@ -283,10 +307,11 @@ def _run(args: argparse.Namespace, console: Console) -> int:
     if args.command in ("status", "grow", "rotate", "restore"):
         # Without --on gke, --name is the installation's, and not the GKE cluster's.
         args.name = None
-    if option := gke.first_option_given(args):
+    # `deploy` has a --dry-run of its own.
+    if args.command != "deploy" and (option := gke.first_option_given(args)):
         raise ValueError(f"{option} requires --on gke")
     defaults = Settings(
-        root=Path(__file__).resolve().parent.parent,
+        root=ROOT,
         cache=cache_dir(os.environ),
         images=getattr(args, "images", "auto"),
         until=getattr(args, "until", None),
@@ -294,6 +319,8 @@ def _run(args: argparse.Namespace, console: Console) -> int:
         updated=f"{datetime.now(UTC):%Y%m%d%H%M}" if getattr(args, "update", False) else "",
         files=tuple(file.resolve() for file in getattr(args, "settings", ())),
     )
+    if args.command == "deploy":
+        return deploy.run(args, defaults, console)
     if args.command == "rotate":
         return rotate_passwords.run(defaults, console, args.role, finish=args.finish, **target)
     if args.command == "restore":
@@ -303,7 +330,7 @@ def _run(args: argparse.Namespace, console: Console) -> int:
     if args.command == "status" and any(value is not None for value in target.values()):
         shell = Shell(defaults.logs / "status.log")
         return any_cluster.show(installation.find(shell, defaults, **target), shell, console)
-    settings = _with_image_settings(args, for_preset(defaults, getattr(args, "preset", "kind")))
+    settings = _with_image_settings(args, for_preset(defaults, getattr(args, "preset", None) or "kind"))
     if args.command == "status":
         return status.show(settings, console)
     with exclusive_lock(settings):

@@ -138,8 +138,7 @@ def ensure(shell: Shell, settings: Settings) -> str:
         StepFailed: no engine can be started, or the running one cannot start privileged containers.
 
     """
-    status = Path("/proc/self/status")
-    restricted = status.exists() and lacks_sys_resource(status.read_text())
+    restricted = _is_restricted()
     running = engine(shell)
     if running:
         if restricted and running.runtime != RUNTIME and sys.platform == "linux":
@@ -152,6 +151,24 @@ def ensure(shell: Shell, settings: Settings) -> str:
         outcome = _start(shell, settings, restricted)
     _block_stray_routes(shell, settings)
     return outcome
+
+
+def ensure_for_builds(shell: Shell, settings: Settings) -> str:
+    """Make sure that a Docker engine is running. Raises StepFailed.
+
+    Unlike `ensure`, this leaves the host's routes alone: the user's own cluster may use the same subnets as kind.
+    """
+    running = engine(shell)
+    return (
+        f"using the running engine {running.version}"
+        if running
+        else _start(shell, settings, _is_restricted())
+    )
+
+
+def _is_restricted() -> bool:
+    status = Path("/proc/self/status")
+    return status.exists() and lacks_sys_resource(status.read_text())
 
 
 def _start(shell: Shell, settings: Settings, restricted: bool) -> str:

@@ -82,7 +82,12 @@ def documents(directory: Path) -> list[dict[str, Any]]:
     files = sorted(directory.glob("*.yaml"))
     if not files:
         raise StepFailed(f"there are no manifests in {directory}", "kube-flask synth")
-    return [doc for file in files for doc in yaml.load_all(file.read_text(), LOADER) if doc]
+    return [doc for file in files for doc in documents_in(file)]
+
+
+def documents_in(file: Path) -> list[dict[str, Any]]:
+    """Return the objects of one manifest."""
+    return [doc for doc in yaml.load_all(file.read_text("utf-8"), LOADER) if doc]
 
 
 def image_names(objects: Iterable[Any]) -> list[str]:

@@ -3,7 +3,10 @@
 synth is the project's cdk8s app, which generates the Kubernetes manifests.
 """
 
-from collections.abc import Mapping
+import fcntl
+import sys
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Literal, get_args
@@ -124,6 +127,23 @@ def for_preset(settings: Settings, preset: Preset) -> Settings:
     if preset == "kind":
         return settings
     return replace(settings, preset=preset, name=f"{settings.name}-{preset}", workers=0)
+
+
+@contextmanager
+def exclusive_lock(settings: Settings) -> Iterator[None]:
+    """Lock the cache directory, so that only one `up`, `down` or image build uses it at a time.
+
+    Raises:
+        SystemExit: another process holds the lock.
+
+    """
+    settings.cache.mkdir(parents=True, exist_ok=True)
+    with (settings.cache / "lock").open("a") as lock:
+        try:
+            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            sys.exit("another `kube-flask` command is running on this machine; wait for it to finish")
+        yield
 
 
 def cache_dir(environment: Mapping[str, str]) -> Path:

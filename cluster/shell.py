@@ -12,10 +12,14 @@ from cluster.kubectl import Kubectl, KubectlError
 
 
 class StepFailed(Exception):
-    """A step failed. `advice` is what the user should try next, or empty."""
+    """A step failed. `advice` is what the user should try next, or empty.
 
-    def __init__(self, message: str, advice: str = "") -> None:
+    With `has_explained`, the end of the step's log adds nothing to the message, and is not shown.
+    """
+
+    def __init__(self, message: str, advice: str = "", *, has_explained: bool = False) -> None:
         super().__init__(message)
+        self.has_explained = has_explained
         self.advice = advice
 
 

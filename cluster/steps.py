@@ -68,7 +68,7 @@ def run_steps(steps: Sequence[Step], logs: Path, console: Console) -> bool:
                 shell = Shell(
                     log,
                     _progress_reporter(label, console, spinner, started),
-                    partial(console.print, markup=False),
+                    partial(console.print, markup=False, soft_wrap=True),
                 )
                 outcome = step.ensure(shell)
         except StepFailed as failure:
@@ -110,7 +110,7 @@ def _progress_reporter(
 
 def _print_failure(failure: StepFailed, label: str, log: Path, seconds: float, console: Console) -> None:
     console.print(f"[red]failed[/] {label} [dim]({duration(seconds)})[/]")
-    for line in relevant_tail(log.read_text(errors="replace")):
+    for line in () if failure.has_explained else relevant_tail(log.read_text(errors="replace")):
         console.print(f"  [dim]{escape(line)}[/]", soft_wrap=True)
     console.print(f"[red bold]{escape(typed(str(failure)))}[/]", soft_wrap=True)
     console.print(f"[bold]try:[/] {escape(typed(failure.advice or DEFAULT_ADVICE))}", soft_wrap=True)

@@ -101,9 +101,14 @@ def compose(shell: Shell) -> list[str]:
     plugin = ["docker", "compose"]
     if shell.try_output([*plugin, "version"]) is not None:
         return plugin
-    if not _usable(shell, COMPOSE):
-        _install(shell, [COMPOSE])
+    require(shell, COMPOSE)
     return [COMPOSE.program]
+
+
+def require(shell: Shell, tool: Tool) -> None:
+    """Install a program unless it is present. Raises StepFailed if it cannot be installed automatically."""
+    if not _usable(shell, tool):
+        _install(shell, [tool])
 
 
 def _install(shell: Shell, missing: Sequence[Tool]) -> str:

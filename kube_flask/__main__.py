@@ -13,7 +13,7 @@ from kube_flask.unpacked import CacheError, folder
 
 __all__ = ["main", "parser"]
 
-CLUSTER = "cluster.__main__"
+CLUSTER, SYNTH = "cluster.__main__", "synth.__main__"
 
 
 def parser() -> argparse.ArgumentParser:
@@ -21,7 +21,8 @@ def parser() -> argparse.ArgumentParser:
     top = argparse.ArgumentParser(
         prog="kube-flask",
         description="Highly available PostgreSQL on Kubernetes, with automatic failover and a chaos test suite.",
-        epilog="Run `kube-flask COMMAND --help` for a command's options.",
+        epilog="The commands read ./my.yaml unless an option names other settings. "
+        "Run `kube-flask COMMAND --help` for a command's options.",
         allow_abbrev=False,
     )
     version = metadata.version("kube-flask") if _installed("kube-flask") else "from a checkout"
@@ -31,13 +32,15 @@ def parser() -> argparse.ArgumentParser:
     def add(name: str, module: str, summary: str) -> None:
         commands.add_parser(name, help=summary).set_defaults(module=module)
 
+    add("init", "kube_flask.init", "write my.yaml and cdk8s.yaml into this folder")
+    add("deploy", CLUSTER, "install or update kube-flask on your own cluster")
     add("up", CLUSTER, "create a kind or GKE cluster and deploy kube-flask on it")
     add("status", CLUSTER, "show the cluster's health and which instance is primary")
     add("down", CLUSTER, "delete the cluster that `up` created")
     add("grow", CLUSTER, "enlarge the PostgreSQL volumes online, on any cluster")
     add("rotate", CLUSTER, "rotate passwords and tokens online, on any cluster")
     add("restore", CLUSTER, "restore one table or database beside the live data, on any cluster")
-    add("synth", "synth.__main__", "generate the Kubernetes manifests in dist/")
+    add("synth", SYNTH, "generate the Kubernetes manifests in dist/")
     add("images", CLUSTER, "build and push the images that the manifests use")
     add("settings", "synth.reference", "list every setting with its default and purpose")
     add("chaos", "chaos.cli", "inject faults into a database and check what its clients saw")
@@ -62,7 +65,9 @@ def main(arguments: Sequence[str] | None = None) -> int:
         return 2
     run = importlib.import_module(module).main
     if module == CLUSTER:
-        return int(run([command, *rest], "kube-flask"))
+        return int(run([command, *rest], "kube-flask", reads_my_yaml=True))
+    if module == SYNTH:
+        return int(run(rest, "kube-flask synth", reads_my_yaml=True))
     return int(run(rest, f"kube-flask {command}"))
 
 

@@ -45,6 +45,8 @@ LIBRARY = f"{PROGRAM}/_synth"
 SYNTH_IMPORT = re.compile(rb"^( *from )synth(?=[. ])", re.MULTILINE)
 EMBEDDED = "create_secret.py"
 """The library copies this script into a ConfigMap and never imports it, so its text must not change."""
+PUBLISHED_IMAGES = "KUBE_FLASK_PUBLISHED_IMAGES"
+"""The environment variable in which the release workflow names the file with the images that it has pushed."""
 
 
 class Shipped(BuildHookInterface[Any]):
@@ -67,6 +69,11 @@ class Shipped(BuildHookInterface[Any]):
             if name != HERE:
                 target = re.sub("^synth", LIBRARY, name)
                 _copy_with_private_imports(Path(self.root, name), self._staging / target)
+                include[str(self._staging / target)] = target
+        if images := os.environ.get(PUBLISHED_IMAGES):
+            for package in (f"{PROGRAM}/platform/synth", LIBRARY):
+                target = f"{package}/settings/published_images.json"
+                _copy_with_private_imports(Path(images), self._staging / target)
                 include[str(self._staging / target)] = target
 
     def finalize(self, version: str, build_data: dict[str, Any], artifact_path: str) -> None:

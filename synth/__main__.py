@@ -11,15 +11,19 @@ from pathlib import Path
 
 from synth.output import write
 from synth.settings import Settings
-from synth.settings.load import UsageError, load
+from synth.settings.default_file import settings_files
+from synth.settings.load import UsageError
 from synth.settings.presets import PRESETS
+from synth.settings.published_images import load_with_published_images
 from synth.toolchain import ToolchainError
 from synth.typed import typed
 
 __all__ = ["main"]
 
 
-def main(argv: Sequence[str] | None = None, program: str = "python -m synth") -> int:
+def main(
+    argv: Sequence[str] | None = None, program: str = "python -m synth", *, reads_my_yaml: bool = False
+) -> int:
     """Run the command and return its exit status: 2 for invalid settings or a missing tool."""
     parser = argparse.ArgumentParser(
         prog=program, description="Generate the Kubernetes manifests for the given settings."
@@ -32,7 +36,8 @@ def main(argv: Sequence[str] | None = None, program: str = "python -m synth") ->
         type=Path,
         action="append",
         metavar="FILE",
-        help="YAML, TOML or JSON settings file; may be repeated, and later files override earlier ones",
+        help="YAML, TOML or JSON settings file; may be repeated, and later files override earlier ones"
+        + (" (default: ./my.yaml, unless --preset is given)" if reads_my_yaml else ""),
     )
     parser.add_argument(
         "--set",
@@ -66,7 +71,8 @@ def main(argv: Sequence[str] | None = None, program: str = "python -m synth") ->
         allowed += ["timing.allow_unsafe=true"] if args.allow_unsafe_timing else []
         # Python decodes arguments with the locale's encoding, which may be ASCII.
         sets = [one.encode(errors="surrogateescape").decode(errors="surrogateescape") for one in args.sets]
-        settings = load(args.preset, args.settings, [*sets, *allowed])
+        files = settings_files("synth", args.settings, args.preset) if reads_my_yaml else args.settings
+        settings = load_with_published_images(args.preset, files, [*sets, *allowed])
         if str(out) == "-":
             # Manifests are UTF-8 in every locale.
             sys.stdout.buffer.write(stream(settings).encode())

@@ -12,7 +12,7 @@ from pathlib import Path
 __all__ = ["typed"]
 
 COMMAND = re.compile(
-    r"(?<![\w./-])kube-flask(?= (?:up|down|status|grow|rotate|restore|images|synth|settings|chaos)\b)"
+    r"(?<![\w./-])kube-flask(?= (?:init|deploy|up|down|status|grow|rotate|restore|images|synth|settings|chaos)\b)"
 )
 
 

@@ -44,7 +44,13 @@ manifests() {
   tar --create --gzip --file build/release/dist.tar.gz --directory build dist
   # Concatenate the manifests in name order, which is the order that `kubectl apply -f dist` uses.
   for file in build/dist/*.yaml; do echo ---; cat "$file"; done > build/release/kube-flask.yaml
-  "$python" -m pip wheel --quiet --no-deps --wheel-dir build/release .
+  # The same images as the wheel's default, so that its users build nothing.
+  {
+    printf '{"images.registry": "%s"' "$REGISTRY"
+    for image in todo postgres pgpool; do printf ', "images.tag.%s": "%s@%s"' "$image" "$VERSION" "$(digest "$image")"; done
+    printf '}\n'
+  } > build/published_images.json
+  KUBE_FLASK_PUBLISHED_IMAGES=$PWD/build/published_images.json "$python" -m pip wheel --quiet --no-deps --wheel-dir build/release .
 }
 
 parts=("$@")

@@ -1,5 +1,5 @@
 # On a tag such as v0.2.0: publishes the three images for amd64 and arm64 in GitHub's registry, and creates a release whose
-# manifests pin them by digest. Users can then run `kubectl apply --server-side -f kube-flask.yaml` without building.
+# manifests pin them by digest, as does its wheel. Users of either build nothing.
 # Every week: rebuilds the latest release's images with Debian's updates, and replaces its files with the new digests.
 #
 # This workflow has never run on GitHub. It was checked with actionlint and zizmor, and kube_flask/tests/test_install.py

@@ -121,6 +121,27 @@ def push(shell: Shell, wanted: Mapping[str, str]) -> None:
         shell.run(["docker", "push", reference], advice=f"docker login {reference.partition('/')[0]}")
 
 
+def build(
+    shell: Shell,
+    settings: Settings,
+    source: Source,
+    wanted: Mapping[str, str],
+    chosen: architecture.Choice,
+    *,
+    rebuild: bool,
+) -> list[str]:
+    """Build the images (target → reference) for an architecture, and return those built. Raises StepFailed."""
+    with architecture.building_for(shell, chosen.name):
+        return builder.build(shell, settings, source, wanted, rebuild=rebuild)
+
+
+def push_for(shell: Shell, wanted: Mapping[str, str], chosen: architecture.Choice) -> None:
+    """Push the images if all of them have this architecture. Raises StepFailed."""
+    for reference in wanted.values():
+        architecture.require(shell, reference, chosen.name)
+    push(shell, wanted)
+
+
 def steps(
     settings: Settings, source: Source, registry: str | None, tags: Tags = "release", platform: str = ""
 ) -> list[Step]:
@@ -143,25 +164,22 @@ def steps(
         line = as_settings_line(wanted(), names, registry)
         return f"; add this to your settings: {line}" if line else ""
 
-    def build(shell: Shell) -> str:
+    def build_all(shell: Shell) -> str:
         # A release tag does not change with the sources, so an existing image may be stale. Always run the build.
-        with architecture.building_for(shell, chosen.name):
-            built = builder.build(shell, settings, source, wanted(), rebuild=tags == "release")
+        built = build(shell, settings, source, wanted(), chosen, rebuild=tags == "release")
         return (", ".join(built) or "nothing changed") + ("" if registry else advice())
 
     def pushed(shell: Shell) -> str:
-        for reference in wanted().values():
-            architecture.require(shell, reference, chosen.name)
-        push(shell, wanted())
+        push_for(shell, wanted(), chosen)
         return f"to {registry}{advice()}"
 
     made = [
-        Step("engine", "Docker engine", lambda shell: docker.ensure(shell, settings)),
+        Step("engine", "Docker engine", lambda shell: docker.ensure_for_builds(shell, settings)),
         Step(
             "base",
             f"base image ({source.kind}: {source.reason})",
             lambda sh: architecture.ensure_base(sh, settings, source, chosen),
         ),
-        Step("build", f"kube-flask images for {chosen}", build),
+        Step("build", f"kube-flask images for {chosen}", build_all),
     ]
     return [*made, Step("push", "push", pushed)] if registry else made

@@ -11,7 +11,7 @@ from cluster.operations.installation import STATEFUL_SET, Installation
 from cluster.shell import Shell, as_step_failure
 from kube_flask.typed import typed
 
-__all__ = ["ha_status", "is_sound", "paragraph", "problems", "show"]
+__all__ = ["ha_status", "is_sound", "paragraph", "problems", "show", "start_problems"]
 
 HA_STATUS_S = 20
 
@@ -30,16 +30,21 @@ def show(installation: Installation, shell: Shell, console: Console) -> int:
 
 def problems(installation: Installation, shell: Shell) -> list[Problem]:
     """Return why pods do not start, and which objects are missing or have no ready pod. Raises StepFailed."""
+    with as_step_failure(installation.cluster):
+        absent = inventory.check(installation, installation.kubectl(shell, log_output=False))
+    # The command that corrects a failed start comes last, where the user looks for it.
+    return [*absent, *start_problems(installation, shell)]
+
+
+def start_problems(installation: Installation, shell: Shell) -> list[Problem]:
+    """Return why pods do not start. Raises StepFailed."""
     kubectl = installation.kubectl(shell, log_output=False)
     with as_step_failure(installation.cluster):
         objects = kubectl.get(KINDS, installation.selector())["items"]
         events = kubectl.get("events", "--sort-by=.lastTimestamp")["items"]
-        absent = inventory.check(installation, kubectl)
-    found = diagnose(
+    return diagnose(
         objects, events, shlex.join(["kubectl", *installation.program[1:]]), installation.namespace
     )
-    # The command that corrects a failed start comes last, where the user looks for it.
-    return [*absent, *found]
 
 
 def is_sound(found: list[Problem]) -> bool:
@@ -49,7 +54,8 @@ def is_sound(found: list[Problem]) -> bool:
 
 def paragraph(problem: Problem) -> str:
     """Format a problem with its remedy."""
-    text = f"\n{'note' if problem.is_note else 'problem'}: {problem.what}\ntry: {typed(problem.remedy)}"
+    text = f"\n{'note' if problem.is_note else 'problem'}: {problem.what}"
+    text += f"\ntry: {typed(problem.remedy)}" if problem.remedy else ""
     return text + (f":\n\n    {problem.command}" if problem.command else "")
 
 

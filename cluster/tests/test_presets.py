@@ -68,7 +68,7 @@ def test_the_default_preset_keeps_its_state_in_the_cache_root() -> None:
 def test_suggested_commands_include_the_preset(command: str) -> None:
     program, *words = ONE.words(command).split()
     assert (program, parser().parse_args(words).preset) == ("kube-flask", "single-node")
-    assert parser().parse_args([command]).preset == "kind"
+    assert parser().parse_args([command]).preset is None
     assert FOUR.words(command) == f"kube-flask {command}"
 
 

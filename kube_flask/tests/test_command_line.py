@@ -6,7 +6,20 @@ import pytest
 
 from kube_flask.__main__ import main
 
-COMMANDS = ("up", "status", "down", "grow", "rotate", "restore", "synth", "images", "settings", "chaos")
+COMMANDS = (
+    "init",
+    "deploy",
+    "up",
+    "status",
+    "down",
+    "grow",
+    "rotate",
+    "restore",
+    "synth",
+    "images",
+    "settings",
+    "chaos",
+)
 
 
 def exit_code(*arguments):

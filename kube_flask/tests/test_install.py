@@ -257,3 +257,8 @@ def test_a_release_pins_its_images_by_digest(checkout: Path, python: Path, tmp_p
     signed = output.read_text().splitlines()[1:-1]
     assert signed == [f"{digest}  {variables['REGISTRY']}/{name}" for name, digest in DIGESTS.items()]
     assert (tmp_path / "log").read_text().count("--platform linux/amd64,linux/arm64") == 3
+    (released,) = (checkout / "build/release").glob("*.whl")
+    run(python, "-m", "pip", "install", "--quiet", "--force-reinstall", "--no-deps", released)
+    environment = {"PATH": os.defpath, "HOME": str(tmp_path)}
+    default = run(python.parent / "kube-flask", "synth", "--out", "-", cwd=tmp_path, env=environment)
+    assert text == f"---\n{default}"

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import re
+import shutil
+import subprocess
 from pathlib import Path
 from typing import Any
 
@@ -14,6 +16,13 @@ WORKFLOWS: dict[str, Any] = {path.name: yaml.safe_load(path.read_text()) for pat
 STEPS = [step for flow in WORKFLOWS.values() for job in flow["jobs"].values() for step in job["steps"]]
 WRITES = ("publish.sh images", "gh release create")
 """The commands that need the workflow's GitHub token."""
+
+
+@pytest.mark.skipif(not shutil.which("actionlint"), reason="install actionlint, for example from conda-forge")
+def test_actionlint_finds_nothing() -> None:
+    files = [str(FOLDER / name) for name in WORKFLOWS]
+    done = subprocess.run(["actionlint", *files], capture_output=True, text=True, check=False)
+    assert (done.returncode, done.stdout) == (0, "")
 
 
 def test_only_the_steps_that_write_with_the_token_have_it() -> None:

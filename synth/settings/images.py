@@ -71,7 +71,9 @@ class Images:
     """The three container images: `REGISTRY/todo:TAG`, `REGISTRY/postgres:TAG` and `REGISTRY/pgpool:TAG`."""
 
     registry: Annotated[str, Text(REGISTRY, "host[:port]/path in lower case, without a tag")] = "kube-flask"
-    """The registry and path to pull from. The default is not a real registry: the images must be on the nodes."""
+    """The registry and path to pull from. The default is not a real registry: the images must be on the nodes.
+    The command of a release's wheel then uses that release's published images.
+    """
     tag: Tags = field(default_factory=Tags)
     pull_policy: Literal["IfNotPresent", "Always", "Never"] = "IfNotPresent"
     """The `imagePullPolicy` of all containers. With `IfNotPresent`, a pod can restart while the registry is down.

@@ -1,0 +1,1 @@
+"""`kube-flask deploy`: installs or updates kube-flask on an existing Kubernetes cluster."""

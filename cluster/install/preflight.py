@@ -1,0 +1,222 @@
+"""Checks that a cluster can run the manifests, before anything is built or applied. It changes nothing."""
+
+import json
+import re
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+from cluster import manifests
+from cluster.deploy import size_change_error
+from cluster.install import objects
+from cluster.install.objects import Key, Object
+from cluster.kubectl import Kubectl, KubectlError
+from cluster.operations.diagnosis import Problem
+from cluster.volumes import number
+from synth.settings import Pods, Settings, Toleration
+
+__all__ = ["Facts", "eligible_nodes", "inspect", "problems"]
+
+OLDEST, NEWEST = 33, 37
+"""The minor versions of Kubernetes that the manual names."""
+DEFAULT_CLASS = "storageclass.kubernetes.io/is-default-class"
+VERBS = ("get", "create", "patch")
+"""What a server-side apply needs. An object that exists needs no `create`."""
+
+
+@dataclass(frozen=True)
+class Facts:
+    """What the cluster reports. A list is None if the user may not read it."""
+
+    version: str
+    nodes: Sequence[Object] | None
+    classes: Sequence[Object] | None
+    volumes: Sequence[Object] | None
+    denied: frozenset[tuple[str, str, str]]
+    """The verb, kind and namespace of each request that the user may not make."""
+    live: Mapping[Key, Object]
+    """The existing objects of the manifests."""
+    absent: Sequence[Key]
+    """The namespaces and Secrets that the user must create, and has not."""
+
+
+def inspect(kubectl: Kubectl, settings: Settings, wanted: Sequence[Object]) -> Facts:
+    """Query the cluster. Raises KubectlError."""
+    version = json.loads(kubectl.run("get", "--raw=/version"))["gitVersion"]
+    denied = _denied(kubectl, wanted)
+    readable = [one for one in wanted if ("get", one["kind"], objects.key(one).namespace) not in denied]
+    nodes, classes, volumes = (
+        _list(kubectl, kind) for kind in ("nodes", "storageclasses", "persistentvolumes")
+    )
+    absent = [one for one in _prerequisites(settings, wanted) if _is_absent(kubectl, one)]
+    return Facts(version, nodes, classes, volumes, denied, objects.live(kubectl, readable), absent)
+
+
+def problems(facts: Facts, settings: Settings, wanted: Sequence[Object], kubectl: str) -> list[Problem]:
+    """Return what prevents the deployment, and notes on what may delay it. `kubectl` selects the cluster."""
+    found = [
+        _version(facts.version),
+        _rights(facts, wanted),
+        _nodes(facts.nodes, settings),
+        _size(facts, wanted),
+        *(_storage(facts, one) for one in wanted if objects.key(one) not in facts.live),
+        *(_missing(one, settings, facts, kubectl) for one in facts.absent),
+    ]
+    lists = {"nodes": facts.nodes, "StorageClasses": facts.classes}
+    if unknown := " and ".join(name for name, items in lists.items() if items is None):
+        found.append(Problem(f"not checked, for lack of permission: {unknown}", "", is_note=True))
+    return list(dict.fromkeys(filter(None, found)))
+
+
+def eligible_nodes(nodes: Iterable[Object], pods: Pods) -> list[Object]:
+    """Return the nodes whose labels and taints admit these pods."""
+    return [
+        node
+        for node in nodes
+        if pods.node_selector.items() <= node["metadata"].get("labels", {}).items()
+        and all(
+            taint["effect"] == "PreferNoSchedule" or any(_tolerates(one, taint) for one in pods.tolerations)
+            for taint in node["spec"].get("taints", ())
+        )
+    ]
+
+
+def _tolerates(one: Toleration, taint: Mapping[str, str]) -> bool:
+    has_value = one.operator != "Equal" or one.value == taint.get("value", "")
+    return one.key in ("", taint["key"]) and one.effect in ("", taint["effect"]) and has_value
+
+
+def _version(version: str) -> Problem | None:
+    found = re.match(r"v1\.(\d+)", version)
+    what = f"the cluster runs Kubernetes {version}, and kube-flask supports 1.{OLDEST} to 1.{NEWEST}"
+    if found and int(found[1]) < OLDEST:
+        return Problem(what, "upgrade the cluster")
+    return None if found and int(found[1]) <= NEWEST else Problem(what, "", is_note=True)
+
+
+def _rights(facts: Facts, wanted: Sequence[Object]) -> Problem | None:
+    refused = [
+        one
+        for one in map(objects.key, wanted)
+        for verb in VERBS
+        if (verb, one.kind, one.namespace) in facts.denied and (verb != "create" or one not in facts.live)
+    ]
+    if not refused:
+        return None
+    remedies = [f"get the role admin in the namespace {one.namespace}" for one in refused if one.namespace]
+    if not all(one.namespace for one in refused):
+        remedies.append("deploy as a cluster administrator, or set cluster_scoped: false")
+    kinds = ", ".join(dict.fromkeys(one.kind for one in refused))
+    return Problem(f"you may not apply: {kinds}", "; ".join(dict.fromkeys(remedies)))
+
+
+def _nodes(nodes: Sequence[Object] | None, settings: Settings) -> Problem | None:
+    """Too few nodes are only a note, because an autoscaler adds them for pods that are Pending."""
+    needed = settings.postgres.nodes if settings.anti_affinity == "hard" else 1
+    if nodes is None or (count := len(eligible_nodes(nodes, settings.postgres.pods))) >= needed:
+        return None
+    return Problem(
+        f"PostgreSQL needs {needed} of the nodes and can use {count}, so some pods will be Pending",
+        "add nodes, or check postgres.pods; on a development cluster, set anti_affinity: soft",
+        is_note=True,
+    )
+
+
+def _size(facts: Facts, wanted: Sequence[Object]) -> Problem | None:
+    now, new = manifests.postgres_size(facts.live.values()), manifests.postgres_size(wanted)
+    if not (message := size_change_error(now, new)):
+        return None
+    larger = f"run kube-flask grow {new} first, or " if number(new) > number(now) else ""
+    return Problem(message, f"{larger}set storage.size to {now}")
+
+
+def _storage(facts: Facts, new: Object) -> Problem | None:
+    """Report a new StatefulSet whose claims would get no volume: its claim template cannot be corrected later."""
+    if facts.classes is None or not (claims := new.get("spec", {}).get("volumeClaimTemplates")):
+        return None
+    name = claims[0]["spec"].get("storageClassName", "")
+    classes = {one["metadata"]["name"]: one["metadata"].get("annotations", {}) for one in facts.classes}
+    has_class = name in classes if name else any(one.get(DEFAULT_CLASS) == "true" for one in classes.values())
+    # A volume that an administrator created needs no StorageClass object.
+    if has_class or any(one["spec"].get("storageClassName", "") == name for one in facts.volumes or ()):
+        return None
+    return Problem(
+        f"the cluster has no StorageClass {name}" if name else "the cluster has no default StorageClass",
+        f"set storage.class_name to one of: {', '.join(classes)}" if classes else "install a storage driver",
+        is_note=facts.volumes is None,
+    )
+
+
+def _missing(absent: Key, settings: Settings, facts: Facts, kubectl: str) -> Problem:
+    if absent.kind == "Namespace":
+        command = f"{kubectl} create namespace {absent.name}"
+        return Problem(f"the namespace {absent.name} does not exist", "create it", command)
+    what = f"the settings name the Secret {absent.name}, which the namespace {absent.namespace} lacks"
+    is_new = settings.cluster_scoped and Key("Namespace", absent.namespace) not in facts.live
+    commands = [f"{kubectl} create namespace {absent.namespace}"] if is_new else []
+    if absent.name != settings.images.pull_secret:
+        return Problem(what, "create it, after its namespace" if is_new else "create it", "".join(commands))
+    commands.append(
+        f"{kubectl} -n {absent.namespace} create secret docker-registry {absent.name} "
+        f"--docker-server={settings.images.registry.partition('/')[0]} "
+        "--docker-username=USER --docker-password=PASSWORD"
+    )
+    return Problem(what, "create it, with a login that may only pull", " && ".join(commands))
+
+
+def _prerequisites(settings: Settings, wanted: Sequence[Object]) -> list[Key]:
+    """Return the namespaces and Secrets that the manifests use and do not create."""
+    keys = [objects.key(one) for one in wanted]
+    names = settings.images.pull_secret, settings.tls.secret, settings.backup.credentials
+    used = [Key("Namespace", one.namespace) for one in keys if one.namespace]
+    used += [Key("Secret", name, settings.namespace) for name in names if name]
+    return [one for one in dict.fromkeys(used) if one not in keys]
+
+
+def _is_absent(kubectl: Kubectl, one: Key) -> bool:
+    """Return whether the object is known to be missing. Only its name is printed, never a Secret's data."""
+    scope = [f"--namespace={one.namespace}"] if one.namespace else []
+    return (
+        _if_allowed(kubectl, "get", one.kind, one.name, *scope, "--ignore-not-found", "--output=name") == ""
+    )
+
+
+def _list(kubectl: Kubectl, kind: str) -> list[Object] | None:
+    output = _if_allowed(kubectl, "get", kind, "--output=json")
+    return None if output is None else list(json.loads(output)["items"])
+
+
+def _if_allowed(kubectl: Kubectl, *arguments: str) -> str | None:
+    try:
+        return kubectl.run(*arguments)
+    except KubectlError as error:
+        if "(Forbidden)" in error.stderr:
+            return None
+        raise
+
+
+def _denied(kubectl: Kubectl, wanted: Sequence[Object]) -> frozenset[tuple[str, str, str]]:
+    """Ask the API server which requests it would refuse. It stores no review."""
+    reviews = {
+        (verb, one["kind"], objects.key(one).namespace): _review(verb, one)
+        for one in wanted
+        for verb in VERBS
+    }
+    answers = objects.send(kubectl, reviews.values(), "create", "--validate=false")
+    return frozenset(
+        asked for asked, one in zip(reviews, answers, strict=True) if not one["status"]["allowed"]
+    )
+
+
+def _review(verb: str, one: Object) -> dict[str, Any]:
+    attributes = {
+        "verb": verb,
+        "group": one["apiVersion"].rpartition("/")[0],
+        "resource": re.sub("y$", "ie", one["kind"].lower()) + "s",
+        "namespace": objects.key(one).namespace,
+    }
+    return {
+        "apiVersion": "authorization.k8s.io/v1",
+        "kind": "SelfSubjectAccessReview",
+        "spec": {"resourceAttributes": attributes},
+    }

@@ -1,0 +1,116 @@
+"""What `deploy` refuses or notes about a cluster, for the committed manifests."""
+
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from cluster.install.objects import Key, by_key
+from cluster.install.preflight import DEFAULT_CLASS, Facts, _review, eligible_nodes, problems
+from cluster.manifests import documents
+from synth.settings import Pods, Settings
+from synth.settings.load import load
+
+WANTED = documents(Path(__file__).parents[3] / "dist")
+
+
+def node(labels=None, **taint):
+    return {"metadata": {"labels": labels or {}}, "spec": {"taints": [taint]} if taint else {}}
+
+
+def storage_class(name, default="false"):
+    return {"metadata": {"name": name, "annotations": {DEFAULT_CLASS: default}}}
+
+
+def resized(size):
+    claims = [{"spec": {"resources": {"requests": {"storage": size}}}}]
+    live = by_key(WANTED)
+    key = Key("StatefulSet", "postgres", "kube-flask")
+    return live | {key: {**live[key], "spec": {"volumeClaimTemplates": claims}}}
+
+
+GOOD = Facts("v1.34.3-eks-1", [node()] * 3, [storage_class("a", "true")], [], frozenset(), {}, [])
+NO_CREATE = frozenset({("create", "Namespace", "")})
+
+
+@pytest.mark.parametrize(
+    "changes",
+    [
+        {},
+        {"version": "v1.33.0"},
+        {"version": "v1.37.9+k3s1"},
+        {"classes": [], "volumes": [{"spec": {}}]},
+        {"classes": [], "live": by_key(WANTED)},
+        {"denied": NO_CREATE, "live": by_key(WANTED)},
+        {"live": resized("10240Mi")},
+    ],
+)
+def test_a_suitable_cluster_has_no_problem(changes):
+    assert problems(replace(GOOD, **changes), Settings(), WANTED, "kubectl") == []
+
+
+@pytest.mark.parametrize(
+    ("changes", "words", "is_note"),
+    [
+        ({"version": "v1.32.9"}, "supports 1.33 to 1.37", False),
+        ({"version": "v1.38.0"}, "supports 1.33 to 1.37", True),
+        ({"nodes": [node()] * 2}, "needs 3 of the nodes and can use 2", True),
+        ({"nodes": None, "classes": None}, "permission: nodes and StorageClasses", True),
+        ({"classes": [storage_class("fast")]}, "storage.class_name to one of: fast", False),
+        ({"classes": [], "volumes": None}, "no default StorageClass", True),
+        ({"denied": NO_CREATE}, "cluster_scoped: false", False),
+        ({"denied": {("patch", "Role", "kube-flask")}}, "admin in the namespace kube-flask", False),
+        ({"live": resized("5Gi")}, "kube-flask grow 10Gi", False),
+        ({"live": resized("20Gi")}, "set storage.size to 20Gi", False),
+        ({"absent": [Key("Namespace", "web")]}, "kubectl create namespace web", False),
+    ],
+)
+def test_each_problem_is_reported_once(changes, words, is_note):
+    [found] = problems(replace(GOOD, **changes), Settings(), WANTED, "kubectl")
+    assert words in f"{found.what} {found.remedy} {found.command}"
+    assert found.is_note is is_note
+
+
+@pytest.mark.parametrize(
+    ("live", "first"), [({}, "k create namespace"), (by_key(WANTED), "k -n kube-flask create")]
+)
+def test_a_missing_pull_secret_gets_its_commands(live, first):
+    settings = load(sets=["images.registry=corp.example/db", "images.pull_secret=login"])
+    facts = replace(GOOD, live=live, absent=[Key("Secret", "login", "kube-flask")])
+    [found] = problems(facts, settings, WANTED, "k")
+    assert found.command.startswith(first)
+    assert "secret docker-registry login --docker-server=corp.example " in found.command
+
+
+@pytest.mark.parametrize(
+    ("one", "pods", "is_eligible"),
+    [
+        (node(key="db", effect="NoSchedule"), {}, False),
+        (node(key="db", effect="PreferNoSchedule"), {}, True),
+        (node(key="db", effect="NoSchedule"), {"tolerations": [{"operator": "Exists"}]}, True),
+        (
+            node(key="db", value="a", effect="NoSchedule"),
+            {"tolerations": [{"key": "db", "value": "a"}]},
+            True,
+        ),
+        (
+            node(key="db", value="a", effect="NoSchedule"),
+            {"tolerations": [{"key": "db", "value": "b"}]},
+            False,
+        ),
+        (node({"pool": "db"}), {"node_selector": {"pool": "db"}}, True),
+        (node({"pool": "web"}), {"node_selector": {"pool": "db"}}, False),
+    ],
+)
+def test_eligible_nodes(one, pods, is_eligible):
+    assert bool(eligible_nodes([one], Pods(**pods))) is is_eligible
+
+
+def test_rights_are_requested_by_the_resources_name():
+    asked = [_review("get", one)["spec"]["resourceAttributes"] for one in WANTED]
+    assert {(one["group"], one["resource"]) for one in asked} >= {
+        ("", "namespaces"),
+        ("apps", "statefulsets"),
+        ("networking.k8s.io", "networkpolicies"),
+        ("admissionregistration.k8s.io", "validatingadmissionpolicybindings"),
+    }

@@ -1,0 +1,80 @@
+"""`kube-flask init`: writes my.yaml and cdk8s.yaml into the current folder."""
+
+from __future__ import annotations
+
+import argparse
+import sys
+from collections.abc import Sequence
+from pathlib import Path
+
+from synth.settings.published_images import published
+from synth.typed import typed
+
+__all__ = ["main"]
+
+OWN_IMAGES = """\
+# Required: the registry to which `kube-flask deploy` pushes the images, and from which the nodes pull them.
+# pull_secret names a Secret in the database's namespace. Leave it out if the nodes need no login.
+# images: {registry: registry.example.org/team, pull_secret: registry-login}
+"""
+PUBLISHED_IMAGES = """\
+# The images come from {registry}. To build your own instead, name a registry:
+# images: {{registry: registry.example.org/team, pull_secret: registry-login}}
+"""
+SETTINGS = """\
+# The settings of your database. `kube-flask settings` lists all of them, and `kube-flask deploy` applies them.
+
+{images}
+# Each database gets an owner role of the same name, and a Secret with its login, here db-app.
+databases:
+  app: {{}}
+
+# Choose these before the first deploy. Later, only the size can change, with `kube-flask grow`.
+namespace: kube-flask
+storage:
+  size: 10Gi
+  # class_name: fast
+
+# There are no backups until you choose a repository: s3, gcs, azure, or a volume in the cluster.
+# backup: {{kind: volume, size: 30Gi}}
+
+# The size of each of the three instances. PostgreSQL's memory parameters are derived from it.
+# postgres: {{resources: {{cpu: 2, memory: 8Gi}}}}
+
+# The demo application has no login.
+todo: {{enabled: false}}
+"""
+CDK8S = """\
+# `cdk8s synth` reads my.yaml and writes the manifests to dist/, as `kube-flask synth` does.
+language: python
+# Not dist: cdk8s-cli deletes this folder before it starts the app, so any failure would leave dist/ empty.
+output: build/cdk8s
+app: >-
+  if [ "$CDK8S_OUTDIR" = build/cdk8s ];
+  then kube-flask synth --out dist && mkdir -p build/cdk8s && cp dist/*.k8s.yaml build/cdk8s;
+  else kube-flask synth; fi
+"""
+
+
+def main(argv: Sequence[str] | None = None, program: str = "kube-flask init") -> int:
+    """Write the files that do not exist yet. Return 2 if the folder is not writable."""
+    description = (
+        "Write a commented my.yaml and a cdk8s.yaml into the current folder. Existing files are kept."
+    )
+    argparse.ArgumentParser(prog=program, description=description).parse_args(argv)
+    registry = published().get("images.registry")
+    images = PUBLISHED_IMAGES.format(registry=registry) if registry else OWN_IMAGES
+    for name, text in (("my.yaml", SETTINGS.format(images=images)), ("cdk8s.yaml", CDK8S)):
+        try:
+            with Path(name).open("x") as file:
+                file.write(text)
+        except FileExistsError:
+            print(f"init: kept the existing {name}")
+        except OSError as error:
+            print(f"init: {name} cannot be written ({error.strerror})", file=sys.stderr)
+            return 2
+        else:
+            print(f"init: wrote {name}")
+    edit = "review my.yaml" if registry else "set images.registry in my.yaml"
+    print(typed(f"next: {edit}, then run kube-flask deploy --context NAME"))
+    return 0
