@@ -12,7 +12,7 @@ import requests
 
 from cluster.settings import Settings, for_preset
 from cluster.tests.collecting import collected
-from e2e.support.documented import COMPOSE, DOWN, LOCAL, PYTHON, ROOT, UP, CommandRunner, blocks
+from e2e.support.documented import COMPOSE, DOWN, LOCAL, OWN, PYTHON, ROOT, UP, CommandRunner, blocks
 from e2e.support.single_node import typist
 
 STARTED_S = 120
@@ -20,7 +20,7 @@ PAGE = blocks(LOCAL.read_text())
 
 
 def test_every_section_with_commands_is_run_by_a_test() -> None:
-    assert list(PAGE) == [PYTHON, COMPOSE, *UP, *DOWN]
+    assert list(PAGE) == [OWN, PYTHON, COMPOSE, *UP, *DOWN]
 
 
 def test_the_minikube_commands_are_redirected_to_the_single_node_kind_cluster() -> None:
@@ -30,7 +30,7 @@ def test_the_minikube_commands_are_redirected_to_the_single_node_kind_cluster() 
     assert runner.environment["KUBECONFIG"] == "/c/kube-flask-single-node/kubeconfig"
     assert not any("minikube" in command or "30080" in command for command in typed)
     assert any(c.startswith("/c/bin/kind load docker-image --name kube-flask-single-node ") for c in typed)
-    assert any("kube-flask synth --set images.tag.todo=abc --settings" in command for command in typed)
+    assert "kube-flask synth --set images.tag.todo=abc" in typed
 
 
 def test_make_single_skips_the_tests_that_need_several_nodes() -> None:

@@ -87,9 +87,3 @@ def test_no_example_overwrites_the_registry_from_the_readme() -> None:
     assert yaml.safe_load(first) == {"images": {"registry": "host/path"}}
     complete = (ROOT / "docs" / "how-to" / "production.md").read_text()
     assert not [text for text in more if "images" in yaml.safe_load(text) and text not in complete]
-
-
-@pytest.mark.parametrize("page", PAGES, ids=lambda page: page.name)
-def test_every_synth_and_images_command_passes_my_yaml(page: Path) -> None:
-    commands = re.findall(r"^ *kube-flask (?:synth|images)\b.*", page.read_text(), re.MULTILINE)
-    assert [command for command in commands if "--settings my.yaml" not in command] == []

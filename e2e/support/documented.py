@@ -10,16 +10,17 @@ from pathlib import Path
 
 from e2e.clients.page import INDENTED, parse
 
-__all__ = ["COMPOSE", "DOWN", "LOCAL", "PYTHON", "ROOT", "UP", "CommandRunner", "blocks"]
+__all__ = ["COMPOSE", "DOWN", "LOCAL", "OWN", "PYTHON", "ROOT", "UP", "CommandRunner", "blocks"]
 
 ROOT = Path(__file__).parents[2]
 LOCAL = ROOT / "docs" / "how-to" / "install.md"
-PYTHON, COMPOSE = "Only Python", "docker compose"
-UP = "One node on kind", "One node of your own", "Break it"
+OWN, PYTHON, COMPOSE = "Your own cluster", "Only Python", "docker compose"
+UP = "One node on kind", "One node of your own"
 DOWN = ("Remove it",)
 """Headings of docs/how-to/install.md whose commands are tested.
 
-They are run by docs/tests/test_install_page.py, e2e/test_compose.py and e2e/support/single_node.py.
+They are run by docs/tests/test_install_page.py, e2e/test_init_and_deploy.py, e2e/test_compose.py and
+e2e/support/single_node.py.
 """
 TIMEOUT_S = 1200
 """Timeout of one command. Creating the cluster on a fresh machine with 2 cores takes 14 minutes."""
