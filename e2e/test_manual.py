@@ -61,10 +61,9 @@ def replacements(settings: Settings) -> dict[str, str]:
     images = {"registry": "kube-flask", "tag": builder.loaded_tags(settings)}
     return {
         "ADDRESS-OF-THIS-REPOSITORY": str(ROOT),
-        "make install": "make install BIN=~/bin",
         # The nodes have the images already.
         "{registry: host/path}": json.dumps(images),
-        "kube-flask images": "true",
+        "--context NAME": f"--context {settings.context} --no-build",
         "50Gi": "1Gi",
         "kubectl -n kube-flask exec -it postgres-0 -- ha restore": (
             f"echo kube-flask | kubectl -n {NAMESPACE} exec -i postgres-0 -- ha restore"
@@ -142,12 +141,8 @@ def command_with(page: str, heading: str, words: str) -> str:
 
 def install(user: Newcomer) -> None:
     """Clone the repository and install the command as the README says, but create no cluster."""
-    readme = sections(ROOT / README)
-    clone, install_command = (
-        readme["Try it"][0].text.partition("make up")[0],
-        readme["Three ways to use it"][0].text,
-    )
-    user.run([f"set -e; cd ~\n{clone}{install_command}"])
+    clone = sections(ROOT / README)["Try it"][0].text.partition("make up")[0]
+    user.run([f"set -e; cd ~\n{clone}make install BIN=~/bin"])
 
 
 def restore(user: Newcomer, shop: Application) -> None:
@@ -173,7 +168,7 @@ def test_from_the_readme_to_the_removal(user: Newcomer, settings: Settings, meas
 
     install(user)
     reached("installed")
-    user.follow(README, "Deploy to your own cluster")
+    user.follow(README, "1. Deploy to your own cluster")
     reached("running")
 
     # Check the user name: until the Secret exists, psql gets no URL and logs in with the pod's default role.

@@ -29,15 +29,11 @@ BLOCKS = re.findall(r"^```(\w*)\n(.*?)^```", README, re.MULTILINE | re.DOTALL)
 TIMEOUT_S = 300
 
 CLONE = "git clone ADDRESS-OF-THIS-REPOSITORY kube-flask", "cd kube-flask"
-MAKE = {"make install": "ln -sfn", "make up": "-m cluster up", "make test": "-m pytest e2e"}
+MAKE = {"make up": "-m cluster up", "make test": "-m pytest e2e"}
 """Each make command, and a part of what its dry run must print."""
 CDK8S = "cdk8s synth && kubectl apply -f dist"
-IMAGES = "kube-flask images --settings my.yaml"
-DEPLOY = (
-    "kube-flask synth --settings my.yaml",
-    "kubectl apply --server-side -f dist",
-    "kubectl -n kube-flask rollout status statefulset/postgres --timeout=10m",
-)
+PIPX, INIT = "pipx install git+https://ADDRESS-OF-THIS-REPOSITORY", "kube-flask init"
+IMAGES, DEPLOY = "kube-flask images", "kube-flask deploy --context NAME"
 E2E = "source .venv/bin/activate", "pytest e2e"
 GKE_UP = "kube-flask up --on gke --project my-shop-1234"
 GKE_CHAOS = "kube-flask chaos run pod-lost --on gke --project my-shop-1234"
@@ -115,7 +111,7 @@ def clone(tmp_path: Path) -> Clone:
 def test_every_command_in_the_readme_is_covered_here():
     lines = [line for language, text in BLOCKS if language != "yaml" for line in text.splitlines()]
     commands = {line.partition(" #")[0].strip() for line in lines}
-    assert commands == {*CLONE, *MAKE, CDK8S, IMAGES, *DEPLOY, *E2E, GKE_UP, GKE_CHAOS, GKE_DOWN}
+    assert commands == {*CLONE, *MAKE, CDK8S, PIPX, INIT, IMAGES, DEPLOY, *E2E, GKE_UP, GKE_CHAOS, GKE_DOWN}
     assert not re.search(r"^ {4}\S", README, re.MULTILINE), "an indented code block would not be tested"
 
 
@@ -138,12 +134,10 @@ def test_cdk8s_synth_reads_my_yaml(clone):
     assert "image: host/path/postgres:" in clone.postgres_manifest()
 
 
-def test_deploying_to_your_own_cluster(clone):
-    (clone.folder / "my.yaml").write_text(MY_YAML)
-    # Building the images needs Docker and takes minutes, so only the arguments are checked.
-    assert parser("kube-flask").parse_args(shlex.split(IMAGES)[1:]).command == "images"
-    clone.run(*DEPLOY)
-    assert "image: host/path/postgres:" in clone.postgres_manifest()
+@pytest.mark.parametrize("command", [IMAGES, DEPLOY])
+def test_the_commands_that_need_docker_parse(command):
+    """e2e/test_init_and_deploy.py runs pipx, init and deploy."""
+    assert parser("kube-flask").parse_args(shlex.split(command)[1:]).command in command
 
 
 def test_pytest_collects_the_e2e_tests(clone):
