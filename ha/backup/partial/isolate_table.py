@@ -66,12 +66,17 @@ FROM pg_inherits JOIN pg_class c ON c.oid = inhrelid
 WHERE inhrelid = ANY (%(tree)s::oid[]) AND inhparent <> ALL (%(tree)s::oid[]) ORDER BY inhrelid, inhseqno
 """
 FOREIGN_KEYS = """
-SELECT format('ALTER TABLE %%s ADD CONSTRAINT %%I %%s', conrelid::regclass, conname, pg_get_constraintdef(oid)),
+SELECT format('ALTER TABLE %%s %%sADD CONSTRAINT %%I %%s', conrelid::regclass,
+        CASE WHEN NOT is_crossing THEN format('DROP CONSTRAINT IF EXISTS %%I, ', conname) END,
+        conname, pg_get_constraintdef(oid)),
     format('COMMENT ON CONSTRAINT %%I ON %%s IS ', conname, conrelid::regclass)
         || quote_literal(obj_description(oid, 'pg_constraint')) || ';'
-FROM pg_constraint WHERE contype = 'f' AND conparentid = 0
-AND (conrelid = ANY (%(tree)s::oid[])) <> (confrelid = ANY (%(tree)s::oid[])) ORDER BY 1
+FROM pg_constraint,
+    LATERAL (SELECT (conrelid = ANY (%(tree)s::oid[])) <> (confrelid = ANY (%(tree)s::oid[]))) link (is_crossing)
+WHERE contype = 'f' AND conparentid = 0 AND (is_crossing OR confrelid <> ALL (%(tree)s::oid[])
+    AND confrelid IN (SELECT relid::oid FROM pg_partition_ancestors((%(tree)s::oid[])[1]))) ORDER BY 1
 """
+"""The keys from and to other tables. Dropping a partition also drops those to its parents, but detaching does not."""
 PUBLICATIONS = """
 SELECT format('ALTER PUBLICATION %%I ADD TABLE ONLY %%s%%s%%s;', pubname, prrelid::regclass,
     (SELECT ' (' || string_agg(quote_ident(attname), ', ' ORDER BY attnum) || ')' FROM pg_attribute

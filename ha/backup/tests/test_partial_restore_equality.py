@@ -30,6 +30,7 @@ COMMENT ON CONSTRAINT orders_customer_fkey ON orders IS 'It''s a key';
 CREATE TABLE old.orders_1 PARTITION OF orders FOR VALUES FROM (0) TO (10);
 CREATE TABLE orders_2 PARTITION OF orders DEFAULT;
 CREATE INDEX ON orders (customer);
+CREATE TABLE parcels (of_order int REFERENCES orders);
 CREATE TABLE items (id int PRIMARY KEY, customer int REFERENCES customers ON DELETE CASCADE);
 CREATE STATISTICS figures.items ON id, customer FROM items;
 CREATE TRIGGER a BEFORE INSERT ON orders FOR EACH ROW EXECUTE FUNCTION on_row();
@@ -106,6 +107,14 @@ def test_the_printed_sql_puts_a_table_back_as_it_was(servers, table):
     assert servers.differences == []
     sql(servers.live, name, " ".join(manifest.put_back))
     assert dump(servers.live, name) == before
+
+
+def test_a_key_to_the_parent_may_have_outlived_the_partition(servers):
+    servers.create("detached", LINKED)
+    before = dump(servers.live, "detached")
+    sql(servers.live, "detached", "ALTER TABLE orders DETACH PARTITION orders_2; DROP TABLE orders_2")
+    sql(servers.live, "detached", " ".join(servers.restore("back", "orders_2", "detached").put_back))
+    assert dump(servers.live, "detached") == before
 
 
 def test_the_printed_sql_puts_a_database_back_as_it_was(servers):
