@@ -12,12 +12,12 @@ from collections.abc import Collection
 import psycopg2
 from psycopg2.errorcodes import OBJECT_NOT_IN_PREREQUISITE_STATE
 
-from ha.loader.session import Session
+from ha.loader.session import Session, quoted
 
 __all__ = ["fill_views", "filled_views"]
 
 VIEWS = """
-SELECT identity, relispopulated, rolsuper
+SELECT identity, relispopulated, rolname, rolsuper
 FROM pg_class c JOIN pg_roles r ON r.oid = relowner, pg_catalog.pg_identify_object(c.tableoid, c.oid, 0)
 WHERE relkind = 'm' ORDER BY c.oid
 """
@@ -25,19 +25,18 @@ WHERE relkind = 'm' ORDER BY c.oid
 
 def filled_views(source: Session) -> list[str]:
     """Return the qualified names of the materialized views that have been filled."""
-    return [name for name, is_filled, _ in source.rows(VIEWS) if is_filled]
+    return [name for name, is_filled, *_ in source.rows(VIEWS) if is_filled]
 
 
 def fill_views(session: Session, names: Collection[str]) -> dict[str, str]:
-    """Refresh those of the views that are not filled yet. Return the ones that stay so, each with the reason."""
-    empty = {
-        name: is_super for name, is_filled, is_super in session.rows(VIEWS) if name in names and not is_filled
-    }
-    failed = {name: "its query would run as a superuser" for name, is_super in empty.items() if is_super}
-    waiting = [name for name in empty if name not in failed]
+    """Refresh and analyze those views that are not filled yet. Return the ones that stay so, each with the reason."""
+    empty = [row for row in session.rows(VIEWS) if row[0] in names and not row[1]]
+    owners = {name: owner for name, _, owner, _ in empty}
+    failed = {name: "its query would run as a superuser" for name, *_, is_super in empty if is_super}
+    waiting = [name for name in owners if name not in failed]
     # A view may read another one, also through a function, which the catalog does not record.
     while waiting:
-        errors = {name: error for name in waiting if (error := _refresh(session, name))}
+        errors = {name: error for name in waiting if (error := _refresh(session, name, owners[name]))}
         failed |= {name: str(error.diag.message_primary) for name, error in errors.items()}
         failed = {name: why for name, why in failed.items() if name in errors or name not in waiting}
         again = [name for name, error in errors.items() if error.pgcode == OBJECT_NOT_IN_PREREQUISITE_STATE]
@@ -45,9 +44,11 @@ def fill_views(session: Session, names: Collection[str]) -> dict[str, str]:
     return failed
 
 
-def _refresh(session: Session, name: str) -> psycopg2.Error | None:
+def _refresh(session: Session, name: str, owner: str) -> psycopg2.Error | None:
+    # Otherwise a SECURITY DEFINER function that checks session_user would take the owner for the superuser.
+    as_owner = f"SET LOCAL SESSION AUTHORIZATION {quoted(owner)}"
     try:
-        session.rows(f"REFRESH MATERIALIZED VIEW {name}")
+        session.rows(f"{as_owner}; REFRESH MATERIALIZED VIEW {name}; ANALYZE {name}")
     except psycopg2.Error as error:
         if session.connection.closed:
             raise

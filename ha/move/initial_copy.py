@@ -18,11 +18,12 @@ import psycopg2.errors
 
 from ha.loader.archive import keep_search_path_in, read_search_path
 from ha.loader.empty_database import prepare_database, remove_guard
+from ha.loader.materialized_views import fill_views
 from ha.loader.ownership import Owned, apply_ownership
 from ha.move import catalog, parameters, privileges, schema_dump
 from ha.move.catalog import RELATIONS, Table
-from ha.move.scope import MoveError, Program, Scope, Session, brief, quoted
-from ha.move.source import VALUE_FORMATS, Source
+from ha.move.scope import MoveError, Program, Scope, Session, quoted
+from ha.move.source import VALUE_FORMATS, Source, for_program
 from ha.move.target import Target, force_row_security
 
 __all__ = ["InitialCopy", "Loaded", "copy_sequences", "loadable"]
@@ -45,9 +46,7 @@ AND NOT EXISTS (SELECT FROM pg_depend WHERE classid = n.tableoid AND objid = n.o
 EXTENSIONS = (
     "SELECT extname, nspname FROM pg_extension e JOIN pg_namespace n ON n.oid = extnamespace ORDER BY e.oid"
 )
-VIEWS = f"""{RELATIONS}
-SELECT nspname, relname, pg_get_userbyid(relowner), relispopulated FROM relations WHERE relkind = 'm'
-"""
+FILLED_VIEWS = f"{RELATIONS} SELECT name FROM relations WHERE relkind = 'm' AND relispopulated"
 SETVAL = """
 SELECT count(setval(name::regclass, value, is_called))
 FROM unnest(%s::text[], %s::bigint[], %s::boolean[]) AS sequences (name, value, is_called)
@@ -119,10 +118,13 @@ class InitialCopy:
         self.target.let_read(here, tables, sequences)
         notes = self._copy_parameters(there, here)
         self.report("filling materialized views")
-        self._refresh_views([row[:2] for row in there.rows(VIEWS) if row[3]], here)
+        # In another session, because the views' queries may change the settings of theirs.
+        filling = self.target.admin(self.scope, self.ours)
+        if failed := fill_views(filling, set(there.column(FILLED_VIEWS))):
+            raise MoveError("its owner cannot fill the materialized view {}: {}".format(*min(failed.items())))
         force_row_security(here, tables, forced=False)
         loaded = Loaded(entries, ownership, parameters.defaults(here, self.roles), notes)
-        self.scope.close(there, here)
+        self.scope.close(there, here, filling)
         self.target.subscribe(self.scope, self.source, self.ours, self.theirs, slot)
         return loaded
 
@@ -151,7 +153,7 @@ class InitialCopy:
         dump = [
             *(*schema_dump.DUMP, "--format=custom", "--no-acl", "--section=pre-data", "--section=post-data"),
             *(f"--exclude-schema={self.source.name}", f"--snapshot={snapshot}", f"--file={archive}"),
-            f"--dbname={self.source.dsn(self.theirs, self.source.user)}",
+            f"--dbname={for_program(self.source.dsn(self.theirs, self.source.user))}",
         ]
         self.scope.run(Program(dump, self.source.password))
         keep_search_path_in(archive)
@@ -209,7 +211,7 @@ class InitialCopy:
         # The binary format saves both servers the conversion of every value to and from text.
         encoding = "FORMAT binary" if table.has_plain_types else "FORMAT text"
         read = [
-            *(*PSQL, f"--dbname={self.source.reader_dsn(self.theirs)}"),
+            *(*PSQL, f"--dbname={for_program(self.source.reader_dsn(self.theirs))}"),
             "--command=BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY",
             "--command=SET TRANSACTION SNAPSHOT '{}'".format(snapshot.replace("'", "")),
             f"--command=COPY {table.sql}{columns} TO STDOUT ({encoding})",
@@ -244,30 +246,3 @@ class InitialCopy:
             self.target.session_values(self.scope, self.ours),
         )
         return [*notes, *parameters.copy_server_values(*values, here, self.ours)]
-
-    def _refresh_views(self, names: Collection[tuple[str, str]], here: Session) -> None:
-        """Fill materialized views, each with its owner's privileges and row security policies.
-
-        PostgreSQL runs REFRESH as a security-restricted operation, in which no function can change the role.
-        """
-        waiting = [(quoted(*row[:2]), row[2]) for row in here.rows(VIEWS) if row[:2] in names]
-        session = self.target.admin(self.scope, self.ours)
-        while waiting:
-            errors = [(one, why) for one in waiting if (why := _refresh(session, *one))]
-            # A view that reads another one fails until that one is filled.
-            if len(errors) == len(waiting):
-                raise MoveError(
-                    f"its owner cannot fill the materialized view {errors[0][0][0]}: {errors[0][1]}"
-                )
-            waiting = [one for one, _ in errors]
-        self.scope.close(session)
-
-
-def _refresh(session: Session, view: str, owner: str) -> str:
-    try:
-        session.rows(
-            f"SET LOCAL SESSION AUTHORIZATION {quoted(owner)}; REFRESH MATERIALIZED VIEW {view}; ANALYZE {view}"
-        )
-    except psycopg2.Error as error:
-        return brief(error)
-    return ""

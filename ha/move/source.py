@@ -27,12 +27,15 @@ __all__ = [
     "VALUE_FORMATS",
     "Source",
     "create_reader",
+    "for_program",
     "locate",
     "publish",
     "remove_objects",
 ]
 
 LOGIN_S = 5
+PROGRAM_LOGIN_S = 120
+"""The copy logs in for each table, and restarts if that fails once. Unlike our own logins, psql can be killed."""
 VALUE_FORMATS = {"timezone": "UTC", "extra_float_digits": "3", "lc_monetary": "C", "xmloption": "content"}
 """With these and the pinned parameters, a value has the same text on both sides."""
 ADDED_IN = {"idle_session_timeout": 14, "transaction_timeout": 17}
@@ -113,7 +116,7 @@ class Source:
 
     def dump(self, scope: Scope, database: str) -> schema_dump.Entries:
         """Dump the schema. pg_dump reads only the catalog for that."""
-        return schema_dump.dump(scope, self.dsn(database, self.user), self.password, self.name)
+        return schema_dump.dump(scope, for_program(self.dsn(database, self.user)), self.password, self.name)
 
     def session_values(self, scope: Scope, database: str) -> dict[str, str]:
         """Return the parameters that change results, as a new session has them."""
@@ -127,6 +130,11 @@ class Source:
         """Open a replication connection. Creating a slot on it waits a minute at most for open transactions."""
         dsn = self.dsn(database, self.user, lock_timeout="60s")
         return scope.connect(dsn, self.password, connection_factory=LogicalReplicationConnection)
+
+
+def for_program(dsn: str) -> str:
+    """Return a connection string for psql or pg_dump, which wait for a busy source."""
+    return make_dsn(dsn, connect_timeout=PROGRAM_LOGIN_S)
 
 
 def locate(scope: Scope, login: Source, hosts: Sequence[str], database: str, domain: str = "") -> Source:

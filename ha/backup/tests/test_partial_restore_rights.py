@@ -70,7 +70,7 @@ def borrowing(servers) -> set:
         if call.borrowed
         or not (
             call.role.startswith("kube_flask.restore.")
-            or (call.role == "shop" and call.place.startswith("materialized_view"))
+            or (call.role == call.login == "shop" and call.place.startswith("materialized_view"))
         )
     }
 

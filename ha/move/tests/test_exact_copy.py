@@ -7,7 +7,9 @@ import psycopg2
 import pytest
 
 from ha.databases.declared import Database
+from ha.move.initial_copy import InitialCopy
 from ha.move.scope import MoveError, Session
+from ha.move.source import LOGIN_S
 from ha.move.tests.servers import ADMIN_PASSWORD, refusal, rows, server, until
 from ha.move.tests.test_move_with_servers import LEDGER, LEFTOVERS, at_step
 
@@ -311,6 +313,26 @@ def test_the_roles_of_a_managed_service_do_not_block_the_move(move):
         assert text in notes
     assert move.switch()["equal"]
     assert move.source.sql(LEFTOVERS) == []
+
+
+def test_a_slow_login_on_the_source_does_not_start_the_copy_again(move, monkeypatch):
+    copy_table = InitialCopy._copy_table
+
+    def slowly(*arguments):
+        with closing(move.source.connect()) as session:
+            for statement in (f"ALTER SYSTEM SET pre_auth_delay = {LOGIN_S + 1}", "SELECT pg_reload_conf()"):
+                rows(session, statement)
+            try:
+                copy_table(*arguments)
+            finally:
+                for statement in ("ALTER SYSTEM RESET pre_auth_delay", "SELECT pg_reload_conf()"):
+                    rows(session, statement)
+                until(lambda: move.source.sql("SHOW pre_auth_delay") == [("0",)])
+
+    monkeypatch.setattr(InitialCopy, "_copy_table", slowly)
+    move.source.sql(LEDGER)
+    status = move.run_until(lambda status: status["ready"] or status["restarted_because"])
+    assert status["restarted_because"] == ""
 
 
 def test_a_change_that_cannot_be_applied_starts_the_copy_again(move):
