@@ -15,12 +15,10 @@ from chaos.clients.scheduling import at_once
 from chaos.deadlines import DEADLINES
 from chaos.faults import disks
 from chaos.targets.kind import controlled
-from cluster.images import builder
-from cluster.kind import load_images
-from cluster.offline import sources
 from cluster.shell import Shell
 from e2e.support.other_deployment import OtherDeployment
 from e2e.support.upgraded_deployment import NEW, OLD, PooledWriters, UpgradedDeployment, expected_wait_s
+from e2e.support.version_images import load_version_images
 from e2e.support.waiting import eventually
 from ha.upgrade.remaining_tasks import ICU_VERSION
 
@@ -59,13 +57,7 @@ WIDE_STEPS = "failpoints.hold_in_upgrade=3"
 @pytest.fixture(scope="module")
 def deployed(settings, kubectl, target, tmp_path_factory):
     folder = tmp_path_factory.mktemp("major")
-    shell, source = Shell(folder / "log"), sources.choose(settings)
-    tags = []
-    for major in (OLD, NEW):
-        wanted = replace(settings, packages=(f"postgresql-{major}-pgvector",), major=major)
-        tags.append(builder.tags(shell, wanted, source)["postgres"])
-        builder.build(shell, wanted, source, {"postgres": f"kube-flask/postgres:{tags[-1]}"})
-    load_images.load(shell, settings, [f"kube-flask/postgres:{tag}" for tag in tags])
+    tags = load_version_images(settings, Shell(folder / "log"))
     deployment = OtherDeployment(settings, kubectl, folder, NAMESPACE, out="manifests")
     platform = UpgradedDeployment(deployment, target.access.entry.host, *tags)
     try:
@@ -177,10 +169,11 @@ def test_a_refused_upgrade_stops_nothing(platform, create, drop, message):
     assert platform.wait_healthy()[0]["leads"] == before["leads"]
 
 
-def test_an_upgrade_then_a_failover_and_restores_of_both_versions(platform):
+def test_an_upgrade_then_a_failover_and_restores_of_both_versions(platform, measured):
     platform.roll_out()
     icu_version = platform.sql("postgres-0", ICU_VERSION)
     output, writers = upgrade_under_writers(platform)
+    measured("longest_wait_s", writers.longest_wait_s())
     assert f"--lineage {platform.old_lineage}" in output
     needs_reindex = platform.sql("postgres-0", ICU_VERSION) != icu_version
     assert ("REINDEX INDEX CONCURRENTLY public.sorted_by_icu" in output) is needs_reindex

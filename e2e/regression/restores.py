@@ -1,29 +1,27 @@
-"""Send PostgreSQL's regression database through partial restores: `python3 -m e2e.regression.restores SUITE`.
+"""Send PostgreSQL's regression database through partial restores.
 
-SUITE is the folder of the regression tests. This runs its own servers, and exits with 1 if a copy differs.
+Run `python3 -m e2e.regression.restores database`, or `tables [SCHEMA.TABLE ...]`. It exits with 1 if a copy differs.
 """
 
 from __future__ import annotations
 
-import difflib
-import os
-import shutil
 import subprocess
 import sys
-from collections.abc import Iterator
-from functools import partial
-from pathlib import Path
-from tempfile import TemporaryDirectory
+from collections.abc import Iterator, Sequence
 
+import psycopg2
+
+from e2e.regression.database import NAME, copy_data, differences, verdict
 from ha.backup.partial.request import Refused
 from ha.backup.tests.partial_restore_servers import Servers, dump, sql, two_servers
-from ha.tests.local_postgres import BINARIES, local_postgres
+from ha.tests import local_postgres
 
-NAME = "regression"
-USER = "postgres" if os.getuid() == 0 else None
-"""PostgreSQL refuses to run as root."""
+START_S = 600
+EQUAL = "equal"
+BEFORE_THE_COPY = "nothing was copied", "no longer exists", "unlogged"
+"""Parts of the refusals that come before anything is loaded."""
 FOR_SUPERUSERS = """
-SELECT format('DROP %s IF EXISTS %s CASCADE', type, identity) FROM (
+SELECT format('DROP %s IF EXISTS %s CASCADE', replace(type, '-', ' '), identity) FROM (
     SELECT p.tableoid, p.oid FROM pg_proc p JOIN pg_language l ON l.oid = prolang
         WHERE prokind <> 'a' AND (NOT lanpltrusted OR proleakproof OR prosupport <> 0)
         AND NOT EXISTS (SELECT FROM pg_depend WHERE classid = p.tableoid AND objid = p.oid AND deptype = 'i')
@@ -33,6 +31,7 @@ SELECT format('DROP %s IF EXISTS %s CASCADE', type, identity) FROM (
     UNION ALL SELECT tableoid, oid FROM pg_cast WHERE castmethod = 'b'
     UNION ALL SELECT tableoid, oid FROM pg_opfamily
     UNION ALL SELECT tableoid, oid FROM pg_am
+    UNION ALL SELECT tableoid, oid FROM pg_transform
     UNION ALL SELECT tableoid, oid FROM pg_foreign_data_wrapper
     UNION ALL SELECT tableoid, oid FROM pg_event_trigger
 ) objects (catalog, id), pg_identify_object(catalog, id, 0) WHERE id >= 16384
@@ -52,43 +51,29 @@ LATERAL (SELECT ROW(relkind, relispartition, relhassubclass, relhasrules, relrow
 WHERE relkind IN ('r', 'p') AND c.oid >= 16384 ORDER BY kind, relpages DESC, 1, 2
 """
 """Selects the largest table for each combination of features."""
+PRUNE = """
+DO $$DECLARE name text; BEGIN
+  FOR name IN WITH RECURSIVE link (a, b) AS (
+      SELECT inhrelid, inhparent FROM pg_inherits UNION SELECT conrelid, confrelid FROM pg_constraint
+      WHERE contype = 'f'
+    ), kept (id) AS (
+      SELECT unnest(ARRAY{}::regclass[])::oid
+      UNION SELECT CASE id WHEN a THEN b ELSE a END FROM kept JOIN link ON id IN (a, b))
+    SELECT oid::regclass FROM pg_class
+    WHERE relkind IN ('r', 'p') AND oid >= 16384 AND oid NOT IN (TABLE kept) ORDER BY oid DESC
+  LOOP
+    BEGIN EXECUTE 'DROP TABLE IF EXISTS ' || name; EXCEPTION WHEN dependent_objects_still_exist THEN END;
+    COMMIT;
+  END LOOP;
+END$$
+"""
+"""Drops the tables that have no link to the selected ones, because each restore dumps the catalogs several times."""
 
 
-def build(suite: Path, data: Path) -> None:
-    """Create a data directory with the regression database, and a copy of that database as the backup."""
-    programs = BINARIES[-1].parent
-    options = "--no-sync", "--locale=C", "--encoding=UTF8", "--username=postgres", "--auth=trust"
-
-    def initdb(folder: Path) -> None:
-        subprocess.run(
-            [programs / "initdb", *options, folder], user=USER, check=True, stdout=subprocess.DEVNULL
-        )
-
-    with local_postgres(initdb) as server:
-        regress: list[str | Path] = [
-            *(programs.parent / "lib/pgxs/src/test/regress/pg_regress", f"--bindir={programs}"),
-            *(f"--host={server.folder}", f"--port={server.port}", "--user=postgres", "--max-connections=2"),
-            *(f"--inputdir={suite}", f"--dlpath={suite}", f"--schedule={suite}/parallel_schedule"),
-        ]
-        # Only the objects matter here, not whether each test prints what it should.
-        assert (
-            subprocess.run(
-                regress, cwd=server.folder, user=USER, stdout=subprocess.DEVNULL, check=False
-            ).returncode
-            < 2
-        )
-        sql(server, "postgres", f"CREATE DATABASE {NAME}_backup TEMPLATE {NAME}")
-        copy = ["pg_basebackup", f"--host={server.folder}", f"--port={server.port}", "--username=postgres"]
-        subprocess.run(
-            [programs / copy[0], *copy[1:], "--checkpoint=fast", "--no-sync", "-D", data], check=True
-        )
-
-
-def copy_data(data: Path, target: Path) -> None:
-    """Copy a data directory for a server."""
-    shutil.copytree(data, target)
-    if USER:
-        subprocess.run(["chown", "-R", USER, target], check=True)
+def back_up(servers: Servers) -> None:
+    """Keep a copy of the database on both servers."""
+    for server in (servers.scratch, servers.live):
+        sql(server, "postgres", f"CREATE DATABASE {NAME}_backup TEMPLATE {NAME} STRATEGY file_copy")
 
 
 def reloaded(servers: Servers, database: str) -> list[str]:
@@ -105,42 +90,51 @@ def reloaded(servers: Servers, database: str) -> list[str]:
     return found
 
 
-def differences(expected: list[str], found: list[str]) -> list[str]:
-    """Return the lines that only one of two dumps has."""
-    if expected == found:
-        return []
-    return [line for line in difflib.unified_diff(expected, found, n=0, lineterm="") if line[0] in "+-"][2:]
-
-
-def restore_tables(servers: Servers) -> Iterator[str]:
-    """Replace one table of each kind with its copy, by the printed SQL. Yield what is wrong."""
+def restore_table(
+    servers: Servers, schema: str, name: str, table: str, before: list[str]
+) -> tuple[str, bool]:
+    """Drop a table, and put its copy back by the printed SQL. Return the outcome, and whether it is acceptable."""
     live = servers.live
-    tables = sql(live, NAME, f"SET search_path = pg_catalog; {KINDS}")
-    assert tables
-    for schema, name, table in tables:
-        sql(live, "postgres", f"DROP DATABASE {NAME}")
-        sql(live, "postgres", f"CREATE DATABASE {NAME} TEMPLATE {NAME}_backup")
-        before = dump(live, NAME, "--schema-only")
-        sql(live, NAME, f"DROP TABLE {table} CASCADE")
-        try:
-            manifest = servers.restore("back", name, NAME, schema=schema, allow_publication=True)
-        except Refused as refusal:
-            print(f"{table}: refused: {refusal}", flush=True)
-            if not any(why in str(refusal) for why in ("nothing was copied", "no longer exists", "unlogged")):
-                yield f"{table} was refused too late: {refusal}"
-            continue
+    sql(live, NAME, f"DROP TABLE {table} CASCADE")
+    try:
+        manifest = servers.restore("back", name, NAME, schema=schema, allow_publication=True)
         sql(live, NAME, " ".join(manifest.put_back))
-        changed = differences(before, dump(live, NAME, "--schema-only"))
-        lost = [
-            what for what in manifest.left_out if not what.startswith(("the foreign key", "the effect of"))
-        ]
-        print(f"{table}: {len(changed)} lines differ, {len(lost)} things are not restored", flush=True)
-        if servers.differences or (changed and not lost):
-            yield f"{table} differs: {servers.differences} {changed}"
+    except Refused as refusal:
+        return f"refused: {refusal}", any(why in str(refusal) for why in BEFORE_THE_COPY)
+    except psycopg2.Error as error:
+        return f"failed: {error}", False
+    if servers.differences:
+        return f"differs in {servers.differences}", False
+    if not (changed := differences(before, dump(live, NAME, "--schema-only"))):
+        return EQUAL, True
+    lost = [what for what in manifest.left_out if not what.startswith(("the foreign key", "the effect of"))]
+    return f"without {lost}, the schema differs in {changed}", bool(lost)
+
+
+def restore_tables(servers: Servers, only: Sequence[str]) -> Iterator[str]:
+    """Restore one table of each kind, or `only` those of them. Yield what is wrong."""
+    live = servers.live
+    tables = [
+        row for row in sql(live, NAME, f"SET search_path = pg_catalog; {KINDS}") if row[2] in only or not only
+    ]
+    assert tables
+    for server in (servers.scratch, live):
+        sql(server, NAME, PRUNE.format([table for _, _, table in tables]))
+    back_up(servers)
+    before = dump(live, NAME, "--schema-only")
+    for schema, name, table in tables:
+        outcome, is_acceptable = restore_table(servers, schema, name, table, before)
+        print(f"{table}: {outcome}", flush=True)
+        if not is_acceptable:
+            yield f"{table}: {outcome}"
+        if outcome != EQUAL:
+            sql(live, "postgres", f"DROP DATABASE {NAME} WITH (FORCE)")
+            sql(live, "postgres", f"CREATE DATABASE {NAME} TEMPLATE {NAME}_backup STRATEGY file_copy")
 
 
 def restore_database(servers: Servers) -> Iterator[str]:
     """See the database refused, drop what only a superuser can create, and restore it. Yield what is wrong."""
+    back_up(servers)
     try:
         servers.restore("whole", database=NAME)
         yield "a role without privileges created C functions"
@@ -156,16 +150,13 @@ def restore_database(servers: Servers) -> Iterator[str]:
     yield from differences(reloaded(servers, f"{NAME}_backup"), dump(servers.live, "whole"))
 
 
-def main(suite: Path) -> int:
-    """Run the restores, and print what is wrong."""
-    with TemporaryDirectory() as folder:
-        data = Path(folder, "data")
-        build(suite, data)
-        with two_servers(partial(copy_data, data)) as servers:
-            wrong = [*restore_tables(servers), *restore_database(servers)]
-    print("\n".join(wrong) or "every copy is equal")
-    return 1 if wrong else 0
+def main(what: str, *only: str) -> int:
+    """Run the restores of "tables" or of the "database", and print what is wrong."""
+    # The unit tests' limit is for empty servers.
+    local_postgres.START_S = START_S
+    with two_servers(copy_data) as servers:
+        return verdict(restore_tables(servers, only) if what == "tables" else restore_database(servers))
 
 
 if __name__ == "__main__":
-    sys.exit(main(Path(sys.argv[1])))
+    sys.exit(main(*sys.argv[1:]))

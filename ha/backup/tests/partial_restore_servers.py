@@ -86,7 +86,8 @@ class Servers:
             assert sql(self.live, "postgres", LEFTOVERS) == []
             sql(self.scratch, "postgres", f'DROP DATABASE IF EXISTS "{request.role}.trial" WITH (FORCE)')
             sql(self.scratch, "postgres", f"DROP DATABASE {database} WITH (FORCE)")
-            sql(self.scratch, "postgres", f"CREATE DATABASE {database} TEMPLATE {database}_backup OWNER shop")
+            copy = f"CREATE DATABASE {database} TEMPLATE {database}_backup OWNER shop STRATEGY file_copy"
+            sql(self.scratch, "postgres", copy)
         self.differences = outcome.differences
         return replace(manifest, left_out=outcome.left_out)
 

@@ -1,7 +1,6 @@
 import os
 import shutil
 from collections.abc import Iterator
-from pathlib import Path
 
 import pytest
 
@@ -20,13 +19,7 @@ SUBSCRIBE_BEFORE_16 = (
 
 
 @pytest.fixture
-def source_data() -> Path | None:
-    """The data directory that the source starts from, if it is not a new one."""
-    return None
-
-
-@pytest.fixture
-def move(settings: Settings, monkeypatch: pytest.MonkeyPatch, source_data: Path | None) -> Iterator[Move]:
+def move(settings: Settings, monkeypatch: pytest.MonkeyPatch) -> Iterator[Move]:
     """A move between two new servers. The installed PostgreSQL may be older than any real target."""
     if not BINARIES:
         pytest.skip("PostgreSQL is not installed under /usr/lib/postgresql")
@@ -36,7 +29,7 @@ def move(settings: Settings, monkeypatch: pytest.MonkeyPatch, source_data: Path 
         if USER:
             shutil.chown(file, USER)
 
-    with server("SOURCE", copy_of=source_data) as there, server("TARGET") as here:
+    with server("SOURCE") as there, server("TARGET") as here:
         monkeypatch.setenv("PATH", f"{here.programs}{os.pathsep}{os.environ['PATH']}")
         monkeypatch.setattr(target, "put", put_for_server)
         if here.major < 17:

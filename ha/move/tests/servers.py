@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import atexit
 import os
+import re
 import shutil
 import signal
 import socket
@@ -32,7 +33,8 @@ from ha.tests.local_postgres import BINARIES
 USER = "postgres" if os.getuid() == 0 else None
 ADMIN_PASSWORD = "the source's: \\secret"
 PASSWORDS = {"shop": "of shop", "report": "of report"}
-WITHIN_S = 60
+WITHIN_S, TICK_S = 60, 0.05
+PAGE = Path(__file__).parents[3] / "docs" / "how-to" / "move.md"
 PARAMETERS = """
 listen_addresses = '127.0.0.1'
 wal_level = logical
@@ -121,6 +123,13 @@ def refusal(attempt: Callable[[], object]) -> str:
     except psycopg2.Error as error:
         return str(error)
     return ""
+
+
+def own_role_statements() -> list[str]:
+    """Return the manual's SQL for an application that logs in as postgres."""
+    section = PAGE.read_text().partition("## If the application logs in as postgres")[2]
+    [script] = re.findall("```sql\n(.*?)```", section, re.DOTALL)[:1]
+    return script.replace("choose one", PASSWORDS["shop"]).split("\n", 2)
 
 
 def until(condition: Callable[[], object]) -> None:
@@ -243,7 +252,7 @@ class Move:
         deadline = time.monotonic() + WITHIN_S
         while not condition(status := self.tick()):
             assert time.monotonic() < deadline, status
-            time.sleep(0.05)
+            time.sleep(TICK_S)
         return status
 
     def until_ready(self) -> dict[str, Any]:

@@ -1,27 +1,18 @@
 """Moves that start from Bitnami's defaults, or from what the previous release has left."""
 
-import re
 from contextlib import closing
 from dataclasses import replace
-from pathlib import Path
 
 import pytest
 
 from ha.move.state import State
-from ha.move.tests.servers import PASSWORDS, rows
+from ha.move.tests.servers import PASSWORDS, own_role_statements, rows
 from ha.move.tests.test_move_with_servers import LEDGER, LEFTOVERS, ids
 
 pytestmark = pytest.mark.full
 
-PAGE = Path(__file__).parents[3] / "docs" / "how-to" / "move.md"
 NAME = "kube_flask_move_0a1b2c3d"
 MARKS = f"CREATE SCHEMA {NAME}; CREATE TABLE {NAME}.mark (one boolean PRIMARY KEY, at_ms bigint NOT NULL)"
-
-
-def own_role_statements():
-    section = PAGE.read_text().partition("## If the application logs in as postgres")[2]
-    script = re.search("```sql\n(.*?)```", section, re.DOTALL)[1]
-    return script.replace("choose one", PASSWORDS["shop"]).split("\n", 2)
 
 
 def test_the_manuals_sql_prepares_an_application_that_logs_in_as_postgres(move):

@@ -1,0 +1,30 @@
+"""Builds the postgres images of the oldest and the newest major version, for the tests of major upgrades."""
+
+from dataclasses import replace
+
+from cluster.images import builder
+from cluster.kind import load_images
+from cluster.offline import sources
+from cluster.settings import Settings
+from cluster.shell import Shell
+from synth.settings.versions import MAJORS
+
+__all__ = ["REPOSITORY", "load_version_images", "version_tag"]
+
+REPOSITORY = "kube-flask/postgres"
+
+
+def version_tag(settings: Settings, shell: Shell, major: int) -> str:
+    """Build the image of a major version with pgvector, unless it exists, and return its tag."""
+    source = sources.choose(settings)
+    wanted = replace(settings, packages=(f"postgresql-{major}-pgvector",), major=major)
+    tag = builder.tags(shell, wanted, source)["postgres"]
+    builder.build(shell, wanted, source, {"postgres": f"{REPOSITORY}:{tag}"})
+    return tag
+
+
+def load_version_images(settings: Settings, shell: Shell) -> list[str]:
+    """Load both images into the kind nodes, and return their tags, the oldest version's first."""
+    tags = [version_tag(settings, shell, major) for major in (min(MAJORS), max(MAJORS))]
+    load_images.load(shell, settings, [f"{REPOSITORY}:{tag}" for tag in tags])
+    return tags
