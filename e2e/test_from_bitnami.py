@@ -25,6 +25,7 @@ pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
 PAGE = sections(ROOT / "docs" / "how-to" / "bitnami.md")
 DECLARE, PASSWORDS, BETWEEN, REHEARSE, MOVE, CHECK, START = (h for h in PAGE if h[0].isdigit())
 BACK = "Roll back"
+PAGE[PASSWORDS] = sections(ROOT / "docs" / "how-to" / "move.md")["3. Copy the passwords"]
 LAYOUT = Path(__file__).parent / "clients" / "bitnami.yaml"
 WEB = "web"
 OLD = "old-postgresql-ha-postgresql-0"
