@@ -72,6 +72,8 @@ def type_of(name: str, source: str) -> Any:
         known = {f"{group}.{entry}.{one}": of for one, of in settings_of(typing.cast(Any, kind)).items()}
         if name in known:
             return known[name]
+        if is_mapping(inner := known.get(name.rpartition(".")[0])):
+            return typing.get_args(inner)[1]
     raise UsageError(f"{source}: {name} {why_unknown(name, list(known))}")
 
 
