@@ -7,7 +7,7 @@ import logging
 import threading
 import time
 from collections.abc import Callable, Collection, Mapping
-from contextlib import closing
+from contextlib import closing, suppress
 from dataclasses import dataclass
 
 import psycopg2
@@ -16,8 +16,10 @@ import psycopg2.extensions
 from psycopg2 import sql
 
 from ha.base.process import back_off_s
+from ha.databases.access import GRANTS, access_changes
 from ha.databases.declared import Declared, DeclaredSource
 from ha.databases.extensions import create_extension
+from ha.databases.object_grants import ObjectGrants
 from ha.databases.pending_statements import (
     Catalog,
     Change,
@@ -58,7 +60,7 @@ SELECT (SELECT json_object_agg(rolname, json_build_array(oid::bigint, rolpasswor
             ARRAY(SELECT g.rolname FROM pg_auth_members JOIN pg_authid g ON g.oid = roleid WHERE member = r.oid)))
         FROM pg_authid r),
        (SELECT json_object_agg(datname, json_build_array(oid::bigint, pg_get_userbyid(datdba),
-            coalesce(to_jsonb(d) ->> 'datlocale', datcollate)))
+            coalesce(to_jsonb(d) ->> 'datlocale', datcollate), d.xmin::text))
         FROM pg_database d),
        (SELECT json_agg(json_build_array(kind, name, part, object::bigint, said)) FROM kube_flask.applied)
 """
@@ -70,6 +72,9 @@ ON CONFLICT (kind, name, part) DO UPDATE SET object = excluded.object, said = ex
 """
 FORGET_ROLES = "DELETE FROM kube_flask.applied WHERE kind IN ('role', 'password') AND name = ANY (%s)"
 FORGET = "DELETE FROM kube_flask.applied WHERE kind = %(kind)s AND name = %(name)s AND part = %(part)s"
+MOVED = """
+SELECT jsonb_object_keys(state -> 'databases') FROM kube_flask.move WHERE state ->> 'phase' IN ('switched', 'stopped')
+"""
 Session = psycopg2.extensions.connection
 
 
@@ -96,12 +101,12 @@ class Databases:
         connect: Callable[[str], psycopg2.extensions.connection],
     ) -> None:
         self._source, self._secrets, self._connect = source, secrets, connect
-        self._copies = SecretCopies(secrets.api)
+        self._copies, self._grants = SecretCopies(secrets.api), ObjectGrants()
         self._leads: Epoch | None = None
         self._wanted: tuple[Declared, Mapping[str, str]] | None = None
         self._refreshed_in: Epoch | None = None
-        self._settled: tuple[Declared, Mapping[str, str], Catalog] | None = None
-        """The settings, passwords and catalog of the last run that found nothing to do."""
+        self._settled: tuple[Declared, Mapping[str, str], Catalog, set[str]] | None = None
+        """The settings, passwords, catalog and moving databases of the last run that found nothing to do."""
         self._due_at = 0.0
         self._home: Session | None = None
         """The session in the platform's database. It stays open while this instance is primary."""
@@ -186,13 +191,15 @@ class Databases:
             self._dumped = set()
 
     def _reconcile(self, session: Session, declared: Declared, passwords: Mapping[str, str]) -> None:
+        moving = _moving(session, declared)
         for _ in range(ROUNDS):
             seen = read_catalog(session)
-            if (declared, passwords, seen) == self._settled:
+            if (declared, passwords, seen, moving) == self._settled:
                 return
             restoring = self._restoring(lost(seen))
             steps = due(declared, passwords, seen, restoring)
-            self._settled = None if steps or restoring else (declared, passwords, seen)
+            steps += [step for step in access_changes(declared, seen, moving) if _may_run(step, restoring)]
+            self._settled = None if steps or restoring else (declared, passwords, seen, moving)
             if not [step for step in steps if self._is_done(session, step, seen)]:
                 break
         left = {step.item for step in steps}
@@ -211,6 +218,9 @@ class Databases:
         if (failed and time.monotonic() < failed.again_at) or self._is_in_grace_period(session, step, seen):
             return False
         try:
+            if step.item.kind == GRANTS and not self._grant(step, seen):
+                self._failed.pop(step.item, None)
+                return False
             self._do(session, step)
         except psycopg2.Error as error:
             times = failed.times + 1 if failed else 1
@@ -237,6 +247,13 @@ class Databases:
         with session.cursor() as cursor:
             cursor.execute("SELECT FROM pg_stat_activity WHERE usename = %s LIMIT 1", (name,))
             return cursor.rowcount > 0
+
+    def _grant(self, step: Change, seen: Catalog) -> bool:
+        """Apply the groups' privileges in a database, and return whether that is complete."""
+        if step.item.name not in seen.databases:
+            return True
+        with closing(self._session(step.item.name)) as there:
+            return self._grants.apply(there, step.said["groups"] if step.said else ())
 
     def _do(self, session: Session, step: Change) -> None:
         name, spec = step.item.name, step.said
@@ -284,6 +301,20 @@ def read_catalog(session: Session) -> Catalog:
         {name: DatabaseFacts(*facts) for name, facts in databases.items()},
         {Item(kind, name, part): (oid, spec) for kind, name, part, oid, spec in applied or ()},
     )
+
+
+def _may_run(step: Change, restoring: Collection[Item]) -> bool:
+    """Return false for the grants in a database that `pg_restore` may be filling."""
+    return step.item.kind != GRANTS or Item("database", step.item.name) not in restoring
+
+
+def _moving(session: Session, declared: Declared) -> set[str]:
+    """Return the databases whose move has not been switched or stopped yet."""
+    if declared.moving:
+        with session.cursor() as cursor, suppress(psycopg2.errors.UndefinedTable):
+            cursor.execute(MOVED)
+            return set(declared.moving) - {name for (name,) in cursor.fetchall()}
+    return set(declared.moving)
 
 
 def _run(session: Session, statement: Statement) -> None:

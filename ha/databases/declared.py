@@ -46,6 +46,7 @@ class Role:
     - keys: templates for the Secret's other keys. {password} is the URL-encoded password, and {plain} the literal one.
     - twin_of: the role that its sessions switch to with SET ROLE.
     - namespaces: the other namespaces that get a copy of its Secret.
+    - access: `read` or `write`, by database.
     """
 
     secret: str = ""
@@ -57,6 +58,7 @@ class Role:
     twin_of: str = ""
     hosts: Hosts = Hosts()
     namespaces: tuple[str, ...] = ()
+    access: Mapping[str, str] = field(default_factory=dict)
 
 
 @dataclass(frozen=True)
@@ -69,6 +71,8 @@ class Declared:
     instances: tuple[int, int] | None = None
     sizing: Sizing = field(default_factory=Sizing)
     pg_hba: tuple[str, ...] = ()
+    moving: tuple[str, ...] = ()
+    """The databases of the setting `move`."""
     backup: Mapping[str, Any] = field(default_factory=dict)
 
     @classmethod
@@ -76,13 +80,15 @@ class Declared:
         """Parse the ConfigMap's data, ignoring what a newer release adds. Raises ValueError."""
         try:
             raw = json.loads(files["databases.json"]) if "databases.json" in files else None
+            agent = json.loads(files.get("ha.json", "{}"))
             return cls(
                 databases=TODO.databases if raw is None else _databases(raw["databases"]),
                 roles=TODO.roles if raw is None else _roles(raw["roles"], raw.get("role_secrets", {})),
                 parameters=_texts(json.loads(files.get("parameters.json", "{}"))),
-                instances=_instances(json.loads(files.get("ha.json", "{}"))),
+                instances=_instances(agent),
                 sizing=Sizing.parse(json.loads(files.get("sizing.json", "{}"))),
                 pg_hba=valid_rules(json.loads(files.get("pg_hba.json", "[]"))),
+                moving=tuple(agent.get("move", {}).get("databases", ())),
                 backup=dict(json.loads(files.get("ha.json", "{}")).get("backup", {})),
             )
         except (KeyError, TypeError, AttributeError) as error:
@@ -128,6 +134,7 @@ def _roles(raw: Mapping[str, Any], secrets: Mapping[str, Any]) -> dict[str, Role
             twin_of=one.get("twin_of", ""),
             hosts=hosts if one.get("keys") else Hosts(),
             namespaces=tuple(one.get("namespaces", ())),
+            access=_texts(one.get("access", {})),
         )
         for name, one in raw.items()
     }

@@ -48,7 +48,7 @@ class Item(NamedTuple):
 
     The kinds for a role are `role`, `password`, `member` (of the group `part`) and `twin` (its sessions act as another
     role). The kinds for a database are `database`, `closed` (to PUBLIC), `user` (the role `part` may connect) and
-    `extension` (named `part`).
+    `extension` (named `part`); access.py has more.
     """
 
     kind: str
@@ -77,11 +77,12 @@ class RoleFacts:
 
 @dataclass(frozen=True)
 class DatabaseFacts:
-    """A database as it is in the catalog."""
+    """A database as it is in the catalog. `version` changes with each ALTER DATABASE, GRANT and REVOKE on it."""
 
     oid: int
     owner: str
     locale: str = LOCALE
+    version: str = ""
 
 
 Spec = Mapping[str, Any]

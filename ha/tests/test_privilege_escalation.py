@@ -20,7 +20,7 @@ from ha.base.settings import Settings
 from ha.commands import restore_test
 from ha.corruption.catalog import Catalog
 from ha.databases.create_and_alter import Databases
-from ha.databases.declared import Database, Declared, DeclaredSource
+from ha.databases.declared import Database, Declared, DeclaredSource, Role
 from ha.databases.extensions import create_extension
 from ha.databases.pending_statements import IMPORT, Change, Item, Statement
 from ha.databases.role_secrets import RoleSecrets
@@ -90,8 +90,8 @@ class Platform:
             cursor.execute(statement)
             return [value for (value,) in cursor.fetchall()] if cursor.description else []
 
-    def apply(self, database: Database) -> Databases:
-        source = FixedSource(Declared({"shop": database}, {}, {}))
+    def apply(self, database: Database, **roles: Role) -> Databases:
+        source = FixedSource(Declared({"shop": database}, roles, {}))
         databases = Databases(
             source, RoleSecrets(KubernetesApi(), self.settings.secrets), self.server.connect
         )
@@ -172,6 +172,12 @@ def create_extensions_and_change_the_owner(platform: Platform) -> None:
     assert not platform.apply(Database("heir", ("amcheck", "citext"))).problems
 
 
+def grant_and_revoke_declared_access(platform: Platform) -> None:
+    for access, expected in (({"shop": "write"}, True), ({}, False)):
+        assert not platform.apply(Database("shop"), report=Role(access=access)).problems
+        assert platform.query("SELECT has_table_privilege('report', 'public.items', 'INSERT')") == [expected]
+
+
 def run_the_restore_test(platform: Platform) -> None:
     platform.query("CREATE TABLE kube_flask.heartbeat AS SELECT now() AS at", "repmgr")
     # Checking the catalog of another database would only take time.
@@ -196,6 +202,7 @@ def test_no_superuser_session_runs_a_users_code(platform: Platform, places: dict
         analyze,
         name_a_corrupt_relation,
         import_collations,
+        grant_and_revoke_declared_access,
         create_extensions_and_change_the_owner,
         run_the_restore_test,
     ):

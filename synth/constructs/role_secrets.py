@@ -75,6 +75,7 @@ def databases_json(settings: Settings) -> dict[str, Any]:
             "connections": one.role.connections,
             "replication": one.role.replication,
             **({"twin_of": one.role.twin_of} if one.role.twin_of else {}),
+            **({"access": dict(one.role.access)} if one.role.access else {}),
             **({"namespaces": copies} if (copies := other_namespaces(settings, one)) else {}),
         }
         for one in settings.logins

@@ -5,8 +5,8 @@ from __future__ import annotations
 import graphlib
 import re
 from collections.abc import Collection, Iterator, Mapping
-from dataclasses import dataclass, replace
-from typing import Annotated
+from dataclasses import dataclass, field, replace
+from typing import Annotated, Literal
 
 from pydantic import Field
 
@@ -87,8 +87,8 @@ class Role:
     member_of: Annotated[tuple[str, ...], Field(alias="in")] = ()
     """Roles granted to this role: other configured roles, or predefined ones such as `pg_read_all_data`."""
     databases: tuple[DatabaseName, ...] = ()
-    """Databases that the role may connect to, besides those it owns.
-    If this is empty and the role owns none, it may connect to all configured databases.
+    """Databases that the role may connect to, besides those it owns or has in `access`.
+    If it has none of these, it may connect to all configured databases.
     """
     connections: Annotated[int, IntRange(0, 10000)] = 0
     """The role's connection limit on each instance; 0 means no limit."""
@@ -101,6 +101,10 @@ class Role:
     namespaces: tuple[Annotated[str, label("a namespace")], ...] = ()
     """Existing namespaces that get a copy of the role's Secret, with the CA certificate as `ca.crt`.
     The copy follows password changes and rotations.
+    """
+    access: dict[DatabaseName, Literal["read", "write"]] = field(default_factory=dict)
+    """`read` or `write` on the present and future tables and sequences of a database, such as `{shop: read}`.
+    Removing an entry revokes it.
     """
 
 
@@ -139,9 +143,7 @@ def validate_databases(
             known = other in PREDEFINED or other in every
             why = f"names {other}; there is no such role: write one of `roles`, or {', '.join(PREDEFINED)}"
             require(known and other != name, setting, why)
-        for other in role.databases:
-            why = f"names {other}, which is not listed in `databases`; add it there"
-            require(other in databases, f"roles.{name}.databases", why)
+        _check_databases_of(name, role, databases)
     _check_twins(databases, roles)
     _check_no_cycle(roles)
     secrets: dict[str, str] = {}
@@ -162,8 +164,20 @@ def logins(databases: Mapping[str, Database], roles: Mapping[str, Role]) -> Iter
         if role.twin_of:
             role = replace(role, member_of=(role.twin_of,))
         acts_as = role.twin_of or name
-        named = dict.fromkeys([*owned.get(acts_as, ()), *roles.get(acts_as, plain).databases])
+        original = roles.get(acts_as, plain)
+        named = dict.fromkeys([*owned.get(acts_as, ()), *original.databases, *original.access])
         yield Login(name, role, tuple(named) or every_database)
+
+
+def _check_databases_of(name: str, role: Role, databases: Mapping[str, Database]) -> None:
+    for setting, named in (("databases", role.databases), ("access", role.access)):
+        for other in named:
+            why = f"names {other}, which is not listed in `databases`; add it there"
+            require(other in databases, f"roles.{name}.{setting}", why)
+    for other, level in role.access.items():
+        why = f"is read, but {name} owns that database and can always write; give the access to another role"
+        is_owner = (databases[other].owner or other) == name
+        require(level != "read" or not is_owner, f"roles.{name}.access.{other}", why)
 
 
 def _check_twins(databases: Mapping[str, Database], roles: Mapping[str, Role]) -> None:
@@ -180,8 +194,8 @@ def _check_twins(databases: Mapping[str, Database], roles: Mapping[str, Role]) -
         require(not roles.get(other, Role()).twin_of, setting, f"names {other}, which is a twin itself")
         first = twins.setdefault(other, name)
         require(first == name, setting, f"names {other}, which already has the twin {first}; remove one")
-        is_plain = not (role.member_of or role.databases or name in with_privileges)
-        why = f"gives {name} exactly the privileges of {other}; use {other} for `in`, `databases` and `owner`"
+        is_plain = not (role.member_of or role.databases or role.access or name in with_privileges)
+        why = f"gives {name} exactly the privileges of {other}; use {other} for `in`, `databases`, `access` and `owner`"
         require(is_plain, setting, why)
         why = f"is set for a twin; set it for {other}, whose copies always hold the login that is in use"
         require(not role.namespaces, f"roles.{name}.namespaces", why)

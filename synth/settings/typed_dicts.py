@@ -46,6 +46,7 @@ RoleDict = TypedDict("RoleDict", {
     "replication": bool,
     "twin_of": str,
     "namespaces": list[str] | tuple[str, ...],
+    "access": Mapping[str, Literal["read", "write"]],
 }, total=False)
 
 
