@@ -9,6 +9,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from synth import toolchain
+from synth.kustomization import update_kustomization
 from synth.object_size import check_sizes
 from synth.settings import Settings
 from synth.settings.sources import UsageError, to_stderr
@@ -44,6 +45,7 @@ def write(settings: Settings, out: Path, say: Callable[[str], object] = to_stder
             for old in set(out.iterdir()) - {out / path.name for path in generated}:
                 if _is_ours(old):
                     old.unlink()
+            update_kustomization(out, say, is_wanted=settings.kustomization)
         except OSError as error:
             raise UsageError(f"--out {out}: cannot be written ({error.strerror}); give a folder") from None
     return [path.name for path in generated]

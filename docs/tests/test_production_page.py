@@ -21,11 +21,12 @@ def test_the_production_example_renders_with_the_documented_parameters(tmp_path:
     (tmp_path / "irsa.yaml").write_text(IRSA)
     said: list[str] = []
     load(file=[tmp_path / "my.yaml", tmp_path / "irsa.yaml"], sets=["backup.credentials="], say=said.append)
-    settings = load(file=tmp_path / "my.yaml", say=said.append)
+    settings = load(file=tmp_path / "my.yaml", sets=["kustomization=true"], say=said.append)
     assert [line for line in said if "derived" not in line] == []
     write(settings, tmp_path / "dist")
     docs = documents(tmp_path / "dist")
     assert {"PodMonitor", "PrometheusRule"} <= {one["kind"] for one in docs}
+    assert "0007-monitoring.k8s.yaml" in (tmp_path / "dist" / "Kustomization").read_text()
     # Flux's `postBuild` substitutes every ${...}.
     for one in (one for one in docs if "${" in json.dumps(one)):
         assert one["metadata"]["annotations"]["kustomize.toolkit.fluxcd.io/substitute"] == "disabled"

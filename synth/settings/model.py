@@ -129,6 +129,8 @@ class Settings:
     if its volumes are already spread that far.
     """
     move: MoveSetting = field(default_factory=Move)
+    kustomization: Flag = False
+    """If true, synth also writes a `Kustomization` that lists the manifests."""
 
     def __post_init__(self) -> None:
         if self.secret == Settings.secret:

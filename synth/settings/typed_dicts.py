@@ -239,3 +239,4 @@ class SettingsDict(TypedDict, total=False):
     patches: Mapping[str, Mapping[str, Any]]
     min_zones: int
     move: MoveDict
+    kustomization: bool
