@@ -11,16 +11,17 @@ from synth.constructs.deployment import ROLLING_UPDATE
 from synth.constructs.headless_service import add_headless_service
 from synth.constructs.metadata import object_metadata, selector, selector_labels
 from synth.constructs.pod_disruption_budget import add_pod_disruption_budget
+from synth.constructs.pooler_services import HEADLESS_SERVICE, READ_ONLY_SERVICE, READ_WRITE_SERVICE
 from synth.constructs.rbac import add_agent_service_account
 from synth.constructs.scheduling import anti_affinity, zone_spread
 from synth.constructs.values import named_port
 from synth.settings import Settings
 from synth.settings.ports import POOL_PORTS, PORT
 
-__all__ = ["SECRET_KEYS", "add_pgpool"]
+__all__ = ["READ_ONLY_SERVICE", "SECRET_KEYS", "add_pgpool"]
 
-NAME = "pgpool"
-READ_WRITE_SERVICE, READ_ONLY_SERVICE, EXTERNAL_SERVICE = "pgpool-rw", "pgpool-ro", "pgpool-external"
+NAME = HEADLESS_SERVICE
+EXTERNAL_SERVICE = "pgpool-external"
 PEERS_SERVICE = "pgpool-peers"
 SECRET_KEYS = ("monitor-password", "pcp-password", "read-token")
 """The keys of kube-flask's Secret that a pooler pod requires. The demo application's password is optional."""

@@ -6,6 +6,7 @@ from typing import Any
 from urllib.parse import urlencode
 
 from synth.client_options import CONNECT_TIMEOUT_S, JDBC_OPTIONS, LIBPQ_OPTIONS
+from synth.constructs.pooler_services import HEADLESS_SERVICE, READ_ONLY_SERVICE, READ_WRITE_SERVICE
 from synth.settings import Settings
 from synth.settings.databases import Login
 from synth.settings.ports import POOLED_PORT, PORT
@@ -21,7 +22,6 @@ __all__ = [
     "secrets",
 ]
 
-SERVICE, HEADLESS_SERVICE, READ_ONLY_SERVICE = "pgpool-rw", "pgpool", "pgpool-ro"
 VARIABLES = {"uri": "DATABASE_URL", "jdbc-uri": "JDBC_URL", "libpq-uri": "LIBPQ_URL"}
 """The environment variable that repeats each URL key."""
 
@@ -32,7 +32,7 @@ def first_host(settings: Settings) -> str:
     A user's own certificate may lack `pgpool-rw`. The primary's agent moves the Secrets to that name once it has seen
     it in the certificate (ha/databases/client_host.py).
     """
-    return settings.host(HEADLESS_SERVICE if settings.tls.secret else SERVICE)
+    return settings.host(HEADLESS_SERVICE if settings.tls.secret else READ_WRITE_SERVICE)
 
 
 def secret_name(role: str) -> str:
@@ -84,7 +84,7 @@ def databases_json(settings: Settings) -> dict[str, Any]:
         return {"databases": databases, "roles": roles}
     # All roles share one set of templates, because the ConfigMap's size limits the number of roles.
     role_secrets = {
-        "keys": key_templates(settings, settings.host(SERVICE)),
+        "keys": key_templates(settings, settings.host(READ_WRITE_SERVICE)),
         "fallback_host": settings.host(HEADLESS_SERVICE) if settings.tls_secret else "",
     }
     return {"databases": databases, "roles": roles, "role_secrets": role_secrets}
