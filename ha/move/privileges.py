@@ -47,7 +47,7 @@ def used_roles(source: Iterable[Owned]) -> set[str]:
     objects = [one for one in source if not _is_builtin(one)]
     grantees = {grant.grantee for one in objects for grant in one.grants if grant.grantee != one.owner}
     roles = grantees | {one.owner for one in objects if one.kind != "fixed"}
-    return {role for role in roles if role and not role.startswith("kube_flask_move_")}
+    return {role for role in roles if role and not role.startswith(("kube_flask_move_", "kube_flask."))}
 
 
 def restrictions(source: Iterable[Owned], here: Session) -> list[Owned]:

@@ -53,11 +53,12 @@ def test_a_standby_answers(world, ask, request_, primary, why):
     assert reply.succeeded is why.startswith("promoted") is bool(world.actions.done)
 
 
-def test_repmgrd_starts_no_second_election(world, ask):
+@pytest.mark.parametrize(("other", "why"), [(STANDS, "another election is running"), (None, "too few instances")])
+def test_repmgrd_starts_no_futile_election(world, ask, other, why):
     world.observe(ALONE)
     world.hear("postgres-2", Gone())
-    world.others.say["postgres-0"] = STANDS
-    assert "another election is running" in ask(PrimaryLost()).result().why
+    world.others.say["postgres-0"] = other
+    assert why in ask(PrimaryLost()).result().why
 
 
 def test_a_terminating_standby_does_not_take_over(world, ask):
