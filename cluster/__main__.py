@@ -369,7 +369,8 @@ def _with_image_settings(args: argparse.Namespace, settings: Settings) -> Settin
             f"namespace is {platform.namespace}, but `up` installs only into {settings.namespace}, where the other "
             f"commands expect it: add --set namespace={settings.namespace}"
         )
-    names = tuple(platform.image(target) for target in builder.INPUTS) if args.command == "images" else ()
+    targets = [target for target in builder.INPUTS if target != "todo" or platform.todo.enabled]
+    names = tuple(map(platform.image, targets)) if args.command == "images" else ()
     return replace(
         settings,
         major=platform.postgres.version,

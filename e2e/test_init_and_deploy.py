@@ -133,7 +133,7 @@ def test_init_one_edit_and_deploy(
     measured("first_deploy_s", round(time.monotonic() - began))
     assert "deploy: using the settings in my.yaml" in first
     digests = registry.digests(RELEASE)
-    assert digests.keys() >= {"db/postgres", "db/pgpool"}
+    assert digests.keys() == {"db/postgres", "db/pgpool"}
     pulled = {one["message"] for one in kubectl.get("events", f"--namespace={NAMESPACE}")}
     for name in digests:
         assert any(f'Successfully pulled image "{registry.host}/{name}:' in one for one in pulled)

@@ -121,7 +121,8 @@ def _container(settings: Settings) -> k8s.Container:
     options += ["--role-keys", f"{CONFIG_DIR}/{ROLE_KEYS}", "--logins", f"{CONFIG_DIR}/{LOGINS}"]
     return k8s.Container(
         name=NAME,
-        image=settings.image("todo"),
+        # The script needs only Python, which every image has.
+        image=settings.image("todo" if settings.todo.enabled else "pgpool"),
         image_pull_policy=settings.images.pulled,
         command=["python3", f"{CONFIG_DIR}/{SCRIPT.name}", *options, *keys(settings)],
         resources=container_resources(settings.small(cpu="50m", memory="64Mi", memory_limit="128Mi")),

@@ -33,7 +33,7 @@ class Tags:
 
     SHORTHAND: ClassVar[tuple[str, ...]] = ("todo", "postgres", "pgpool")
     todo: Tag = RELEASE
-    """Tag of the demo application's image, which also runs the create-secret Job. `images.tag: X` sets all three tags.
+    """Tag of the demo application's image. `images.tag: X` sets all three tags.
     To pin a digest, write `TAG@sha256:...` for each image separately. Give each build of your own a new tag: with
     `IfNotPresent`, a node does not pull a tag that it already has.
     """
