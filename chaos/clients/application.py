@@ -70,7 +70,8 @@ class Application:
 
     def finish(self) -> None:
         """Start no more operations, and report those that still hang."""
-        self._stop.set()
+        with self._lock:
+            self._stop.set()
         deadline = time.monotonic() + END_S
         while self._pending and time.monotonic() < deadline:
             time.sleep(0.05)
@@ -80,7 +81,10 @@ class Application:
     def _record(self, workload: str, work: Callable[[str], None]) -> bool:
         value, sent = f"{self._run}-{workload}-{next(self._numbers)}", time.monotonic()
         kind = "read" if workload == READ else "operation"
-        self._pending[value] = {"kind": kind, "workload": workload, "intended": sent, "sent": sent}
+        with self._lock:
+            if self._stop.is_set():
+                return False
+            self._pending[value] = {"kind": kind, "workload": workload, "intended": sent, "sent": sent}
         try:
             work(value)
         except Exception as error:  # noqa: BLE001  every failure is a result
@@ -92,9 +96,11 @@ class Application:
 
     def _report(self, value: str, outcome: str, error: str) -> None:
         with self._lock:
-            if begun := self._pending.pop(value, None):
+            if begun := self._pending.get(value):
                 ended = {"value": value, "completed": time.monotonic(), "outcome": outcome, "error": error}
                 print(json.dumps(begun | ended), flush=True)
+                # Only now, because the process exits as soon as nothing is pending.
+                del self._pending[value]
 
 
 def _start(work: Callable[[], object]) -> None:
