@@ -288,7 +288,9 @@ def why_distrust_repmgrd(now: Snapshot) -> str | None:
         return f"this instance follows epoch {now.me.following}: {now.observation.state.value}"
     if is_upgrade_under_way(now.known):
         return "the primary is down for a major upgrade"
-    if now.observation.state is not PrimaryState.DOWN and would_lose(now.quorum, now.me.following, now.voters):
+    if now.observation.state is not PrimaryState.DOWN and would_lose(
+        now.quorum, now.me.following, now.voters
+    ):
         return "too few instances respond, or one of them sees a healthy primary"
     if is_volume_full(now):
         return "the volume of this instance is full"

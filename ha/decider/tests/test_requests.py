@@ -53,7 +53,9 @@ def test_a_standby_answers(world, ask, request_, primary, why):
     assert reply.succeeded is why.startswith("promoted") is bool(world.actions.done)
 
 
-@pytest.mark.parametrize(("other", "why"), [(STANDS, "another election is running"), (None, "too few instances")])
+@pytest.mark.parametrize(
+    ("other", "why"), [(STANDS, "another election is running"), (None, "too few instances")]
+)
 def test_repmgrd_starts_no_futile_election(world, ask, other, why):
     world.observe(ALONE)
     world.hear("postgres-2", Gone())

@@ -15,7 +15,7 @@ from contextlib import closing, contextmanager
 from ha.base.process import CommandFailed, beating
 from ha.base.settings import Member, Settings
 from ha.postgres.cloning.clone import STALLED_S, run_copy
-from ha.postgres.data_directory import Volume
+from ha.postgres.data_directory import Volume, bytes_in, read_control
 from ha.postgres.replication import connect_to
 from ha.postgres.server import conninfo, point_at_config
 from ha.postgres.sessions.platform_sessions import HOME
@@ -45,23 +45,40 @@ def rewind(
     # pg_rewind runs crash recovery in single-user mode, which refuses to start with standby.signal.
     volume.make_primary()
     server = conninfo(settings, source, dbname=HOME)
-    command = ["pg_rewind", "-D", str(volume.pgdata), "--source-server", server]
-    with preserved_wal(volume, fork):
+    command = ["pg_rewind", "-D", str(volume.pgdata), "--source-server", server, "--no-sync"]
+    with preserved_wal(volume, fork, _unread_before(volume, fork)):
         output = run_copy(command, beat=beat, stalled_s=RECOVERY_S).strip()
     log.info(output)
     diverged = DIVERGED.search(output)
     if NOTHING_DONE in output or (diverged and fork is not None and parse_lsn(diverged[1]) > fork):
         raise CommandFailed(command, 0, output)
+    run_copy(["initdb", "--sync-only", "-D", str(volume.pgdata)], beat=beat, stalled_s=RECOVERY_S)
     point_at_config(volume.pgdata, settings.run)
     volume.make_standby()
 
 
+def _unread_before(volume: Volume, fork: int | None) -> int:
+    """Return the segment below which pg_rewind reads no WAL, or 0 if that is unknown or the volume is short of space.
+
+    pg_rewind reads from the last checkpoint before the fork, which is the one in pg_control or a later one.
+    """
+    control, space = read_control(volume.pgdata), volume.disk_space()
+    if fork is None or parse_lsn(control["Latest checkpoint location"]) >= fork:
+        return 0
+    if space is None or space.free < 2 * (bytes_in(volume.pgdata / "pg_wal") + space.bound):
+        return 0
+    return segment_of(parse_lsn(control["Latest checkpoint's REDO location"]))
+
+
 @contextmanager
-def preserved_wal(volume: Volume, fork: int | None) -> Iterator[None]:
+def preserved_wal(volume: Volume, fork: int | None, unread_before: int = 0) -> Iterator[None]:
     """Keep the local WAL segments from before `fork`, the LSN of divergence, across a run of pg_rewind.
 
     pg_rewind deletes segments that the primary lacks (pg_rewind.c). But replay after a rewind begins at the last common
     checkpoint, and the primary may already have removed that WAL.
+
+    pg_rewind also copies all of the primary's segments, at least wal_keep_size. Local ones below `unread_before` are
+    moved out of its way and then replace their copies, which therefore need not be flushed to disk.
     """
     wal, kept = volume.pgdata / "pg_wal", volume.incoming
     volume.clear_incoming()
@@ -69,11 +86,10 @@ def preserved_wal(volume: Volume, fork: int | None) -> Iterator[None]:
     for file in wal.iterdir():
         segment = segment_named(file.name)
         if segment and fork is not None and segment.number < segment_of(fork):
-            os.link(file, kept / file.name)
+            (os.rename if segment.number < unread_before else os.link)(file, kept / file.name)
     try:
         yield
         for file in kept.iterdir():
-            if not (wal / file.name).exists():
-                file.rename(wal / file.name)
+            file.replace(wal / file.name)
     finally:
         volume.clear_incoming()

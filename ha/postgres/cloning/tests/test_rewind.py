@@ -12,6 +12,7 @@ from ha.base.process import CommandFailed
 from ha.pgpool.tests.test_servers import SETTINGS
 from ha.postgres.cloning.rewind import preserved_wal, rewind
 from ha.postgres.data_directory import Volume
+from ha.postgres.limits.disk_space import MB, DiskSpace
 from ha.postgres.wal.wal_names import SEGMENT_BYTES, Segment
 
 
@@ -27,8 +28,13 @@ class Primary:
     def close(self) -> None: ...
 
 
+def control(checkpoint):
+    return {"Latest checkpoint location": checkpoint, "Latest checkpoint's REDO location": "0/2000000"}
+
+
 @pytest.fixture
-def volume(tmp_path: Path) -> Volume:
+def volume(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Volume:
+    monkeypatch.setattr("ha.postgres.cloning.rewind.read_control", lambda _: control("0/2000028"))
     found = Volume(tmp_path)
     (found.pgdata / "pg_wal").mkdir(parents=True)
     return found
@@ -87,3 +93,35 @@ def test_a_rewind_keeps_the_wal_from_before_the_fork(volume: Volume) -> None:
     with pytest.raises(OSError, match="full"), preserved_wal(volume, FORK):
         raise OSError("full")
     assert not volume.incoming.exists()
+
+
+@pytest.mark.parametrize(
+    ("checkpoint", "free_mb", "seen"),
+    [
+        pytest.param("0/2000028", 9000, [2, 3], id="older segments are set aside"),
+        pytest.param("0/3000068", 9000, [1, 2, 3], id="the last common checkpoint is unknown"),
+        pytest.param("0/2000028", 500, [1, 2, 3], id="no space for two copies"),
+    ],
+)
+def test_only_segments_that_pg_rewind_does_not_read_are_set_aside(
+    monkeypatch, volume, checkpoint, free_mb, seen
+):
+    files = {number: volume.pgdata / "pg_wal" / Segment(number, 1).name for number in (1, 2, 3)}
+    present, flushed = [], []
+
+    def run(command, **_):
+        if command[0] == "initdb":
+            flushed.append(files[1].read_text())
+        else:
+            present.extend(number for number, file in files.items() if file.exists())
+            files[1].write_text("copy")
+        return ""
+
+    for file in files.values():
+        file.write_text("local")
+    monkeypatch.setattr("ha.postgres.cloning.rewind.read_control", lambda _: control(checkpoint))
+    monkeypatch.setattr("ha.postgres.cloning.rewind.connect_to", lambda *_, **__: Primary())
+    monkeypatch.setattr("ha.postgres.cloning.rewind.run_copy", run)
+    monkeypatch.setattr(volume, "disk_space", lambda: DiskSpace(free_mb * MB, 10000 * MB))
+    rewind(SETTINGS, volume, SETTINGS.members[0], lambda: None, FORK)
+    assert (present, flushed) == (seen, ["copy" if 1 in seen else "local"])
