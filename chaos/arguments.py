@@ -246,7 +246,7 @@ def _add_bench(parser: argparse.ArgumentParser) -> None:
     )
     add(
         "--patroni-runs",
-        type=_count,
+        type=_checked(int, lambda number: number >= 0, "a whole number, at least 0"),
         default=plan.FEW_RUNS,
         metavar="N",
         help=f"the most runs of each fault on Patroni in the stage recovery (default: {plan.FEW_RUNS})",

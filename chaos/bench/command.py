@@ -54,7 +54,7 @@ def _measure(settings: Settings, ours: KubeFlask, progress: Progress, args: argp
     session = Session(cluster.root / "build" / "bench", setup, command_line(args), progress)
     kubectl, few = Kubectl(cluster.namespaced_kubectl), min(args.runs, FEW_RUNS)
     cases = list(dict.fromkeys(args.faults))
-    if {RECOVERY, DOWNTIME, OVERHEAD} & set(args.stages):
+    if {DOWNTIME, OVERHEAD} & set(args.stages) or (RECOVERY in args.stages and args.patroni_runs):
         with patroni.installed(cluster, ours, image, _sizing(ours, kubectl), progress) as peer:
             if RECOVERY in args.stages:
                 measure_faults(session, RECOVERY, min(args.runs, args.patroni_runs), cases, [ours, peer])
