@@ -29,6 +29,8 @@ from ha.net.http import RequestError, call
 
 __all__ = ["backup", "backups", "describe_archive_end", "forget", "reader"]
 
+ADVICE_S = 10.0
+"""How long `ha unlock` waits for the backup repository, whose pod may be on one of the failed nodes."""
 LIMIT_S = 5.0
 STALLED_S = 5.0
 """How long to wait for stalled WAL archiving before the backups are listed."""
@@ -119,7 +121,7 @@ def describe_archive_end(settings: Settings) -> str | None:
     try:
         tool = reader(settings)
         own = recorded(collect(settings).nodes)
-        candidates = (one for one in tool.stanzas() if one.backups and own in ("", one.lineage))
+        candidates = (one for one in tool.stanzas(ADVICE_S) if one.backups and own in ("", one.lineage))
         stanza = max(candidates, key=lambda one: one.lineage, default=None)
         spans = tool.spans(stanza) if stanza else []
     except (CommandFailed, SettingsError, OSError, ValueError):
