@@ -14,7 +14,7 @@ ENDS = {OURS: datetime(2026, 12, 20, tzinfo=UTC), COPY: datetime(2026, 12, 25, t
 def test_the_end_of_the_archive_is_that_of_this_clusters_lineage(settings, monkeypatch):
     made = (Backup("F", True, 1000),)
     tool = Mock(
-        stanzas=lambda: [Stanza(lineage, made) for lineage in ENDS],
+        stanzas=lambda timeout_s: [Stanza(lineage, made) for lineage in ENDS],
         spans=lambda stanza: [Span(made, (), ENDS[stanza.lineage])],
     )
     nodes = ({"name": "postgres-0", "error": "down"}, {"name": "postgres-1", "memory": {"lineage": OURS}})
