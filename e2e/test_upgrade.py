@@ -17,7 +17,7 @@ from cluster.shell import Shell, StepFailed
 from e2e.conftest import Recorded
 from e2e.support.kubectl import NOT_JOB_PODS, Kubectl, Refused
 from e2e.support.platform import wait_healthy
-from e2e.support.release import COMMIT, FIRST, SECOND, manifests_of, manifests_with
+from e2e.support.release import AS_IN_PRODUCTION, COMMIT, FIRST, SECOND, manifests_of, manifests_with
 from e2e.support.waiting import eventually
 
 ROLLOUT_S = 600
@@ -69,6 +69,12 @@ class Platform:
         self.kubectl(*APPLY, f"--filename={folder}")
         deploy.wait(self.shell, self.settings)
         self.target.__enter__()
+        wait_healthy(self.target)
+
+    def apply(self, folder: Path) -> None:
+        """Apply these manifests, and wait until the platform is healthy. Raises StepFailed, Refused or TargetError."""
+        self.kubectl(*APPLY, f"--filename={folder}")
+        deploy.wait(self.shell, self.settings)
         wait_healthy(self.target)
 
     def upgrade(self, folder: Path) -> None:
@@ -129,7 +135,9 @@ def versions(platform: Platform, request: pytest.FixtureRequest) -> Iterator[Ver
         yield both
     finally:
         try:
-            if not platform.runs(both.today):
+            if platform.runs(both.today):
+                platform.apply(both.today)
+            else:
                 platform.install(both.today)
             platform.delete_obsolete(both.release, both.today)
         except (AssertionError, Refused, StepFailed, TargetError) as error:
@@ -150,9 +158,9 @@ def versions(platform: Platform, request: pytest.FixtureRequest) -> Iterator[Ver
 def test_the_release_is_upgraded(
     platform: Platform, versions: Versions, recorded: Recorded, *, back: bool
 ) -> None:
-    data = platform.data()
+    data, today = platform.data(), manifests_with(platform.settings, *AS_IN_PRODUCTION)
     with recorded(LIGHT_DRAIN) as live:
-        for folder in (versions.today, versions.release, versions.today)[: 3 if back else 1]:
+        for folder in (today, versions.release, today)[: 3 if back else 1]:
             platform.upgrade(folder)
             live.wait_steady()
             assert live.wait_healthy() == []

@@ -20,6 +20,7 @@ from cluster.shell import Shell, StepFailed
 from synth.settings.versions import DEFAULT
 
 __all__ = [
+    "AS_IN_PRODUCTION",
     "COMMIT",
     "FIRST",
     "SECOND",
@@ -40,10 +41,10 @@ SECOND = "23ec6ff5db4f5ce7901897d3b88edffd3aaaebbc"
 FIRST = "21225d96ffd03f8e1a018954c9786cb1db9fc354"
 """The commit of the first release, from which upgrades are still supported."""
 AS_IN_PRODUCTION = ("timing=safe", "postgres.resources.cpu=1")
-"""Settings that replace those of an earlier release's kind preset: the default timing, and the GKE preset's request.
+"""The settings on both sides of an upgrade: the default timing, and the GKE preset's CPU request.
 
 All kind nodes share the machine's cores, so a request is only a weight. With the preset's 200m, the pods that an
-upgrade starts leave the old primary less CPU than its own health checks need, and it stops completing logins.
+upgrade starts leave the primary less CPU than its own health checks need, and it stops completing logins.
 """
 
 
