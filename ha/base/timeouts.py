@@ -140,12 +140,15 @@ If temporary files had filled it, their query would have failed and freed them b
 
 # A terminating pod.
 
+DRAIN_LOAD_S = 30.0
+"""How long a terminating primary serves clients while it waits for low CPU load. The pods that a drain evicts keep two
+slow cores busy for up to 30 s, and a switchover in that time took five times as long."""
 STANDBY_WITHIN_S = 8.0
 """How long a terminating primary retries the switchover while no standby streams. Under full CPU load standbys are
 disconnected after 2 s of silence and return seconds later. Without a switchover, clients wait for a failover."""
 SWITCHOVER_RETRY_S = 0.25
 LEAVE_WITHIN_S = 20.0
-"""How long a terminating primary whose switchover failed stays to vote. The pod's grace period is longer."""
+"""How long a terminating primary stays to vote after its switchover first failed. The grace period is longer."""
 SERVED_WITHIN_S = 2.0
 """How long a terminating former primary waits until the new primary has a synchronous standby.
 

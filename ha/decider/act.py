@@ -27,6 +27,7 @@ from ha.failover.instance import Instance
 from ha.failover.peers import TIMEOUT_S
 from ha.failover.start_decision import Bootstrap, Resume, StartStandby
 from ha.failover.switchover import Resize
+from ha.postgres.limits.cpu_load import CALM_WITHIN_S
 from ha.postgres.limits.disk_space import MB
 from ha.postgres.monitoring.status import brief, epochs_seen
 from ha.quorum.timeline import RejoinMethod
@@ -286,7 +287,10 @@ class Executor:
             resize = Resize(
                 plan.announced or None, above, lambda: instance.scaling_plan(instance.status()) == plan
             )
-        result = instance.switchover.run(action.to, hurry=cause is Cause.DISK_SPACE, resize=resize)
+        calm_s = timeouts.DRAIN_LOAD_S if cause is Cause.TERMINATION else CALM_WITHIN_S
+        result = instance.switchover.run(
+            action.to, hurry=cause is Cause.DISK_SPACE, calm_s=calm_s, resize=resize
+        )
         if not (cause is Cause.TERMINATION and now.last(cause).failures and result.epoch is None):
             log.info("switchover %s: %s", cause.value, result.why)
         # A scaling switchover that has not stopped PostgreSQL has cost nothing, so the next one need not wait.

@@ -55,7 +55,9 @@ def has_finished_switchover(now: Snapshot) -> bool:
     """Return whether a terminating primary's switchover is over, and it has a successor or has waited long enough."""
     if not now.is_terminating or now.operation or (now.is_primary and may_retry_switchover(now)):
         return False
-    return primary_of(now.known) is not None or now.held_s(is_terminating) >= timeouts.LEAVE_WITHIN_S
+    last = now.last(Cause.TERMINATION)
+    waited_s = now.at - last.failing_since if last.failures else now.held_s(is_terminating)
+    return primary_of(now.known) is not None or waited_s >= timeouts.LEAVE_WITHIN_S
 
 
 def may_retry_switchover(now: Snapshot) -> bool:

@@ -29,7 +29,7 @@ from ha.failover.pause_pgbouncer import PgBouncerPause
 from ha.failover.peers import Peers
 from ha.postgres.checkpoint import CHECKPOINTS_S, HURRIED_S, checkpoint_before_shutdown
 from ha.postgres.data_directory import Volume
-from ha.postgres.limits.cpu_load import await_calm
+from ha.postgres.limits.cpu_load import CALM_WITHIN_S, await_calm
 from ha.postgres.limits.disk_space import MB
 from ha.postgres.monitoring.status import Answers, NodeStatus, Replica
 from ha.postgres.server import Server
@@ -151,28 +151,33 @@ class Switchover:
         self.pools = PgBouncerPause(settings, server, lambda: actions.primary)
 
     def run(
-        self, wanted: str | None = None, *, hurry: bool = False, resize: Resize | None = None
+        self,
+        wanted: str | None = None,
+        *,
+        hurry: bool = False,
+        calm_s: float = CALM_WITHIN_S,
+        resize: Resize | None = None,
     ) -> ElectionResult:
         """Switch over to `wanted`, or to the best standby. The main loop later restarts this instance as a standby.
 
-        hurry: do not wait for low CPU load, a long checkpoint or long transactions. Raises CommandFailed if the stopped
-        instance's control file cannot be read.
+        hurry: do not wait for low CPU load, a long checkpoint or long transactions. calm_s: the longest wait for low
+        CPU load. Raises CommandFailed if the stopped instance's control file cannot be read.
         """
         if wanted is not None and wanted not in {peer.name for peer in self._voter.peers}:
             names = ", ".join(peer.name for peer in self._voter.peers)
             return ElectionResult(None, f"{wanted!r} is not a voting standby; choose one of {names}")
         if why := self._why_not(wanted):
             return ElectionResult(None, why)
-        self.prepare(hurry=hurry)
+        self.prepare(hurry=hurry, calm_s=calm_s)
         # The checkpoint may have taken minutes, in which a standby failed.
         if why := self._why_not(wanted):
             return ElectionResult(None, why)
         return self._transfer(wanted, resize, hurry=hurry)
 
-    def prepare(self, *, hurry: bool = False) -> None:
+    def prepare(self, *, hurry: bool = False, calm_s: float = CALM_WITHIN_S) -> None:
         """Prepare a short shutdown while clients are served."""
         if not hurry:
-            self._await_calm()
+            self._await_calm(calm_s)
         self._release_reserve()
         self._prepare_shutdown(HURRIED_S if hurry else CHECKPOINTS_S)
 
@@ -227,10 +232,10 @@ class Switchover:
         if space and space.is_full and (freed := reserve.spend() or reserve.spend(last=True)):
             log.warning("the volume is full: released %d MB of the disk reserve", freed // MB)
 
-    def _await_calm(self) -> None:
+    def _await_calm(self, within_s: float) -> None:
         """Wait for low CPU load. If the load cannot be read, the switchover continues."""
         try:
-            shares = await_calm()
+            shares = await_calm(within_s=within_s)
         except (OSError, ValueError) as error:
             log.warning("could not read the CPU load before the switchover: %s", error)
         else:

@@ -13,6 +13,7 @@ import psycopg2.extensions
 
 from ha.base.process import Child, CommandFailed, run
 from ha.base.settings import Member, Settings
+from ha.postgres.limits.cpu_priority import BELOW_AGENT, BELOW_SERVER
 from ha.postgres.monitoring.status import NodeStatus
 from ha.postgres.server import Server, conninfo
 
@@ -38,6 +39,8 @@ If the promotion completes even later, the instance's data is replaced with a ne
 POLL_S = 0.02
 RESTART_EVERY_S = 3.0
 """The minimum interval between starts of repmgrd, which exits while its upstream is unreachable."""
+REPMGRD_NICE = BELOW_AGENT + BELOW_SERVER
+"""repmgrd notices each failover and then starts `ha validate`, which must not take CPU time from the promotion."""
 USER = " user=([^ ]+)"
 
 
@@ -175,7 +178,7 @@ class Repmgrd(Child):
         if code is not None:
             log.warning("repmgrd exited with code %s", code)
         config = str(self._settings.run / "repmgr.conf")
-        self._spawn(["repmgrd", "-f", config, "--daemonize=false", "--no-pid-file"])
+        self._spawn(["repmgrd", "-f", config, "--daemonize=false", "--no-pid-file"], below=REPMGRD_NICE)
         self._started = time.monotonic()
 
     def stop(self) -> None:

@@ -96,6 +96,7 @@ FALLBACK_LOGIN_S = 10.0
 
 The primary's agent repairs that login's role and database, so the login may work again by then.
 """
+SHUTTING_DOWN = "the database system is shutting down"
 _RENDERING = threading.Lock()
 
 
@@ -214,6 +215,8 @@ class Server(Child):
         self.refusal = ""
         """The error message of the last status query; empty if it succeeded."""
         self._system_id: str | None = None
+        self._stopping: set[int] = set()
+        """The postmaster that is in a fast shutdown. It forks to refuse each login, which slows that shutdown."""
         self.exited: Callable[[], None] = lambda: None
         """Called as soon as the postmaster has exited, whatever the reason."""
 
@@ -222,7 +225,7 @@ class Server(Child):
         self._await_orphans()
         self._volume.clear_stale_pid()
         put(self._settings.run / STOPPING, "")
-        self.refusal, self._system_id = "", self._volume.system_id()
+        self.refusal, self._system_id, self._stopping = "", self._volume.system_id(), set()
         clear_stale_socket(self._settings.run, self._settings.port)
         self._volume.pgdata.chmod(0o700)
         command = ["postgres", "-D", str(self._volume.pgdata)]
@@ -241,6 +244,7 @@ class Server(Child):
             for pid in orphans():
                 send(pid, signal.SIGKILL)
         else:
+            self._stopping = self.pids
             self._child.send_signal(signal.SIGINT)
             self._hurry_walsenders()
             self._end(signal.SIGINT, FAST_STOP_S)
@@ -312,6 +316,8 @@ class Server(Child):
 
         dbname: if empty, the database repmgr is used, or a fallback if that is unavailable.
         """
+        if self._stopping & self.pids:
+            raise psycopg2.OperationalError(SHUTTING_DOWN)
         more = {
             "connect_timeout": LOGIN_S,
             "options": options(synchronous_commit="local", statement_timeout="10s"),
@@ -378,6 +384,8 @@ class Server(Child):
 
     def ask(self, talk: SqlSession, sql: str, within_s: float) -> tuple[Any, ...]:
         """Run a query as a superuser in that session, and return its first row. Raises QueryFailed."""
+        if self._stopping & self.pids:
+            raise QueryFailed(SHUTTING_DOWN, answered=True, ended=True)
         return self._log_in(lambda address: talk.ask(sql, within_s=within_s, **address))
 
     def status(self, talk: SqlSession) -> NodeStatus:

@@ -81,8 +81,8 @@ class Postgres:
     """PostgreSQL's `shared_buffers`. If not set, it is raised to a quarter of `resources.memory`."""
     resources: Resources = Resources(cpu="500m", memory="1Gi", memory_limit="3Gi")
     termination_grace_s: Annotated[int, IntRange(60, 3600, "seconds")] = 90
-    """The pods' termination grace period. It must cover a switchover (checkpoint, fast shutdown and election:
-    10 to 15 s) and then a shutdown checkpoint on a slow disk.
+    """The pods' termination grace period. It must cover a switchover (10 to 15 s, or 45 s on a busy node)
+    and then a shutdown checkpoint on a slow disk.
     """
     parameters: dict[str, ParameterValue] = field(default_factory=dict)
     """PostgreSQL parameters, such as `work_mem: 16MB`. A change takes effect within seconds; a parameter that needs

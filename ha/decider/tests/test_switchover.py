@@ -33,7 +33,8 @@ class Switchovers:
             "postgres-2": replace(roomy, name="postgres-2", free_bytes=9000 * MB),
         }
 
-    def _run(self, to, *, hurry, resize):
+    def _run(self, to, *, hurry, calm_s, resize):
+        self.calm_s = calm_s
         self.runs.append((self.world.now - self.began, to, hurry))
         return self.outcome
 
@@ -62,6 +63,7 @@ def test_a_primary_that_is_low_on_space_switches_over_to_a_streaming_standby(swi
     assert switchovers.ticks(5) == []
     switchovers.ticks(pause_s + 1, free_mb=100)
     assert switchovers.runs == [(5, "postgres-0", True), (5 + pause_s, "postgres-0", True)]
+    assert switchovers.calm_s < timeouts.DRAIN_LOAD_S
 
 
 def test_only_a_volume_that_stays_full_overrides_a_recent_switchover(switchovers):
@@ -90,6 +92,9 @@ def test_a_terminating_primary_also_retries_after_a_long_checkpoint(world, switc
         world.tick()
     assert (world.decider.state, world.decider.is_finished) == (State.SWITCHING_OVER, False)
     assert len(switchovers.ticks(1)) == 2
+    assert switchovers.calm_s == timeouts.DRAIN_LOAD_S
+    switchovers.ticks(timeouts.LEAVE_WITHIN_S - 2)
+    assert not world.decider.is_finished
 
 
 @pytest.mark.parametrize(("confirming", "stays_s"), [(1, 0), (0, timeouts.SERVED_WITHIN_S)])

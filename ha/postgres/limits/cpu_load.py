@@ -7,10 +7,10 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
-__all__ = ["Cores", "await_calm", "busy_share", "cores", "is_calm"]
+__all__ = ["CALM_WITHIN_S", "Cores", "await_calm", "busy_share", "cores", "is_calm"]
 
 CALM_WITHIN_S = 12.0
-"""The longest wait for low load. Evicted pods keep two slow cores busy for 6 to 10 s, which slows a switchover."""
+"""The longest wait for low load, unless the caller sets another."""
 SAMPLE_EVERY_S = 0.3
 """The sampling interval. On 2 cores it spans 60 kernel ticks of 10 ms, so one tick is an error of less than 2 %."""
 CALM_BELOW = 0.8

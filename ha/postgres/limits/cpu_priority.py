@@ -18,7 +18,15 @@ from ha.base.process import all_pids, process
 from ha.base.twin_logins import twin
 from ha.postgres.sessions.platform_sessions import AGENT
 
-__all__ = ["BELOW_AGENT", "TITLE", "ClientPriorities", "is_for_clients", "is_idle", "title_of"]
+__all__ = [
+    "BELOW_AGENT",
+    "BELOW_SERVER",
+    "TITLE",
+    "ClientPriorities",
+    "is_for_clients",
+    "is_idle",
+    "title_of",
+]
 
 BELOW_AGENT = 5
 """PostgreSQL's nice value relative to the agent's. At +5 a process gets a third of the CPU time of one at 0."""

@@ -282,3 +282,22 @@ def test_the_short_walsender_timeout_applies_only_during_a_fast_stop(settings: S
     assert f"wal_sender_timeout = '60s'\ninclude_if_exists = '{settings.run}/stopping.conf'\n" in text
     postgres.Server(settings, Volume(settings.volume), lambda: None)._hurry_walsenders()
     assert (settings.run / "stopping.conf").read_text() == "wal_sender_timeout = '3s'\n"
+
+
+def test_the_agent_does_not_log_in_during_a_fast_stop(settings: Settings) -> None:
+    asked, errors = [], []
+    talk = SimpleNamespace(ask=lambda sql, **_: asked.append(sql))
+
+    def while_stopping() -> None:
+        for log_in in (lambda: server.ask(talk, "SELECT 2", 1), server.connect):
+            with pytest.raises((QueryFailed, psycopg2.OperationalError)) as refused:
+                log_in()
+            errors.append(str(refused.value))
+
+    server = postgres.Server(settings, Volume(settings.volume), lambda: None)
+    server._spawn(["sleep", "60"])
+    server._hurry_walsenders = while_stopping
+    server.ask(talk, "SELECT 1", 1)
+    server.stop()
+    server.ask(talk, "SELECT 3", 1)
+    assert (asked, errors) == (["SELECT 1", "SELECT 3"], ["the database system is shutting down"] * 2)
