@@ -153,7 +153,7 @@ class Ledger(Workload):
         self.name, self.rate, self.timeout_s, self._is_pooled = name, rate, timeout_s, sessions != 0
         number = math.ceil(rate * timeout_s) + SPARE_SESSIONS if sessions is None else sessions
         self._servers = Servers(endpoints, login)
-        self._sessions = SessionPool(name, number, self._servers, timeout_s)
+        self._sessions = SessionPool(name, number, self._servers, timeout_s, rate)
         self._taken: dict[str, Session] = {}
         self.writes = WriteTracker()
 

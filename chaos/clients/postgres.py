@@ -19,7 +19,7 @@ from chaos.clients.generator import wait_for_fd
 
 NAME = "kube-flask-chaos"
 RECONNECT_DELAY_S = 0.2
-"""Delay between connection attempts. Sessions open one at a time, so that a recovering server is not flooded."""
+"""The shortest delay after a failed connection. Sessions open one at a time, not to flood a recovering server."""
 CLOSED = "server closed the connection unexpectedly"
 """libpq's error for a connection that was accepted and then closed without a response."""
 
@@ -148,10 +148,15 @@ class Session:
 
 
 class SessionPool:
-    """A pool that keeps `number` connections open. Use it only from the generator's thread."""
+    """A pool that keeps `number` connections open. Use it only from the generator's thread.
 
-    def __init__(self, name: str, number: int, servers: Servers, timeout_s: float) -> None:
+    It retries no more often than its workload's `rate`: each attempt costs a TLS login on up to three instances, so
+    the retries of a light workload would otherwise prolong the outage that it measures.
+    """
+
+    def __init__(self, name: str, number: int, servers: Servers, timeout_s: float, rate: float) -> None:
         self._number, self._servers, self._timeout_s = number, servers, timeout_s
+        self._retry_s = max(RECONNECT_DELAY_S, 1 / rate)
         self._name, self._created = name, 0
         self._idle: deque[Session] = deque()
         self._in_use = 0
@@ -186,7 +191,7 @@ class SessionPool:
                 try:
                     conn = await self._servers.connect(time.monotonic() + self._timeout_s)
                 except (psycopg2.Error, TimeoutError):
-                    await asyncio.sleep(RECONNECT_DELAY_S)
+                    await asyncio.sleep(self._retry_s)
                 else:
                     self._idle.append(self._new_session(conn))
         finally:
