@@ -46,8 +46,13 @@ def rewind(
     volume.make_primary()
     server = conninfo(settings, source, dbname=HOME)
     command = ["pg_rewind", "-D", str(volume.pgdata), "--source-server", server, "--no-sync"]
-    with preserved_wal(volume, fork, _unread_before(volume, fork)):
-        output = run_copy(command, beat=beat, stalled_s=RECOVERY_S).strip()
+    with preserved_wal(volume, fork, _unread_before(volume, fork)) as discard_copies:
+
+        def meanwhile() -> None:
+            beat()
+            discard_copies()
+
+        output = run_copy(command, beat=meanwhile, stalled_s=RECOVERY_S).strip()
     log.info(output)
     diverged = DIVERGED.search(output)
     if NOTHING_DONE in output or (diverged and fork is not None and parse_lsn(diverged[1]) > fork):
@@ -71,14 +76,15 @@ def _unread_before(volume: Volume, fork: int | None) -> int:
 
 
 @contextmanager
-def preserved_wal(volume: Volume, fork: int | None, unread_before: int = 0) -> Iterator[None]:
+def preserved_wal(volume: Volume, fork: int | None, unread_before: int = 0) -> Iterator[Callable[[], None]]:
     """Keep the local WAL segments from before `fork`, the LSN of divergence, across a run of pg_rewind.
 
     pg_rewind deletes segments that the primary lacks (pg_rewind.c). But replay after a rewind begins at the last common
     checkpoint, and the primary may already have removed that WAL.
 
     pg_rewind also copies all of the primary's segments, at least wal_keep_size. Local ones below `unread_before` are
-    moved out of its way and then replace their copies, which therefore need not be flushed to disk.
+    moved out of its way and put back afterwards. The yielded function deletes their copies. Call it often, because
+    flushing them would delay the commits of whatever shares the disk.
     """
     wal, kept = volume.pgdata / "pg_wal", volume.incoming
     volume.clear_incoming()
@@ -87,8 +93,16 @@ def preserved_wal(volume: Volume, fork: int | None, unread_before: int = 0) -> I
         segment = segment_named(file.name)
         if segment and fork is not None and segment.number < segment_of(fork):
             (os.rename if segment.number < unread_before else os.link)(file, kept / file.name)
+
+    def discard_copies() -> None:
+        for file in wal.iterdir():
+            if (segment := segment_named(file.name)) and segment.number < unread_before:
+                file.unlink(missing_ok=True)
+
     try:
-        yield
+        yield discard_copies
+        # pg_rewind may have created a deleted file again, with only the rest of its content.
+        discard_copies()
         for file in kept.iterdir():
             file.replace(wal / file.name)
     finally:

@@ -125,3 +125,15 @@ def test_only_segments_that_pg_rewind_does_not_read_are_set_aside(
     monkeypatch.setattr(volume, "disk_space", lambda: DiskSpace(free_mb * MB, 10000 * MB))
     rewind(SETTINGS, volume, SETTINGS.members[0], lambda: None, FORK)
     assert (present, flushed) == (seen, ["copy" if 1 in seen else "local"])
+
+
+def test_copies_of_old_segments_are_deleted_while_pg_rewind_runs(volume):
+    local, foreign, needed = (volume.pgdata / "pg_wal" / Segment(*one).name for one in ((1, 1), (1, 2), (2, 1)))
+    local.write_text("local")
+    with preserved_wal(volume, FORK, unread_before=2) as discard_copies:
+        for file in (local, foreign, needed):
+            file.write_text("copy")
+        discard_copies()
+        assert [file.exists() for file in (local, foreign, needed)] == [False, False, True]
+        foreign.write_text("the rest")
+    assert (local.read_text(), foreign.exists(), needed.read_text()) == ("local", False, "copy")
