@@ -25,7 +25,7 @@ __all__ = [
 ]
 
 MIN_CLUSTER_SIZE = 3
-"""The smallest cluster size: ordinals below it always vote."""
+"""The smallest size to which a cluster can shrink: an ordinal below it that has once voted always votes."""
 
 
 def sizes_of(record: Memory) -> Sizes:

@@ -24,7 +24,7 @@ from ha.quorum.record import (
     sizes_from_json,
     sizes_to_json,
 )
-from ha.quorum.sizes import lacks, newest, sizes_that_count
+from ha.quorum.sizes import MIN_CLUSTER_SIZE, lacks, newest, sizes_that_count
 from ha.quorum.timeline import position
 
 __all__ = [
@@ -189,7 +189,7 @@ def consider(quorum: Quorum, record: Memory, facts: Facts, request: Request) -> 
         return Refused(f"this instance has promised epoch {record.promise}", record.highest)
     if not granted and (why := _why_no_election(quorum, facts, request)):
         return Refused(why, record.highest, taken=facts.primary or facts.voted_for is not None)
-    sizes = _sizes_to_record(record, facts.lsn, request)
+    sizes = _sizes_to_record(quorum, record, facts.lsn, request)
     if not isinstance(sizes, tuple):
         return sizes
     base = record if granted else record.without_candidacy()
@@ -198,7 +198,7 @@ def consider(quorum: Quorum, record: Memory, facts: Facts, request: Request) -> 
     return Bound(updated, (*stop, Act.DETACH))
 
 
-def _sizes_to_record(record: Record, lsn: int, request: Request) -> Sizes | Refused | Silent:
+def _sizes_to_record(quorum: Quorum, record: Record, lsn: int, request: Request) -> Sizes | Refused | Silent:
     """Return the cluster sizes to store with this vote (rule 18), or the answer if they rule the vote out."""
     if not request.sizes:
         if len(record.sizes) > 1:
@@ -206,7 +206,9 @@ def _sizes_to_record(record: Record, lsn: int, request: Request) -> Sizes | Refu
         return tuple((members, request.epoch) for members, _ in record.sizes)
     # Refuse a candidate that a scale-down has removed. A vote for it would make elections need a quorum of the old,
     # larger cluster again, although the removed pods may be terminating.
-    if request.epoch.owner(STRIDE) >= max(sizes_that_count(record, lsn), default=STRIDE):
+    # Ordinals 1 and 2 may have missed the growth from one instance, and never remove each other.
+    members = max(sizes_that_count(record, lsn), default=STRIDE)
+    if request.epoch.owner(STRIDE) >= max(members, MIN_CLUSTER_SIZE if quorum.ordinal else 0):
         return Refused("the candidate is not a voting instance at any current cluster size", record.highest)
     if lacks(request.sizes, record.sizes):
         return Refused(

@@ -12,7 +12,7 @@ from ha.quorum.model.system import System
 from ha.quorum.next_action import Follow, Reclone, Release, StartElection, StepDown, rank, why_not_follow
 from ha.quorum.record import NEVER, Epoch, Lost, Position, Record
 from ha.quorum.recovery import Unlock, may_unlock
-from ha.quorum.sizes import MIN_CLUSTER_SIZE, largest, merged, sizes_of
+from ha.quorum.sizes import largest, merged, sizes_of, sizes_that_count
 from ha.quorum.timeline import position
 from ha.quorum.vote import Answer, Bound, Facts, Granted, Peer, Refused, Request, answer
 
@@ -35,6 +35,11 @@ def stuck(system: System, state: State) -> Iterator[tuple[str, str | None]]:
     unlock` must be able to promote a survivor. An instance that only refuses logins is not mute, because its agent
     reads the position from the files.
     """
+    if _depends_on_first(state):
+        if state.instances[0].whole and len(_unfinished(state)) <= 1:
+            yield "all return", recovers(system, state)
+            yield "all restart", recovers(system, state, restarted=True)
+        return
     unfinished = _unfinished(state)
     lost = any(isinstance(state.instances[i].record, Lost) for i in unfinished)
     if len(unfinished) <= 1 or not lost:
@@ -52,6 +57,9 @@ def stuck(system: System, state: State) -> Iterator[tuple[str, str | None]]:
     if not unfinished and not lost:
         for i in range(len(state.instances)):
             yield f"instance {i} is mute", recovers(system, state, mute={i}, restarted=True)
+            if any(n.members == 1 for n in state.instances):
+                # `ha unlock` refuses an instance that does not know yet that it votes.
+                continue
             gone = (i + 1) % len(state.instances)
             why = recovers(system, state, dead={gone}, mute={i}, restarted=True)
             yield f"instance {i} is mute, and {gone} is gone", why
@@ -64,6 +72,13 @@ def dead_end(system: System, state: State) -> str | None:
         if unfinished.issubset(dead) and recovers(system, state, dead=dead):
             return f"without the instances {list(dead)} the others get no primary"
     return None
+
+
+def _depends_on_first(state: State) -> bool:
+    """Return whether ordinal 0 is or was the only voting instance, and no other has WAL of the grown cluster yet."""
+    others = [n for n in state.instances[1:] if n.whole and isinstance(n.record, Record)]
+    was_single = any(members == 1 for n in state.instances for members, _ in sizes_of(n.record))
+    return was_single and all(1 in sizes_that_count(n.record, len(n.log)) for n in others)
 
 
 def _unfinished(state: State) -> set[int]:
@@ -185,7 +200,7 @@ class Healed:
         instance, steps = self.instances[i], self.system.steps[i]
         if instance.asks != NO_EPOCH:
             return self._campaign(i)
-        if i >= MIN_CLUSTER_SIZE and self._join(i):
+        if i >= self.system.config.permanent and self._join(i):
             return None
         peers, quorum = self._peers(i), steps.quorum(instance)
         # Model the random back-off of rule 15, which lets other instances run between a failing candidate's attempts.

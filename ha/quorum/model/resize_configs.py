@@ -1,4 +1,4 @@
-"""The configurations that change the cluster size between three and five.
+"""The configurations that change the cluster size from one to three, and between three and five.
 
 Five instances have many states, so most explorations start after a scripted prefix.
 """
@@ -45,6 +45,10 @@ def _three(
 ) -> Config:
     name, outside = f"resize from 3: {name}", (volume, volume)
     return Config(name, 3, 1, budget, candidates, prefix=prefix, outside=outside, gone=((3, 4),))
+
+
+def _one(name: str, budget: Budget, volume: Volume = Volume.STREAMING) -> Config:
+    return Config(f"resize from 1: {name}", 1, 0, budget, (0, 1, 2), outside=(volume, volume))
 
 
 TO_THREE = _elected("change to 3", 1, 0, 2)
@@ -107,6 +111,7 @@ LEFT_OVER = replace(
     _five("3 and 4 return with their volumes", Budget(2, changes=1), (1, 3), TO_THREE + _followed(1, 0, 2)),
     gone=((1, 3, 4),),
 )
+SINGLE = _one("a write, two elections", Budget(2, 1, changes=1))
 AND_BACK = _three("and back", Budget(2, changes=2), (1, 2), TO_FIVE + _followed(1, 0, 2, 3, 4))
 
 
@@ -118,6 +123,7 @@ WEAK = _weakened(
     {
         "only the new size needs a quorum": SHRINK,
         "only the old size needs a quorum": GROWN,
+        "the others elect without the single instance": SINGLE,
         "the old size stops counting with the election": UNRECEIVED,
         "the old size stops counting when the new primary is followed": UNRECEIVED,
         "a voter accepts a candidate that lacks a size": GROWN_UNSEEN,
@@ -148,12 +154,18 @@ WEAK_LIVENESS = _weakened(
 UNIT: tuple[Config, ...] = (
     _five("a crash", Budget(1, 0, 1, changes=1), (1,)),
     _three("a crash", Budget(1, 0, 1, changes=1), (1,)),
+    SINGLE,
     AND_BACK,
     LEFT_OVER,
     FOREIGN,
 )
 
 DEEP: tuple[Config, ...] = (
+    _one("two elections, two writes, a crash", Budget(2, 2, 1, changes=1)),
+    _one("three elections, a write", Budget(3, 1, changes=1)),
+    _one("two elections, a write, a lost volume", Budget(2, 1, 0, 1, 1)),
+    _one("empty volumes, a write, a crash", Budget(2, 1, 1, changes=1), volume=Volume.EMPTY),
+    replace(_one("a winner dies before its row", Budget(2, 1, 1, changes=1)), split=True),
     _five("a write, a crash", Budget(1, 1, 1, changes=1), (1,)),
     _three("a write, a crash", Budget(1, 1, 1, changes=1), (1,)),
     _five("a write, a lost volume", Budget(1, 1, 0, 1, 1), (1,)),

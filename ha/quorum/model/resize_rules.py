@@ -101,6 +101,7 @@ def _knows_five(peer: Peer) -> Peer:
 
 WEAKENED: Mapping[str, Rules] = {
     "only the new size needs a quorum": _elected_under(lambda record: [newest(record)]),
+    "the others elect without the single instance": _elected_under(lambda record: [newest(record)]),
     "only the old size needs a quorum": _elected_under(
         lambda record: [min(record.sizes, key=lambda s: s[1])[0]]
     ),

@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 
 from ha.quorum.model.rules import REAL, Rules
 from ha.quorum.record import GENESIS, NEVER, Epoch, Lost, Memory, Position, Record, Term
-from ha.quorum.sizes import newest
+from ha.quorum.sizes import MIN_CLUSTER_SIZE, newest
 
 __all__ = [
     "BLANK",
@@ -215,6 +215,11 @@ class Config:
     def volumes(self) -> tuple[Volume, ...]:
         """The initial volume of each instance."""
         return (Volume.STREAMING,) * self.members + self.outside
+
+    @property
+    def permanent(self) -> int:
+        """The number of instances that vote from the start and are never removed."""
+        return min(self.members, MIN_CLUSTER_SIZE)
 
     @property
     def resizable(self) -> bool:

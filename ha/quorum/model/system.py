@@ -135,8 +135,10 @@ class Tracker:
             quorum = self._config.rules.standby_names(steps.quorum(primary))
             epoch, k, members = primary.leads, quorum.sync_standbys, instances[: quorum.members]
             confirmed = sorted((lsn for n in members for e, lsn in n.flushed if e == epoch), reverse=True)
+            if not k:
+                acked[epoch] = len(primary.log)
             # Count only writes by this primary's clients: not its end-of-recovery record, nor WAL of an older epoch.
-            if len(confirmed) >= k and histories[epoch][confirmed[k - 1] - 1] == epoch:
+            elif len(confirmed) >= k and histories[epoch][confirmed[k - 1] - 1] == epoch:
                 acked[epoch] = max(acked.get(epoch, 0), confirmed[k - 1])
         return acked
 
@@ -179,7 +181,7 @@ def _symmetric_groups(config: Config) -> list[list[int]]:
     groups: dict[bool, list[int]] = {}
     for i, volume in enumerate(config.volumes):
         if i not in (0, *config.candidates) and volume is not Volume.FOREIGN:
-            groups.setdefault(config.resizable and i >= MIN_CLUSTER_SIZE, []).append(i)
+            groups.setdefault(config.resizable and i >= config.permanent, []).append(i)
     return [group for group in groups.values() if len(group) > 1]
 
 
@@ -260,7 +262,7 @@ class System:
     def _voter(self, state: State, i: int, instance: Instance, asked: dict[int, int]) -> Iterator[Step]:
         for epoch, owner in asked.items():
             candidate = state.instances[owner]
-            if owner != i and (i < MIN_CLUSTER_SIZE or i < self.asked(candidate)):
+            if owner != i and (i < self.config.permanent or i < self.asked(candidate)):
                 after = self.steps[i].grant(instance, epoch, sizes_of(candidate.record))
                 yield from self._maybe("grant", state, i, after, epoch)
 
@@ -322,9 +324,11 @@ class System:
 
     def _wanted(self, state: State, i: int) -> tuple[int, ...]:
         """Return the cluster sizes that a primary may have requested of this instance at any time (rule 21)."""
-        if not state.shared.budget.changes or i >= MIN_CLUSTER_SIZE:
+        if not state.shared.budget.changes or i >= self.config.permanent:
             return ()
         joined = not any(n.foreign or n.record == BLANK for n in state.instances)
+        if self.config.members == 1:
+            return (3,) if joined else ()
         return (3, 5) if joined or self.rules.hasty else (3,)
 
     def _learned_sizes(self, state: State, candidate: Instance) -> list[Sizes]:
@@ -353,7 +357,7 @@ class System:
 
         Ordinals 3 and 4 may have been removed, unless they are candidates or listed in `running`.
         """
-        for gone in ((), (3,), (4,), (3, 4)) if self._resizable else ((),):
+        for gone in ((), (3,), (4,), (3, 4)) if self._resizable and self.config.members > 1 else ((),):
             if all(j not in running and state.instances[j].asks == NO_EPOCH for j in gone):
                 yield tuple((j, n) for j, n in enumerate(state.instances) if j not in gone)
 
@@ -365,7 +369,7 @@ class System:
         That rule makes a non-voting instance wait until the primary has enough synchronous standbys. The model assumes
         that `i` sees no other primary, and that any past acknowledgement in this epoch shows enough standbys.
         """
-        if not self._resizable or max(i, owner) < MIN_CLUSTER_SIZE:
+        if not self._resizable or max(i, owner) < self.config.permanent:
             return True
         steps, leader = self.steps[i], state.instances[owner]
         k = self.steps[owner].quorum(leader).sync_standbys
