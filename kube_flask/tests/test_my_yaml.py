@@ -11,6 +11,7 @@ import pytest
 import cluster.__main__ as cluster_command
 import synth.__main__ as synth_command
 from kube_flask.__main__ import main
+from synth.constructs.chart_settings import settings_for_chart
 from synth.settings import RELEASE, published_images
 from synth.settings.load import load
 from synth.toolchain import prepare
@@ -206,3 +207,11 @@ def test_a_release_uses_its_images_unless_the_settings_need_others(written, caps
     image = written[0].image("postgres")
     assert ("pub.example" in image, "@sha256" in image) == (is_published, is_published)
     assert "pull_secret has no effect" not in capsys.readouterr().err
+
+
+@pytest.mark.usefixtures("release")
+def test_the_library_uses_a_releases_images_too():
+    main(["init"])
+    sources = MY, {"todo": {"enabled": False}}, {"images": {"registry": "corp.example"}}
+    registries = [settings_for_chart(source, None).images.registry for source in sources]
+    assert registries == ["pub.example/kf", "pub.example/kf", "corp.example"]

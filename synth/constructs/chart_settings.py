@@ -9,7 +9,8 @@ from typing import TypeAlias
 
 from synth.settings import Settings
 from synth.settings.files import read
-from synth.settings.load import UsageError, from_mapping, load
+from synth.settings.load import UsageError
+from synth.settings.published_images import from_mapping_with_published_images, load_with_published_images
 from synth.settings.typed_dicts import SettingsDict
 
 __all__ = ["SettingsSource", "settings_for_chart"]
@@ -28,14 +29,14 @@ def settings_for_chart(source: SettingsSource, namespace: str | None) -> Setting
         return source
     if isinstance(source, Mapping):
         _refuse_conflict("settings", source.get("namespace", namespace), namespace)
-        return from_mapping({**source, "namespace": namespace} if namespace else source)
+        return from_mapping_with_published_images({**source, "namespace": namespace} if namespace else source)
     if not isinstance(source, str | os.PathLike):
         raise UsageError(
             f"settings: is a {type(source).__name__}; pass a mapping or the path of a settings file"
         )
     file = Path(source)
     _refuse_conflict(str(file), read(file).get("namespace", namespace), namespace)
-    return load(file=file, sets=[f"namespace={namespace}"] if namespace else [])
+    return load_with_published_images(None, [file], [f"namespace={namespace}"] if namespace else [])
 
 
 def _refuse_conflict(source: str, configured: object, of_chart: str | None) -> None:

@@ -3,14 +3,21 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
+from typing import Any
 
 from synth.settings import Images, Settings, Tags, versions
-from synth.settings.load import load
+from synth.settings.load import from_mapping, load
 from synth.settings.sources import to_stderr
 
-__all__ = ["FILE", "is_published", "load_with_published_images", "published"]
+__all__ = [
+    "FILE",
+    "from_mapping_with_published_images",
+    "is_published",
+    "load_with_published_images",
+    "published",
+]
 
 FILE = Path(__file__).with_name("published_images.json")
 """The `images.*` settings of the release by dotted name. Only the release workflow's wheel has this file."""
@@ -33,10 +40,18 @@ def load_with_published_images(
     say: Callable[[str], object] = to_stderr,
 ) -> Settings:
     """Load the settings like `load`, with the published images if they fit. Raises UsageError."""
+    images = _fitting(lambda: load(preset, files, sets, lambda line: None))
+    return load(preset, files, [*sets, *(f"{name}={value}" for name, value in images.items())], say)
+
+
+def from_mapping_with_published_images(values: Mapping[str, Any]) -> Settings:
+    """Build the settings like `from_mapping`, with the published images if they fit. Raises UsageError."""
+    return from_mapping({**values, **_fitting(lambda: from_mapping(values, lambda line: None))})
+
+
+def _fitting(settings: Callable[[], Settings]) -> dict[str, str]:
     images = published()
-    if images and _accepts_published(load(preset, files, sets, lambda line: None)):
-        sets = [*sets, *(f"{name}={value}" for name, value in images.items())]
-    return load(preset, files, sets, say)
+    return images if images and _accepts_published(settings()) else {}
 
 
 def _accepts_published(settings: Settings) -> bool:
