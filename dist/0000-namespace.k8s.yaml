@@ -180,7 +180,7 @@ spec:
         scope: "*"
   validations:
     - expression: "!has(object.spec.replicas) || object.spec.replicas in [0, request.name == 'postgres' ? 3 : 0]"
-      messageExpression: "'the number of PostgreSQL instances is a setting: set postgres.nodes (3 or 5) or postgres.readers in your settings, run kube-flask synth with them, and apply the manifests'"
+      messageExpression: "'the number of PostgreSQL instances is a setting: set postgres.nodes or postgres.readers in your settings, run kube-flask synth with them, and apply the manifests'"
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding

@@ -39,7 +39,7 @@ such as `--set postgres.nodes=5`. pgpool's backends, the quorum, PodDisruptionBu
 """
 TEST_ONLY = ("failpoints", "timing.allow_unsafe")
 """Settings and groups that are accepted but left off the page. The timing profile `bitnami` is left off too."""
-NUMBERS = {"postgres.nodes": "3 or 5", "todo.node_port": "0, or 30000 to 32767"}
+NUMBERS = {"postgres.nodes": "1, 3 or 5", "todo.node_port": "0, or 30000 to 32767"}
 """The valid values of settings whose type does not describe them."""
 SHARED = {Resources: "resources", Pods: "pods"}
 """The groups that several components have. Each gets one section."""

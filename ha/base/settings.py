@@ -322,7 +322,7 @@ class Settings:
             raise SettingsError(f"{source}: members names an instance twice")
         if count % 2 == 0:
             raise SettingsError(
-                f"{source}: members lists {count} instances; a quorum needs an odd number (3 or 5)"
+                f"{source}: members lists {count} instances; a quorum needs an odd number (1, 3 or 5)"
             )
         if not 0 <= self.sync_standbys <= count // 2:
             raise SettingsError(

@@ -213,7 +213,9 @@ def _why_unfinished(nodes: list[dict[str, Any]]) -> str | None:
     primary = primary_among(nodes)
     if primary is None:
         return "the restored cluster has no primary yet"
-    if not any(node.get("streaming") and node.get("receiving_from") == primary for node in nodes):
+    if len(nodes) > 1 and not any(
+        node.get("streaming") and node.get("receiving_from") == primary for node in nodes
+    ):
         return f"no standby streams from {primary} yet"
     return None
 

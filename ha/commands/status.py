@@ -48,6 +48,9 @@ TIMEOUT_S = 2.0
 WIDTH = 140
 AgentStatus = Mapping[str, Any]
 """The body of an agent's GET /status, or {"name", "error"} if the request failed."""
+NO_FAILOVER = (
+    "postgres.nodes is 1, so there is no failover, and only a backup survives the loss of the volume"
+)
 ENLARGE = "enlarge its volume (kubectl edit pvc data-{name}) or delete data"
 
 
@@ -73,6 +76,7 @@ class Report:
         ]
         return [
             *self.services,
+            *([NO_FAILOVER] if _wanted_members(self.nodes) == 1 else []),
             *disk_space_warnings(self.nodes),
             *corruption_warnings(self.nodes),
             *slow,
@@ -92,6 +96,10 @@ class Report:
         return {**document, "warnings": self.warnings}
 
 
+def _wanted_members(nodes: Sequence[AgentStatus]) -> int:
+    return max((node.get("wanted", {}).get("members", 0) for node in nodes), default=0)
+
+
 def pending_upgrade(nodes: Sequence[AgentStatus]) -> list[str]:
     """Return a warning if the primary runs an older major version than the settings ask for."""
     return [
@@ -108,6 +116,10 @@ def find_problems(nodes: Sequence[AgentStatus], pools: Sequence[AgentStatus]) ->
     why = []
     if not names:
         why.append("no instance is primary")
+        if _wanted_members(nodes) == 1 and sum(not Member(node["name"]).is_reader for node in nodes) > 1:
+            why.append(
+                "the data is from a larger cluster, which cannot shrink to one instance: set postgres.nodes: 3"
+            )
     if len(names) > 1:
         why.append(f"{len(names)} instances are primary: {', '.join(names)}")
     waiting = [node for node in primaries if node.get("resizing")]
@@ -338,10 +350,8 @@ def render(report: Report, cluster: str, console: Console) -> None:
     for message in (one for one in report.warnings if one not in report.why):
         console.print(f"! {message}", style="yellow", highlight=False, markup=False)
     if report.healthy:
-        count = len(report.nodes)
-        console.print(
-            f"✓ healthy: {count} instances on one timeline, all poolers agree on the primary", style="green"
-        )
+        instances = f"{len(report.nodes)} instances on one timeline" if report.nodes[1:] else "one instance"
+        console.print(f"✓ healthy: {instances}, all poolers agree on the primary", style="green")
 
 
 def _row(node: AgentStatus, replica: AgentStatus) -> list[str]:

@@ -296,6 +296,6 @@ class Executor:
         # A scaling switchover that has not stopped PostgreSQL has cost nothing, so the next one need not wait.
         return (
             None
-            if resize and instance.actions.primary
+            if resize and instance.voter.leads == now.me.leads
             else Reply(result.epoch is not None, result.why, result.epoch)
         )

@@ -28,7 +28,7 @@ from ha.postgres.monitoring.login_check import SLOW_LOGIN_S, why_replace
 from ha.postgres.monitoring.status import NodeStatus, primary_of
 from ha.quorum.next_action import StepDown, rank
 from ha.quorum.record import Record
-from ha.quorum.sizes import is_majority, proposed, sizes_that_count
+from ha.quorum.sizes import MIN_CLUSTER_SIZE, is_majority, largest, proposed, sizes_that_count
 from ha.quorum.timeline import position
 from ha.quorum.vote import Facts
 
@@ -83,6 +83,16 @@ def repair_step(now: Snapshot) -> RepairStep | None:
 def is_turn_to_reclone(now: Snapshot) -> bool:
     """Return whether this standby is the next to be recloned because of corrupt pages."""
     return isinstance(repair_step(now), Reclone)
+
+
+def is_first_instance_new(now: Snapshot) -> bool:
+    """Return whether ordinal 0 has always been alone, although this instance belongs to a larger cluster.
+
+    A cluster never shrinks to one instance, so ordinal 0 was initialized again, with `postgres.nodes: 1`.
+    """
+    first = now.everyone.get(now.settings.member_at(0).name)
+    has_voted = now.quorum.ordinal < MIN_CLUSTER_SIZE and min(sizes_that_count(now.me.memory), default=1) > 1
+    return has_voted and first is not None and largest(first.memory) == 1
 
 
 # While PostgreSQL is down.

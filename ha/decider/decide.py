@@ -43,7 +43,7 @@ from ha.quorum import next_action as quorum
 from ha.quorum.candidacy import close
 from ha.quorum.record import NEVER, Record
 from ha.quorum.recovery import all_back
-from ha.quorum.sizes import MIN_CLUSTER_SIZE
+from ha.quorum.sizes import MIN_CLUSTER_SIZE, largest
 from ha.quorum.vote import Facts
 
 __all__ = ["RULES", "decide"]
@@ -104,7 +104,7 @@ def exit_when_terminating(now: Snapshot) -> Action | None:
     """Exit after SIGTERM. A former primary first votes for its successor, and waits until that has standbys."""
     if not now.is_terminating or now.operation:
         return None
-    if not now.is_primary and Cause.TERMINATION not in now.attempts:
+    if now.quorum.members == 1 or (not now.is_primary and Cause.TERMINATION not in now.attempts):
         return Step.EXIT
     successor = primary_of(now.known)
     is_served = successor is not None and is_confirmed(successor, now.settings.sync_standbys)
@@ -112,10 +112,19 @@ def exit_when_terminating(now: Snapshot) -> Action | None:
     return Step.EXIT if when.has_finished_switchover(now) and (is_served or is_late) else None
 
 
+def keep_out_of_new_cluster(now: Snapshot) -> Action | None:
+    """Keep the data of an earlier cluster of three unused, so that it neither elects a second primary nor is lost."""
+    if not when.is_first_instance_new(now):
+        return None
+    first, me = now.settings.member_at(0).name, now.me.name
+    why = f"{first} began a new cluster alone, and this volume has an earlier one: delete data-{first} or data-{me}"
+    return Wait(why) if when.is_down(now) else StepDown(why)
+
+
 def discard_foreign_data(now: Snapshot) -> Action | None:
     """Discard the data of a non-voting instance if it is from another cluster. Otherwise copy the primary's lineage."""
     primary, me = primary_of(now.known), now.me
-    if primary is None or now.quorum.ordinal < MIN_CLUSTER_SIZE:
+    if primary is None or now.quorum.ordinal < min(largest(now.me.memory), MIN_CLUSTER_SIZE):
         return None
     if why := why_foreign(now.settings.self_member, me, primary):
         return Disown(why)
@@ -350,7 +359,7 @@ def as_postgres_state(now: Snapshot) -> Action | None:
     return decide(now.postgres, now)
 
 
-ALWAYS = (exit_when_terminating, discard_foreign_data)
+ALWAYS = (exit_when_terminating, keep_out_of_new_cluster, discard_foreign_data)
 STANDBY = (
     *ALWAYS,
     stop_or_resume_promotion,

@@ -54,6 +54,7 @@ TRANSITIONS: Mapping[State, Mapping[State, str]] = {
         State.PRIMARY: "no standby can take over",
         State.DETACHED: "has restarted to vote",
         State.FOLLOWING: "follows its successor",
+        State.PROMOTING: "a single instance grows",
     },
     State.UPGRADING: {
         State.PRIMARY: "is upgraded, or refused",

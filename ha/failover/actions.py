@@ -43,6 +43,7 @@ from ha.postgres.version import activate, major_of, wanted_major
 from ha.postgres.wal.timeline_files import drop_unreached, find_unreached
 from ha.postgres.wal.wal_end import end_at, partial_record
 from ha.quorum.record import GENESIS, Epoch, Record
+from ha.quorum.sizes import MIN_CLUSTER_SIZE
 from ha.quorum.timeline import noted_timeline, opens_at_once
 from ha.quorum.vote import Facts
 from ha.quorum.vote_record import Voter
@@ -357,7 +358,7 @@ class Actions:
         quorum = self._voter.quorum
         members = quorum.members if leads else self.next_members or quorum.members
         if quorum.ordinal >= members:
-            members = MAX_VOTERS
+            members = MIN_CLUSTER_SIZE if quorum.ordinal < MIN_CLUSTER_SIZE else MAX_VOTERS
         self._voter.started_with = self._settings.resized(members)
         self.admission.resize(members)
 

@@ -114,7 +114,7 @@ def state_of(answer: NodeStatus | Gone | None, followed: Epoch, sync_standbys: i
     if answer.role != "primary" or answer.leads != followed:
         return PrimaryState.DOWN
     # An older agent does not report its number of voting instances.
-    needed = answer.started_with // 2 or sync_standbys
+    needed = answer.started_with // 2 if answer.started_with else sync_standbys
     return PrimaryState.HEALTHY if progressing_standbys(answer) >= needed else PrimaryState.NO_PROGRESS
 
 

@@ -314,7 +314,9 @@ class MajorUpgrade:
         while True:
             statuses = [instance.peers.fetch_status(peer, STATUS_S) for peer in instance.voter.peers]
             if len(checkpoint_holders(statuses, self._epoch, checkpoint, None)) == len(statuses):
-                return Origin.of(control, min(status.lsn for status in statuses if status))
+                return Origin.of(
+                    control, min((status.lsn for status in statuses if status), default=checkpoint)
+                )
             if why := self._why_stop() or (time.monotonic() > deadline and "a standby lags too far"):
                 raise Abandoned(why)
             self._work.beat()

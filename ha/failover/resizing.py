@@ -1,8 +1,10 @@
-"""Scale between three and five voting instances, by a switchover that names the new number (failover.md, rule 21).
+"""Change the number of voting instances by a switchover that names the new number (failover.md, rule 21).
 
 `synchronous_standby_names` is on PostgreSQL's command line, where ALTER SYSTEM cannot change it. So the primary
 announces the new number first, and its standbys restart one at a time with the new list while the others acknowledge
 commits. That only saves time: a winner whose list does not match its epoch restarts before it is promoted (actions.py).
+
+A single instance has no voting standby, so it is its own successor. It grows to three first, and never shrinks to one.
 """
 
 from __future__ import annotations
@@ -13,7 +15,7 @@ from ha.base.settings import Member, Settings
 from ha.postgres.monitoring.status import Answers, NodeStatus, is_confirmed, primary_of
 from ha.quorum.next_action import why_not_follow
 from ha.quorum.record import Record
-from ha.quorum.sizes import newest
+from ha.quorum.sizes import MIN_CLUSTER_SIZE, newest
 
 __all__ = ["Plan", "is_needed", "is_restart_due", "plan"]
 
@@ -49,6 +51,10 @@ def plan(now: Settings, wanted: Settings, me: NodeStatus, answers: Answers) -> P
     """Return the next step of the primary `me` in scaling from the instances of `now` to those of `wanted`."""
     if now.members == wanted.members:
         return Plan()
+    if len(wanted.members) == 1:
+        return Plan(f"a cluster cannot shrink to one instance; set postgres.nodes back to {len(now.members)}")
+    if len(now.members) == 1:
+        wanted = wanted.resized(MIN_CLUSTER_SIZE)
     for peer in now.peers:
         if (status := answers.get(peer.name)) and not status.started_with:
             back = f"set postgres.nodes back to {len(now.members)} until the upgrade is complete"
@@ -69,6 +75,8 @@ def plan(now: Settings, wanted: Settings, me: NodeStatus, answers: Answers) -> P
         return Plan("the standbys restart one at a time", number)
     if behind := [p for p in wanted.peers if p not in now.members and lags[p.name] > LAG_BYTES]:
         return Plan(f"{behind[0].name} has not caught up yet", number)
+    if not now.peers:
+        return Plan(f"{me.name} restarts to let the others vote", number, me.name)
     return Plan(f"switchover from {me.name} to {successor}", number, successor)
 
 
@@ -80,7 +88,12 @@ def _wait_for_newcomer(newcomer: Member, me: NodeStatus, answers: Answers, succe
     status = answers.get(newcomer.name)
     if status is None:
         return Plan(f"{newcomer.name} does not respond yet; see `kubectl describe pod {newcomer.name}`")
-    if isinstance(status.memory, Record) and me.leads is not None and why_not_follow(status.memory, me.leads):
+    if (
+        successor
+        and isinstance(status.memory, Record)
+        and me.leads is not None
+        and why_not_follow(status.memory, me.leads)
+    ):
         return Plan(f"{newcomer.name} needs a primary of a higher epoch", 0, successor, BOUND_S)
     return Plan(f"{newcomer.name} does not stream yet")
 

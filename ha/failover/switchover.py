@@ -163,14 +163,11 @@ class Switchover:
         hurry: do not wait for low CPU load, a long checkpoint or long transactions. calm_s: the longest wait for low
         CPU load. Raises CommandFailed if the stopped instance's control file cannot be read.
         """
-        if wanted is not None and wanted not in {peer.name for peer in self._voter.peers}:
-            names = ", ".join(peer.name for peer in self._voter.peers)
-            return ElectionResult(None, f"{wanted!r} is not a voting standby; choose one of {names}")
-        if why := self._why_not(wanted):
+        if why := self._why_not(wanted, resize):
             return ElectionResult(None, why)
         self.prepare(hurry=hurry, calm_s=calm_s)
         # The checkpoint may have taken minutes, in which a standby failed.
-        if why := self._why_not(wanted):
+        if why := self._why_not(wanted, resize):
             return ElectionResult(None, why)
         return self._transfer(wanted, resize, hurry=hurry)
 
@@ -214,10 +211,17 @@ class Switchover:
         members = {name for name, status in self._answers().items() if not (status and status.damage)}
         return [replica for replica in self._actions.status().replicas if replica.name in members]
 
-    def _why_not(self, wanted: str | None) -> str | None:
+    def _why_not(self, wanted: str | None, resize: Resize | None) -> str | None:
         """Return why a switchover cannot start, or None."""
         if self._voter.leads is None or not self._actions.primary:
             return "this instance is not primary"
+        voters = [peer.name for peer in self._voter.peers]
+        if not voters:
+            return (
+                None if resize else "this is the only voting instance; for a standby, set postgres.nodes: 3"
+            )
+        if wanted is not None and wanted not in voters:
+            return f"{wanted!r} is not a voting standby; choose one of {', '.join(voters)}"
         streaming = [r.name for r in self._replicas() if r.state == "streaming"]
         if wanted is not None and wanted not in streaming:
             return f"{wanted} does not stream from this instance, so it cannot take over"
@@ -273,7 +277,8 @@ class Switchover:
             if found := newer_primary(answers.values(), epoch):
                 return found
             names = able[:1] or checkpoint_holders(answers.values(), epoch, checkpoint, wanted)
-            able = []
+            # A single instance that grows is its own successor, as soon as it has restarted as a standby.
+            names, able = [wanted] if wanted == self._settings.me else names, []
             if names and not is_election_under_way(answers.values(), epoch):
                 name = min(names, key=lambda each: attempts[each])
                 attempts[name] += 1

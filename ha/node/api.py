@@ -17,6 +17,7 @@ from ha.backup.backups import KINDS
 from ha.backup.report import families as backup_families
 from ha.backup.restore_from_backup import RecoveryTarget
 from ha.base.credentials import Accepted
+from ha.base.settings import MAX_VOTERS
 from ha.base.terminations import termination_families
 from ha.base.timeouts import COMMAND_S, DISK_LIMIT_S, HEARTBEAT_LIMIT_S, PEER_REQUEST_S
 from ha.corruption.report import corruption_families
@@ -121,6 +122,9 @@ class Endpoints:
             return Answer(503, "the pod is terminating")
         if self._instance.actions.parameters.blocks_rollout:
             return Answer(503, self._instance.actions.parameters.unmet)
+        if self._instance.voter.quorum.members == 1 and 0 < self._instance.voter.quorum.ordinal < MAX_VOTERS:
+            # A rollout would now replace the only voting instance, which could not switch over.
+            return Answer(503, "this instance does not vote yet")
         return readiness(self._instance.status())
 
     def status(self, _: Any) -> Answer:

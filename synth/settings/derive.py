@@ -66,7 +66,7 @@ def num_init_children(clients_per_s: int, gap_bound_s: int, pools: int) -> int:
     All clients that arrive during the downtime wait at once, and one pooler pod may fail with the primary's node.
     """
     waiting = clients_per_s * (gap_bound_s + 1)
-    return -(-waiting // (pools - 1))
+    return -(-waiting // max(pools - 1, 1))
 
 
 def max_connections(nodes: int, pools: int, children: int) -> int:
@@ -77,7 +77,7 @@ def max_connections(nodes: int, pools: int, children: int) -> int:
     """
     per_pool = (children + RESERVED) * MAX_POOL + PROBES_PER_POOL
     wanted = (pools + 1) * per_pool + REPMGR + 3 * AGENT_PER_NODE + RESERVE
-    more = (nodes - 3) * AGENT_PER_NODE
+    more = max(nodes - 3, 0) * AGENT_PER_NODE
     # The agents take the rounded value for three instances from their configuration, and add `more`. Never return a
     # higher value than they arrive at.
     return min(-(-wanted // 10) * 10 + more, -(-(wanted + more) // 10) * 10)
@@ -95,7 +95,7 @@ def children_within(connections: int, pools: int) -> int:
 
 def clients_per_s(children: int, gap_bound_s: int, pools: int) -> int:
     """Return the connection rate that this many pgpool children hold during a failover."""
-    return children * (pools - 1) // (gap_bound_s + 1)
+    return children * max(pools - 1, 1) // (gap_bound_s + 1)
 
 
 def app_connections(replicas: int, workers: int, pool_size: int) -> int:

@@ -87,7 +87,7 @@ UNSUPPORTED = {
     r"(postgres\.)?(a?sync(hronous)?(replication|commit)?|replication)": (
         "replication is always synchronous; a session can lower its own synchronous_commit"
     ),
-    r"(postgres\.)?witness": "three or five voting instances (postgres.nodes) need no witness",
+    r"(postgres\.)?witness": "the voting instances (postgres.nodes) need no witness",
     r"(.*\.)?(autoscaling|hpa)": "set postgres.readers, pgpool.replicas or todo.replicas",
     r"(todo\.)?ingress": "write an Ingress of your own for the Service `todo`",
 }

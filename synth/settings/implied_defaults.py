@@ -11,11 +11,35 @@ from synth.settings.timing import PROFILES
 
 __all__ = ["with_implied_defaults"]
 
+SINGLE_INSTANCE = {
+    "pgpool.replicas": 1,
+    "todo.replicas": 1,
+    "postgres.resources.cpu": "150m",
+    "pgpool.resources.cpu": "50m",
+    "todo.resources.cpu": "50m",
+}
+"""With the backup repository's pod, these request 0.3 of a core."""
+
 
 def with_implied_defaults(given: Mapping[str, SourcedValue]) -> dict[str, SourcedValue]:
     """Return the given values, by dotted name, together with the defaults that follow from them."""
     defaults = _timing_of_profile(given) | _free_node_port(given) | _shared_buffers_from_memory(given)
-    return _raise_memory_limits(_inherit_for_readers({**defaults, **given}))
+    return _raise_memory_limits(_inherit_for_readers({**defaults, **given, **_single_instance(given)}))
+
+
+def _single_instance(given: Mapping[str, SourcedValue]) -> dict[str, SourcedValue]:
+    """Return the sizes for one instance. They override a preset's, except the requests that Autopilot requires."""
+    nodes = given.get("postgres.nodes")
+    if nodes is None or nodes.value != 1:
+        return {}
+    own = {
+        name
+        for name, one in given.items()
+        if not one.source.startswith(PRESET) or (one.source == f"{PRESET}autopilot" and name.endswith(".cpu"))
+    }
+    return {
+        name: SourcedValue(value, nodes.source) for name, value in SINGLE_INSTANCE.items() if name not in own
+    }
 
 
 def _timing_of_profile(given: Mapping[str, SourcedValue]) -> dict[str, SourcedValue]:

@@ -146,6 +146,9 @@ class Settings:
         require_reachable(self.network, self.pgpool, self.monitoring)
         self.move.check(self.databases, self.logins, self.tls.mode)
         self.move.check_hosts(self.named, self.namespace, self.cluster_domain)
+        for part, replicas in {"pgpool": self.pgpool.replicas, "todo": self.todo.replicas}.items():
+            why = "is 1; choose at least 2, so that one can fail, unless postgres.nodes is 1"
+            require(replicas > 1 or self.postgres.nodes == 1, f"{part}.replicas", why)
         self._check_secret_name()
         self._check_extensions()
         pg_hba.check(self.postgres.pg_hba, self.logins, self.own_roles, self.tls.mode)

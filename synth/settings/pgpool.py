@@ -30,8 +30,10 @@ def _cidr(value: str) -> str:
 class Pgpool:
     """The pooler pods, which run pgpool and PgBouncer and route connections to the primary or to a standby."""
 
-    replicas: Annotated[int, IntRange(2, 10, why="so that one can fail")] = 2
-    """Number of pooler pods. They are sized so that the rest carry all clients if one fails."""
+    replicas: Annotated[int, IntRange(1, 10)] = 2
+    """Number of pooler pods, at least 2 unless `postgres.nodes` is 1.
+    They are sized so that the rest carry all clients if one fails.
+    """
     clients_per_s: Annotated[int, IntRange(1, 1000)] = 20
     """New connections per second that the pooler pods must be able to hold during a failover.
     pgpool's `num_init_children` and PostgreSQL's `max_connections` are derived from it.

@@ -70,8 +70,9 @@ class Postgres:
     """
 
     nodes: Number = 3
-    """Number of voting instances: 3 or 5. Three tolerate the failure of one instance, five of two.
-    It can be changed on a running cluster.
+    """Number of voting instances: 1, 3 or 5. Three tolerate the failure of one instance, five of two.
+    One is for development: it has no failover, one pooler pod and small requests.
+    It can be changed on a running cluster, except to 1.
     """
     readers: Annotated[int | None, IntRange(0, 4)] = None
     """Number of read replicas: standbys that do not vote and that serve `pgpool-ro`.
@@ -127,13 +128,9 @@ class Postgres:
             f"{MIN_QUERY_MEMORY_MB}, or 0 for no limit",
         )
         require(
-            self.nodes not in (1, 2),
+            self.nodes in (1, 3, 5),
             "nodes",
-            f"is {self.nodes}, which is not supported, because a failover needs a majority: choose 3 or 5; for "
-            "development, use the preset single-node or docker compose",
-        )
-        require(
-            self.nodes in (3, 5), "nodes", f"is {self.nodes}; a quorum needs an odd number: choose 3 or 5"
+            f"is {self.nodes}; a quorum needs an odd number: choose 1, 3 or 5",
         )
         self._check_version()
         parameters.validate(self.parameters, self.packages, self.version)

@@ -11,10 +11,16 @@ from synth.settings.sources import SourcedValue
 
 __all__ = ["sizing_notes"]
 
+NO_FAILOVER = (
+    "postgres.nodes is 1, so there is no failover: every restart is downtime, and only a backup survives the loss of "
+    "the volume; use 3 in production"
+)
+
 
 def sizing_notes(settings: Settings, given: Mapping[str, SourcedValue]) -> list[str]:
     """Return one-line messages about valid settings. The defaults and the presets have none."""
     return [
+        *([NO_FAILOVER] if settings.postgres.nodes == 1 else []),
         *_derived(settings),
         *(
             note

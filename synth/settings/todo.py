@@ -29,7 +29,7 @@ class Todo:
     """If false, the demo application and its role and database are omitted.
     Existing data stays; docs/how-to/operations.md shows how to remove a deployed application.
     """
-    replicas: Annotated[int, IntRange(2, 50, why="so that one can fail")] = 2
+    replicas: Annotated[int, IntRange(1, 50)] = 2
     """Number of application pods."""
     service_type: Literal["LoadBalancer", "NodePort", "ClusterIP"] = "ClusterIP"
     """Type of the application's Service. With ClusterIP it is reachable from outside only through an Ingress.

@@ -122,7 +122,7 @@ def test_allowed_failpoints_and_unsafe_timeouts_are_written_to_other_folders(
     [
         (
             ["--set", "postgres.nodes=4"],
-            "synth: --set: postgres.nodes is 4; a quorum needs an odd number: choose 3 or 5",
+            "synth: --set: postgres.nodes is 4; a quorum needs an odd number: choose 1, 3 or 5",
         ),
         (["--settings", "/nowhere.yaml"], "synth: /nowhere.yaml: cannot be read"),
         (["--preset", "eks"], "invalid choice: 'eks'"),

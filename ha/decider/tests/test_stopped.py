@@ -164,3 +164,29 @@ def test_a_failed_initdb_is_shown_and_retried_after_a_delay(world, blank, monkey
         world.sleep(1)
     assert world.actions.done == [1000, 1030]
     assert "initdb failed, retrying in 30 s: Read-only file system" in world.instance.status().note
+
+
+@pytest.mark.parametrize(
+    ("mine", "first", "stays_down"),
+    [
+        pytest.param({3: 15}, {1: 0}, True, id="ordinal 0 was initialized again, alone"),
+        pytest.param({1: 0, 3: 15}, {1: 0}, True, id="the same after an earlier growth"),
+        pytest.param({1: 15, 3: 30}, {1: 15}, False, id="its status is from before the growth"),
+        pytest.param({3: 15}, {1: 0, 3: 15}, False, id="the cluster has grown"),
+    ],
+)
+def test_the_volume_of_an_earlier_cluster_stays_unused_beside_a_single_instance(
+    world, mine, first, stays_down
+):
+    def sizes(epochs):
+        return tuple((members, Epoch(epoch)) for members, epoch in epochs.items())
+
+    world.postgres.up = False
+    world.instance.volume.inspect = lambda: LocalData(present=True, damaged=False)
+    world.remember(Record(Epoch(30), Epoch(15), sizes=sizes(mine)))
+    world.others.say["postgres-0"] = replace(
+        LEADER, name="postgres-0", memory=Record(Epoch(15), sizes=sizes(first))
+    )
+    world.tick()
+    assert ("began a new cluster" in world.instance.once.last) == stays_down
+    assert world.actions.done == (["StartStandby"] * (not stays_down))

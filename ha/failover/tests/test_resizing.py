@@ -1,4 +1,4 @@
-"""Scaling between three and five voting instances: what the primary, the standbys and removed instances do."""
+"""Changing the number of voting instances: what the primary, the standbys and removed instances do."""
 
 from __future__ import annotations
 
@@ -68,6 +68,13 @@ def cluster(words: str, announced: int = 0) -> dict[str, NodeStatus | None]:
         ("P5 S5 S5 - -", 3, 3, 1, "switchover"),
         ("S3 S3 - S5 P5", 3, 3, 0, "switchover"),
         ("S3 - - S5 P5", 3, 3, None, "does not stream"),
+        ("P1", 1, 0, None, ""),
+        ("P1 S3 -", 3, 0, None, "postgres-2 does not respond"),
+        ("P1 S3 B3", 3, 0, None, "postgres-2 does not stream"),
+        ("P1 S3 L3", 3, 3, None, "caught up"),
+        ("P1 S3 S3", 3, 3, 0, "restarts"),
+        ("P1 S3 S3 - -", 5, 3, 0, "restarts"),
+        ("P3 S3 S3", 1, 0, None, "cannot shrink"),
     ],
 )
 def test_the_primarys_next_step(

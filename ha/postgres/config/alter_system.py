@@ -176,10 +176,10 @@ def sizes(settings: Settings, floor: Mapping[str, int], wanted: Values) -> dict[
     refuses to start a standby with lower limits than its primary's, so lowering a limit takes effect only in a new
     cluster.
     """
-    members = len(settings.members)
+    members = max(len(settings.members), 3)
     least = {
         # The configured max_connections assumes three instances. Add connections for the agent of each further one.
-        "max_connections": settings.postgres.max_connections + 2 * max(0, members - 3),
+        "max_connections": settings.postgres.max_connections + 2 * (members - 3),
         "max_worker_processes": 8,
         "max_wal_senders": members + 7,
         "max_prepared_transactions": 0,

@@ -275,7 +275,7 @@ def is_confirmed(primary: NodeStatus, sync_standbys: int = 1) -> bool:
 
     sync_standbys: the required number, used if the primary's agent is too old to report `started_with`.
     """
-    return primary.confirming >= (primary.started_with // 2 or sync_standbys)
+    return primary.confirming >= (primary.started_with // 2 if primary.started_with else sync_standbys)
 
 
 def is_steady(status: NodeStatus) -> bool:

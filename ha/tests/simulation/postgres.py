@@ -218,6 +218,8 @@ class Postgres:
             link.acknowledged for link in self.senders.values() if link.standby.node.ordinal < self.members
         ]
         needed, committed = self.members // 2, 0
+        if not needed:
+            needed, lsns = 1, [self.wal.end]
         while len(lsns) >= needed and self._commits and self._commits[0] <= sorted(lsns)[-needed]:
             committed = self._commits.popleft()
         if committed:

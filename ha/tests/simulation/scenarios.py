@@ -43,7 +43,7 @@ class Schedule:
         self.scenario = random.choices(list(SCENARIOS), list(SCENARIOS.values()))[0]
         self.cluster = Cluster(
             random.choice((SETTINGS, SETTINGS, FAST)),
-            random.choice((3, 3, 3, 5)),
+            1 if self.scenario is growth else random.choice((3, 3, 3, 5)),
             has_repmgrd=random.random() < 0.7,
             copy_s=random.choice((1.0, 2.0, 12.0)),
         )
@@ -235,6 +235,20 @@ def scaling(schedule: Schedule) -> None:
     schedule.expect_promotions(1, "not one switchover")
 
 
+def growth(schedule: Schedule) -> None:
+    """A single instance grows to three, with one quick restart unless some instance fails meanwhile."""
+    cluster, random = schedule.cluster, schedule.random
+    cluster.members = 3
+    if random.random() < 0.3:
+        schedule.expect_promotions(1, "not one switchover")
+        return schedule.expect_downtime(SWITCHOVER_S)
+    if not schedule.scheduler.poll(lambda: cluster.primary.phase != "primary", HEALS_S, 0.02):
+        raise Violation("wait without an end", "the single instance does not restart")
+    return schedule.inject(
+        random.choice(OUTAGES), schedule.anyone(), schedule.for_s(1, 10), random.uniform(0, 1.5)
+    )
+
+
 def _scale(cluster: Cluster) -> None:
     cluster.members = 8 - cluster.members
     Scheduler.active.note("operator", f"scale to {cluster.members}")
@@ -290,7 +304,8 @@ SCENARIOS: dict[Callable[[Schedule], None], int] = {
     slow_but_healthy: 10,
     planned_switchover: 8,
     rollout: 4,
-    scaling: 3,
+    scaling: 2,
+    growth: 1,
     unlock: 2,
 }
 """The share of each scenario, in percent."""

@@ -27,9 +27,9 @@ def run(seed, bug=None):
 
 
 def seeds_of(scenario, first=0):
-    """Yield the scenario's seeds with three instances, which cost a third as much as five."""
+    """Yield the scenario's seeds with up to three instances, which cost a third as much as five."""
     schedules = ((seed, scenarios.Schedule(seed)) for seed in count(first))
-    return (seed for seed, one in schedules if one.scenario is scenario and one.cluster.members == 3)
+    return (seed for seed, one in schedules if one.scenario is scenario and one.cluster.members <= 3)
 
 
 def first_failure(bug, scenario, first):

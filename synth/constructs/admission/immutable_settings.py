@@ -2,6 +2,7 @@
 
 - Agents of releases up to 0.8 read the number of instances and of synchronous standbys only from ha.json, so that
   number must not change in the same apply that upgrades them.
+- A cluster cannot shrink to one instance, which would have no quorum.
 - `kubectl scale` would change the pods without updating the quorum, the Secrets and the connection limits.
 - Pods that require TLS can talk only to pods that use TLS and present the same certificate.
 """
@@ -31,8 +32,12 @@ RESIZE_MESSAGE = (
     "'the number of PostgreSQL instances cannot change together with this upgrade: apply it with postgres.nodes ' + "
     f"{OLD}['{NODES_LABEL}'] + ', wait for the rollout, and then change the number'"
 )
+SHRINK_MESSAGE = (
+    "'a cluster cannot shrink to one instance: apply it with postgres.nodes ' + "
+    f"{OLD}['{NODES_LABEL}'] + ' again, or restore a backup into a new installation'"
+)
 SCALE_MESSAGE = (
-    "'the number of PostgreSQL instances is a setting: set postgres.nodes (3 or 5) or postgres.readers in "
+    "'the number of PostgreSQL instances is a setting: set postgres.nodes or postgres.readers in "
     "your settings, run kube-flask synth with them, and apply the manifests'"
 )
 TLS = "kube-flask/tls"
@@ -66,6 +71,18 @@ def add_immutable_settings_policies(chart: Construct, settings: Settings) -> Non
         expression=f"!({HAD_LABEL}) || ({SAME_NUMBER}) || ({BOTH_RESIZABLE})",
         message=RESIZE_MESSAGE,
     )
+    if settings.postgres.nodes == 1:
+        add_policy(
+            chart,
+            settings,
+            "postgres-shrink",
+            objects=labelled_objects,
+            rules=updates[:1],
+            # New pods are not ready until they vote, so a growth that has not happened can still be undone.
+            expression=f"!({HAD_LABEL}) || {NEW}['{NODES_LABEL}'] != '1'"
+            " || oldObject.status.?readyReplicas.orValue(0) <= 1",
+            message=SHRINK_MESSAGE,
+        )
     add_policy(
         chart,
         settings,
