@@ -84,7 +84,7 @@ def test_one_instance_serves_restarts_and_grows_to_three(single: OtherDeployment
     single.apply(ONE, *SETS)
     assert "there is no failover" in " ".join(wait_healthy(single).split())
     requests = "--output=jsonpath={.items[*].spec.containers[*].resources.requests.cpu}"
-    assert sorted(single("get", "pods", NOT_JOB_PODS, requests).split()) == ["150m", "50m", "50m"]
+    assert sorted(single("get", "pods", NOT_JOB_PODS, requests).split()) == ["150m", "20m", "50m"]
     start_writer(single)
     first = acknowledged(single)
     assert first.keys() <= stored("--host=pgpool-ro")

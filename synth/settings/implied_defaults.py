@@ -18,7 +18,7 @@ SINGLE_INSTANCE = {
     "pgpool.resources.cpu": "50m",
     "todo.resources.cpu": "50m",
 }
-"""With the backup repository's pod, these request 0.3 of a core."""
+"""With the backup repository's pod, these request about 0.3 of a core."""
 
 
 def with_implied_defaults(given: Mapping[str, SourcedValue]) -> dict[str, SourcedValue]:
