@@ -239,7 +239,7 @@ class Switchover:
     def _await_calm(self, within_s: float) -> None:
         """Wait for low CPU load. If the load cannot be read, the switchover continues."""
         try:
-            shares = await_calm(within_s=within_s)
+            shares = await_calm(within_s=within_s, is_needed=lambda: self._actions.primary)
         except (OSError, ValueError) as error:
             log.warning("could not read the CPU load before the switchover: %s", error)
         else:

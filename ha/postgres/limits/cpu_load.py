@@ -62,14 +62,15 @@ def await_calm(
     read: Callable[[], Cores] = lambda: cores(STAT.read_text()),
     within_s: float = CALM_WITHIN_S,
     sleep: Callable[[float], None] = time.sleep,
+    is_needed: Callable[[], bool] = lambda: True,
 ) -> list[float]:
-    """Wait until the CPU load is low, for at most `within_s`, and return the utilization samples.
+    """Wait until the CPU load is low, for at most `within_s` and while `is_needed`, and return the utilization samples.
 
     Raises OSError or ValueError if /proc/stat is missing or has an unknown format.
     """
     shares: list[float] = []
     before = read()
-    while not is_calm(shares) and len(shares) * SAMPLE_EVERY_S < within_s:
+    while is_needed() and not is_calm(shares) and len(shares) * SAMPLE_EVERY_S < within_s:
         sleep(SAMPLE_EVERY_S)
         after = read()
         shares.append(busy_share(before, after))

@@ -140,7 +140,7 @@ def send(pid: int, _: int) -> None:
     postgres.senders = {name: link for name, link in postgres.senders.items() if link.pid != pid}
 
 
-def await_calm(within_s: float = 12.0) -> list[float]:
+def await_calm(within_s: float = 12.0, **_: object) -> list[float]:
     """Wait for low CPU load."""
     sleep(within_s if here().agent.lag_s else 1.5)
     return []

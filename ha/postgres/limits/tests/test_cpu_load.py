@@ -62,3 +62,8 @@ def test_the_load_spike_of_a_node_drain_is_waited_out() -> None:
 
 def test_waiting_for_low_load_times_out() -> None:
     assert len(await_calm(watched([0.99] * 100), within_s=3, sleep=lambda _: None)) == 10
+
+
+def test_the_wait_ends_when_it_is_no_longer_needed() -> None:
+    needed = iter([True, True, False])
+    assert len(await_calm(watched([0.99] * 100), sleep=lambda _: None, is_needed=lambda: next(needed))) == 2
