@@ -254,12 +254,13 @@ def conditions(records: Sequence[Record]) -> str:
 
     setups = [one.setup for one in records]
     # A command that resumed a series repeats the whole series, so the earlier commands are left out.
-    commands = {(one.setup, one.stage, one.case): one.command for one in records}.values()
+    commands = {*{(one.setup, one.stage, one.case): one.command for one in records}.values()}
+    how = f"`{commands.pop()}`" if len(commands) == 1 else "the commands in `results/bench.jsonl`"
     text = (
         f"{OURS} {each_once(one.release for one in setups)} (profile {each_once(f'`{one.profile}`' for one in setups)})"
         f" and {PATRONI} {each_once(one.patroni for one in setups)} on one kind cluster:"
         f" {each_once(one.processor for one in setups)}."
-        f" Measured with {each_once(f'`{command}`' for command in commands)}."
+        f" Measured with {how}."
     )
     if invalid := sum(bool(one.invalid_because) for one in records):
         text += f" Invalid runs, which were repeated: {invalid}."
