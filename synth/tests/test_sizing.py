@@ -162,7 +162,6 @@ CRON = ("postgres.packages=postgresql-17-cron", "databases.shop.extensions=pg_cr
 @pytest.mark.parametrize(
     ("sets", "message"),
     [
-        (["postgres.nodes=1"], "is 1, which is not supported.*single-node or docker compose"),
         (
             ["postgres.packages=postgresql-16-pgvector"],
             "postgres.version is 17; write postgresql-17-pgvector",

@@ -29,7 +29,7 @@ def test_a_resumed_series_names_only_its_last_command():
     first = replace(BOTH[0], command="make bench ARGS='--runs 1'")
     assert "Measured with `make bench`." in tables.conditions([first, *BOTH])
     of_another_build = replace(first, setup=replace(SETUP, image="older"))
-    assert "--runs 1" in tables.conditions([of_another_build, *BOTH])
+    assert "results/bench.jsonl" in tables.conditions([of_another_build, *BOTH])
 
 
 def test_an_invalid_run_counts_only_with_its_lost_writes():
