@@ -128,7 +128,9 @@ def test_only_segments_that_pg_rewind_does_not_read_are_set_aside(
 
 
 def test_copies_of_old_segments_are_deleted_while_pg_rewind_runs(volume):
-    local, foreign, needed = (volume.pgdata / "pg_wal" / Segment(*one).name for one in ((1, 1), (1, 2), (2, 1)))
+    local, foreign, needed = (
+        volume.pgdata / "pg_wal" / Segment(*one).name for one in ((1, 1), (1, 2), (2, 1))
+    )
     local.write_text("local")
     with preserved_wal(volume, FORK, unread_before=2) as discard_copies:
         for file in (local, foreign, needed):
