@@ -19,7 +19,7 @@ from chaos.deadlines import DEADLINES
 from chaos.events import PATIENT
 
 FOLDER = Path(__file__).parent / "experiments"
-SHARE_TESTED = 0.15
+SHARE_TESTED = 0.05
 """The fraction of an experiment's clients that tests run.
 
 Most clients log in for each operation. Running all of them would saturate two cores, so the results would reflect the

@@ -8,7 +8,7 @@ from chaos.deadlines import DEADLINES
 from chaos.targets.kind import KindTarget
 from e2e.conftest import Recorded
 from e2e.support.kubectl import Kubectl
-from e2e.support.platform import primary, psql, status
+from e2e.support.platform import primary, psql, status, wait_new_primary
 from e2e.support.waiting import eventually
 
 RELOAD = "SELECT pg_reload_conf()"
@@ -38,7 +38,7 @@ def test_alter_system_on_the_primary_survives_a_switchover(
         psql(kubectl, old.name, "ALTER SYSTEM SET work_mem = '33MB'")
         psql(kubectl, old.name, "ALTER SYSTEM SET synchronous_standby_names = ''", RELOAD)
         kubectl("exec", old.name, "--container=postgres", "--", "ha", "switchover")
-        new = primary(target)
+        new = wait_new_primary(target, old)
         assert show(kubectl, new.name, "work_mem") == ["33MB"]
         for instance in members:
             [now] = psql(kubectl, instance, "SELECT md5(current_setting('synchronous_standby_names'))")

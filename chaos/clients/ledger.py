@@ -84,6 +84,15 @@ class WriteTracker:
         return oldest
 
 
+def timeout_at(rate: float) -> float:
+    """Return the timeout of a workload's attempts: 1 s, or 3 s at the lowest rate, which the tests use.
+
+    An attempt that times out closes its session or abandons its login. Once logins took over 1 s on two saturated
+    cores, every client logged in again each second, and those logins alone kept the cores saturated.
+    """
+    return 1.0 if rate > 1 else 3.0
+
+
 def _connect(endpoints: Sequence[Endpoint], login: Login) -> connection:
     options = f"{login.options.get('options', '')} -c statement_timeout={QUERY_MS}".strip()
     return open_connection(endpoints, login, connect_timeout=CONNECT_S, options=options)
@@ -198,8 +207,10 @@ class Probe(Ledger):
     reports, because a NodePort may briefly route to another instance.
     """
 
-    def __init__(self, member: str, endpoint: Endpoint, login: Login, rate: float = 5.0) -> None:
-        super().__init__(f"probe@{member}", rate, (endpoint,), login, sessions=None)
+    def __init__(
+        self, member: str, endpoint: Endpoint, login: Login, rate: float = 5.0, timeout_s: float = 1.0
+    ) -> None:
+        super().__init__(f"probe@{member}", rate, (endpoint,), login, timeout_s, sessions=None)
 
 
 async def insert(conn: connection, value: str, deadline: float) -> Attempt:

@@ -25,7 +25,7 @@ from rich.table import Table
 from chaos.campaign import new_history
 from chaos.checkers.verdict import Verdict
 from chaos.clients.scheduling import prefer_this_process
-from chaos.experiment import SHARE_TESTED, Experiment, ExperimentError
+from chaos.experiment import Experiment, ExperimentError
 from chaos.mutants.deploy import Platform, RestoreError
 from chaos.mutants.table import MUTANTS, Mutant, experiment_of
 from chaos.progress import FOUND, INVALID, PASSED, Progress, RunError, worst
@@ -36,6 +36,8 @@ from chaos.targets.kind import KindTarget
 from chaos.targets.target import TargetError, TargetFacts
 from cluster.settings import Settings as ClusterSettings
 
+SHARE = 0.15
+"""The fraction of an experiment's clients that run. A mutant is killed only if enough writes are in flight."""
 ORIGINAL = "original"
 TRIES = 3
 """Attempts to get a valid run, since the machine may be too busy for one of them."""
@@ -141,7 +143,7 @@ class Trial:
 
     def _runs(self, mutant: Mutant, deploy: Callable[[Mutant], None]) -> Iterator[Verdict]:
         """Perform the three runs for `conclude` lazily."""
-        experiment = experiment_of(mutant).slowed(SHARE_TESTED)
+        experiment = experiment_of(mutant).slowed(SHARE)
         yield self._control(mutant, experiment, deploy)
         deploy(mutant)
         yield self._valid_run(mutant.name, experiment.with_faults((), f"{experiment.name}-at-rest"))

@@ -19,7 +19,7 @@ import psycopg2
 
 from chaos.clients import ledger
 from chaos.clients.generator import Workload
-from chaos.clients.ledger import Kind, Ledger, LedgerReads, Probe
+from chaos.clients.ledger import Kind, Ledger, LedgerReads, Probe, timeout_at
 from chaos.clients.patient import PatientLedger
 from chaos.clients.postgres import NAME, Endpoint, Login
 from chaos.clients.todos import KeyedTodos, TodoForms, TodoReads, Todos
@@ -161,21 +161,26 @@ class Clients:
     def make(self, kind: str, rate: float) -> list[Workload]:
         """Create the workloads of a kind. Raises TargetError for an unknown kind, or a reader without its writer."""
         if kind == PROBE:
-            return [Probe(member, self.of(member), self.login(), rate) for member in self.members]
+            return [
+                Probe(member, self.of(member), self.login(), rate, timeout_at(rate))
+                for member in self.members
+            ]
         self._made[kind] = self._workload(kind, rate)
         return [self._made[kind]]
 
     def _workload(self, kind: str, rate: float) -> Workload:
         to = self.direct if kind.startswith("direct") else self.pgpool
-        writer = self.login("todo-rw")
+        writer, limit_s = self.login("todo-rw"), timeout_at(rate)
         match kind:
             case "pgpool" | "direct":
-                return Ledger(kind, rate, to, writer)
+                return Ledger(kind, rate, to, writer, limit_s)
             case "pgpool-session" | "direct-session":
-                return Ledger(kind, rate, to, writer, sessions=None)
+                return Ledger(kind, rate, to, writer, limit_s, sessions=None)
             case "pooled" | "pooled-session" if self.pooled:
                 login = replace(writer, options=self.options | ANY_POOL)
-                return Ledger(kind, rate, self.pooled, login, sessions=0 if kind == "pooled" else None)
+                return Ledger(
+                    kind, rate, self.pooled, login, limit_s, sessions=0 if kind == "pooled" else None
+                )
             case "pgpool-patient" | "direct-patient":
                 return PatientLedger(kind, rate, to, writer)
             case "pooled-patient" if self.pooled:
@@ -185,9 +190,13 @@ class Clients:
             case "pooled" | "pooled-session" | "pooled-patient":
                 raise TargetError(f"{kind} needs PgBouncer's port 6432, but no pooler pod has an address.")
             case "pgpool-read":
-                return LedgerReads(kind, rate, to, self.login("todo-ro"), self._of(kind, "pgpool", Ledger))
+                return LedgerReads(
+                    kind, rate, to, self.login("todo-ro"), self._of(kind, "pgpool", Ledger), timeout_s=limit_s
+                )
             case "pgpool-own-read":
-                return LedgerReads(kind, rate, to, writer, self._of(kind, "pgpool", Ledger), fresh=True)
+                return LedgerReads(
+                    kind, rate, to, writer, self._of(kind, "pgpool", Ledger), fresh=True, timeout_s=limit_s
+                )
             case "todos-read":
                 return TodoReads(kind, rate, self._of(kind, "todos", Todos))
         if kind in POSTS and (todo := self.addresses.todo):

@@ -5,7 +5,7 @@ from __future__ import annotations
 from itertools import pairwise
 
 from chaos.events import Operation
-from chaos.experiment import Experiment, load
+from chaos.experiment import SHARE_TESTED, Experiment, load
 from chaos.history import stream
 from chaos.run import Recording
 from chaos.targets.clients import POSTS
@@ -15,13 +15,11 @@ __all__ = ["assert_all_served", "with_http_writers"]
 
 WRITE_RATES = {"todos": 2.0, "todos-form": 2.0}
 """Requests per second: enough to detect a short outage."""
-OTHERS_SHARE = 0.05
-"""The other clients run at their lowest rate, because the HTTP writers take their place on the CPUs."""
 
 
 def with_http_writers(name: str) -> Experiment:
     """Load an experiment with the HTTP writers as its main clients."""
-    experiment = load(name).slowed(OTHERS_SHARE)
+    experiment = load(name).slowed(SHARE_TESTED)
     return experiment.model_copy(update={"workloads": experiment.workloads | WRITE_RATES})
 
 
