@@ -230,7 +230,7 @@ def _send_step(settings: Settings, members: Sequence[Member], order: dict[str, s
             return f"{member.name} did not respond ({type(error).__name__})"
         return "" if answer.ok else f"{member.name}: {answer.text.strip()}"
 
-    with ThreadPoolExecutor(len(members)) as threads:
+    with ThreadPoolExecutor(len(members) or 1) as threads:
         return [failure for failure in threads.map(send, members) if failure]
 
 

@@ -15,7 +15,7 @@ from ha.backup.succession import History
 from ha.base.settings import Member, Secrets, Settings
 from ha.base.tests.test_settings import backup_settings
 from ha.commands import restore as tested
-from ha.commands.restore import done, restore, too_small
+from ha.commands.restore import _send_step, done, restore, too_small
 from ha.commands.status import Report
 from ha.net.http import Response
 
@@ -324,3 +324,7 @@ def test_the_default_is_the_current_lineage_and_an_older_one_gets_a_warning(
     )
     assert f"from the backups of {LINEAGE if is_old else upgraded}" in shown[0]
     assert ("is SUPERSEDED" in shown[0]) is is_old
+
+
+def test_a_step_for_the_other_instances_of_a_single_one_succeeds(settings: Settings) -> None:
+    assert _send_step(settings, [], {"step": "begin"}) == []
