@@ -18,8 +18,9 @@ from tempfile import TemporaryDirectory
 from e2e.regression.database import NAME, agent_settings, copy_data, differences, verdict
 from ha.base.settings import Settings
 from ha.postgres.cloning.private_server import is_ready, private_server
+from ha.postgres.config.files import render_config
 from ha.postgres.data_directory import Volume
-from ha.postgres.server import Server, render_config
+from ha.postgres.server import Server
 from ha.postgres.version import installed, program
 from ha.upgrade import checks, estimates, remaining_tasks
 from ha.upgrade.checks import UpgradeRefused

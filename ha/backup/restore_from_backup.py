@@ -35,9 +35,9 @@ from ha.base.settings import Settings
 from ha.postgres.cloning.clone import Abandoned, run_copy
 from ha.postgres.cloning.private_server import PrivateServer, is_ready, private_server
 from ha.postgres.config.alter_system import AlterSystem, read_table, standby_floor
+from ha.postgres.config.files import point_at_config, render_config
 from ha.postgres.data_directory import Volume
 from ha.postgres.limits.disk_space import MB
-from ha.postgres.server import point_at_config, render_config
 from ha.postgres.sessions.platform_sessions import HOME, options
 from ha.postgres.version import activate, why_unsupported
 from ha.postgres.wal.wal_names import ancestors, history_name, segment_of

@@ -14,11 +14,12 @@ from ha.databases.create_and_alter import Databases
 from ha.databases.platform_passwords import Passwords
 from ha.databases.platform_roles import PlatformRoles
 from ha.postgres import repmgr
+from ha.postgres.config.files import render_repmgr_config
 from ha.postgres.data_directory import Volume
 from ha.postgres.monitoring.status import NodeStatus
 from ha.postgres.replication import connect_to
 from ha.postgres.repmgr import Repmgrd
-from ha.postgres.server import Server, render_repmgr_config
+from ha.postgres.server import Server
 from ha.quorum.sizes import newest
 
 __all__ = ["Maintenance"]

@@ -23,12 +23,12 @@ from ha.decider.conditions import is_data_unusable, rereads_partial_record
 from ha.decider.requests import Reply, RestoreStep, Upgrade
 from ha.decider.snapshot import NEVER_TRIED, Attempt, Exits, Snapshot
 from ha.decider.state import State
+from ha.failover.election import ElectionResult
 from ha.failover.instance import Instance
 from ha.failover.peers import TIMEOUT_S
 from ha.failover.start_decision import Bootstrap, Resume, StartStandby
 from ha.failover.switchover import Resize
 from ha.postgres.limits.cpu_load import CALM_WITHIN_S
-from ha.postgres.limits.disk_space import MB
 from ha.postgres.monitoring.status import brief, epochs_seen
 from ha.quorum.timeline import RejoinMethod
 from ha.quorum.vote import Facts
@@ -180,19 +180,16 @@ class Executor:
 
     def _report_exit(self) -> None:
         """Log the exit, and delay the next start. On a full volume, release the space that is kept for this case."""
-        instance, volume = self._instance, self._instance.volume
+        instance = self._instance
         code = instance.server.forget()
         log.error("decision report crash: postgres exited unexpectedly with code %s", code)
         instance.actions.ended()
         instance.once.last = f"PostgreSQL exited unexpectedly with code {code}"
         instance.actions.sampler.idle("stopped", instance.once.last)
-        at, space = time.monotonic(), volume.disk_space()
-        is_full = space is not None and space.is_full
+        at, is_full = time.monotonic(), instance.volume.release_reserve_if_full()
         failed_starts = 0 if at - self._started_at > STABLE_S else self.exits.failed_starts + 1
         was_recloned = self.exits.was_recloned and failed_starts > 0
         self.exits = Exits(failed_starts, was_recloned, is_full, at + restart_in_s(failed_starts))
-        if is_full and (freed := volume.reserve.spend() or volume.reserve.spend(last=True)):
-            log.warning("the volume is full: released %d MB of the disk reserve", freed // MB)
         instance.actions.sampler.measure_free_space()
 
     def _start(self, how: Bootstrap | Resume | StartStandby, now: Snapshot) -> None:
@@ -260,7 +257,7 @@ class Executor:
                 "decision unlock: an operator forces this instance's promotion with %d votes", action.forced
             )
         result = instance.campaign.run(action.why, action.seen, action.handoff, action.forced, action.members)
-        return Reply(result.epoch is not None, result.why, result.epoch)
+        return _reply(result)
 
     def _is_outdated(self, rank: int, now: Snapshot) -> bool:
         """Fetch the statuses again, and return whether they speak against the election that the cached ones favor.
@@ -294,8 +291,8 @@ class Executor:
         if not (cause is Cause.TERMINATION and now.last(cause).failures and result.epoch is None):
             log.info("switchover %s: %s", cause.value, result.why)
         # A scaling switchover that has not stopped PostgreSQL has cost nothing, so the next one need not wait.
-        return (
-            None
-            if resize and instance.voter.leads == now.me.leads
-            else Reply(result.epoch is not None, result.why, result.epoch)
-        )
+        return None if resize and instance.voter.leads == now.me.leads else _reply(result)
+
+
+def _reply(result: ElectionResult) -> Reply:
+    return Reply(result.epoch is not None, result.why, result.epoch)

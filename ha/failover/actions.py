@@ -27,6 +27,7 @@ from ha.failover.start_decision import Bootstrap, Resume, StartStandby
 from ha.postgres import repmgr
 from ha.postgres.cloning.clone import initialise
 from ha.postgres.config.alter_system import AlterSystem, Values, read_table, standby_floor
+from ha.postgres.config.files import Admission
 from ha.postgres.config.settings_parameters import Parameters
 from ha.postgres.config.trial_start import TrialStart
 from ha.postgres.data_directory import Volume, logical_slots
@@ -37,7 +38,7 @@ from ha.postgres.monitoring.progress import Prober
 from ha.postgres.monitoring.status import NodeStatus
 from ha.postgres.monitoring.status_from_files import StatusFromFiles
 from ha.postgres.replication import Upstream, ensure_slots, write_epoch
-from ha.postgres.server import Admission, Server
+from ha.postgres.server import Server
 from ha.postgres.slots.logical_slots import LogicalSlots, keep_wal_level
 from ha.postgres.version import activate, major_of, wanted_major
 from ha.postgres.wal.timeline_files import drop_unreached, find_unreached

@@ -40,7 +40,7 @@ from ha.base.timeouts import (
     SWITCHOVER_S,
     DetectionTimes,
 )
-from ha.postgres.monitoring.status import Gone, NodeStatus
+from ha.postgres.monitoring.status import Gone, NodeStatus, standbys_needed
 from ha.quorum.candidacy import EpochState, epoch_state
 from ha.quorum.next_action import NextAction, next_action
 from ha.quorum.record import NEVER, Epoch, Memory, Quorum, Record
@@ -113,8 +113,7 @@ def state_of(answer: NodeStatus | Gone | None, followed: Epoch, sync_standbys: i
         return PrimaryState.SWITCHOVER
     if answer.role != "primary" or answer.leads != followed:
         return PrimaryState.DOWN
-    # An older agent does not report its number of voting instances.
-    needed = answer.started_with // 2 if answer.started_with else sync_standbys
+    needed = standbys_needed(answer, sync_standbys)
     return PrimaryState.HEALTHY if progressing_standbys(answer) >= needed else PrimaryState.NO_PROGRESS
 
 

@@ -11,9 +11,10 @@ from contextlib import closing
 
 from ha.base.settings import Member, Settings
 from ha.postgres import repmgr
+from ha.postgres.conninfo import slot_name
 from ha.postgres.monitoring.status import NodeStatus, is_confirmed
 from ha.postgres.replication import drop_slots, ensure_slot
-from ha.postgres.server import Server, slot_name
+from ha.postgres.server import Server
 from ha.quorum.next_action import why_not_follow
 from ha.quorum.record import Epoch, Record
 

@@ -12,7 +12,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from ha.base.settings import Member, Settings
-from ha.postgres.monitoring.status import Answers, NodeStatus, is_confirmed, primary_of
+from ha.postgres.monitoring.status import Answers, NodeStatus, is_confirmed, primary_of, standbys_needed
 from ha.quorum.next_action import why_not_follow
 from ha.quorum.record import Record
 from ha.quorum.sizes import MIN_CLUSTER_SIZE, newest
@@ -101,7 +101,7 @@ def _wait_for_newcomer(newcomer: Member, me: NodeStatus, answers: Answers, succe
 def is_restart_due(settings: Settings, me: NodeStatus, answers: Answers) -> bool:
     """Return whether this standby is next to restart with the primary's current or announced number of instances."""
     primary = primary_of(answers)
-    if primary is None or not primary.started_with or primary.confirming <= primary.started_with // 2:
+    if primary is None or not primary.started_with or primary.confirming <= standbys_needed(primary):
         return False
     number = primary.resizing_to or primary.started_with
     statuses = {**answers, me.name: me}

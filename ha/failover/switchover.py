@@ -175,7 +175,8 @@ class Switchover:
         """Prepare a short shutdown while clients are served."""
         if not hurry:
             self._await_calm(calm_s)
-        self._release_reserve()
+        # On a full volume, a checkpoint would crash PostgreSQL.
+        self._volume.release_reserve_if_full()
         self._prepare_shutdown(HURRIED_S if hurry else CHECKPOINTS_S)
 
     def _transfer(self, wanted: str | None, resize: Resize | None, *, hurry: bool) -> ElectionResult:
@@ -194,7 +195,7 @@ class Switchover:
                 statuses = self._answers()
                 unfit, large = _unfit(statuses), with_higher_limits(statuses)
                 able = candidates(self._replicas(), wanted, unfit, large, self._settings.self_member.ordinal)
-                self._release_reserve()
+                self._volume.release_reserve_if_full()
                 self._actions.stop("switchover in progress")
             # The vote lock is released here: if a standby is down, the election needs this instance's own vote.
             return self._request_takeover(epoch, wanted, able, resize)
@@ -226,15 +227,6 @@ class Switchover:
         if wanted is not None and wanted not in streaming:
             return f"{wanted} does not stream from this instance, so it cannot take over"
         return None if streaming else "no standby streams from this instance"
-
-    def _release_reserve(self) -> None:
-        """On a full volume, release space preallocated for emergencies. A checkpoint would otherwise crash PostgreSQL.
-
-        This runs before the explicit checkpoint and again before the shutdown checkpoint, since clients keep writing.
-        """
-        space, reserve = self._volume.disk_space(), self._volume.reserve
-        if space and space.is_full and (freed := reserve.spend() or reserve.spend(last=True)):
-            log.warning("the volume is full: released %d MB of the disk reserve", freed // MB)
 
     def _await_calm(self, within_s: float) -> None:
         """Wait for low CPU load. If the load cannot be read, the switchover continues."""

@@ -18,8 +18,8 @@ from ha.net.hosts_file import Hosts, Names
 from ha.net.http import Route, serve
 from ha.node.api import routes
 from ha.node.background_tasks import BackgroundTasks
+from ha.postgres.config.files import render_config
 from ha.postgres.data_directory import VolumeBusy
-from ha.postgres.server import render_config
 from ha.postgres.version import major_of, why_unsupported
 from ha.quorum.sizes import MIN_CLUSTER_SIZE
 from ha.upgrade.work_folder import WorkFolder

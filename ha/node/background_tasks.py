@@ -203,16 +203,14 @@ class BackgroundTasks:
         statistics = Statistics(server, instance.status)
         # ANALYZE may take hours, so it gets a thread for as long as a new primary needs one.
         analyze = TaskThread(PeriodicTask("statistics", 5.0, statistics.run_once), needed=statistics.has_work)
-        for_voters = [
-            self._chore("non_members", non_voting.sync, after=started),
-        ]
+        slots = self._chore("non_members", non_voting.sync, after=started)
         return [
             self._chore("history", self.history.save, after=self._owns_volume, again_s=30.0),
             PeriodicTask("upkeep", 1.0, upkeep.run_once, after=started),
             self._chore("parameters", follow.run_once, after=started),
             PeriodicTask("analyze", 5.0, analyze.start),
             PeriodicTask("vanished", 10.0, dead_clients.check),
-            *([] if instance.settings.self_member.is_reader else for_voters),
+            *([] if instance.settings.self_member.is_reader else [slots]),
         ]
 
     def _long_chores(self) -> list[PeriodicTask]:

@@ -22,7 +22,7 @@ from typing import Any
 
 from ha.base.atomic_file import AtomicFile, put, sync_folder
 from ha.base.process import run
-from ha.postgres.limits.disk_space import DiskSpace, Reserve, disk_space_of, is_disk_full_error
+from ha.postgres.limits.disk_space import MB, DiskSpace, Reserve, disk_space_of, is_disk_full_error
 from ha.postgres.version import major_of, program
 from ha.postgres.wal.wal_names import parse_lsn
 
@@ -144,6 +144,14 @@ class Volume:
             log.debug("cannot check free space: %s", error)
             return None
         return space
+
+    def release_reserve_if_full(self) -> bool:
+        """On a full volume, release the next part of the reserve file. Return whether the volume was full."""
+        space = self.disk_space()
+        is_full = space is not None and space.is_full
+        if is_full and (freed := self.reserve.spend() or self.reserve.spend(last=True)):
+            log.warning("the volume is full: released %d MB of the disk reserve", freed // MB)
+        return is_full
 
     def _write(self, write: Callable[[], None]) -> None:
         """Run a write that is needed to start PostgreSQL or to vote in an election. Raises OSError.

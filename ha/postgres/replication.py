@@ -25,10 +25,12 @@ import psycopg2.extensions
 from ha.base import twin_logins
 from ha.base.process import process, send
 from ha.base.settings import Member, Settings
+from ha.postgres.config.files import Admission
+from ha.postgres.conninfo import conninfo, slot_name, upstream_settings
 from ha.postgres.data_directory import OWN_SLOT, Volume
 from ha.postgres.monitoring.health import Sampler
 from ha.postgres.monitoring.status import CLOSED, NodeStatus
-from ha.postgres.server import Admission, Server, conninfo, slot_name, upstream_settings
+from ha.postgres.server import Server
 from ha.postgres.sessions.deadline import GRACE_S, cursor_with_deadline
 from ha.postgres.sessions.passfile import log_in_with
 from ha.postgres.sessions.platform_sessions import options

@@ -13,9 +13,10 @@ import psycopg2.extensions
 
 from ha.base.process import Child, CommandFailed, run
 from ha.base.settings import Member, Settings
+from ha.postgres.conninfo import conninfo
 from ha.postgres.limits.cpu_priority import BELOW_AGENT, BELOW_SERVER
 from ha.postgres.monitoring.status import NodeStatus
-from ha.postgres.server import Server, conninfo
+from ha.postgres.server import Server
 
 __all__ = [
     "USER",

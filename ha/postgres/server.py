@@ -1,8 +1,4 @@
-"""Run one PostgreSQL as the agent's child: write its configuration files, start and stop it, read its status.
-
-The run folder (`settings.run`) holds the generated configuration files and the Unix socket. "Limits" are the
-parameters, such as max_connections, that must not be lower on a standby than on its primary.
-"""
+"""Run one PostgreSQL as the agent's child: start and stop it, log in to it, and read its status."""
 
 from __future__ import annotations
 
@@ -11,7 +7,7 @@ import re
 import signal
 import threading
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
@@ -20,51 +16,27 @@ from typing import Any, TypeVar
 import psycopg2
 import psycopg2.extensions
 
-from ha.base import twin_logins
 from ha.base.atomic_file import put
 from ha.base.process import IMMEDIATE_STOP_S, POLL_S, Child, catches, on_exit, process, processes, send
-from ha.base.settings import Member, Settings
-from ha.base.template import fill
+from ha.base.settings import Settings
 from ha.base.terminations import Reason
-from ha.net import certificate_reload, tls
-from ha.postgres.config.additions import Additions
 from ha.postgres.config.alter_system import (
-    AGENT_PARAMETERS,
-    FIXED,
-    STANDBY_LIMITS,
-    Values,
     command_line,
-    preloaded,
-    sizes,
-    wal_level,
 )
 from ha.postgres.data_directory import Volume
 from ha.postgres.limits.backends import is_logical_walsender, terminate
 from ha.postgres.limits.cpu_priority import BELOW_AGENT, title_of
 from ha.postgres.monitoring.status import NodeStatus
 from ha.postgres.monitoring.status_query import STATUS, read_status
-from ha.postgres.sessions.passfile import keep_passfile
 from ha.postgres.sessions.platform_sessions import AGENT, HOME, options
 from ha.postgres.sessions.refusals import is_damage, reason
 from ha.postgres.sessions.sql import QueryFailed, SqlSession
-from ha.postgres.version import active, binaries
 from ha.postgres.wal.wal_end import partial_record
-from ha.quorum.record import NEVER, Epoch
 
-__all__ = [
-    "Admission",
-    "Server",
-    "clear_stale_socket",
-    "conninfo",
-    "render_config",
-    "render_repmgr_config",
-    "slot_name",
-    "upstream_settings",
-]
+__all__ = ["Server", "clear_stale_socket"]
 
 log = logging.getLogger("ha.server")
 T = TypeVar("T")
-INCLUDE = "include_if_exists = '{run}/kube-flask.conf'\n"
 FAST_STOP_S = 45.0
 """The timeout of a fast shutdown, which waits for walsenders to send all WAL. The pod's grace period is longer."""
 STOPPING = "stopping.conf"
@@ -97,109 +69,6 @@ FALLBACK_LOGIN_S = 10.0
 The primary's agent repairs that login's role and database, so the login may work again by then.
 """
 SHUTTING_DOWN = "the database system is shutting down"
-_RENDERING = threading.Lock()
-
-
-def conninfo(settings: Settings, member: Member, **extra: str) -> str:
-    """Return the connection string with which repmgr and walreceivers reach an instance.
-
-    The keepalives and tcp_user_timeout close a connection to a vanished node within 5 s.
-    """
-    parts = {
-        "host": member.host,
-        "port": str(settings.port),
-        "user": twin_logins.user(settings.secrets, "repmgr"),
-        "passfile": str(settings.run / "pgpass"),
-        "connect_timeout": str(settings.timing.connect_timeout_s),
-        "keepalives": "1",
-        "keepalives_idle": "5",
-        "keepalives_interval": "2",
-        "keepalives_count": "2",
-        "tcp_user_timeout": "5000",
-        **tls.keywords(settings),
-        "gssencmode": "disable",
-        **extra,
-    }
-    return " ".join(f"{key}={value}" for key, value in parts.items())
-
-
-def upstream_settings(settings: Settings, primary: Member, epoch: Epoch) -> dict[str, str]:
-    """Return primary_conninfo and primary_slot_name for streaming from `primary`, valid only during `epoch`."""
-    return {
-        # Logical slot synchronization needs a dbname. The walreceiver ignores it.
-        "primary_conninfo": conninfo(settings, primary, dbname="repmgr", application_name=settings.me),
-        "primary_slot_name": slot_name(settings.self_member, epoch),
-    }
-
-
-def slot_name(member: Member, epoch: Epoch) -> str:
-    """Return an instance's slot name for one epoch, so that a stale walreceiver finds no slot on a newer primary."""
-    return f"node_{member.node_id}_epoch_{epoch}"
-
-
-def render_config(
-    settings: Settings,
-    floor: Mapping[str, int] | None = None,
-    wanted: Values | None = None,
-    declared: Values | None = None,
-    *,
-    epoch: Epoch = NEVER,
-    is_open: bool = False,
-    additions: Additions | None = None,
-) -> None:
-    """Write kube-flask.conf, pg_hba.conf, pg_ident.conf, repmgr.conf and the password file into the run folder.
-
-    - floor: the minimum limits that this data needs as a standby.
-    - wanted: the parameters derived from the sizes, or requested by ALTER SYSTEM or `postgres.parameters`.
-    - declared: only those of `postgres.parameters`.
-    - epoch: the epoch in which this instance is primary or standby. The pooler pods' agents read it.
-    - is_open: whether pg_hba.conf accepts clients.
-    """
-    run, wanted, additions = settings.run, wanted or {}, additions or Additions()
-    own = {
-        name: value
-        for name, value in (declared or {}).items()
-        if name.lower() not in (*FIXED, *AGENT_PARAMETERS)
-    }
-    values = {
-        "s": settings,
-        "me": settings.self_member,
-        "sync_standbys": 0 if settings.failpoints.on("sync-off") else settings.sync_standbys,
-        "room": sizes(settings, floor or {}, wanted),
-        "preloaded": preloaded(wanted),
-        "wal_level": wal_level(wanted),
-        "derived": {name: value for name, value in additions.derived.items() if name not in FIXED},
-        "declared": own,
-        "rules": additions.pg_hba,
-        "epoch": epoch,
-        "is_open": is_open,
-        "agent": AGENT,
-    }
-    # Write pg_hba.conf first. Otherwise a reload between the writes could make PostgreSQL report kube_flask.open = 'on'
-    # (clients are accepted) while pg_hba.conf still rejects them.
-    for name in ("pg_hba.conf", "kube-flask.conf", "pg_ident.conf"):
-        put(run / name, fill(name, **values))
-    keep_passfile(settings)
-    render_repmgr_config(settings)
-
-
-def render_repmgr_config(settings: Settings) -> None:
-    """Write repmgr.conf, and promote.conf, which differs in logging in over the Unix socket. Thread-safe."""
-    me = settings.self_member
-    socket = {"host": str(settings.run), "connect_timeout": str(LOGIN_S), "target_session_attrs": "any"}
-    with _RENDERING:
-        user = twin_logins.user(settings.secrets, "repmgr")
-        for file, route in (("promote.conf", socket), ("repmgr.conf", {})):
-            login = conninfo(settings, me, dbname="repmgr", **route)
-            put(
-                settings.run / file,
-                fill("repmgr.conf", s=settings, me=me, conninfo=login, user=user, bin=binaries(active())),
-            )
-
-
-def point_at_config(pgdata: Path, run: Path) -> None:
-    """Write a postgresql.conf that only includes kube-flask.conf. It is in PGDATA, where pg_rewind needs it."""
-    (pgdata / "postgresql.conf").write_text(INCLUDE.format(run=run))
 
 
 class Server(Child):
@@ -424,81 +293,3 @@ def clear_stale_socket(run: Path, port: int) -> None:
 def orphans() -> list[int]:
     """Return the pids of this container's living PostgreSQL processes; without a postmaster they are orphans."""
     return [pid for pid, state, _, name in processes() if name == "postgres" and state != "Z"]
-
-
-class Admission:
-    """Writes the epoch, and whether clients may connect, into the configuration files.
-
-    It writes only on a change: every reload makes each backend read its configuration again.
-    """
-
-    def __init__(self, settings: Settings, server: Server) -> None:
-        self._settings = settings
-        self._server = server
-        self._floor: Mapping[str, int] = {}
-        self._wanted: Values = {}
-        self._declared: Values = {}
-        self._written: tuple[Epoch, bool] = (NEVER, False)
-        self.additions: Callable[[], Additions] = Additions
-        """Returns the additions that the settings ask for now."""
-        self._added = Additions()
-
-    @property
-    def is_open(self) -> bool:
-        """Whether pg_hba.conf accepts clients."""
-        return self._written[1]
-
-    def prefer(self, declared: Values) -> None:
-        """Store the values of the setting `postgres.parameters` for the next `reset`."""
-        self._declared = declared
-
-    def resize(self, members: int) -> None:
-        """Set the number of instances that synchronous_standby_names lists after the next `reset`."""
-        self._settings = self._settings.resized(members)
-
-    def reset(self, floor: Mapping[str, int], wanted: Values | None = None) -> None:
-        """Write the files for a start, with no epoch and with clients rejected. The arguments go to `render_config`."""
-        self._added = self.additions()
-        self._floor, self._written = floor, (NEVER, False)
-        self._wanted = {**self._added.derived, **(wanted or {})}
-        certificate_reload.ensure(self._settings.run, self._settings.self_member.host)
-        self._write(self._written, self._declared, self._added)
-
-    @property
-    def is_current(self) -> bool:
-        """Whether the files have the additions that the settings ask for."""
-        return self._added == self.additions()
-
-    def take(self, declared: Values) -> bool:
-        """Write `postgres.parameters` and the additions if they have changed. Return whether PostgreSQL must reload."""
-        added = self.additions()
-        if (declared, added) == (self._declared, self._added):
-            return False
-        self._write(self._written, declared, added)
-        self._declared, self._added = declared, added
-        return True
-
-    @property
-    def limits(self) -> tuple[int, ...]:
-        """The running server's values of the limits that must not be lower on a standby than on its primary."""
-        has = sizes(self._settings, self._floor, self._wanted)
-        return tuple(has[name] for name in STANDBY_LIMITS)
-
-    def lacks(self, floor: Mapping[str, int]) -> bool:
-        """Return whether PostgreSQL was started with lower limits than its data now requires."""
-        has = sizes(self._settings, self._floor, self._wanted)
-        return any(need > has[name] for name, need in floor.items())
-
-    def publish(self, epoch: Epoch, *, is_open: bool | None = None) -> bool:
-        """Write the epoch and `is_open` (None: unchanged). If either has changed, reload and return True."""
-        is_open = self.is_open if is_open is None else is_open
-        if (epoch, is_open) == self._written:
-            return False
-        self._write((epoch, is_open), self._declared, self._added)
-        self._written = (epoch, is_open)
-        self._server.reload()
-        return True
-
-    def _write(self, state: tuple[Epoch, bool], declared: Values, added: Additions) -> None:
-        settings, floor, (epoch, is_open) = self._settings, self._floor, state
-        render_config(settings, floor, self._wanted, declared, epoch=epoch, is_open=is_open, additions=added)

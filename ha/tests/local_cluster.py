@@ -23,10 +23,11 @@ from ha.decider.loop import Decider
 from ha.failover import instance as parts
 from ha.failover.election import VoteHandler
 from ha.failover.instance import Instance
-from ha.postgres import replication, server
+from ha.postgres import replication
+from ha.postgres.conninfo import slot_name
 from ha.postgres.monitoring.status import NodeStatus
 from ha.postgres.monitoring.status_query import STATUS, read_status
-from ha.postgres.server import Server, slot_name
+from ha.postgres.server import Server
 from ha.postgres.sessions.sql import QueryFailed, SqlSession
 from ha.postgres.wal.wal_end import partial_record
 from ha.postgres.wal.wal_names import parse_lsn
@@ -275,5 +276,5 @@ def _confine(monkeypatch: pytest.MonkeyPatch, own: Postgres) -> None:
         return f"host={own.folder.with_name(member.name)} user=postgres application_name={settings.me}"
 
     monkeypatch.setattr(replication, "_titled", children)
-    monkeypatch.setattr(server, "conninfo", conninfo)
+    monkeypatch.setattr("ha.postgres.conninfo.conninfo", conninfo)
     monkeypatch.setattr(parts, "wake_peers", lambda _: None)

@@ -19,7 +19,7 @@ import pytest
 from ha.base.settings import Secrets, Settings
 from ha.databases.declared import Declared
 from ha.postgres.config.additions import Additions
-from ha.postgres.server import Admission
+from ha.postgres.config.files import Admission
 from ha.quorum.record import Epoch
 from ha.tests.local_postgres import START_S, Postgres, local_postgres
 from synth.settings.load import load

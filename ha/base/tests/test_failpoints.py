@@ -17,7 +17,7 @@ from ha.pgpool.reconcile import History, remember
 from ha.pgpool.reconcile import decide as reconcile
 from ha.pgpool.status import PoolFacts
 from ha.pgpool.tests.test_reconcile import nodes, view
-from ha.postgres.server import render_config
+from ha.postgres.config.files import render_config
 
 
 def parse(failpoints: Any, enabled: Any = True) -> Settings:

@@ -10,8 +10,9 @@ from ha.base.settings import Settings
 from ha.base.tests.test_credentials import mounted
 from ha.pgpool import config, pgbouncer_process
 from ha.pgpool.servers import as_pool_agent
+from ha.postgres.config.files import render_config
+from ha.postgres.conninfo import upstream_settings
 from ha.postgres.repmgr import configured_user
-from ha.postgres.server import render_config, upstream_settings
 from ha.quorum.record import Epoch
 
 OWN = {"repmgr_password": "r", "monitor_password": "m", "pcp_password": "p", "read_token": "t"}

@@ -12,10 +12,9 @@ import pytest
 from ha.base.settings import NO_BACKUPS, Backup, Settings
 from ha.base.tests.test_settings import backup_settings
 from ha.failover.election import Campaign
-from ha.postgres import server as postgres
 from ha.postgres.config.alter_system import command_line
+from ha.postgres.config.files import render_config
 from ha.postgres.monitoring.status import NodeStatus
-from ha.postgres.server import render_config
 from ha.quorum.record import Epoch, Record
 from ha.quorum.vote import Facts
 from ha.tests.stand_ins import BOUND, FIVE, HISTORY, World
@@ -65,7 +64,7 @@ def options(settings: Settings) -> dict[str, str]:
 def test_archive_parameters_are_set_only_if_backups_are_on(
     settings: Settings, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(postgres, "keep_passfile", lambda _: None)
+    monkeypatch.setattr("ha.postgres.config.files.keep_passfile", lambda _: None)
     assert not [name for name in options(settings) if name.startswith("archive")]
     parameters = options(replace(settings, backup=ON))
     assert (parameters["archive_mode"], parameters["archive_timeout"], parameters["archive_library"]) == (

@@ -23,9 +23,10 @@ import psycopg2.extensions
 from ha.base.process import CommandFailed, end_group, ends, run
 from ha.base.settings import Member, Settings
 from ha.postgres.config.derived_parameters import mark_as_new
+from ha.postgres.config.files import point_at_config
+from ha.postgres.conninfo import conninfo, slot_name
 from ha.postgres.data_directory import Volume, new_tablespace_paths
 from ha.postgres.replication import connect_to, ensure_slot, members_listed
-from ha.postgres.server import conninfo, point_at_config, slot_name
 from ha.postgres.slots.logical_slots import is_awaited
 from ha.postgres.version import program, wanted_major
 from ha.quorum.record import Epoch

@@ -23,9 +23,9 @@ from ha.postgres.cloning.clone import (
     wait_while_progressing,
 )
 from ha.postgres.cloning.private_server import private_server
+from ha.postgres.config.files import point_at_config
 from ha.postgres.limits.disk_space import MB
 from ha.postgres.replication import connect_to
-from ha.postgres.server import point_at_config
 from ha.postgres.wal.wal_end import segments
 from ha.postgres.wal.wal_names import history_name, parse_lsn
 from ha.quorum.record import Epoch

@@ -15,9 +15,10 @@ from contextlib import closing, contextmanager
 from ha.base.process import CommandFailed, beating
 from ha.base.settings import Member, Settings
 from ha.postgres.cloning.clone import STALLED_S, run_copy
+from ha.postgres.config.files import point_at_config
+from ha.postgres.conninfo import conninfo
 from ha.postgres.data_directory import Volume, bytes_in, read_control
 from ha.postgres.replication import connect_to
-from ha.postgres.server import conninfo, point_at_config
 from ha.postgres.sessions.platform_sessions import HOME
 from ha.postgres.wal.wal_names import parse_lsn, segment_named, segment_of
 

@@ -21,8 +21,9 @@ from pathlib import Path
 from ha.base.atomic_file import AtomicFile
 from ha.base.process import CommandFailed, run
 from ha.postgres.config.alter_system import READ_AT_START, AlterSystem, Values, contexts
+from ha.postgres.config.files import Admission
 from ha.postgres.monitoring.health import Sampler
-from ha.postgres.server import Admission, Server
+from ha.postgres.server import Server
 from ha.postgres.version import active, libraries
 from ha.quorum.vote_record import Voter
 

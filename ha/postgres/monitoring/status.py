@@ -34,6 +34,7 @@ __all__ = [
     "observed_seconds",
     "peers_of",
     "primary_of",
+    "standbys_needed",
 ]
 
 log = logging.getLogger("ha.node")
@@ -270,12 +271,17 @@ def primary_of(answers: Answers) -> NodeStatus | None:
     return max(leaders, key=lambda answer: answer.leads or 0, default=None)
 
 
-def is_confirmed(primary: NodeStatus, sync_standbys: int = 1) -> bool:
-    """Return whether enough standbys acknowledge a primary's commits.
+def standbys_needed(primary: NodeStatus, sync_standbys: int = 1) -> int:
+    """Return how many standbys must acknowledge a primary's commits.
 
-    sync_standbys: the required number, used if the primary's agent is too old to report `started_with`.
+    sync_standbys: the result if the primary's agent is too old to report `started_with`.
     """
-    return primary.confirming >= (primary.started_with // 2 if primary.started_with else sync_standbys)
+    return primary.started_with // 2 if primary.started_with else sync_standbys
+
+
+def is_confirmed(primary: NodeStatus, sync_standbys: int = 1) -> bool:
+    """Return whether enough standbys acknowledge a primary's commits."""
+    return primary.confirming >= standbys_needed(primary, sync_standbys)
 
 
 def is_steady(status: NodeStatus) -> bool:

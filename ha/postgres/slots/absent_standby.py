@@ -16,8 +16,9 @@ import psycopg2
 from psycopg2.extras import PhysicalReplicationConnection
 
 from ha.base.settings import Settings
+from ha.postgres.conninfo import conninfo
 from ha.postgres.data_directory import OWN_SLOT
-from ha.postgres.server import Server, conninfo
+from ha.postgres.server import Server
 from ha.postgres.wal.wal_names import parse_lsn
 
 __all__ = ["clear_stale_xmins", "recreate_slot"]

@@ -32,9 +32,10 @@ import psycopg2.extensions
 from ha.base.atomic_file import put
 from ha.base.settings import Settings
 from ha.postgres.config.alter_system import Values, contexts, wal_level
+from ha.postgres.conninfo import slot_name
 from ha.postgres.monitoring.health import Sampler
 from ha.postgres.monitoring.status import NodeStatus
-from ha.postgres.server import Server, slot_name
+from ha.postgres.server import Server
 from ha.postgres.slots.abandoned_slots import slot_warnings
 from ha.postgres.slots.absent_standby import clear_stale_xmins
 from ha.postgres.slots.slot_copies import SlotCopies

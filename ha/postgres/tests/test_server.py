@@ -12,15 +12,11 @@ import pytest
 
 from ha.base.settings import Settings
 from ha.postgres import server as postgres
+from ha.postgres.config.files import Admission, render_config
+from ha.postgres.conninfo import conninfo, upstream_settings
 from ha.postgres.data_directory import Volume
 from ha.postgres.limits.backends import is_logical_walsender
-from ha.postgres.server import (
-    Admission,
-    clear_stale_socket,
-    conninfo,
-    render_config,
-    upstream_settings,
-)
+from ha.postgres.server import clear_stale_socket
 from ha.postgres.sessions.platform_sessions import AGENT
 from ha.postgres.sessions.sql import QueryFailed
 from ha.postgres.wal.tests.test_wal_end import write
@@ -80,7 +76,7 @@ def test_pg_hba_is_written_before_the_open_flag_and_the_reload(
         steps.append(file.name)
         files[file.name] = text
 
-    monkeypatch.setattr(postgres, "put", put)
+    monkeypatch.setattr("ha.postgres.config.files.put", put)
     admission = Admission(settings, cast(Any, SimpleNamespace(reload=lambda: steps.append("reload"))))
     for is_open, word in ((False, "off"), (True, "on"), (False, "off")):
         steps.clear()

@@ -298,6 +298,10 @@ class Volume(Inert):
         """Return the free space."""
         return DiskSpace(self._disk.free_bytes, VOLUME_BYTES)
 
+    def release_reserve_if_full(self) -> bool:
+        """Return whether the volume is full. The simulation has no reserve."""
+        return self.disk_space().is_full
+
     def old_bytes(self, _: Any) -> int:
         """Return the size of the data."""
         return 1

@@ -18,7 +18,7 @@ from ha.postgres.config.alter_system import (
     set_altered,
     sizes,
 )
-from ha.postgres.server import render_config
+from ha.postgres.config.files import render_config
 
 FLOOR = {
     "max_connections": 100,

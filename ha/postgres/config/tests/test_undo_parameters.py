@@ -13,9 +13,9 @@ import pytest
 from ha.base.process import run
 from ha.postgres.config import alter_system, trial_start
 from ha.postgres.config.alter_system import AlterSystem, altered_settings, set_altered
+from ha.postgres.config.files import Admission, point_at_config
 from ha.postgres.config.trial_start import TrialStart
 from ha.postgres.config.undo_parameters import REPORTED_S, Undone, failing_changes
-from ha.postgres.server import Admission, point_at_config
 from ha.tests.local_postgres import BINARIES
 
 

@@ -11,10 +11,10 @@ import pytest
 from ha.base.settings import Member, Settings
 from ha.postgres.cloning import clone
 from ha.postgres.cloning.clone import fetch
+from ha.postgres.config.files import render_config
 from ha.postgres.data_directory import Volume
 from ha.postgres.monitoring.health import Sampler
 from ha.postgres.monitoring.status import NodeStatus, Replica
-from ha.postgres.server import render_config
 from ha.postgres.slots import logical_slots
 from ha.postgres.slots.logical_slots import (
     NO_STANDBY,
