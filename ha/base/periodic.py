@@ -14,6 +14,8 @@ from ha.base.process import CommandFailed
 
 __all__ = ["PeriodicTask", "TaskThread"]
 
+HELD_S = 0.5
+
 
 class PeriodicTask:
     """Calls `task` every `period_s` seconds, and logs any exception instead of ending.
@@ -71,6 +73,7 @@ class TaskThread:
     """Runs tasks in turn, so one that blocks delays the others. The thread has the first task's name and `after`.
 
     - needed: the thread exists only while this is true. `start` may be called again at any time.
+    - unless: while this is true, no task begins.
     - cleanup: called in the thread before it exits, to close what the tasks keep open between runs.
 
     Only one task may have `sooner`. That event and an alert of `pace` both wake all tasks that have either option.
@@ -80,9 +83,10 @@ class TaskThread:
         self,
         *tasks: PeriodicTask,
         needed: Callable[[], bool] = lambda: True,
+        unless: Callable[[], bool] = lambda: False,
         cleanup: Callable[[], None] = lambda: None,
     ) -> None:
-        self.tasks, self._needed, self._cleanup = tasks, needed, cleanup
+        self.tasks, self._needed, self._unless, self._cleanup = tasks, needed, unless, cleanup
         (self._woken,) = {task.sooner for task in tasks if task.sooner} or {threading.Event()}
         for pace in {task.pace for task in tasks if task.pace}:
             pace.wakes(self._woken)
@@ -112,6 +116,8 @@ class TaskThread:
             if is_woken := self._woken.is_set():
                 self._woken.clear()
             for task in self.tasks:
+                while self._unless():
+                    time.sleep(HELD_S)
                 if time.monotonic() >= due[task] or (is_woken and (task.sooner or task.pace)):
                     pause_s = task.once() if task.after is None or task.after.is_set() else CALM_PERIOD_S
                     due[task] = time.monotonic() + pause_s

@@ -26,6 +26,8 @@ class Pace:
         self._alert_until = time.monotonic() + ALERT_S
         self._changed = threading.Condition()
         self._sleepers: list[threading.Event] = []
+        self.failover_until = 0.0
+        """While writes wait for a new primary: the monotonic time until which housekeeping leaves the CPU to it."""
 
     @property
     def is_calm(self) -> bool:

@@ -167,11 +167,13 @@ def ends(child: subprocess.Popen[Any], within_s: float) -> bool:
     return True
 
 
-def on_exit(pid: int, call: Callable[[], None]) -> None:
-    """Run `call` in a separate thread as soon as the process has exited. The process is not reaped."""
+def on_exit(child: subprocess.Popen[Any], call: Callable[[], None]) -> None:
+    """Run `call` in a separate thread as soon as the child has exited."""
 
     def wait() -> None:
-        await_exit([pid], None)
+        await_exit([child.pid], None)
+        # Popen.poll reports a running child while another thread reaps it, so reap it before waking other threads.
+        child.wait()
         call()
 
     threading.Thread(target=wait, name="exit", daemon=True).start()

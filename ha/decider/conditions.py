@@ -25,7 +25,7 @@ from ha.failover.resizing import is_restart_due
 from ha.failover.start_decision import Resume, Start, StartStandby, decide_start
 from ha.postgres.limits.disk_space import should_defer_for_space
 from ha.postgres.monitoring.login_check import SLOW_LOGIN_S, why_replace
-from ha.postgres.monitoring.status import NodeStatus, primary_of
+from ha.postgres.monitoring.status import NodeStatus, is_confirmed, primary_of
 from ha.quorum.next_action import StepDown, rank
 from ha.quorum.record import Record
 from ha.quorum.sizes import MIN_CLUSTER_SIZE, is_majority, largest, proposed, sizes_that_count
@@ -83,6 +83,14 @@ def repair_step(now: Snapshot) -> RepairStep | None:
 def is_turn_to_reclone(now: Snapshot) -> bool:
     """Return whether this standby is the next to be recloned because of corrupt pages."""
     return isinstance(repair_step(now), Reclone)
+
+
+@timed
+def writes_wait(now: Snapshot) -> bool:
+    """Return whether no primary acknowledges writes, after this instance has worked as a primary or standby."""
+    primary = primary_of({**now.known, now.me.name: now.me})
+    has_worked = now.streamed is not None or now.acknowledged is not None
+    return has_worked and not (primary and is_confirmed(primary))
 
 
 def is_first_instance_new(now: Snapshot) -> bool:

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import logging
 
-from ha.base.timeouts import TICK_S
+from ha.base.timeouts import CANDIDACY_S, TICK_S
 from ha.corruption.repair_decision import describe
 from ha.decider.act import FAILURES, Executor
 from ha.decider.action import Action, Elect, Wait, kind_of
-from ha.decider.conditions import repair_step
+from ha.decider.conditions import repair_step, writes_wait
 from ha.decider.decide import decide
 from ha.decider.observe import Observer, current_state
 from ha.decider.requests import Requests
@@ -82,6 +82,9 @@ class Decider:
         instance, actions, me = self._instance, self._instance.actions, now.me
         if now.is_terminating or now.evidence.is_postmaster_paused or not is_steady(me):
             instance.pace.alert()
+        instance.pace.failover_until = (
+            now.at - now.held_s(writes_wait) + CANDIDACY_S if writes_wait(now) else 0.0
+        )
         if now.postgres is State.STOPPED and not now.state.replaces_data:
             actions.sampler.idle("stopped" if now.local_data.present else "empty", instance.once.last)
         if primary := primary_of({**now.known, me.name: me}):

@@ -77,7 +77,6 @@ class Actions:
         self._server = server
         self.beat = beat
         self.pace = Pace()
-        server.exited = self.pace.alert
         self.sampler = Sampler(server, settings.me)
         self.sampler.without_session = StatusFromFiles(settings.me, volume.pgdata).read
         self.prober = Prober(

@@ -87,6 +87,7 @@ class Instance:
         self.actions.admission.additions = lambda: Additions(derived.now(), self.declared.now.pg_hba)
         self.pace = self.actions.pace
         self.pace.wakes(self.wake)
+        self.server.exited = self._on_postgres_exit
         self.peers = peers(settings, self.watcher.observe, self.wake.set, self.pace)
         self.checksum_scan = ChecksumScan(self.volume, self.server, self._answers_queries)
         self.reachability = Reachability()
@@ -178,6 +179,10 @@ class Instance:
     def _receives(self) -> bool:
         """Return whether WAL arrives from the followed primary, by the walreceiver or by the agent's own receiver."""
         return self.actions.status().streaming or self.actions.upstream.in_agent
+
+    def _on_postgres_exit(self) -> None:
+        self.pace.alert()
+        self.wake.set()
 
     def _on_primary_unhealthy(self) -> None:
         self.phases.notice()

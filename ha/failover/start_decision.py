@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from ha.base.timeouts import ELECTION_GRACE_S
 from ha.postgres.data_directory import LocalData
-from ha.postgres.monitoring.status import NodeStatus
+from ha.postgres.monitoring.status import NodeStatus, is_confirmed
 from ha.quorum.record import NEVER, Lost, Memory, Quorum, Record
 from ha.quorum.recovery import restart
 
@@ -77,9 +77,11 @@ def decide_start(
     roles = [answer.role for answer in answers if isinstance(answer.memory, Record)]
     voters, patient = roles.count("standby"), waited_s < ELECTION_GRACE_S
     electors = voters + roles.count("primary")
-    if yielding and record.leading != NEVER and electors >= quorum.needed and patient and not missed:
-        # Starting and stopping PostgreSQL here would slow down the promotion that clients are waiting for.
-        return Wait(f"{electors} instances can complete the switchover without this one")
+    is_replaced = any(answer.leads is not None and is_confirmed(answer) for answer in answers)
+    makes_way = yielding or (record.floor == record.leading and not is_replaced)
+    if makes_way and record.leading != NEVER and electors >= quorum.needed and patient and not missed:
+        # A start, and above all a crash recovery, would slow down the promotion that clients are waiting for.
+        return Wait(f"{electors} instances can replace this primary without it")
     if record.leading == NEVER or record.promise != record.leading:
         return StartStandby(record)
     if any(_knows_newer(answer, record) for answer in answers):

@@ -7,6 +7,7 @@ shares a thread with housekeeping.
 from __future__ import annotations
 
 import threading
+import time
 from collections.abc import Callable
 from functools import partial
 
@@ -174,10 +175,13 @@ class BackgroundTasks:
         ]
 
     def _housekeeping(self) -> list[TaskThread]:
+        def is_failing_over() -> bool:
+            return time.monotonic() < self._instance.pace.failover_until
+
         return [
             TaskThread(*self._api_calls()),
-            TaskThread(*self._short_chores()),
-            TaskThread(*self._long_chores()),
+            TaskThread(*self._short_chores(), unless=is_failing_over),
+            TaskThread(*self._long_chores(), unless=is_failing_over),
         ]
 
     def _api_calls(self) -> list[PeriodicTask]:

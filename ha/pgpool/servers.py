@@ -45,6 +45,9 @@ VIEW_S = 10.0
 
 Reading it rarely is safe, because only this agent changes the view. Each read makes pgpool fork a process.
 """
+BUSY_S = 1.0
+"""How often pgpool's sockets are read otherwise, and its view while there is no primary. That takes CPU time from the
+failover: for each read of the sockets, the kernel scans those of the whole node."""
 SEARCH_EXTRA_S = 2.0
 """Margin on pgpool's search_primary_node_timeout: its last attempt may start late and take a second."""
 
@@ -221,6 +224,9 @@ class Servers:
 
     def query_all(self) -> tuple[Node, ...]:
         """Query all instances, for at most ROUND_S seconds. Late answers to an earlier round's query are ignored."""
+        if self.outdated:
+            # An instance that is still answering the round that was cut short could not be queried in this one.
+            wait(self._pending.values(), timeout=SLICE_S)
         self._outdated.clear()
         queries = {}
         for member in self.instances:
@@ -323,7 +329,8 @@ class Observer:
         self._stuck = StuckSessions(settings.port)
         self._memory = ViewHistory()
         self._last: View = None
-        self._viewed_at = float("-inf")
+        self._viewed_at = self._checked_at = float("-inf")
+        self._has_primary = True
 
     def start(self) -> PoolFacts:
         """Start the DNS lookups and query the instances once, before pgpool runs."""
@@ -365,7 +372,9 @@ class Observer:
         children: returns the pids of pgpool's child processes.
         calm: nothing has happened lately, so pgpool's view and sockets are read only every VIEW_S.
         """
-        is_due = not calm or self._last is None or time.monotonic() - self._viewed_at >= VIEW_S
+        every_s = VIEW_S if calm else BUSY_S
+        is_changing = self._last is None or (self._has_primary and not calm)
+        is_due = is_changing or time.monotonic() - self._viewed_at >= every_s
         # Read the view before querying the instances. If the view were the newer of the two, a promotion in between
         # would make the new primary look stale. After a promotion was announced, reuse the last view, because pgpool
         # may need a second to answer during a failover.
@@ -380,11 +389,14 @@ class Observer:
         self._memory = record_view(self._memory, view, now_at, now)
         since, addresses = self._memory.leaderless_since, self._memory.addresses
         silent_s, stuck = self.probe.silent_s, tuple[int, ...]()
-        if is_due or self._stuck.has_suspects:
+        if now - self._checked_at >= every_s or self._stuck.has_suspects:
+            self._checked_at = now
             stuck = self._stuck.check(children(), now, ipv4=any("." in one for one in now_at.values()))
+        nodes = self._servers.query_all()
+        self._has_primary = any(node.is_primary for node in nodes)
         return PoolFacts(
             view,
-            self._servers.query_all(),
+            nodes,
             silent_s,
             searching=since is None or now - since < self._search_s,
             doubt=self._names.dns_is_failing,

@@ -23,7 +23,7 @@ import psycopg2
 import psycopg2.extensions
 
 from ha.base import twin_logins
-from ha.base.process import process, send
+from ha.base.process import all_pids, process, send
 from ha.base.settings import Member, Settings
 from ha.postgres.config.files import Admission
 from ha.postgres.conninfo import conninfo, slot_name, upstream_settings
@@ -66,6 +66,7 @@ QUERY_EVERY = 5
 
 An idle startup process reloads its configuration sooner than that, so it needs no query at all.
 """
+TITLE_BYTES = 512
 SIGHUP_BIT = 1 << (signal.SIGHUP - 1)
 AWAIT_RECYCLING = "SELECT 1 FROM pg_control_system()"
 """A query that waits until any recycling of a WAL segment in progress has finished.
@@ -328,7 +329,9 @@ class ReceiverShutdown:
 def title(proc: Path, pid: int) -> str:
     """Return the title that PostgreSQL gave a process (ps_status.c), or an empty string if it has exited."""
     try:
-        return (proc / str(pid) / "cmdline").read_bytes().replace(b"\0", b" ").decode(errors="replace")
+        # A vote reads every title each 10 ms, where pathlib would triple the CPU time.
+        with open(f"{proc}/{pid}/cmdline", "rb", buffering=0) as file:
+            return file.read(TITLE_BYTES).replace(b"\0", b" ").decode(errors="replace")
     except OSError:
         return ""
 
@@ -336,8 +339,7 @@ def title(proc: Path, pid: int) -> str:
 def _titled(proc: Path, kind: str) -> list[int]:
     """Return the pids of the processes titled "postgres: [cluster_name: ]KIND ..."."""
     named = re.compile(rf"postgres: (\S+: )?{kind}\b")
-    pids = (int(entry.name) for entry in proc.iterdir() if entry.name.isdigit())
-    return [pid for pid in pids if named.match(title(proc, pid))]
+    return [pid for pid in all_pids(proc) if named.match(title(proc, pid))]
 
 
 def _status(proc: Path, pid: int) -> dict[str, str]:

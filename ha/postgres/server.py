@@ -100,7 +100,7 @@ class Server(Child):
         command = ["postgres", "-D", str(self._volume.pgdata)]
         ident = ["-c", f"ident_file={self._settings.run / 'pg_ident.conf'}"]
         child = self._spawn([*command, *ident, *command_line(self._settings)], below=BELOW_AGENT)
-        on_exit(child.pid, self.exited)
+        on_exit(child, self.exited)
         log.info("postgres started, pid %d", child.pid)
 
     def stop(self, *, immediate: bool = False) -> None:

@@ -94,3 +94,17 @@ def test_a_thread_exists_once_and_only_while_it_is_needed() -> None:
         needed.clear()
         one.join(10)
     assert (running(), cleaned) == ([], [True, True])
+
+
+def test_no_task_begins_while_the_thread_is_held(monkeypatch) -> None:
+    monkeypatch.setattr("ha.base.periodic.HELD_S", 0.001)
+    events, ran = [], threading.Event()
+
+    def is_held() -> bool:
+        events.append("asked")
+        return len(events) < 3
+
+    task = PeriodicTask("held", 0.01, lambda: (events.append("ran"), ran.set())[1])
+    TaskThread(task, needed=lambda: not ran.is_set(), unless=is_held).start()
+    assert ran.wait(10)
+    assert events == ["asked", "asked", "asked", "ran"]

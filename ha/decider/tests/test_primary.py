@@ -6,6 +6,7 @@ from dataclasses import replace
 
 import pytest
 
+from ha.base.timeouts import CANDIDACY_S
 from ha.failover.fencing import Fencing
 from ha.postgres.monitoring.status import NodeStatus
 from ha.quorum.record import Epoch, Record
@@ -130,3 +131,17 @@ def test_a_deposed_primary_is_killed_while_the_loop_is_blocked(
         seen.append(bool(killed))
         world.sleep(0.5)
     assert seen == kills
+
+
+def test_housekeeping_waits_for_standbys_to_acknowledge_but_not_for_ever(world: World) -> None:
+    def is_held_after(seconds: float, confirming: int) -> bool:
+        world.actions.confirmed.standbys = confirming
+        ticks(world, seconds)
+        return world.now < world.instance.pace.failover_until
+
+    world.hear("postgres-0", FOLLOWER)
+    assert not is_held_after(1, confirming=0), "a new cluster needs its housekeeping to get standbys"
+    assert not is_held_after(1, confirming=1)
+    assert is_held_after(1, confirming=0)
+    assert not is_held_after(0, confirming=1)
+    assert not is_held_after(CANDIDACY_S + 1, confirming=0)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -31,6 +32,9 @@ EMPTY = {"a": node("a", "empty", BLANK), "b": node("b", "empty", BLANK)}
 SILENT = {"a": None, "b": None}
 STANDBYS = {"a": node("a", "standby"), "b": node("b", "standby")}
 STARTING = {"a": node("a", "starting"), "b": node("b", "starting")}
+ELECTING = {"a": node("a", "standby", PROMISED), "b": node("b", "standby", PROMISED)}
+UNACKNOWLEDGED = {**ELECTING, "a": replace(node("a", "primary", PROMISED), leads=Epoch(4))}
+REPLACED = {**ELECTING, "a": replace(node("a", "primary", PROMISED), leads=Epoch(4), confirming=1)}
 BOUND = {"a": node("a", "standby", PROMISED), "b": None}
 
 
@@ -52,6 +56,10 @@ BOUND = {"a": node("a", "standby", PROMISED), "b": None}
         pytest.param(PROMISED, DATA, STARTING, StartStandby, id="it has voted for a newer epoch"),
         pytest.param(LED, DATA, BOUND, StartStandby, id="a peer has voted for a newer epoch"),
         pytest.param(LED, DATA, STANDBYS, Wait, id="the standbys elect first"),
+        pytest.param(PROMISED, DATA, ELECTING, Wait, id="the election runs"),
+        pytest.param(PROMISED, DATA, UNACKNOWLEDGED, Wait, id="the successor's standby connects"),
+        pytest.param(PROMISED, DATA, REPLACED, StartStandby, id="the successor acknowledges writes"),
+        pytest.param(FOLLOWED, DATA, ELECTING, StartStandby, id="a standby waits for no election"),
         pytest.param(LED, DATA, STARTING, Resume, id="no other instance can be primary"),
         pytest.param(GENESIS, DATA, EMPTY, Resume, id="initdb done, no standby has cloned yet"),
     ],
@@ -68,6 +76,10 @@ def test_only_ordinal_0_bootstraps_the_cluster() -> None:
 
 def test_a_former_primary_resumes_after_the_grace_period() -> None:
     assert decide_start(SEAT, LED, DATA, STANDBYS, ELECTION_GRACE_S) == Resume(LED, promoted=True)
+
+
+def test_a_former_primary_starts_if_its_successor_gets_no_standby() -> None:
+    assert decide_start(SEAT, PROMISED, DATA, UNACKNOWLEDGED, ELECTION_GRACE_S) == StartStandby(PROMISED)
 
 
 def test_an_interrupted_promotion_is_repeated() -> None:

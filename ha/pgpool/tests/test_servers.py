@@ -136,7 +136,7 @@ def test_the_round_after_a_promotion_reuses_pgpools_view(
 ) -> None:
     views = iter([view("p s s"), view("s p s"), view("s s p")])
     monkeypatch.setattr(Pcp, "view", lambda _: next(views))
-    monkeypatch.setattr(Servers, "_query", lambda _, member: Node(member.name))
+    monkeypatch.setattr(Servers, "_query", lambda _, member: read_node(member.name, row(who=member.name)))
     observer = Observer(replace(SETTINGS, hosts_file=tmp_path / "hosts"), lambda: None)
     seen = [observer.facts((), list, calm=False)]
     observer.notify_promotion()
@@ -148,14 +148,16 @@ def test_the_round_after_a_promotion_reuses_pgpools_view(
     assert [facts.recalled for facts in seen] == [False, True, False, False]
 
 
-def test_calm_rounds_reuse_pgpools_view(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+@pytest.mark.parametrize(("calm", "every"), [(True, "VIEW_S"), (False, "BUSY_S")], ids=["calm", "no primary"])
+def test_rounds_reuse_pgpools_view(monkeypatch: pytest.MonkeyPatch, tmp_path: Path, calm, every) -> None:
+    monkeypatch.setattr(servers, every, 60.0)
     views = iter([view("p s s"), view("p d s")])
     monkeypatch.setattr(Pcp, "view", lambda _: next(views))
-    monkeypatch.setattr(Servers, "_query", lambda _, member: Node(member.name))
+    monkeypatch.setattr(Servers, "_query", lambda _, member: Node(member.name, error="refused"))
     observer = Observer(replace(SETTINGS, hosts_file=tmp_path / "hosts"), lambda: None)
-    assert [observer.facts((), list, calm=True).view for _ in range(3)] == [view("p s s")] * 3
-    monkeypatch.setattr(servers, "VIEW_S", 0.0)
-    assert observer.facts((), list, calm=True).view == view("p d s")
+    assert [observer.facts((), list, calm=calm).view for _ in range(3)] == [view("p s s")] * 3
+    monkeypatch.setattr(servers, every, 0.0)
+    assert observer.facts((), list, calm=calm).view == view("p d s")
 
 
 def test_a_silent_instance_delays_only_the_first_round(
@@ -194,6 +196,18 @@ def test_a_new_primary_is_seen_without_waiting_for_the_dead_one(make_servers: Ca
     began = time.monotonic()
     assert instances.query_all()[1].epoch == 6
     assert time.monotonic() - began < servers.NODE_S
+    instances.close()
+
+
+@pytest.mark.usefixtures("long_timeouts")
+def test_the_round_after_one_that_was_cut_short_queries_all_instances(
+    make_servers: Callable[..., Servers], addresses: Addresses, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    instances = make_servers(dict.fromkeys(("postgres-0", "postgres-1", "postgres-2"), 0.3))
+    threading.Thread(target=lambda: (addresses.wanted.wait(), instances.notify_promotion())).start()
+    instances.query_all()
+    monkeypatch.setattr(servers, "SLICE_S", 60.0)
+    assert not any(node.error for node in instances.query_all())
     instances.close()
 
 
