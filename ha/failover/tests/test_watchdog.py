@@ -17,7 +17,10 @@ AGENT = """
 import sys, time
 from ha.base.periodic import PeriodicTask
 from ha.failover.watchdog import BEAT_S, Watchdog
-PeriodicTask("watchdog", BEAT_S, Watchdog(1.0, lambda: int(sys.argv[1])).beat).start()
+watchdog = Watchdog(1.0, lambda: int(sys.argv[1]))
+watchdog.beat()
+PeriodicTask("watchdog", BEAT_S, watchdog.beat).start()
+print("beating", flush=True)
 time.sleep(60)
 """
 
@@ -87,7 +90,10 @@ def test_another_process_that_reuses_the_pid_is_not_signalled() -> None:
 
 @pytest.fixture
 def agent(postmaster: subprocess.Popen[bytes]) -> Iterator[subprocess.Popen[bytes]]:
-    with subprocess.Popen([sys.executable, "-c", AGENT, str(postmaster.pid)]) as child:
+    with subprocess.Popen(
+        [sys.executable, "-c", AGENT, str(postmaster.pid)], stdout=subprocess.PIPE
+    ) as child:
+        assert child.stdout.readline() == b"beating\n"
         yield child
         child.kill()
 
