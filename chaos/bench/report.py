@@ -58,16 +58,15 @@ def write(shown: Sequence[Record], folder: Path) -> str:
 
 
 def publish(new: Sequence[Record], root: Path) -> None:
-    """Add runs to the committed records, keep each stage's newest release, and regenerate the manual and README.
+    """Add runs to the committed records, keep each case's newest release, and regenerate the manual and README.
 
     Raises ReportError, before anything is written, if there are no runs or a page lacks its markers.
     """
     known = records.read(root / PUBLISHED)
     merged = known + [one for one in new if one not in known]
-    newest = {
-        one.stage: one.setup.release for one in sorted(merged, key=lambda one: number(one.setup.release))
-    }
-    kept = [one for one in merged if one.setup.release == newest[one.stage]]
+    by_release = sorted(merged, key=lambda one: number(one.setup.release))
+    newest = {(one.stage, one.case): one.setup.release for one in by_release}
+    kept = [one for one in merged if one.setup.release == newest[one.stage, one.case]]
     if not (shown := records.current(kept)):
         raise ReportError(NOTHING)
     texts = {root / MANUAL: _between_markers(root / MANUAL, page(shown))}

@@ -119,7 +119,7 @@ def root(tmp_path):
 def test_publishing_keeps_each_run_of_the_newest_release_once(root):
     records.write(
         root / report.PUBLISHED,
-        [*runs("node-cut", OURS, [4], setup=replace(SETUP, release="1.1.0")), BOTH[0]],
+        [*runs("pod-lost", OURS, [4], setup=replace(SETUP, release="1.1.0")), BOTH[0]],
     )
     report.publish(BOTH, root)
     assert records.read(root / report.PUBLISHED) == BOTH
@@ -129,6 +129,13 @@ def test_publishing_keeps_each_run_of_the_newest_release_once(root):
         assert text.endswith(f"{report.END}\nafter\n")
         assert (tables.summary if page == "README.md" else tables.downtime)(BOTH) in text
     assert ">median 3.60 s<" in (root / "docs/images" / report.CHART).read_text()
+
+
+def test_publishing_keeps_a_fault_that_the_new_release_has_not_measured(root):
+    older = runs("node-cut", OURS, [4], setup=replace(SETUP, release="1.1.0"))
+    records.write(root / report.PUBLISHED, older)
+    report.publish(BOTH, root)
+    assert records.read(root / report.PUBLISHED) == [*older, *BOTH]
 
 
 def test_publishing_changes_nothing_if_a_page_has_no_markers(root):
