@@ -14,7 +14,7 @@ import requests
 
 from chaos.deadlines import DEADLINES
 from chaos.events import Operation
-from chaos.experiment import load
+from chaos.experiment import SHARE_TESTED, load
 from chaos.faults.kinds import KINDS
 from chaos.history import stream
 from chaos.run import Recording
@@ -138,7 +138,7 @@ def test_scaling_from_three_to_five_instances_and_back(
         return {pod.uid for name in ("postgres", "pgpool", "todo") for pod in target.access.kube.pods(name)}
 
     before = pods()
-    with recorded(WRITERS, MORE_PODS) as live:
+    with recorded(WRITERS.slowed(SHARE_TESTED), MORE_PODS) as live:
         moments = [time.monotonic()]
         platform.apply(five)
         # The new pods stay pending, because each of the three worker nodes already runs an instance.
