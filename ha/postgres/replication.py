@@ -329,7 +329,7 @@ class ReceiverShutdown:
 def title(proc: Path, pid: int) -> str:
     """Return the title that PostgreSQL gave a process (ps_status.c), or an empty string if it has exited."""
     try:
-        # A vote reads every title each 10 ms, where pathlib would triple the CPU time.
+        # A vote reads every title each 10 ms, where pathlib would cost noticeable CPU time.
         with open(f"{proc}/{pid}/cmdline", "rb", buffering=0) as file:
             return file.read(TITLE_BYTES).replace(b"\0", b" ").decode(errors="replace")
     except OSError:
