@@ -10,43 +10,36 @@ from __future__ import annotations
 
 import json
 import logging
-import re
-import signal
 import threading
-import time
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import closing, contextmanager
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import closing
 from dataclasses import asdict, dataclass
 from datetime import UTC, datetime
-from functools import partial
 from pathlib import Path
-
-import psycopg2
-import psycopg2.extensions
 
 from ha.backup.catalog import Backup, Span, Stanza, choose
 from ha.backup.empty_start import EmptyStart
 from ha.backup.lineage import mint
 from ha.backup.pgbackrest import PgBackRest, failed
+from ha.backup.recovered_server import Connect, recovered_server
 from ha.backup.recovery_target import RecoveryPoint, parse_point
 from ha.backup.succession import CURRENT, NONE, current, installation_of, newer_data_warning
-from ha.base.process import CommandFailed, ends, stop
+from ha.base.process import CommandFailed
 from ha.base.settings import Settings
-from ha.postgres.cloning.clone import Abandoned, run_copy
-from ha.postgres.cloning.private_server import PrivateServer, is_ready, private_server
+from ha.postgres.cloning.clone import run_copy
 from ha.postgres.config.alter_system import AlterSystem, read_table, standby_floor
 from ha.postgres.config.files import point_at_config, render_config
 from ha.postgres.data_directory import Volume
 from ha.postgres.limits.disk_space import MB
-from ha.postgres.sessions.platform_sessions import HOME, options
+from ha.postgres.sessions.platform_sessions import HOME
 from ha.postgres.version import activate, why_unsupported
 from ha.postgres.wal.wal_names import ancestors, history_name, segment_of
 
 __all__ = [
-    "Connect",
     "RecoveryTarget",
     "Restoring",
     "Unreachable",
+    "detach",
     "intact_first",
     "is_for_an_older_one",
     "keep_target",
@@ -54,15 +47,6 @@ __all__ = [
 ]
 
 log = logging.getLogger("ha.restore")
-POLL_S = 0.5
-PROGRESS_EVERY_S = 30.0
-LOGIN_S = 120
-"""The timeout of a login after the replay. It is long, because a checkpoint then saturates the disk.
-
-A login that times out fails the restore.
-"""
-STOP_S = 600.0
-"""The timeout for stopping PostgreSQL after the replay. It is long, because the shutdown writes a checkpoint."""
 TOO_EARLY = "recovery ended before configured recovery target was reached"
 USELESS = (
     "WAL ends before end of online backup",
@@ -72,7 +56,6 @@ USELESS = (
     "which is before backup lsn",
 )
 """The errors of PostgreSQL and pgBackRest for a backup that ends on an abandoned branch or after the target."""
-LAST_LINES = 5
 TARGET = "restore.json"
 OWN = """
 CREATE TABLE IF NOT EXISTS kube_flask.lineages (
@@ -80,15 +63,11 @@ CREATE TABLE IF NOT EXISTS kube_flask.lineages (
 ALTER TABLE kube_flask.lineages ADD COLUMN IF NOT EXISTS origin text;
 DELETE FROM kube_flask.epochs;
 DELETE FROM repmgr.nodes;
-INSERT INTO kube_flask.lineages (lineage, origin) VALUES (%s, %s);
+INSERT INTO kube_flask.lineages (lineage, origin) VALUES (%s, %s) ON CONFLICT DO NOTHING;
 SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots
 """
 """Detaches the restored data from its source: removes the source's election history, repmgr nodes and slots."""
 KNOWN = "SELECT lineage FROM kube_flask.lineages"
-
-
-Connect = Callable[[str], psycopg2.extensions.connection]
-"""Opens a superuser session in one of the restored databases."""
 
 
 @dataclass(frozen=True)
@@ -147,6 +126,15 @@ def intact_first(chosen: Sequence[Backup], spans: Sequence[Span]) -> list[Backup
     """Move the backups with corrupt pages behind the older ones from which the same WAL can be replayed."""
     span_of = {backup: number for number, span in enumerate(spans) for backup in span.backups}
     return sorted(chosen, key=lambda backup: (-span_of.get(backup, 0), backup.damaged))
+
+
+def detach(data: Path, connect: Connect, lineage: str, origin: str) -> None:
+    """Make recovered data the beginning of a cluster that writes `lineage`. Raises psycopg2.Error and OSError."""
+    with closing(connect(HOME)) as session, session.cursor() as cursor:
+        cursor.execute(OWN, (lineage, origin))
+        # Take the ALTER SYSTEM settings from the agents' table of parameters, which was replayed with the data.
+        # postgresql.auto.conf is only as recent as the backup.
+        AlterSystem(data, connect).follow(read_table(session))
 
 
 class Restoring:
@@ -278,14 +266,12 @@ class Restoring:
         """Attempt the replay once, with the limits (such as max_connections) that are configured now."""
         data = self._volume.incoming
         fetch = self.tool.fetch(stanza.lineage, data)
-        with self._server(recovery_options(fetch, wanted, timeline)) as (folder, connect):
+        recovery = recovery_options(fetch, wanted, timeline)
+        with recovered_server(self._settings, data, recovery, self._beat, self._ending) as (folder, connect):
             with closing(connect(HOME)) as session, session.cursor() as cursor:
                 cursor.execute(KNOWN)
                 lineage = mint(datetime.now(UTC), [name for (name,) in cursor.fetchall()])
-                cursor.execute(OWN, (lineage, f"{stanza.lineage} at {wanted}"))
-                # Take the ALTER SYSTEM settings from the agents' table of parameters, which was replayed up to the
-                # target. postgresql.auto.conf is only as recent as the backup.
-                AlterSystem(data, connect).follow(read_table(session))
+            detach(data, connect, lineage, f"{stanza.lineage} at {wanted}")
             if str(wanted) == "latest" and self._ends_early(stanza, connect):
                 log.error("the archive of %s has a hole: later changes cannot be restored", stanza.lineage)
             self._look(folder, connect)
@@ -304,45 +290,3 @@ class Restoring:
         history = self._volume.incoming / "pg_wal" / history_name(int(timeline, 16))
         end = segment_of(ancestors(history.read_text())[-1].until)
         return stanza.last is not None and end < stanza.last.number
-
-    @contextmanager
-    def _server(self, target: dict[str, str]) -> Iterator[tuple[Path, Connect]]:
-        """Run a private PostgreSQL on the copy, yield when its recovery has ended, and stop it cleanly."""
-        # Do not start the source's subscriptions, which would consume changes meant for the source.
-        alone = {"synchronous_standby_names": "", "max_logical_replication_workers": "0"}
-        with private_server(self._settings, self._volume.incoming, alone | target, self._beat) as server:
-            self._await_end(server)
-            yield server.folder, partial(self._connect, server.folder)
-            stop(server.child, signal.SIGINT, within_s=STOP_S, beat=self._beat)
-            if server.child.returncode:
-                raise CommandFailed(server.command, server.child.returncode, server.log())
-
-    def _connect(self, folder: Path, dbname: str) -> psycopg2.extensions.connection:
-        connection = psycopg2.connect(
-            host=str(folder),
-            port=self._settings.port,
-            user="postgres",
-            dbname=dbname,
-            connect_timeout=LOGIN_S,
-            options=options(),
-        )
-        connection.autocommit = True
-        return connection
-
-    def _await_end(self, server: PrivateServer) -> None:
-        logged_at = time.monotonic()
-        while not is_ready(self._volume.incoming):
-            self._beat()
-            if ends(server.child, POLL_S):
-                raise CommandFailed(server.command, server.child.returncode, _important(server.log()))
-            if self._ending.is_set():
-                raise Abandoned("the pod is ending")
-            if time.monotonic() - logged_at > PROGRESS_EVERY_S:
-                logged_at = time.monotonic()
-                log.info("replaying WAL: %s", " ".join(server.log().splitlines()[-1:]))
-
-
-def _important(text: str) -> str:
-    """Return the lines of PostgreSQL's log that give the cause, rather than those about its shutdown."""
-    fatal = [line for line in text.splitlines() if re.search(r"\b(FATAL|PANIC|ERROR):", line)]
-    return "\n".join((fatal or text.splitlines())[-LAST_LINES:])

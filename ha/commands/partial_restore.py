@@ -26,9 +26,10 @@ from ha.backup.partial.export import export
 from ha.backup.partial.request import Manifest, Refused, Request
 from ha.backup.partial.sessions import Sessions
 from ha.backup.pgbackrest import failed
+from ha.backup.recovered_server import Connect
 from ha.backup.recovery_target import parse_point
 from ha.backup.report import backup_status
-from ha.backup.restore_from_backup import Connect, RecoveryTarget, Restoring
+from ha.backup.restore_from_backup import RecoveryTarget, Restoring
 from ha.base.settings import Settings
 from ha.commands.backup import reader
 from ha.commands.restore import RestoreRefused, find_backups

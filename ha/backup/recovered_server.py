@@ -1,0 +1,89 @@
+"""Run a private PostgreSQL on a copy of the data until its recovery has ended, so that the agent can change it."""
+
+from __future__ import annotations
+
+import logging
+import re
+import signal
+import threading
+import time
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
+from functools import partial
+from pathlib import Path
+
+import psycopg2
+import psycopg2.extensions
+
+from ha.base.process import CommandFailed, ends, stop
+from ha.base.settings import Settings
+from ha.postgres.cloning.clone import Abandoned
+from ha.postgres.cloning.private_server import is_ready, private_server
+from ha.postgres.sessions.platform_sessions import options
+
+__all__ = ["STOP_S", "Connect", "important", "recovered_server"]
+
+log = logging.getLogger("ha.restore")
+POLL_S = 0.1
+PROGRESS_EVERY_S = 30.0
+LOGIN_S = 120
+"""The timeout of a login after the replay. It is long, because a checkpoint then saturates the disk.
+
+A login that times out fails the restore.
+"""
+STOP_S = 600.0
+"""The timeout for stopping PostgreSQL after the replay. It is long, because the shutdown writes a checkpoint."""
+LAST_LINES = 5
+ALONE = {"synchronous_standby_names": "", "max_logical_replication_workers": "0"}
+"""Wait for no standby, and start no subscription, which would consume changes meant for the source of the copy."""
+
+Connect = Callable[[str], psycopg2.extensions.connection]
+"""Opens a superuser session in one of the copy's databases."""
+
+
+@contextmanager
+def recovered_server(
+    settings: Settings,
+    data: Path,
+    recovery: Mapping[str, str],
+    beat: Callable[[], None],
+    ending: threading.Event,
+) -> Iterator[tuple[Path, Connect]]:
+    """Yield the socket folder and a way to log in once the recovery has ended. Afterwards stop PostgreSQL cleanly.
+
+    Raises CommandFailed, and Abandoned if `ending` is set.
+    """
+    with private_server(settings, data, {**ALONE, **recovery}, beat) as server:
+        logged_at = time.monotonic()
+        while not is_ready(data):
+            beat()
+            if ends(server.child, POLL_S):
+                raise CommandFailed(server.command, server.child.returncode, important(server.log()))
+            if ending.is_set():
+                raise Abandoned("the pod is ending")
+            if time.monotonic() - logged_at > PROGRESS_EVERY_S:
+                logged_at = time.monotonic()
+                log.info("replaying WAL: %s", " ".join(server.log().splitlines()[-1:]))
+        yield server.folder, partial(_connect, server.folder, settings.port)
+        stop(server.child, signal.SIGINT, within_s=STOP_S, beat=beat)
+        if server.child.returncode:
+            raise CommandFailed(server.command, server.child.returncode, server.log())
+
+
+def _connect(folder: Path, port: int, dbname: str) -> psycopg2.extensions.connection:
+    connection = psycopg2.connect(
+        host=str(folder),
+        port=port,
+        user="postgres",
+        dbname=dbname,
+        connect_timeout=LOGIN_S,
+        options=options(),
+    )
+    connection.autocommit = True
+    return connection
+
+
+def important(text: str) -> str:
+    """Return the lines of PostgreSQL's log that give the cause, rather than those about its shutdown."""
+    fatal = [line for line in text.splitlines() if re.search(r"\b(FATAL|PANIC|ERROR):", line)]
+    return "\n".join((fatal or text.splitlines())[-LAST_LINES:])
