@@ -309,6 +309,9 @@ class Archiving:
 
     def _before_holes(self, term: ArchiveTerm, stanza: Stanza, last: Segment) -> Segment:
         """Return the segment before the first one that an earlier primary did not finish uploading, or `last`."""
+        if segment_at(last.number, term.before, term.timeline).timeline > last.timeline:
+            # A site that retired has archived the incomplete segment in which a later timeline begins.
+            return segment_at(last.number - 1, term.before, term.timeline)
         numbers = range(max(last.number - WINDOW, 0), last.number + 1)
         tail = [segment_at(number, term.before, term.timeline) for number in numbers]
         end = unbroken_end(

@@ -306,3 +306,10 @@ def test_only_an_emptied_repository_gets_a_new_stanza(primary, monkeypatch, outp
         primary.archiving.tick()
     primary.archiving.run_once()
     assert primary.tool.made == [LINEAGE] * is_emptied
+
+
+@pytest.mark.parametrize(("last", "first"), [((1, 3), (2, 3)), ((1, 2), (2, 3)), ((2, 3), (2, 4))])
+def test_a_retired_sites_incomplete_segment_does_not_stand_for_the_next_timelines(primary, last, first):
+    primary.tool.there = Stanza(LINEAGE, last=Segment(last[1], last[0]))
+    opened(primary)
+    assert [name for name in primary.tool.pushed if not name.endswith(".history")][:1] == names(first)
