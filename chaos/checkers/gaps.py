@@ -32,6 +32,8 @@ LATE_S = 0.05
 A late start distorts the measured downtime by the same amount. This limit is a tenth of the shortest downtime target
 (0.5 s). On an idle machine the generator is less than 0.01 s late.
 """
+HARMLESS = ("archive-stopped",)
+"""The faults that must cause no downtime, and so excuse none when they overlap with another."""
 Gap = Literal["write_gap", "read_gap"]
 
 
@@ -127,7 +129,8 @@ def gaps(history: HistoryIndex, gap: Gap) -> tuple[list[Finding], dict[str, floa
     """
     attempts: Sequence[Operation | Read] = history.operations if gap == "write_gap" else history.reads
     figures, violations = {}, []
-    present, bounds = presences(history.faults, history.healths), history.run.bounds
+    present = [one for one in presences(history.faults, history.healths) if one.name not in HARMLESS]
+    bounds = history.run.bounds
     injects = injections(history.faults)
     for workload, of_it in by_workload(attempts).items():
         if not (found := silences(of_it, history.faults)):

@@ -165,7 +165,7 @@ archive-holds-stop:
   # Switch WAL segments this often, so that some are completed while the backup repository is down.
   beside: {agents/postgres: {backup: {lose_at_most_s: 10}}}
   experiment: primary-deleted-while-archive-stopped
-  red: redundancy
+  red: write-gap
   archives: true
 
 sync-of-three:

@@ -1,4 +1,5 @@
 import math
+from dataclasses import replace
 
 import pytest
 
@@ -60,6 +61,10 @@ def test_downtime_ends_with_the_last_attempt_if_none_follows_the_heal() -> None:
         ([*fault(2, healed=3), END], True),
         ([*fault(2), END], True),  # a fault without a heal event ends by itself
         ([*fault(2, healed=3), *fault(4, on="b"), END], False),
+        (
+            [*(replace(mark, name="archive-stopped") for mark in fault(2, healed=3)), *fault(4, on="b"), END],
+            True,
+        ),
         ([*fault(2, healed=3), *fault(20, on="b"), END], True),  # the second fault comes later
         ([*fault(0.5, healed=0.6), *fault(2, on="b"), END], False),  # not seen healthy in between
         ([*fault(0.5, healed=0.6), well(0.9), *fault(2, on="b"), END], True),
