@@ -43,6 +43,11 @@ HEALTHY = {
     "restore_untested_seconds": 86400,
 }
 """The series of a healthy deployment, without the prefix `kube_flask_`."""
+SITE = ["backup.namespace=shared", "site.name=west", "site.first=east"]
+STANDBY = {
+    **{PRIMARY: 0, BACKUP: None, "confirming_standbys": 0, "pool_attached": 0, "pool_ready": 0},
+    **{"site_standby": 1, "site_lag_seconds": 20, "site_archive_age_seconds": 610},
+}
 DEPLOYMENTS = (("kube-flask", ""), ("kube-flask", "shop"), ("web", ""))
 """The namespace and the name of each deployment."""
 
@@ -84,6 +89,14 @@ def series(values: dict[str, int | None], namespace: str, name: str) -> list[dic
         ([], {"restore_untested_seconds": 15 * 86400}, ["RestoreNotTested"]),
         (["backup.test_every_d=0"], {"restore_untested_seconds": 15 * 86400}, []),
         (["backup.kind=none"], {BACKUP: None}, []),
+        (SITE, STANDBY, []),
+        (
+            SITE,
+            {**STANDBY, "site_standby": 0},
+            ["NoPrimary", "NoPooler", "WritesBlocked", "InstanceDown", "NoBackup"],
+        ),
+        (SITE, {**STANDBY, "site_lag_seconds": 400}, ["SiteBehind"]),
+        (SITE, {**STANDBY, "site_archive_age_seconds": 1300}, ["SiteArchiveStopped"]),
     ],
 )
 def test_alerts_fire_only_for_the_deployment_in_trouble(

@@ -122,6 +122,11 @@ def _add_internal_commands(commands: Subparsers) -> None:
     commands.add_parser("node", help="(entry point) run the instance agent and PostgreSQL")
     commands.add_parser("pool", help="(entry point) run the pooler agent, pgpool and PgBouncer")
     commands.add_parser("store", help="(entry point) serve the backup repository for `backup.kind: volume`")
+    site = commands.add_parser(
+        "site", help="(for `kube-flask site`) report this site's state, or send it an order"
+    )
+    site.add_argument("action", choices=("status", "archive", "hurry", "switch", "take-over"))
+    site.add_argument("--to", default="", metavar="SITE", help="with switch: the site that takes over")
     validate = commands.add_parser(
         "validate", help="(repmgrd hook) check whether this instance may be promoted"
     )
@@ -174,6 +179,10 @@ def _run(args: argparse.Namespace, settings: Settings) -> int:
             from ha.commands.move import move
 
             return move(settings, args.action, wait=args.wait, disconnect=args.disconnect, as_json=args.json)
+        case "site":
+            from ha.commands.site import site
+
+            return site(settings, args.action, args.to)
         case "reconnect":
             from ha.commands.reconnect import reconnect
 

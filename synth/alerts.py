@@ -13,6 +13,8 @@ __all__ = ["rules"]
 
 METRIC = re.compile(r"\b(kube_flask_\w+)(?:\{([^}]*)\})?")
 HOUR_S, DAY_S = 3600, 86400
+NEED_A_PRIMARY = ("NoPrimary", "NoPooler", "WritesBlocked", "InstanceDown", "NoBackup")
+"""The alerts that a healthy standby site would raise."""
 
 
 @dataclass(frozen=True)
@@ -28,7 +30,11 @@ class Alert:
 
 def rules(settings: Settings) -> dict[str, Any]:
     """Return the content of a Prometheus rules file, which is also the `spec` of a PrometheusRule."""
-    groups = {"database": [*_availability(settings), *_upkeep(settings)], "backups": _backups(settings)}
+    groups = {
+        "database": [*_availability(settings), *_upkeep(settings)],
+        "backups": _backups(settings),
+        "site": _site(settings),
+    }
     return {
         "groups": [
             {"name": name, "rules": [_rule(alert, settings) for alert in alerts]}
@@ -41,9 +47,10 @@ def rules(settings: Settings) -> dict[str, Any]:
 def _rule(alert: Alert, settings: Settings) -> dict[str, Any]:
     # An empty name matches the series that lack the label.
     ours = f'namespace="{settings.namespace}", {NAME_LABEL}="{settings.name}"'
-    expr = METRIC.sub(
-        lambda metric: f"{metric[1]}{{{', '.join(filter(None, (ours, metric[2])))}}}", alert.expr
-    )
+    expr = alert.expr
+    if settings.site.name and alert.name in NEED_A_PRIMARY:
+        expr += " unless on () kube_flask_site_standby == 1"
+    expr = METRIC.sub(lambda metric: f"{metric[1]}{{{', '.join(filter(None, (ours, metric[2])))}}}", expr)
     # Aggregations and absent() drop these labels, and Alertmanager needs them to tell deployments apart.
     labels = {"severity": alert.severity, "namespace": settings.namespace, NAME_LABEL: settings.name}
     return {
@@ -197,4 +204,27 @@ def _backups(settings: Settings) -> list[Alert]:
             f"No backup has completed in {2 * backup.every_h} hours",
         ),
         *([untested] if backup.test_every_d else []),
+    ]
+
+
+def _site(settings: Settings) -> list[Alert]:
+    if not settings.site.name:
+        return []
+    # An idle primary archives a segment every 10 minutes.
+    stopped_s = 2 * max(settings.backup.lose_at_most_s, 600)
+    return [
+        Alert(
+            "SiteBehind",
+            "kube_flask_site_lag_seconds > 300",
+            "5m",
+            "warning",
+            "{{ $labels.pod }} does not keep up with the active site, which delays a takeover: run `ha status`",
+        ),
+        Alert(
+            "SiteArchiveStopped",
+            f"min(kube_flask_site_archive_age_seconds) > {stopped_s}",
+            "1m",
+            "critical",
+            f"No WAL has arrived from the active site in {stopped_s // 60} minutes: run `kube-flask site status`",
+        ),
     ]

@@ -13,6 +13,6 @@ line of history. They are numbered as in docs/design/wal-archiving.md.
   instance keeps the WAL from there on.
 - B3: Archiving never delays a switchover, because the agent archives, and not PostgreSQL.
 - B4: Each lineage has its own pgBackRest stanza. A lineage is one continuous history of a cluster. A new one starts at
-  initdb, at each restore, after a major upgrade, and after `ha unlock`. That command forces a primary, which may lack
-  WAL that was already archived.
+  initdb, at each restore, after a major upgrade or a site's takeover, and after `ha unlock`. That command forces a
+  primary, which may lack WAL that was already archived.
 """

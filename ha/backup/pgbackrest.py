@@ -53,6 +53,7 @@ from ha.postgres.wal.wal_names import Segment, ancestors, history_name, parse_ls
 
 __all__ = [
     "FOLDER",
+    "FOLDER_DIGITS",
     "MOUNTED",
     "SESSION",
     "PgBackRest",
@@ -60,7 +61,9 @@ __all__ = [
     "configuration",
     "failed",
     "passphrase",
+    "repository_path",
     "store_keys",
+    "stored_segments",
 ]
 
 MOUNTED = Path("/etc/kube-flask/backup")
@@ -127,11 +130,16 @@ def _value(mounted: Path, name: str) -> str:
         return ""
 
 
+def repository_path(settings: Settings) -> str:
+    """Return the repository's folder in the bucket."""
+    return settings.backup.path or f"/{settings.cluster}"
+
+
 def configuration(settings: Settings, lineage: str, mounted: Path = MOUNTED) -> str:
     """Return the text of pgbackrest.conf; every lineage is a stanza of its own. Raises SettingsError."""
     secret = passphrase(mounted)
     everywhere = {
-        "repo1-path": settings.backup.path or f"/{settings.cluster}",
+        "repo1-path": repository_path(settings),
         "repo1-cipher-type": "aes-256-cbc",
         "repo1-cipher-pass": secret,
         # Bundle small files, and store only the changed blocks of large ones.
@@ -337,7 +345,7 @@ class PgBackRest:
         if stanza.why or not stanza.backups:
             return []
         listed = self._names(stanza, "--recurse")
-        files = _segments(stanza, listed)
+        files = stored_segments(stanza, listed)
         found = spans(self._sound(stanza, newest_history(listed)), files)
         if wanted is not None and wanted.at is None:
             return found
@@ -357,14 +365,14 @@ class PgBackRest:
         """
         if not stanza.backups:
             return None
-        files = _segments(stanza, self._names(stanza, "--recurse"))
+        files = stored_segments(stanza, self._names(stanza, "--recurse"))
         return unbroken_since(stanza, [one for one in files if up_to is None or one.number <= up_to.number])
 
     def has_point(
         self, stanza: Stanza, of: Sequence[Span], name: str, say: Callable[[str], None] = lambda text: None
     ) -> bool:
         """Return whether a restore point of that name can be reached. For an unknown name, this reads all WAL."""
-        files = _segments(stanza, self._names(stanza, "--recurse"))
+        files = stored_segments(stanza, self._names(stanza, "--recurse"))
         return any(
             self._search(
                 [files[one] for one in reversed(span.wal) if one.number >= span.backups[0].last],
@@ -379,7 +387,7 @@ class PgBackRest:
         self, stanza: Stanza, first: Backup, name: str, say: Callable[[str], None] = lambda text: None
     ) -> bool:
         """Return whether the WAL that is left from before the end of the first backup has that restore point."""
-        files = _segments(stanza, self._names(stanza, "--recurse"))
+        files = stored_segments(stanza, self._names(stanza, "--recurse"))
         early = sorted((one for one in files if one.number <= first.last), key=lambda one: -one.number)
         return self._search([files[one] for one in early], name, say)
 
@@ -456,7 +464,7 @@ def _archive(stanza: Stanza) -> str:
     return f"archive/{stanza.lineage}/{stanza.archive}"
 
 
-def _segments(stanza: Stanza, listed: Mapping[str, Mapping[str, float]]) -> dict[Segment, Stored]:
+def stored_segments(stanza: Stanza, listed: Mapping[str, Mapping[str, float]]) -> dict[Segment, Stored]:
     """Return where the stanza's segments are in the repository, from the listing of its archive."""
     found = ((segment_named(_file(path)), path, about) for path, about in listed.items())
     return {

@@ -49,6 +49,7 @@ FAILPOINTS: Mapping[str, Failpoint] = {
         Failpoint("hold-before-promote", "instance: delay between winning an election and the promotion", 15),
         Failpoint("hold-before-follow", "instance: delay before the choice of a primary is recorded", 15),
         Failpoint("hold-in-upgrade", "instance: delay at each step of a major upgrade", 15),
+        Failpoint("hold-in-site-switch", "instance: delay after each step of a switch between sites", 15),
         Failpoint("long-branch", "instance: a primary without acknowledgements writes two more WAL segments"),
         Failpoint("archive-gate-open", "instance: WAL is archived before any standby has acknowledged it"),
         Failpoint("archive-refill-off", "instance: a new primary skips WAL that the old one did not archive"),

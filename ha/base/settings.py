@@ -26,6 +26,7 @@ __all__ = [
     "Secrets",
     "Settings",
     "SettingsError",
+    "Site",
     "Timing",
     "Tls",
 ]
@@ -154,6 +155,14 @@ class Backup:
         return self.kind != "none"
 
 
+@dataclass(frozen=True)
+class Site:
+    """The installation's name among the sites that share a backup repository, and the site that is active at first."""
+
+    name: str
+    first: str
+
+
 NO_BACKUPS = Backup("none", "", 0, "", "", 0, 0, 0, 0, 0)
 """The value for an ha.json without the group `backup`."""
 
@@ -194,6 +203,7 @@ class Settings:
     tls: Tls = Tls()
     move: dict[str, Any] | None = None
     """The source and the databases of a migration (ha/move/), as synth/settings/move.py writes them."""
+    site: Site | None = None
 
     @property
     def store_is_ours(self) -> bool:
@@ -310,6 +320,7 @@ class Settings:
             postgres_version=_get(raw, "postgres_version", int, source) if "postgres_version" in raw else 0,
             tls=_section(Tls, raw, "tls", source) if "tls" in raw else Tls(),
             move=_get(raw, "move", dict, source) if "move" in raw else None,
+            site=_section(Site, raw, "site", source) if "site" in raw else None,
         )
         settings._check(source)
         return settings

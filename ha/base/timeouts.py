@@ -196,5 +196,7 @@ VERIFY_EVERY_S = 10.0
 """How often an instance with corrupt pages asks others to verify their checksums."""
 REPAIR_AGAIN_S = 60.0
 """The delay after a failed switchover because of corrupt pages."""
+SITE_AGAIN_S = 5.0
+"""The delay after a failed step of a switch between sites. Clients may be waiting for it."""
 RESTORE_AGAIN_S = 30.0
 """The delay after a failed initdb or restore. The cause is usually in the settings or the backup repository."""

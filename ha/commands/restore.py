@@ -26,6 +26,7 @@ from ha.commands.confirm import why_not_confirmed
 from ha.commands.status import collect, primary_among
 from ha.net.http import RequestError, call
 from ha.postgres.version import why_unsupported
+from ha.site.report import phase, standby_problems
 
 __all__ = ["RestoreRefused", "done", "find_backups", "restore", "too_small"]
 
@@ -209,7 +210,9 @@ def done(settings: Settings) -> int:
 
 
 def _why_unfinished(nodes: list[dict[str, Any]]) -> str | None:
-    """Return why the restored data is not yet on a primary and a standby, or None when it is."""
+    """Return why the restored data is not yet on a primary and a standby, or on a standby site, or else None."""
+    if phase(nodes) == "standby":
+        return next(iter(standby_problems(nodes)), None)
     primary = primary_among(nodes)
     if primary is None:
         return "the restored cluster has no primary yet"

@@ -16,8 +16,9 @@ from pathlib import Path
 import psycopg2
 
 from ha.backup.pgbackrest import SESSION, failed
+from ha.backup.recovered_server import Connect
 from ha.backup.report import backup_status
-from ha.backup.restore_from_backup import Connect, RecoveryTarget, Restoring, Unreachable
+from ha.backup.restore_from_backup import RecoveryTarget, Restoring, Unreachable
 from ha.base.process import CommandFailed
 from ha.base.settings import Settings
 from ha.commands.status import collect, primary_among
@@ -25,6 +26,7 @@ from ha.net.http import RequestError, call
 from ha.postgres.cloning.clone import run_copy
 from ha.postgres.data_directory import Volume
 from ha.postgres.sessions.platform_sessions import HOME
+from ha.site.report import phase
 
 __all__ = ["main"]
 
@@ -85,6 +87,9 @@ def main(settings: Settings) -> int:
     """Restore, check and report; return 0 on success. Raises SettingsError if a token or the passphrase is missing."""
     settings.secrets.require("read_token", "peer_token")
     nodes = [dict(node) for node in collect(settings).nodes]
+    if phase(nodes) == "standby":
+        log.info("this is a standby site; the active site runs the restore test")
+        return 0
     primary = primary_among(nodes)
     status = backup_status(nodes)
     if primary is None or status is None or not status["lineage"]:

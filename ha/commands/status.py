@@ -31,6 +31,7 @@ from ha.postgres.monitoring.status import CLOSED
 from ha.postgres.wal.wal_names import parse_lsn
 from ha.quorum.record import memory_from_json
 from ha.quorum.sizes import sizes_that_count
+from ha.site import report as site
 
 __all__ = [
     "WIDTH",
@@ -111,6 +112,8 @@ def pending_upgrade(nodes: Sequence[AgentStatus]) -> list[str]:
 
 def find_problems(nodes: Sequence[AgentStatus], pools: Sequence[AgentStatus]) -> list[str]:
     """Return one message for each reason why the cluster is not healthy."""
+    if site.phase(nodes) == "standby":
+        return site.standby_problems(nodes)
     primaries = [node for node in nodes if node.get("role") == "primary"]
     names = [str(node["name"]) for node in primaries]
     why = []
@@ -343,13 +346,15 @@ def render(report: Report, cluster: str, console: Console) -> None:
     console.print(table)
     for pool in report.pools:
         console.print(_pooler_line(pool), highlight=False, markup=False)
-    if line := backup_line(report.nodes, time.time()):
+    for line in filter(None, (backup_line(report.nodes, time.time()), site.line(report.nodes))):
         console.print(line, highlight=False, markup=False)
     for message in report.why:
         console.print(f"✗ {message}", style="red", highlight=False, markup=False)
     for message in (one for one in report.warnings if one not in report.why):
         console.print(f"! {message}", style="yellow", highlight=False, markup=False)
-    if report.healthy:
+    if report.healthy and site.phase(report.nodes) == "standby":
+        console.print("✓ healthy: all voting instances replay the archive", style="green")
+    elif report.healthy:
         instances = f"{len(report.nodes)} instances on one timeline" if report.nodes[1:] else "one instance"
         console.print(f"✓ healthy: {instances}, all poolers agree on the primary", style="green")
 
@@ -397,7 +402,8 @@ def status(settings: Settings, as_json: bool = False) -> int:
     missing = MissingObjects()
     report = collect(settings)
     # The API server's answer replaces what `collect` has inferred from DNS.
-    why = (*report.why, *_pgbouncer_problems(settings), *missing.problems())
+    pooled = [] if site.phase(report.nodes) == "standby" else _pgbouncer_problems(settings)
+    why = (*report.why, *pooled, *missing.problems())
     report = replace(report, why=why, services=missing.warnings() or report.services)
     if as_json:
         print(json.dumps(report.to_json(), indent=2))

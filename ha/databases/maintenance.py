@@ -94,6 +94,9 @@ class Maintenance:
         user = twin_logins.user(self._settings.secrets, "repmgr")
         if repmgr.configured_user(self._settings) != user:
             render_repmgr_config(self._settings)
+        if me.role == "empty":
+            # On a standby site, repmgrd would search for its database for ever.
+            self._repmgrd.stop()
         if me.role == "standby" and me.streaming:
             self._volume.drop_aside()
         elif me.role != "primary" or me.leads is None:

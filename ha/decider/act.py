@@ -32,6 +32,8 @@ from ha.postgres.limits.cpu_load import CALM_WITHIN_S
 from ha.postgres.monitoring.status import brief, epochs_seen
 from ha.quorum.timeline import RejoinMethod
 from ha.quorum.vote import Facts
+from ha.site.decide import SiteAction
+from ha.site.site import Site
 
 __all__ = ["FAILURES", "Executor"]
 
@@ -50,8 +52,8 @@ class Executor:
     that needs it, and check the vote record again.
     """
 
-    def __init__(self, instance: Instance) -> None:
-        self._instance = instance
+    def __init__(self, instance: Instance, site: Site | None = None) -> None:
+        self._instance, self._site = instance, site
         self._started_at = 0.0
         self.operation: State | None = None
         """The one slot for a long operation."""
@@ -114,6 +116,8 @@ class Executor:
                 return Reply(False, why)
             case RestoreStep(run):
                 return Reply(False, refusal) if (refusal := run()) else DONE
+            case SiteAction() if self._site:
+                return Reply(False, refusal) if (refusal := self._site.run(action)) else DONE
             case Upgrade(upgrade):
                 upgrade()
             case do.Wait(why) if why:

@@ -12,6 +12,7 @@ from ha.failover.resizing import Plan
 from ha.failover.start_decision import Resume, StartStandby
 from ha.postgres.monitoring.status import NodeStatus
 from ha.quorum.record import Epoch, Record
+from ha.site.decide import Do, SiteAction
 
 __all__ = [
     "Action",
@@ -180,7 +181,13 @@ Action = (
     | Verify
     | Upgrade
     | RestoreStep
+    | SiteAction
 )
+SITE_OPERATIONS = {
+    **dict.fromkeys((Do.RETIRE, Do.ARCHIVE, Do.KEEP, Do.DELETE, Do.SET_ASIDE), State.RETIRING),
+    Do.FOLLOW: State.REPLAYING,
+    Do.PROMOTE: State.ACTIVATING,
+}
 
 
 def operation_of(action: Action) -> State | None:
@@ -194,6 +201,8 @@ def operation_of(action: Action) -> State | None:
             return State.RESYNCING
         case Step.INITIALIZE:
             return State.INITIALIZING
+        case SiteAction(do):
+            return SITE_OPERATIONS.get(do)
     return None
 
 
@@ -204,6 +213,8 @@ def kind_of(action: Action) -> object:
             return action
         case SwitchOver(cause):
             return cause
+        case SiteAction(do):
+            return do
         case Elect(rank=None):
             return None
     return type(action)

@@ -45,6 +45,7 @@ from ha.quorum.record import NEVER, Record
 from ha.quorum.recovery import all_back
 from ha.quorum.sizes import MIN_CLUSTER_SIZE, largest
 from ha.quorum.vote import Facts
+from ha.site.decide import Do, SiteAction, next_action
 
 __all__ = ["RULES", "decide"]
 
@@ -64,15 +65,17 @@ def decide(state: State, now: Snapshot) -> Action:
 def answer_request(state: State, now: Snapshot) -> Action:
     """Carry out or refuse the request of an operator, another agent or repmgrd."""
     match request := now.request:
+        case RestoreStep() if now.site and not now.site.record.is_active:
+            return Refuse("this site is not the active one")
         case RestoreStep():
             return request
-        case SwitchoverRequest() | Upgrade() if now.operation:
+        case SwitchoverRequest() | Upgrade() | SiteAction() if now.operation:
             return Refuse(f"this instance is busy ({state.value}); see `ha status`")
-        case SwitchoverRequest() | Upgrade() if state is not State.PRIMARY:
+        case SwitchoverRequest() | Upgrade() | SiteAction() if state is not State.PRIMARY:
             return Refuse("this instance is not primary")
         case SwitchoverRequest(to):
             return SwitchOver(Cause.OPERATOR, to)
-        case Upgrade():
+        case Upgrade() | SiteAction():
             return request
         case Unlock(voters, without):
             return _unlock(now, voters, without)
@@ -110,6 +113,16 @@ def exit_when_terminating(now: Snapshot) -> Action | None:
     is_served = successor is not None and is_confirmed(successor, now.settings.sync_standbys)
     is_late = now.held_s(when.has_finished_switchover) >= timeouts.SERVED_WITHIN_S
     return Step.EXIT if when.has_finished_switchover(now) and (is_served or is_late) else None
+
+
+def serve_site(now: Snapshot) -> Action | None:
+    """With the setting `site`: retire, follow the active site or take over from it (ha/site/decide.py)."""
+    if now.site is None or (action := next_action(now.site)) is None:
+        return None
+    if action.do is Do.HOLD:
+        return Wait(action.why)
+    has_failed = now.last(action.do).failures and now.ago_s(action.do) < timeouts.SITE_AGAIN_S
+    return Wait() if has_failed else action
 
 
 def keep_out_of_new_cluster(now: Snapshot) -> Action | None:
@@ -241,7 +254,7 @@ def follow_or_elect(now: Snapshot) -> Action | None:
 
 def admit_readers(now: Snapshot) -> Action | None:
     """Admit clients once this standby streams. Before that, it could show rows that a failover has discarded."""
-    return Step.ADMIT_CLIENTS if now.me.streaming and not now.admits_clients else None
+    return Step.ADMIT_CLIENTS if now.me.streaming and now.may_admit else None
 
 
 def reclone_for_missing_wal(now: Snapshot) -> Action | None:
@@ -300,7 +313,7 @@ def step_down(now: Snapshot) -> Action | None:
 
 def admit_writers(now: Snapshot) -> Action | None:
     """Admit clients once enough standbys acknowledge, and end a forced promotion once all instances are back."""
-    if not now.admits_clients and now.me.confirming >= now.quorum.sync_standbys:
+    if now.may_admit and now.me.confirming >= now.quorum.sync_standbys:
         return Step.ADMIT_CLIENTS
     if now.record and now.record.is_forced and all_back(now.quorum, now.peers(now.voters)):
         return Persist(replace(now.record, forced=NEVER))
@@ -359,7 +372,7 @@ def as_postgres_state(now: Snapshot) -> Action | None:
     return decide(now.postgres, now)
 
 
-ALWAYS = (exit_when_terminating, keep_out_of_new_cluster, discard_foreign_data)
+ALWAYS = (exit_when_terminating, serve_site, keep_out_of_new_cluster, discard_foreign_data)
 STANDBY = (
     *ALWAYS,
     stop_or_resume_promotion,
@@ -395,4 +408,7 @@ RULES: Mapping[State, tuple[Rule, ...]] = {
     State.UPGRADING: (as_postgres_state,),
     State.RESYNCING: (),
     State.INITIALIZING: (),
+    State.RETIRING: (as_postgres_state,),
+    State.REPLAYING: (serve_site,),
+    State.ACTIVATING: (),
 }

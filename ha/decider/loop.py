@@ -17,6 +17,7 @@ from ha.decider.state import State
 from ha.failover.election_timing import PrimaryState
 from ha.failover.instance import Instance
 from ha.postgres.monitoring.status import is_steady, primary_of
+from ha.site.site import Site
 
 __all__ = ["Decider"]
 
@@ -26,10 +27,10 @@ log = logging.getLogger("ha.node")
 class Decider:
     """Decides and executes one action in each tick. None of its state has to survive a restart."""
 
-    def __init__(self, instance: Instance) -> None:
+    def __init__(self, instance: Instance, site: Site | None = None) -> None:
         self._instance = instance
-        self._executor = Executor(instance)
-        self._observer = Observer(instance, self._executor)
+        self._executor = Executor(instance, site)
+        self._observer = Observer(instance, self._executor, site)
         self._last: object = None
         self.requests = Requests(instance.wake.set)
 

@@ -25,6 +25,7 @@ from ha.postgres.monitoring.status_from_files import awaited_segment
 from ha.postgres.replication import awaits_wal, connect_to, members_listed, receivers, startup_process
 from ha.postgres.wal.wal_end import segment_of, segments
 from ha.quorum.record import NEVER, Record
+from ha.site.site import Site
 
 __all__ = ["Observer", "current_state"]
 
@@ -46,8 +47,8 @@ def current_state(instance: Instance) -> State:
 class Observer:
     """Builds one snapshot for each tick, and remembers the previous one."""
 
-    def __init__(self, instance: Instance, executor: Executor) -> None:
-        self._instance, self._executor = instance, executor
+    def __init__(self, instance: Instance, executor: Executor, site: Site | None) -> None:
+        self._instance, self._executor, self._site = instance, executor, site
         self._before: Snapshot | None = None
 
     def gather(self) -> Evidence:
@@ -141,6 +142,7 @@ class Observer:
             admits_clients=actions.admission.is_open,
             has_outdated_login=actions.upstream.has_outdated_role,
             receives_in_agent=actions.upstream.in_agent,
+            site=self._site.view(me) if self._site else None,
         )
         self._before = now = with_durations(now, before)
         return now

@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from ha.quorum.record import NEVER, Epoch
+from ha.site.decide import SiteAction
 
 __all__ = [
     "PrimaryLost",
@@ -70,7 +71,7 @@ class RestoreStep:
     run: Callable[[], str | None]
 
 
-Request = SwitchoverRequest | TakeOver | PrimaryLost | Unlock | Upgrade | RestoreStep
+Request = SwitchoverRequest | TakeOver | PrimaryLost | Unlock | Upgrade | RestoreStep | SiteAction
 
 
 class Reply(NamedTuple):

@@ -17,6 +17,7 @@ from ha.postgres.monitoring.login_check import Logins
 from ha.postgres.monitoring.status import Answers, NodeStatus, observed_seconds, peers_of, primary_of
 from ha.quorum.record import Epoch, Quorum, Record
 from ha.quorum.vote import Peer
+from ha.site.decide import View
 
 __all__ = ["Attempt", "Condition", "Evidence", "Exits", "Snapshot", "timed", "with_durations"]
 
@@ -120,6 +121,8 @@ class Snapshot:
     admits_clients: bool
     has_outdated_login: bool
     receives_in_agent: bool
+    site: View | None = None
+    """None without the setting `site`."""
     durations: Mapping[Condition, tuple[object, float]] = field(default_factory=dict)
 
     @property
@@ -136,6 +139,11 @@ class Snapshot:
     def is_standby(self) -> bool:
         """Whether PostgreSQL was started as a standby and has not been promoted."""
         return self.postgres in (State.DETACHED, State.FOLLOWING, State.CANDIDATE)
+
+    @property
+    def may_admit(self) -> bool:
+        """Whether clients are still shut out, and no other site has taken over."""
+        return not self.admits_clients and not (self.site and self.site.record.is_deposed)
 
     @property
     def record(self) -> Record | None:

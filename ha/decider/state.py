@@ -13,8 +13,9 @@ __all__ = ["TRANSITIONS", "State", "postgres_state"]
 class State(Enum):
     """What an instance is doing. The values appear in `ha status`, in a metric and on the page /cluster.
 
-    The state is derived and never stored, so it cannot disagree with PostgreSQL. The last four are long operations. An
-    instance runs at most one of them at a time, and reports it instead of PostgreSQL's state.
+    The state is derived and never stored, so it cannot disagree with PostgreSQL. Those after PRIMARY are long
+    operations. An instance runs at most one of them at a time, and reports it instead of PostgreSQL's state.
+    The last three occur only with the setting `site`.
     """
 
     STOPPED = "stopped"
@@ -27,11 +28,14 @@ class State(Enum):
     UPGRADING = "upgrading"
     RESYNCING = "resyncing"
     INITIALIZING = "initializing"
+    RETIRING = "retiring"
+    REPLAYING = "replaying"
+    ACTIVATING = "activating"
 
     @property
     def replaces_data(self) -> bool:
         """Whether this long operation writes the data directory, so that PostgreSQL must stay down."""
-        return self in (State.RESYNCING, State.INITIALIZING)
+        return self in (State.RESYNCING, State.INITIALIZING, State.REPLAYING, State.ACTIVATING)
 
 
 TRANSITIONS: Mapping[State, Mapping[State, str]] = {
@@ -40,6 +44,9 @@ TRANSITIONS: Mapping[State, Mapping[State, str]] = {
         State.PROMOTING: "resumes its epoch",
         State.RESYNCING: "needs a rewind or clone",
         State.INITIALIZING: "all volumes are empty",
+        State.RETIRING: "its site retires",
+        State.REPLAYING: "its site is a standby",
+        State.ACTIVATING: "its site takes over",
     },
     State.DETACHED: {
         State.FOLLOWING: "finds a primary",
@@ -49,7 +56,11 @@ TRANSITIONS: Mapping[State, Mapping[State, str]] = {
     State.FOLLOWING: {State.DETACHED: "votes", State.CANDIDATE: "the primary fails or switches over"},
     State.CANDIDATE: {State.DETACHED: "loses", State.PROMOTING: "wins"},
     State.PROMOTING: {State.PRIMARY: "has recorded its epoch", State.DETACHED: "the promotion fails"},
-    State.PRIMARY: {State.SWITCHING_OVER: "a switchover is due", State.UPGRADING: "ha upgrade"},
+    State.PRIMARY: {
+        State.SWITCHING_OVER: "a switchover is due",
+        State.UPGRADING: "ha upgrade",
+        State.RETIRING: "its site retires",
+    },
     State.SWITCHING_OVER: {
         State.PRIMARY: "no standby can take over",
         State.DETACHED: "has restarted to vote",
@@ -63,6 +74,9 @@ TRANSITIONS: Mapping[State, Mapping[State, str]] = {
     },
     State.RESYNCING: {},
     State.INITIALIZING: {State.PROMOTING: "after initdb or a restore"},
+    State.RETIRING: {State.PRIMARY: "the switch is refused"},
+    State.REPLAYING: {},
+    State.ACTIVATING: {},
 }
 """The next states of each state, with the cause. In addition, every state can end in STOPPED."""
 

@@ -100,6 +100,10 @@ class Actions:
         """Set when PostgreSQL has been started for the first time."""
         self.restoring: Restoring | None = None
         """Restores the initial data from a backup instead of running initdb, if a restore was requested."""
+        self.use_site_copy: Callable[[], bool] = lambda: False
+        """Makes a standby site's promoted copy the initial data, and returns whether there was one."""
+        self.is_barred: Callable[[], bool] = lambda: False
+        """Returns whether another site has taken over, so that clients must stay out."""
         self.next_members = 0
         """The number of voting instances that the next epoch will probably have. A standby starts with the matching
         synchronous_standby_names. 0 means the number in the vote record."""
@@ -206,7 +210,9 @@ class Actions:
                 self._start(as_primary=False)
 
     def _create_data(self) -> None:
-        """Create the cluster's initial data, with initdb or from a backup."""
+        """Create the cluster's initial data, with initdb, from a backup or from a standby site's copy."""
+        if self.use_site_copy():
+            return None
         if self.restoring is not None and (target := self.restoring.target):
             self.sampler.idle("starting", f"restoring {target.lineage} to {target.at}")
             return self.restoring.run(target)
@@ -273,7 +279,7 @@ class Actions:
             self.stop(why)
             self.start(Resume(memory, promoted=False))
             return
-        is_open = opens_at_once(memory, self._voter.quorum, resuming=self._resuming)
+        is_open = opens_at_once(memory, self._voter.quorum, resuming=self._resuming) and not self.is_barred()
         self._as_primary = True
         self._resuming = False
         try:

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import threading
 import time
+from collections.abc import Callable, Mapping
 from dataclasses import replace
+from typing import Any
 
 from ha.backup.backups import Backups
 from ha.backup.restore_from_backup import Restoring
@@ -112,6 +114,7 @@ class Instance:
         self._wanted = settings
         self.scaling = Plan()
         """The scaling plan as of the last tick."""
+        self.site_status: Callable[[], Mapping[str, Any]] = dict
         self.once = LogOnce()
         self.rejoin = Rejoin(settings, self.voter, self.actions, self.once)
         self.resync = Resync(
@@ -170,6 +173,7 @@ class Instance:
             majors=installed(),
             upgrading=self.is_upgrading,
             reaches=self.reachability.results,
+            site=self.site_status(),
         )
 
     def _answers_queries(self) -> bool:

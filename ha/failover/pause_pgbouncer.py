@@ -74,6 +74,11 @@ class PgBouncerPause:
                 if self._is_primary():
                     self._call_all("POST", "hold", pools, TIMEOUT_S)
 
+    def notify(self) -> None:
+        """Have the pooler agents read this instance's status now."""
+        if self._settings.pooled:
+            self._call_all("POST", "hold", pool_addresses(self._settings), TIMEOUT_S)
+
     def _find(self) -> set[str]:
         """Return the pooler pods' addresses, from DNS and from their agents' sessions in pg_stat_activity.
 

@@ -268,6 +268,8 @@ class Resync:
         self._peers = peers
         self._ending = ending
         self._scan = scan
+        self.use_site_copy: Callable[[], bool] = lambda: False
+        """Puts a standby site's copy in the place of a finished clone, and returns whether there was a suitable one."""
         self._ran_out = False
         self._scan_needed_at: float | None = None
         """When a clone first had to delete the old data, which then waits for a verified source."""
@@ -283,19 +285,13 @@ class Resync:
             return
         if plan.way is RejoinMethod.LINK and self._link(plan):
             return
-        self._ensure_space(plan)
-        self._scan_needed_at = None
         unled, alone = ConditionTimer(), ConditionTimer()
 
         def why_stop() -> str | None:
             return self._why_abandon(plan, unled, alone)
 
-        try:
-            self._clone(plan, why_stop).run()
-        except CommandFailed as error:
-            self._ran_out = is_out_of_space(error)
-            raise
-        self._ran_out = False
+        if not self.use_site_copy():
+            self._copy(plan, why_stop)
         # Delete the old data directory that a clone has set aside. That can take long, so do it without the vote lock.
         self._volume.drop_aside(self._actions.beat)
         while not self._adopt(plan):
@@ -303,6 +299,16 @@ class Resync:
             if why := why_stop():
                 raise Abandoned(why)
             time.sleep(SETTLE_S)
+
+    def _copy(self, plan: Plan, why_stop: Callable[[], str | None]) -> None:
+        self._ensure_space(plan)
+        self._scan_needed_at = None
+        try:
+            self._clone(plan, why_stop).run()
+        except CommandFailed as error:
+            self._ran_out = is_out_of_space(error)
+            raise
+        self._ran_out = False
 
     def _clone(self, plan: Plan, why_stop: Callable[[], str | None]) -> Clone:
         return Clone(

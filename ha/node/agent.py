@@ -7,6 +7,7 @@ import signal
 import threading
 import time
 
+from ha.base.periodic import PeriodicTask
 from ha.base.process import Reaper, on_termination
 from ha.base.settings import MAX_VOTERS, Settings
 from ha.base.timeouts import SCALE_DOWN_S, TICK_S
@@ -18,10 +19,13 @@ from ha.net.hosts_file import Hosts, Names
 from ha.net.http import Route, serve
 from ha.node.api import routes
 from ha.node.background_tasks import BackgroundTasks
+from ha.node.site_api import site_route
 from ha.postgres.config.files import render_config
 from ha.postgres.data_directory import VolumeBusy
 from ha.postgres.version import major_of, why_unsupported
 from ha.quorum.sizes import MIN_CLUSTER_SIZE
+from ha.site.record import why_setting_is_needed
+from ha.site.site import Site
 from ha.upgrade.work_folder import WorkFolder
 
 __all__ = ["Agent", "main"]
@@ -48,7 +52,8 @@ class Agent:
             is_expected=lambda one: instance.peers.is_expected(one) or one in instance.wanted().instances,
             settings=settings,
         )
-        self._decider = Decider(instance)
+        self._site = Site(instance, settings.site) if settings.site else None
+        self._decider = Decider(instance, self._site)
         self._reaper = Reaper()
         self._awaited_scale_down = False
         self._owns_volume = threading.Event()
@@ -64,7 +69,7 @@ class Agent:
         render_config(settings)
         serve(
             settings.agent_port,
-            [*routes(instance, self._decider), *self._start_move()],
+            [*routes(instance, self._decider), *self._start_move(), *self._site_routes()],
             others=[p.host for p in settings.possible if p.name != settings.me],
             context=lambda: self._tasks.certificate.context,
             requires_tls=settings.tls.mode == "require",
@@ -79,6 +84,9 @@ class Agent:
         instance.actions.parameters.prepare()
         instance.voter.load(empty=instance.volume.empty)
         instance.backups.archiving.prepare()
+        if self._site:
+            self._site.load()
+            PeriodicTask("site", 1.0, self._site.poll).start()
         self._names.start()
         self._owns_volume.set()
         while not instance.ending.is_set():
@@ -94,6 +102,9 @@ class Agent:
         from ha.move.api import start
 
         return start(self._instance)
+
+    def _site_routes(self) -> list[Route]:
+        return [site_route(self._site, self._decider)] if self._site else []
 
     def end(self, received: signal.Signals) -> None:
         """Handle SIGTERM by ending the main loop. A primary then runs a switchover before it exits."""
@@ -161,9 +172,10 @@ class Agent:
         return False
 
     def _await_supported_data(self) -> bool:
-        """Wait while the data is from another major version. Return False if the pod terminates first."""
+        """Wait while the data is of another major version or a standby site. Return False if the pod terminates."""
         instance = self._instance
-        while why := why_unsupported(major_of(instance.volume.pgdata)):
+        needs_site = None if self._site else why_setting_is_needed(instance.volume.root)
+        while why := why_unsupported(major_of(instance.volume.pgdata)) or needs_site:
             instance.heartbeat.beat()
             instance.once.say(f"waiting: {why}")
             instance.actions.sampler.idle("stopped", why)

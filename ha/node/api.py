@@ -35,6 +35,7 @@ from ha.postgres.replication import register_upstream
 from ha.postgres.version import wanted_major
 from ha.quorum.record import NEVER, Epoch, Record
 from ha.quorum.vote import answer_to_json, request_from_json
+from ha.site.report import families as site_families
 
 __all__ = ["families", "readiness", "routes", "state_family"]
 
@@ -45,6 +46,8 @@ POLL_S = 0.2
 
 def readiness(status: NodeStatus) -> Answer:
     """Report ready for a fully promoted primary or a streaming standby. A rollout may then go on to the next pod."""
+    if status.follows_archive:
+        return Answer(200, "on a standby site")
     if status.role == "standby" and status.damage:
         return Answer(503, f"it cannot open its databases: {status.damage}")
     if (status.role == "primary" and status.leads is not None) or (
@@ -103,6 +106,7 @@ class Endpoints:
                 [state_family(decider.state)],
                 corruption_families(instance.status(), instance.checksum_scan.failures),
                 backup_families(instance.backups.status, time.time()),
+                site_families(instance.site_status(), time.time()),
                 expiry(instance.settings.run),
                 termination_families(),
             )

@@ -293,6 +293,9 @@ class PooledPort:
                     self._lease_until = -math.inf
                     if status.get("leads") == upstream.epoch:
                         self._serve(upstream)
+                    elif status.get("site", {}).get("retirement"):
+                        log.info("decision close PgBouncer: this site has retired")
+                        self.pgbouncer.stop()
                     return False
                 self._lease_until = began + within_s + LEASE_S
                 if for_s := math.ceil(status.get("hold_for_s", 0)):

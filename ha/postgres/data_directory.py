@@ -94,6 +94,8 @@ class Volume:
         """The data that `ha restore` has replaced."""
         self.upgrade = root / "pgdata.upgrade"
         """The work folder of a major upgrade, which afterwards holds the old version's data."""
+        self.site_copy = root / "pgdata.site"
+        """The data of a standby site, which replays the archive."""
         self.spaces = root / "pgdata.spaces"
         self.reserve = Reserve(root / "reserve")
         self._record = root / "node.json"
@@ -215,7 +217,7 @@ class Volume:
     def clear_incoming(self, beat: Callable[[], None] = lambda: None) -> None:
         """Remove the remains of an unfinished clone."""
         remove_folder(self.incoming, beat)
-        remove_unused_tablespaces(self.spaces, [self.pgdata, self.aside], beat)
+        remove_unused_tablespaces(self.spaces, [self.pgdata, self.aside, self.site_copy], beat)
 
     def old_bytes(self, beat: Callable[[], None] = lambda: None) -> int:
         """Return the total size of PGDATA and pgdata.aside in bytes."""

@@ -15,6 +15,7 @@ FOLDERS = (
     "node",
     "move",
     "decider",
+    "site",
     "failover",
     "upgrade",
     "corruption",

@@ -68,6 +68,7 @@ def ha_json(settings: Settings) -> dict[str, Any]:
         "tls": {"mode": settings.tls.mode},
         **backup_config.ha_json_section(settings),
         **settings.move.ha_json(settings.databases),
+        **({"site": asdict(settings.site)} if settings.site.name else {}),
         **({"failpoints_enabled": True, "failpoints": failpoints} if failpoints else {}),
     }
 

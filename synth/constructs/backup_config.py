@@ -34,7 +34,7 @@ def keys(settings: Settings) -> dict[str, dict[str, str]]:
     The result is empty when existing backups are used, because a newly generated passphrase could not decrypt them.
     """
     backup = settings.backup
-    if backup.kind == "none" or backup.namespace or settings.restore.is_requested:
+    if backup.kind == "none" or backup.namespace or settings.restore.is_requested or settings.site.is_second:
         return {}
     return {secret_name(settings): {"user": "backup", "password": "{plain}"}}
 

@@ -40,6 +40,8 @@ class Failpoints:
     """Delay between deciding to follow a primary and persisting that decision."""
     hold_in_upgrade: Annotated[int, IntRange(0, 15, "seconds")] = 0
     """Delay at each step of a major upgrade."""
+    hold_in_site_switch: Annotated[int, IntRange(0, 15, "seconds")] = 0
+    """Delay after each step of a switch between sites."""
     long_branch: Flag = False
     """A primary without acknowledging standbys writes two more WAL segments."""
     archive_gate_open: Flag = False

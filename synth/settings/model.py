@@ -25,6 +25,7 @@ from synth.settings.pods import Pods, Resources, Toleration
 from synth.settings.postgres import Postgres, Readers, Storage
 from synth.settings.quantity import memory_mb
 from synth.settings.reachability import require_reachable
+from synth.settings.site import Site
 from synth.settings.timing import Timing
 from synth.settings.tls import Tls
 from synth.settings.todo import Todo
@@ -131,6 +132,7 @@ class Settings:
     move: MoveSetting = field(default_factory=Move)
     kustomization: Flag = False
     """If true, synth also writes a `Kustomization` that lists the manifests."""
+    site: Site = field(default_factory=Site)
 
     def __post_init__(self) -> None:
         if self.secret == Settings.secret:
@@ -141,6 +143,7 @@ class Settings:
             "restore.lineage",
             "requires the `backup` settings of the repository to restore from",
         )
+        self.site.check(self.backup)
         self.monitoring.check(self.databases)
         validate_databases(self.all_databases, self.roles, self.postgres.packages, self.postgres.version)
         require_reachable(self.network, self.pgpool, self.monitoring)

@@ -24,6 +24,7 @@ __all__ = [
     "RestoreDict",
     "RoleDict",
     "SettingsDict",
+    "SiteDict",
     "StorageDict",
     "TagsDict",
     "TimingDict",
@@ -212,6 +213,11 @@ MoveDict = TypedDict("MoveDict", {
 }, total=False)
 
 
+class SiteDict(TypedDict, total=False):
+    name: str
+    first: str
+
+
 class SettingsDict(TypedDict, total=False):
     preset: Literal["kind", "single-node", "gke", "autopilot"]
     namespace: str
@@ -240,3 +246,4 @@ class SettingsDict(TypedDict, total=False):
     min_zones: int
     move: MoveDict
     kustomization: bool
+    site: SiteDict

@@ -15,6 +15,7 @@ from synth.settings.load import UsageError, load
 
 PAGE = (Path(__file__).parents[2] / "docs" / "how-to" / "monitoring.md").read_text()
 RUNBOOKS = (Path(__file__).parents[2] / Settings().monitoring.runbook_url).read_text()
+WEST = ["backup.kind=gcs", "backup.bucket=acme-db", "site.name=west", "site.first=east"]
 ENABLED = [f"monitoring.{one}=true" for one in ("pod_monitor", "alerts", "dashboard")]
 
 
@@ -72,7 +73,7 @@ def test_the_pod_monitor_needs_only_a_ca_that_exists(sets, scheme, ca):
 
 
 def test_every_alert_reads_only_its_own_deployment_and_is_documented():
-    groups = alerts.rules(load(sets=["name=shop", "backup.kind=volume"]))["groups"]
+    groups = alerts.rules(load(sets=["name=shop", *WEST]))["groups"]
     rules = [rule for group in groups for rule in group["rules"]]
     for rule in rules:
         assert rule["expr"].count('{namespace="kube-flask", name_prefix="shop"') == rule["expr"].count(
@@ -85,7 +86,7 @@ def test_every_alert_reads_only_its_own_deployment_and_is_documented():
 
 def test_every_alert_links_to_its_own_runbook_entry():
     page = "https://git.example/db/troubleshooting.md"
-    groups = alerts.rules(load(sets=[f"monitoring.runbook_url={page}", "backup.kind=volume"]))["groups"]
+    groups = alerts.rules(load(sets=[f"monitoring.runbook_url={page}", *WEST]))["groups"]
     links = [rule["annotations"]["runbook_url"] for group in groups for rule in group["rules"]]
     anchors = [heading.lower() for heading in re.findall(r"^### (\w+)$", RUNBOOKS, re.MULTILINE)]
     assert sorted(links) == sorted(f"{page}#{anchor}" for anchor in anchors)

@@ -101,6 +101,7 @@ class NodeStatus:
         majors: the major versions that the image can run.
         upgrading: this instance was primary, and is down for a major upgrade.
         reaches: whether each pooler and demo application pod answers this instance, by address.
+        site: what ha/site reports; empty without the setting `site`.
 
     """
 
@@ -140,6 +141,7 @@ class NodeStatus:
     majors: tuple[int, ...] = ()
     upgrading: bool = False
     reaches: Mapping[str, bool] = field(default_factory=dict, hash=False)
+    site: Mapping[str, Any] = field(default_factory=dict, hash=False)
     replicas: tuple[Replica, ...] = field(default=())
 
     @property
@@ -155,6 +157,11 @@ class NodeStatus:
             if self.free_bytes is None or not self.size_bytes
             else DiskSpace(self.free_bytes, self.size_bytes)
         )
+
+    @property
+    def follows_archive(self) -> bool:
+        """Whether this instance belongs to a standby site, and works as it should."""
+        return bool(self.site.get("is_idle"))
 
     @property
     def in_recovery(self) -> bool:
@@ -287,7 +294,7 @@ def is_confirmed(primary: NodeStatus, sync_standbys: int = 1) -> bool:
 def is_steady(status: NodeStatus) -> bool:
     """Return whether an instance is a working primary or a streaming standby, with no election or switchover ahead."""
     if not isinstance(status.memory, Record) or status.memory.holds or status.damage:
-        return False
+        return status.follows_archive
     if status.role == "primary":
         return (
             status.leads is not None

@@ -41,8 +41,8 @@ class FailoverTasks(BackgroundTasks):
 class WatchedDecider(Decider):
     """Traces every state that another thread could see, and counts the transitions."""
 
-    def __init__(self, instance: Instance) -> None:
-        super().__init__(instance)
+    def __init__(self, instance: Instance, site: None) -> None:
+        super().__init__(instance, site)
         self._node, self._seen = here(), State.STOPPED
         self._node.agent.watch = self._watch
 

@@ -48,6 +48,7 @@ REPLACEMENTS: dict[str, Any] = {
     **{name: getattr(programs, name) for name in PROGRAMS.split()},
     **dict.fromkeys(("LogicalSlots", "UnreachablePods", "Watchdog"), background.Idle),
     **dict.fromkeys(("KubernetesApi", "Pods"), rollout.Pods),
+    "why_setting_is_needed": lambda volume: None,
     "BackgroundTasks": background.FailoverTasks,
     "Decider": background.WatchedDecider,
     "Decisions": logging.NullHandler,

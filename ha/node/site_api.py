@@ -1,0 +1,34 @@
+"""The agent's route for `ha site`. It exists only with the setting `site`."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from ha.base.credentials import Accepted
+from ha.base.timeouts import COMMAND_S
+from ha.decider.loop import Decider
+from ha.net.http import Answer, Route
+from ha.site.decide import Do, SiteAction
+from ha.site.marker import SITE
+from ha.site.site import Site
+
+__all__ = ["site_route"]
+
+
+def site_route(site: Site, decider: Decider) -> Route:
+    """Return the route that starts a switch on the primary, and a takeover or faster polls on a standby site."""
+
+    def handle(body: Any) -> Answer:
+        why = None
+        match body:
+            case {"do": "switch", "to": str(to)} if SITE.fullmatch(to):
+                why = decider.requests.ask(SiteAction(Do.RETIRE, to=to), COMMAND_S).why
+            case {"do": "take-over"}:
+                why = site.take_over()
+            case {"do": "hurry"}:
+                site.hurry()
+            case _:
+                return Answer(400, "do must be switch, with a site's name in `to`, or take-over or hurry")
+        return Answer(409, why) if why else Answer(200, "done")
+
+    return Route("POST", "/site", handle, Accepted(site.instance.settings.secrets, "peer_token"))

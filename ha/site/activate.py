@@ -1,0 +1,116 @@
+"""Turn a standby site's sealed copies into a cluster: the first becomes the primary, and the others its standbys."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from datetime import UTC, datetime
+
+from ha.backup.catalog import newest_history, target_timeline
+from ha.backup.lineage import mint
+from ha.backup.recovered_server import recovered_server
+from ha.backup.restore_from_backup import Unreachable, detach
+from ha.backup.succession import NONE
+from ha.base.atomic_file import sync_folder
+from ha.postgres.data_directory import discard_data
+from ha.postgres.wal.timeline_files import drop_unreached
+from ha.postgres.wal.wal_names import ancestors, history_name, show_lsn
+from ha.quorum.record import Record
+from ha.site.marker import Kind, Marker
+from ha.site.record import Role, SiteRecord
+from ha.site.replay import prepare_start
+from ha.site.state import SiteState
+
+__all__ = ["is_vouched_for", "promote", "use_as_clone", "use_as_first_data"]
+
+
+def promote(site: SiteState) -> None:
+    """Replay the WAL in the sealed copy, begin a new timeline, and record that the site is active. Safe to repeat.
+
+    Raises Unreachable, CommandFailed, Abandoned, psycopg2.Error and OSError.
+    """
+    instance, marker, data = site.instance, site.record.marker, site.instance.volume.site_copy
+    assert marker is not None
+    seals = (
+        site.record.seal,
+        *(one.seal for one in site.peers().values() if one and one.is_sealed_for(marker)),
+    )
+    instance.actions.sampler.idle("empty", "promoting the copy")
+    # From here on the copy leaves the archive's history, so it must never follow that again.
+    site.update(copy="")
+    drop_unreached(data)
+    prepare_start(instance.settings, data, "recovery.signal")
+    # The archive is not read, because the former site may still add WAL or a timeline of its own to it.
+    recovery = {"restore_command": "false", "recovery_target_timeline": target_timeline(_wal_files(site))}
+    with recovered_server(instance.settings, data, recovery, instance.heartbeat.beat, instance.ending) as (
+        _,
+        connect,
+    ):
+        _require_all_writes(site, marker)
+        is_continued = marker.kind is Kind.SWITCH
+        lineage = marker.lineage if is_continued else mint(datetime.now(UTC), [marker.lineage])
+        detach(data, connect, lineage, f"{marker.lineage} at the takeover by {marker.site}")
+    site.step("the copy is promoted")
+    with instance.voter.locked():
+        now = site.record
+        site.save(
+            SiteRecord(
+                now.site, Role.ACTIVE, marker.term, now.marker, seal=now.seal, seals=seals, lineage=lineage
+            )
+        )
+    site.step(f"this site is active in term {marker.term}")
+
+
+def _wal_files(site: SiteState) -> list[str]:
+    return [file.name for file in (site.instance.volume.site_copy / "pg_wal").iterdir()]
+
+
+def _require_all_writes(site: SiteState, marker: Marker) -> None:
+    """Give the copy up unless a switch's new timeline begins exactly where the former site's WAL ends."""
+    history = site.instance.volume.site_copy / "pg_wal" / history_name(newest_history(_wal_files(site)))
+    if marker.kind is Kind.SWITCH and marker.end not in [one.until for one in ancestors(history.read_text())]:
+        site.update(seal="")
+        raise Unreachable(f"the replay did not end at {show_lsn(marker.end)}, so the copy is restored again")
+
+
+def is_vouched_for(record: SiteRecord, lineage: str) -> bool:
+    """Return whether the copy is an ancestor of the primary that writes `lineage`.
+
+    A copy that was sealed later may have replayed WAL that the primary never had. It may also belong to an instance
+    that lost its volume, and with it writes that it had acknowledged.
+    """
+    return record.seal in record.seals and record.lineage == lineage
+
+
+def use_as_first_data(site: SiteState) -> bool:
+    """Make the promoted copy PGDATA, and return whether there was one. Raises Unreachable and OSError."""
+    instance, record, volume = site.instance, site.record, site.instance.volume
+    if volume.site_copy.exists() and record.seals[:1] == (record.seal,):
+        assert isinstance(instance.voter.record, Record)
+        instance.voter.persist(replace(instance.voter.record, lineage=record.lineage))
+        volume.site_copy.rename(volume.pgdata)
+        sync_folder(volume.root)
+        return True
+    restoring = instance.actions.restoring
+    if record.marker and instance.settings.backup.lineage != NONE and not (restoring and restoring.target):
+        # The standby site would replace its copies with the empty cluster.
+        raise Unreachable(
+            "the volumes of the active site are empty: take over at the standby site, "
+            f"or run `ha restore --at latest --lineage {record.marker.lineage}`"
+        )
+    return False
+
+
+def use_as_clone(site: SiteState) -> bool:
+    """Offer the copy in place of a clone of the primary, and return whether it is fit for that. Raises OSError."""
+    instance, volume, memory = site.instance, site.instance.volume, site.instance.voter.record
+    if not volume.site_copy.exists():
+        return False
+    is_fit = isinstance(memory, Record) and is_vouched_for(site.record, memory.lineage)
+    site.update(copy="", seal="")
+    if not is_fit:
+        discard_data(volume.site_copy, instance.heartbeat.beat, live=volume.pgdata)
+        return False
+    volume.clear_incoming(instance.heartbeat.beat)
+    volume.site_copy.rename(volume.incoming)
+    site.step("the copy becomes a standby")
+    return True

@@ -1,0 +1,296 @@
+"""Keep a standby site's copy up to date: restore a backup, replay the archive, and seal the copy for an activation."""
+
+from __future__ import annotations
+
+import logging
+import secrets
+import time
+from dataclasses import dataclass, field
+
+from ha.backup.catalog import Span, Stanza
+from ha.backup.clone_from_backup import copy_backup, newest_intact
+from ha.backup.pgbackrest import failed
+from ha.backup.recovery_target import parse_point
+from ha.backup.restore_from_backup import Unreachable
+from ha.base.atomic_file import sync_folder
+from ha.base.process import CommandFailed, back_off_s
+from ha.postgres.cloning.clone import Abandoned
+from ha.postgres.data_directory import discard_data, read_control
+from ha.postgres.limits.disk_space import MB
+from ha.postgres.version import why_unsupported
+from ha.postgres.wal.wal_end import end_at, end_of_wal, partial_record
+from ha.postgres.wal.wal_names import Segment, history_name, parse_lsn, segment_of
+from ha.site.marker import Kind, Marker
+from ha.site.record import Role
+from ha.site.replay import Replay
+from ha.site.repository import Repository
+from ha.site.state import REPOSITORY_ERRORS, SiteState
+
+__all__ = ["Follower", "Progress", "has_all", "has_gap"]
+
+log = logging.getLogger("ha.site")
+LIST_S = 7.0
+"""The site's instances together list the archive this often. With the markers, that is 0.8 requests a second."""
+HURRIED_S = 3.0
+STALLED_S = 5.0
+"""If a replay fetches no segment for this long although it is behind, the agent searches the archive for a hole."""
+BUSY_S, IDLE_S = 0.1, 1.0
+AGAIN_S, MAX_PAUSE_S = 2.0, 60.0
+MAX_EXITS = 3
+"""A copy on which PostgreSQL exits this many times without progress is replaced."""
+
+
+@dataclass
+class Progress:
+    """How far the copy is. Monotonic times, except for `stored_at`, which is on the repository's clock.
+
+    position: the last segment in the copy. end: the newest in the archive, as of `listed_at`. reachable: the last one
+    before a hole. current_at: when the archive last had nothing that the copy lacks.
+    """
+
+    position: Segment | None = None
+    end: Segment | None = None
+    reachable: Segment | None = None
+    stored_at: float | None = None
+    listed_at: float = float("-inf")
+    moved_at: float = field(default_factory=time.monotonic)
+    current_at: float = field(default_factory=time.monotonic)
+
+    @property
+    def is_current(self) -> bool:
+        """Whether the copy has the archive's newest segment."""
+        return self.position is not None and self.end is not None and self.position >= self.end
+
+
+def has_all(marker: Marker, progress: Progress) -> bool:
+    """Return whether a copy has all WAL that the activation needs, given a listing from after the marker."""
+    position, reachable = progress.position, progress.reachable
+    if position is None:
+        return False
+    if marker.kind is Kind.SWITCH:
+        return progress.is_current and position.number >= segment_of(marker.end - 1)
+    # A primary that failed during parallel uploads has left holes that nobody will fill.
+    return progress.is_current or (reachable is not None and position >= reachable)
+
+
+def has_gap(last: int, spans: list[Span]) -> bool:
+    """Return whether a copy that ends in the segment `last` can continue only from a later backup."""
+    return bool(spans) and spans[-1].wal[0].number > last + 1
+
+
+class Follower:
+    """The long operation of a standby site's voting instance. Other threads may read its attributes."""
+
+    def __init__(self, site: SiteState) -> None:
+        self._site, self._instance = site, site.instance
+        self._beat, self._copy = site.instance.heartbeat.beat, site.instance.volume.site_copy
+        self._repository = Repository(site.instance.settings, beat=self._beat)
+        self._stanza = Stanza("")
+        self._replay: Replay | None = None
+        self._listed_for: object = None
+        self._exits, self._why_replace, self._woken_at = 0, "", 0.0
+        self.progress = Progress()
+        self.error = ""
+
+    @property
+    def is_replaying(self) -> bool:
+        """Whether PostgreSQL runs on the copy, and has fetched WAL from the archive."""
+        return self._replay is not None and self.progress.position is not None
+
+    def run(self) -> None:
+        """Follow until the copy is sealed, the site is active or the pod terminates. Errors are retried."""
+        self.progress, self._listed_for, failures = Progress(), None, 0
+        try:
+            while not self._why_stop():
+                self._site.changed.clear()
+                try:
+                    pause_s = self._run_once()
+                    failures, self.error = 0, ""
+                except Abandoned:
+                    return
+                except (*REPOSITORY_ERRORS, Unreachable) as error:
+                    failures, self.error = failures + 1, failed(error)
+                    pause_s = back_off_s(failures, AGAIN_S, MAX_PAUSE_S)
+                    log.warning("cannot follow the active site, retrying in %.0f s: %s", pause_s, self.error)
+                    self._say(f"cannot follow the active site: {self.error}")
+                self._pause(pause_s)
+        finally:
+            self._stop_replay()
+
+    def _why_stop(self) -> str | None:
+        record = self._site.record
+        if record.role is not Role.STANDBY or (record.is_activating and record.is_sealed_for(record.marker)):
+            return "the site becomes active"
+        return "the pod is terminating" if self._instance.ending.is_set() else None
+
+    def _pause(self, seconds: float) -> None:
+        deadline = time.monotonic() + seconds
+        while (left := deadline - time.monotonic()) > 0 and not self._why_stop():
+            self._beat()
+            if self._site.changed.wait(min(left, IDLE_S)):
+                return
+
+    def _say(self, note: str) -> None:
+        self._instance.actions.sampler.idle("empty", note)
+
+    def _run_once(self) -> float:
+        """Take one step, and return the pause before the next."""
+        record, marker = self._site.record, self._site.record.marker
+        if marker is None:
+            self._say(self._site.error or "waiting for the first backup of the active site")
+            return IDLE_S
+        if record.copy != marker.lineage or self._why_replace or not self._copy.exists():
+            self._restore(marker.lineage)
+        awaited = self._awaited(marker) if record.is_activating else []
+        # An activation needs a listing from after its marker, and the first instance one from after the others' seals.
+        if (key := (marker, not awaited)) != self._listed_for or self._is_listing_due():
+            self._list(marker.lineage)
+            self._listed_for = key
+        self._keep_replaying()
+        self._say(
+            f"waiting for the copy of {', '.join(awaited)}" if awaited else f"replaying {marker.lineage}"
+        )
+        if record.is_activating and not awaited and has_all(marker, self.progress):
+            self._seal(marker)
+        return IDLE_S if self.progress.is_current and not record.is_activating else BUSY_S
+
+    def _awaited(self, marker: Marker) -> list[str]:
+        """Return the peers that must seal their copies first, so that none gets ahead of the copy that is promoted."""
+        # After a switch the archive no longer grows.
+        if self._instance.settings.self_member.ordinal or marker.kind is Kind.SWITCH:
+            return []
+        return [name for name, one in self._site.peers().items() if not (one and one.is_sealed_for(marker))]
+
+    def _is_listing_due(self) -> bool:
+        period_s = HURRIED_S if self._site.is_hurried else LIST_S * len(self._instance.wanted().members)
+        # A takeover must not chase the archive of a former site that still writes.
+        is_chasing = self._site.record.is_activating and not self.progress.is_current
+        return time.monotonic() - self.progress.listed_at >= (MAX_PAUSE_S if is_chasing else period_s)
+
+    def _read_stanza(self, lineage: str) -> Stanza:
+        self._repository.configure_reader()
+        stanza = self._repository.stanza(lineage)
+        if stanza.why or not stanza.backups:
+            raise Unreachable(f"{lineage} cannot be read: {stanza.why or 'it has no backup'}")
+        return stanza
+
+    def _spans(self, lineage: str) -> list[Span]:
+        self._stanza = self._read_stanza(lineage)
+        return self._repository.spans(self._stanza, parse_point("latest"))
+
+    def _list(self, lineage: str) -> None:
+        progress, at = self.progress, time.monotonic()
+        if self._stanza.lineage != lineage:
+            self._stanza = self._read_stanza(lineage)
+        if (newest := self._repository.newest_segment(self._stanza)) is None:
+            raise Unreachable(f"the archive of {lineage} is empty")
+        progress.end, progress.stored_at = newest
+        progress.reachable, progress.listed_at, progress.moved_at = None, at, time.monotonic()
+        if self._replay and not progress.is_current:
+            self._replay.wake()
+
+    def _keep_replaying(self) -> None:
+        progress, now = self.progress, time.monotonic()
+        assert progress.end is not None
+        if self._replay and self._replay.timeline < progress.end.timeline:
+            self._stop_replay()
+        if self._replay is None:
+            fetch = self._repository.fetch(self._stanza.lineage, self._copy)
+            timeline = max(progress.end.timeline, self._own_timeline())
+            self._replay = Replay(self._instance.settings, self._copy, fetch, timeline, self._beat)
+            progress.moved_at = now
+        restored = self._restored(self._replay)
+        if restored and (progress.position is None or restored > progress.position):
+            progress.position, progress.moved_at, self._exits = restored, now, 0
+        if progress.is_current:
+            progress.current_at = progress.listed_at
+        elif now - max(progress.moved_at, self._woken_at) > IDLE_S:
+            self._retry(self._replay, now)
+
+    def _retry(self, replay: Replay, now: float) -> None:
+        """Wake a replay that has stopped short of the archive's end, as after a failed request or at a hole."""
+        progress = self.progress
+        if progress.reachable is None or progress.position is None or progress.position < progress.reachable:
+            replay.wake()
+        self._woken_at = now
+        if progress.reachable is None and now - progress.moved_at > STALLED_S:
+            self._search_hole()
+
+    def _restored(self, replay: Replay) -> Segment | None:
+        try:
+            return replay.restored()
+        except CommandFailed:
+            self._stop_replay()
+            # The cause may be the repository. The next start then waits for a listing, and does not count.
+            self._exits, self._listed_for = self._exits + 1, None
+            self._why_replace = "PostgreSQL keeps exiting on the copy" if self._exits >= MAX_EXITS else ""
+            raise
+
+    def _own_timeline(self) -> int:
+        return int(read_control(self._copy)["Latest checkpoint's TimeLineID"])
+
+    def _checkpoint(self) -> int:
+        return parse_lsn(read_control(self._copy)["Latest checkpoint location"])
+
+    def _search_hole(self) -> None:
+        progress, spans = self.progress, self._spans(self._stanza.lineage)
+        last = progress.position.number if progress.position else segment_of(self._checkpoint())
+        if has_gap(last, spans):
+            self._why_replace = "the archive has a gap"
+        elif spans:
+            progress.reachable = spans[-1].wal[-1]
+        progress.moved_at = time.monotonic()
+
+    def _stop_replay(self) -> None:
+        replay, self._replay = self._replay, None
+        if replay:
+            replay.finish()
+
+    def _restore(self, lineage: str) -> None:
+        """Replace the copy with the newest backup. The old copy stays until then, if there is space for both."""
+        volume, backup = self._instance.volume, newest_intact(self._spans(lineage))
+        if why := why_unsupported(self._stanza.major, "the backup"):
+            raise Unreachable(why)
+        if backup is None:
+            raise Unreachable(f"no backup of {lineage} is intact and has all WAL since")
+        self._stop_replay()
+        volume.clear_incoming(self._beat)
+        if (space := volume.disk_space()) and backup.size > space.free - space.bound:
+            self._discard_copy()
+        if (space := volume.disk_space()) and backup.size > space.free:
+            raise Unreachable(
+                f"the backup needs {backup.size // MB} MB, and this volume has {space.free // MB} MB"
+            )
+        log.warning(
+            "decision site: restore a copy of %s: %s", lineage, self._why_replace or "there is none yet"
+        )
+        self._say(f"restoring {backup.label} of {lineage}")
+        copy_backup(self._repository, volume, lineage, self._beat, self._why_stop)
+        self._discard_copy()
+        volume.incoming.rename(self._copy)
+        self._add_first_history()
+        sync_folder(volume.root)
+        self._site.update(copy=lineage)
+        self.progress, self._exits, self._why_replace = Progress(current_at=self.progress.current_at), 0, ""
+
+    def _discard_copy(self) -> None:
+        self._site.update(copy="")
+        discard_data(self._copy, self._beat, live=self._instance.volume.incoming)
+
+    def _add_first_history(self) -> None:
+        """Add an empty history file, which the archive's replaces. It has none for a lineage's first timeline.
+
+        Without the file, that timeline could be no recovery target, and no standby could stream it after a promotion.
+        """
+        if (timeline := self._own_timeline()) > 1:
+            (self._copy / "pg_wal" / history_name(timeline)).write_text("# restored from a backup\n")
+
+    def _seal(self, marker: Marker) -> None:
+        """Stop replaying for good, and give the copy a name by which the first primary can vouch for it."""
+        self._stop_replay()
+        # PostgreSQL would ask the new primary for the rest of a partial record, which that primary may never have had.
+        _, end = end_of_wal(self._copy, self._checkpoint())
+        for file in partial_record(self._copy, end):
+            end_at(file, end)
+        self._site.update(seal=f"{marker.term}-{secrets.token_hex(4)}")
+        self._site.step("the copy is sealed")

@@ -1,0 +1,127 @@
+"""What an instance must remember about the sites across crashes. It is stored in `site.json`, and sent to its peers."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from dataclasses import dataclass, fields
+from enum import StrEnum
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from ha.site.marker import Kind, Marker, parse
+
+__all__ = ["FILE", "Retirement", "Role", "SiteRecord", "load", "why_setting_is_needed"]
+
+FILE = "site.json"
+
+
+class Role(StrEnum):
+    """What an instance's volume is for."""
+
+    NEW = "new"
+    """The agent has not yet learned which site is active."""
+    ACTIVE = "active"
+    """PGDATA and the vote record belong to the active site of the record's term."""
+    STANDBY = "standby"
+    """There is neither PGDATA nor a vote record. A voting instance keeps a copy beside them."""
+
+
+class Retirement(NamedTuple):
+    """The end of a site's term: the primary of `epoch` has shut down, and its WAL ends at the LSN `end`.
+
+    members: the number of voting instances. archived: the segment up to which the archive of `lineage` was complete, or
+    "" if WAL is missing in it. to: the site that takes over, or "" if one has done so already.
+    """
+
+    term: int
+    epoch: int
+    members: int
+    lineage: str
+    archived: str
+    timeline: int
+    end: int
+    to: str = ""
+
+
+@dataclass(frozen=True)
+class SiteRecord:
+    """One instance's state.
+
+    - site: the name of its site.
+    - marker: the newest one that it has heard of.
+    - retirement: it has promised neither to start PostgreSQL nor to vote, so that this retirement can become final.
+    - is_archived: the retirement is final, and the repository has its last WAL and its marker.
+    - copy: the lineage that its copy replays, or "" if it has no usable copy.
+    - seal: a random name, with the term as prefix, that its copy got when it stopped replaying for an activation.
+    - seals, lineage: the copies that the site's first primary of this term descends from, and that primary's lineage.
+    """
+
+    site: str = ""
+    role: Role = Role.NEW
+    term: int = 0
+    marker: Marker | None = None
+    retirement: Retirement | None = None
+    is_archived: bool = False
+    copy: str = ""
+    seal: str = ""
+    seals: tuple[str, ...] = ()
+    lineage: str = ""
+
+    @property
+    def is_deposed(self) -> bool:
+        """Whether the data is from a term that a marker has ended."""
+        marker = self.marker
+        return (
+            self.role is Role.ACTIVE
+            and marker is not None
+            and (marker.term, marker.site) != (self.term, self.site)
+        )
+
+    @property
+    def is_active(self) -> bool:
+        """Whether this instance belongs to the active site, as far as it knows."""
+        return self.role is Role.ACTIVE and not self.is_deposed and self.retirement is None
+
+    @property
+    def is_activating(self) -> bool:
+        """Whether a switch or a takeover waits for this standby site."""
+        marker = self.marker
+        is_named = marker is not None and marker.site == self.site and marker.kind is not Kind.ACTIVE
+        return self.role is Role.STANDBY and is_named
+
+    def is_sealed_for(self, marker: Marker | None) -> bool:
+        """Return whether the copy has stopped replaying for the activation that this marker asks for."""
+        return marker is not None and self.seal.startswith(f"{marker.term}-")
+
+    def to_json(self) -> dict[str, Any]:
+        """Return the record as JSON."""
+        retirement = self.retirement._asdict() if self.retirement else None
+        return vars(self) | {"marker": self.marker.name if self.marker else "", "retirement": retirement}
+
+    @classmethod
+    def from_json(cls, raw: Mapping[str, Any]) -> SiteRecord:
+        """Parse a record, and ignore unknown keys. Raises KeyError, TypeError and ValueError."""
+        retirement = raw["retirement"] and Retirement(
+            *(raw["retirement"][name] for name in Retirement._fields)
+        )
+        parsed = {"role": Role(raw["role"]), "marker": parse(raw["marker"]), "seals": tuple(raw["seals"])}
+        return cls(
+            **{each.name: raw[each.name] for each in fields(cls)} | parsed | {"retirement": retirement}
+        )
+
+
+def load(volume: Path) -> SiteRecord | None:
+    """Return the record on this volume, if it has one."""
+    try:
+        return SiteRecord.from_json(json.loads((volume / FILE).read_text()))
+    except FileNotFoundError:
+        return None
+
+
+def why_setting_is_needed(volume: Path) -> str | None:
+    """Return why an agent without the setting `site` must not use this volume: it would make a second active site."""
+    record = load(volume)
+    if record is None or record.role is Role.NEW or record.is_active:
+        return None
+    return f"this volume belongs to the standby site {record.site}: restore the setting `site`, or delete the volumes"

@@ -1,0 +1,103 @@
+"""Connect the code of the sites to an instance's agent: run its actions, and report its state."""
+
+from __future__ import annotations
+
+import time
+from functools import partial
+from typing import Any
+
+from ha.backup.pgbackrest import failed
+from ha.base import settings
+from ha.failover.instance import Instance
+from ha.site import activate, retire
+from ha.site.decide import Do, SiteAction
+from ha.site.follow import Follower
+from ha.site.marker import Kind, Marker
+from ha.site.record import Role
+from ha.site.repository import Repository
+from ha.site.state import REPOSITORY_ERRORS, SiteState
+
+__all__ = ["Site"]
+
+
+class Site(SiteState):
+    """The part of an instance's agent that exists only with the setting `site`."""
+
+    def __init__(self, instance: Instance, site: settings.Site) -> None:
+        super().__init__(instance, site)
+        self._follower = Follower(self)
+        instance.site_status = self.status
+        instance.actions.is_barred = lambda: self.is_deposed
+        instance.actions.use_site_copy = partial(activate.use_as_first_data, self)
+        instance.resync.use_site_copy = partial(activate.use_as_clone, self)
+
+    def run(self, action: SiteAction) -> str | None:
+        """Execute an action, and return why it has failed, or None. Raises psycopg2.Error, RuntimeError and OSError."""
+        try:
+            return self._run(action)
+        except REPOSITORY_ERRORS as error:
+            self.instance.once.say(why := f"the step `{action.do.name.lower()}` failed: {failed(error)}")
+            return why
+
+    def _run(self, action: SiteAction) -> str | None:
+        instance = self.instance
+        match action.do:
+            case Do.SAVE | Do.JOIN if action.record:
+                self.save(action.record)
+                if action.do is Do.JOIN:
+                    instance.actions.stop(action.why)
+                if action.why:
+                    instance.once.last = ""
+                    self.step(action.why)
+            case Do.STOP:
+                instance.actions.stop(action.why, immediate=True)
+                self.step(f"clients are shut out: {action.why}")
+            case Do.RETIRE:
+                return retire.retire(self, action.to)
+            case Do.ARCHIVE:
+                retire.archive_last_segments(self)
+            case Do.KEEP | Do.DELETE | Do.SET_ASIDE:
+                retire.give_up_data(self, action)
+            case Do.FOLLOW:
+                self._follower.run()
+            case Do.PROMOTE:
+                activate.promote(self)
+        return None
+
+    def take_over(self) -> str | None:
+        """Write the marker that makes this standby site the active one. Return why that is not possible, or None."""
+        record, copy = self.record, self.instance.volume.site_copy
+        try:
+            marker = self.read_markers()
+            if marker and marker.site == record.site and marker.kind is not Kind.SWITCH:
+                return None
+            if marker is None or record.role is not Role.STANDBY or not copy.exists():
+                return "this instance has no copy yet"
+            Repository(self.instance.settings).add(
+                Marker(marker.term + 1, Kind.TAKEOVER, marker.lineage, record.site), copy
+            )
+            self.read_markers()
+        except REPOSITORY_ERRORS as error:
+            return f"the backup repository does not work: {failed(error)}"
+        return None
+
+    def status(self) -> dict[str, Any]:
+        """Return the part of GET /status that the peers and `ha site` read.
+
+        is_idle: a standby site's instance that works as it should. Its pod is ready, and its agent polls rarely.
+        """
+        record, follower = self.record, self._follower
+        found = record.to_json() | {"is_checked": self.is_checked, "error": follower.error or self.error}
+        if record.role is not Role.STANDBY:
+            return found
+        if self.instance.settings.self_member.ordinal >= len(self.instance.wanted().members):
+            return found | {"is_idle": True}
+        progress = follower.progress
+        return found | {
+            "is_idle": follower.is_replaying and not record.is_activating,
+            "behind": max(progress.end.number - progress.position.number, 0)
+            if progress.end and progress.position
+            else None,
+            "lag_s": round(time.monotonic() - progress.current_at, 1),
+            "archived_at": progress.stored_at,
+        }

@@ -1,0 +1,141 @@
+"""Each safeguard of a switch or takeover has a row here, beside the row in which it must not act."""
+
+from dataclasses import replace
+
+import pytest
+
+from ha.postgres.monitoring.status import NodeStatus
+from ha.quorum.record import Epoch, Record, Term
+from ha.site.decide import Do, View, next_action
+from ha.site.marker import Kind, Marker
+from ha.site.record import Retirement, Role, SiteRecord
+
+LINEAGE, EPOCH, END = "20261229-120000-abcd", Epoch(16), 0x5000
+EAST = Marker(0, Kind.ACTIVE, LINEAGE, "east")
+SWITCH, TAKEOVER = Marker(1, Kind.SWITCH, LINEAGE, "west", END), Marker(1, Kind.TAKEOVER, LINEAGE, "west")
+RETIREMENT = Retirement(0, EPOCH, 3, LINEAGE, "000000020000000000000003", 2, END, "west")
+
+ACTIVE = SiteRecord("east", Role.ACTIVE, 0, EAST)
+RETIRED = replace(ACTIVE, retirement=RETIREMENT)
+ARCHIVED = replace(RETIRED, is_archived=True)
+DEPOSED = replace(ACTIVE, marker=TAKEOVER)
+GONE = SiteRecord("east", Role.STANDBY, marker=TAKEOVER)
+STANDBY = SiteRecord("west", Role.STANDBY, marker=EAST, copy=LINEAGE)
+NAMED = replace(STANDBY, marker=SWITCH)
+SEALED = replace(NAMED, seal="1-aa")
+PROMOTED = SiteRecord("west", Role.ACTIVE, 1, SWITCH, seals=("1-00", "1-aa"), lineage=LINEAGE)
+
+VOTES = Record(EPOCH, EPOCH, history=(Term(Epoch(0), 0), Term(EPOCH, 0x1000)))
+ME = NodeStatus("postgres-1", "standby", lsn=END, memory=VOTES)
+DIVERGED = replace(ME, memory=replace(VOTES, history=VOTES.history[:1]))
+
+
+def view(record, *peers, **changes):
+    has_data = record.role is Role.ACTIVE
+    usual = View(
+        name=record.site or "east",
+        first="east",
+        record=record,
+        marker=record.marker,
+        is_checked=True,
+        me=ME,
+        peers=dict(zip("ab", [*peers, None, None], strict=False)),
+        newest_epoch=-1,
+        ordinal=1,
+        members=3,
+        has_data=has_data,
+        is_running=has_data and record.retirement is None,
+        admits_clients=has_data,
+        can_retire=False,
+    )
+    return replace(usual, **changes)
+
+
+NEW = SiteRecord()
+CASES = {
+    "an active site is left to the ordinary rules": (view(ACTIVE, ACTIVE), None),
+    "a restarted instance first reads the markers": (
+        view(ACTIVE, is_checked=False, is_running=False),
+        Do.HOLD,
+    ),
+    "then it starts": (view(ACTIVE, is_running=False), None),
+    "a renamed site neither starts nor retires": (view(ACTIVE, name="eats"), Do.HOLD),
+    "another `first` changes nothing": (view(ACTIVE, first="west"), None),
+    "a newer marker is recorded first": (view(ACTIVE, marker=TAKEOVER), Do.SAVE),
+    "a new instance first reads the markers": (view(NEW, is_checked=False), Do.HOLD),
+    "data of its own never follows another site": (view(NEW, name="west", has_data=True), Do.HOLD),
+    "a standby joins a retirement": (view(ACTIVE, RETIRED), Do.JOIN),
+    "also before it has replayed its WAL": (
+        view(ACTIVE, RETIRED, me=replace(ME, lsn=1, received=END)),
+        Do.JOIN,
+    ),
+    "not without the last WAL": (view(ACTIVE, RETIRED, me=replace(ME, lsn=END - 8)), None),
+    "not with WAL of another epoch": (view(ACTIVE, RETIRED, me=DIVERGED), None),
+    "not after a vote": (
+        view(
+            ACTIVE, RETIRED, me=replace(ME, memory=replace(VOTES, promise=Epoch(17), holds=frozenset({17})))
+        ),
+        None,
+    ),
+    "not after following a newer primary": (
+        view(ACTIVE, RETIRED, me=replace(ME, memory=replace(VOTES, promise=Epoch(17), floor=Epoch(17)))),
+        None,
+    ),
+    "not one of an earlier term": (view(replace(PROMOTED, term=1), ARCHIVED), None),
+    "a minority archives nothing": (view(RETIRED, ACTIVE, ACTIVE), Do.HOLD),
+    "two of five archive nothing": (
+        view(five := replace(RETIRED, retirement=RETIREMENT._replace(members=5)), five),
+        Do.HOLD,
+    ),
+    "a majority archives": (view(RETIRED, RETIRED), Do.ARCHIVE),
+    "a newer primary cancels a retirement": (view(RETIRED, ACTIVE, newest_epoch=17), Do.SAVE),
+    "its own primary does not": (view(RETIRED, ACTIVE, newest_epoch=EPOCH), Do.HOLD),
+    "archived data becomes the copy": (view(ARCHIVED), Do.KEEP),
+    "also that of a standby that was down": (view(ACTIVE, ARCHIVED, is_running=False), Do.KEEP),
+    "diverged data does not": (view(ACTIVE, ARCHIVED, me=DIVERGED), Do.DELETE),
+    "nor a half-rewound one": (view(ACTIVE, ARCHIVED, me=replace(ME, whole=False)), Do.DELETE),
+    "nor a read replica's": (view(ACTIVE, ARCHIVED, ordinal=5), Do.DELETE),
+    "data that the archive lacks is never deleted": (
+        view(replace(ARCHIVED, retirement=RETIREMENT._replace(archived=""))),
+        Do.SET_ASIDE,
+    ),
+    "a deposed instance shuts its clients out": (view(DEPOSED, can_retire=True), Do.STOP),
+    "then the site elects a primary": (view(DEPOSED, DEPOSED, GONE, admits_clients=False), None),
+    "which retires": (view(DEPOSED, admits_clients=False, can_retire=True), Do.RETIRE),
+    "the last instance with data keeps it aside": (view(DEPOSED, GONE, GONE), Do.SET_ASIDE),
+    "a retired site never rejoins its term": (view(replace(ARCHIVED, role=Role.STANDBY), ACTIVE), Do.FOLLOW),
+    "a standby site follows": (view(STANDBY), Do.FOLLOW),
+    "a read replica does not": (view(STANDBY, ordinal=5), Do.HOLD),
+    "a named site follows until its copy is sealed": (view(NAMED, SEALED, SEALED, ordinal=0), Do.FOLLOW),
+    "a seal of an earlier term does not count": (view(replace(NAMED, seal="0-aa")), Do.FOLLOW),
+    "only the first instance promotes": (view(SEALED, SEALED, SEALED), Do.HOLD),
+    "not while a copy still replays": (view(SEALED, SEALED, NAMED, ordinal=0), Do.HOLD),
+    "not while an instance is down": (view(SEALED, SEALED, ordinal=0), Do.HOLD),
+    "but when all copies are sealed": (view(SEALED, SEALED, SEALED, ordinal=0), Do.PROMOTE),
+    "never beside an active peer": (view(SEALED, PROMOTED, SEALED, ordinal=0), Do.SAVE),
+}
+
+
+@pytest.mark.parametrize(("now", "expected"), CASES.values(), ids=CASES)
+def test_the_next_action(now, expected):
+    action = next_action(now)
+    assert (action and action.do) == expected
+
+
+@pytest.mark.parametrize(
+    ("name", "marker", "role"),
+    [
+        ("east", None, Role.ACTIVE),
+        ("west", None, Role.STANDBY),
+        ("east", EAST, Role.ACTIVE),
+        ("west", SWITCH, Role.STANDBY),
+        ("east", SWITCH._replace(kind=Kind.ACTIVE), Role.STANDBY),
+        ("west", SWITCH._replace(kind=Kind.ACTIVE), Role.ACTIVE),
+    ],
+)
+def test_the_setting_first_counts_only_without_a_marker(name, marker, role):
+    assert next_action(view(replace(NEW, marker=marker), name=name)).record.role is role
+
+
+def test_an_instance_takes_the_seals_from_the_promoted_one():
+    assert next_action(view(SEALED, PROMOTED)).record == replace(PROMOTED, copy=LINEAGE, seal="1-aa")
