@@ -1,4 +1,4 @@
-"""The command line of `python -m cluster deploy | up | down | status | images | grow | rotate | restore`."""
+"""The command line of `python -m cluster deploy | up | down | status | images | grow | rotate | restore | site`."""
 
 import argparse
 import os
@@ -21,6 +21,7 @@ from cluster.operations import grow_volumes, installation, partial_restore, rest
 from cluster.operations import status as any_cluster
 from cluster.settings import IMAGE_SOURCES, PRESETS, Settings, cache_dir, exclusive_lock, for_preset
 from cluster.shell import Shell, StepFailed
+from cluster.sites import command as sites
 from cluster.steps import run_steps, selected
 from kube_flask.typed import typed
 from synth.settings import presets
@@ -49,6 +50,11 @@ def parser(program: str = "python -m cluster") -> argparse.ArgumentParser:
     _define_restore(
         commands.add_parser(
             "restore", help="restore one table or database beside the live data, on any cluster"
+        )
+    )
+    sites.define(
+        commands.add_parser(
+            "site", help="show the active and the standby site, switch between them, or take over"
         )
     )
     return top
@@ -303,6 +309,8 @@ def _run_on_gke(args: argparse.Namespace, console: Console) -> int:
 
 
 def _run(args: argparse.Namespace, console: Console) -> int:
+    if args.command == "site":
+        return sites.run(args, Settings(root=ROOT, cache=cache_dir(os.environ)), console)
     target = {option: getattr(args, option, None) for option in (*LOCATION, "name")}
     if args.command in ("status", "grow", "rotate", "restore"):
         # Without --on gke, --name is the installation's, and not the GKE cluster's.

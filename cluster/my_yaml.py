@@ -12,7 +12,7 @@ __all__ = ["fill_in"]
 
 def fill_in(args: argparse.Namespace, *, has_kind_cluster: bool) -> None:
     """Set the options that my.yaml implies, unless the user gave one of them, and say so. Raises UsageError."""
-    if not has_my_yaml() or args.command == "down":
+    if not has_my_yaml() or args.command in ("down", "site"):
         return
     if getattr(args, "on", "kind") == "gke":
         to_stderr(f"{args.command}: {MY_YAML} is not read with --on gke")

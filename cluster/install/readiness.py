@@ -30,6 +30,8 @@ def wait(
     shown, diagnosed_at, reported = "", 0.0, set[str]()
     for elapsed in attempts(timeout_s, POLL_S):
         try:
+            if settings.site.name and _is_healthy_standby(shell, installation):
+                return "the standby site follows the active one"
             pending = unfinished(objects.live(kubectl, awaited).values()) or _unusable(
                 shell, installation, settings
             )
@@ -72,6 +74,15 @@ def _rollout(workload: Object) -> str:
     if total == updated == ready == wanted:
         return ""
     return f"{ready} of {wanted} ready" if total == updated else f"{updated} of {total} updated"
+
+
+def _is_healthy_standby(shell: Shell, installation: Installation) -> bool:
+    """Return whether this is a standby site whose instances are rolled out. Raises KubectlError."""
+    kubectl = installation.kubectl(shell, log_output=False)
+    if _rollout(kubectl.get("statefulset", installation.named(STATEFUL_SET))):
+        return False
+    table, is_healthy = status.ha_status(kubectl, installation.selector(STATEFUL_SET))
+    return is_healthy and status.is_standby_site(table)
 
 
 def _unusable(shell: Shell, installation: Installation, settings: Settings) -> str:

@@ -17,6 +17,7 @@ __all__ = [
     "STATEFUL_SET",
     "Installation",
     "find",
+    "installation_of",
     "search",
     "select",
 ]
@@ -99,7 +100,7 @@ def search(kubectl: Kubectl, cluster: str, namespace: str | None, name: str | No
 
 def select(items: Iterable[Mapping[str, Any]], where: str, name: str | None) -> tuple[str, str]:
     """Return the namespace and the name of the only installation among these objects. Raises StepFailed."""
-    present = sorted({one for item in items if (one := _installation_of(item["metadata"]))})
+    present = sorted({one for item in items if (one := installation_of(item["metadata"]))})
     found = [one for one in present if name in (None, one[1])]
     namespaces = sorted({namespace for namespace, _ in found})
     names = ", ".join(sorted({one or "''" for _, one in present}))
@@ -112,7 +113,7 @@ def select(items: Iterable[Mapping[str, Any]], where: str, name: str | None) -> 
     raise StepFailed(f"choose an installation with --name; {where} has {names}")
 
 
-def _installation_of(metadata: Mapping[str, Any]) -> tuple[str, str] | None:
+def installation_of(metadata: Mapping[str, Any]) -> tuple[str, str] | None:
     """Return the namespace and name of the object's installation, or None if it is another application's."""
     part_of = metadata.get("labels", {}).get(PART_OF, "")
     prefix = part_of.removesuffix("kube-flask")

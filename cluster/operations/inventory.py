@@ -14,11 +14,12 @@ from cluster.kubectl import Kubectl, KubectlError
 from cluster.operations.diagnosis import Problem
 from cluster.operations.installation import CONFIG_MAP, Installation
 
-__all__ = ["Entry", "check", "compare"]
+__all__ = ["NO_READY_POD", "Entry", "check", "compare"]
 
 Object = Mapping[str, Any]
 UNKNOWN_KIND = "the server doesn't have a resource type"
 APPLY = "apply the manifests again (kubectl apply --server-side -f dist)"
+NO_READY_POD = "no ready pod"
 THREADS = 4
 
 
@@ -90,7 +91,7 @@ def compare(
         Problem(f"{what}: {', '.join(map(str, among))}", remedy, is_note=is_note)
         for what, among, remedy, is_note in (
             ("missing", needed, APPLY, False),
-            ("no ready pod", idle, f"read the pods' events; if it was scaled down or edited, {APPLY}", False),
+            (NO_READY_POD, idle, f"read the pods' events; if it was scaled down or edited, {APPLY}", False),
             ("missing", jobs, f"to run it once more, {APPLY}", True),
             ("not checked, for lack of permission", kinds, "run this command as an administrator", True),
         )

@@ -1,5 +1,6 @@
 """`kube-flask status` on any cluster: the pods, why they do not start, missing objects, and `ha status`."""
 
+import re
 import shlex
 
 from rich.console import Console
@@ -11,7 +12,7 @@ from cluster.operations.installation import STATEFUL_SET, Installation
 from cluster.shell import Shell, as_step_failure
 from kube_flask.typed import typed
 
-__all__ = ["ha_status", "is_sound", "paragraph", "problems", "show", "start_problems"]
+__all__ = ["ha_status", "is_sound", "is_standby_site", "paragraph", "problems", "show", "start_problems"]
 
 HA_STATUS_S = 20
 
@@ -23,6 +24,8 @@ def show(installation: Installation, shell: Shell, console: Console) -> int:
         pods = kubectl.run("get", "pods", installation.selector(), "--output=wide").strip()
     table, healthy = ha_status(kubectl, installation.selector(STATEFUL_SET))
     found = problems(installation, shell)
+    if is_standby_site(table):
+        found = [one for one in found if not one.what.startswith(inventory.NO_READY_POD)]
     for text in (str(installation), pods or "no pods", table, *map(paragraph, found)):
         console.print(text, markup=False, soft_wrap=True)
     return 0 if healthy and is_sound(found) else 1
@@ -45,6 +48,11 @@ def start_problems(installation: Installation, shell: Shell) -> list[Problem]:
     return diagnose(
         objects, events, shlex.join(["kubectl", *installation.program[1:]]), installation.namespace
     )
+
+
+def is_standby_site(table: str) -> bool:
+    """Return whether the output of `ha status` is a standby site's, whose poolers and applications are never ready."""
+    return bool(re.search(r"^site \S+: standby\b", table, re.MULTILINE))
 
 
 def is_sound(found: list[Problem]) -> bool:

@@ -1,0 +1,1 @@
+"""`kube-flask site`: operate two installations, of which one is the other's standby."""

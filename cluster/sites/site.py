@@ -1,0 +1,132 @@
+"""Find the sites in the clusters that the user has named, and query them with `ha site`."""
+
+import json
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, fields
+from pathlib import Path
+from typing import Any
+
+from cluster.kubectl import Kubectl, KubectlError
+from cluster.operations import contexts
+from cluster.operations.installation import CONFIG_MAP, STATEFUL_SET, Installation, installation_of
+from cluster.settings import Settings
+from cluster.shell import Shell, StepFailed
+
+__all__ = ["Site", "State", "find"]
+
+FIND_S, STATUS_S, ARCHIVE_S, ORDER_S = 15.0, 20.0, 180.0, 900.0
+
+
+@dataclass(frozen=True)
+class State:
+    """What a site reports. ha/commands/site.py writes these fields.
+
+    marked: the site that the newest marker names. writes: the lineage that the primary archives. copies: the lineages
+    that a standby site replays. last_commit, archived_lsn: where the archive ends; only if that was asked for.
+    """
+
+    phase: str = "unreachable"
+    problems: Sequence[str] = ()
+    term: int = 0
+    marked: str = ""
+    kind: str = ""
+    lineage: str = ""
+    primary: str = ""
+    lsn: int = 0
+    writes: str = ""
+    copies: Sequence[str] = ()
+    behind: int = 0
+    lag_s: float = 0.0
+    last_commit: str = ""
+    archived_lsn: int = 0
+    archive_error: str = ""
+
+
+@dataclass(frozen=True)
+class Site:
+    """One installation with the setting `site`. repository: where its backups are. secrets: by role."""
+
+    name: str
+    installation: Installation
+    repository: tuple[Any, ...]
+    secrets: dict[str, str]
+
+    def state(self, shell: Shell, *, with_archive: bool = False) -> State:
+        """Return the site's state. If no pod reports it, the phase is `unreachable`."""
+        try:
+            found = json.loads(
+                self._ha(shell, *(("archive", ARCHIVE_S) if with_archive else ("status", STATUS_S)))
+            )
+        except StepFailed as failure:
+            return State(problems=[str(failure)])
+        return State(**{each.name: found[each.name] for each in fields(State) if each.name in found})
+
+    def order(self, shell: Shell, action: str, *options: str) -> None:
+        """Send an order. Raises StepFailed with the agent's refusal."""
+        self._ha(shell, action, ORDER_S, *options)
+
+    def _ha(self, shell: Shell, action: str, timeout_s: float, *options: str) -> str:
+        """Run `ha site` in the first pod that can."""
+        kubectl, why = self.installation.kubectl(shell, log_output=True), "no postgres pod is running"
+        running = (
+            self.installation.selector(STATEFUL_SET),
+            "--field-selector=status.phase=Running",
+            "--output=name",
+        )
+        try:
+            pods = kubectl.run("get", "pods", *running, timeout_s=FIND_S).split()
+        except KubectlError as error:
+            raise StepFailed(error.reason) from error
+        for pod in pods:
+            try:
+                words = "ha", "site", action, *options
+                return kubectl.run("exec", pod, "--container=postgres", "--", *words, timeout_s=timeout_s)
+            except KubectlError as error:
+                why = error.reason
+                if "exit code 1\n" in error.stderr:
+                    break
+        raise StepFailed(why, has_explained=True)
+
+
+def find(
+    shell: Shell, settings: Settings, kubeconfig: Path | None, names: Sequence[str], namespaces: Sequence[str]
+) -> list[Site]:
+    """Return the sites in these contexts and namespaces. A cluster that does not respond is reported and left out.
+
+    Raises:
+        StepFailed: there is no site, or the sites do not belong together.
+
+    """
+    known, sites = contexts.discover(shell, settings, kubeconfig), list[Site]()
+    for context in [contexts.select(known, name) for name in dict.fromkeys(names) or [None]]:
+        program, cluster = contexts.kubectl_program(settings, context), f"{context.name} ({context.server})"
+        kubectl = Kubectl(program, timeout_s=FIND_S, log=shell.note)
+        try:
+            for scope in [f"--namespace={one}" for one in dict.fromkeys(namespaces)] or ["--all-namespaces"]:
+                found = kubectl.get("configmaps", scope, "--selector=app.kubernetes.io/name=kube-flask")
+                sites += _sites(found["items"], program, cluster)
+        except KubectlError as error:
+            shell.announce(f"{cluster} was left out: {error.reason}")
+    if not sites:
+        raise StepFailed("no installation has the setting `site`", "name each site's cluster with --context")
+    if len({site.repository for site in sites}) > 1 or len({site.name for site in sites}) < len(sites):
+        listed = "; ".join(f"{site.name} in {site.installation}" for site in sites)
+        raise StepFailed(
+            f"these sites have different backup repositories, or the same name: {listed}",
+            "choose one pair with --context and --namespace, or correct their settings `backup` and `site`",
+        )
+    return sorted(sites, key=lambda site: site.name)
+
+
+def _sites(config_maps: Sequence[Any], program: tuple[str, ...], cluster: str) -> Iterator[Site]:
+    for item in config_maps:
+        if not (found := installation_of(item["metadata"])):
+            continue
+        installation, data = Installation(program, found[0], cluster, found[1]), item.get("data", {})
+        config = json.loads(data.get("ha.json", "{}"))
+        if item["metadata"]["name"] == installation.named(CONFIG_MAP) and "site" in config:
+            # The regions may reach the same bucket through different endpoints.
+            backup, roles = config["backup"], json.loads(data["databases.json"])["roles"]
+            repository = backup["kind"], backup["bucket"], backup.get("path", f"/{config['cluster']}")
+            secrets = {role: about["secret"] for role, about in roles.items() if about["secret"]}
+            yield Site(config["site"]["name"], installation, repository, secrets)
