@@ -19,11 +19,9 @@ def acknowledged_by_former_site(
     switches: in order, the time at which each switch was requested and its target; the first is the site at the start.
     """
     times = [at for at, _ in switches]
-    acknowledged = [op for op in operations if op.outcome == "ok"]
+    acknowledged = [(op, max(bisect(times, op.completed) - 1, 0)) for op in operations if op.outcome == "ok"]
     first = dict.fromkeys(range(len(switches)), math.inf) | {0: -math.inf}
-    for op in acknowledged:
-        period = max(bisect(times, op.completed) - 1, 0)
+    for op, period in acknowledged:
         if op.server == switches[period][1]:
             first[period] = min(first[period], op.completed)
-    periods = ((op, max(bisect(times, op.completed) - 1, 0)) for op in acknowledged)
-    return [op for op, period in periods if op.server != switches[period][1] and op.sent > first[period]]
+    return [op for op, period in acknowledged if op.server != switches[period][1] and op.sent > first[period]]

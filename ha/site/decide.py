@@ -76,14 +76,14 @@ class View:
         return self.ordinal < self.members
 
     @property
-    def retirement(self) -> tuple[Retirement, bool] | None:
-        """A retirement of the data's term that some instance has archived, or else the newest one; and which it is."""
+    def retirement(self) -> tuple[bool, Retirement | None]:
+        """Whether some instance has archived a retirement of the data's term; and that one, or else the newest."""
         known = [
             (one.is_archived, one.retirement)
             for one in (self.record, *self.others)
             if one.retirement and one.retirement.term == self.record.term
         ]
-        return (max(known)[1], max(known)[0]) if known else None
+        return max(known) if known else (False, None)
 
 
 def next_action(view: View) -> SiteAction | None:
@@ -150,7 +150,7 @@ def _without_data(view: View) -> SiteAction:
 
 def _with_data(view: View) -> SiteAction | None:
     record = view.record
-    found, is_archived = view.retirement or (None, False)
+    is_archived, found = view.retirement
     if found and is_archived:
         return _give_up_data(view, found)
     if record.retirement:
