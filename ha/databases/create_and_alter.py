@@ -258,7 +258,7 @@ class Databases:
     def _do(self, session: Session, step: Change) -> None:
         name, spec = step.item.name, step.said
         if step.password:
-            verifier = new_verifier(session, name, step.password)
+            verifier = step.verifier or new_verifier(session, name, step.password)
             _run(session, Statement("ALTER ROLE {} PASSWORD {}", (name,), (verifier,)))
             log.info("the role %s now has the password of its Secret", name)
             spec = {"verifier": verifier}

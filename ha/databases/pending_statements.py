@@ -14,7 +14,7 @@ from functools import lru_cache
 from typing import Any, NamedTuple
 
 from ha.databases.declared import Database, Declared, Role
-from ha.databases.platform_passwords import ITERATIONS, fits_verifier
+from ha.databases.platform_passwords import ITERATIONS, fits_verifier, strengthened
 
 __all__ = [
     "BY_CODE_POINT",
@@ -122,13 +122,14 @@ class Change:
     """The statements that apply one item.
 
     `said` is the value to record afterwards, and None deletes the record. If `password` is set, the role gets it and
-    its verifier is recorded.
+    its verifier is recorded. That is `verifier` if it is set, and otherwise a new one.
     """
 
     item: Item
     said: Spec | None
     statements: tuple[Statement, ...] = ()
     password: str = field(default="", repr=False)
+    verifier: str = field(default="", repr=False)
 
 
 def lost(seen: Catalog) -> set[Item]:
@@ -202,11 +203,12 @@ def _password(name: str, password: str, seen: Catalog) -> Iterator[Change]:
     before = seen.before(item)
     if before and fits(password, before["verifier"]):
         return
-    # A verifier made by an older release has fewer iterations than Java's drivers accept, and is replaced.
+    # A verifier made by an older release has fewer iterations than Java's drivers accept, and is replaced. It keeps
+    # its salt, because the poolers read a salt only when the password changes.
     if fits(password, there.verifier, ITERATIONS):
         yield Change(item, {"verifier": there.verifier})
     else:
-        yield Change(item, {}, password=password)
+        yield Change(item, {}, password=password, verifier=strengthened(password, there.verifier))
 
 
 def _memberships(name: str, role: Role, declared: Declared, seen: Catalog) -> Iterator[Change]:

@@ -33,6 +33,7 @@ __all__ = [
     "fits_verifier",
     "new_verifier",
     "set_roles",
+    "strengthened",
 ]
 
 log = logging.getLogger("ha.roles")
@@ -191,6 +192,14 @@ def fits_verifier(password: str, verifier: str | None, least: int = 1) -> bool:
     if match is None or int(match[1]) < least:
         return False
     return hmac.compare_digest(verifier_of(password, base64.b64decode(match[2]), int(match[1])), match[0])
+
+
+def strengthened(password: str, verifier: str | None) -> str:
+    """Return a verifier of the password with the usual iterations and the same salt, or "" if it does not match."""
+    match = VERIFIER.fullmatch(verifier or "")
+    if match is None or not fits_verifier(password, verifier):
+        return ""
+    return verifier_of(password, base64.b64decode(match[2]), ITERATIONS)
 
 
 @lru_cache(maxsize=16)

@@ -19,6 +19,7 @@ from ha.databases.create_and_alter import Databases
 from ha.databases.declared import Database, Declared, DeclaredSource, Role
 from ha.databases.platform_roles import ensure_tables
 from ha.databases.role_secrets import RoleSecrets
+from ha.databases.scram import ITERATIONS, verifier_of
 from ha.net.kubernetes import KubernetesApi
 from ha.postgres.monitoring.status import NodeStatus
 from ha.quorum.record import Epoch
@@ -164,6 +165,14 @@ def test_a_changed_secret_waits_a_minute_for_clients_and_a_password_set_by_hand_
     monkeypatch.setattr(time, "monotonic", lambda: now + 300)
     world.follow()
     assert world.lets_in("shop", "s3", "shop") == "yes"
+
+
+def test_a_verifier_with_too_few_iterations_keeps_its_salt(world: World) -> None:
+    world.query(f"CREATE ROLE shop LOGIN PASSWORD '{verifier_of('s1', b'of a release', 1)}'")
+    world.follow()
+    stored = world.query("SELECT rolpassword FROM pg_authid WHERE rolname = 'shop'")
+    assert stored == [(verifier_of("s1", b"of a release", ITERATIONS),)]
+    assert world.lets_in("shop", "s1", "shop") == "yes"
 
 
 def test_a_password_from_a_restored_dump_is_replaced(world: World) -> None:
