@@ -26,6 +26,7 @@ from ha.commands.backup_wait import wait_for_backup
 from ha.commands.confirm import why_not_confirmed
 from ha.commands.status import WIDTH, collect, primary_among
 from ha.net.http import RequestError, call
+from ha.site.report import phase
 
 __all__ = ["backup", "backups", "describe_archive_end", "forget", "reader"]
 
@@ -85,8 +86,8 @@ def backups(settings: Settings) -> int:
     tool = reader(settings)
     # Archive the latest WAL first. The listed time range then reaches the present, and another cluster can restore up
     # to the present, too.
-    primary = primary_among([dict(node) for node in collect(settings).nodes])
-    late = catch_up(settings, primary, stalled_s=STALLED_S)
+    nodes = [dict(node) for node in collect(settings).nodes]
+    late = "" if phase(nodes) == "standby" else catch_up(settings, primary_among(nodes), stalled_s=STALLED_S)
     try:
         stanzas = tool.stanzas()
         restorable = {stanza.lineage: tool.spans(stanza) for stanza in stanzas}
