@@ -32,12 +32,11 @@ from ha.databases.platform_tables import ARCHIVE
 from ha.postgres.monitoring.status import Answers, NodeStatus, primary_of
 from ha.postgres.server import Server
 from ha.postgres.sessions.sql import QueryFailed, SqlSession
+from ha.postgres.wal.timeline_files import ancestors_of
 from ha.postgres.wal.wal_names import (
     SEGMENT_BYTES,
     Ancestor,
     Segment,
-    ancestors,
-    history_name,
     parse_lsn,
     segment_named,
     segment_of,
@@ -263,9 +262,7 @@ class Archiving:
         return Poll(epoch, parse_lsn(lsn), int((file or "0")[:8], 16), confirmed)
 
     def _begin(self, epoch: Epoch, poll: Poll) -> ArchiveTerm:
-        history = self._wal / history_name(poll.timeline)
-        before = ancestors(history.read_text()) if poll.timeline > 1 else ()
-        return ArchiveTerm(epoch, poll.timeline, before, poll.lsn)
+        return ArchiveTerm(epoch, poll.timeline, ancestors_of(self._wal, poll.timeline), poll.lsn)
 
     def _stanza(self, term: ArchiveTerm) -> str:
         """Find or create the stanza of this lineage, and find out where its archive ends."""

@@ -27,8 +27,9 @@ from ha.backup.succession import CURRENT, NONE, current, installation_of, newer_
 from ha.base.process import CommandFailed
 from ha.base.settings import Settings
 from ha.postgres.cloning.clone import run_copy
+from ha.postgres.cloning.private_server import prepare_recovery
 from ha.postgres.config.alter_system import AlterSystem, read_table, standby_floor
-from ha.postgres.config.files import point_at_config, render_config
+from ha.postgres.config.files import render_config
 from ha.postgres.data_directory import Volume
 from ha.postgres.limits.disk_space import MB
 from ha.postgres.sessions.platform_sessions import HOME
@@ -242,11 +243,7 @@ class Restoring:
     def _replay(self, stanza: Stanza, wanted: RecoveryPoint, timeline: str) -> None:
         """Run a private PostgreSQL on the copy until it reaches the target, then detach the data from its source."""
         data = self._volume.incoming
-        # Remove the source's state files. The recovery settings are passed on the command line.
-        for name in ("standby.signal", "recovery.signal", "postmaster.pid"):
-            (data / name).unlink(missing_ok=True)
-        (data / "recovery.signal").touch()
-        point_at_config(data, self._settings.run)
+        prepare_recovery(self._settings, data, "recovery.signal")
         limits = standby_floor(data)
         while True:
             render_config(self._settings, limits)

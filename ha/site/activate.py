@@ -12,8 +12,8 @@ from ha.backup.restore_from_backup import Unreachable, detach
 from ha.backup.succession import NONE
 from ha.base.atomic_file import sync_folder
 from ha.postgres.data_directory import discard_data
-from ha.postgres.wal.timeline_files import drop_unreached
-from ha.postgres.wal.wal_names import ancestors, history_name, show_lsn
+from ha.postgres.wal.timeline_files import ancestors_of, drop_unreached
+from ha.postgres.wal.wal_names import show_lsn
 from ha.quorum.record import Record
 from ha.site.marker import Kind, Marker
 from ha.site.record import Role, SiteRecord
@@ -66,8 +66,8 @@ def _wal_files(site: SiteState) -> list[str]:
 
 def _require_all_writes(site: SiteState, marker: Marker) -> None:
     """Give the copy up unless a switch's new timeline begins exactly where the former site's WAL ends."""
-    history = site.instance.volume.site_copy / "pg_wal" / history_name(newest_history(_wal_files(site)))
-    if marker.kind is Kind.SWITCH and marker.end not in [one.until for one in ancestors(history.read_text())]:
+    before = ancestors_of(site.instance.volume.site_copy / "pg_wal", newest_history(_wal_files(site)))
+    if marker.kind is Kind.SWITCH and marker.end not in [one.until for one in before]:
         site.update(seal="")
         raise Unreachable(f"the replay did not end at {show_lsn(marker.end)}, so the copy is restored again")
 

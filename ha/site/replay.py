@@ -10,9 +10,9 @@ from pathlib import Path
 from ha.backup.recovered_server import STOP_S, important
 from ha.base.process import CommandFailed, stop
 from ha.base.settings import Settings
-from ha.postgres.cloning.private_server import private_server
+from ha.postgres.cloning.private_server import prepare_recovery, private_server
 from ha.postgres.config.alter_system import standby_floor
-from ha.postgres.config.files import point_at_config, render_config
+from ha.postgres.config.files import render_config
 from ha.postgres.version import activate, major_of
 from ha.postgres.wal.wal_names import Segment, segment_named
 
@@ -32,10 +32,7 @@ PARAMETERS = {
 def prepare_start(settings: Settings, data: Path, signal_file: str) -> None:
     """Configure a copy to start in recovery, with `standby.signal` or `recovery.signal`. Raises OSError."""
     activate(major_of(data))
-    for name in ("standby.signal", "recovery.signal", "postmaster.pid"):
-        (data / name).unlink(missing_ok=True)
-    (data / signal_file).touch()
-    point_at_config(data, settings.run)
+    prepare_recovery(settings, data, signal_file)
     render_config(settings, standby_floor(data))
 
 

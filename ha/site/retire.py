@@ -9,16 +9,9 @@ from dataclasses import replace
 from ha.backup.archiving import ArchivePosition, ArchiveTerm
 from ha.base.timeouts import SWITCHOVER_S
 from ha.postgres.data_directory import discard_data, read_control
-from ha.postgres.wal.timeline_files import drop_unreached
+from ha.postgres.wal.timeline_files import ancestors_of, drop_unreached
 from ha.postgres.wal.wal_end import end_at, end_of_wal
-from ha.postgres.wal.wal_names import (
-    SEGMENT_BYTES,
-    Segment,
-    ancestors,
-    history_name,
-    segment_named,
-    segment_of,
-)
+from ha.postgres.wal.wal_names import SEGMENT_BYTES, Segment, segment_named, segment_of
 from ha.quorum.record import Epoch, Record
 from ha.quorum.sizes import sizes_that_count
 from ha.site.decide import Do, SiteAction, is_final
@@ -127,8 +120,7 @@ def archive_last_segments(site: SiteState) -> None:
         if end % SEGMENT_BYTES:
             # The unused rest differs between instances, and the repository accepts only one content for a name.
             end_at(wal / Segment(segment_of(end), timeline).name, end)
-        before = ancestors((wal / history_name(timeline)).read_text()) if timeline > 1 else ()
-        term = ArchiveTerm(Epoch(retirement.epoch), timeline, before, end)
+        term = ArchiveTerm(Epoch(retirement.epoch), timeline, ancestors_of(wal, timeline), end)
         archive_last_wal(repository, ArchivePosition(retirement.lineage, term, archived), pgdata, end)
         site.step("the last WAL is archived")
     if retirement.to:

@@ -22,8 +22,7 @@ from ha.postgres.cloning.clone import (
     prepare_slot,
     wait_while_progressing,
 )
-from ha.postgres.cloning.private_server import private_server
-from ha.postgres.config.files import point_at_config
+from ha.postgres.cloning.private_server import prepare_recovery, private_server
 from ha.postgres.limits.disk_space import MB
 from ha.postgres.replication import connect_to
 from ha.postgres.wal.wal_end import segments
@@ -71,10 +70,7 @@ def replay_to_primary(
     WAL comes from `restore_command` if there is one, and then from the primary. Raises CommandFailed, Abandoned,
     psycopg2.Error and OSError.
     """
-    for name in ("recovery.signal", "postmaster.pid"):
-        (data / name).unlink(missing_ok=True)
-    (data / "standby.signal").touch()
-    point_at_config(data, settings.run)
+    prepare_recovery(settings, data, "standby.signal")
     source = {
         # Without an application_name, PostgreSQL would use cluster_name and count as a synchronous standby.
         "primary_conninfo": copy_conninfo(settings, primary, application_name="clone"),

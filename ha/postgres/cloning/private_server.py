@@ -13,10 +13,11 @@ from tempfile import TemporaryDirectory
 from ha.base.process import IMMEDIATE_STOP_S, stop
 from ha.base.settings import Settings
 from ha.postgres.config.alter_system import command_line
+from ha.postgres.config.files import point_at_config
 from ha.postgres.limits.cpu_priority import BELOW_AGENT
 from ha.postgres.version import major_of, program
 
-__all__ = ["PrivateServer", "is_ready", "private_server"]
+__all__ = ["PrivateServer", "is_ready", "prepare_recovery", "private_server"]
 
 LOG = "log"
 STATUS_LINE = 7
@@ -46,6 +47,14 @@ def is_ready(data: Path) -> bool:
         return (data / "postmaster.pid").read_text().splitlines()[STATUS_LINE].strip() == "ready"
     except (FileNotFoundError, IndexError):
         return False
+
+
+def prepare_recovery(settings: Settings, data: Path, signal_file: str) -> None:
+    """Make a copy start with `standby.signal` or `recovery.signal`, and with this pod's settings. Raises OSError."""
+    for name in ("standby.signal", "recovery.signal", "postmaster.pid"):
+        (data / name).unlink(missing_ok=True)
+    (data / signal_file).touch()
+    point_at_config(data, settings.run)
 
 
 @contextmanager

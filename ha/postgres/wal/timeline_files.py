@@ -1,4 +1,4 @@
-"""Find and remove the history files of timelines that the local data never reached.
+"""Read the history files in pg_wal, and remove those of timelines that the local data never reached.
 
 A walreceiver fetches its primary's history file as soon as it connects (walreceiver.c), and never fetches it again. If
 that primary fails before it has sent any WAL, PostgreSQL still treats its timeline as the latest. The standby
@@ -12,13 +12,19 @@ import re
 from pathlib import Path
 
 from ha.postgres.data_directory import read_control
+from ha.postgres.wal.wal_names import Ancestor, ancestors, history_name
 
-__all__ = ["drop_unreached", "find_unreached", "unreached"]
+__all__ = ["ancestors_of", "drop_unreached", "find_unreached", "unreached"]
 
 log = logging.getLogger("ha.volume")
 WAL = re.compile(r"([0-9A-F]{8})[0-9A-F]{16}(\.partial)?")
 HISTORY = re.compile(r"([0-9A-F]{8})\.history")
 CONTROL = ("Latest checkpoint's TimeLineID", "Min recovery ending loc's timeline")
+
+
+def ancestors_of(wal: Path, timeline: int) -> tuple[Ancestor, ...]:
+    """Return a timeline's ancestors from its history file in the folder `wal`. Raises OSError and ValueError."""
+    return ancestors((wal / history_name(timeline)).read_text()) if timeline > 1 else ()
 
 
 def unreached(names: list[str], known: int) -> list[str]:
